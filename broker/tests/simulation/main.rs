@@ -38,8 +38,8 @@ use machine::Simulated;
 use plan::Sabotage;
 use trace::LogLines;
 
-/// Seeds of an ordinary test run.
-const SEEDS: Range<u64> = 0..40;
+/// Seeds of `make test`. `make test-all` runs more.
+const SEEDS: Range<u64> = 0..16;
 /// Processes that run at the same time.
 const PARALLEL: usize = 2;
 /// Longer than a run takes on any machine. A run that exceeds it is in an endless loop.
