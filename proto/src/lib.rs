@@ -7,6 +7,7 @@ pub mod v1 {
     tonic::include_proto!("chronik.v1");
 }
 
+mod codec;
 mod convert;
 pub mod otlp;
 pub mod settings;

@@ -68,6 +68,14 @@ pub trait Disk: Send + Sync {
 pub trait DiskFile: Send + Sync {
     /// May read less than requested; reads nothing only at the end of the file.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
+    /// Reads exactly `size` bytes, or fails with `UnexpectedEof`.
+    fn read_exact_at(&self, size: usize, position: u64) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; size];
+        match read_full_at(self, &mut bytes, position)? == size {
+            true => Ok(bytes),
+            false => Err(io::ErrorKind::UnexpectedEof.into()),
+        }
+    }
     /// Writes all parts, one after the other.
     fn write_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<()>;
     fn sync_data(&self) -> io::Result<()>;
@@ -83,7 +91,11 @@ pub trait DiskFile: Send + Sync {
 }
 
 /// Fills the buffer as far as the file reaches, and returns the number of bytes read.
-pub fn read_full_at(file: &dyn DiskFile, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+pub fn read_full_at(
+    file: &(impl DiskFile + ?Sized),
+    buffer: &mut [u8],
+    position: u64,
+) -> io::Result<usize> {
     let mut done = 0;
     while done < buffer.len() {
         match file.read_at(&mut buffer[done..], position.saturating_add(done as u64)) {
@@ -104,12 +116,4 @@ pub fn read_all(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
     let count = read_full_at(&*file, &mut bytes, 0)?;
     bytes.truncate(count);
     Ok(bytes)
-}
-
-/// Fills the whole buffer, or fails with `UnexpectedEof`.
-pub fn read_exact_at(file: &dyn DiskFile, buffer: &mut [u8], position: u64) -> io::Result<()> {
-    if read_full_at(file, buffer, position)? < buffer.len() {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
-    Ok(())
 }

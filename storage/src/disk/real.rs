@@ -114,6 +114,29 @@ impl DiskFile for RealFile {
         self.0.read_at(buffer, position)
     }
 
+    /// Does not clear the buffer first, which would take as long as reading from the page cache.
+    fn read_exact_at(&self, size: usize, position: u64) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::with_capacity(size);
+        while bytes.len() < size {
+            let done = bytes.len();
+            let at = libc::off_t::try_from(position.saturating_add(done as u64));
+            let at = at.map_err(io::Error::other)?;
+            let room = &mut bytes.spare_capacity_mut()[..size - done];
+            // SAFETY: the kernel writes at most `room.len()` bytes, into `room`.
+            let count = unsafe {
+                libc::pread(self.0.as_raw_fd(), room.as_mut_ptr().cast(), room.len(), at)
+            };
+            match usize::try_from(count).map_err(|_| io::Error::last_os_error()) {
+                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                // SAFETY: the kernel has written so many bytes.
+                Ok(count) => unsafe { bytes.set_len(done + count) },
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(bytes)
+    }
+
     fn write_at(&self, parts: &[IoSlice<'_>], mut position: u64) -> io::Result<()> {
         for chunk in parts.chunks(PARTS_MAX) {
             let size: usize = chunk.iter().map(|part| part.len()).sum();
@@ -216,9 +239,9 @@ mod tests {
         let parts: Vec<IoSlice<'_>> = bytes.chunks(3).map(IoSlice::new).collect();
         assert!(parts.len() > PARTS_MAX);
         file.write_at(&parts, 7).unwrap();
-        let mut back = vec![0; bytes.len()];
-        super::super::read_exact_at(&*file, &mut back, 7).unwrap();
-        assert_eq!(back, bytes);
+        assert_eq!(file.read_exact_at(bytes.len(), 7).unwrap(), bytes);
+        let beyond = file.read_exact_at(bytes.len(), 8).unwrap_err();
+        assert_eq!(beyond.kind(), io::ErrorKind::UnexpectedEof);
         assert_eq!(file.size().unwrap(), 5007);
     }
 

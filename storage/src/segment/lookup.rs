@@ -13,7 +13,7 @@ use chronik_types::offset::Offset;
 use super::open_files::OpenFiles;
 use super::sidecar::{self, SLOT_SIZE, Slot};
 use super::{FileKind, Segment, offset_index, time_index};
-use crate::disk::{read_exact_at, read_full_at};
+use crate::disk::read_full_at;
 use crate::error::StorageError;
 
 /// A segment of a log, for reading. The metadata is a snapshot; bytes beyond it are ignored.
@@ -33,13 +33,13 @@ impl SegmentView<'_> {
         StorageError::corrupt(&self.path(kind), position, why)
     }
 
-    /// Fills the whole buffer. A file that ends early is corrupt, since the bytes were written once.
+    /// A file that ends early is corrupt, since the bytes were written once.
     pub fn read_exact(
         &self,
         kind: FileKind,
-        buffer: &mut [u8],
+        size: usize,
         position: u64,
-    ) -> Result<(), StorageError> {
+    ) -> Result<Vec<u8>, StorageError> {
         let file = self
             .files
             .open(self.group, self.segment.id(), kind, false)
@@ -47,26 +47,30 @@ impl SegmentView<'_> {
                 ErrorKind::NotFound => self.corrupt(kind, position, "the file is missing"),
                 _ => StorageError::io("cannot open", &self.path(kind), e),
             })?;
-        read_exact_at(&*file, buffer, position).map_err(|e| match e.kind() {
-            ErrorKind::UnexpectedEof => {
-                self.corrupt(kind, position, "the file is shorter than it was")
-            }
-            // The device cannot return what was written to it.
-            _ if e.raw_os_error() == Some(libc::EIO) => {
-                self.corrupt(kind, position, "the disk cannot read it")
-            }
-            _ => StorageError::io("cannot read", &self.path(kind), e),
-        })
+        file.read_exact_at(size, position)
+            .map_err(|e| match e.kind() {
+                ErrorKind::UnexpectedEof => {
+                    self.corrupt(kind, position, "the file is shorter than it was")
+                }
+                // The device cannot return what was written to it.
+                _ if e.raw_os_error() == Some(libc::EIO) => {
+                    self.corrupt(kind, position, "the disk cannot read it")
+                }
+                _ => StorageError::io("cannot read", &self.path(kind), e),
+            })
     }
 
     /// Slots `from..from + count` as stored on disk; fewer at the segment's end.
     pub fn slot_bytes(&self, from: u64, count: u64) -> Result<Vec<u8>, StorageError> {
         let count = count.min(self.segment.slots.saturating_sub(from)) as usize;
-        let mut bytes = vec![0; count * SLOT_SIZE];
-        if count > 0 {
-            self.read_exact(FileKind::Sidecar, &mut bytes, from * SLOT_SIZE as u64)?;
+        match count {
+            0 => Ok(Vec::new()),
+            _ => self.read_exact(
+                FileKind::Sidecar,
+                count * SLOT_SIZE,
+                from * SLOT_SIZE as u64,
+            ),
         }
-        Ok(bytes)
     }
 
     pub fn decode_slot(&self, number: u64, bytes: &[u8]) -> Result<Slot, StorageError> {

@@ -42,9 +42,7 @@ impl LogBuffer<'_> {
         if position < self.position || end > buffered_end {
             let left = self.view.segment.log_bytes - position;
             let size = (self.chunk.max(length) as u64).min(left) as usize;
-            let mut bytes = vec![0; size];
-            self.view.read_exact(FileKind::Log, &mut bytes, position)?;
-            self.bytes = Bytes::from(bytes);
+            self.bytes = self.view.read_exact(FileKind::Log, size, position)?.into();
             self.position = position;
         }
         let at = (position - self.position) as usize;

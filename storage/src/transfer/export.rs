@@ -10,7 +10,6 @@ use bytes::Bytes;
 use chronik_types::offset::Offset;
 
 use super::manifest::{LogManifest, ManifestSegment, SegmentFile};
-use crate::disk::read_full_at;
 use crate::entry::{Purged, TermStart};
 use crate::error::StorageError;
 use crate::partition_log::state::LogState;
@@ -166,13 +165,12 @@ impl Export {
         if size == 0 {
             return Ok(Bytes::new());
         }
-        let mut bytes = vec![0; size];
         self.log.check_usable(&self.log.lock())?;
-        let read = self.view(*segment).read_exact(kind, &mut bytes, position);
+        let read = self.view(*segment).read_exact(kind, size, position);
         match self.log.explain(segment, read) {
-            Ok(Some(())) => Ok(Bytes::from(bytes)),
+            Ok(Some(bytes)) => Ok(Bytes::from(bytes)),
             // The segment has left the log, but its files are still on disk.
-            Ok(None) => self.reread(segment, kind, bytes, position),
+            Ok(None) => self.reread(segment, kind, size, position),
             Err(error) => Err(error),
         }
     }
@@ -181,7 +179,7 @@ impl Export {
         &self,
         segment: &Segment,
         kind: FileKind,
-        mut bytes: Vec<u8>,
+        size: usize,
         position: u64,
     ) -> Result<Bytes, StorageError> {
         let path = self.log.core.files.path(self.log.group, segment.id(), kind);
@@ -190,14 +188,11 @@ impl Export {
             .core
             .files
             .open(self.log.group, segment.id(), kind, false);
-        let count = file.and_then(|file| read_full_at(&*file, &mut bytes, position));
-        match count {
-            Ok(count) if count == bytes.len() => Ok(Bytes::from(bytes)),
-            Ok(_) => Err(StorageError::corrupt(
-                &path,
-                position,
-                "the file is shorter than it was",
-            )),
+        match file.and_then(|file| file.read_exact_at(size, position)) {
+            Ok(bytes) => Ok(Bytes::from(bytes)),
+            Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => Err(
+                StorageError::corrupt(&path, position, "the file is shorter than it was"),
+            ),
             Err(error) => Err(StorageError::io("cannot read", &path, error)),
         }
     }
