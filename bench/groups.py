@@ -23,8 +23,11 @@ OTHER_FILES = 2_000
 COLUMNS = [
     Column("CPU µs/heartbeat", "cpu_us_per_heartbeat", is_plotted=True),
     Column("JIT %", "compiler_percent"),
-    Column("join ms", "prompt_join_p50_ms", is_plotted=True),
-    Column("leave ms", "prompt_leave_p50_ms", is_plotted=True),
+    Column("heartbeat p99 ms", "heartbeat_p99_ms", 1),
+    Column("join ms", "join_p50_ms"),
+    Column("leave ms", "leave_p50_ms"),
+    Column("prompt join ms", "prompt_join_p50_ms", is_plotted=True),
+    Column("prompt leave ms", "prompt_leave_p50_ms", is_plotted=True),
     Column("memory MiB", "cluster_memory_mib"),
 ]
 
@@ -33,7 +36,7 @@ def measure(scenarios: list[str], setup: Setup, args: Namespace) -> list[Table]:
     notes = [
         f"{args.groups:,} groups of {MEMBERS} members with a connection each, one topic of {PARTITIONS} partitions.",
         "CPU time is all of the cluster's in the steady state; JIT is the share of the JVMs' compilers.",
-        "Join and leave: the median until the group is stable again, if its members send a heartbeat every 5 ms.",
+        "Join and leave: the median until the group is stable again. Prompt members send a heartbeat every 5 ms.",
     ]
     table = Table("Consumer groups", notes, COLUMNS)
     connections = args.groups * MEMBERS + OTHER_FILES

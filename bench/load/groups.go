@@ -38,19 +38,14 @@ const (
 )
 
 type groupsResult struct {
-	Members     int     `json:"members"`
-	FormSeconds float64 `json:"form_seconds"`
 	// Heartbeats between the events `begin` and `end`.
 	Heartbeats     int     `json:"heartbeats"`
-	HeartbeatP50Ms float64 `json:"heartbeat_p50_ms"`
 	HeartbeatP99Ms float64 `json:"heartbeat_p99_ms"`
 
 	JoinP50Ms        float64 `json:"join_p50_ms"`
 	LeaveP50Ms       float64 `json:"leave_p50_ms"`
 	PromptJoinP50Ms  float64 `json:"prompt_join_p50_ms"`
-	PromptJoinP99Ms  float64 `json:"prompt_join_p99_ms"`
 	PromptLeaveP50Ms float64 `json:"prompt_leave_p50_ms"`
-	PromptLeaveP99Ms float64 `json:"prompt_leave_p99_ms"`
 
 	// OwnedTwice counts partitions that were given to a member while another one owned them.
 	OwnedTwice int64 `json:"owned_twice"`
@@ -112,10 +107,8 @@ func measureGroups() (figures, error) {
 		}
 	}
 
-	r := groupsResult{Members: *count * *size}
-	started := time.Now()
+	var r groupsResult
 	c.timeEach(groups, formingMax, func(g *group) error { return g.resize(*size, false) })
-	r.FormSeconds = time.Since(started).Seconds()
 	c.measureHeartbeats(groups, *steady, &r)
 	c.measureRebalances(groups[:min(*changed, *count)], *size, &r)
 	c.timeEach(groups, formingMax, (*group).waitUntilStable)
@@ -190,8 +183,7 @@ func (c *crowd) measureHeartbeats(groups []*group, steady time.Duration, r *grou
 	c.pause(steady)
 	heartbeatsMs := c.takeHeartbeats()
 	announce("end")
-	at := quantiles(heartbeatsMs)
-	r.Heartbeats, r.HeartbeatP50Ms, r.HeartbeatP99Ms = len(heartbeatsMs), at(0.5), at(0.99)
+	r.Heartbeats, r.HeartbeatP99Ms = len(heartbeatsMs), quantiles(heartbeatsMs)(0.99)
 	for i, g := range groups {
 		if g.newestEpoch() != epochs[i] {
 			r.Disturbed++
@@ -200,17 +192,16 @@ func (c *crowd) measureHeartbeats(groups []*group, steady time.Duration, r *grou
 }
 
 func (c *crowd) measureRebalances(groups []*group, size int, r *groupsResult) {
-	resize := func(atOnce, size int, isPrompt bool) func(float64) float64 {
+	medianMs := func(atOnce, size int, isPrompt bool) float64 {
 		// Apache Kafka computes at most one assignment per group and second. A change that follows another one so
 		// closely is not the usual case.
 		c.pause(time.Second)
-		return quantiles(c.timeEach(groups, atOnce, func(g *group) error { return g.resize(size, isPrompt) }))
+		return quantiles(c.timeEach(groups, atOnce, func(g *group) error { return g.resize(size, isPrompt) }))(0.5)
 	}
-	r.JoinP50Ms = resize(len(groups), size+1, false)(0.5)
-	r.LeaveP50Ms = resize(len(groups), size, false)(0.5)
-	join, leave := resize(1, size+1, true), resize(1, size, true)
-	r.PromptJoinP50Ms, r.PromptJoinP99Ms = join(0.5), join(0.99)
-	r.PromptLeaveP50Ms, r.PromptLeaveP99Ms = leave(0.5), leave(0.99)
+	r.JoinP50Ms = medianMs(len(groups), size+1, false)
+	r.LeaveP50Ms = medianMs(len(groups), size, false)
+	r.PromptJoinP50Ms = medianMs(1, size+1, true)
+	r.PromptLeaveP50Ms = medianMs(1, size, true)
 }
 
 // timeEach runs `work` for all groups, so many at once, and returns how many milliseconds each took.
