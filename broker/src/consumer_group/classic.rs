@@ -224,7 +224,7 @@ impl<W> ClassicGroup<W> {
         Ok(topics.map(|topics| topics.into_iter().flatten().collect()))
     }
 
-    /// The members. Their subscriptions and assignments are included only if the group is stable.
+    /// The members. Their subscriptions are included only if the group is stable.
     pub fn describe(&self) -> Vec<MemberDescription> {
         let stable = self.state == GroupState::Stable;
         let describe = |(id, member): (&String, &Member<W>)| MemberDescription {
@@ -237,11 +237,7 @@ impl<W> ClassicGroup<W> {
             } else {
                 Bytes::new()
             },
-            assignment: if stable {
-                member.assignment.clone()
-            } else {
-                Bytes::new()
-            },
+            assignment: member.assignment.clone(),
         };
         self.members.iter().map(describe).collect()
     }

@@ -40,6 +40,9 @@ where
     F: Future<Output = Result<Response<A>, Status>>,
 {
     check_support(context)?;
+    if group.is_empty() {
+        return Err((ErrorCode::InvalidGroupId, None));
+    }
     let call = |link: &BrokerLink, raft_group_id| {
         let consumer_group = group.to_owned();
         call(

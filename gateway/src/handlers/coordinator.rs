@@ -67,9 +67,6 @@ pub async fn ask_at<A, F>(
 where
     F: Future<Output = Result<Response<A>, Status>>,
 {
-    if group.is_empty() {
-        return Err(ErrorCode::InvalidGroupId);
-    }
     let snapshot = services.cache.load();
     let partition = partition_of_group(&snapshot, group)?;
     let mut refused = ErrorCode::CoordinatorNotAvailable;

@@ -65,7 +65,6 @@ fn node_of(
 ) -> Result<NodeEndpoint, ErrorCode> {
     let partition = match key_type {
         TRANSACTION => coordinator::partition_of_transactional_id(snapshot, key)?,
-        _ if key.is_empty() => return Err(ErrorCode::InvalidGroupId),
         _ => coordinator::partition_of_group(snapshot, key)?,
     };
     let leader = context.services.router.leader(&partition);

@@ -24,7 +24,9 @@ pub async fn handle(context: Context, request: m::OffsetDeleteRequest) -> m::Off
         .filter_map(|topic| known_partitions(&snapshot, topic))
         .collect::<Vec<_>>();
     let consumer_group = request.group_id.to_string();
-    let answer = if topics.is_empty() {
+    let answer = if consumer_group.is_empty() {
+        Err(ErrorCode::InvalidGroupId)
+    } else if topics.is_empty() {
         Ok(v1::DeleteOffsetsResponse::default())
     } else {
         coordinator::ask(

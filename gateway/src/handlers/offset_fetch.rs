@@ -199,7 +199,7 @@ fn requested(
     offsets: Vec<v1::CommittedOffset>,
     named: impl Fn(&TopicKey) -> Option<String>,
 ) -> Vec<(TopicKey, Vec<Committed>)> {
-    let mut found: BTreeMap<(String, i32), v1::CommittedOffset> = offsets
+    let found: BTreeMap<(String, i32), v1::CommittedOffset> = offsets
         .into_iter()
         .map(|o| ((o.topic.clone(), o.partition), o))
         .collect();
@@ -211,8 +211,8 @@ fn requested(
                 .into_iter()
                 .map(|partition| match &name {
                     None => nothing(partition, ErrorCode::UnknownTopicId),
-                    Some(name) => match found.remove(&(name.clone(), partition)) {
-                        Some(offset) => committed(offset),
+                    Some(name) => match found.get(&(name.clone(), partition)) {
+                        Some(offset) => committed(offset.clone()),
                         None => nothing(partition, ErrorCode::None),
                     },
                 })

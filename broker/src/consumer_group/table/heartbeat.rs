@@ -19,6 +19,9 @@ use crate::consumer_group::cluster_view::ClusterView;
 use crate::coordinator::Step;
 use crate::coordinator::fields::STRING_MAX_BYTES;
 
+/// How soon the first member of a share group asks for its partitions again.
+const FIRST_SHARE_INTERVAL_MS: u32 = 500;
+
 /// ConsumerGroupHeartbeat or ShareGroupHeartbeat. `None` means unchanged.
 #[derive(Debug, Clone, Default)]
 pub struct Heartbeat {
@@ -84,12 +87,17 @@ impl GroupTable {
             has_new_profile,
         )?;
         self.refresh(step.now, (id, kind), member_id, while_revoking)?;
-        let holding = &self.assigned(id, kind)?.member(member_id, None)?.holding;
+        let group = self.assigned(id, kind)?;
+        let holding = &group.member(member_id, None)?.holding;
+        let mut interval_ms = self.timing(id, kind).heartbeat_interval_ms;
+        if kind == Kind::Share && group.assignment_ms == 0 {
+            interval_ms = interval_ms.min(FIRST_SHARE_INTERVAL_MS);
+        }
         // An old epoch or a full request means that the client has missed an answer.
         let is_sent = has_changed || request.member_epoch != holding.epoch || request.is_full(kind);
         Ok(HeartbeatAnswer {
             member_epoch: holding.epoch,
-            interval_ms: self.timing(id, kind).heartbeat_interval_ms,
+            interval_ms,
             assignment: is_sent.then(|| holding.assigned.keys().copied().collect()),
         })
     }
@@ -260,6 +268,11 @@ impl GroupTable {
             Kind::Share => super::shares::missing_states(group, view),
             Kind::Consumer => Vec::new(),
         };
+        // As in Kafka, a new share group has no target before its second heartbeat. If several members start together,
+        // the first one does not take all the records that are waiting.
+        if group.assignment_ms == 0 && !changes.is_empty() {
+            return Ok(step.write_each(self, records(id, kind, &changes))?);
+        }
         let targets = group.next_targets(view).into_iter();
         changes.extend(targets.map(|(member_id, target)| Change::Target(member_id, Some(target))));
         // Last, so that a target that a failover has cut off is computed again.

@@ -43,7 +43,12 @@ fn store(
 fn members_share_partitions_and_revoke_nothing() {
     let mut c = Coordinator::new();
     c.set_topics(&[("t", 1)]);
-    assert_eq!(ask(&mut c, joins("a")), "2: t0");
+    let first = c.send(Kind::Share, &joins("a")).unwrap();
+    assert_eq!(
+        (first.interval_ms, first.assignment),
+        (500, Some([].into()))
+    );
+    assert_eq!(ask(&mut c, beat("a", 1)), "2: t0");
     assert_eq!(ask(&mut c, joins("b")), "3: t0");
     c.fail_over();
     assert_eq!(ask(&mut c, beat("a", 2)), "3: t0");

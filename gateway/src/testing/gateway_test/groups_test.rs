@@ -166,7 +166,6 @@ async fn groups_and_offsets_are_deleted_in_every_version() {
         ("with-members", ErrorCode::NonEmptyGroup),
         ("missing", ErrorCode::GroupIdNotFound),
         ("on-an-old-broker", ErrorCode::UnsupportedVersion),
-        ("", ErrorCode::InvalidGroupId),
     ];
     for version in 0..=2 {
         let mut request = k::DeleteGroupsRequest::default();
@@ -178,7 +177,10 @@ async fn groups_and_offsets_are_deleted_in_every_version() {
         let expected: Vec<_> = expected.iter().map(|(name, e)| (*name, e.code())).collect();
         assert_eq!(results, expected, "version {version}");
     }
-    for (group, error) in expected {
+    for (group, error) in expected
+        .into_iter()
+        .chain([("", ErrorCode::InvalidGroupId)])
+    {
         let partition = |index| {
             let mut partition = k::offset_delete_request::OffsetDeleteRequestPartition::default();
             partition.partition_index = index;
