@@ -33,6 +33,16 @@ need_command() {
     command -v "$1" >/dev/null || fail "$1 is missing: install it (Debian package: $2), or run this as root"
 }
 
+# need_header HEADER DEBIAN-PACKAGE: the same for a C header.
+need_header() {
+    has_header() { printf '#include <%s>\n' "$1" | g++ -E -x c - >/dev/null 2>&1; }
+    if ! has_header "$1" && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
+        say "installing $2 (for $1)"
+        apt_install "$2"
+    fi
+    has_header "$1" || fail "$1 is missing: install it (Debian package: $2), or run this as root"
+}
+
 apt_updated=
 apt_install() {
     if [ -z "$apt_updated" ]; then
@@ -233,9 +243,11 @@ install_franz_go_suite() {
 # Without TLS, SASL and curl: tests that use them need a cluster that has them.
 install_librdkafka_suite() {
     local manifest
-    if ! stamped librdkafka "$rdkafka_sys_version" || [ ! -x "$cache/librdkafka/tests/test-runner" ]; then
+    if ! stamped librdkafka "$rdkafka_sys_version ssl zstd" || [ ! -x "$cache/librdkafka/tests/test-runner" ]; then
         need_command make make
         need_command g++ g++
+        need_header openssl/ssl.h libssl-dev
+        need_header zstd.h libzstd-dev
         say "tests of librdkafka ${rdkafka_sys_version#*+}: fetching and building, this takes minutes"
         mkdir -p "$cache/fetch/src"
         printf '[package]\nname = "fetch"\nversion = "0.0.0"\nedition = "2024"\n[workspace]\n[dependencies]\nrdkafka-sys = "=%s"\n' \
@@ -247,14 +259,14 @@ install_librdkafka_suite() {
         rm -rf "$cache/librdkafka"
         cp -r "$(dirname "$manifest")/librdkafka" "$cache/librdkafka"
         chmod -R u+w "$cache/librdkafka"
-        (cd "$cache/librdkafka" && ./configure --disable-ssl --disable-gssapi --disable-curl &&
+        (cd "$cache/librdkafka" && ./configure --enable-ssl --enable-zstd --disable-gssapi --disable-curl &&
             nice -n 19 make -j "$(nproc)" libs && nice -n 19 make -j "$(nproc)" -C tests build) \
             >"$cache/librdkafka.log" 2>&1 || fail "the tests of librdkafka do not build, see $cache/librdkafka.log"
         mkdir -p "$cache/librdkafka/kafka/bin"
         printf '#!/bin/sh\nexec java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "%s/*" org.apache.kafka.tools.TopicCommand "$@"\n' "$cache/kafka/libs" \
             >"$cache/librdkafka/kafka/bin/kafka-topics.sh"
         chmod +x "$cache/librdkafka/kafka/bin/kafka-topics.sh"
-        stamp librdkafka "$rdkafka_sys_version"
+        stamp librdkafka "$rdkafka_sys_version ssl zstd"
     fi
 }
 

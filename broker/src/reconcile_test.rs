@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use chronik_types::cluster_image::{Broker, ClusterImage, Drain, Partition, Restore, Topic};
 use chronik_types::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
 use chronik_types::id::{PartitionIndex, TopicId};
+use chronik_types::resource_configs::{Resource, ResourceKind};
 
 use super::assignment::{AssignmentChange, Wanted};
 use super::*;
@@ -265,4 +266,22 @@ fn only_changed_topics_are_compared() {
     now.remove_topic(topic_id);
     assert!(assignment.apply(&now).moved);
     assert!(assignment.wanted.is_empty() && assignment.peers.is_empty());
+}
+
+#[test]
+fn a_new_default_reaches_the_replicas_of_its_broker() {
+    let mut now = image(&[(7, &[replica(1, 5), replica(2, 5)])]);
+    let mut assignment = Assignment::new(BrokerId(1));
+    assignment.apply(&now);
+    for (broker, value, expected) in [("", "5", 5), ("2", "6", 5), ("1", "7", 7)] {
+        now.resource_configs.set(Resource {
+            kind: ResourceKind::Broker,
+            name: broker.to_owned(),
+            configs: [("log.retention.ms".to_owned(), value.to_owned())].into(),
+        });
+        let updated = assignment.apply(&now).updated;
+        assert_eq!(updated.is_empty(), broker == "2");
+        let state = &assignment.wanted[&RaftGroupId(7)].state;
+        assert_eq!(state.log.retention_ms, expected);
+    }
 }

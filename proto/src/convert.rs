@@ -324,6 +324,7 @@ impl From<ResourceKind> for v1::ResourceKind {
             ResourceKind::ClientMetrics => Self::ClientMetrics,
             ResourceKind::Group => Self::Group,
             ResourceKind::DeletedTopic => Self::DeletedTopic,
+            ResourceKind::Broker => Self::Broker,
         }
     }
 }
@@ -334,6 +335,7 @@ pub fn resource_kind(wire: i32) -> Option<ResourceKind> {
         v1::ResourceKind::ClientMetrics => ResourceKind::ClientMetrics,
         v1::ResourceKind::Group => ResourceKind::Group,
         v1::ResourceKind::DeletedTopic => ResourceKind::DeletedTopic,
+        v1::ResourceKind::Broker => ResourceKind::Broker,
     })
 }
 

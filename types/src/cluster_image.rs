@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
 use crate::id::{BrokerId, ControllerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
-use crate::resource_configs::{Resource, ResourceConfigs};
+use crate::resource_configs::{Configs, Resource, ResourceConfigs};
 use crate::topic_config::{MIN_INSYNC_REPLICAS, effective_number};
 use crate::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
@@ -205,6 +205,19 @@ impl Partition {
         self.isr.len() < self.settled_count()
     }
 
+    /// In-sync replicas that acks=all needs: `min.insync.replicas`, or all replicas if the
+    /// partition has fewer. During a move, the smaller number of before and after counts, so that
+    /// writes continue at every step.
+    pub fn min_insync_replicas(&self, configs: &Configs) -> usize {
+        let configured = effective_number(configs, MIN_INSYNC_REPLICAS);
+        let configured = usize::try_from(configured).unwrap_or(1);
+        let held = self.settled_count();
+        configured
+            .min(held)
+            .min(self.target_replicas().len())
+            .max(1)
+    }
+
     /// Number of replicas in the assignment, without those that are being added.
     fn settled_count(&self) -> usize {
         let is_coming = |id: &BrokerId| {
@@ -228,7 +241,7 @@ impl Partition {
 pub struct Topic {
     pub topic_id: TopicId,
     pub name: Arc<str>,
-    /// Only what differs from the defaults (`topic_config`).
+    /// Only its own values. `ClusterImage::configs_of` adds the defaults that are set for brokers.
     pub configs: BTreeMap<String, String>,
     pub partitions: Vec<Partition>,
 }
@@ -245,19 +258,6 @@ impl Topic {
     pub fn was_led(&self) -> bool {
         let was_led = |p: &Partition| p.leader.is_some() || p.leader_epoch > LeaderEpoch(0);
         self.partitions.iter().all(was_led)
-    }
-
-    /// In-sync replicas that acks=all needs: `min.insync.replicas`, or all replicas if the
-    /// partition has fewer. During a move, the smaller number of before and after counts, so that
-    /// writes continue at every step.
-    pub fn min_insync_replicas(&self, partition: &Partition) -> usize {
-        let configured = effective_number(&self.configs, MIN_INSYNC_REPLICAS);
-        let configured = usize::try_from(configured).unwrap_or(1);
-        let held = partition.settled_count();
-        configured
-            .min(held)
-            .min(partition.target_replicas().len())
-            .max(1)
     }
 
     pub fn is_internal(&self) -> bool {

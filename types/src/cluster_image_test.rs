@@ -28,7 +28,7 @@ fn check(min: &str, replicas: &[i32], moving: Option<(&[i32], &[i32])>, expected
         configs: BTreeMap::from([(MIN_INSYNC_REPLICAS.to_owned(), min.to_owned())]),
         partitions: Vec::new(),
     };
-    let needed = topic.min_insync_replicas(&partition);
+    let needed = partition.min_insync_replicas(&topic.configs);
     assert_eq!(needed, expected, "{min} {replicas:?} {moving:?}");
 }
 

@@ -7,6 +7,7 @@ pub mod offset;
 
 pub mod record_batch;
 
+pub mod broker_config;
 pub mod client_metrics;
 pub mod cluster_image;
 pub mod group_config;

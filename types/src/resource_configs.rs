@@ -1,5 +1,5 @@
-//! Configs of what exists only by its name: groups, subscriptions to the metrics of Kafka clients, and deleted
-//! topics.
+//! Configs that are stored by the name of their resource: those of brokers, groups, subscriptions to the metrics of
+//! Kafka clients, and deleted topics.
 //!
 //! Invariant: a resource is stored as long as it has a config.
 
@@ -20,6 +20,8 @@ pub enum ResourceKind {
     Group,
     /// A topic whose objects the controllers still have to delete from the bucket. Its name is the topic's id.
     DeletedTopic,
+    /// See `broker_config`.
+    Broker,
 }
 
 /// All configs of one resource. In a change, none means that the resource is gone.

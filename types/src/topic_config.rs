@@ -161,7 +161,7 @@ pub fn check_together(configs: &BTreeMap<String, String>) -> Result<(), InvalidC
 }
 
 /// Returns the canonical form of a trimmed value, or a description of valid values.
-fn parse(kind: ConfigKind, value: &str) -> Result<String, String> {
+pub(crate) fn parse(kind: ConfigKind, value: &str) -> Result<String, String> {
     let number = |min: i64, max: i64| match value.parse::<i64>() {
         Ok(number) if (min..=max).contains(&number) => Ok(number.to_string()),
         _ => Err(match max {

@@ -2,11 +2,13 @@
 //!
 //! Invariant: `wanted` is exactly what the last applied image assigns to this broker.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId, TopicId};
+use chronik_types::resource_configs::{Configs, ResourceKind};
 
 use crate::leadership::{Assigned, Moving, Place};
 use crate::replica::PartitionState;
@@ -49,6 +51,8 @@ impl Wanted {
 pub struct Assignment {
     broker_id: BrokerId,
     topics: HashMap<TopicId, Arc<Topic>>,
+    /// The configs that are set for brokers. Topics take their defaults from them.
+    broker_configs: BTreeMap<String, Configs>,
     pub(super) wanted: BTreeMap<RaftGroupId, Wanted>,
     /// Brokers that share a partition with this one.
     pub(super) peers: BTreeSet<BrokerId>,
@@ -70,6 +74,7 @@ impl Assignment {
         Self {
             broker_id,
             topics: HashMap::new(),
+            broker_configs: BTreeMap::new(),
             wanted: BTreeMap::new(),
             peers: BTreeSet::new(),
         }
@@ -88,15 +93,26 @@ impl Assignment {
     /// Applies an image. Skips topics that it shares with the previous one.
     pub fn apply(&mut self, image: &ClusterImage) -> AssignmentChange {
         let mut change = AssignmentChange::default();
+        let broker_configs = image.resource_configs.of(ResourceKind::Broker);
+        let same_defaults = self.broker_configs == *broker_configs;
+        if !same_defaults {
+            self.broker_configs.clone_from(broker_configs);
+        }
         for (topic_id, topic) in &image.topics {
             let before = self.topics.get(topic_id).cloned();
-            if before
-                .as_ref()
-                .is_some_and(|before| Arc::ptr_eq(before, topic))
-            {
+            let unchanged = before.as_ref().filter(|_| same_defaults);
+            if unchanged.is_some_and(|before| Arc::ptr_eq(before, topic)) {
                 continue;
             }
-            self.apply_topic(before.as_deref(), topic, &mut change);
+            let same_configs = unchanged.is_some_and(|before| before.configs == topic.configs);
+            let with_defaults = match image.configs_of(topic, Some(self.broker_id)) {
+                Cow::Borrowed(_) => topic.clone(),
+                Cow::Owned(configs) => Arc::new(Topic {
+                    configs,
+                    ..Topic::clone(topic)
+                }),
+            };
+            self.apply_topic(before.as_deref(), &with_defaults, same_configs, &mut change);
             self.topics.insert(*topic_id, topic.clone());
         }
         if self.topics.len() > image.topics.len() {
@@ -129,9 +145,9 @@ impl Assignment {
         &mut self,
         before: Option<&Topic>,
         topic: &Topic,
+        same_configs: bool,
         change: &mut AssignmentChange,
     ) {
-        let same_configs = before.is_some_and(|before| before.configs == topic.configs);
         let mut old = before
             .map(|before| before.partitions.as_slice())
             .unwrap_or_default()

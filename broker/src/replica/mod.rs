@@ -165,7 +165,7 @@ impl PartitionState {
         };
         PartitionState {
             isr: partition.isr.clone(),
-            min_insync_replicas: topic.min_insync_replicas(partition),
+            min_insync_replicas: partition.min_insync_replicas(&topic.configs),
             max_message_bytes: number(topic_config::MAX_MESSAGE_BYTES),
             log_append_time: topic_config::effective(
                 &topic.configs,

@@ -1,4 +1,4 @@
-//! Changes the configs of groups, and subscriptions to the metrics of Kafka clients.
+//! Changes the configs of brokers and groups, and subscriptions to the metrics of Kafka clients.
 //!
 //! Invariant: all stored values are valid.
 
@@ -6,8 +6,11 @@ use std::collections::BTreeMap;
 
 use chronik_proto::v1;
 use chronik_proto::v1::AdminError as E;
+use chronik_types::broker_config::{self, ALL_BROKERS};
 use chronik_types::client_metrics::{self, InvalidConfig};
+use chronik_types::cluster_image::ClusterImage;
 use chronik_types::group_config::{self, Ranges};
+use chronik_types::id::BrokerId;
 use chronik_types::resource_configs::{Configs, Resource, ResourceKind};
 use tonic::Status;
 
@@ -26,6 +29,24 @@ struct Rules {
     /// Largest size of all resources of the kind together. They are part of the cluster image.
     all_bytes_max: usize,
 }
+
+const BROKERS: Rules = Rules {
+    noun: "broker",
+    schema: Schema {
+        is_list: |name| {
+            broker_config::key(name)
+                .ok()
+                .is_none_or(|key| key.kind.is_list())
+        },
+        effective: broker_config::effective,
+        canonical: |name, value| {
+            broker_config::canonical(name, value)
+                .map_err(|why| Refused::new(E::InvalidRequest, why))
+        },
+    },
+    check_together: |_| Ok(()),
+    all_bytes_max: 1024 * 1024,
+};
 
 const CLIENT_METRICS: Rules = Rules {
     noun: "subscription",
@@ -68,6 +89,7 @@ pub async fn alter_resource_configs(
     let kind = chronik_proto::resource_kind(request.kind);
     let kind = kind.ok_or_else(|| Status::unimplemented("unknown kind of resource"))?;
     let rules = match kind {
+        ResourceKind::Broker => &BROKERS,
         ResourceKind::ClientMetrics => &CLIENT_METRICS,
         ResourceKind::Group if controller.config().wide_group_configs => &WIDE_GROUPS,
         ResourceKind::Group => &GROUPS,
@@ -82,8 +104,16 @@ pub async fn alter_resource_configs(
         })
     };
     let _no_other_change = controller.settings().await;
-    let (resources, name) = (controller.image().resource_configs.clone(), request.name);
-    let configs = match altered(rules, resources.of(kind), &name, &request.changes) {
+    let (image, name) = (controller.image(), request.name);
+    let resources = &image.resource_configs;
+    let configs = altered(rules, resources.of(kind), &name, &request.changes);
+    let checked = configs.and_then(|configs| match kind {
+        ResourceKind::Broker if !configs.is_empty() => {
+            check_broker(&image, &name).map(|()| configs)
+        }
+        _ => Ok(configs),
+    });
+    let configs = match checked {
         Ok(configs) => configs,
         Err(refused) => return refuse(refused),
     };
@@ -103,6 +133,20 @@ pub async fn alter_resource_configs(
     Ok(v1::AlterResourceConfigsResponse::default())
 }
 
+/// Checks that configs under this name would take effect.
+fn check_broker(image: &ClusterImage, name: &str) -> Result<(), Refused> {
+    let is_named = |id: &BrokerId| id.0.to_string() == name;
+    let why = if name != ALL_BROKERS && !image.brokers.keys().any(is_named) {
+        format!("there is no broker '{name}'")
+    } else if image.transaction_version() == 0 {
+        // They came with the same release as transactions.
+        "configs of brokers can be set once all brokers and gateways have been upgraded".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(Refused::new(E::InvalidRequest, why))
+}
+
 /// The configs of a resource after the changes.
 fn altered(
     rules: &Rules,
@@ -111,7 +155,7 @@ fn altered(
     changes: &[v1::ConfigChange],
 ) -> Result<Configs, Refused> {
     let (noun, bytes_max) = (rules.noun, rules.all_bytes_max);
-    if name.is_empty() {
+    if name.is_empty() && noun != BROKERS.noun {
         return Err(Refused::new(
             E::InvalidRequest,
             format!("the {noun} has no name"),

@@ -15,10 +15,11 @@ pub fn is_in(
     state: PartitionState,
 ) -> bool {
     let is_led = partition.leader.is_some_and(|leader| image.is_live(leader));
+    let min_isr = || partition.min_insync_replicas(&image.configs_of(topic, partition.leader));
     match state {
         PartitionState::UnderReplicated => partition.is_under_replicated(),
-        PartitionState::UnderMinIsr => partition.isr.len() < topic.min_insync_replicas(partition),
-        PartitionState::AtMinIsr => partition.isr.len() == topic.min_insync_replicas(partition),
+        PartitionState::UnderMinIsr => partition.isr.len() < min_isr(),
+        PartitionState::AtMinIsr => partition.isr.len() == min_isr(),
         PartitionState::Offline => !is_led || lacks_majority(image, partition),
         PartitionState::Reassigning => partition.reassignment.is_some(),
         PartitionState::NotPreferredLeader => {

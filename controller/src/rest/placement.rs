@@ -63,7 +63,8 @@ pub async fn list_partitions(
     let shown = page.items.into_iter();
     let shown = shown.map(|(topic, partition)| dto::PartitionOfTopic {
         topic: topic.name.to_string(),
-        min_insync_replicas: topic.min_insync_replicas(partition),
+        min_insync_replicas: partition
+            .min_insync_replicas(&image.configs_of(topic, partition.leader)),
         partition: partition.into(),
     });
     Ok(Json(dto::Partitions {

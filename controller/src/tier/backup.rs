@@ -8,9 +8,11 @@ use std::time::UNIX_EPOCH;
 use chronik_tier::layout::BACKUPS;
 use chronik_tier::manifest::{decode, encode};
 use chronik_tier::{Bucket, TierError};
+use chronik_types::broker_config::ALL_BROKERS;
 use chronik_types::cluster_image::ClusterSettings;
 use chronik_types::id::TopicId;
 use chronik_types::resource_configs::{Configs, Resource, ResourceKind};
+use chronik_types::topic_config::{self, RETENTION_BYTES, RETENTION_MS};
 use serde::{Deserialize, Serialize};
 
 use super::groups::{self, Offsets};
@@ -37,6 +39,25 @@ pub struct SavedTopic {
     pub partition_count: i32,
     pub replication_factor: i32,
     pub configs: Configs,
+}
+
+impl Backup {
+    /// The topic with the retention that it had by default. Another cluster's default might delete its records.
+    pub fn with_retention(&self, topic: &SavedTopic) -> SavedTopic {
+        let mut topic = topic.clone();
+        let is_default =
+            |one: &&Resource| one.kind == ResourceKind::Broker && one.name == ALL_BROKERS;
+        let defaults = self.resources.iter().find(is_default);
+        for key in [RETENTION_MS, RETENTION_BYTES]
+            .into_iter()
+            .filter_map(topic_config::key)
+        {
+            let set = defaults.and_then(|defaults| defaults.configs.get(key.broker_name?));
+            let default = set.map_or(key.default, String::as_str).to_owned();
+            topic.configs.entry(key.name.to_owned()).or_insert(default);
+        }
+        topic
+    }
 }
 
 /// Writes a backup whenever something in it has changed. Never returns.

@@ -105,10 +105,10 @@ async fn mount(
     let is_original = |topic: &SavedTopic| {
         topic.topic_id == topic_id && !TierConfig::new(&topic.configs).is_read_only()
     };
-    let saved = backups
-        .into_iter()
-        .flat_map(|backup| backup.topics)
-        .find(is_original);
+    let saved = backups.iter().find_map(|backup| {
+        let topic = backup.topics.iter().find(|topic| is_original(topic))?;
+        Some(backup.with_retention(topic))
+    });
     let partition_count = saved.as_ref().map_or(0, |saved| saved.partition_count);
     let configs = |pairs: &[(&str, &str)]| {
         pairs

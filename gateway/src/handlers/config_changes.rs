@@ -1,5 +1,5 @@
-//! Changes of configs, for both APIs that make them. Clients can change the configs of topics and groups, and
-//! subscriptions to client metrics.
+//! Changes of configs, for both APIs that make them. Clients can change the configs of topics, brokers and
+//! groups, and subscriptions to client metrics.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -7,7 +7,7 @@ use chronik_proto::v1;
 use chronik_proto::v1::config_change::Operation;
 use chronik_types::group_config::{self, Ranges};
 use chronik_types::resource_configs::ResourceKind;
-use chronik_types::{client_metrics, topic_config};
+use chronik_types::{broker_config, client_metrics, topic_config};
 
 use super::describe_configs::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
 use super::topic_results::{Outcome, by_name, call_outcome, named_twice, outcome, split_repeated};
@@ -124,6 +124,7 @@ async fn alter_other(
     };
     if outcome.0 == ErrorCode::None && !validate_only {
         let canonical = |name: &str, value: &str| match kind {
+            ResourceKind::Broker => broker_config::canonical(name, value).ok(),
             ResourceKind::ClientMetrics => client_metrics::canonical(name, value).ok(),
             ResourceKind::Group => group_config::canonical(name, value, Ranges::Wide).ok(),
             ResourceKind::DeletedTopic => None,
@@ -181,11 +182,6 @@ fn changes(resource: &Resource) -> Result<Changes, Outcome> {
         }
         changes.push(change(config)?);
     }
-    // Tools delete configs that they may have set, such as the throttle of a move.
-    let set = changes
-        .iter()
-        .find(|change| change.operation() != Operation::Delete)
-        .map(|change| change.name.clone());
     if resource.resets_others {
         changes.push(v1::ConfigChange {
             operation: Operation::ResetOthers.into(),
@@ -194,30 +190,20 @@ fn changes(resource: &Resource) -> Result<Changes, Outcome> {
     }
     let (resource_type, name) = &resource.identity;
     let name = name.to_string();
+    // kafka-reassign-partitions deletes its throttles from all brokers. That works with old controllers, too.
+    let is_never_set = |change: &v1::ConfigChange| {
+        change.operation() == Operation::Delete && broker_config::key(&change.name).is_err()
+    };
     match *resource_type {
-        TOPIC => return Ok(Changes::OfTopic(v1::TopicConfigChanges { name, changes })),
-        CLIENT_METRICS => return Ok(Changes::OfOther(ResourceKind::ClientMetrics, changes)),
-        GROUP => return Ok(Changes::OfOther(ResourceKind::Group, changes)),
-        BROKER => {}
-        other => return Err(refused(format!("resource type {other} has no configs"))),
-    }
-    match set {
-        None => Ok(Changes::None),
-        Some(name) if THROTTLES.contains(&name.as_str()) => {
-            Err(refused(format!("{name}: {}", topic_config::THROTTLE)))
-        }
-        Some(_) => Err(refused(
-            "configs of brokers are set in their configuration files".to_owned(),
-        )),
+        TOPIC if name.is_empty() => Err(refused("the topic has no name".to_owned())),
+        TOPIC => Ok(Changes::OfTopic(v1::TopicConfigChanges { name, changes })),
+        CLIENT_METRICS => Ok(Changes::OfOther(ResourceKind::ClientMetrics, changes)),
+        GROUP => Ok(Changes::OfOther(ResourceKind::Group, changes)),
+        BROKER if changes.iter().all(is_never_set) => Ok(Changes::None),
+        BROKER => Ok(Changes::OfOther(ResourceKind::Broker, changes)),
+        other => Err(refused(format!("resource type {other} has no configs"))),
     }
 }
-
-/// Broker configs with which Kafka's kafka-reassign-partitions throttles moves.
-const THROTTLES: [&str; 3] = [
-    "leader.replication.throttled.rate",
-    "follower.replication.throttled.rate",
-    "replica.alter.log.dirs.io.max.bytes.per.second",
-];
 
 fn change(config: &Config) -> Result<v1::ConfigChange, Outcome> {
     let operation = match config.operation {

@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 
 use chronik_proto::v1;
-use chronik_types::topic_config::{TOPIC_CONFIGS, described};
+use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::id::TopicId;
 
-use super::describe_configs::{DEFAULT_SOURCE, TOPIC_SOURCE};
+use super::describe_configs::configs_of_topic;
 use super::describe_quorum;
 use super::topic_results::{
     Outcome, call_outcome, named_twice, outcome, split_repeated, timeout_ms, unanswered,
@@ -64,6 +65,7 @@ pub async fn handle(context: Context, request: m::CreateTopicsRequest) -> m::Cre
             .wait_for_image(|s| made.iter().all(|name| is_led(s, name)))
             .await;
     }
+    let image = &context.services.cache.load().image;
     let failure = answer.as_ref().err().map(call_outcome);
     let mut created: HashMap<String, v1::CreatedTopic> = answer
         .into_iter()
@@ -76,7 +78,7 @@ pub async fn handle(context: Context, request: m::CreateTopicsRequest) -> m::Cre
         .map(
             |name| match (refused.remove(&name), created.remove(&*name)) {
                 (Some(refusal), _) => failed(name, refusal),
-                (None, Some(topic)) => result(name, topic, context.version),
+                (None, Some(topic)) => result(image, name, topic, context.version),
                 (None, None) => failed(name, failure.clone().unwrap_or_else(unanswered)),
             },
         )
@@ -136,7 +138,12 @@ fn failed(name: StrBytes, (code, message): Outcome) -> CreatableTopicResult {
     })
 }
 
-fn result(name: StrBytes, topic: v1::CreatedTopic, version: i16) -> CreatableTopicResult {
+fn result(
+    image: &ClusterImage,
+    name: StrBytes,
+    topic: v1::CreatedTopic,
+    version: i16,
+) -> CreatableTopicResult {
     let (code, message) = outcome(topic.error(), &topic.error_message);
     if code.is_error() {
         return failed(name, (code, message));
@@ -150,18 +157,21 @@ fn result(name: StrBytes, topic: v1::CreatedTopic, version: i16) -> CreatableTop
         replication_factor: i16::try_from(topic.replication_factor).unwrap_or(i16::MAX),
     });
     if version >= CONFIGS_FROM {
-        let own = topic.configs.into_iter().collect();
-        let config = |key: &chronik_types::topic_config::ConfigKey| {
-            message!(CreatableTopicConfigs {
-                name: key.name.into(),
-                value: Some(described(&own, key).into()),
-                config_source: match own.contains_key(key.name) {
-                    true => TOPIC_SOURCE,
-                    false => DEFAULT_SOURCE,
-                },
-            })
+        // With `validate_only`, the image does not have it.
+        let created = Topic {
+            topic_id: TopicId(topic_id),
+            name: topic.name.into(),
+            configs: topic.configs.into_iter().collect(),
+            partitions: Vec::new(),
         };
-        result.configs = Some(TOPIC_CONFIGS.iter().map(config).collect());
+        let configs = configs_of_topic(image, &created).into_iter().map(|config| {
+            message!(CreatableTopicConfigs {
+                name: config.name.into(),
+                value: config.value.map(StrBytes::from),
+                config_source: config.source,
+            })
+        });
+        result.configs = Some(configs.collect());
     }
     result
 }

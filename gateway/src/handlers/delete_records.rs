@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use chronik_proto::v1;
 use chronik_proto::v1::PartitionError;
-use chronik_types::cluster_image::{Partition, Topic};
+use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
 use chronik_types::topic_config;
 use futures::FutureExt;
 
@@ -58,7 +58,7 @@ pub async fn handle(
         let mut asked = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
             let found = resolve::topic(&snapshot, &key)
-                .and_then(|topic| deletable(topic, partition.partition_index));
+                .and_then(|topic| deletable(&snapshot.image, topic, partition.partition_index));
             let group = found.and_then(|found| {
                 let raft_group_id = found.raft_group_id.0;
                 if !seen.insert(raft_group_id) {
@@ -111,12 +111,17 @@ pub async fn handle(
 
 /// The partition, if its records may be deleted. As in Apache Kafka, that excludes internal
 /// topics and topics that are only compacted.
-fn deletable(topic: &Topic, index: i32) -> Result<&Partition, ErrorCode> {
+fn deletable<'a>(
+    image: &ClusterImage,
+    topic: &'a Topic,
+    index: i32,
+) -> Result<&'a Partition, ErrorCode> {
     let partition = resolve::partition(topic, index)?;
     if topic.is_internal() {
         return Err(ErrorCode::InvalidTopic);
     }
-    let has = |policy| topic_config::has_cleanup(&topic.configs, policy);
+    let configs = image.configs_of(topic, partition.leader);
+    let has = |policy| topic_config::has_cleanup(&configs, policy);
     if has("compact") && !has("delete") {
         return Err(ErrorCode::PolicyViolation);
     }

@@ -1,12 +1,13 @@
-//! DescribeConfigs, versions 1 to 4. Topics, groups and subscriptions to client metrics have configs of their own.
-//! Brokers are described as they are configured, and clients cannot change them.
+//! DescribeConfigs, versions 1 to 4: the configs of topics, brokers, groups and subscriptions to client metrics.
 //!
-//! Invariant: every described config has the value that is in force.
+//! Invariant: every described config has the value that is in force. A default that is set for one broker shows in the
+//! description of that broker, not in those of its topics.
 
 mod broker;
 mod client_metrics;
 mod group;
 
+use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::topic_config::{ConfigKey, ConfigKind, TOPIC_CONFIGS, described};
 use chronik_types::topic_name;
 use futures::future::join_all;
@@ -28,9 +29,11 @@ pub const BROKER_LOGGER: i8 = 8;
 pub const CLIENT_METRICS: i8 = 16;
 pub const GROUP: i8 = 32;
 /// Where a value comes from.
-pub const TOPIC_SOURCE: i8 = 1;
+const TOPIC_SOURCE: i8 = 1;
+const BROKER_SOURCE: i8 = 2;
+const ALL_BROKERS_SOURCE: i8 = 3;
 const STATIC_BROKER_SOURCE: i8 = 4;
-pub const DEFAULT_SOURCE: i8 = 5;
+const DEFAULT_SOURCE: i8 = 5;
 
 /// Types of values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +68,7 @@ pub async fn handle(
     let snapshot = context.services.cache.load();
     let show = Show {
         synonyms: request.include_synonyms,
-        documentation: request.include_documentation && context.version >= 3,
+        documentation: request.include_documentation,
         types: context.version >= 3,
     };
     let resources = request.resources.into_iter();
@@ -111,12 +114,12 @@ async fn describe(
 }
 
 /// A config with everything that a client can request about it.
-struct Config {
-    name: &'static str,
+pub(super) struct Config {
+    pub name: &'static str,
     /// `None` if it is not set and has no default.
-    value: Option<String>,
+    pub value: Option<String>,
     value_type: Type,
-    source: i8,
+    pub source: i8,
     /// True if clients cannot set it.
     read_only: bool,
     documentation: String,
@@ -147,9 +150,7 @@ impl Show {
         });
         if self.types {
             result.config_type = config.value_type as i8;
-        }
-        if self.documentation {
-            result.documentation = Some(config.documentation.into());
+            result.documentation = self.documentation.then(|| config.documentation.into());
         }
         if self.synonyms {
             let synonym = |(name, value, source): (String, String, i8)| {
@@ -171,23 +172,36 @@ fn topic_configs(snapshot: &Snapshot, name: &str) -> Configs {
         let why = "this topic does not exist".to_owned();
         (ErrorCode::UnknownTopicOrPartition, why)
     })?;
+    Ok(configs_of_topic(&snapshot.image, topic))
+}
+
+pub(super) fn configs_of_topic(image: &ClusterImage, topic: &Topic) -> Vec<Config> {
+    let in_force = image.configs_of(topic, None);
     let config = |key: &ConfigKey| {
-        let value = described(&topic.configs, key);
-        let is_own = topic.configs.contains_key(key.name);
-        let own = is_own.then(|| (key.name.to_owned(), value.clone(), TOPIC_SOURCE));
-        let default = key.broker_name.map(|name| {
-            let default = key.default.to_owned();
-            (name.to_owned(), default, DEFAULT_SOURCE)
-        });
+        let value = described(&in_force, key);
+        let source = if topic.configs.contains_key(key.name) {
+            TOPIC_SOURCE
+        } else if in_force.contains_key(key.name) {
+            ALL_BROKERS_SOURCE
+        } else {
+            DEFAULT_SOURCE
+        };
+        let own = (source == TOPIC_SOURCE).then(|| (key.name.to_owned(), value.clone(), source));
+        let defaults = key
+            .broker_name
+            .map(|name| broker::synonyms(image, None, name, key));
         Config {
             name: key.name,
             value: Some(value),
             value_type: key.kind.into(),
-            source: if is_own { TOPIC_SOURCE } else { DEFAULT_SOURCE },
+            source,
             read_only: false,
             documentation: key.documentation.to_owned(),
-            synonyms: own.into_iter().chain(default).collect(),
+            synonyms: own
+                .into_iter()
+                .chain(defaults.into_iter().flatten())
+                .collect(),
         }
     };
-    Ok(TOPIC_CONFIGS.iter().map(config).collect())
+    TOPIC_CONFIGS.iter().map(config).collect()
 }

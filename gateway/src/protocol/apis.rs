@@ -59,7 +59,7 @@ macro_rules! kafka_apis {
             DeleteAcls (31, 1..=3, flexible 2) delete_acls [] "Answers SECURITY_DISABLED: there are no ACLs yet.";
             DescribeConfigs (32, 1..=4, flexible 4) describe_configs []
                 "Brokers show only the configs that have a meaning here.";
-            AlterConfigs (33, 0..=2, flexible 2) alter_configs [] "Topics, groups and client metrics.";
+            AlterConfigs (33, 0..=2, flexible 2) alter_configs [] "Like IncrementalAlterConfigs.";
             DescribeLogDirs (35, 1..=5, flexible 2) describe_log_dirs [DescribeLogDirsResponse since 3]
                 "A broker has one folder.";
             SaslAuthenticate (36, 0..=2, flexible 2) sasl_authenticate [SaslAuthenticateResponse]
@@ -69,7 +69,7 @@ macro_rules! kafka_apis {
             ElectLeaders (43, 0..=2, flexible 2) elect_leaders [ElectLeadersResponse since 1]
                 "Preferred leaders only. Unclean elections are refused: without a majority there is no leader.";
             IncrementalAlterConfigs (44, 0..=1, flexible 1) incremental_alter_configs []
-                "Topics, groups and client metrics. Brokers are configured by their files. The throttles of \
+                "Of the broker configs, the defaults of topic configs can be changed. The throttles of \
                 kafka-reassign-partitions are refused, with a hint to `chronik cluster set`.";
             AlterPartitionReassignments (45, 0..=1, flexible 0) alter_partition_reassignments
                 [AlterPartitionReassignmentsResponse] "";

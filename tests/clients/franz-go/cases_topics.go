@@ -221,6 +221,14 @@ func (s *session) alterConfigCases(int16) {
 		try("config without a value", set(config(retentionMS, nil)))
 		try("one good, one bad", set(valid, config("cleanup.policy", "shred")))
 		try("broker that is no number", set(valid).and(resource(brokerKind, "one")))
+		for _, one := range [][3]string{
+			{"broker", "log.retention.ms", "7200000"},
+			{"broker config that is no number", "log.retention.ms", "long"},
+			{"static broker config", "node.id", "7"},
+		} {
+			broker := resource(brokerKind, "").and(with{"Configs": config(one[1], one[2])})
+			s.try(one[0], key, with{"Resources": broker, "ValidateOnly": true})
+		}
 		try("group", resource(groupKind, s.own("group")).and(
 			with{"Configs": config("consumer.session.timeout.ms", "50000")}))
 		try("unknown config of a group", set(valid).and(resource(groupKind, s.own("group"))))

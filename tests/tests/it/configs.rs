@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use chronik_tests::cluster::Cluster;
 use chronik_tests::kafka_tools::{CONFIGS, KafkaTools, TOPICS};
-use chronik_tests::tools::{kcat, python, run_ok};
+use chronik_tests::tools::{kcat, python, run, run_ok};
+use chronik_tests::wait::{holds, wait_for};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -64,6 +65,7 @@ fn configs_and_new_topics_are_shown_at_once() {
     let mut cluster = Cluster::start("configs");
     a_topic_is_shown_with_its_leaders_on_first_use(&cluster);
     kafkas_tools_set_and_read_every_config(&cluster);
+    a_default_applies_to_topics_without_a_value_of_their_own(&cluster);
     cluster.assert_sound();
     cluster.stop();
 }
@@ -169,6 +171,42 @@ fn kafkas_tools_set_and_read_every_config(cluster: &Cluster) {
         let output = tools.ok(CONFIGS, &[&one[..], &["--all"]].concat());
         assert!(described(&output).len() >= 3, "{output}");
     }
+}
+
+fn a_default_applies_to_topics_without_a_value_of_their_own(cluster: &Cluster) {
+    let (bootstrap, tools) = (cluster.bootstrap(), KafkaTools::start(cluster));
+    let words = |line: &'static str| line.split(' ').collect::<Vec<_>>();
+    tools.ok(
+        TOPICS,
+        &words("--create --topic own --config max.message.bytes=9000"),
+    );
+    let alter = |change| {
+        let brokers = words("--entity-type brokers --entity-default --alter");
+        tools.run(CONFIGS, &[brokers, words(change)].concat())
+    };
+    let expect = |topic: &str, is_accepted: bool| {
+        wait_for("the limit to apply", DEADLINE, || {
+            let mut produce = kcat(&["-P", "-b", &bootstrap, "-t", topic]);
+            let told = run(&mut produce, &"x".repeat(5_000), DEADLINE).stderr;
+            let is_refused = told.contains("Message size too large");
+            holds(
+                if is_accepted {
+                    told.is_empty()
+                } else {
+                    is_refused
+                },
+                told,
+            )
+        });
+    };
+    alter("--add-config message.max.bytes=1000").output_of_success("kafka-configs");
+    expect("inherits", false);
+    expect("own", true);
+    alter("--delete-config message.max.bytes").output_of_success("kafka-configs");
+    expect("inherits", true);
+    let refused = alter("--add-config log.dirs=/data");
+    let told = refused.stdout + &refused.stderr;
+    assert!(told.contains("configuration files"), "{told}");
 }
 
 fn a_topic_is_shown_with_its_leaders_on_first_use(cluster: &Cluster) {

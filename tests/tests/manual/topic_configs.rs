@@ -1,5 +1,6 @@
 //! `docs/topic-configs.md`: each config that a topic may have.
 
+use chronik_types::broker_config;
 use chronik_types::topic_config::{ConfigKey, ConfigKind, TOPIC_CONFIGS};
 
 use super::{check_generated, item, sentence};
@@ -16,6 +17,19 @@ chronik topic alter-config orders --set min.insync.replicas=2 --delete retention
 ```
 
 `kafka-configs` sets them, too. [How long records stay](retention.md) explains retention and compaction.
+
+## Defaults
+
+A topic without a value of its own takes that of the broker config in brackets. Change it while the cluster runs:
+
+```
+kafka-configs --bootstrap-server localhost:9092 --alter --entity-type brokers --entity-default \\
+  --add-config log.retention.ms=86400000
+```
+
+With `--entity-name ID` instead of `--entity-default`, the value is for one broker, and applies to the partitions that
+it leads. Only `log.cleanup.policy` and the configs of segments and compaction also apply to its other replicas.
+Internal topics take no defaults, and a default never makes a topic in [the tier](tier.md) compacted.
 ";
 
 const WITHOUT_EFFECT: &str = "
@@ -35,6 +49,10 @@ fn describe(config: &ConfigKey) -> String {
         _ => String::new(),
     };
     let meaning = config.documentation.trim_start_matches("No effect: ");
+    let default = match config.broker_name {
+        Some(name) => format!("{default}, `{name}`"),
+        None => default,
+    };
     item(&format!(
         "**{}** ({default}): {}{values}",
         config.name,
@@ -51,6 +69,9 @@ fn topic_configs_are_listed() {
         listed.map(describe).collect::<String>()
     };
     let (with, without) = (list(true), list(false));
-    let text = format!("{INTRODUCTION}\n## With effect\n\n{with}{WITHOUT_EFFECT}{without}");
+    let others = broker_config::WITHOUT_EFFECT.iter();
+    let others: Vec<_> = others.map(|config| format!("`{}`", config.name)).collect();
+    let others = item(&format!("These configs of brokers: {}.", others.join(", ")));
+    let text = format!("{INTRODUCTION}\n## With effect\n\n{with}{WITHOUT_EFFECT}{without}{others}");
     check_generated("topic-configs.md", &text);
 }

@@ -9,14 +9,19 @@ use std::time::Duration;
 use chronik_client::rpc;
 use chronik_proto::settings::{SettingOf, settings};
 use chronik_proto::v1;
-use chronik_types::cluster_image::Broker;
+use chronik_types::broker_config::{self, ALL_BROKERS};
+use chronik_types::cluster_image::{Broker, ClusterImage};
 use chronik_types::id::{BrokerId, ControllerId};
-use chronik_types::topic_config::{ConfigKey, TOPIC_CONFIGS};
+use chronik_types::resource_configs::ResourceKind;
+use chronik_types::topic_config::ConfigKey;
 use futures::future::join_all;
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::{Config, Configs, DEFAULT_SOURCE, STATIC_BROKER_SOURCE, Type, invalid};
+use super::{
+    ALL_BROKERS_SOURCE, BROKER_SOURCE, Config, Configs, DEFAULT_SOURCE, STATIC_BROKER_SOURCE, Type,
+    invalid,
+};
 use crate::config::Config as GatewayConfig;
 use crate::metadata_cache::Snapshot;
 use crate::services::{COORDINATOR_SEGMENT_BYTES, Services, TRANSACTIONS_MIN_ISR};
@@ -24,7 +29,7 @@ use crate::services::{COORDINATOR_SEGMENT_BYTES, Services, TRANSACTIONS_MIN_ISR}
 /// Settings of a service that does not answer within this time are left out.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Name, type and documentation of the configs, ordered by name. The defaults of topic configs are added to them.
+/// Name, type and documentation of the configs, ordered by name. Those that clients can change are added to them.
 const KNOWN: &[(&str, Type, &str)] = &[
     (
         "advertised.listeners",
@@ -288,10 +293,13 @@ const FIXED: &[(&str, &str)] = &[
     ),
 ];
 
-/// Configs of one broker. The empty name stands for defaults that clients have set for all brokers; there are none.
+/// Configs of one broker, or those that clients have set for all brokers.
 pub async fn configs(services: &Services, snapshot: &Snapshot, name: &str) -> Configs {
-    if name.is_empty() {
-        return Ok(Vec::new());
+    if name == ALL_BROKERS {
+        let all = changeable(&snapshot.image, None);
+        return Ok(all
+            .filter(|config| config.source == ALL_BROKERS_SOURCE)
+            .collect());
     }
     let broker_id = name
         .parse()
@@ -313,7 +321,7 @@ pub async fn configs(services: &Services, snapshot: &Snapshot, name: &str) -> Co
     values.take(of_coordinator_topics(services, &values));
     let own = KNOWN.iter().filter_map(|known| values.config(known));
     let mut configs: Vec<Config> = own
-        .chain(TOPIC_CONFIGS.iter().filter_map(default_of_topics))
+        .chain(changeable(&snapshot.image, Some(broker.broker_id)))
         .collect();
     configs.sort_unstable_by_key(|config| config.name);
     Ok(configs)
@@ -427,18 +435,41 @@ fn of_coordinator_topics(services: &Services, known: &Values) -> Vec<v1::Setting
     settings
 }
 
-/// The default of a topic config, under its name among the broker configs.
-fn default_of_topics(key: &ConfigKey) -> Option<Config> {
-    let name = key.broker_name?;
-    Some(Config {
-        name,
-        value: Some(key.default.to_owned()),
-        value_type: key.kind.into(),
-        source: DEFAULT_SOURCE,
-        read_only: true,
-        documentation: format!("Default of {} of topics. {}", key.name, key.documentation),
-        synonyms: vec![(name.to_owned(), key.default.to_owned(), DEFAULT_SOURCE)],
+/// The configs that clients can change.
+fn changeable(image: &ClusterImage, broker: Option<BrokerId>) -> impl Iterator<Item = Config> {
+    broker_config::keys().map(move |(name, key)| {
+        let synonyms = synonyms(image, broker, name, key);
+        let (_, value, source) = synonyms[0].clone();
+        Config {
+            name,
+            value: Some(value),
+            value_type: key.kind.into(),
+            source,
+            read_only: false,
+            documentation: match key.has_effect {
+                true => format!("Default of {} of topics. {}", key.name, key.documentation),
+                false => key.documentation.to_owned(),
+            },
+            synonyms,
+        }
     })
+}
+
+/// The values of a config that clients can change: the broker's, the one for all brokers, and the built-in default.
+pub(super) fn synonyms(
+    image: &ClusterImage,
+    broker: Option<BrokerId>,
+    name: &str,
+    key: &ConfigKey,
+) -> Vec<(String, String, i8)> {
+    let set = |resource: &str, source| {
+        let configs = image.resource_configs.get(ResourceKind::Broker, resource);
+        Some((name.to_owned(), configs.get(name)?.clone(), source))
+    };
+    let own = broker.and_then(|broker| set(&broker.0.to_string(), BROKER_SOURCE));
+    let default = (name.to_owned(), key.default.to_owned(), DEFAULT_SOURCE);
+    let values = [own, set(ALL_BROKERS, ALL_BROKERS_SOURCE), Some(default)];
+    values.into_iter().flatten().collect()
 }
 
 /// The settings of the leading controller or, if it does not answer, of another one.

@@ -154,9 +154,10 @@ impl<'a> Retrieval<'a> {
         place: (usize, usize),
     ) -> Result<Wanted, ErrorCode> {
         let found = resolve::partition(topic, partition.index)?;
-        let compression = topic_config::compression(&topic.configs);
+        let compression =
+            || topic_config::compression(&self.snapshot.image.configs_of(topic, found.leader));
         if !self.reading.takes_zstd
-            && compression.is_some_and(|to| to.compression == Compression::Zstd)
+            && compression().is_some_and(|to| to.compression == Compression::Zstd)
         {
             return Err(ErrorCode::UnsupportedCompressionType);
         }

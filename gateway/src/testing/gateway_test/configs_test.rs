@@ -140,7 +140,7 @@ async fn the_older_form_replaces_all_configs_in_every_version() {
         request.resources = vec![
             resource(TOPIC, "t", &[("segment.ms", Some("7"))]),
             resource(BROKER, "1", &[]),
-            resource(BROKER, "2", &[("log.retention.ms", Some("7"))]),
+            resource(BROKER, "2", &[("log.dirs", Some("/data"))]),
             resource(GROUP, "g", &[("consumer.session.timeout.ms", None)]),
         ];
         let response = client.call(&request, version).await;
@@ -227,6 +227,29 @@ async fn an_unreachable_broker_is_described_by_the_other_services() {
     for name in ["9", "one"] {
         let unknown = describe(&mut client, BROKER, name, None).await;
         assert_eq!(unknown.error_code, ErrorCode::InvalidRequest.code());
+    }
+}
+
+#[tokio::test]
+async fn defaults_of_topics_are_set_for_one_broker_or_for_all() {
+    let cluster = Cluster::start(2).await;
+    let mut client = cluster.client(0).await;
+    let name = "log.retention.ms";
+    let changes = vec![
+        alter(BROKER, "", SET, name, Some("1")),
+        alter(BROKER, "2", SET, name, Some("2")),
+    ];
+    let outcomes = alter_all(&mut client, changes, 1).await;
+    assert!(outcomes.iter().all(|(code, _)| *code == 0), "{outcomes:?}");
+    for (kind, resource, name, expected) in [
+        (BROKER, "", name, (Some("1"), 3)),
+        (BROKER, "1", name, (Some("1"), 3)),
+        (BROKER, "2", name, (Some("2"), 2)),
+        (TOPIC, "t", "retention.ms", (Some("1"), 3)),
+    ] {
+        let described = describe(&mut client, kind, resource, None).await;
+        let config = config(&described, name);
+        assert_eq!((config.value.as_deref(), config.config_source), expected);
     }
 }
 

@@ -160,6 +160,7 @@ impl v1::admin_server::Admin for ControllerService {
             .get(kind, &name)
             .clone();
         let canonical = |name: &str, value: &str| match kind {
+            ResourceKind::Broker => chronik_types::broker_config::canonical(name, value),
             ResourceKind::Group => {
                 group_config::canonical(name, value, group_config::Ranges::Kafka)
             }
@@ -175,7 +176,10 @@ impl v1::admin_server::Admin for ControllerService {
                     Ok(value) => drop(configs.insert(change.name, value)),
                     Err(error_message) => {
                         return Ok(Response::new(v1::AlterResourceConfigsResponse {
-                            error: v1::AdminError::InvalidConfig.into(),
+                            error: match kind {
+                                ResourceKind::Broker => v1::AdminError::InvalidRequest.into(),
+                                _ => v1::AdminError::InvalidConfig.into(),
+                            },
                             error_message,
                         }));
                     }

@@ -1,0 +1,180 @@
+//! Broker configs that Kafka's tools can change while the cluster runs (KIP-226): the defaults of topic configs, and
+//! a few that have no effect here. They are set for one broker or for all.
+//!
+//! Invariant: a topic's own value comes first, then the broker's, then the one for all brokers.
+
+use std::borrow::Cow;
+
+use crate::cluster_image::{ClusterImage, Topic};
+use crate::id::BrokerId;
+use crate::resource_configs::{Configs, ResourceKind};
+use crate::topic_config::tier::TierConfig;
+use crate::topic_config::{self, CLEANUP_POLICY, ConfigKey, ConfigKind, TOPIC_CONFIGS};
+
+/// The name under which configs are set for all brokers. Those of one broker are under its id.
+pub const ALL_BROKERS: &str = "";
+
+const fn threads(name: &'static str, default: &'static str) -> ConfigKey {
+    ConfigKey {
+        name,
+        broker_name: Some(name),
+        default,
+        kind: ConfigKind::Int {
+            min: 1,
+            max: i32::MAX as i64,
+        },
+        has_effect: false,
+        documentation: "No effect: there is no such thread pool",
+    }
+}
+
+/// Broker configs that are no default of a topic config, sorted by name.
+pub const WITHOUT_EFFECT: &[ConfigKey] = &[
+    threads("background.threads", "10"),
+    threads("log.cleaner.threads", "1"),
+    threads("num.io.threads", "8"),
+    threads("num.network.threads", "3"),
+    threads("num.recovery.threads.per.data.dir", "2"),
+    threads("num.replica.fetchers", "1"),
+    ConfigKey {
+        kind: ConfigKind::Long {
+            min: i64::MIN,
+            max: i64::MAX,
+        },
+        documentation: "No effect: there is no Kerberos login",
+        ..threads("sasl.kerberos.min.time.before.relogin", "60000")
+    },
+];
+
+/// Kafka's kafka-reassign-partitions throttles moves with these.
+const THROTTLES: [&str; 3] = [
+    "leader.replication.throttled.rate",
+    "follower.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+];
+
+/// All configs that can be changed, by their names among the broker configs.
+pub fn keys() -> impl Iterator<Item = (&'static str, &'static ConfigKey)> {
+    let all = TOPIC_CONFIGS.iter().chain(WITHOUT_EFFECT);
+    all.filter_map(|key| Some((key.broker_name?, key)))
+}
+
+/// The config with this name, or why it cannot be changed.
+pub fn key(name: &str) -> Result<&'static ConfigKey, String> {
+    match keys().find(|(known, _)| *known == name) {
+        Some((_, key)) => Ok(key),
+        None if THROTTLES.contains(&name) => Err(format!("{name}: {}", topic_config::THROTTLE)),
+        None => Err(format!(
+            "'{name}' cannot be changed while the cluster runs: settings are in the services' configuration files"
+        )),
+    }
+}
+
+/// Checks a value, and returns it in the form that is stored.
+pub fn canonical(name: &str, value: &str) -> Result<String, String> {
+    topic_config::parse(key(name)?.kind, value.trim())
+        .map_err(|expected| format!("invalid value '{value}' for '{name}': expected {expected}"))
+}
+
+/// The value in `configs`, or the built-in default. Empty for an unknown config.
+pub fn effective<'a>(configs: &'a Configs, name: &str) -> &'a str {
+    match configs.get(name) {
+        Some(value) => value,
+        None => key(name).map_or("", |key| key.default),
+    }
+}
+
+impl ClusterImage {
+    /// A topic's configs with the defaults that are set for a broker, or only with those for all brokers. Internal
+    /// topics take no defaults.
+    pub fn configs_of<'a>(&self, topic: &'a Topic, broker: Option<BrokerId>) -> Cow<'a, Configs> {
+        let set = self.resource_configs.of(ResourceKind::Broker);
+        let mut configs = Cow::Borrowed(&topic.configs);
+        if set.is_empty() || topic.is_internal() {
+            return configs;
+        }
+        let of_broker = broker.and_then(|broker| set.get(&broker.0.to_string()));
+        let layers = [of_broker, set.get(ALL_BROKERS)];
+        for key in TOPIC_CONFIGS {
+            let mut layers = layers.iter().flatten();
+            let default = layers.find_map(|layer| layer.get(key.broker_name?));
+            if let Some(default) = default.filter(|_| !topic.configs.contains_key(key.name)) {
+                let default = inherited(topic, key, default);
+                configs.to_mut().insert(key.name.to_owned(), default);
+            }
+        }
+        configs
+    }
+}
+
+/// A topic in the tier is never compacted. If that is all that the default asks for, it keeps every record.
+fn inherited(topic: &Topic, key: &ConfigKey, default: &str) -> String {
+    if key.name != CLEANUP_POLICY || !TierConfig::new(&topic.configs).is_enabled {
+        return default.to_owned();
+    }
+    let others = default.split(',').filter(|word| *word != "compact");
+    others.collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::TopicId;
+    use crate::resource_configs::Resource;
+    use crate::topic_name::CONSUMER_OFFSETS;
+
+    fn configs(text: &str) -> Configs {
+        let pairs = text
+            .split_whitespace()
+            .filter_map(|one| one.split_once('='));
+        pairs
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect()
+    }
+
+    #[test]
+    fn a_topic_takes_the_nearest_default() {
+        let mut image = ClusterImage::default();
+        for (name, text) in [
+            (ALL_BROKERS, "log.retention.ms=1 log.cleanup.policy=compact"),
+            ("2", "log.retention.ms=2 num.io.threads=4"),
+        ] {
+            image.resource_configs.set(Resource {
+                kind: ResourceKind::Broker,
+                name: name.to_owned(),
+                configs: configs(text),
+            });
+        }
+        let tier = "remote.storage.enable=true";
+        for (name, own, broker, inherited) in [
+            ("t", "", None, "retention.ms=1 cleanup.policy=compact"),
+            ("t", "", Some(1), "retention.ms=1 cleanup.policy=compact"),
+            ("t", "", Some(2), "retention.ms=2 cleanup.policy=compact"),
+            ("t", "retention.ms=3", Some(2), "cleanup.policy=compact"),
+            ("t", tier, None, "retention.ms=1 cleanup.policy="),
+            (CONSUMER_OFFSETS, "", Some(2), ""),
+        ] {
+            let topic = Topic {
+                topic_id: TopicId::default(),
+                name: name.into(),
+                configs: configs(own),
+                partitions: Vec::new(),
+            };
+            let found = image.configs_of(&topic, broker.map(BrokerId));
+            assert_eq!(*found, configs(&format!("{own} {inherited}")), "{own}");
+        }
+    }
+
+    #[test]
+    fn values_are_checked_like_those_of_topics() {
+        assert_eq!(canonical("log.retention.ms", " 07"), Ok("7".to_owned()));
+        for (name, value, hint) in [
+            ("log.retention.ms", "-2", "at least -1"),
+            ("retention.ms", "1", "configuration files"),
+            ("log.dirs", "/data", "configuration files"),
+            (THROTTLES[0], "1", "chronik cluster set"),
+        ] {
+            assert!(canonical(name, value).unwrap_err().contains(hint), "{name}");
+        }
+    }
+}
