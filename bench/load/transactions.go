@@ -29,9 +29,6 @@ type transactionResult struct {
 	// A commit is what an application waits for, as in Java's commitTransaction: the records are sent, then EndTxn.
 	CommitP50Ms float64 `json:"commit_p50_ms"`
 	CommitP99Ms float64 `json:"commit_p99_ms"`
-	CommitMaxMs float64 `json:"commit_max_ms"`
-	EndTxnP50Ms float64 `json:"end_txn_p50_ms"`
-	EndTxnP99Ms float64 `json:"end_txn_p99_ms"`
 	readResult
 }
 
@@ -43,8 +40,8 @@ type transactor struct {
 	each   int
 	text   []byte
 
-	sent              int
-	commitsMs, endsMs []float64
+	sent      int
+	commitsMs []float64
 }
 
 func measureTransactions() (figures, error) {
@@ -87,14 +84,12 @@ func measureTransactions() (figures, error) {
 	r.PerSecond = float64(r.Transactions) / time.Since(started).Seconds()
 	announce("end")
 
-	var commitsMs, endsMs []float64
+	var commitsMs []float64
 	for _, t := range all {
 		commitsMs = append(commitsMs, t.commitsMs[unmeasured:]...)
-		endsMs = append(endsMs, t.endsMs[unmeasured:]...)
 	}
-	commit, end := quantiles(commitsMs), quantiles(endsMs)
-	r.CommitP50Ms, r.CommitP99Ms, r.CommitMaxMs = commit(0.5), commit(0.99), commit(1)
-	r.EndTxnP50Ms, r.EndTxnP99Ms = end(0.5), end(0.99)
+	commit := quantiles(commitsMs)
+	r.CommitP50Ms, r.CommitP99Ms = commit(0.5), commit(0.99)
 	err := readBack(o, &r.readResult, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	return r, err
 }
@@ -161,11 +156,9 @@ func (t *transactor) commitOne(ctx context.Context) error {
 	if err := acks.Err(); err != nil {
 		return fmt.Errorf("producing in a transaction: %w", err)
 	}
-	flushed := time.Now()
 	if err := t.client.EndTransaction(ctx, kgo.TryCommit); err != nil {
 		return fmt.Errorf("committing a transaction: %w", err)
 	}
 	t.commitsMs = append(t.commitsMs, milliseconds(time.Since(began)))
-	t.endsMs = append(t.endsMs, milliseconds(time.Since(flushed)))
 	return nil
 }

@@ -7,9 +7,8 @@ use std::borrow::Cow;
 
 use crate::cluster_image::{ClusterImage, Topic};
 use crate::id::BrokerId;
-use crate::resource_configs::{Configs, ResourceKind};
-use crate::topic_config::tier::TierConfig;
-use crate::topic_config::{self, CLEANUP_POLICY, ConfigKey, ConfigKind, TOPIC_CONFIGS};
+use crate::resource_configs::{Configs, ResourceConfigs, ResourceKind};
+use crate::topic_config::{self, CLEANUP_POLICY, ConfigKey, ConfigKind, InvalidConfig, TOPIC_CONFIGS};
 
 /// The name under which configs are set for all brokers. Those of one broker are under its id.
 pub const ALL_BROKERS: &str = "";
@@ -89,31 +88,45 @@ impl ClusterImage {
     /// topics take no defaults.
     pub fn configs_of<'a>(&self, topic: &'a Topic, broker: Option<BrokerId>) -> Cow<'a, Configs> {
         let set = self.resource_configs.of(ResourceKind::Broker);
-        let mut configs = Cow::Borrowed(&topic.configs);
         if set.is_empty() || topic.is_internal() {
-            return configs;
+            return Cow::Borrowed(&topic.configs);
         }
-        let of_broker = broker.and_then(|broker| set.get(&broker.0.to_string()));
-        let layers = [of_broker, set.get(ALL_BROKERS)];
-        for key in TOPIC_CONFIGS {
-            let mut layers = layers.iter().flatten();
-            let default = layers.find_map(|layer| layer.get(key.broker_name?));
-            if let Some(default) = default.filter(|_| !topic.configs.contains_key(key.name)) {
-                let default = inherited(topic, key, default);
-                configs.to_mut().insert(key.name.to_owned(), default);
-            }
-        }
-        configs
+        let name = broker.map(|broker| broker.0.to_string()).unwrap_or_default();
+        Cow::Owned(self.resource_configs.with_defaults(&topic.configs, &name))
     }
 }
 
-/// A topic in the tier is never compacted. If that is all that the default asks for, it keeps every record.
-fn inherited(topic: &Topic, key: &ConfigKey, default: &str) -> String {
-    if key.name != CLEANUP_POLICY || !TierConfig::new(&topic.configs).is_enabled {
-        return default.to_owned();
+impl ResourceConfigs {
+    /// A topic's own configs with the defaults of the broker that has this name.
+    pub fn with_defaults(&self, own: &Configs, broker: &str) -> Configs {
+        let of_all = self.get(ResourceKind::Broker, ALL_BROKERS);
+        let of_broker = self.get(ResourceKind::Broker, broker);
+        let default = |key: &ConfigKey| {
+            let name = key.broker_name?;
+            let value = of_broker.get(name).or(of_all.get(name))?;
+            let value = match key.name {
+                CLEANUP_POLICY => agreed_policy(value, effective(of_all, name)),
+                _ => value.clone(),
+            };
+            Some((key.name.to_owned(), value))
+        };
+        TOPIC_CONFIGS.iter().filter_map(default).chain(own.clone()).collect()
     }
-    let others = default.split(',').filter(|word| *word != "compact");
-    others.collect::<Vec<_>>().join(",")
+
+    /// Checks the rules that involve several configs of a topic, with the defaults of each broker.
+    pub fn check_with_defaults(&self, own: &Configs) -> Result<(), InvalidConfig> {
+        let brokers = self.of(ResourceKind::Broker).keys().map(String::as_str);
+        let mut brokers = [ALL_BROKERS].into_iter().chain(brokers);
+        brokers.try_for_each(|broker| topic_config::check_together(&self.with_defaults(own, broker)))
+    }
+}
+
+/// Only the value for all brokers decides about compaction. A follower that compacted alone would remove records
+/// without a key, which its leader accepts.
+fn agreed_policy(of_broker: &str, of_all: &str) -> String {
+    let compacts = of_all.split(',').filter(|word| *word == "compact");
+    let deletes = of_broker.split(',').filter(|word| *word == "delete");
+    compacts.chain(deletes).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]
@@ -138,6 +151,7 @@ mod tests {
         for (name, text) in [
             (ALL_BROKERS, "log.retention.ms=1 log.cleanup.policy=compact"),
             ("2", "log.retention.ms=2 num.io.threads=4"),
+            ("3", "log.cleanup.policy=delete"),
         ] {
             image.resource_configs.set(Resource {
                 kind: ResourceKind::Broker,
@@ -145,13 +159,15 @@ mod tests {
                 configs: configs(text),
             });
         }
-        let tier = "remote.storage.enable=true";
+        let check = |own| image.resource_configs.check_with_defaults(&configs(own));
+        assert!(check("remote.storage.enable=true").is_err());
+        assert_eq!(check("remote.storage.enable=true cleanup.policy=delete"), Ok(()));
         for (name, own, broker, inherited) in [
             ("t", "", None, "retention.ms=1 cleanup.policy=compact"),
             ("t", "", Some(1), "retention.ms=1 cleanup.policy=compact"),
             ("t", "", Some(2), "retention.ms=2 cleanup.policy=compact"),
             ("t", "retention.ms=3", Some(2), "cleanup.policy=compact"),
-            ("t", tier, None, "retention.ms=1 cleanup.policy="),
+            ("t", "", Some(3), "retention.ms=1 cleanup.policy=compact,delete"),
             (CONSUMER_OFFSETS, "", Some(2), ""),
         ] {
             let topic = Topic {
@@ -163,6 +179,12 @@ mod tests {
             let found = image.configs_of(&topic, broker.map(BrokerId));
             assert_eq!(*found, configs(&format!("{own} {inherited}")), "{own}");
         }
+    }
+
+    #[test]
+    fn one_broker_never_compacts_alone() {
+        assert_eq!(agreed_policy("delete,compact", "delete"), "delete");
+        assert_eq!(agreed_policy("compact", "delete"), "");
     }
 
     #[test]

@@ -135,9 +135,11 @@ impl LogConfig {
     fn new(topic: &Topic, partition: &Partition) -> LogConfig {
         let configs = &topic.configs;
         let number = |name| topic_config::effective_number(configs, name);
+        let tier = TierConfig::new(configs);
         LogConfig {
             deletes: topic_config::has_cleanup(configs, "delete"),
-            compacts: topic_config::has_cleanup(configs, "compact"),
+            // Controllers refuse this combination, but two changes at the same time could make it.
+            compacts: topic_config::has_cleanup(configs, "compact") && !tier.is_enabled,
             retention_ms: number(topic_config::RETENTION_MS),
             retention_bytes: number(topic_config::RETENTION_BYTES),
             segment_bytes: u64::try_from(number(topic_config::SEGMENT_BYTES)).unwrap_or(1 << 30),
@@ -149,7 +151,7 @@ impl LogConfig {
                 configs,
                 topic_config::MIN_CLEANABLE_DIRTY_RATIO,
             ),
-            tier: TierConfig::new(configs),
+            tier,
             place: Place {
                 topic_id: topic.topic_id,
                 partition: partition.partition,

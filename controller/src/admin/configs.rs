@@ -5,7 +5,8 @@ use std::collections::HashSet;
 
 use chronik_proto::v1;
 use chronik_types::id::TopicId;
-use chronik_types::resource_configs::Configs;
+use chronik_types::broker_config::ALL_BROKERS;
+use chronik_types::resource_configs::{Configs, ResourceConfigs};
 use chronik_types::topic_config;
 use chronik_types::topic_config::tier::MOUNT;
 use tonic::Status;
@@ -65,7 +66,7 @@ async fn alter(
         let Some(topic) = image.topic_by_name(&changes.name) else {
             return Ok(Err(TopicRefusal::Unknown.into()));
         };
-        let checked = altered(&topic.configs, &changes.changes).and_then(|configs| {
+        let checked = altered(&image.resource_configs, &topic.configs, &changes.changes).and_then(|configs| {
             crate::tier::check_configs(
                 controller.config(),
                 &image,
@@ -99,16 +100,19 @@ async fn alter(
 }
 
 /// The configs of a topic after the changes.
-fn altered(present: &Configs, changes: &[v1::ConfigChange]) -> Result<Configs, Refused> {
-    let mut configs = changed(&TOPICS, present, changes)?;
+fn altered(defaults: &ResourceConfigs, present: &Configs, changes: &[v1::ConfigChange]) -> Result<Configs, Refused> {
+    // Words are appended to the list that is in force.
+    let mut start = defaults.with_defaults(present, ALL_BROKERS);
+    start.retain(|name, _| present.contains_key(name) || changes.iter().any(|change| change.name == *name));
+    let mut configs = changed(&TOPICS, &start, changes)?;
     configs.extend(
         present
             .get(MOUNT)
             .map(|mount| (MOUNT.to_owned(), mount.clone())),
     );
     // A topic whose configs contradict each other, because an earlier version allowed it, can still be changed.
-    if topic_config::check_together(present).is_ok() {
-        topic_config::check_together(&configs).map_err(invalid)?;
+    if defaults.check_with_defaults(present).is_ok() {
+        defaults.check_with_defaults(&configs).map_err(invalid)?;
     }
     Ok(configs)
 }
@@ -179,6 +183,10 @@ mod tests {
 
     use super::*;
 
+    fn altered(present: &Configs, changes: &[v1::ConfigChange]) -> Result<Configs, Refused> {
+        super::altered(&ResourceConfigs::default(), present, changes)
+    }
+
     fn change(name: &str, operation: Operation, value: &str) -> v1::ConfigChange {
         v1::ConfigChange {
             name: name.to_owned(),
@@ -238,6 +246,24 @@ mod tests {
             Some(&[(policy, "compact")]),
         );
         check(&[], change("retention.ms", Operation::Append, "1"), None);
+    }
+
+    #[test]
+    fn changes_start_from_the_defaults_that_are_set() {
+        use chronik_types::resource_configs::{Resource, ResourceKind};
+        let mut defaults = ResourceConfigs::default();
+        defaults.set(Resource {
+            kind: ResourceKind::Broker,
+            name: ALL_BROKERS.to_owned(),
+            configs: map(&[("log.cleanup.policy", ""), ("log.retention.ms", "-1")]),
+        });
+        let append = change("cleanup.policy", Operation::Append, "compact");
+        let appended = super::altered(&defaults, &Configs::new(), &[append]);
+        assert_eq!(appended, Ok(map(&[("cleanup.policy", "compact")])));
+        let tiered = map(&[("remote.storage.enable", "true")]);
+        let local = [change("local.retention.ms", Operation::Set, "9999999999")];
+        assert!(super::altered(&defaults, &tiered, &local).is_ok());
+        assert!(altered(&tiered, &local).is_err());
     }
 
     #[test]

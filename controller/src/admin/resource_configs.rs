@@ -108,9 +108,7 @@ pub async fn alter_resource_configs(
     let resources = &image.resource_configs;
     let configs = altered(rules, resources.of(kind), &name, &request.changes);
     let checked = configs.and_then(|configs| match kind {
-        ResourceKind::Broker if !configs.is_empty() => {
-            check_broker(&image, &name).map(|()| configs)
-        }
+        ResourceKind::Broker => check_broker(&image, &name, &configs).map(|()| configs),
         _ => Ok(configs),
     });
     let configs = match checked {
@@ -133,18 +131,34 @@ pub async fn alter_resource_configs(
     Ok(v1::AlterResourceConfigsResponse::default())
 }
 
-/// Checks that configs under this name would take effect.
-fn check_broker(image: &ClusterImage, name: &str) -> Result<(), Refused> {
+/// Checks that a broker's new configs would take effect, and contradict those of no topic.
+fn check_broker(image: &ClusterImage, name: &str, configs: &Configs) -> Result<(), Refused> {
+    let refuse = |why: String| Err(Refused::new(E::InvalidRequest, why));
     let is_named = |id: &BrokerId| id.0.to_string() == name;
-    let why = if name != ALL_BROKERS && !image.brokers.keys().any(is_named) {
-        format!("there is no broker '{name}'")
-    } else if image.transaction_version() == 0 {
-        // They came with the same release as transactions.
-        "configs of brokers can be set once all brokers and gateways have been upgraded".to_owned()
-    } else {
-        return Ok(());
-    };
-    Err(Refused::new(E::InvalidRequest, why))
+    if !configs.is_empty() && name != ALL_BROKERS && !image.brokers.keys().any(is_named) {
+        return refuse(format!("there is no broker '{name}'"));
+    }
+    // They came with the same release as transactions.
+    if !configs.is_empty() && image.transaction_version() == 0 {
+        return refuse("configs of brokers can be set once the whole cluster has been upgraded".into());
+    }
+    let (before, mut after) = (&image.resource_configs, image.resource_configs.clone());
+    after.set(Resource {
+        kind: ResourceKind::Broker,
+        name: name.to_owned(),
+        configs: configs.clone(),
+    });
+    if let Err(why) = after.check_with_defaults(&Configs::new()) {
+        return refuse(why.to_string());
+    }
+    for topic in image.topics.values().filter(|topic| !topic.configs.is_empty()) {
+        if let Err(why) = after.check_with_defaults(&topic.configs)
+            && before.check_with_defaults(&topic.configs).is_ok()
+        {
+            return refuse(format!("topic '{}' would have contradicting configs: {why}", topic.name));
+        }
+    }
+    Ok(())
 }
 
 /// The configs of a resource after the changes.

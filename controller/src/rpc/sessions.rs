@@ -210,7 +210,8 @@ impl SessionsRpc {
 /// The broker would take the markers of transactions for data.
 fn without_transactions() -> Status {
     Status::failed_precondition(
-        "the cluster has transactions or tiered topics, which this release of the broker does not support",
+        "the cluster has transactions, tiered topics or configs of brokers, which this release of the broker does \
+         not support",
     )
 }
 

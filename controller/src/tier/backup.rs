@@ -11,8 +11,8 @@ use chronik_tier::{Bucket, TierError};
 use chronik_types::broker_config::ALL_BROKERS;
 use chronik_types::cluster_image::ClusterSettings;
 use chronik_types::id::TopicId;
-use chronik_types::resource_configs::{Configs, Resource, ResourceKind};
-use chronik_types::topic_config::{self, RETENTION_BYTES, RETENTION_MS};
+use chronik_types::resource_configs::{Configs, Resource, ResourceConfigs, ResourceKind};
+use chronik_types::topic_config::{self, CLEANUP_POLICY, RETENTION_BYTES, RETENTION_MS};
 use serde::{Deserialize, Serialize};
 
 use super::groups::{self, Offsets};
@@ -42,19 +42,19 @@ pub struct SavedTopic {
 }
 
 impl Backup {
+    pub fn resource_configs(&self) -> ResourceConfigs {
+        let mut all = ResourceConfigs::default();
+        self.resources.iter().cloned().for_each(|one| all.set(one));
+        all
+    }
+
     /// The topic with the retention that it had by default. Another cluster's default might delete its records.
     pub fn with_retention(&self, topic: &SavedTopic) -> SavedTopic {
+        let in_force = self.resource_configs().with_defaults(&topic.configs, ALL_BROKERS);
         let mut topic = topic.clone();
-        let is_default =
-            |one: &&Resource| one.kind == ResourceKind::Broker && one.name == ALL_BROKERS;
-        let defaults = self.resources.iter().find(is_default);
-        for key in [RETENTION_MS, RETENTION_BYTES]
-            .into_iter()
-            .filter_map(topic_config::key)
-        {
-            let set = defaults.and_then(|defaults| defaults.configs.get(key.broker_name?));
-            let default = set.map_or(key.default, String::as_str).to_owned();
-            topic.configs.entry(key.name.to_owned()).or_insert(default);
+        for name in [CLEANUP_POLICY, RETENTION_MS, RETENTION_BYTES] {
+            let value = topic_config::effective(&in_force, name);
+            topic.configs.insert(name.to_owned(), value.to_owned());
         }
         topic
     }

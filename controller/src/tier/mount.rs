@@ -21,7 +21,7 @@ use chronik_tier::writer::Writer;
 use chronik_types::id::TopicId;
 use chronik_types::resource_configs::{Configs, ResourceKind};
 use chronik_types::topic_config::tier::{MOUNT, Mount, TierConfig};
-use chronik_types::topic_config::{LOCAL_RETENTION_MS, REMOTE_STORAGE_ENABLE, RETENTION_MS};
+use chronik_types::topic_config::{LOCAL_RETENTION_MS, REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS};
 use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use futures::{StreamExt, TryStreamExt, stream};
 use tonic::Status;
@@ -119,8 +119,8 @@ async fn mount(
     let mut configs: Configs = match saved {
         _ if !request.take_over => configs(&[(MOUNT, Mount::ReadOnly.name())]),
         Some(saved) => saved.configs,
-        // The default retention would delete all but a week.
-        None => configs(&[(RETENTION_MS, "-1"), (LOCAL_RETENTION_MS, LOCAL_RETENTION)]),
+        // The default retention would delete old records.
+        None => configs(&[(RETENTION_MS, "-1"), (RETENTION_BYTES, "-1"), (LOCAL_RETENTION_MS, LOCAL_RETENTION)]),
     };
     configs.insert(REMOTE_STORAGE_ENABLE.to_owned(), "true".to_owned());
     let name = if request.name.is_empty() {
@@ -143,6 +143,25 @@ async fn mount(
     })
 }
 
+/// Restores the configs of brokers. They come first, because the configs of topics are checked against them.
+async fn restore_defaults(controller: &Controller, backup: &Backup) -> Result<(), Failure> {
+    let (image, saved) = (controller.image(), backup.resource_configs());
+    let (own, saved) = (image.resource_configs.of(ResourceKind::Broker), saved.of(ResourceKind::Broker));
+    let is_saved = |id: TopicId| backup.topics.iter().any(|saved| saved.topic_id == id);
+    let has_other_topics = (image.topics.values()).any(|topic| !topic.is_internal() && !is_saved(topic.topic_id));
+    let has_other_defaults = own.iter().any(|(name, configs)| saved.get(name) != Some(configs));
+    if has_other_defaults || has_other_topics && own != saved {
+        let why = "the backup has other defaults of topic configs than this cluster, which could delete records: \
+                   restore it into an empty cluster";
+        return Err(invalid(why).into());
+    }
+    for resource in backup.resources.iter().filter(|one| one.kind == ResourceKind::Broker) {
+        let proposed = controller.propose(Command::SetResourceConfigs(resource.clone())).await;
+        proposed.map_err(|failed| Failure::Status(error::proposal(failed)))?;
+    }
+    Ok(())
+}
+
 async fn restore(
     controller: &Controller,
     request: v1::RestoreClusterRequest,
@@ -153,6 +172,7 @@ async fn restore(
     let is_present = |topic: &SavedTopic| image.topic(topic.topic_id).is_some();
     let internal =
         |topic: &SavedTopic| [CONSUMER_OFFSETS, TRANSACTION_STATE].contains(&topic.name.as_str());
+    restore_defaults(controller, &backup).await?;
     let is_needed = |topic: &&SavedTopic| match topic.name.as_str() {
         CONSUMER_OFFSETS => image.topic_by_name(CONSUMER_OFFSETS).is_none(),
         _ => !internal(topic) && !is_present(topic),

@@ -27,9 +27,11 @@ kafka-configs --bootstrap-server localhost:9092 --alter --entity-type brokers --
   --add-config log.retention.ms=86400000
 ```
 
-With `--entity-name ID` instead of `--entity-default`, the value is for one broker, and applies to the partitions that
-it leads. Only `log.cleanup.policy` and the configs of segments and compaction also apply to its other replicas.
-Internal topics take no defaults, and a default never makes a topic in [the tier](tier.md) compacted.
+- With `--entity-name ID` instead of `--entity-default`, the value is for one broker. The leader's value counts, except
+  for segments, compaction and local retention, where each replica uses its broker's.
+- Whether a topic is compacted never depends on a value for one broker, because all replicas must agree.
+- Internal topics take no defaults.
+- While a default is set, brokers of earlier versions cannot join.
 ";
 
 const WITHOUT_EFFECT: &str = "

@@ -3,6 +3,8 @@
 use chronik_types::cluster_image::Drain;
 use chronik_types::epoch::BrokerEpoch;
 
+use chronik_types::resource_configs::{Resource, ResourceKind};
+
 use super::*;
 use crate::command::{BrokerRefusal, TopicRefusal};
 
@@ -154,6 +156,15 @@ fn a_cluster_has_either_transactions_or_brokers_that_do_not_support_them() {
     assert_eq!(create(&mut state), Outcome::Topics(vec![Err(refused)]));
     // The broker is upgraded.
     register(&mut state, 4, 44, 104);
+    // It would ignore defaults, too.
+    let mut with_default = state.clone();
+    let default = Resource {
+        kind: ResourceKind::Broker,
+        name: String::new(),
+        configs: [("log.retention.ms".to_owned(), "-1".to_owned())].into(),
+    };
+    apply(&mut with_default, Command::SetResourceConfigs(default));
+    assert_eq!(register_old(&mut with_default, 5), Outcome::BrokerWithoutTransactions);
     assert_eq!(create(&mut state), Outcome::Topics(vec![Ok(topic_id(9))]));
     let refused = register_old(&mut state, 5);
     assert_eq!(refused, Outcome::BrokerWithoutTransactions);

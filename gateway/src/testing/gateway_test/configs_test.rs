@@ -191,7 +191,8 @@ async fn broker_configs_come_from_all_services() {
         let config = config(&broker, name);
         let seen = (config.value.as_deref(), config.config_source);
         assert_eq!(seen, (Some(value), source), "{name}");
-        assert!(config.read_only && config.documentation.is_some());
+        assert_eq!(config.read_only, name != "log.retention.ms");
+        assert!(config.documentation.is_some());
         let synonyms = config.synonyms.iter();
         let first = synonyms.map(|s| (&*s.name, s.source)).next();
         assert_eq!(first, Some((name, source)));
