@@ -1,4 +1,4 @@
-"""Tables of figures, and their form in Markdown. A figure is the median over the rounds."""
+"""Tables of figures, rendered as Markdown. A figure is the median over the rounds."""
 
 import sys
 from dataclasses import dataclass, field

@@ -1,6 +1,6 @@
 """One producer that commits transactions of 100 records, one after the other.
 
-A JVM needs thousands of transactions to compile their code. So both clusters are warmed up once and stay up. They take
+A JVM needs thousands of transactions for JIT compilation. So both clusters are warmed up once and stay up. They take
 turns, and the other one is idle meanwhile.
 """
 

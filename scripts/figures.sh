@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# `make figures`: runs the tests whose goals depend on the machine (seconds, MB/s, CPU time), and allows no more than
-# the goals. `make test-all` runs them too, and allows three times as much, because machines differ by that factor.
-# Nothing else should run on the machine.
+# `make figures`: runs the tests whose goals depend on the machine (seconds, MB/s, CPU time), and fails on any missed
+# goal. `make test-all` runs them too, with a tolerance of three times, because machines differ by that factor. Nothing
+# else should run on the machine.
 #
 # The last line of output is `N passed, N failed`.
 set -uo pipefail

@@ -5,7 +5,7 @@
 //  2. They send heartbeats. The events `begin` and `end` enclose the measured ones.
 //  3. In some groups one more member joins, and later leaves. The time until the group is stable again is measured
 //     twice: with heartbeats at their normal interval, which is what applications see, and with frequent ones, which
-//     leaves the coordinator's own share.
+//     isolates the coordinator's time.
 //
 // A partition that two members own at any moment voids the figures, and so does any error that a member gets.
 

@@ -1,4 +1,4 @@
-// Consumers that check every record: one that reads a topic back, and groups that follow its end.
+// Consumers that check every record: one that reads a topic back, and groups that tail it.
 
 package main
 

@@ -1,5 +1,4 @@
-// The command `records` measures producing, with consumer groups that follow if there are any, and then reads
-// everything back.
+// The command `records` measures producing, optionally with groups that tail the topic, and then reads everything back.
 
 package main
 

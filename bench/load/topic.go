@@ -1,4 +1,4 @@
-// The commands `create` and `delete` are for the topic of a run.
+// The commands `create` and `delete` manage a run's topic.
 
 package main
 

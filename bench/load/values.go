@@ -1,5 +1,5 @@
-// The values of records. Each contains its producer, its number and a checksum of its filling, so a system cannot win
-// by losing data: readers count lost, duplicated, reordered and corrupt records.
+// Record values. Each contains its producer, its number and a checksum of its payload, so a system cannot win by losing
+// data: readers count lost, duplicated, reordered and corrupt records.
 
 package main
 

@@ -1,4 +1,4 @@
-//! Finds partitions that commit nothing, so that their entries do not use up the memory of all other partitions
+//! Finds stalled partitions (no commits), so that their entries do not starve other partitions of memory
 //! (`Storage::find_stalled`).
 //!
 //! Invariant: one timer for the broker, whatever the number of partitions.

@@ -1,9 +1,9 @@
 //! Creates and removes this broker's replicas, so that they match what the cluster image assigns to it. Nothing else
 //! creates or removes replicas.
 //!
-//! Invariant: level-triggered, safe to repeat. A log is deleted only on an image that is certainly newer than all that
-//! this broker has acted on: one that came from a controller and lists this very process as registered. Logs that the
-//! controllers have forgotten by a restore from a backup are never deleted.
+//! Invariant: level-triggered, safe to repeat. Only an image known to be newer than any this broker has acted on can
+//! delete a log: it must come from a controller and list this process as registered. Logs that the controllers lost
+//! track of in a restore from a backup are never deleted.
 
 mod assignment;
 mod open;

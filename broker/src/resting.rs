@@ -1,5 +1,5 @@
 //! Closes the Raft instances of idle leaders and followers. A replica at rest needs little memory and reopens within
-//! milliseconds for the next message or request. Also has leaders at rest contact reachable followers that are behind.
+//! milliseconds for the next message or request. Also makes resting leaders contact reachable followers that lag.
 //!
 //! Invariant: a pass checks each replica once, and between passes replicas cost nothing. The replica itself decides
 //! whether it can be closed.

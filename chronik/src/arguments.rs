@@ -1,6 +1,6 @@
 //! The command line: every command, flag and default.
 //!
-//! Invariant: a mistake that shows without asking a controller is rejected here, with exit code 64.
+//! Invariant: any mistake detectable without a controller is rejected here, with exit code 64.
 
 use std::path::PathBuf;
 

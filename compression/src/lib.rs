@@ -1,7 +1,7 @@
 //! The compression formats of Kafka's clients, for record batches and for their metrics.
 //!
-//! Invariant: decompression takes memory for one block or window at a time. Input that claims a larger one than the
-//! caller allows, or than its bytes can fill, is refused.
+//! Invariant: decompression takes memory for one block or window at a time. Input is refused if its declared size
+//! exceeds the caller's limit or what it could expand to.
 
 use std::io::{self, Read, Write};
 

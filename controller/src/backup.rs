@@ -1,7 +1,7 @@
 //! Writes backups of the controllers' state, and makes a controller's data folder from a backup.
 //!
-//! Invariant: a restore makes a complete data folder or none. All controllers restored from one backup get the
-//! same state, and the same name for it (`PendingRestore::base`), which they compare before they found a group.
+//! Invariant: a restore makes a complete data folder or none. All controllers restored from one backup get the same
+//! state, and the same backup id (`PendingRestore::base`), which they compare before forming a Raft group.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -215,7 +215,7 @@ pub enum Outcome {
     BrokerRegistered(BrokerEpoch),
     /// Another process with another data folder uses the broker id.
     BrokerIdInUse,
-    /// The cluster has transactions or tiered topics, and the broker is of a release without them.
+    /// The cluster has transactions, tiered topics or configs of brokers, and the broker is of a release without them.
     BrokerWithoutTransactions,
     /// One per topic of the command, in order.
     Topics(Vec<Result<TopicId, TopicRefusal>>),

@@ -1,6 +1,6 @@
 //! Counts the memory that a decoder takes. Memory of C libraries is not counted.
 //!
-//! Invariant: counting takes no memory itself, and each thread counts for itself.
+//! Invariant: counting allocates nothing, and counts are per thread.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;

@@ -1,8 +1,7 @@
 //! Estimates a broker's clock from the times in its answers.
 //!
-//! Invariant: estimates are rather too early than too late, by at most the round-trip time of an answer, so that an old
-//! request does not pass for a recent one. The estimate for a moment after an answer is never earlier than the time in
-//! that answer.
+//! Invariant: estimates err on the early side, by at most one round-trip time, so that an old request is not mistaken
+//! for a recent one. The estimate for a moment after an answer is never earlier than the time in that answer.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;

@@ -1,5 +1,5 @@
-//! Bounds the memory for fetched records, over all connections. A fetch uses it from the request to the brokers until
-//! the client has been sent the records.
+//! Bounds the memory for fetched records, across connections. A fetch holds its share from when it asks the brokers
+//! until the records are sent.
 //!
 //! Invariants: a fetch never waits for memory. The less memory is free, the fewer bytes it asks the brokers for, so
 //! clients that read slowly do not stop other clients. A client that waits for new records reserves nothing.

@@ -1,6 +1,6 @@
 //! OTLP, as far as gateways need it to pass on the metrics of Kafka clients.
 //!
-//! Invariant: any bytes give metrics or an error, and the memory for that is a small multiple of their size.
+//! Invariant: any input decodes to metrics or an error, using at most a small multiple of its size in RAM.
 
 use bytes::Bytes;
 use prost::{DecodeError, Message};

@@ -1,4 +1,4 @@
-//! Thread priorities, and background work that leaves time for other work.
+//! Thread priorities, and throttling of background work.
 //!
 //! Invariant: a thread of the storage sleeps only here, and never while it holds a lock that
 //! appends or reads need.

@@ -1,4 +1,4 @@
-//! Finds logs whose entries are not committed, such as those of partitions without a majority.
+//! Finds logs that have stopped committing, such as those of partitions without a majority.
 //!
 //! Invariant: a log counts as stalled if two checks in a row find uncommitted entries and no progress between them. Its
 //! memory is subtracted from the budget that the other logs share, so that they can go on (`Memory::is_overloaded`).

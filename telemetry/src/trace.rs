@@ -1,5 +1,5 @@
-//! Spans of sampled requests. They use the OpenTelemetry API directly: a span by way of `tracing`
-//! costs several times as much, and an unfiltered bridge ten times the request itself.
+//! Spans of sampled requests. They use the OpenTelemetry API directly: a span via `tracing` costs several times as
+//! much; an unfiltered bridge costs ten times the request itself.
 //!
 //! Invariant: the decision to sample is made once, at the edge. From there on, a request has a
 //! `TraceContext` if and only if it is sampled, and no span is created without one.

@@ -1,7 +1,7 @@
 //! Sends the same requests to Chronik and to a live Apache Kafka, and compares the answers field by field. The requests
 //! and the form in which answers are compared are in `tests/clients/franz-go/answers*.go`.
 //!
-//! Invariant: each difference is in `tests/kafka-differences.txt` with its reason, and each line there occurs.
+//! Invariant: `tests/kafka-differences.txt` lists exactly the differences that occur, each with its reason.
 
 mod difference;
 mod known;

@@ -2,7 +2,7 @@
 //! out: some of them connect to ports where none of our services listens.
 //!
 //! A test may fail only if it is in the library's list of exceptions (`tests/clients/*/exceptions.txt`), or fails
-//! against Apache Kafka in the same run. An exception must not pass.
+//! against Apache Kafka in the same run. A listed test must fail.
 
 pub mod franz_go;
 pub mod librdkafka;

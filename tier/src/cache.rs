@@ -1,7 +1,7 @@
-//! Memory for what was downloaded. All readers of an object share one download, which goes on when they stop waiting.
+//! Cache of downloaded objects. All readers of an object share one download, which continues if they stop waiting.
 //!
-//! Invariant: the entries, with those that are still being downloaded, stay within the limit; one alone may exceed it.
-//! An entry that a reader still needs is not evicted: with too many readers, some wait instead of all starting over.
+//! Invariant: the entries, including running downloads, stay within the limit; only a single entry may exceed it. An
+//! entry that a reader still needs is not evicted: with too many readers, some wait, which avoids thrashing.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

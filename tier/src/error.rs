@@ -1,4 +1,4 @@
-//! Why the tier cannot do something.
+//! Errors of the S3 tier.
 
 /// Each message is complete: it is shown to operators as it is.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

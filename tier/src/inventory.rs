@@ -1,7 +1,7 @@
-//! Looks at the bucket as a whole, for the controllers: which topics it has, whether their objects match their
-//! manifests, and the removal of deleted topics.
+//! Bucket-wide operations for the controllers: lists topics, checks their objects against their manifests, and removes
+//! deleted topics.
 //!
-//! Invariant: nothing is deleted of a topic that another cluster has taken over.
+//! Invariant: a topic that another cluster has taken over is never deleted.
 
 use std::collections::BTreeMap;
 

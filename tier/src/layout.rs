@@ -6,11 +6,11 @@
 //!                           OFFSET-RANDOM.index.json     its chunks, unless it is small
 //!                           OFFSET-RANDOM.page.json      older segments that the manifest has no room for
 //! backups/CLUSTER-ID/REVISION-TIME.json                  the controllers' backups
-//! probes/RANDOM                                          for a moment, to try conditional writes
+//! probes/RANDOM                                          temporary, to test conditional writes
 //! ```
 //!
 //! Invariant: only a manifest's key is used more than once. Keys have the topic's id and not its name, so a new topic
-//! never meets objects of an old one.
+//! never sees an old topic's objects.
 
 use chronik_types::id::{PartitionIndex, TopicId};
 

@@ -1,8 +1,8 @@
 //! The bucket of the S3 tier: its layout, and how partitions are written to it and read from it. No Raft, no local
 //! logs. The modules are declared in reading order.
 //!
-//! Invariant: a partition's manifest is the only object that is ever replaced, and only by a conditional write. What it
-//! names exists, and what it does not name is never read.
+//! Invariant: only a partition's manifest is ever replaced, and only by a conditional write. Every object that it
+//! references exists, and no other is read.
 
 pub mod config;
 mod error;

@@ -1,8 +1,7 @@
-//! What the bucket says about a partition: its manifest, and the pages and indexes that the manifest leads to. All are
+//! A partition's metadata in the bucket: its manifest, and the pages and indexes that the manifest refers to. All are
 //! JSON, with a checksum.
 //!
-//! Invariant: what `decode` accepts has ranges that follow each other without a gap, and names that stay within the
-//! partition's prefix.
+//! Invariant: `decode` accepts only contiguous offset ranges, and object names within the partition's prefix.
 
 use bytes::Bytes;
 use chronik_types::record_batch::crc32c;

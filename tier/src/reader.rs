@@ -1,4 +1,4 @@
-//! Reads partitions from the bucket, chunk by chunk, and ahead of consumers that read on.
+//! Reads partitions from the bucket in chunks, with read-ahead for sequential reads.
 //!
 //! Invariant: a chunk is served only if its checksum is right. What is missing or damaged is an error that names the
 //! object, never an empty or a later range.

@@ -1,13 +1,13 @@
-//! Writes one partition: uploads segments, replaces the manifest, and deletes what it does not name.
+//! Writes one partition: uploads segments, replaces the manifest, and deletes unreferenced objects.
 //!
 //! ```text
 //!  uploader:  read manifest (ETag E) --> put objects --> replace manifest if it is still E
-//!  cleaner:   list objects --> replace manifest --> delete what was listed and is not named
+//!  cleaner:   list objects --> replace manifest --> delete the listed, unreferenced objects
 //! ```
 //!
-//! Invariant: an object is named only by a write whose condition was read before the object existed. A cleaner's write
-//! comes after it has seen the object, so one of the two fails, and no named object is deleted. This holds for any
-//! number of leaders and for requests that arrive late. A writer that has failed must be dropped.
+//! Invariant: no referenced object is deleted. An uploader reads the ETag before it puts an object, and a cleaner
+//! replaces the manifest after listing it, so one of the two conditional writes fails. This holds for any number of
+//! leaders and for late requests. A writer that has failed must be dropped.
 
 use std::collections::HashSet;
 

@@ -1,14 +1,16 @@
 //! Broker configs that Kafka's tools can change while the cluster runs (KIP-226): the defaults of topic configs, and
 //! a few that have no effect here. They are set for one broker or for all.
 //!
-//! Invariant: a topic's own value comes first, then the broker's, then the one for all brokers.
+//! Invariant: a topic's value overrides the broker's, which overrides the cluster-wide default.
 
 use std::borrow::Cow;
 
 use crate::cluster_image::{ClusterImage, Topic};
 use crate::id::BrokerId;
 use crate::resource_configs::{Configs, ResourceConfigs, ResourceKind};
-use crate::topic_config::{self, CLEANUP_POLICY, ConfigKey, ConfigKind, InvalidConfig, TOPIC_CONFIGS};
+use crate::topic_config::{
+    self, CLEANUP_POLICY, ConfigKey, ConfigKind, InvalidConfig, TOPIC_CONFIGS,
+};
 
 /// The name under which configs are set for all brokers. Those of one broker are under its id.
 pub const ALL_BROKERS: &str = "";
@@ -91,7 +93,9 @@ impl ClusterImage {
         if set.is_empty() || topic.is_internal() {
             return Cow::Borrowed(&topic.configs);
         }
-        let name = broker.map(|broker| broker.0.to_string()).unwrap_or_default();
+        let name = broker
+            .map(|broker| broker.0.to_string())
+            .unwrap_or_default();
         Cow::Owned(self.resource_configs.with_defaults(&topic.configs, &name))
     }
 }
@@ -110,14 +114,19 @@ impl ResourceConfigs {
             };
             Some((key.name.to_owned(), value))
         };
-        TOPIC_CONFIGS.iter().filter_map(default).chain(own.clone()).collect()
+        TOPIC_CONFIGS
+            .iter()
+            .filter_map(default)
+            .chain(own.clone())
+            .collect()
     }
 
     /// Checks the rules that involve several configs of a topic, with the defaults of each broker.
     pub fn check_with_defaults(&self, own: &Configs) -> Result<(), InvalidConfig> {
         let brokers = self.of(ResourceKind::Broker).keys().map(String::as_str);
         let mut brokers = [ALL_BROKERS].into_iter().chain(brokers);
-        brokers.try_for_each(|broker| topic_config::check_together(&self.with_defaults(own, broker)))
+        brokers
+            .try_for_each(|broker| topic_config::check_together(&self.with_defaults(own, broker)))
     }
 }
 
@@ -161,13 +170,21 @@ mod tests {
         }
         let check = |own| image.resource_configs.check_with_defaults(&configs(own));
         assert!(check("remote.storage.enable=true").is_err());
-        assert_eq!(check("remote.storage.enable=true cleanup.policy=delete"), Ok(()));
+        assert_eq!(
+            check("remote.storage.enable=true cleanup.policy=delete"),
+            Ok(())
+        );
         for (name, own, broker, inherited) in [
             ("t", "", None, "retention.ms=1 cleanup.policy=compact"),
             ("t", "", Some(1), "retention.ms=1 cleanup.policy=compact"),
             ("t", "", Some(2), "retention.ms=2 cleanup.policy=compact"),
             ("t", "retention.ms=3", Some(2), "cleanup.policy=compact"),
-            ("t", "", Some(3), "retention.ms=1 cleanup.policy=compact,delete"),
+            (
+                "t",
+                "",
+                Some(3),
+                "retention.ms=1 cleanup.policy=compact,delete",
+            ),
             (CONSUMER_OFFSETS, "", Some(2), ""),
         ] {
             let topic = Topic {

@@ -1,7 +1,7 @@
 //! Subscriptions to the metrics of Kafka clients (KIP-714): their configs, and the clients that they match. Names and
 //! values are those of Apache Kafka, so its tools and documentation apply.
 //!
-//! Invariant: a subscription can be made from every set of values that `canonical` has returned.
+//! Invariant: any set of values returned by `canonical` forms a valid subscription.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! How many in-sync replicas acks=all needs, and which protocol of transactions all members support.
+//! How many in-sync replicas acks=all needs, and which transaction protocol the cluster supports.
 
 use super::*;
 

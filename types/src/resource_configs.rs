@@ -1,5 +1,4 @@
-//! Configs that are stored by the name of their resource: those of brokers, groups, subscriptions to the metrics of
-//! Kafka clients, and deleted topics.
+//! Configs stored by resource name: for brokers, groups, client metrics subscriptions, and deleted topics.
 //!
 //! Invariant: a resource is stored as long as it has a config.
 

@@ -1,8 +1,8 @@
 //! The classic consumer group protocol as a pure state machine: requests and the current time go in, answers and writes
 //! come out. It behaves like the group coordinator of Apache Kafka 4.x.
 //!
-//! Invariant: members get their assignments only after the record that has them is written. Every waiting call is answered exactly once,
-//! or dropped together with its group.
+//! Invariant: members get their assignments only after these are written to the log. Every waiting call is answered
+//! exactly once, or dropped together with its group.
 
 mod join;
 pub mod member;

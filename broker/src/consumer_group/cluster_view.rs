@@ -1,4 +1,4 @@
-//! The cluster image as group coordinators see it: with what has happened to its topics.
+//! The cluster image for group coordinators, with a topic version and recent deletions.
 //!
 //! Invariant: a topic counts as deleted only if an earlier image had it. An image may be older than a gateway's.
 

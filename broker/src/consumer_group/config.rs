@@ -1,6 +1,5 @@
-//! Settings of groups, and the configs that a single group may have instead.
-//! Names and defaults are those of Apache Kafka's broker settings (`group.*`, `offset*`),
-//! so its documentation applies.
+//! Settings of groups, and the per-group configs that override them. Names and defaults are those of Apache Kafka's
+//! broker settings (`group.*`, `offset*`), so its documentation applies.
 
 use std::time::Duration;
 

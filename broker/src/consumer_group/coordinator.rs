@@ -1,6 +1,6 @@
 //! The coordinator of the groups in one partition of `__consumer_offsets`, as gateways call it.
 //!
-//! Invariant: what an answer promises is in the committed log before the answer is sent.
+//! Invariant: a change is committed to the log before it is acknowledged.
 
 use std::sync::Arc;
 

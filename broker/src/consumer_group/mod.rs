@@ -4,8 +4,7 @@
 //! There are three types of group. In a `classic` one, a member assigns the partitions. In consumer groups (KIP-848)
 //! and share groups (KIP-932), the coordinator does: both are `assigned` groups.
 //!
-//! Invariant: groups and offsets in memory are what a replay of the log gives. Only a classic group's rebalance is
-//! ahead of its record.
+//! Invariant: groups and offsets in memory match a replay of the log, except while a classic group is rebalancing.
 
 pub mod config;
 pub mod error;

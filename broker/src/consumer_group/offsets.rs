@@ -1,7 +1,7 @@
 //! The offsets of one consumer group: committed ones, and those that wait for the end of a transaction (KIP-98).
 //!
-//! Invariant: for each partition, the record that is last in the log counts, even if transactions end or the outcomes
-//! of writes arrive in another order. New records and loaded ones are applied by the same functions.
+//! Invariant: for each partition, the last record in the log wins, even if transactions end or writes complete in
+//! another order. New records and loaded ones are applied by the same functions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

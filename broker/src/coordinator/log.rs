@@ -1,8 +1,8 @@
 //! The interface between a coordinator and its log, one partition of an internal topic. `replica_log` implements it
 //! with the partition's replica, tests with a log in memory.
 //!
-//! Invariant: after `AppendError::Unknown` the records may be in the log, after `UnderReplicated` they are. After every
-//! other error they are not.
+//! Invariant: after `AppendError::Unknown` the records may be in the log. `UnderReplicated` means written; any other
+//! error, not written.
 
 use std::future::Future;
 

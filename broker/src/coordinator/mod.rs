@@ -6,11 +6,11 @@
 //!              decide                  replay                     commit
 //!  request ------------> records -----------------> state
 //!                           |                                         answer
-//!                           +--> batch --> log -----------------------> leaves
+//!                           +--> batch --> log -----------------------> sent
 //! ```
 //!
-//! Invariant: the state is what a replay of the log gives, followed by the records that are on their way to it. An
-//! answer leaves once everything that it rests on is committed. When leadership ends, the state is dropped.
+//! Invariant: the state equals a replay of the log plus the records not yet appended. An answer is sent only after the
+//! records that it depends on are committed. When leadership ends, the state is dropped.
 
 pub mod fields;
 

@@ -1,7 +1,7 @@
 //! Reads committed batches for coordinators.
 //!
-//! Invariant: batches are passed on one by one, in order and without gaps, or the read fails. So does a batch with a
-//! wrong checksum.
+//! Invariant: batches are passed on one by one, in order and without gaps, or the read fails. A wrong checksum also
+//! fails the read.
 
 use bytes::Bytes;
 use chronik_types::offset::Offset;

@@ -1,4 +1,4 @@
-//! A replica of an internal topic's partition as the log of its coordinator.
+//! Implements `CoordinatorLog` on a replica of an internal topic.
 //!
 //! Invariant: every error of the replica is mapped to what a coordinator has to know: whether the records are in the
 //! log.

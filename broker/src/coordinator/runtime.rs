@@ -1,7 +1,7 @@
-//! A coordinator as its callers see it. Its task (`task`) loads the state, appends the records and runs the timers.
+//! The public handle of a coordinator. Its task (`task`) loads the state, appends the records and runs the timers.
 //!
-//! Invariant: an answer is sent only after everything that it says is committed. If it is final and has no records of
-//! its own, such as a refusal, a majority must first confirm that this replica still leads.
+//! Invariant: an answer is sent only after the records it depends on are committed. With `ask` and `run_confirmed`, one
+//! that writes nothing also waits for a majority to confirm that this replica leads.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Tests of the runtime over a log in memory, with a small state machine: numbers by name.
+//! Tests of the runtime over an in-memory log. The state machine maps names to numbers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

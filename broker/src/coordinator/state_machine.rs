@@ -1,7 +1,7 @@
 //! The trait that the state of every coordinator implements.
 //!
-//! Invariant: decisions do no I/O and get the time as a value. Whatever the next leader needs changes by `replay`, so
-//! reading the log gives the same state. Timers and waiting calls are in memory only.
+//! Invariant: decisions do no I/O and take the time as input. State that must survive a failover changes by `replay`,
+//! so reading the log restores it. Timers and waiting calls are in memory only.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! One step of a state machine: the handling of a request or of its timers. The step hands records over to the log.
 //!
-//! Invariant: a write that fails has changed nothing. One that succeeds is lost only together with the whole state.
+//! Invariant: a write that fails has changed nothing. A successful one is lost only if all in-memory state is too.
 
 use chronik_types::offset::Offset;
 

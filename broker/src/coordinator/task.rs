@@ -1,8 +1,8 @@
 //! The task of a coordinator: loads the state when the replica leads, appends batches, runs the timers, and applies
 //! the transaction markers that other coordinators write into its partition.
 //!
-//! Invariant: the state is dropped whenever the log may differ from it: when leadership ends, when the log refuses a
-//! batch that the state already has, and when it has other records of another writer. One batch is appended at a time.
+//! Invariant: the state is dropped whenever it may differ from the log: leadership ends, the log refuses a batch that
+//! is already applied, or another writer appends anything but markers. One batch is appended at a time.
 
 use std::future::Future;
 use std::pin::Pin;

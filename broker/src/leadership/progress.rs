@@ -1,5 +1,5 @@
-//! Decides which followers are in sync, by Kafka's rule: a follower is caught up if it had the whole log, as the log
-//! was at that moment, at some time within the last `replica-lag-time-max-ms`.
+//! Decides which followers are in sync, by Kafka's rule: a follower is caught up if it reached the leader's
+//! then-current log end at some time within the last `replica-lag-time-max-ms`.
 //!
 //! Invariant: pure; time and progress are inputs. A flapping follower does not make the ISR flap: if it drops out twice
 //! within a minute it stays out for a while even when caught up, each time twice as long. A short link failure drops no

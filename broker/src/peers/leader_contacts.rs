@@ -1,5 +1,5 @@
-//! Records which leaders have contacted this process, so that a leader known only from disk, or whose process has died
-//! since, does not count as alive.
+//! Records which leaders have contacted this process, so that a leader does not count as alive if it is known only from
+//! disk or has since died.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -3,7 +3,7 @@
 //! Invariants, each required by the way openraft works:
 //! - a session polls its input before it fails, because openraft runs its backoff inside the input; if a session failed
 //!   earlier, openraft would retry without a delay;
-//! - a session that lost a message ends with an error, because openraft waits for answers without a limit;
+//! - a session that lost a message ends with an error, because openraft waits for answers with no timeout;
 //! - a heartbeat client takes one request, answers it and ends.
 
 use std::collections::VecDeque;

@@ -1,8 +1,7 @@
 //! Decides how far an image can be trusted, and which replicas and logs to open, close and delete. Pure functions.
 //!
-//! Invariant: a log is deleted only on a fully trusted image, and never if the controllers may have forgotten it by a
-//! restore. A replica without a log is also opened only on such an image, and never if it was assigned before a
-//! restore.
+//! Invariant: only a fully trusted image can delete a log or open a replica without one. A log that a restore may have
+//! dropped from the image is kept. A replica without a log stays closed if it was assigned before a restore.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

@@ -1,4 +1,4 @@
-//! Finds the batches of aborted transactions in what a read has returned, as a consumer with `read_committed` does.
+//! Finds the batches of aborted transactions in the result of a read, as a consumer with `read_committed` does.
 
 use std::collections::HashSet;
 use std::iter::Peekable;

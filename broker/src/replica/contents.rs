@@ -1,7 +1,7 @@
 //! Checks the records inside a producer's batch before the batch enters the log.
 //!
-//! Invariant: a batch keeps its place in the partition's queue however long its check takes. Compressing, and
-//! decompressing more than a little, runs on other threads with a bounded part of the broker's memory.
+//! Invariant: a batch keeps its place in the partition's queue however long its check takes. Compression, and all but
+//! small decompressions, run on other threads with a bounded share of the broker's memory.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Opens a replica's Raft instance on demand, and closes it while the replica rests.
 //!
-//! Invariant: a replica has at most one instance at a time. Opening and closing take turns, and the next instance
-//! starts only after the state machine of the previous one is dropped. An instance is closed for rest only when the
-//! replica's vote and all its entries are on disk.
+//! Invariant: a replica has at most one instance at a time. Open and close never overlap, and the next instance starts
+//! only after the state machine of the previous one is dropped. An instance is closed for rest only when the replica's
+//! vote and all its entries are on disk.
 
 mod backoff;
 mod candidate;

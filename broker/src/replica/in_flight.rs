@@ -1,4 +1,4 @@
-//! A proposal that Raft has accepted and whose outcome is open. Answers its items according to their acks.
+//! A proposal accepted by Raft, with its outcome pending. Answers its items according to their acks.
 //!
 //! Invariant: offsets are returned only after the log store has assigned them, and acks=1 is answered only after the
 //! entry is on the leader's disk.

@@ -1,6 +1,6 @@
 //! Offsets by timestamp, for ListOffsets.
 //!
-//! Invariant: no offset above the end of what the consumer may read is ever returned.
+//! Invariant: no offset beyond the consumer's read limit is ever returned.
 
 use std::time::Duration;
 

@@ -1,13 +1,13 @@
 //! Remembers the batches of idempotent producers that were refused and will be sent again.
 //!
-//! Invariant: as long as a partition does not know a producer, nothing that the producer sent behind a refused batch is
-//! appended before that batch. A partition takes any first sequence number from a producer that it does not know, whose
-//! earlier records may be deleted. Without this:
+//! Invariant: while a partition has no state for a producer, no later batch of that producer overtakes a refused one. A
+//! partition accepts any first sequence number from an unknown producer, since its earlier records may have been
+//! deleted. Without this:
 //!
 //! 1. A new producer sends batches 0 and 1.
 //! 2. Batch 0 is refused, because too few replicas are in sync.
 //! 3. A moment later there are enough, and batch 1 is appended as the producer's first.
-//! 4. Batch 0 is sent again and is out of order. librdkafka takes that for a sign that it is in the log.
+//! 4. Batch 0 is sent again and is out of order. librdkafka then assumes that it is already in the log.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,12 +1,12 @@
-//! What a partition does when it has a leader but commits nothing for seconds, for example because its followers' disks
-//! are full.
+//! Handles a stalled partition: it has a leader but commits nothing for seconds, such as when its followers' disks are
+//! full.
 //!
-//! Invariant: such a partition keeps no memory that other partitions need, except for one entry. Its clients get an
-//! error after which they send their records again, as in Apache Kafka when too few replicas are in sync. Without this:
+//! Invariant: such a partition keeps no memory that other partitions need, except for one entry. Its clients get a
+//! retriable error, as in Apache Kafka when too few replicas are in sync. Without this:
 //!
 //! 1. Requests time out, but their records keep their place in the queue, and their memory.
-//! 2. Clients send them again, until the queue has all the memory for waiting records.
-//! 3. The broker reads no more from its gateways, so partitions that could take records get none.
+//! 2. Clients retry until the queue holds all the memory for waiting records.
+//! 3. The broker stops reading from its gateways, so healthy partitions get no records.
 
 use std::time::Duration;
 

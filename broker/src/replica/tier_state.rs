@@ -1,5 +1,5 @@
-//! What a partition has in the bucket, as its Raft log says. Only a leader's entries change it, each with the whole
-//! state, after the manifest was replaced.
+//! A partition's tiered storage state, kept in its Raft log. The leader appends the whole state as one entry, after it
+//! has replaced the manifest.
 //!
 //! Invariant: the manifest reaches at least to `end_offset`. Replicas delete local records only below it.
 

@@ -5,7 +5,7 @@
 //!      |--- bucket only ---|------ both ---------|--- local only ---|
 //! ```
 //!
-//! Invariant: an offset at or above the log start is never reported as out of range because it has left the disk.
+//! Invariant: an offset at or above the log start is never reported as out of range after its local copy is gone.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};

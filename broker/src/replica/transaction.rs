@@ -1,8 +1,8 @@
-//! What a transaction's coordinator tells a partition: that a batch belongs to the transaction, and how the transaction
-//! ended (KIP-98, KIP-890).
+//! Messages from a transaction coordinator to a partition: confirmations that it is in a transaction, and end markers
+//! (KIP-98, KIP-890).
 //!
-//! Invariant: a confirmation is compared with replicated state, so it is void under every leader once another marker
-//! of the producer is committed.
+//! Invariant: a confirmation is checked against replicated state, so every leader rejects it once the producer's next
+//! marker is committed.
 
 use chronik_storage::records::marker;
 use chronik_types::epoch::ProducerEpoch;

@@ -1,8 +1,7 @@
-//! The ends of what consumers may read from a partition, and the waiters for their next advance.
+//! A partition's high watermark and last stable offset, and tasks that wait for them to advance.
 //!
-//! Invariant: the ends never fall, and the last stable offset is never above the high watermark. A waiter that
-//! registers before it reads an end is woken by every later advance of that end, so a long poll needs no timer to check
-//! again.
+//! Invariant: neither decreases, and the last stable offset is never above the high watermark. A waiter that registers
+//! before it reads either offset is woken whenever that one advances, so a long poll needs no timer to check again.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};

@@ -1,5 +1,5 @@
-//! Has leaders at rest contact followers that may be behind: a message may have been lost, the follower may have
-//! restarted, or a link may have failed for a moment, unnoticed.
+//! Makes resting leaders contact followers that may lag: a message may have been lost, the follower may have restarted,
+//! or a link may have failed for a moment, unnoticed.
 //!
 //! Invariant: a leader contacts each connected follower within a few passes, unless the follower is known to have the
 //! whole log and the latest commit index. Followers on a broker that does not answer delay no others.

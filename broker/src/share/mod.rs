@@ -11,9 +11,8 @@
 //!       session ends
 //! ```
 //!
-//! Invariant: records leave, and acknowledgements succeed, only once the coordinator has the state that they rest on.
-//! It refuses the state of a leader that was replaced, so a record whose acknowledgement succeeded is not handed out
-//! again.
+//! Invariant: records are delivered, and acknowledgements succeed, only after the coordinator has stored the new state.
+//! It refuses writes from a deposed leader, so a record whose acknowledgement succeeded is not delivered again.
 
 pub mod window;
 

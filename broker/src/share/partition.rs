@@ -1,6 +1,6 @@
 //! One share partition at its leader: reads the log for members, and takes their acknowledgements.
 //!
-//! Invariant: each change of the window gets the next sequence number. What rests on it is answered after `stored`.
+//! Invariant: each change of the window gets the next sequence number. Responses wait until their change is stored.
 
 use std::collections::HashMap;
 use std::ops::Range;

@@ -1,6 +1,6 @@
 //! Loads and stores the state of share partitions at the coordinators of their groups.
 //!
-//! Invariant: both calls can be repeated safely, so they are repeated until a coordinator decides.
+//! Invariant: both calls are idempotent, so they are retried until a coordinator answers.
 
 use std::sync::Arc;
 use std::time::Duration;

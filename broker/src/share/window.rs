@@ -1,7 +1,7 @@
 //! The state of each offset of a share partition, from its oldest unfinished record on. Pure.
 //!
-//! Invariants: a record is locked by at most one member. A finished record stays finished. A delivery count is taken
-//! back only for records that never left the broker.
+//! Invariants: a record is locked by at most one member. A finished record stays finished. A delivery count is lowered
+//! only for records that never left the broker.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Carries out what a transaction coordinator has decided: has a marker written into each partition of the transaction,
+//! Finishes a transaction after its coordinator decided to commit or abort: sends a marker to each of its partitions,
 //! then completes it.
 //!
 //! Invariant: a marker is sent only after the decision is committed, and the transaction is complete only after each

@@ -1,4 +1,4 @@
-//! InitProducerId: gives a transactional id to a producer.
+//! InitProducerId: registers a transactional producer.
 //!
 //! Invariant: each producer that takes over gets a higher epoch, or a new producer id. The same request gets the same
 //! answer if it is repeated.

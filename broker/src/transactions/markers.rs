@@ -1,7 +1,7 @@
 //! Sends transaction markers to the leaders of partitions, grouped by broker.
 //!
-//! Invariant: memory is bounded by the callers, who wait for the result of each marker. Markers that are sent again
-//! have a queue of their own, so a partition that accepts none delays no first attempts.
+//! Invariant: memory is bounded because callers wait for the result of each marker. Retries have their own queue, so a
+//! partition that keeps failing does not delay first attempts.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};

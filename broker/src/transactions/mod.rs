@@ -10,8 +10,8 @@
 //!                      end, timeout, next producer
 //! ```
 //!
-//! Invariant: a transaction's outcome is decided by the record of its Prepare state, and nothing changes it afterwards.
-//! A partition is in the committed log before the transaction's first record is written to it.
+//! Invariant: a transaction's Prepare record decides its outcome for good. The coordinator commits a partition's
+//! addition to a transaction before the transaction writes to that partition.
 
 pub mod config;
 pub mod error;

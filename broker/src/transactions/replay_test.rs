@@ -1,4 +1,4 @@
-//! Property tests: a coordinator that has read the log knows what the one before it knew, also after compaction.
+//! Property tests: replaying the log, even after compaction, restores the previous coordinator's state.
 
 use std::collections::HashSet;
 use std::sync::Arc;

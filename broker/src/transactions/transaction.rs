@@ -1,4 +1,4 @@
-//! What the log says about one transactional id, and the steps that change it.
+//! The stored state of one transactional id, and its transitions.
 //!
 //! Invariant: pure. Each step gives the next value and leaves the old one alone. No producer gets epoch 32767, which is
 //! reserved for the markers that end transactions of epoch 32766.

@@ -1,5 +1,5 @@
-//! Decides which records to delete by age and size, as Apache Kafka does. Pure. It serves whole logs, with or without
-//! a part in the bucket, and the local parts of tiered ones.
+//! Decides which records to delete by age and size, as Apache Kafka does. Pure. Used both for a whole log, tiered or
+//! not, and for the local retention of a tiered log.
 //!
 //! Invariant: a new start offset is the end of a segment, above the current one and not above the high watermark.
 

@@ -2,7 +2,7 @@
 //! KIP-890 or the older protocol.
 //!
 //! Invariant: how a transaction ends is decided before its first marker is sent. The next one begins after a marker was
-//! written. Batches that the producer has given up may still be on their way then.
+//! written. Batches that the producer abandoned may still be in flight then.
 
 use bytes::Bytes;
 use chronik_broker::replica::{Acks, AppendError, Appended, Confirmation, Marker};

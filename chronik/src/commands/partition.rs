@@ -1,4 +1,4 @@
-//! `chronik partition` commands, and requests about partitions that `chronik topic` shares.
+//! `chronik partition` commands, and the partition requests that `chronik topic` also uses.
 
 use anyhow::Context as _;
 use reqwest::Method;

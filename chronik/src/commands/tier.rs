@@ -1,4 +1,4 @@
-//! `chronik tier` commands: the state of the S3 tier, and topics that come from its bucket.
+//! `chronik tier` commands: show the S3 tier's state, and mount or restore topics from it.
 
 use anyhow::Context as _;
 use clap::Subcommand;

@@ -4,8 +4,8 @@
 use std::collections::HashSet;
 
 use chronik_proto::v1;
-use chronik_types::id::TopicId;
 use chronik_types::broker_config::ALL_BROKERS;
+use chronik_types::id::TopicId;
 use chronik_types::resource_configs::{Configs, ResourceConfigs};
 use chronik_types::topic_config;
 use chronik_types::topic_config::tier::MOUNT;
@@ -66,16 +66,18 @@ async fn alter(
         let Some(topic) = image.topic_by_name(&changes.name) else {
             return Ok(Err(TopicRefusal::Unknown.into()));
         };
-        let checked = altered(&image.resource_configs, &topic.configs, &changes.changes).and_then(|configs| {
-            crate::tier::check_configs(
-                controller.config(),
-                &image,
-                &topic.name,
-                &topic.configs,
-                &configs,
-            )
-            .map(|()| configs)
-        });
+        let checked = altered(&image.resource_configs, &topic.configs, &changes.changes).and_then(
+            |configs| {
+                crate::tier::check_configs(
+                    controller.config(),
+                    &image,
+                    &topic.name,
+                    &topic.configs,
+                    &configs,
+                )
+                .map(|()| configs)
+            },
+        );
         let configs = match checked {
             Ok(configs) => configs,
             Err(refused) => return Ok(Err(refused)),
@@ -100,10 +102,16 @@ async fn alter(
 }
 
 /// The configs of a topic after the changes.
-fn altered(defaults: &ResourceConfigs, present: &Configs, changes: &[v1::ConfigChange]) -> Result<Configs, Refused> {
+fn altered(
+    defaults: &ResourceConfigs,
+    present: &Configs,
+    changes: &[v1::ConfigChange],
+) -> Result<Configs, Refused> {
     // Words are appended to the list that is in force.
     let mut start = defaults.with_defaults(present, ALL_BROKERS);
-    start.retain(|name, _| present.contains_key(name) || changes.iter().any(|change| change.name == *name));
+    start.retain(|name, _| {
+        present.contains_key(name) || changes.iter().any(|change| change.name == *name)
+    });
     let mut configs = changed(&TOPICS, &start, changes)?;
     configs.extend(
         present

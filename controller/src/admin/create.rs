@@ -250,7 +250,10 @@ impl<'a> Planner<'a> {
             let value = topic_config::canonical(name, value).map_err(invalid)?;
             configs.insert(name.clone(), value);
         }
-        self.image.resource_configs.check_with_defaults(&configs).map_err(invalid)?;
+        self.image
+            .resource_configs
+            .check_with_defaults(&configs)
+            .map_err(invalid)?;
         crate::tier::check_configs(
             self.config,
             self.image,

@@ -1,7 +1,6 @@
 //! Describes the controllers' Raft group to clients, with the progress of each member.
 //!
-//! Invariant: a member is reported as caught up at some time only if it now has every entry that the leader had at that
-//! time.
+//! Invariant: a member's last caught-up time is T only if it now has every entry that the leader had at T.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};

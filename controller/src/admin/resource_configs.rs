@@ -140,7 +140,9 @@ fn check_broker(image: &ClusterImage, name: &str, configs: &Configs) -> Result<(
     }
     // They came with the same release as transactions.
     if !configs.is_empty() && image.transaction_version() == 0 {
-        return refuse("configs of brokers can be set once the whole cluster has been upgraded".into());
+        return refuse(
+            "configs of brokers can be set once the whole cluster has been upgraded".into(),
+        );
     }
     let (before, mut after) = (&image.resource_configs, image.resource_configs.clone());
     after.set(Resource {
@@ -151,11 +153,18 @@ fn check_broker(image: &ClusterImage, name: &str, configs: &Configs) -> Result<(
     if let Err(why) = after.check_with_defaults(&Configs::new()) {
         return refuse(why.to_string());
     }
-    for topic in image.topics.values().filter(|topic| !topic.configs.is_empty()) {
+    for topic in image
+        .topics
+        .values()
+        .filter(|topic| !topic.configs.is_empty())
+    {
         if let Err(why) = after.check_with_defaults(&topic.configs)
             && before.check_with_defaults(&topic.configs).is_ok()
         {
-            return refuse(format!("topic '{}' would have contradicting configs: {why}", topic.name));
+            return refuse(format!(
+                "topic '{}' would have contradicting configs: {why}",
+                topic.name
+            ));
         }
     }
     Ok(())

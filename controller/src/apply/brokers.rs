@@ -8,8 +8,8 @@ use std::sync::Arc;
 use chronik_types::cluster_image::{Broker, ClusterImage, Drain, ImageChange, Partition, Topic};
 use chronik_types::epoch::{BrokerEpoch, PartitionEpoch};
 use chronik_types::id::BrokerId;
-use chronik_types::topic_config::tier::TierConfig;
 use chronik_types::resource_configs::ResourceKind;
+use chronik_types::topic_config::tier::TierConfig;
 use chronik_types::topic_name::TRANSACTION_STATE;
 
 use super::restore;
@@ -23,7 +23,11 @@ pub fn register(state: &mut State, command: RegisterBroker, change: &mut ImageCh
     let is_new = |topic: &Arc<Topic>| {
         *topic.name == *TRANSACTION_STATE || TierConfig::new(&topic.configs).is_enabled
     };
-    let has_defaults = !state.image.resource_configs.of(ResourceKind::Broker).is_empty();
+    let has_defaults = !state
+        .image
+        .resource_configs
+        .of(ResourceKind::Broker)
+        .is_empty();
     if command.transaction_version == 0
         && rules::are_in_force(&state.image)
         && (has_defaults || state.image.topics.values().any(is_new))

@@ -1,4 +1,4 @@
-//! Moves of replicas (requested, activated, cancelled, completed), and requests to leaders to hand over.
+//! Replica moves (requested, activated, cancelled, completed), and requests for leadership transfers.
 //!
 //! Invariant: while a move is active, `replicas` lists the target replicas in order, then all other replicas that may
 //! still vote, so no broker deletes a log that counts for a majority. A new replica gets the revision as its

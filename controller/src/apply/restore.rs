@@ -1,7 +1,7 @@
 //! Resumes from a state restored from a backup, which is older than what brokers, gateways and clients have seen.
 //!
-//! Invariant: no number that was given out between the backup and the restore is given out again, and no message from
-//! that time is accepted as current. The brokers then report which replicas they hold.
+//! Invariant: no id or epoch that was issued between the backup and the restore is reused, and no message from that
+//! time is accepted as current. The brokers then report which replicas they hold.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

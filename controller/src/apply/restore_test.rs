@@ -1,4 +1,4 @@
-//! What resuming from a restored state does to numbers, sessions and replicas.
+//! Tests how a restore affects ids, epochs, sessions and replicas.
 
 use std::collections::BTreeMap;
 

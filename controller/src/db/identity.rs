@@ -1,4 +1,4 @@
-//! Reads and writes the table `raft_identity`: the id of the disk, and the node id that the controller has on it.
+//! Reads and writes the table `raft_identity`: the disk's id, and the controller's Raft node id for that disk.
 
 use sqlx::SqliteConnection;
 

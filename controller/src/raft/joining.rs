@@ -1,5 +1,5 @@
-//! Brings a controller into the Raft group: asks its peers, carries out what `founding` decides,
-//! and, if the controller's disk is new, asks the leader until this controller is a voter.
+//! Brings a controller into the Raft group: asks its peers, carries out what `founding` decides, and, if the
+//! controller's disk is new, asks the leader to admit it until it is a voter.
 //!
 //! Invariant: the decision is on disk before the controller takes part, and is never made again.
 

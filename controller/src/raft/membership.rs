@@ -1,7 +1,7 @@
 //! Changes the voters among the controllers: a controller's new disk replaces its former one.
 //!
-//! Invariant: apart from a change under way, at most one node per controller votes. Each step looks at
-//! the membership in force and does what comes next, so any controller can ask again, also after a crash.
+//! Invariant: apart from a change under way, at most one node per controller votes. Each step follows from the current
+//! membership, so any controller can retry, even after a crash.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! `GET /v1/cluster/health`: whether the cluster works as it should, for scripts and alerts.
 //!
-//! Invariant: an operator has to look at every problem that is reported. What an operator
-//! requested, such as a move or a decommissioned broker, is not a problem.
+//! Invariant: every reported problem needs an operator's attention. What an operator requested, such as a move or a
+//! decommissioned broker, is not a problem.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The service `TierAdmin`: topics from the bucket. The leader decides; a follower forwards to it.
+//! The `TierAdmin` service: mounts and restores topics from S3. Followers forward to the leader.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Streams the cluster image to watchers. Every controller serves the image that it has applied.
 //!
-//! Invariant: the events of a stream lead from the watcher's revision forward without a gap. A slow watcher has
-//! a bounded number of waiting events, and gets a full image when the changes that it needs are no longer kept.
+//! Invariant: a stream's events continue from the watcher's revision without a gap. A slow watcher has a bounded number
+//! of waiting events, and gets a full image when the changes that it needs are no longer kept.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Backups in the bucket: all that a new cluster needs besides the records, as one JSON object.
 //!
-//! Invariant: backups sort by revision, so a new cluster that was given an old one's id does not displace its backups.
+//! Invariant: backups sort by revision, not time, so a new cluster that reuses an id does not evict the old backups.
 
 use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
@@ -50,7 +50,9 @@ impl Backup {
 
     /// The topic with the retention that it had by default. Another cluster's default might delete its records.
     pub fn with_retention(&self, topic: &SavedTopic) -> SavedTopic {
-        let in_force = self.resource_configs().with_defaults(&topic.configs, ALL_BROKERS);
+        let in_force = self
+            .resource_configs()
+            .with_defaults(&topic.configs, ALL_BROKERS);
         let mut topic = topic.clone();
         for name in [CLEANUP_POLICY, RETENTION_MS, RETENTION_BYTES] {
             let value = topic_config::effective(&in_force, name);

@@ -1,4 +1,4 @@
-//! What the bucket has, of any cluster, and whether this cluster's partitions are complete in it. Changes nothing.
+//! Lists the bucket's contents for all clusters, and checks if this cluster's partitions are complete. Read-only.
 
 use chronik_tier::bucket::Listed;
 use chronik_tier::inventory::{self, Checked, PARALLEL_MAX};

@@ -1,4 +1,4 @@
-//! Gets the offsets of all groups from their coordinators, for a backup, and gives them to those of a new cluster.
+//! Reads the offsets of all groups from their coordinators for a backup, and commits them in a restored cluster.
 //!
 //! Invariant: a group whose coordinator does not answer keeps the offsets that it has in the last backup.
 

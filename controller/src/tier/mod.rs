@@ -1,5 +1,5 @@
-//! The controllers' part of the S3 tier: backups in the bucket, the removal of deleted topics, topics that come from
-//! the bucket, and what operators ask about it. Brokers upload and read the records.
+//! The controllers' part of the S3 tier: backups, removing deleted topics from the bucket, mounting and restoring
+//! topics, and status for operators. Brokers upload and read the records.
 //!
 //! Invariant: only the leader writes to the bucket. Nothing else that a controller does waits for the bucket.
 

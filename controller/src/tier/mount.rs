@@ -1,14 +1,14 @@
-//! Brings topics from the bucket into this cluster: one by one, or all of a cluster that was lost. No record is
-//! copied. A topic keeps its id, which is its place in the bucket.
+//! Mounts one topic from the bucket, or restores all topics of a lost cluster. No record is copied. A topic keeps its
+//! id, because the keys of its objects contain it.
 //!
 //! ```text
-//!  1. take the manifests over     the cluster before can no longer change them
+//!  1. take the manifests over     the old cluster can no longer change them
 //!  2. commit the groups' offsets  no consumer can read the topics yet
 //!  3. create the topics           their leaders go on where the manifests end
 //! ```
 //!
-//! Invariant: nothing is changed before all topics are known to fit. Each step can be repeated, and a topic that is
-//! already here is left alone.
+//! Invariant: nothing changes until all topics are validated and placed. Each step is idempotent, and a topic that
+//! already exists is skipped.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -21,7 +21,9 @@ use chronik_tier::writer::Writer;
 use chronik_types::id::TopicId;
 use chronik_types::resource_configs::{Configs, ResourceKind};
 use chronik_types::topic_config::tier::{MOUNT, Mount, TierConfig};
-use chronik_types::topic_config::{LOCAL_RETENTION_MS, REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS};
+use chronik_types::topic_config::{
+    LOCAL_RETENTION_MS, REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS,
+};
 use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use futures::{StreamExt, TryStreamExt, stream};
 use tonic::Status;
@@ -120,7 +122,11 @@ async fn mount(
         _ if !request.take_over => configs(&[(MOUNT, Mount::ReadOnly.name())]),
         Some(saved) => saved.configs,
         // The default retention would delete old records.
-        None => configs(&[(RETENTION_MS, "-1"), (RETENTION_BYTES, "-1"), (LOCAL_RETENTION_MS, LOCAL_RETENTION)]),
+        None => configs(&[
+            (RETENTION_MS, "-1"),
+            (RETENTION_BYTES, "-1"),
+            (LOCAL_RETENTION_MS, LOCAL_RETENTION),
+        ]),
     };
     configs.insert(REMOTE_STORAGE_ENABLE.to_owned(), "true".to_owned());
     let name = if request.name.is_empty() {
@@ -146,17 +152,29 @@ async fn mount(
 /// Restores the configs of brokers. They come first, because the configs of topics are checked against them.
 async fn restore_defaults(controller: &Controller, backup: &Backup) -> Result<(), Failure> {
     let (image, saved) = (controller.image(), backup.resource_configs());
-    let (own, saved) = (image.resource_configs.of(ResourceKind::Broker), saved.of(ResourceKind::Broker));
+    let (own, saved) = (
+        image.resource_configs.of(ResourceKind::Broker),
+        saved.of(ResourceKind::Broker),
+    );
     let is_saved = |id: TopicId| backup.topics.iter().any(|saved| saved.topic_id == id);
-    let has_other_topics = (image.topics.values()).any(|topic| !topic.is_internal() && !is_saved(topic.topic_id));
-    let has_other_defaults = own.iter().any(|(name, configs)| saved.get(name) != Some(configs));
+    let has_other_topics =
+        (image.topics.values()).any(|topic| !topic.is_internal() && !is_saved(topic.topic_id));
+    let has_other_defaults = own
+        .iter()
+        .any(|(name, configs)| saved.get(name) != Some(configs));
     if has_other_defaults || has_other_topics && own != saved {
         let why = "the backup has other defaults of topic configs than this cluster, which could delete records: \
                    restore it into an empty cluster";
         return Err(invalid(why).into());
     }
-    for resource in backup.resources.iter().filter(|one| one.kind == ResourceKind::Broker) {
-        let proposed = controller.propose(Command::SetResourceConfigs(resource.clone())).await;
+    for resource in backup
+        .resources
+        .iter()
+        .filter(|one| one.kind == ResourceKind::Broker)
+    {
+        let proposed = controller
+            .propose(Command::SetResourceConfigs(resource.clone()))
+            .await;
         proposed.map_err(|failed| Failure::Status(error::proposal(failed)))?;
     }
     Ok(())

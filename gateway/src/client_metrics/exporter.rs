@@ -1,7 +1,7 @@
 //! Sends the metrics of clients to the OTLP collector, where the gateway's traces go, too.
 //!
-//! Invariant: what waits for the collector is bounded. Above that, and if the collector fails, metrics are lost and
-//! counted: clients have newer ones soon.
+//! Invariant: the export queue is bounded. If it is full or the collector fails, metrics are dropped and counted:
+//! clients push newer ones soon.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

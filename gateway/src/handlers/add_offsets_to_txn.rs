@@ -1,5 +1,5 @@
-//! AddOffsetsToTxn, versions 0 to 4: adds the partition of `__consumer_offsets` that a group belongs to. Producers send
-//! it before TxnOffsetCommit, up to version 4 of that.
+//! AddOffsetsToTxn, versions 0 to 4: adds a group's `__consumer_offsets` partition to a transaction. Producers send it
+//! before TxnOffsetCommit versions 0 to 4.
 
 use chronik_proto::v1;
 use chronik_types::topic_name::CONSUMER_OFFSETS;

@@ -1,5 +1,5 @@
-//! AlterPartitionReassignments, versions 0 and 1. The controllers record the moves, and the
-//! partitions' leaders carry them out. A partition without replicas cancels its move.
+//! AlterPartitionReassignments, versions 0 and 1. The controllers record the moves, and the partitions' leaders carry
+//! them out. A null replica list cancels the move.
 
 use chronik_proto::v1;
 

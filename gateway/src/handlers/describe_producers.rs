@@ -1,4 +1,4 @@
-//! DescribeProducers, version 0: the producers that partitions know, with their open transactions.
+//! DescribeProducers, version 0: each partition's active producers, with their open transactions.
 
 use std::collections::{HashMap, HashSet};
 

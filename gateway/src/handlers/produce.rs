@@ -1,9 +1,9 @@
 //! Produce, versions 3 to 13.
 //!
-//! Invariants: when `begin` returns, the request has its place in the streams to the brokers.
-//! So requests of one connection reach a partition in order, and none overtakes one that
-//! failed (`lanes`). The gateway sends nothing twice whose outcome is unknown: the second copy could
-//! overtake a later request, and clients retry themselves. Under load requests wait and are not refused.
+//! Invariants: when `begin` returns, the request is queued on the streams to the brokers. So requests of one connection
+//! reach a partition in order, and none overtakes one that failed (`lanes`). The gateway never resends after an unknown
+//! outcome: the copy could overtake a later request, and clients do their own retries. Under load requests wait and are
+//! not refused.
 
 mod added;
 mod answer;

@@ -1,8 +1,8 @@
 //! What ShareFetch and ShareAcknowledge have in common: passes a member's acknowledgements to the leaders of their
 //! partitions, and fetches records from one of them.
 //!
-//! Invariant: nothing is sent twice. What a lost answer has acquired stays locked until the lock expires or the session
-//! ends, and acknowledgements without an answer are reported as timed out.
+//! Invariant: nothing is sent twice. Records in a lost response stay locked until the lock expires or the session ends,
+//! and acknowledgements without a response are reported as timed out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

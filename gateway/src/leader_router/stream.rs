@@ -1,8 +1,8 @@
 //! One ordered bidirectional stream to a broker, shared by all client connections.
 //!
-//! Invariants: requests leave in the order in which `begin` finished. A request that `begin`
-//! refused was certainly not sent. When the stream breaks, every request that was sent and
-//! not answered ends with an unknown outcome. The stream's window bounds what is under way.
+//! Invariants: requests leave in the order in which `begin` finished. A request that `begin` refused was certainly not
+//! sent. When the stream breaks, every request that was sent and not answered ends with an unknown outcome. The
+//! stream's window bounds in-flight data.
 
 use std::collections::HashMap;
 use std::pin::Pin;

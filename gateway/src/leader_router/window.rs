@@ -1,9 +1,9 @@
 //! Bounds the unanswered requests on one stream to a broker, in total and for each partition.
 //!
 //! Invariants: requests that do not fit wait in order and are never refused. A partition takes at most an eighth of the
-//! window, so a slow one leaves room for the others. A request larger than a bound takes all of it. Requests for
-//! several partitions leave half of each partition's share to requests for that partition alone. A quarter of the
-//! window is kept for partitions that answer, however many others have stopped.
+//! window, so a slow one leaves room for the others. A request larger than a limit takes all of it. Multi-partition
+//! requests leave half of each partition's share to single-partition requests. A quarter of the window is reserved for
+//! responsive partitions, however many others are stalled.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

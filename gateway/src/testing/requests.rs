@@ -1,4 +1,4 @@
-//! Random valid requests of every API in every version, and what the gateway does to decode them.
+//! Random valid requests of every API in every version, and the gateway's decoding of them.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use chronik_fuzz::Random;

@@ -1,7 +1,7 @@
 //! The checkpoint: one file with the state of every log, except for what recovery still reads from the WAL.
 //!
-//! Invariant: the checkpoint, the segments up to the sizes that it contains, and the WAL from the position that it
-//! contains are together the whole state. A rename replaces the checkpoint, so a crash leaves the old or the new one.
+//! Invariant: the whole state is the checkpoint, the segments up to the sizes it records, and the WAL from the position
+//! it records. A rename replaces the checkpoint, so a crash leaves the old or the new one.
 
 mod group;
 

@@ -1,9 +1,9 @@
 //! The first half of a compaction pass: reads the log and collects the newest offset of every key, and the transactions
 //! that were aborted.
 //!
-//! Invariant: only committed records count as newest. Everything below `end` has been read, and how its transactions
-//! ended is known, so the result for a record is final. Memory is bounded: when the map of keys is full, the pass ends,
-//! and the next one continues there, even in the middle of a transaction.
+//! Invariant: only committed records count as newest. Everything below `end` has been read and its transaction outcomes
+//! are known, so the result for a record is final. Memory is bounded: when the map of keys is full, the pass ends, and
+//! the next one continues there, even in the middle of a transaction.
 
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;

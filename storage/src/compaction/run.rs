@@ -1,7 +1,7 @@
 //! Runs a compaction on the caller's thread: passes over the log until it is clean.
 //!
-//! Invariant: each group of segments is replaced in one step. A compaction that ends early, by
-//! choice or by a crash, leaves a log with the same meaning.
+//! Invariant: each group of segments is replaced in one step. A compaction that ends early, by choice or by a crash,
+//! leaves a logically equivalent log.
 
 use std::cell::Cell;
 use std::collections::{HashMap, HashSet};

@@ -1,6 +1,6 @@
-//! A file that is written from its start to its end past the page cache, as the WAL is. Nothing reads the WAL while a
-//! broker runs. In the page cache it would only take the place of segments, and a commit would cost a page allocation
-//! and a write-back besides its copy.
+//! A file that is written sequentially with direct I/O, as the WAL is. Nothing reads the WAL while a broker runs. In
+//! the page cache it would only evict segments, and each commit would cost a page allocation and a write-back on top of
+//! the copy.
 //!
 //! Invariant: a write leaves all earlier bytes as they are. It may zero the rest of its last block.
 

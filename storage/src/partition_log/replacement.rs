@@ -1,7 +1,6 @@
 //! Replaces segments of a log with new ones, after compaction or because the old ones are damaged.
 //!
-//! Invariant: a replacement is applied once. A log that does not have all of the old segments side
-//! by side stays as it is.
+//! Invariant: a replacement is applied once. It is skipped unless all the old segments are in the log and contiguous.
 
 use std::ops::Range;
 

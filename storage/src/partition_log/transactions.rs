@@ -1,7 +1,7 @@
 //! Finds out which transactions with records in a part of the log were aborted.
 //!
-//! Invariant: a transaction ends with the next marker of its producer, and compaction keeps a marker
-//! as long as any batch of its transaction. So the log itself has the answer, on every replica.
+//! Invariant: a transaction ends with the next marker of its producer, and compaction keeps a marker while any batch of
+//! its transaction remains. So every replica's log has the outcome.
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;

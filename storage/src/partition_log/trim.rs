@@ -1,8 +1,8 @@
 //! Removes the front of a log: segments and entries that are below the log start and purged.
 //!
-//! Invariant: nothing is removed before both facts are durable, each in a WAL record that recovery
-//! reads again. So after a crash the same data is removed, whether its files are still there or
-//! not. Only the flusher does this, like all changes to segments.
+//! Invariant: nothing is removed until the log start and the purge are durable in WAL records for replay. So after a
+//! crash the same data is removed, whether its files are still there or not. Only the flusher does this, like all
+//! changes to segments.
 
 use super::state::LogState;
 use crate::memory::{Memory, size_of};

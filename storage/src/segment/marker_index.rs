@@ -1,8 +1,8 @@
 //! The marker index of a segment: every transaction marker in it. It shows how a transaction ended
 //! without reading all batches up to its end.
 //!
-//! Invariant: entries rise in offset, and each has a checksum. If one is damaged or missing, the
-//! segment's batches are read instead, so the result is the same.
+//! Invariant: entries sort by offset, and each has a checksum. If one is damaged or missing, the segment's batches are
+//! read instead, so the result is the same.
 
 use std::ops::ControlFlow;
 

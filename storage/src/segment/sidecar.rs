@@ -1,8 +1,8 @@
 //! The Raft sidecar: one slot for every log entry, in order. Continuation slots hold the payload of
 //! membership and control entries. In a compacted segment: one slot for every batch that is left.
 //!
-//! Invariant: all slots have the same size and rise in index and next offset, so both can be
-//! searched with `pread` and without anything in memory. Each slot has its own checksum.
+//! Invariant: slots have a fixed size and are sorted by index and next offset, so both can be searched with `pread` and
+//! no in-memory state. Each slot has its own checksum.
 //!
 //! ```text
 //! bytes   entry                continuation         batch of a compacted segment

@@ -5,7 +5,7 @@
 //! partitions/<group>/<generation>.copy      magic, version, CRC32C, generation, manifest
 //! ```
 //!
-//! Invariant: a start trusts nothing that it finds. The description is not fsynced; if it is torn or missing, the copy
+//! Invariant: startup trusts none of these files. The description is not fsynced; if it is torn or missing, the copy
 //! starts again. File sizes show how much was received, but after a crash a file may be longer than the data that
 //! reached the disk. So every byte is checked before it is used.
 

@@ -1,7 +1,7 @@
 //! The bounded queue between appends and the WAL thread.
 //!
 //! Invariant: callers never wait for room. Records with data are refused beyond the bound, and their callers retry.
-//! Raft's own records always fit: each Raft group has few of them in flight, and they are small. Only that of a purge
+//! Raft's own records always fit: each Raft group has few of them in flight, and they are small. Only a purge record
 //! may be large, because it contains the replica's state, which is in memory anyway.
 
 use std::collections::VecDeque;

@@ -1,7 +1,7 @@
 //! Records of the WAL: the changes to each Raft group's log, in order.
 //!
-//! Invariant: `decode` accepts only bytes that a `Record` can have, and refuses all others with a
-//! reason. Records have no checksum of their own: that of the frame covers them.
+//! Invariant: `decode` accepts only valid `Record` encodings, and refuses other bytes with a reason. Records have no
+//! checksum of their own: the frame's covers them.
 
 use bytes::Bytes;
 use chronik_types::id::RaftGroupId;

@@ -1,7 +1,7 @@
 //! Reads the WAL back after a restart.
 //!
-//! Invariant: every frame that was ever confirmed is replayed, in order, or the storage does not
-//! open. Only the one frame that was not confirmed yet may be cut off.
+//! Invariant: every frame that was ever confirmed is replayed, in order, or the storage does not open. Only the one
+//! frame that was not confirmed yet may be dropped.
 //!
 //! The first invalid frame ends the log if no valid frame follows it. Otherwise confirmed data is
 //! damaged: a later frame is only written after the earlier one was fsynced. Clients may have written

@@ -1,6 +1,6 @@
-//! Compaction. `kept` tests the rules case by case. `model` checks that after any writes,
-//! compactions, copies and power failures, the last committed value of each key is found at its own
-//! offset, and nothing is invented. `committed` reads what is not aborted. This file has what they share.
+//! Compaction. `kept` tests the rules case by case. `model` checks that after any writes, compactions, copies and power
+//! failures, the last committed value of each key is found at its own offset, and nothing is invented. `committed`
+//! tests `read_committed`. This file has shared helpers.
 
 #![allow(clippy::unwrap_used, reason = "tests may panic")]
 

@@ -1,5 +1,5 @@
-//! A copy that was in progress when the process ended continues in the next one. What was received
-//! is not written again, and whatever is on the disk, a log gets the right bytes or none.
+//! A copy that was in progress at shutdown or crash resumes after the restart. Received data is not rewritten, and
+//! whatever is on the disk, a log gets the right bytes or none.
 
 use std::path::PathBuf;
 

@@ -1,6 +1,6 @@
 //! Parses and checks `host:port` in settings.
 //!
-//! Invariant: an address that passes can be listened on or connected to, as far as its text shows.
+//! Invariant: an accepted address is syntactically valid for listening or connecting.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

@@ -1,8 +1,7 @@
 //! Settings from environment variables.
 //!
-//! Invariants: a variable is read according to the type of its setting, so a text may look like a
-//! number. A variable that does not name a setting is an error, except those that Kubernetes and
-//! Docker set by themselves.
+//! Invariants: a variable is parsed as the type of its setting, so a string setting may be all digits. A variable that
+//! does not name a setting is an error, except those that Kubernetes and Docker set by themselves.
 
 use std::ffi::OsString;
 use std::net::IpAddr;

@@ -1,5 +1,5 @@
-// Records what a cluster answers to the scenarios of `versions` and to the cases in `cases_*.go`. The tests record
-// Chronik and Apache Kafka, and compare (tests/src/comparison.rs). A case has no expectation: Kafka's answer is that.
+// Records a cluster's responses to the scenarios of `versions` and the cases in `cases_*.go`. The tests record Chronik
+// and Apache Kafka, and compare (tests/src/comparison.rs). Kafka's response is each case's expected result.
 package main
 
 import (

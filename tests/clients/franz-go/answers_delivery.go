@@ -1,6 +1,6 @@
-// Delivers the requests of a session. `versions` sends them all to one endpoint, at once, since any gateway serves any
-// request and shows its own changes. Apache Kafka needs what a client does, so a session that records does that with
-// every cluster: it finds leaders and coordinators, repeats what is put off, and waits until changes have spread.
+// Sends the requests of a session. `versions` uses one endpoint and never waits, since any gateway serves any request
+// and reads its own writes. A recording session must also work with Apache Kafka, so it acts like a client: it finds
+// leaders and coordinators, retries coordinator errors, and waits until changes have propagated.
 package main
 
 import (

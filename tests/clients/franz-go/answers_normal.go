@@ -1,6 +1,6 @@
-// Turns a response into the form in which those of two clusters are compared. Only what must differ between any two
-// clusters is replaced: ids, ports, times, placement, and the wording of messages. A replaced value is in angle
-// brackets. Values that mean "none", such as -1, null and the empty string, stay as they are.
+// Normalizes a response so that two clusters can be compared. Only what must differ between any two clusters is
+// replaced: ids, ports, times, placement, and the wording of messages. A replaced value is in angle brackets. Values
+// that mean "none", such as -1, null and the empty string, stay as they are.
 package main
 
 import (

@@ -1,5 +1,5 @@
-// A partition that is copied in transactions, by Kafka's own program. It commits the offsets of what it has copied in
-// the same transactions, so a copy without losses and repetitions shows that both are committed together or not at all.
+// Copies a partition with Kafka's TransactionalMessageCopier, which commits records and consumed offsets in the same
+// transaction. A copy without losses or duplicates shows that the two are committed atomically.
 package main
 
 import (

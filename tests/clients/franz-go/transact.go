@@ -1,5 +1,5 @@
-// Transactions of one producer, and of one that copies records from topic to topic. Each value names its transaction,
-// so a reader can tell whether it has seen an aborted or a torn one.
+// Two transactional producers: one writes records, one copies them between topics. Each value names its transaction, so
+// a reader can detect an aborted or partial transaction.
 package main
 
 import (

@@ -1,4 +1,4 @@
-"""Waits until a transactional application is at work on a topic. Prints `committed` once every partition has a
+"""Waits until a transactional application is writing to a topic. Prints `committed` once every partition has a
 committed record that was written after this program started, then `open` as soon as a transaction is open.
 
 Usage: progress.py BOOTSTRAP TOPIC PARTITIONS

@@ -1,4 +1,4 @@
-//! Controllers that lose their disks: one after the other without help, and all at once with a backup.
+//! Controllers that lose their disks: one at a time they self-heal; all at once they need a backup.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

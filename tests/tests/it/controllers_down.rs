@@ -1,4 +1,4 @@
-//! Records must not depend on the controllers: with all of them down, clients write and read, and brokers and gateways
+//! The data path must not need the controllers: with all down, clients write and read, and brokers and gateways
 //! restart.
 
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,4 @@
-//! Replicas that were down for longer than Raft keeps their entries copy segment files, from all replicas that have
-//! them.
+//! A replica that falls behind the retained Raft log catches up by copying segment files from all that have them.
 
 use std::time::{Duration, Instant};
 

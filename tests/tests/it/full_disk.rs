@@ -1,5 +1,5 @@
-//! Disks that fill up: brokers refuse records with the right error, everything else continues, and free space is enough
-//! to accept records again.
+//! Disks that fill up: brokers refuse records with the right error, everything else continues, and writes resume as
+//! soon as space is freed.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;

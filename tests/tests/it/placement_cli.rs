@@ -1,5 +1,5 @@
 //! An operator places replicas with the command line alone: a rate limit for copies, a move with its progress,
-//! preferred leaders, a drain, and a rebalance onto a broker without its share.
+//! preferred leaders, a drain, and a rebalance onto an underloaded broker.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

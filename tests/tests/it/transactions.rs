@@ -1,5 +1,5 @@
-//! Transactions with unmodified clients: librdkafka, which adds partitions by requests of its own, franz-go and Java's,
-//! which follow KIP-890. Readers of committed records see whole transactions only.
+//! Transactions with unmodified clients: librdkafka (which sends AddPartitionsToTxn), and franz-go and Java (which
+//! follow KIP-890). `read_committed` consumers see whole transactions only.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Tests the consistency checker itself: it must find brokers that break one guarantee each within minutes. They are
+//! Tests the consistency checker itself: within minutes, it must catch brokers that each break a guarantee. They are
 //! built with the feature `sabotage` (`scripts/test-all.sh`).
 
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Chronik beside a live Apache Kafka.
+//! Compares Chronik with a live Kafka.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! A member of a consumer or share group, and its steps towards its target (KIP-848).
+//! A member of a consumer or share group, and its reconciliation (KIP-848).
 //!
-//! Invariant: a member's epoch rises only once it has revoked what it may not keep.
+//! Invariant: a member's epoch rises only after it revokes the partitions it loses.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! What the members of a group subscribe to, and which topics that is at present.
+//! The subscriptions of a group's members, and the topics they now match.
 //!
 //! Invariant: the hash changes whenever the group needs a new assignment, and is the same on every broker. The group's
 //! epoch follows it, so no change is missed over a failover.

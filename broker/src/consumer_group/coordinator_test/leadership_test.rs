@@ -1,5 +1,5 @@
-//! Tests of leadership changes: what is in the log survives, waiting calls fail with `NotCoordinator`, and no record in
-//! the log stops the groups.
+//! Tests of leadership changes: what is in the log survives, waiting calls fail with `NotCoordinator`, and unreadable
+//! records are skipped.
 
 use tokio::task::JoinSet;
 

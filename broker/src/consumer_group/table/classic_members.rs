@@ -1,7 +1,7 @@
 //! Members with the classic protocol in a consumer group, while an application changes from one protocol to the other.
 //! Their generation is their member epoch, and the coordinator takes the place of the group's leader.
 //!
-//! Invariant: such a member moves towards its target only when it joins. Its heartbeats say when it has to.
+//! Invariant: such a member moves towards its target only on JoinGroup. Heartbeat replies ask it to rejoin.
 
 use super::GroupTable;
 use super::commits::{CallerMembership, Outcomes};

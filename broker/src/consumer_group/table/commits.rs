@@ -1,6 +1,6 @@
 //! Commits and reads the offsets of classic and consumer groups.
 //!
-//! Invariant: a member commits only while it can be the partition's owner.
+//! Invariant: commits from a stale generation or former owner are refused.
 
 use chronik_types::id::TopicId;
 use uuid::Uuid;

@@ -1,6 +1,6 @@
 //! Removal of committed offsets and of whole groups: because they expired, because their topic is gone, or on request.
 //!
-//! Invariant: a group's own tombstone is its last record, so a removal that is cut off leaves a valid group.
+//! Invariant: a group's own tombstone is its last record, so an interrupted removal leaves a valid group.
 
 use std::collections::BTreeSet;
 

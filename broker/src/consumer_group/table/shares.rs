@@ -1,8 +1,7 @@
-//! Keeps how far share groups have come in each partition. The partition's leader hands out the records
-//! (`crate::share`), and stores its state here.
+//! Stores the progress of share groups in each partition. The partition's leader delivers the records (`crate::share`),
+//! and stores its state here.
 //!
-//! Invariant: a state has at most one owner, the last to load it. Only the owner stores, and a late request never
-//! replaces a newer state.
+//! Invariant: only the leader that last loaded a state may write it, and a late request never replaces a newer state.
 
 use chronik_proto::v1;
 use chronik_types::id::TopicId;

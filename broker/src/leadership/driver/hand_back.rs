@@ -1,8 +1,8 @@
 //! Hands partitions over to the leaders that the controllers request.
 //!
 //! Invariant: a hand-over starts only if the controllers request it, and only to a replica that is connected, caught up
-//! and undamaged. A failed one costs the partition a moment without a leader, so the replica that did not take over is
-//! asked again later each time.
+//! and undamaged. A failed one costs the partition a moment without a leader, so retries to the same replica use a
+//! growing backoff.
 
 use std::time::Duration;
 

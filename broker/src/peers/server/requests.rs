@@ -1,6 +1,6 @@
 //! Answers the requests of a peer: votes, heartbeats, snapshots and leadership transfers.
 //!
-//! Invariant: every request gets one answer within a limit, so that a stuck replica cannot use up the peer's open
+//! Invariant: every request gets one answer by a deadline, so that a stuck replica cannot use up the peer's open
 //! requests. A request to a replica id that does not run here gets an error.
 
 use std::sync::Arc;

@@ -1,6 +1,5 @@
-//! Wins an election for a resting replica without opening its Raft instance: `stand` takes a term and votes, `win`
-//! writes the first entry of the term after a majority voted, and `commit_at_rest` commits it after a majority stored
-//! it.
+//! Wins an election for a resting replica without opening its Raft instance: `stand` starts a term and votes, `win`
+//! writes the term's first entry after a majority voted, and `commit_at_rest` commits it after a majority stored it.
 //!
 //! Invariant: the replica writes and sends exactly what Raft would. Each step holds the `turn` lock, and first checks
 //! that nothing has changed since the previous step.

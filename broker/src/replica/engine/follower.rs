@@ -1,8 +1,8 @@
 //! Lets a resting replica vote, and store the empty entry with which a leader starts its term, without a Raft instance.
 //! So thousands of idle partitions change leaders without opening their followers.
 //!
-//! Invariant: the replica answers and writes exactly what Raft would, and answers only after everything it promises is
-//! on disk. A request that needs more opens Raft, which gets it unchanged.
+//! Invariant: the replica answers and writes exactly what Raft would, and answers only after its vote and entries are
+//! on disk. Requests it cannot handle go to Raft unchanged, opening it.
 
 use std::sync::Arc;
 

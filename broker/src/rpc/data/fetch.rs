@@ -1,4 +1,4 @@
-//! Fetch streams: long polls over several partitions, woken when a readable end advances.
+//! Fetch streams: long polls over several partitions, woken when new records are visible.
 //!
 //! Invariant: a fetch is answered when it has `min_bytes`, when a partition has an error, when the gateway asks to
 //! finish it, or at `max_wait`, whichever comes first. It reads again only after something changed. A partition

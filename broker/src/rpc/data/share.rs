@@ -1,6 +1,6 @@
 //! Requests of share sessions on a gateway's fetch stream.
 //!
-//! Invariant: a session ends when its gateway says so, or with the stream.
+//! Invariant: a session ends with its last request, or with the stream.
 
 use std::collections::HashMap;
 use std::sync::Arc;

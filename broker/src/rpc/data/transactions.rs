@@ -1,8 +1,7 @@
 //! What a partition's leader does for transaction coordinators and for operators: it ends transactions, and lists the
-//! producers that it knows.
+//! partition's producers.
 //!
-//! Invariant: markers of one request get one result each, in its order. A marker is reported as written only once it is
-//! committed.
+//! Invariant: each marker gets one result, in request order. A marker is reported as written only once it is committed.
 
 use chronik_proto::v1;
 use chronik_types::epoch::ProducerEpoch;

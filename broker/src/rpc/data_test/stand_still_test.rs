@@ -1,4 +1,4 @@
-//! Partitions that commit nothing, beside one that works.
+//! Tests that stalled partitions block no healthy one.
 
 use futures::future::join_all;
 use tokio_util::sync::CancellationToken;

@@ -1,8 +1,8 @@
-//! The S3 tier at this broker: every replica deletes the local records that it no longer needs, and leaders bring the
-//! bucket up to date, in passes over one partition.
+//! The broker's part of the S3 tier: every replica deletes the local records that it no longer needs, and leaders
+//! update the bucket, in one pass per partition.
 //!
 //! Invariant: a partition has one pass at a time, which ends with its leader epoch. A check that finds nothing to do
-//! sends no request and opens no Raft instance. While the bucket fails, one partition at a time tries it.
+//! sends no request and opens no Raft instance. While the bucket is failing, only one pass runs at once.
 
 mod metrics;
 mod mount;

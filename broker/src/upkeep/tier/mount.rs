@@ -1,5 +1,5 @@
-//! Gives a partition the records that another cluster has uploaded. Nothing is downloaded: the Raft log gets what the
-//! manifest says, and then empty batches up to its end.
+//! Mounts a partition that another cluster has uploaded. Nothing is downloaded: the manifest's offsets go into the Raft
+//! log, then empty batches pad the log to its end.
 //!
 //! Invariant: the tier's state is committed before the high watermark rises, so no consumer gets an empty batch.
 

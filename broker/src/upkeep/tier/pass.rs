@@ -2,7 +2,7 @@
 //! and removes orphans.
 //!
 //! ```text
-//!                                        if it ends here
+//!                                        if interrupted
 //!  1. put the objects                    they are orphans, and the next pass uploads again
 //!  2. replace the manifest               the next pass finds that, and goes on with 3
 //!  3. commit the tier's new state        replicas may delete their local records

@@ -1,5 +1,5 @@
-//! Uploads the next range of a log as one segment of the bucket. It need not be a local segment: replicas seal theirs
-//! at different offsets.
+//! Uploads the next range of a log as one segment of the bucket. It need not match a local one: replicas seal theirs at
+//! different offsets.
 //!
 //! Invariant: the batches are read as for a consumer, with their checksums verified.
 

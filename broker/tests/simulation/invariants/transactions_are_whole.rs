@@ -1,5 +1,5 @@
-//! Invariant: the batches of a transaction lie between two markers of their producer, and the second one says what its
-//! coordinator has decided. Consumers with `read_committed` get the records of committed transactions, and no others.
+//! Invariant: the batches of a transaction lie between two markers of their producer, and the second one matches its
+//! coordinator's decision. Consumers with `read_committed` get the records of committed transactions, and no others.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
 //! Invariant: the high watermark and the last stable offset of a running replica never fall, and no consumer gets
-//! records at or above the one that limits its reads.
+//! records at or above its isolation level's limit.
 
 use std::collections::BTreeMap;
 

@@ -164,7 +164,10 @@ fn a_cluster_has_either_transactions_or_brokers_that_do_not_support_them() {
         configs: [("log.retention.ms".to_owned(), "-1".to_owned())].into(),
     };
     apply(&mut with_default, Command::SetResourceConfigs(default));
-    assert_eq!(register_old(&mut with_default, 5), Outcome::BrokerWithoutTransactions);
+    assert_eq!(
+        register_old(&mut with_default, 5),
+        Outcome::BrokerWithoutTransactions
+    );
     assert_eq!(create(&mut state), Outcome::Topics(vec![Ok(topic_id(9))]));
     let refused = register_old(&mut state, 5);
     assert_eq!(refused, Outcome::BrokerWithoutTransactions);

@@ -1,4 +1,4 @@
-//! Any commands in any order give the same state on every controller, and the invariants hold.
+//! Any command sequence gives the same state on every controller, and the invariants hold.
 
 use chronik_types::cluster_image::{Broker, ClusterImage, ClusterSettings, Drain, Gateway};
 use chronik_types::epoch::BrokerEpoch;

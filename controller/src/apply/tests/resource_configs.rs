@@ -1,4 +1,4 @@
-//! The configs of a resource are replaced as a whole, and it is removed with its last one.
+//! A resource's configs are replaced as a whole. A resource without any is removed.
 
 use chronik_types::resource_configs::{Resource, ResourceKind};
 

@@ -1,4 +1,4 @@
-//! Topics: their names, their groups and incarnations, and changes of configs and partition counts.
+//! Topics: names, Raft groups, replica incarnations, and changes of configs and partition counts.
 
 use super::*;
 use crate::command::{PartitionsPlan, SetTopicConfigs, TopicRefusal};

@@ -1,5 +1,5 @@
-//! Configs of a broker: those of Apache Kafka that have a meaning here. Each comes from the service
-//! that has it in its configuration, because clients see gateway, broker and controllers as one broker.
+//! Configs of a broker: the Apache Kafka configs that apply here. Each value comes from the service that owns the
+//! setting, because clients see gateway, broker and controllers as one broker.
 //!
 //! Invariant: a value that no service has returned is left out, never guessed.
 

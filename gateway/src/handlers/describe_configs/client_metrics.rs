@@ -1,4 +1,4 @@
-//! Configs of a subscription to client metrics. As in Apache Kafka, one that does not exist has the defaults.
+//! Configs of a subscription to client metrics. As in Apache Kafka, an unknown subscription has the defaults.
 
 use chronik_types::client_metrics::{CONFIGS, INTERVAL_MS, effective};
 use chronik_types::resource_configs::ResourceKind;

@@ -1,4 +1,4 @@
-//! Configs of a group. As in Apache Kafka, one that does not exist has the defaults.
+//! Configs of a group. As in Apache Kafka, an unknown group has the defaults.
 
 use chronik_types::group_config::{GROUP_CONFIGS, GroupConfigKey, Kind};
 use chronik_types::resource_configs::ResourceKind;

@@ -6,8 +6,8 @@
 //! limit, except for the first batch (KIP-74). If a follower cannot answer, the gateway reads from the leader, so no
 //! client gets an error because a follower lags.
 //!
-//! How much a fetch asks for follows what the client's last one got, like the window of a TCP connection. So a gateway
-//! reserves memory only for clients that use it (`fetch_memory`).
+//! The fetch size adapts to how much the client's previous fetch returned, like a TCP window. So a gateway reserves
+//! memory only for clients that use it (`fetch_memory`).
 
 mod answer;
 

@@ -1,8 +1,8 @@
-//! Keeps the order of the produce requests that one client connection sends to a partition.
+//! Keeps produce requests in order within a lane: one client connection to one partition.
 //!
-//! Invariant: if a request fails with an error after which clients retry, the later requests of that connection to the
-//! same partition fail too, until the client has seen the failure. A request also fails while an earlier one is
-//! unanswered at another leader.
+//! Invariant: if a request fails with a retriable error, the later requests of that connection to the same partition
+//! fail too, until the client has seen the failure. A request also fails while an earlier one is unanswered at another
+//! leader.
 
 mod failure;
 

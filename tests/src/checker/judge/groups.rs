@@ -1,4 +1,4 @@
-//! Checks a consumer group's commits: acknowledged commits stay, and a new owner of a partition continues there.
+//! Checks a consumer group's commits: acknowledged ones persist, and a partition's new owner resumes from them.
 //!
 //! Only acknowledged commits are binding. A commit of unknown outcome may take effect at any time while its member is
 //! in the group, so a higher offset seen for a moment is no anomaly if a lower commit was sent after it.

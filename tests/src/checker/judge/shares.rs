@@ -1,7 +1,7 @@
 //! Checks a share group: each record is accepted by some member, and is not handed out again once that has succeeded.
 //!
-//! Chronik stores a delivery before it makes it, so no two deliveries of a record have the same count. Apache Kafka
-//! does not promise that.
+//! Chronik stores the delivery count before sending, so a count never repeats for the same record. Apache Kafka does
+//! not promise that.
 
 use std::collections::HashMap;
 

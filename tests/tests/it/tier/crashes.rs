@@ -1,4 +1,4 @@
-//! Leaders that are killed or deposed at each step of an upload: no gap, and no second copy that stays.
+//! Kills or deposes the leader at each step of an upload: no gap and no duplicate may remain.
 
 use chronik_tests::s3::relay::Moment::{AfterServer, BeforeServer};
 use chronik_tests::s3::relay::Request;

@@ -1,4 +1,4 @@
-//! The S3 tier with a real S3 server, which the cluster reaches through a relay that makes its faults.
+//! The S3 tier with a real S3 server, which the cluster reaches through a relay that injects faults.
 
 mod crashes;
 mod faults;

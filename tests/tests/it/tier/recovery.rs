@@ -1,4 +1,4 @@
-//! Replicas, topics and whole clusters that come from the bucket.
+//! Replicas, topics and whole clusters restored from the bucket.
 
 use chronik_tests::kafka_tools::{CONSUMER_GROUPS, KafkaTools};
 use chronik_tests::ledger::produce;

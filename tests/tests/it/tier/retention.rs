@@ -1,4 +1,4 @@
-//! How records leave the bucket. The cluster names the bucket in the host name, and encrypts its objects.
+//! Deletion of records from the bucket, with virtual-hosted-style URLs and server-side encryption.
 
 use chronik_tests::kafka_tools::{KafkaTools, TOPICS};
 

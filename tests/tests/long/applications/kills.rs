@@ -1,7 +1,7 @@
 //! The kills that every application goes through.
 //!
-//! Invariant: each kill follows at once on a sign that the application is at work. The application has to work again
-//! before the process is back, unless no other process can take its place.
+//! Invariant: each kill comes right after the application shows progress. It must make progress again before the killed
+//! process restarts, unless no other process can take its place.
 
 use chronik_tests::cluster::{BROKERS, Cluster, Options};
 use chronik_tests::process::Talking;

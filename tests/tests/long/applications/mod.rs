@@ -1,5 +1,5 @@
 //! Apache Kafka's own applications keep their guarantees while brokers, gateways, controllers and their own processes
-//! are killed. Each test compares the output with what the input demands.
+//! are killed. Each test compares the output with the expected result.
 
 mod client;
 mod kills;

@@ -5,8 +5,8 @@
 //! sends the batch at once. If the transaction is not open in the partition yet, its leader refuses the batch. Then the
 //! gateway asks the coordinator, and sends the batch again.
 //!
-//! Invariant: a batch is sent again only if the connection has no other unanswered batch for the partition, and none
-//! before it has failed. So it overtakes nothing, and nothing overtakes it.
+//! Invariant: a batch is sent again only if the connection has no other unanswered batch for the partition, and no
+//! earlier batch failed. So it overtakes nothing, and nothing overtakes it.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;

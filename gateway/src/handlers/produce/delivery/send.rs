@@ -1,6 +1,6 @@
 //! Sends the partitions of a produce request to a broker.
 //!
-//! Invariant: a partition is sent only if it has a place in its lane, in the order of the connection.
+//! Invariant: a partition is sent only if it is queued in its connection's request order (`lanes`).
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Transactional batches: who has to confirm them, in which order they arrive, and what consumers read of them.
+//! Transactional batches: coordinator confirmation, their order of arrival, and what consumers read of them.
 
 use chronik_proto::v1::PartitionError;
 
