@@ -18,23 +18,15 @@ pub async fn handle(context: Context, request: m::AlterConfigsRequest) -> m::Alt
             resets_others: true,
         }
     });
-    let outcomes = alter(
-        &context.services,
-        resources.collect(),
-        request.validate_only,
-    )
-    .await;
-    let responses =
-        outcomes
-            .into_iter()
-            .map(|((resource_type, resource_name), (code, message))| {
-                message!(AlterConfigsResourceResponse {
-                    error_code: code.code(),
-                    error_message: message,
-                    resource_type: resource_type,
-                    resource_name: resource_name,
-                })
-            });
+    let outcomes = alter(&context, resources.collect(), request.validate_only).await;
+    let responses = outcomes.into_iter().map(|(identity, (code, message))| {
+        message!(AlterConfigsResourceResponse {
+            error_code: code.code(),
+            error_message: message,
+            resource_type: identity.0,
+            resource_name: identity.1,
+        })
+    });
     message!(m::AlterConfigsResponse {
         responses: responses.collect()
     })

@@ -14,7 +14,7 @@ use super::topic_results::{Outcome, by_name, call_outcome, named_twice, outcome,
 use crate::error::{CallError, ErrorCode};
 use crate::metadata_cache::Snapshot;
 use crate::protocol::messages::StrBytes;
-use crate::services::Services;
+use crate::services::{Context, Services};
 
 /// Kafka's number for the operation that sets a config.
 pub const SET: i8 = 0;
@@ -38,10 +38,11 @@ pub struct Config {
 
 /// Makes the changes, and waits until the image shows them. Each resource gets one outcome.
 pub async fn alter(
-    services: &Services,
+    context: &Context,
     resources: Vec<Resource>,
     validate_only: bool,
 ) -> Vec<(Identity, Outcome)> {
+    let services = &context.services;
     let mut topics = Vec::new();
     let (resources, repeated) = split_repeated(resources, |resource| resource.identity.clone());
     // `None`: the controllers decide, about all topics together.

@@ -6,16 +6,13 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use chronik_proto::v1;
-use chronik_proto::v1::PartitionError;
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
 use chronik_types::topic_config;
-use futures::FutureExt;
 
 use super::resolve;
 use super::topic_results::timeout_ms;
-use crate::controller_client::call_error;
 use crate::error::{CallError, ErrorCode, produce_call_error, produce_error};
-use crate::leader_router::{ANSWER_TIMEOUT, LeaderAnswer, Question, ask_leaders};
+use crate::leader_router::{ANSWER_TIMEOUT, Question, ask_leaders};
 use crate::protocol::messages as m;
 use crate::protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
@@ -28,20 +25,6 @@ use crate::services::Context;
 const WAIT_MIN_MS: u32 = 1000;
 /// Kafka's value for an unknown low watermark, sent with errors.
 const NO_LOW_WATERMARK: i64 = -1;
-
-impl LeaderAnswer for v1::PartitionDeleteRecordsResult {
-    fn raft_group_id(&self) -> u64 {
-        self.raft_group_id
-    }
-
-    fn error(&self) -> PartitionError {
-        self.error()
-    }
-
-    fn leader(&self) -> Option<&v1::Leader> {
-        self.leader.as_ref()
-    }
-}
 
 pub async fn handle(
     context: Context,
@@ -79,19 +62,19 @@ pub async fn handle(
         topics.push((topic.name.clone(), asked));
     }
     let limit = ANSWER_TIMEOUT + Duration::from_millis(timeout_ms.into());
-    let mut answers = ask_leaders(&services.router, &questions, limit, |link, partitions| {
-        async move {
+    let mut answers = ask_leaders(
+        &services.router,
+        &questions,
+        limit,
+        |link, partitions| async move {
             let request = v1::DeleteRecordsRequest {
                 timeout_ms,
                 partitions,
             };
-            let answer = link.data().delete_records(request).await;
-            answer
-                .map(|a| a.into_inner().partitions)
-                .map_err(|status| call_error(&status))
-        }
-        .boxed()
-    })
+            let answer = link.data().delete_records(request).await?;
+            Ok(answer.into_inner().partitions)
+        },
+    )
     .await;
     let topics = topics
         .into_iter()

@@ -3,34 +3,17 @@
 use std::collections::{HashMap, HashSet};
 
 use chronik_proto::v1;
-use chronik_proto::v1::PartitionError;
 use chronik_types::topic_name;
-use futures::FutureExt;
 
 use super::resolve;
-use crate::controller_client::call_error;
 use crate::error::{CallError, ErrorCode, read_error};
-use crate::leader_router::{ANSWER_TIMEOUT, LeaderAnswer, Question, ask_leaders};
+use crate::leader_router::{ANSWER_TIMEOUT, Question, ask_leaders};
 use crate::protocol::messages as m;
 use crate::protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
 use crate::protocol::produce::TopicKey;
 use crate::services::Context;
-
-impl LeaderAnswer for v1::PartitionProducers {
-    fn raft_group_id(&self) -> u64 {
-        self.raft_group_id
-    }
-
-    fn error(&self) -> PartitionError {
-        self.error()
-    }
-
-    fn leader(&self) -> Option<&v1::Leader> {
-        None
-    }
-}
 
 pub async fn handle(
     context: Context,
@@ -66,15 +49,10 @@ pub async fn handle(
         &services.router,
         &questions,
         ANSWER_TIMEOUT,
-        |link, raft_group_ids| {
-            async move {
-                let request = v1::DescribeProducersRequest { raft_group_ids };
-                let answer = link.data().describe_producers(request).await;
-                answer
-                    .map(|answer| answer.into_inner().partitions)
-                    .map_err(|status| call_error(&status))
-            }
-            .boxed()
+        |link, raft_group_ids| async move {
+            let request = v1::DescribeProducersRequest { raft_group_ids };
+            let answer = link.data().describe_producers(request).await?;
+            Ok(answer.into_inner().partitions)
         },
     )
     .await;

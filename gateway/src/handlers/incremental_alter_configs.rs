@@ -21,23 +21,15 @@ pub async fn handle(
             resets_others: false,
         }
     });
-    let outcomes = alter(
-        &context.services,
-        resources.collect(),
-        request.validate_only,
-    )
-    .await;
-    let responses =
-        outcomes
-            .into_iter()
-            .map(|((resource_type, resource_name), (code, message))| {
-                message!(AlterConfigsResourceResponse {
-                    error_code: code.code(),
-                    error_message: message,
-                    resource_type: resource_type,
-                    resource_name: resource_name,
-                })
-            });
+    let outcomes = alter(&context, resources.collect(), request.validate_only).await;
+    let responses = outcomes.into_iter().map(|(identity, (code, message))| {
+        message!(AlterConfigsResourceResponse {
+            error_code: code.code(),
+            error_message: message,
+            resource_type: identity.0,
+            resource_name: identity.1,
+        })
+    });
     message!(m::IncrementalAlterConfigsResponse {
         responses: responses.collect()
     })

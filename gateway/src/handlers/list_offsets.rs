@@ -3,13 +3,10 @@
 use std::collections::HashMap;
 
 use chronik_proto::v1;
-use chronik_proto::v1::PartitionError;
-use futures::FutureExt;
 
 use super::resolve;
-use crate::controller_client::call_error;
 use crate::error::{CallError, ErrorCode, read_error};
-use crate::leader_router::{ANSWER_TIMEOUT, LeaderAnswer, Question, ask_leaders};
+use crate::leader_router::{ANSWER_TIMEOUT, Question, ask_leaders};
 use crate::metadata_cache::Snapshot;
 use crate::protocol::messages as m;
 use crate::protocol::messages::list_offsets_request::ListOffsetsPartition;
@@ -25,20 +22,6 @@ const LEADER_EPOCHS_FROM: i16 = 4;
 /// The first version of each negative timestamp, from -1 down: latest, earliest, largest timestamp, earliest local,
 /// latest tiered, and earliest to upload.
 const SPECIAL_TIMESTAMPS_FROM: [i16; 6] = [1, 1, 7, 8, 9, 11];
-
-impl LeaderAnswer for v1::PartitionListOffsetsResult {
-    fn raft_group_id(&self) -> u64 {
-        self.raft_group_id
-    }
-
-    fn error(&self) -> PartitionError {
-        self.error()
-    }
-
-    fn leader(&self) -> Option<&v1::Leader> {
-        self.leader.as_ref()
-    }
-}
 
 pub async fn handle(context: Context, request: m::ListOffsetsRequest) -> m::ListOffsetsResponse {
     let services = &context.services;
@@ -113,18 +96,13 @@ pub async fn ask_all(
         &services.router,
         questions,
         ANSWER_TIMEOUT,
-        |link, partitions| {
-            async move {
-                let request = v1::ListOffsetsRequest {
-                    read_committed,
-                    partitions,
-                };
-                let answer = link.data().list_offsets(request).await;
-                answer
-                    .map(|a| a.into_inner().partitions)
-                    .map_err(|status| call_error(&status))
-            }
-            .boxed()
+        |link, partitions| async move {
+            let request = v1::ListOffsetsRequest {
+                read_committed,
+                partitions,
+            };
+            let answer = link.data().list_offsets(request).await?;
+            Ok(answer.into_inner().partitions)
         },
     )
     .await

@@ -3,33 +3,16 @@
 use std::collections::HashMap;
 
 use chronik_proto::v1;
-use chronik_proto::v1::PartitionError;
-use futures::FutureExt;
 
 use super::resolve;
-use crate::controller_client::call_error;
 use crate::error::{CallError, ErrorCode, read_error};
-use crate::leader_router::{ANSWER_TIMEOUT, LeaderAnswer, Question, ask_leaders};
+use crate::leader_router::{ANSWER_TIMEOUT, Question, ask_leaders};
 use crate::protocol::messages as m;
 use crate::protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
 use crate::protocol::produce::TopicKey;
 use crate::services::Context;
-
-impl LeaderAnswer for v1::PartitionEpochEndOffset {
-    fn raft_group_id(&self) -> u64 {
-        self.raft_group_id
-    }
-
-    fn error(&self) -> PartitionError {
-        self.error()
-    }
-
-    fn leader(&self) -> Option<&v1::Leader> {
-        None
-    }
-}
 
 pub async fn handle(
     context: Context,
@@ -66,15 +49,10 @@ pub async fn handle(
         &services.router,
         &questions,
         ANSWER_TIMEOUT,
-        |link, partitions| {
-            async move {
-                let request = v1::OffsetForLeaderEpochRequest { partitions };
-                let answer = link.data().offset_for_leader_epoch(request).await;
-                answer
-                    .map(|a| a.into_inner().partitions)
-                    .map_err(|status| call_error(&status))
-            }
-            .boxed()
+        |link, partitions| async move {
+            let request = v1::OffsetForLeaderEpochRequest { partitions };
+            let answer = link.data().offset_for_leader_epoch(request).await?;
+            Ok(answer.into_inner().partitions)
         },
     )
     .await;

@@ -7,10 +7,8 @@ use std::collections::HashMap;
 
 use chronik_proto::v1;
 use chronik_proto::v1::PartitionError;
-use futures::FutureExt;
 
 use super::resolve;
-use crate::controller_client::call_error;
 use crate::error::{CallError, ErrorCode, produce_call_error, produce_error};
 use crate::leader_router::{ANSWER_TIMEOUT, LeaderAnswer, Question, ask_leaders};
 use crate::metadata_cache::Snapshot;
@@ -83,23 +81,23 @@ async fn write(
         })
         .collect();
     let router = &context.services.router;
-    let answers = ask_leaders(router, &questions, ANSWER_TIMEOUT, |link, markers| {
-        async move {
+    let answers = ask_leaders(
+        router,
+        &questions,
+        ANSWER_TIMEOUT,
+        |link, markers| async move {
             let groups: Vec<u64> = markers.iter().map(|marker| marker.raft_group_id).collect();
             let request = v1::WriteMarkersRequest { markers };
-            let answer = link.data().write_markers(request).await;
-            let results = answer.map(|answer| answer.into_inner().results);
-            let results = results.map_err(|status| call_error(&status))?;
-            let marked = groups.into_iter().zip(results);
+            let answer = link.data().write_markers(request).await?;
+            let marked = groups.into_iter().zip(answer.into_inner().results);
             Ok(marked
                 .map(|(raft_group_id, result)| Marked {
                     raft_group_id,
                     result,
                 })
                 .collect())
-        }
-        .boxed()
-    })
+        },
+    )
     .await;
     let topics = marker.topics.iter().map(|topic| {
         let partitions = topic.partition_indexes.iter().map(|index| {

@@ -9,10 +9,12 @@ use chronik_proto::v1;
 use chronik_proto::v1::PartitionError;
 use chronik_types::cluster_image::Partition;
 use chronik_types::id::BrokerId;
-use futures::future::{BoxFuture, join_all};
+use futures::future::join_all;
 use tokio::time::timeout;
+use tonic::Status;
 
 use super::{BrokerLink, LeaderRouter};
+use crate::controller_client::call_error;
 use crate::error::CallError;
 
 /// How long a broker may take to answer a question that does not wait for anything.
@@ -23,6 +25,32 @@ pub trait LeaderAnswer {
     fn raft_group_id(&self) -> u64;
     fn error(&self) -> PartitionError;
     fn leader(&self) -> Option<&v1::Leader>;
+}
+
+/// For messages that have these fields. Some lack the leader.
+macro_rules! leader_answers {
+    ($($message:ident $(with $leader:ident)?),*) => {$(
+        impl LeaderAnswer for v1::$message {
+            fn raft_group_id(&self) -> u64 {
+                self.raft_group_id
+            }
+
+            fn error(&self) -> PartitionError {
+                self.error()
+            }
+
+            fn leader(&self) -> Option<&v1::Leader> {
+                None$(.or(self.$leader.as_ref()))?
+            }
+        }
+    )*};
+}
+
+leader_answers! {
+    PartitionDeleteRecordsResult with leader,
+    PartitionEpochEndOffset,
+    PartitionListOffsetsResult with leader,
+    PartitionProducers
 }
 
 /// A request to the leader of one partition.
@@ -36,11 +64,11 @@ type ToBroker<Q> = (Arc<BrokerLink>, Vec<Q>, Vec<u64>);
 
 /// Sends each request to its partition's leader, which may take up to `limit` to answer. Answers are keyed by Raft
 /// group; there is none for a partition without a known leader.
-pub async fn ask_leaders<Q: Clone, A: LeaderAnswer>(
+pub async fn ask_leaders<Q: Clone, A: LeaderAnswer, F: Future<Output = Result<Vec<A>, Status>>>(
     router: &LeaderRouter,
     questions: &[Question<Q>],
     limit: Duration,
-    ask: impl Fn(Arc<BrokerLink>, Vec<Q>) -> BoxFuture<'static, Result<Vec<A>, CallError>>,
+    ask: impl Fn(Arc<BrokerLink>, Vec<Q>) -> F,
 ) -> HashMap<u64, Result<A, CallError>> {
     let mut answers = HashMap::new();
     let mut asked: HashMap<u64, BrokerId> = HashMap::new();
@@ -72,8 +100,10 @@ pub async fn ask_leaders<Q: Clone, A: LeaderAnswer>(
             async move { (groups, call.await) }
         });
         for (groups, outcome) in join_all(calls).await {
-            let outcome = outcome
-                .unwrap_or_else(|_| Err(CallError::UnknownOutcome("no answer in time".to_owned())));
+            let outcome = match outcome {
+                Ok(answered) => answered.map_err(|status| call_error(&status)),
+                Err(_) => Err(CallError::UnknownOutcome("no answer in time".to_owned())),
+            };
             record(router, groups, outcome, &mut answers);
         }
     }
