@@ -343,7 +343,8 @@ fn a_closed_terminal_stops_the_cluster_in_order() {
     drop(command);
     let mut lines = BufReader::new(terminal);
     let mut line = String::new();
-    while !line.contains("ready") {
+    // A slow start also prints what is not ready yet.
+    while !line.contains("\"ready\"") {
         line.clear();
         lines.read_line(&mut line).unwrap();
     }
