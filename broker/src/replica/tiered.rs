@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use super::raft_config::{Batches, Control, EntryData};
 use super::{AppendError, Leadership, ReadError, ReadRequest, ReadResult, Replica, TierState};
 
-/// How long a failed read is shown to operators. Meanwhile, the same failure is not logged again.
+/// How long a failed read is shown to operators. Later failures of the partition replace it, but are not logged.
 const FAILURE_KEPT: Duration = Duration::from_secs(60);
 
 /// How the replicas of a broker read from the bucket.
@@ -53,11 +53,12 @@ impl TierReads {
     fn noted<T>(&self, group: RaftGroupId, outcome: Result<T, TierError>) -> Result<T, ReadError> {
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         let known = failures
-            .get(&group)
+            .get_mut(&group)
             .filter(|(at, _)| at.elapsed() < FAILURE_KEPT)
             .map(|(_, error)| error);
         match (&outcome, known) {
             (Ok(_), Some(error)) if error.is_of_bucket() => _ = failures.remove(&group),
+            (Err(error), Some(known)) => *known = error.clone(),
             (Err(error), None) => {
                 tracing::error!(raft_group_id = %group, %error, "records cannot be read from the bucket");
                 failures.insert(group, (Instant::now(), error.clone()));
