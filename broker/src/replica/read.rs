@@ -220,6 +220,10 @@ impl Replica {
                     .await?
             }
         };
+        #[cfg(feature = "sabotage")]
+        if crate::sabotage::is(crate::sabotage::Sabotage::ReadOpenTransactions) {
+            return Ok(found.aborted);
+        }
         // Compaction may just have removed a transaction with its marker: the next read does not find it.
         match found.open.iter().next() {
             None => Ok(found.aborted),

@@ -12,8 +12,6 @@ use super::DEADLINE;
 use super::client::Client;
 use super::topics::PARTITIONS;
 
-const GATEWAYS: [&str; 2] = ["gateway-1", "gateway-2"];
-
 /// An application at work on a cluster.
 pub struct Kills<'a> {
     pub cluster: &'a mut Cluster,
@@ -35,9 +33,13 @@ pub fn cluster(name: &str) -> Cluster {
 impl Kills<'_> {
     /// Kills each broker and each gateway, the leading controller, and then all services at once.
     pub fn kill_services(&mut self) {
-        for name in BROKERS.into_iter().chain(GATEWAYS) {
+        for name in BROKERS.into_iter().chain(["gateway-1"]) {
             self.kill_service(name);
         }
+        // Clients may not know yet that the first gateway is back, so none can take the place of this one.
+        self.work("before gateway-2 is killed");
+        self.cluster.kill_9("gateway-2");
+        self.restart("gateway-2");
         let leader = self.cluster.rest().controller_leader(DEADLINE);
         self.kill_service(&format!("controller-{leader}"));
 
@@ -71,6 +73,10 @@ impl Kills<'_> {
         self.work(&format!("before {name} is killed"));
         self.cluster.kill_9(name);
         self.work(&format!("without {name}"));
+        self.restart(name);
+    }
+
+    fn restart(&mut self, name: &str) {
         self.cluster.start_service(name);
         self.cluster.wait_until_ready(name, DEADLINE);
         self.wait_until_healthy();
