@@ -29,7 +29,7 @@ const fn threads(name: &'static str, default: &'static str) -> ConfigKey {
     }
 }
 
-/// Broker configs that are no default of a topic config, sorted by name.
+/// Broker configs that are not defaults of topic configs, sorted by name.
 pub const WITHOUT_EFFECT: &[ConfigKey] = &[
     threads("background.threads", "10"),
     threads("log.cleaner.threads", "1"),

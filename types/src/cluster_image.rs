@@ -206,8 +206,8 @@ impl Partition {
     }
 
     /// In-sync replicas that acks=all needs: `min.insync.replicas`, or all replicas if the
-    /// partition has fewer. During a move, the smaller number of before and after counts, so that
-    /// writes continue at every step.
+    /// partition has fewer. During a move, it is capped at the smaller of the old and the new replica
+    /// count, so that writes continue at every step.
     pub fn min_insync_replicas(&self, configs: &Configs) -> usize {
         let configured = effective_number(configs, MIN_INSYNC_REPLICAS);
         let configured = usize::try_from(configured).unwrap_or(1);

@@ -1,7 +1,7 @@
 //! DescribeConfigs, versions 1 to 4: the configs of topics, brokers, groups and subscriptions to client metrics.
 //!
-//! Invariant: every described config has the value that is in force. A default that is set for one broker shows in the
-//! description of that broker, not in those of its topics.
+//! Invariant: every described config has the value that is in force. The exception is a value for one broker: it is
+//! shown as stored, and only in the description of that broker.
 
 mod broker;
 mod client_metrics;
