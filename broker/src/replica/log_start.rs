@@ -46,12 +46,8 @@ impl Replica {
             });
         }
         if offset > self.log_start_offset() {
-            self.propose(
-                || EntryData::Control(Control::LogStart(offset)),
-                &leadership,
-                deadline,
-            )
-            .await?;
+            let entry = || EntryData::Control(Control::LogStart(offset));
+            self.propose(entry, &leadership, deadline).await?;
         }
         Ok(self.log_start_offset())
     }

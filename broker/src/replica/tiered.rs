@@ -125,12 +125,8 @@ impl Replica {
         tier: TierState,
         deadline: Instant,
     ) -> Result<TierState, AppendError> {
-        self.propose(
-            || EntryData::Control(Control::Tier(tier)),
-            leadership,
-            deadline,
-        )
-        .await?;
+        let entry = || EntryData::Control(Control::Tier(tier));
+        self.propose(entry, leadership, deadline).await?;
         Ok(self.tier_state().unwrap_or(tier))
     }
 
@@ -150,17 +146,11 @@ impl Replica {
             offset = offset.plus(count.into());
         }
         let bytes = bytes.freeze();
-        match bytes.is_empty() {
-            true => Ok(()),
-            false => {
-                self.propose(
-                    || EntryData::Batches(Batches::stamped(bytes.clone(), None)),
-                    leadership,
-                    deadline,
-                )
-                .await
-            }
+        if bytes.is_empty() {
+            return Ok(());
         }
+        let entry = || EntryData::Batches(Batches::stamped(bytes.clone(), None));
+        self.propose(entry, leadership, deadline).await
     }
 
     /// Completes a read that `is_cold`. Ready at once if the records are in the cache; if the future is dropped, their

@@ -12,7 +12,7 @@ use chronik_types::id::RaftGroupId;
 use tokio::sync::watch;
 
 /// The copies in progress. Clones share one list.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct CopiesInProgress {
     listed: Arc<Mutex<BTreeMap<RaftGroupId, Weak<Installer>>>>,
     count: watch::Sender<usize>,
@@ -22,15 +22,6 @@ pub struct CopiesInProgress {
 pub(super) struct Listed {
     copies: CopiesInProgress,
     group: RaftGroupId,
-}
-
-impl Default for CopiesInProgress {
-    fn default() -> Self {
-        CopiesInProgress {
-            listed: Arc::default(),
-            count: watch::Sender::new(0),
-        }
-    }
 }
 
 impl CopiesInProgress {

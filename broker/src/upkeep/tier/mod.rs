@@ -169,19 +169,11 @@ impl Tier {
 
     /// Why the partition's last pass or a recent read has failed, and for how long records have waited.
     fn trouble(&self, group: RaftGroupId) -> (Option<String>, Duration) {
-        let of = |led: &Led| {
-            (
-                led.failure.clone(),
-                led.waiting_since
-                    .map(|since| since.elapsed())
-                    .unwrap_or_default(),
-            )
-        };
-        let (failure, waiting) = self.lock().get(&group).map(of).unwrap_or_default();
-        (
-            failure.or_else(|| Some(self.reads.failure(group)?.to_string())),
-            waiting,
-        )
+        let of = |led: &Led| (led.failure.clone(), led.waiting_since);
+        let (failure, since) = self.lock().get(&group).map(of).unwrap_or_default();
+        let waiting = since.map(|since| since.elapsed()).unwrap_or_default();
+        let failure = failure.or_else(|| Some(self.reads.failure(group)?.to_string()));
+        (failure, waiting)
     }
 
     /// Applies local retention, and returns the passes that are due.
@@ -347,17 +339,15 @@ impl Pause {
 
 /// For operators. `tier` is None if the broker has no bucket.
 pub fn describe(tier: Option<&Tier>, replica: &Replica) -> v1::TierPartition {
-    let no_bucket = || {
-        (
+    let (failure, waiting) = match tier {
+        Some(tier) => tier.trouble(replica.group_id()),
+        None => (
             Some("this broker has no bucket.url".to_owned()),
             Duration::ZERO,
-        )
+        ),
     };
-    let (failure, waiting) = tier.map_or_else(no_bucket, |tier| tier.trouble(replica.group_id()));
-    let (state, start) = (
-        replica.tier_state().unwrap_or_default(),
-        replica.log_start_offset(),
-    );
+    let state = replica.tier_state().unwrap_or_default();
+    let start = replica.log_start_offset();
     let leader_epoch = replica.leadership().borrow().leader_epoch.0;
     v1::TierPartition {
         raft_group_id: replica.group_id().0,

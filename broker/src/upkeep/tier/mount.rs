@@ -18,10 +18,8 @@ const SKIP_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// Once for a partition that was taken over, and again and again for a read-only one.
 pub async fn follow(pass: &Pass, bucket: &Bucket) -> Result<(), PassError> {
-    let (config, known) = (
-        pass.replica.log_config(),
-        pass.replica.tier_state().unwrap_or_default(),
-    );
+    let config = pass.replica.log_config();
+    let known = pass.replica.tier_state().unwrap_or_default();
     let key = config.place.manifest();
     let state = match read_manifest(bucket, config.place).await? {
         None if known.end_offset > Offset::ZERO => return Err(TierError::Missing(key).into()),
@@ -42,22 +40,17 @@ pub async fn follow(pass: &Pass, bucket: &Bucket) -> Result<(), PassError> {
             .into());
         }
         Some((found, _)) => {
-            let (start_offset, foreign_end_offset) =
-                (Offset(found.start_offset), Offset(found.end_offset));
-            with_manifest(
-                TierState {
-                    log_id: found.log_id,
-                    start_offset,
-                    foreign_end_offset,
-                    ..known
-                },
-                &found,
-            )
+            let state = TierState {
+                log_id: found.log_id,
+                start_offset: Offset(found.start_offset),
+                foreign_end_offset: Offset(found.end_offset),
+                ..known
+            };
+            with_manifest(state, &found)
         }
     };
     let end = pass.publish(state).await?.foreign_end_offset;
-    Ok(pass
-        .replica
-        .skip_to(&pass.leadership, end, Instant::now() + SKIP_TIMEOUT)
-        .await?)
+    let deadline = Instant::now() + SKIP_TIMEOUT;
+    let skipped = pass.replica.skip_to(&pass.leadership, end, deadline);
+    Ok(skipped.await?)
 }

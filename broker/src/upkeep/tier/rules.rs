@@ -89,13 +89,10 @@ fn extents(segments: &[SegmentInfo], from: Offset, end: Offset) -> impl Iterator
 
 /// Where the local log should begin, if the bucket has everything below that.
 pub fn local_start(replica: &Replica, now_ms: i64) -> Offset {
-    let (Some(state), config, log) = (
-        replica.tier_state(),
-        replica.log_config().tier,
-        replica.log(),
-    ) else {
+    let Some(state) = replica.tier_state() else {
         return Offset::ZERO;
     };
+    let (config, log) = (replica.log_config().tier, replica.log());
     if !config.is_enabled {
         return state.foreign_end_offset;
     }
@@ -141,10 +138,8 @@ pub fn retention_target(replica: &Replica, in_bucket: &[Segment], now_ms: i64) -
         size_bytes: segment.size_bytes,
         newest_ms: segment.newest_ms,
     };
-    let (local, from) = (
-        replica.log().segments(),
-        Offset(in_bucket.last()?.end_offset),
-    );
+    let local = replica.log().segments();
+    let from = Offset(in_bucket.last()?.end_offset);
     let all: Vec<Extent> = in_bucket
         .iter()
         .map(extent)

@@ -22,11 +22,9 @@ pub async fn run(
 ) -> Result<bool, PassError> {
     let mut upload = writer.upload();
     while upload.end_offset() < until.0 && upload.size_bytes() < tier.settings.object_bytes {
-        let (log, high_watermark, before) = (
-            replica.log().clone(),
-            replica.high_watermark(),
-            upload.size_bytes(),
-        );
+        let log = replica.log().clone();
+        let high_watermark = replica.high_watermark();
+        let before = upload.size_bytes();
         let max_bytes = usize::try_from(tier.settings.object_bytes - before)
             .map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
         let added = tier
@@ -67,10 +65,8 @@ fn add_chunk(
     for batch in &batches {
         let header =
             BatchHeader::parse(batch).map_err(|error| PassError::Log(error.to_string()))?;
-        (end_offset, max_timestamp) = (
-            Some(header.next_offset().0),
-            max_timestamp.max(records::max_timestamp(&header, batch)),
-        );
+        end_offset = Some(header.next_offset().0);
+        max_timestamp = max_timestamp.max(records::max_timestamp(&header, batch));
     }
     if let Some(end_offset) = end_offset {
         let aborted = transactions
