@@ -114,13 +114,11 @@ mod tests {
     #[test]
     fn invalid_batches_are_refused() {
         let spec = |attributes| {
-            batch(
-                Spec {
-                    attributes,
-                    ..Spec::default()
-                },
-                b"x",
-            )
+            let spec = Spec {
+                attributes,
+                ..Spec::default()
+            };
+            batch(spec, b"x")
         };
         assert_eq!(admit(&[], MAX), Err(AppendError::Empty));
         assert_eq!(admit(&spec(0x20), MAX), Err(AppendError::ControlBatch));

@@ -11,22 +11,44 @@ use openraft::raft::AppendEntriesRequest;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tokio_util::sync::CancellationToken;
 
 use super::append_session;
 use super::engine::{EngineStatus, WakeError};
 use super::queue::Acks;
-use super::raft_config::LogId;
 use super::test_batches::value;
-use super::test_cluster::{Cluster, LIMIT};
-use super::{AppendError, Replica};
+use super::test_cluster::{Cluster, LIMIT, item};
+use super::test_log::{last_log_id, store_of};
+use super::{AppendError, Replica, codec};
 
 const NOW: Duration = Duration::ZERO;
+
+/// Three replicas, of which the leader and replica 1 have applied one record.
+async fn with_one_record() -> Cluster {
+    let cluster = Cluster::start(3, 2).await;
+    cluster.ack(0, value("a")).await;
+    cluster.wait_for_watermark(1, 1).await;
+    cluster
+}
+
+/// Like `until`, but checks as often as it can, so that it misses no short-lived state.
+async fn spin_until(what: &str, holds: impl Fn() -> bool) {
+    let held = async {
+        while !holds() {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(LIMIT, held).await.expect(what);
+}
+
+/// Closes the replica's Raft if it was idle for so long and may rest. Returns whether it did.
+async fn try_to_rest(replica: &Replica, idle: Duration) -> bool {
+    replica.engine().close_if_idle(idle, &Arc::default()).await
+}
 
 /// Closes the replica's Raft as soon as that is allowed.
 async fn to_rest(replica: &Arc<Replica>) {
     let closed = async {
-        while !replica.engine().close_if_idle(NOW, &Arc::default()).await {
+        while !try_to_rest(replica, NOW).await {
             tokio::task::yield_now().await;
         }
     };
@@ -36,16 +58,9 @@ async fn to_rest(replica: &Arc<Replica>) {
     assert_eq!(replica.engine().status(), EngineStatus::AtRest);
 }
 
-fn last_log_id(replica: &Replica) -> Option<LogId> {
-    let (index, term) = replica.log().last_entry_id()?;
-    Some(super::codec::log_id(term, index))
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resting_follower_keeps_its_state_and_opens_for_the_next_append() {
-    let mut cluster = Cluster::start(3, 2).await;
-    cluster.ack(0, value("a")).await;
-    cluster.wait_for_watermark(1, 1).await;
+    let mut cluster = with_one_record().await;
     let follower = cluster.replica(1).clone();
     let (vote, leadership) = (follower.vote(), *follower.leadership().borrow());
     to_rest(&follower).await;
@@ -66,19 +81,12 @@ async fn a_resting_follower_keeps_its_state_and_opens_for_the_next_append() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_instance_in_use_or_not_settled_stays_open() {
-    let mut cluster = Cluster::start(3, 2).await;
-    cluster.ack(0, value("a")).await;
-    cluster.wait_for_watermark(1, 1).await;
+    let mut cluster = with_one_record().await;
     // A follower that was used a moment ago, or is in use.
     let follower = cluster.replica(1).clone();
-    assert!(
-        !follower
-            .engine()
-            .close_if_idle(LIMIT, &Arc::default())
-            .await
-    );
+    assert!(!try_to_rest(&follower, LIMIT).await);
     let handle = follower.raft().unwrap();
-    assert!(!follower.engine().close_if_idle(NOW, &Arc::default()).await);
+    assert!(!try_to_rest(&follower, NOW).await);
     drop(handle);
     to_rest(&follower).await;
     // A leader with an uncommitted entry.
@@ -88,22 +96,14 @@ async fn an_instance_in_use_or_not_settled_stays_open() {
     let short = Duration::from_millis(300);
     let lost = cluster.produce(0, value("b"), Acks::All, short).await;
     assert_eq!(lost, Err(AppendError::TimedOut));
-    assert!(
-        !cluster
-            .replica(0)
-            .engine()
-            .close_if_idle(NOW, &Arc::default())
-            .await
-    );
+    assert!(!try_to_rest(cluster.replica(0), NOW).await);
     cluster.router.heal();
     cluster.stop_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_callers_share_one_instance() {
-    let mut cluster = Cluster::start(3, 2).await;
-    cluster.ack(0, value("a")).await;
-    cluster.wait_for_watermark(1, 1).await;
+    let mut cluster = with_one_record().await;
     let follower = cluster.replica(1).clone();
     for _ in 0..5 {
         let before = {
@@ -151,13 +151,8 @@ async fn a_session_outlives_the_instances_that_serve_it() {
     let requests_stream = ReceiverStream::new(receiver).boxed();
     let mut answers = append_session::answers(follower.engine().clone(), requests_stream);
     let vote = leader.vote();
-    let term = super::codec::term(&last);
-    let mut log_reader = super::log_store::LogStore::new(
-        leader.log().clone(),
-        Arc::default(),
-        Arc::default(),
-        CancellationToken::new(),
-    );
+    let term = codec::term(&last);
+    let mut log_reader = store_of(leader.log());
     let opened = follower.engine().opened();
     for index in last.index - 10..last.index {
         use openraft::storage::RaftLogReader;
@@ -168,7 +163,7 @@ async fn a_session_outlives_the_instances_that_serve_it() {
             .unwrap();
         let request = AppendEntriesRequest {
             vote,
-            prev_log_id: Some(super::codec::log_id(term, index)),
+            prev_log_id: Some(codec::log_id(term, index)),
             entries,
             leader_commit: Some(last),
         };
@@ -176,7 +171,7 @@ async fn a_session_outlives_the_instances_that_serve_it() {
         let answer = timeout(LIMIT, answers.next()).await.unwrap().unwrap();
         assert_eq!(
             answer.unwrap().unwrap(),
-            Some(super::codec::log_id(term, index + 1))
+            Some(codec::log_id(term, index + 1))
         );
     }
     // A waiting session keeps no instance open.
@@ -194,16 +189,11 @@ async fn no_record_is_lost_while_instances_open_and_close() {
         let replica = cluster.replica(n).clone();
         tokio::spawn(async move {
             let mut closed = 0u32;
-            loop {
-                match replica.engine().status() {
-                    EngineStatus::Closed => return closed,
-                    _ => {
-                        closed +=
-                            u32::from(replica.engine().close_if_idle(NOW, &Arc::default()).await)
-                    }
-                }
+            while replica.engine().status() != EngineStatus::Closed {
+                closed += u32::from(try_to_rest(&replica, NOW).await);
                 tokio::task::yield_now().await;
             }
+            closed
         })
     });
     for n in 0..200 {
@@ -230,15 +220,7 @@ async fn a_leader_steps_down_with_a_proposal_in_flight() {
     }
     let leader = cluster.replica(0).clone();
     let deadline = Instant::now() + LIMIT;
-    let item = super::ProduceItem {
-        records: value("b").into(),
-        acks: Acks::All,
-        deadline,
-        leader_epoch: None,
-        confirmation: None,
-        trace: None,
-        memory: None,
-    };
+    let item = item(value("b"), Acks::All, deadline);
     let waiting = leader.enqueue(item).unwrap();
     let epoch = leader.leadership().borrow().leader_epoch;
     let begun = Instant::now();
@@ -272,30 +254,17 @@ async fn a_leader_steps_down_with_a_proposal_in_flight() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_instance_that_ends_by_itself_is_reopened() {
-    let mut cluster = Cluster::start(3, 2).await;
-    cluster.ack(0, value("a")).await;
-    cluster.wait_for_watermark(1, 1).await;
+    let mut cluster = with_one_record().await;
     let follower = cluster.replica(1).clone();
     let number = follower.engine().instance().unwrap().0;
     follower.raft().unwrap().shutdown().await.unwrap();
-    let failed = async {
-        while follower.engine().status() != EngineStatus::Failed {
-            tokio::task::yield_now().await;
-        }
-    };
-    timeout(LIMIT, failed).await.unwrap();
+    let has_failed = || follower.engine().status() == EngineStatus::Failed;
+    spin_until("the instance fails", has_failed).await;
     // During the delay nothing reopens the instance, so that one that always fails costs little.
     assert!(matches!(follower.wake().await, Err(WakeError::Failed)));
-    let reopened = async {
-        while follower
-            .engine()
-            .instance()
-            .is_none_or(|(now, _)| now == number)
-        {
-            tokio::task::yield_now().await;
-        }
-    };
-    timeout(LIMIT, reopened).await.unwrap();
+    let engine = follower.engine();
+    let is_reopened = || engine.instance().is_some_and(|(now, _)| now != number);
+    spin_until("the instance is reopened", is_reopened).await;
     cluster.ack(0, value("b")).await;
     cluster.wait_for_watermark(1, 2).await;
     cluster.stop_all().await;
@@ -303,19 +272,11 @@ async fn an_instance_that_ends_by_itself_is_reopened() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_whose_disk_is_full_can_be_closed() {
-    let mut cluster = Cluster::start(3, 2).await;
-    cluster.ack(0, value("a")).await;
-    cluster.wait_for_watermark(1, 1).await;
+    let mut cluster = with_one_record().await;
     cluster.set_disk_capacity(1, Some(1 << 20));
     let log = cluster.replica(1).log().clone();
-    let known = async {
-        while log.check_room(1).is_ok() {
-            tokio::task::yield_now().await;
-        }
-    };
-    timeout(LIMIT, known)
-        .await
-        .expect("the broker notices that its disk is full");
+    let is_full = || log.check_room(1).is_err();
+    spin_until("the broker notices that its disk is full", is_full).await;
     cluster.ack(0, value("b")).await;
     let early = timeout(Duration::from_millis(300), cluster.wait_for_watermark(1, 2)).await;
     assert!(early.is_err(), "a full disk accepts no records");

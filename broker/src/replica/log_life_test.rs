@@ -1,6 +1,5 @@
 //! Tests of the log start offset, of purges and of copies of the log, on three replicas in one process.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_types::epoch::LeaderEpoch;
@@ -8,13 +7,11 @@ use chronik_types::offset::Offset;
 use openraft::raft::AppendEntriesRequest;
 use openraft::storage::RaftLogReader;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use super::test_batches::{idempotent, value};
 use super::test_cluster::{Cluster, LIMIT, copy_log};
-use super::{
-    AppendError, Isolation, LogStartError, ReadError, Replica, TypeConfig, codec, log_store,
-};
+use super::test_log::{last_log_id, purge_all, store_of};
+use super::{AppendError, Isolation, LogStartError, ReadError, TypeConfig, log_store};
 use crate::test_wait::{until, wait_for};
 
 async fn raise(cluster: &Cluster, n: usize, to: Option<i64>) -> Result<i64, LogStartError> {
@@ -34,15 +31,10 @@ async fn wait_for_log_start(cluster: &Cluster, n: usize, offset: i64) {
     .await;
 }
 
-async fn purge_all(cluster: &Cluster, n: usize) -> u64 {
-    let replica = cluster.replica(n).clone();
-    let index = replica.state.applied_index().unwrap();
-    replica.purge(index).await.unwrap();
-    until("the log is purged", || {
-        log_store::purged(replica.log()).is_some_and(|purged| purged.index >= index)
-    })
-    .await;
-    index
+/// Copies the log of replica 0 to replica 2.
+async fn copy_to_follower(cluster: &Cluster) -> Result<(), String> {
+    let (leader, follower) = (cluster.replica(0), cluster.replica(2));
+    copy_log(leader, follower, cluster.storage(2), leader.vote()).await
 }
 
 #[tokio::test]
@@ -78,12 +70,7 @@ async fn a_log_start_reaches_all_replicas_and_survives_a_crash_of_all() {
     }
     // The leader's own disk may lag behind. Both followers together are a majority.
     cluster.wait_for_followers(0).await;
-    for n in 0..3 {
-        cluster.crash(n).await;
-    }
-    for n in 0..3 {
-        cluster.open(n).await;
-    }
+    cluster.crash_and_reopen_all().await;
     cluster.elect(1).await;
     for n in 0..3 {
         wait_for_log_start(&cluster, n, 4).await;
@@ -125,15 +112,10 @@ async fn old_records_are_read_after_a_purge_and_a_restart() {
     cluster.wait_for_followers(0).await;
     let expected = cluster.read_all(0).await;
     for n in 0..3 {
-        purge_all(&cluster, n).await;
+        purge_all(cluster.replica(n)).await;
     }
     assert_eq!(cluster.read_all(0).await, expected);
-    for n in 0..3 {
-        cluster.crash(n).await;
-    }
-    for n in 0..3 {
-        cluster.open(n).await;
-    }
+    cluster.crash_and_reopen_all().await;
     cluster.elect(1).await;
     assert_eq!(cluster.ack(1, value("z")).await, 20);
     for n in 0..3 {
@@ -175,7 +157,7 @@ async fn with_a_follower_left_behind() -> Cluster {
         cluster.ack(0, idempotent(9, 0, n, 1)).await;
     }
     assert_eq!(raise(&cluster, 0, Some(1)).await, Ok(1));
-    purge_all(&cluster, 0).await;
+    purge_all(cluster.replica(0)).await;
     cluster
 }
 
@@ -230,17 +212,8 @@ async fn a_copy_of_entries_that_the_replica_already_has_does_no_harm() {
         cluster.ack(0, idempotent(9, 0, n, 1)).await;
     }
     assert_eq!(raise(&cluster, 0, Some(1)).await, Ok(1));
-    let last_log_id = |replica: &Replica| {
-        let (index, term) = replica.log().last_entry_id().unwrap();
-        codec::log_id(term, index)
-    };
-    let known = last_log_id(&follower);
-    let mut log = log_store::LogStore::new(
-        leader.log().clone(),
-        Arc::default(),
-        Arc::default(),
-        CancellationToken::new(),
-    );
+    let known = last_log_id(&follower).unwrap();
+    let mut log = store_of(leader.log());
     let missing = log.try_get_log_entries(known.index + 1..).await;
     let request = AppendEntriesRequest::<TypeConfig> {
         vote: leader.vote(),
@@ -251,15 +224,12 @@ async fn a_copy_of_entries_that_the_replica_already_has_does_no_harm() {
     let raft = follower.wake().await.unwrap();
     raft.append_entries(request).await.unwrap();
     drop(raft);
-    let last = last_log_id(&leader);
-    assert_eq!(last_log_id(&follower), last);
+    let last = last_log_id(&leader).unwrap();
+    assert_eq!(last_log_id(&follower), Some(last));
     assert_eq!(follower.high_watermark(), Offset(1));
 
     let opened = follower.engine().opened();
-    let storage = cluster.storage(2);
-    copy_log(&leader, &follower, storage, leader.vote())
-        .await
-        .unwrap();
+    copy_to_follower(&cluster).await.unwrap();
     until("raft has purged what the copy contains", || {
         log_store::purged(follower.log()) == Some(last)
     })
@@ -282,21 +252,15 @@ async fn a_copy_of_entries_that_the_replica_already_has_does_no_harm() {
 async fn power_may_fail_at_any_moment_of_a_copy() {
     // Count the disk changes of a copy, then let the power fail after each of them.
     let mut cluster = with_a_follower_left_behind().await;
-    let vote = cluster.replica(0).vote();
     let before = cluster.disk_changes(2);
-    let storage = cluster.storage(2);
-    copy_log(cluster.replica(0), cluster.replica(2), storage, vote)
-        .await
-        .unwrap();
+    copy_to_follower(&cluster).await.unwrap();
     let changes = cluster.disk_changes(2) - before;
     assert!(changes > 4, "{changes}");
     cluster.stop_all().await;
     for moment in 0..changes + 2 {
         let mut cluster = with_a_follower_left_behind().await;
-        let vote = cluster.replica(0).vote();
         cluster.fail_power_after(2, moment);
-        let storage = cluster.storage(2);
-        let copied = copy_log(cluster.replica(0), cluster.replica(2), storage, vote).await;
+        let copied = copy_to_follower(&cluster).await;
         cluster.crash(2).await;
         cluster.open(2).await;
         let found = cluster.replica(2).log().log_end_offset();

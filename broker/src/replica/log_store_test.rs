@@ -8,9 +8,10 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use chronik_storage::{PartitionLog, RealDisk, Storage, StorageConfig};
+use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
-use chronik_types::record_batch::batches;
+use chronik_types::record_batch::{batches, stamp};
 use openraft::StorageError;
 use openraft::entry::EntryPayload;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage, RaftLogStorageExt};
@@ -24,15 +25,15 @@ use super::purge::Upkeep;
 use super::raft_config::{Batches, Entry, EntryData, LogId, TypeConfig, Vote};
 use super::state_machine::{ReplicaState, StateMachine};
 use super::test_batches::{value, with_records};
+use super::test_log::{blank, store_of};
 
-pub fn open_storage(dir: &TempDir) -> Storage {
-    let config = StorageConfig {
+fn config(dir: &TempDir) -> StorageConfig {
+    StorageConfig {
         dir: dir.path().to_owned(),
         // So that the test also runs on a machine with a full disk.
         reserve_bytes: Some(0),
         ..StorageConfig::default()
-    };
-    Storage::open(config, Arc::new(RealDisk)).unwrap()
+    }
 }
 
 /// Closes the storage before its folder is deleted.
@@ -148,24 +149,14 @@ struct Builder;
 
 impl StoreBuilder<TypeConfig, SuiteStore, StateMachine, Folder> for Builder {
     async fn build(&self) -> Result<(Folder, SuiteStore, StateMachine), StorageError<TypeConfig>> {
-        let dir = tempfile::tempdir().unwrap();
-        let storage = open_storage(&dir);
-        let log = storage.open_log(RaftGroupId(1)).unwrap();
+        let (folder, log, _) = new_log();
         let state = Arc::new(ReplicaState::load(log.clone(), Upkeep::default()).unwrap());
+        let closing = CancellationToken::new();
         let store = SuiteStore {
-            inner: LogStore::new(
-                log,
-                state.traces.clone(),
-                Arc::default(),
-                CancellationToken::new(),
-            ),
+            inner: LogStore::new(log, state.traces.clone(), Arc::default(), closing),
             purged: Arc::default(),
         };
-        Ok((
-            Folder { storage, _dir: dir },
-            store,
-            StateMachine::new(state),
-        ))
+        Ok((folder, store, StateMachine::new(state)))
     }
 }
 
@@ -174,34 +165,22 @@ async fn openraft_storage_suite() {
     Suite::test_all(Builder).await.unwrap();
 }
 
-fn normal(term: u64, index: u64, bytes: Vec<u8>) -> Entry {
-    let payload = EntryPayload::Normal(EntryData::Batches(Batches::stamped(
-        Bytes::from(bytes),
-        None,
-    )));
+/// An entry of term 1 with a batch that begins at `offset`.
+fn normal(index: u64, offset: i64, mut batch: Vec<u8>) -> Entry {
+    stamp(&mut batch, Offset(offset), LeaderEpoch(1));
+    let batches = Batches::stamped(Bytes::from(batch), None);
     Entry {
-        log_id: codec::log_id(term, index),
-        payload,
-    }
-}
-
-fn blank(term: u64, index: u64) -> Entry {
-    Entry {
-        log_id: codec::log_id(term, index),
-        payload: EntryPayload::Blank,
+        log_id: codec::log_id(1, index),
+        payload: EntryPayload::Normal(EntryData::Batches(batches)),
     }
 }
 
 #[tokio::test]
 async fn purged_entries_are_gone_for_raft_and_their_records_stay() {
-    let dir = tempfile::tempdir().unwrap();
-    let (storage, log, mut store) = new_log(&dir);
+    let (_folder, log, mut store) = new_log();
     for index in 0..6 {
-        let bytes = stamped(value("x"), index as i64, 1);
-        store
-            .blocking_append([normal(1, index, bytes)])
-            .await
-            .unwrap();
+        let entry = normal(index, index as i64, value("x"));
+        store.blocking_append([entry]).await.unwrap();
     }
     store
         .save_committed(Some(codec::log_id(1, 5)))
@@ -218,15 +197,13 @@ async fn purged_entries_are_gone_for_raft_and_their_records_stay() {
     assert_eq!(store.try_get_log_entries(4..6).await.unwrap().len(), 2);
     let read = log.read(Offset(0), Offset(6), 1 << 20).unwrap();
     assert_eq!(read.len(), 6);
-    storage.close().unwrap();
 }
 
 /// Upkeep of the log saves the replica's state, concurrently with the replica itself. If an older state were
 /// saved last, Raft could not purge, which would end its instance.
 #[tokio::test]
 async fn of_two_concurrent_saves_the_newer_state_is_kept() {
-    let dir = tempfile::tempdir().unwrap();
-    let (storage, log, mut store) = new_log(&dir);
+    let (_folder, log, mut store) = new_log();
     let state = Arc::new(ReplicaState::load(log.clone(), Upkeep::default()).unwrap());
     store
         .blocking_append((0..500).map(|index| blank(1, index)))
@@ -250,65 +227,43 @@ async fn of_two_concurrent_saves_the_newer_state_is_kept() {
     }
     stop.cancel();
     saves.join().unwrap();
-    storage.close().unwrap();
 }
 
-fn stamped(mut bytes: Vec<u8>, offset: i64, epoch: i32) -> Vec<u8> {
-    let epoch = chronik_types::epoch::LeaderEpoch(epoch);
-    chronik_types::record_batch::stamp(&mut bytes, Offset(offset), epoch);
-    bytes
-}
-
-fn new_log(dir: &TempDir) -> (Storage, PartitionLog, LogStore) {
-    let storage = open_storage(dir);
+fn new_log() -> (Folder, PartitionLog, LogStore) {
+    let dir = tempfile::tempdir().unwrap();
+    let storage = Storage::open(config(&dir), Arc::new(RealDisk)).unwrap();
     let log = storage.open_log(RaftGroupId(1)).unwrap();
-    (
-        storage,
-        log.clone(),
-        LogStore::new(
-            log,
-            Arc::default(),
-            Arc::default(),
-            CancellationToken::new(),
-        ),
-    )
+    let store = store_of(&log);
+    (Folder { storage, _dir: dir }, log, store)
 }
 
 #[tokio::test]
 async fn entries_from_a_leader_must_continue_the_offsets() {
-    let dir = tempfile::tempdir().unwrap();
-    let (storage, log, mut store) = new_log(&dir);
+    let (_folder, log, mut store) = new_log();
     let three = with_records(&[(1, b"a"), (2, b"b"), (3, b"c")]);
     store
-        .blocking_append([blank(1, 0), normal(1, 1, stamped(three, 0, 1))])
+        .blocking_append([blank(1, 0), normal(1, 0, three)])
         .await
         .unwrap();
     assert_eq!(log.log_end_offset(), Offset(3));
-    let gap = store
-        .blocking_append([normal(1, 2, stamped(value("d"), 4, 1))])
-        .await;
+    let gap = store.blocking_append([normal(2, 4, value("d"))]).await;
     assert!(gap.is_err());
     store
-        .blocking_append([normal(1, 2, stamped(value("d"), 3, 1))])
+        .blocking_append([normal(2, 3, value("d"))])
         .await
         .unwrap();
     assert_eq!(log.log_end_offset(), Offset(4));
-    storage.close().unwrap();
 }
 
 #[tokio::test]
 async fn replication_reads_are_bounded_by_bytes_and_apply_reads_everything() {
     use futures::StreamExt;
 
-    let dir = tempfile::tempdir().unwrap();
-    let (storage, _log, mut store) = new_log(&dir);
+    let (_folder, _log, mut store) = new_log();
     let body = "x".repeat(300 * 1024);
     for index in 0..8 {
-        let bytes = stamped(value(&body), index as i64, 1);
-        store
-            .blocking_append([normal(1, index, bytes)])
-            .await
-            .unwrap();
+        let entry = normal(index, index as i64, value(&body));
+        store.blocking_append([entry]).await.unwrap();
     }
     let part = store.limited_get_log_entries(0, 8).await.unwrap();
     assert!((1..8).contains(&part.len()), "{}", part.len());
@@ -324,45 +279,30 @@ async fn replication_reads_are_bounded_by_bytes_and_apply_reads_everything() {
         let (_, header) = batches(&batches_of.bytes).next().unwrap().unwrap();
         assert_eq!(header.base_offset, Offset(offset as i64));
     }
-    storage.close().unwrap();
 }
 
 #[tokio::test]
 async fn an_append_waits_until_the_storage_has_room() {
     let dir = tempfile::tempdir().unwrap();
     let config = StorageConfig {
-        dir: dir.path().to_owned(),
-        // So that the test also runs on a machine with a full disk.
-        reserve_bytes: Some(0),
         memory_max_bytes: 64 * 1024,
-        ..StorageConfig::default()
+        ..config(&dir)
     };
     let storage = Storage::open(config, Arc::new(RealDisk)).unwrap();
     let log = |group| storage.open_log(RaftGroupId(group)).unwrap();
-    let mut full = LogStore::new(
-        log(1),
-        Arc::default(),
-        Arc::default(),
-        CancellationToken::new(),
-    );
-    let mut waits = LogStore::new(
-        log(2),
-        Arc::default(),
-        Arc::default(),
-        CancellationToken::new(),
-    );
+    let (mut full, mut waits) = (store_of(&log(1)), store_of(&log(2)));
     let body = "x".repeat(60 * 1024);
-    full.blocking_append([normal(1, 0, stamped(value(&body), 0, 1))])
+    full.blocking_append([normal(0, 0, value(&body))])
         .await
         .unwrap();
     let closing = CancellationToken::new();
     let mut closed = LogStore::new(log(3), Arc::default(), Arc::default(), closing.clone());
-    let append = closed.blocking_append([normal(1, 0, stamped(value(&body), 0, 1))]);
+    let append = closed.blocking_append([normal(0, 0, value(&body))]);
     closing.cancel();
     let limit = std::time::Duration::from_secs(20);
     let refused = tokio::time::timeout(limit, append).await.unwrap();
     assert!(refused.is_err(), "it waits although it is closing");
-    let append = waits.blocking_append([normal(1, 0, stamped(value(&body), 0, 1))]);
+    let append = waits.blocking_append([normal(0, 0, value(&body))]);
     tokio::pin!(append);
     let early = tokio::time::timeout(std::time::Duration::from_millis(50), &mut append).await;
     assert!(early.is_err(), "there is no free memory yet");

@@ -57,6 +57,8 @@ mod replica_test;
 pub mod test_batches;
 #[cfg(test)]
 pub mod test_cluster;
+#[cfg(test)]
+mod test_log;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

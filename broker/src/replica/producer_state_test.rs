@@ -5,7 +5,7 @@ mod transaction_test;
 use chronik_types::epoch::ProducerEpoch;
 use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
-use chronik_types::record_batch::{BatchHeader, sequence_plus};
+use chronik_types::record_batch::{BatchHeader, sequence_plus, stamp};
 use proptest::prelude::*;
 
 use super::error::AppendError;
@@ -13,6 +13,9 @@ use super::producer_state::*;
 use super::test_batches::idempotent;
 
 const P: ProducerId = ProducerId(7);
+const APPEND: Result<Verdict, AppendError> = Ok(Verdict::Append);
+const STAGED: Result<StagedVerdict, AppendError> = Ok(StagedVerdict::Append);
+const LATER: Result<StagedVerdict, AppendError> = Ok(StagedVerdict::AfterThisEntry);
 
 fn sequence(epoch: i16, first: i32, count: i32) -> Sequence {
     let last = sequence_plus(first, count - 1);
@@ -25,25 +28,34 @@ fn sequence(epoch: i16, first: i32, count: i32) -> Sequence {
     }
 }
 
+/// Adds a batch that is committed at `offset`.
+fn commit(table: &mut ProducerTable, mut batch: Vec<u8>, offset: i64, now_ms: i64) {
+    stamp(&mut batch, Offset(offset), Default::default());
+    table.apply(&BatchHeader::parse(&batch).unwrap(), &batch, now_ms);
+}
+
 fn apply(table: &mut ProducerTable, epoch: i16, first: i32, count: i32, offset: i64) {
-    let mut bytes = idempotent(P.0, epoch, first, count);
-    chronik_types::record_batch::stamp(&mut bytes, Offset(offset), Default::default());
-    table.apply(&BatchHeader::parse(&bytes).unwrap(), &bytes, 0);
+    commit(table, idempotent(P.0, epoch, first, count), offset, 0);
+}
+
+fn duplicate(offset: i64) -> Result<Verdict, AppendError> {
+    Ok(Verdict::Duplicate(Offset(offset)))
+}
+
+fn gap(sequence: i32, expected: i32) -> Result<Verdict, AppendError> {
+    Err(AppendError::OutOfOrderSequence {
+        producer_id: P,
+        sequence,
+        expected,
+    })
 }
 
 #[test]
 fn the_next_sequence_is_appended_and_a_gap_is_out_of_order() {
     let mut table = ProducerTable::default();
     apply(&mut table, 0, 0, 3, 10);
-    assert_eq!(table.check(&sequence(0, 3, 2), None), Ok(Verdict::Append));
-    assert_eq!(
-        table.check(&sequence(0, 4, 1), None),
-        Err(AppendError::OutOfOrderSequence {
-            producer_id: P,
-            sequence: 4,
-            expected: 3
-        })
-    );
+    assert_eq!(table.check(&sequence(0, 3, 2), None), APPEND);
+    assert_eq!(table.check(&sequence(0, 4, 1), None), gap(4, 3));
 }
 
 #[test]
@@ -52,19 +64,10 @@ fn the_last_five_batches_are_answered_with_their_offsets() {
     for n in 0..6 {
         apply(&mut table, 0, n, 1, 100 + i64::from(n));
     }
-    assert_eq!(
-        table.check(&sequence(0, 1, 1), None),
-        Ok(Verdict::Duplicate(Offset(101)))
-    );
-    assert_eq!(
-        table.check(&sequence(0, 5, 1), None),
-        Ok(Verdict::Duplicate(Offset(105)))
-    );
+    assert_eq!(table.check(&sequence(0, 1, 1), None), duplicate(101));
+    assert_eq!(table.check(&sequence(0, 5, 1), None), duplicate(105));
     // The sixth-last batch is forgotten.
-    assert!(matches!(
-        table.check(&sequence(0, 0, 1), None),
-        Err(AppendError::OutOfOrderSequence { .. })
-    ));
+    assert_eq!(table.check(&sequence(0, 0, 1), None), gap(0, 6));
 }
 
 #[test]
@@ -78,53 +81,37 @@ fn an_older_epoch_is_fenced_and_a_newer_one_starts_at_zero() {
             ..
         })
     ));
-    assert_eq!(table.check(&sequence(4, 0, 1), None), Ok(Verdict::Append));
-    assert!(matches!(
-        table.check(&sequence(4, 1, 1), None),
-        Err(AppendError::OutOfOrderSequence { expected: 0, .. })
-    ));
+    assert_eq!(table.check(&sequence(4, 0, 1), None), APPEND);
+    assert_eq!(table.check(&sequence(4, 1, 1), None), gap(1, 0));
 }
 
 #[test]
 fn an_unknown_producer_may_begin_anywhere() {
-    assert_eq!(
-        ProducerTable::default().check(&sequence(0, 42, 1), None),
-        Ok(Verdict::Append)
-    );
+    let table = ProducerTable::default();
+    assert_eq!(table.check(&sequence(0, 42, 1), None), APPEND);
 }
 
 #[test]
 fn sequences_wrap_after_the_largest() {
     let mut table = ProducerTable::default();
     apply(&mut table, 0, i32::MAX - 1, 3, 0);
-    assert_eq!(table.check(&sequence(0, 1, 1), None), Ok(Verdict::Append));
+    assert_eq!(table.check(&sequence(0, 1, 1), None), APPEND);
 }
 
 #[test]
 fn batches_of_one_entry_build_on_each_other() {
     let table = ProducerTable::default();
     let mut staging = Staging::new(&table);
-    assert_eq!(
-        staging.check(&sequence(0, 0, 2), None),
-        Ok(StagedVerdict::Append)
-    );
-    assert_eq!(
-        staging.check(&sequence(0, 2, 1), None),
-        Ok(StagedVerdict::Append)
-    );
-    assert_eq!(
-        staging.check(&sequence(0, 0, 2), None),
-        Ok(StagedVerdict::AfterThisEntry)
-    );
+    assert_eq!(staging.check(&sequence(0, 0, 2), None), STAGED);
+    assert_eq!(staging.check(&sequence(0, 2, 1), None), STAGED);
+    assert_eq!(staging.check(&sequence(0, 0, 2), None), LATER);
 }
 
 #[test]
 fn the_table_is_bounded_and_forgets_idle_producers() {
     let mut table = ProducerTable::default();
     for n in 0..PRODUCERS_MAX as i64 + 1 {
-        let mut bytes = idempotent(n, 0, 0, 1);
-        chronik_types::record_batch::stamp(&mut bytes, Offset(n), Default::default());
-        table.apply(&BatchHeader::parse(&bytes).unwrap(), &bytes, n);
+        commit(&mut table, idempotent(n, 0, 0, 1), n, n);
     }
     assert!(table.len() <= PRODUCERS_MAX, "{}", table.len());
     // Only an unknown producer may start with any sequence number.
@@ -133,7 +120,7 @@ fn the_table_is_bounded_and_forgets_idle_producers() {
             producer_id: ProducerId(id),
             ..sequence(0, 42, 1)
         };
-        table.check(&sequence, None) == Ok(Verdict::Append)
+        table.check(&sequence, None) == APPEND
     };
     assert!(begin_anywhere(&table, 0));
     assert!(!begin_anywhere(&table, PRODUCERS_MAX as i64));
@@ -165,7 +152,7 @@ proptest! {
         for first in firsts {
             // The very first batch may have any sequence number.
             let unknown = table.is_empty();
-            if table.check(&sequence(0, first, 2), None) == Ok(Verdict::Append) {
+            if table.check(&sequence(0, first, 2), None) == APPEND {
                 if let Some(last) = log.last() {
                     prop_assert_eq!(last + 2, first);
                 } else {

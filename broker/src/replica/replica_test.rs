@@ -19,23 +19,10 @@ use tokio::time::Instant;
 use super::queue::{Acks, ProduceItem};
 use super::read::ReadRequest;
 use super::test_batches::{idempotent, value, with_records};
-use super::test_cluster::{Cluster, LIMIT};
+use super::test_cluster::{Cluster, LIMIT, item};
 use super::{AppendError, Isolation, ReadError};
 
 const SHORT: Duration = Duration::from_millis(500);
-
-/// A produce item whose client waits until `deadline`.
-fn item(records: Vec<u8>, acks: Acks, deadline: Instant) -> ProduceItem {
-    ProduceItem {
-        records: Bytes::from(records),
-        acks,
-        deadline,
-        leader_epoch: None,
-        confirmation: None,
-        trace: None,
-        memory: None,
-    }
-}
 
 fn fetch(offset: i64) -> ReadRequest {
     ReadRequest {

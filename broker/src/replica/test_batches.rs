@@ -2,7 +2,11 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use chronik_types::epoch::ProducerEpoch;
+use chronik_types::id::ProducerId;
 use chronik_types::record_batch::{HEADER_SIZE, LENGTH_PREFIX_SIZE, crc32c};
+
+use super::transaction::Marker;
 
 /// Header fields that tests vary.
 #[derive(Debug, Clone, Copy)]
@@ -144,6 +148,18 @@ fn of_producer(
         base_sequence,
     };
     batch(spec, &record_bytes(&values))
+}
+
+/// The marker that commits a transaction of producer 7.
+pub fn commit_marker(epoch: i16, transaction_version: u32) -> Marker {
+    Marker {
+        producer_id: ProducerId(7),
+        producer_epoch: ProducerEpoch(epoch),
+        coordinator_epoch: 1,
+        is_commit: true,
+        transaction_version,
+        after: None,
+    }
 }
 
 /// Zigzag encoding, seven bits per byte.

@@ -76,6 +76,10 @@ impl Router {
         woken.map_err(|error| Unreachable::from_string(error.to_string()))
     }
 
+    fn storage(&self, replica: ReplicaId) -> Option<Storage> {
+        self.0.lock().unwrap().storages.get(&replica).cloned()
+    }
+
     fn remove(&self, replica: ReplicaId) {
         let mut routes = self.0.lock().unwrap();
         routes.replicas.remove(&replica);
@@ -189,14 +193,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             let vote = follower.vote();
             return Ok(SnapshotResponse { vote });
         }
-        let storage = self
-            .router
-            .0
-            .lock()
-            .unwrap()
-            .storages
-            .get(&self.to)
-            .cloned();
+        let storage = self.router.storage(self.to);
         let storage = storage.ok_or_else(|| unreachable("the follower has stopped".to_owned()))?;
         let copied = copy_log(&leader, &follower, storage, vote).await;
         Err(unreachable(format!("a copy was made: {copied:?}")))
@@ -253,6 +250,19 @@ pub async fn copy_log(
     let fetched = Fetched::new(installer, &offer.state, index).map_err(|e| failed(&e))?;
     let installed = follower.install_copy(vote, fetched).await;
     installed.map_err(|refused| failed(&refused.error))
+}
+
+/// A produce item whose client waits until `deadline`.
+pub fn item(records: Vec<u8>, acks: Acks, deadline: Instant) -> ProduceItem {
+    ProduceItem {
+        records: Bytes::from(records),
+        acks,
+        deadline,
+        leader_epoch: None,
+        confirmation: None,
+        trace: None,
+        memory: None,
+    }
 }
 
 /// One broker: a disk, and a replica while it runs.
@@ -419,6 +429,16 @@ impl Cluster {
         }
     }
 
+    /// Lets the power of all nodes fail, then starts them again. None of them leads.
+    pub async fn crash_and_reopen_all(&mut self) {
+        for n in 0..self.nodes.len() {
+            self.crash(n).await;
+        }
+        for n in 0..self.nodes.len() {
+            self.open(n).await;
+        }
+    }
+
     /// Campaigns with `n` until it leads and is ready. Voters may refuse at first, because of the old leader's lease.
     pub async fn elect(&self, n: usize) {
         Self::elect_replica(self.replica(n)).await;
@@ -438,11 +458,8 @@ impl Cluster {
                 ready.unwrap();
                 return;
             }
-            assert!(
-                Instant::now() < deadline,
-                "{:?} is not elected",
-                replica.replica_id()
-            );
+            let id = replica.replica_id();
+            assert!(Instant::now() < deadline, "{id:?} is not elected");
         }
     }
 
@@ -458,13 +475,9 @@ impl Cluster {
                 notify.notified().await;
             }
         };
-        timeout(LIMIT, reached).await.unwrap_or_else(|_| {
-            panic!(
-                "{:?} is at {}",
-                replica.replica_id(),
-                replica.high_watermark()
-            )
-        });
+        let reached = timeout(LIMIT, reached).await;
+        let (id, at) = (replica.replica_id(), replica.high_watermark());
+        assert!(reached.is_ok(), "{id:?} is at {at}");
     }
 
     /// Waits until every follower of the leader `n` has its whole log, and so could win an election.
@@ -511,16 +524,7 @@ impl Cluster {
         limit: Duration,
     ) -> Result<Appended, AppendError> {
         let deadline = Instant::now() + limit;
-        let records = Bytes::from(records);
-        let item = ProduceItem {
-            records,
-            acks,
-            deadline,
-            leader_epoch: None,
-            confirmation: None,
-            trace: None,
-            memory: None,
-        };
+        let item = item(records, acks, deadline);
         self.replica(n).enqueue(item)?.until(deadline).await
     }
 

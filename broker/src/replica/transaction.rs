@@ -65,19 +65,12 @@ impl Marker {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replica::test_batches::commit_marker;
 
     #[test]
     fn a_marker_of_version_2_cannot_end_the_next_transaction() {
         let check = |version, epoch, current, is_open| {
-            let marker = Marker {
-                producer_id: ProducerId(7),
-                producer_epoch: ProducerEpoch(epoch),
-                coordinator_epoch: 1,
-                is_commit: true,
-                transaction_version: version,
-                after: None,
-            };
-            marker.is_in_epoch(ProducerEpoch(current), is_open)
+            commit_marker(epoch, version).is_in_epoch(ProducerEpoch(current), is_open)
         };
         // Version 1: the transaction's own epoch, or a later one.
         assert!(check(1, 5, 5, true) && check(1, 5, 5, false) && check(1, 6, 5, true));

@@ -139,12 +139,8 @@ mod tests {
         start: Offset,
         end: Offset,
     ) -> Option<Offset> {
-        Retention::of(config).target(
-            &log.iter().map(Extent::from).collect::<Vec<_>>(),
-            now_ms,
-            start,
-            end,
-        )
+        let extents: Vec<Extent> = log.iter().map(Extent::from).collect();
+        Retention::of(config).target(&extents, now_ms, start, end)
     }
 
     #[test]

@@ -7,29 +7,26 @@ use chronik_storage::LogEntry;
 use chronik_types::id::{BrokerId, ReplicaId};
 use futures::stream::{StreamExt, iter};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::entry::EntryPayload;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest};
+use openraft::raft::{StreamAppendError, StreamAppendResult, VoteRequest};
+use openraft::storage::RaftLogReader;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::timeout;
 
-use super::{last_log_id, to_rest};
+use super::{NOW, to_rest, try_to_rest, with_one_record};
 use crate::peers::RaftEndpoint;
 use crate::replica::engine::EngineStatus;
-use crate::replica::log_store::{LogStore, to_raft};
-use crate::replica::raft_config::{Entry, LogId, TypeConfig, Vote};
+use crate::replica::log_store::to_raft;
+use crate::replica::raft_config::{AppendRequest, Entry, LogId, TypeConfig, Vote};
 use crate::replica::test_batches::value;
 use crate::replica::test_cluster::{Cluster, LIMIT};
+use crate::replica::test_log::{blank, last_log_id, store_of};
 use crate::replica::traces::Traces;
 use crate::replica::{Replica, append_session, codec};
 use crate::test_wait::until;
 
-fn entryless(
-    vote: Vote,
-    prev: Option<LogId>,
-    commit: Option<LogId>,
-) -> AppendEntriesRequest<TypeConfig> {
-    AppendEntriesRequest {
+fn entryless(vote: Vote, prev: Option<LogId>, commit: Option<LogId>) -> AppendRequest {
+    AppendRequest {
         vote,
         prev_log_id: prev,
         entries: Vec::new(),
@@ -42,25 +39,16 @@ fn append(
     prev: Option<LogId>,
     entries: Vec<Entry>,
     commit: Option<LogId>,
-) -> AppendEntriesRequest<TypeConfig> {
-    AppendEntriesRequest {
+) -> AppendRequest {
+    AppendRequest {
         entries,
         ..entryless(vote, prev, commit)
     }
 }
 
-fn blank(term: u64, index: u64) -> Entry {
-    Entry {
-        log_id: codec::log_id(term, index),
-        payload: EntryPayload::Blank,
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resting_replica_answers_pre_votes_without_opening() {
-    let mut cluster = Cluster::start(3, 2).await;
-    cluster.ack(0, value("a")).await;
-    cluster.wait_for_watermark(1, 1).await;
+    let mut cluster = with_one_record().await;
     let follower = cluster.replica(1).clone();
     to_rest(&follower).await;
     let (vote, last) = (follower.vote(), last_log_id(&follower).unwrap());
@@ -85,9 +73,7 @@ async fn a_resting_replica_answers_pre_votes_without_opening() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resting_replica_handles_only_simple_requests() {
-    let mut cluster = Cluster::start(3, 2).await;
-    cluster.ack(0, value("a")).await;
-    cluster.wait_for_watermark(1, 1).await;
+    let mut cluster = with_one_record().await;
     let follower = cluster.replica(1).clone();
     let (vote, last) = (follower.vote(), last_log_id(&follower).unwrap());
     let engine = follower.engine();
@@ -108,50 +94,23 @@ async fn a_resting_replica_handles_only_simple_requests() {
     let old = entryless(older, Some(last), Some(last));
     let refused = Some(Err(StreamAppendError::HigherVote(vote)));
     assert_eq!(engine.follow_at_rest(&old).await, refused);
+    let (end, before) = (Some(last), at(term, last.index - 1));
+    let (beyond, of_other_log) = (at(term, last.index + 1), at(term + 1, last.index));
+    let after_gap = vec![blank(term, last.index + 2)];
+    let conflicting = vec![blank(term + 1, last.index)];
     for (why, request) in [
-        ("no leader", entryless(uncommitted, Some(last), Some(last))),
-        (
-            "not there",
-            entryless(vote, at(term, last.index + 1), Some(last)),
-        ),
-        (
-            "another log",
-            entryless(vote, at(term + 1, last.index), Some(last)),
-        ),
-        (
-            "a gap",
-            append(
-                vote,
-                Some(last),
-                vec![blank(term, last.index + 2)],
-                Some(last),
-            ),
-        ),
-        (
-            "another entry",
-            append(
-                vote,
-                at(term, last.index - 1),
-                vec![blank(term + 1, last.index)],
-                None,
-            ),
-        ),
+        ("no leader", entryless(uncommitted, end, end)),
+        ("not there", entryless(vote, beyond, end)),
+        ("another log", entryless(vote, of_other_log, end)),
+        ("a gap", append(vote, end, after_gap, end)),
+        ("another entry", append(vote, before, conflicting, None)),
     ] {
         assert_eq!(engine.follow_at_rest(&request).await, None, "{why}");
     }
-    let records = {
-        use openraft::storage::RaftLogReader;
-        let mut log = LogStore::new(
-            cluster.replica(0).log().clone(),
-            Arc::default(),
-            Arc::default(),
-            Default::default(),
-        );
-        let range = last.index..last.index + 1;
-        let mut entries = log.try_get_log_entries(range).await.unwrap();
-        entries[0].log_id = codec::log_id(term, last.index + 1);
-        entries
-    };
+    let mut log = store_of(cluster.replica(0).log());
+    let range = last.index..last.index + 1;
+    let mut records = log.try_get_log_entries(range).await.unwrap();
+    records[0].log_id = codec::log_id(term, last.index + 1);
     let request = append(vote, Some(last), records, Some(last));
     assert_eq!(engine.follow_at_rest(&request).await, None, "records");
     assert_eq!(engine.status(), EngineStatus::AtRest);
@@ -171,6 +130,10 @@ struct Twins {
 }
 
 impl Twins {
+    fn entry_count(&self) -> usize {
+        last_log_id(&self.open).map_or(0, |last| last.index as usize + 1)
+    }
+
     async fn vote(&self, request: &VoteRequest<TypeConfig>) {
         let opened = self.resting.engine().opened();
         let first = RaftEndpoint::vote(&*self.resting, request.clone(), false);
@@ -181,7 +144,7 @@ impl Twins {
         self.agree(opened).await;
     }
 
-    async fn append(&self, request: &AppendEntriesRequest<TypeConfig>) {
+    async fn append(&self, request: &AppendRequest) {
         let opened = self.resting.engine().opened();
         let first = Self::appended(&self.resting, request).await;
         let second = Self::appended(&self.open, request).await;
@@ -191,7 +154,7 @@ impl Twins {
 
     async fn appended(
         replica: &Replica,
-        request: &AppendEntriesRequest<TypeConfig>,
+        request: &AppendRequest,
     ) -> StreamAppendResult<TypeConfig> {
         let requests = iter([request.clone()]).boxed();
         let mut answers = append_session::answers(replica.engine().clone(), requests);
@@ -233,10 +196,7 @@ impl Twins {
             self.open.log().term_starts()
         );
         assert_eq!(self.resting.log().vote(), self.open.log().vote());
-        self.resting
-            .engine()
-            .close_if_idle(super::NOW, &Arc::default())
-            .await;
+        try_to_rest(&self.resting, NOW).await;
     }
 }
 
@@ -299,11 +259,6 @@ async fn play(random: &mut StdRng, twins: &Twins, first: &[LogEntry], candidates
             leader_id: openraft::vote::RaftLeaderId::new(term, leader),
             committed: true,
         };
-        let has = twins
-            .open
-            .log()
-            .last_entry_id()
-            .map_or(0, |(index, _)| index as usize + 1);
         match random.random_range(0..8) {
             // A candidate whose log may be too short, or whose term may be too old.
             0 => {
@@ -346,7 +301,7 @@ async fn play(random: &mut StdRng, twins: &Twins, first: &[LogEntry], candidates
             _ if leads => {
                 // The next entries, or some from the middle, like a probe.
                 let from = match random.random_bool(0.7) {
-                    true => has.min(log.len()),
+                    true => twins.entry_count().min(log.len()),
                     false => random.random_range(0..=log.len()),
                 };
                 let to = log.len().min(from + 8);
@@ -363,11 +318,7 @@ async fn play(random: &mut StdRng, twins: &Twins, first: &[LogEntry], candidates
                     .collect();
                 let request = append(vote, id(&log, from), entries, id(&log, committed.min(to)));
                 twins.append(&request).await;
-                let has = twins
-                    .open
-                    .log()
-                    .last_entry_id()
-                    .map_or(0, |(index, _)| index as usize + 1);
+                let has = twins.entry_count();
                 // Two of three replicas have the log. It is committed if its last entry is of this term.
                 if has == log.len() && log.last() == Some(&term) {
                     committed = committed.max(has);
@@ -411,6 +362,13 @@ async fn a_new_group_opens_only_its_leader() {
     cluster.stop_all().await;
 }
 
+/// Whether the resting replica votes for a candidate whose log ends at `last`.
+async fn grants(voter: &Replica, vote: Vote, last: Option<LogId>) -> bool {
+    let request = VoteRequest::<TypeConfig>::new(vote, last);
+    let answer = voter.engine().vote_at_rest(&request).await;
+    answer.unwrap().vote_granted
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_vote_granted_at_rest_survives_a_power_failure() {
     let mut cluster = Cluster::start(3, 2).await;
@@ -423,34 +381,24 @@ async fn a_vote_granted_at_rest_survives_a_power_failure() {
         cluster.replica(2).vote().leader_id.term + 1,
         last_log_id(cluster.replica(2)),
     );
-    let candidates = [cluster.nodes[1].id, cluster.nodes[0].id];
-    let asks = |candidate| VoteRequest::<TypeConfig>::new(Vote::new(term, candidate), last);
+    let [first, second] = [1, 0].map(|n| Vote::new(term, cluster.nodes[n].id));
     let voter = cluster.replica(2).clone();
     let opened = voter.engine().opened();
-    let answer = voter
-        .engine()
-        .vote_at_rest(&asks(candidates[0]))
-        .await
-        .unwrap();
-    assert!(answer.vote_granted);
-    let answer = voter
-        .engine()
-        .vote_at_rest(&asks(candidates[1]))
-        .await
-        .unwrap();
-    assert!(!answer.vote_granted, "another candidate of the same term");
+    assert!(grants(&voter, first, last).await);
+    assert!(
+        !grants(&voter, second, last).await,
+        "another candidate of the same term"
+    );
     assert_eq!(voter.engine().opened(), opened);
     drop(voter);
     cluster.crash(2).await;
     cluster.open(2).await;
     let voter = cluster.replica(2).clone();
-    assert_eq!(voter.vote(), Vote::new(term, candidates[0]));
-    let answer = voter
-        .engine()
-        .vote_at_rest(&asks(candidates[1]))
-        .await
-        .unwrap();
-    assert!(!answer.vote_granted, "after the power failed");
+    assert_eq!(voter.vote(), first);
+    assert!(
+        !grants(&voter, second, last).await,
+        "after the power failed"
+    );
     let open = voter.wake().await.unwrap();
     assert_eq!(open.server_metrics().borrow_watched().vote, voter.vote());
     drop(open);

@@ -4,26 +4,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_types::epoch::ProducerEpoch;
-use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 
-use super::{NOW, last_log_id, to_rest};
+use super::{NOW, to_rest, try_to_rest, with_one_record};
 use crate::peers::RaftEndpoint;
 use crate::replica::engine::EngineStatus;
 use crate::replica::raft_config::TypeConfig;
-use crate::replica::test_batches::{idempotent, transactional, value};
+use crate::replica::test_batches::{commit_marker, idempotent, transactional, value};
 use crate::replica::test_cluster::{Cluster, LIMIT};
-use crate::replica::transaction::{Confirmation, Marker, NO_MARKER};
-use crate::replica::{AppendError, Replica};
+use crate::replica::test_log::last_log_id;
+use crate::replica::transaction::{Confirmation, NO_MARKER};
+use crate::replica::{Acks, AppendError, Replica};
 use crate::test_wait::{until, wait_for};
 
 /// A resting leader whose followers have its only record.
 async fn resting_leader() -> Cluster {
-    let cluster = Cluster::start(3, 2).await;
-    cluster.ack(0, value("a")).await;
-    cluster.wait_for_watermark(1, 1).await;
+    let cluster = with_one_record().await;
     cluster.wait_for_watermark(2, 1).await;
     to_rest(cluster.replica(0)).await;
     cluster
@@ -89,14 +86,7 @@ async fn a_resting_leader_keeps_a_transaction_open_and_ends_it() {
     cluster.wait_for_watermark(2, 2).await;
     to_rest(&leader).await;
     assert_eq!(leader.ends().last_stable_offset, Offset(1));
-    let marker = Marker {
-        producer_id: ProducerId(7),
-        producer_epoch: ProducerEpoch(0),
-        coordinator_epoch: 1,
-        is_commit: true,
-        transaction_version: 1,
-        after: None,
-    };
+    let marker = commit_marker(0, 1);
     assert_eq!(leader.append_marker(None, marker).await, Ok(Offset(2)));
     assert_eq!(leader.ends().last_stable_offset, Offset(3));
     assert_eq!(leader.vote(), vote, "no election");
@@ -112,9 +102,7 @@ async fn a_resting_leader_that_votes_for_another_replica_no_longer_leads() {
     assert!(!now.is_leader && now.leader.is_none(), "{now:?}");
     assert_eq!(leader.progress(), None);
     assert_eq!(leader.engine().status(), EngineStatus::AtRest);
-    let refused = cluster
-        .produce(0, value("b"), crate::replica::Acks::All, LIMIT)
-        .await;
+    let refused = cluster.produce(0, value("b"), Acks::All, LIMIT).await;
     assert!(matches!(refused, Err(AppendError::NotLeader { .. })));
     // An instance that is opened now does not lead either.
     drop(leader.wake().await.unwrap());
@@ -170,18 +158,12 @@ async fn a_leader_stays_open_while_a_reachable_follower_lacks_entries() {
     cluster.ack(0, value("a")).await;
     cluster.wait_for_watermark(1, 1).await;
     let leader = cluster.replica(0).clone();
-    let nobody = Arc::default();
-    assert!(!leader.engine().close_if_idle(NOW, &nobody).await);
+    assert!(!try_to_rest(&leader, NOW).await);
     assert_eq!(leader.engine().status(), EngineStatus::Open);
     // An unreachable follower does not keep the instance open.
     let away = Arc::new(BTreeSet::from([cluster.nodes[2].id.broker_id]));
-    let closed = async || {
-        leader
-            .engine()
-            .close_if_idle(NOW, &away)
-            .await
-            .then_some(())
-    };
+    let engine = leader.engine();
+    let closed = async || engine.close_if_idle(NOW, &away).await.then_some(());
     wait_for("the leader rests", closed).await;
     let matched = |leader: &Replica| {
         let progress = leader.progress().unwrap();
@@ -237,7 +219,6 @@ async fn a_leader_purges_its_raft_log_before_it_rests() {
     // Nothing is purged while a follower lacks entries.
     cluster.router.cut(cluster.nodes[2].id);
     cluster.ack(0, value("more")).await;
-    let nobody = BTreeSet::new();
     leader.purge_before_rest(NOW).await.unwrap();
     assert!(remembered() > 40, "{}", remembered());
     cluster.router.heal();
@@ -250,7 +231,7 @@ async fn a_leader_purges_its_raft_log_before_it_rests() {
     until("the leader was idle", || leader.engine().idle_for() >= idle).await;
     leader.purge_before_rest(idle).await.unwrap();
     assert_eq!(remembered(), 0);
-    assert!(leader.engine().close_if_idle(idle, &Arc::new(nobody)).await);
+    assert!(try_to_rest(&leader, idle).await);
     cluster.router.cut(cluster.nodes[2].id);
     assert_eq!(cluster.ack(0, value("b")).await, 41);
     cluster.router.heal();

@@ -1,9 +1,7 @@
 //! Tests of transactions in the producer state: which batches may open or continue one, and which markers end it.
 
-use chronik_types::record_batch::stamp;
-
 use super::*;
-use crate::replica::test_batches::transactional;
+use crate::replica::test_batches::{commit_marker, transactional};
 use crate::replica::transaction::{Confirmation, Marker, NO_MARKER};
 
 const NEVER: Option<Confirmation> = Some(Confirmation::SinceMarker(NO_MARKER));
@@ -20,23 +18,6 @@ fn in_transaction(epoch: i16, first: i32, count: i32) -> Sequence {
     }
 }
 
-fn marker(epoch: i16, version: u32) -> Marker {
-    Marker {
-        producer_id: P,
-        producer_epoch: ProducerEpoch(epoch),
-        coordinator_epoch: 1,
-        is_commit: true,
-        transaction_version: version,
-        after: None,
-    }
-}
-
-/// Adds a batch that is committed at `offset`.
-fn commit(table: &mut ProducerTable, mut batch: Vec<u8>, offset: i64, now_ms: i64) {
-    stamp(&mut batch, Offset(offset), Default::default());
-    table.apply(&BatchHeader::parse(&batch).unwrap(), &batch, now_ms);
-}
-
 fn write(table: &mut ProducerTable, epoch: i16, first: i32, count: i32, offset: i64) {
     commit(table, transactional(P.0, epoch, first, count), offset, 0);
 }
@@ -45,17 +26,9 @@ fn end(table: &mut ProducerTable, marker: Marker, offset: i64) {
     commit(table, marker.batch(0), offset, 0);
 }
 
-fn unconfirmed(last_marker: i64) -> Result<Verdict, AppendError> {
+fn unconfirmed<T>(last_marker: i64) -> Result<T, AppendError> {
     Err(AppendError::TransactionUnconfirmed {
         last_marker: Offset(last_marker),
-    })
-}
-
-fn gap(sequence: i32, expected: i32) -> Result<Verdict, AppendError> {
-    Err(AppendError::OutOfOrderSequence {
-        producer_id: P,
-        sequence,
-        expected,
     })
 }
 
@@ -63,47 +36,35 @@ fn gap(sequence: i32, expected: i32) -> Result<Verdict, AppendError> {
 fn a_transaction_opens_only_with_a_confirmation_from_after_the_last_marker() {
     let mut table = ProducerTable::default();
     assert_eq!(table.check(&in_transaction(0, 0, 2), None), unconfirmed(-1));
-    assert_eq!(
-        table.check(&in_transaction(0, 0, 2), NEVER),
-        Ok(Verdict::Append)
-    );
+    assert_eq!(table.check(&in_transaction(0, 0, 2), NEVER), APPEND);
     write(&mut table, 0, 0, 2, 10);
     // It is open now.
-    assert_eq!(
-        table.check(&in_transaction(0, 2, 1), None),
-        Ok(Verdict::Append)
-    );
+    assert_eq!(table.check(&in_transaction(0, 2, 1), None), APPEND);
     assert_eq!(table.first_open(), Some(Offset(10)));
     write(&mut table, 0, 2, 1, 12);
     assert_eq!(table.first_open(), Some(Offset(10)));
-    end(&mut table, marker(0, 1), 13);
+    end(&mut table, commit_marker(0, 1), 13);
     assert_eq!(table.first_open(), None);
     // A late batch of the transaction that has ended, and the first one of the next.
     let next = in_transaction(0, 3, 1);
     for late in [None, NEVER] {
         assert_eq!(table.check(&next, late), unconfirmed(13));
     }
-    assert_eq!(table.check(&next, since(13)), Ok(Verdict::Append));
+    assert_eq!(table.check(&next, since(13)), APPEND);
     // A retry is answered even if nothing was confirmed.
-    assert_eq!(
-        table.check(&in_transaction(0, 2, 1), None),
-        Ok(Verdict::Duplicate(Offset(12)))
-    );
+    assert_eq!(table.check(&in_transaction(0, 2, 1), None), duplicate(12));
 }
 
 #[test]
 fn sequences_run_on_across_transactions_unless_each_has_its_own_epoch() {
     let mut table = ProducerTable::default();
     write(&mut table, 0, 0, 2, 0);
-    end(&mut table, marker(0, 1), 2);
+    end(&mut table, commit_marker(0, 1), 2);
     assert_eq!(table.check(&in_transaction(0, 0, 1), since(2)), gap(0, 2));
     write(&mut table, 0, 2, 1, 3);
-    end(&mut table, marker(1, 2), 4);
+    end(&mut table, commit_marker(1, 2), 4);
     assert_eq!(table.check(&in_transaction(1, 3, 1), NEW_EPOCH), gap(3, 0));
-    assert_eq!(
-        table.check(&in_transaction(1, 0, 1), NEW_EPOCH),
-        Ok(Verdict::Append)
-    );
+    assert_eq!(table.check(&in_transaction(1, 0, 1), NEW_EPOCH), APPEND);
     // A late batch has the epoch of the transaction that has ended.
     assert!(matches!(
         table.check(&in_transaction(0, 3, 1), NEW_EPOCH),
@@ -115,10 +76,7 @@ fn sequences_run_on_across_transactions_unless_each_has_its_own_epoch() {
     // The same holds if the partition does not know the producer.
     let empty = ProducerTable::default();
     assert_eq!(empty.check(&in_transaction(1, 3, 1), NEW_EPOCH), gap(3, 0));
-    assert_eq!(
-        empty.check(&in_transaction(1, 3, 1), NEVER),
-        Ok(Verdict::Append)
-    );
+    assert_eq!(empty.check(&in_transaction(1, 3, 1), NEVER), APPEND);
 }
 
 #[test]
@@ -129,20 +87,20 @@ fn an_open_transaction_takes_only_batches_of_its_own() {
     assert_eq!(table.check(&sequence(3, 1, 1), None), invalid);
     // The transaction of the older epoch has to end first.
     assert_eq!(table.check(&in_transaction(4, 0, 1), NEW_EPOCH), invalid);
-    end(&mut table, marker(4, 2), 1);
-    assert_eq!(table.check(&sequence(4, 0, 1), None), Ok(Verdict::Append));
+    end(&mut table, commit_marker(4, 2), 1);
+    assert_eq!(table.check(&sequence(4, 0, 1), None), APPEND);
 }
 
 #[test]
 fn markers_may_be_repeated_but_not_by_an_old_coordinator() {
     let mut table = ProducerTable::default();
     // The partition may have forgotten the producer, or never known it.
-    assert_eq!(table.check_marker(&marker(0, 1)), Ok(()));
+    assert_eq!(table.check_marker(&commit_marker(0, 1)), Ok(()));
     write(&mut table, 5, 0, 1, 0);
     for (version, epoch) in [(1, 5), (2, 6)] {
         let ends = Marker {
             coordinator_epoch: 8,
-            ..marker(epoch, version)
+            ..commit_marker(epoch, version)
         };
         assert_eq!(table.check_marker(&ends), Ok(()));
         end(&mut table, ends, 1);
@@ -161,7 +119,7 @@ fn markers_may_be_repeated_but_not_by_an_old_coordinator() {
     write(&mut table, 6, 0, 1, 2);
     let repeated = Marker {
         coordinator_epoch: 8,
-        ..marker(6, 2)
+        ..commit_marker(6, 2)
     };
     assert!(matches!(
         table.check_marker(&repeated),
@@ -175,24 +133,19 @@ fn a_marker_that_comes_late_does_not_end_the_next_transaction() {
     let mut table = ProducerTable::default();
     let ends = |last_marker| Marker {
         after: Some(Offset(last_marker)),
-        ..marker(0, 1)
-    };
-    let late = |last_marker| {
-        Err(AppendError::TransactionUnconfirmed {
-            last_marker: Offset(last_marker),
-        })
+        ..commit_marker(0, 1)
     };
     write(&mut table, 0, 0, 1, 0);
     assert_eq!(table.check_marker(&ends(-1)), Ok(()));
     end(&mut table, ends(-1), 1);
     write(&mut table, 0, 1, 1, 2);
-    assert_eq!(table.check_marker(&ends(-1)), late(1));
+    assert_eq!(table.check_marker(&ends(-1)), unconfirmed(1));
     assert_eq!(table.check_marker(&ends(1)), Ok(()));
     end(&mut table, ends(1), 3);
     // The same holds if the partition has forgotten the producer.
     table.expire(2 * PRODUCER_EXPIRATION_MS);
     assert!(table.is_empty());
-    assert_eq!(table.check_marker(&ends(1)), late(3));
+    assert_eq!(table.check_marker(&ends(1)), unconfirmed(3));
 }
 
 #[test]
@@ -205,7 +158,7 @@ fn an_open_transaction_keeps_its_producer_known() {
     assert!(table.len() <= PRODUCERS_MAX);
     table.expire(10 * PRODUCER_EXPIRATION_MS);
     assert_eq!((table.len(), table.first_open()), (1, Some(Offset(0))));
-    end(&mut table, marker(0, 1), 50_000);
+    end(&mut table, commit_marker(0, 1), 50_000);
     table.expire(10 * PRODUCER_EXPIRATION_MS);
     assert!(table.is_empty());
     // A late batch is not mistaken for the first one of a new producer.
@@ -227,14 +180,14 @@ fn the_number_of_open_transactions_is_limited() {
         producer_id: ProducerId(1_000),
         ..in_transaction(0, 1, 1)
     };
-    assert_eq!(table.check(&known, None), Ok(Verdict::Append));
+    assert_eq!(table.check(&known, None), APPEND);
     let ends = Marker {
         producer_id: ProducerId(1_000),
-        ..marker(0, 1)
+        ..commit_marker(0, 1)
     };
     assert_eq!(table.check_marker(&ends), Ok(()));
     end(&mut table, ends, 1_000_000);
-    assert_eq!(table.check(&next, NEVER), Ok(Verdict::Append));
+    assert_eq!(table.check(&next, NEVER), APPEND);
 }
 
 #[test]
@@ -242,25 +195,18 @@ fn a_marker_and_later_batches_of_its_producer_are_not_decided_in_one_entry() {
     let mut table = ProducerTable::default();
     write(&mut table, 0, 0, 1, 0);
     let mut staging = Staging::new(&table);
-    let later = Ok(StagedVerdict::AfterThisEntry);
-    assert_eq!(
-        staging.check(&in_transaction(0, 1, 1), None),
-        Ok(StagedVerdict::Append)
-    );
-    assert_eq!(staging.check_marker(&marker(0, 1)), later);
+    assert_eq!(staging.check(&in_transaction(0, 1, 1), None), STAGED);
+    assert_eq!(staging.check_marker(&commit_marker(0, 1)), LATER);
     let mut staging = Staging::new(&table);
-    assert_eq!(
-        staging.check_marker(&marker(0, 1)),
-        Ok(StagedVerdict::Append)
-    );
-    assert_eq!(staging.check(&in_transaction(0, 1, 1), None), later);
-    assert_eq!(staging.check_marker(&marker(0, 1)), later);
+    assert_eq!(staging.check_marker(&commit_marker(0, 1)), STAGED);
+    assert_eq!(staging.check(&in_transaction(0, 1, 1), None), LATER);
+    assert_eq!(staging.check_marker(&commit_marker(0, 1)), LATER);
     // The first batches of a transaction share an entry.
     let table = ProducerTable::default();
     let mut staging = Staging::new(&table);
     for first in 0..3 {
         let batch = in_transaction(0, first, 1);
-        assert_eq!(staging.check(&batch, NEVER), Ok(StagedVerdict::Append));
+        assert_eq!(staging.check(&batch, NEVER), STAGED);
     }
 }
 
@@ -271,7 +217,7 @@ fn a_table_with_transactions_round_trips_and_one_without_has_the_old_format() {
     assert_eq!(table.encode()[0], 1);
     write(&mut table, 1, 1, 1, 1);
     commit(&mut table, transactional(8, 0, 0, 1), 2, 5);
-    end(&mut table, marker(2, 2), 3);
+    end(&mut table, commit_marker(2, 2), 3);
     for _ in 0..2 {
         let bytes = table.encode();
         assert_eq!(bytes[0], 2);
@@ -298,7 +244,7 @@ fn producers_are_described_with_their_transactions() {
         transaction_start: Some(Offset(10)),
     };
     assert_eq!(table.describe().collect::<Vec<_>>(), [open]);
-    end(&mut table, marker(4, 2), 12);
+    end(&mut table, commit_marker(4, 2), 12);
     let ended = ProducerDescription {
         epoch: ProducerEpoch(4),
         last_sequence: None,
@@ -350,7 +296,7 @@ proptest! {
                         (1, _) => None,
                         _ => NEW_EPOCH,
                     };
-                    prop_assert_eq!(table.check(&batch, confirmation), Ok(Verdict::Append));
+                    prop_assert_eq!(table.check(&batch, confirmation), APPEND);
                     write(&mut table, epoch, next, 1, offset);
                     // Another batch that was sent with the same confirmation is lost on its way.
                     current.push((in_transaction(epoch, next + 1, 1), confirmation));
@@ -361,10 +307,10 @@ proptest! {
                     let (batch, confirmation) = &late[number % late.len()];
                     let verdict = table.check(batch, *confirmation);
                     // With a new epoch and an unknown producer, only the sequence number tells.
-                    prop_assert_ne!(verdict, Ok(Verdict::Append));
+                    prop_assert_ne!(verdict, APPEND);
                 }
                 Step::End if is_open => {
-                    let ends = marker(epoch + i16::from(version == 2), version);
+                    let ends = commit_marker(epoch + i16::from(version == 2), version);
                     prop_assert_eq!(table.check_marker(&ends), Ok(()));
                     end(&mut table, ends, offset);
                     offset += 1;

@@ -22,10 +22,7 @@ async fn a_retry_of_an_idempotent_batch_is_answered_with_its_first_offset() {
         let item = item(records, Acks::All, deadline);
         cluster.replica(0).enqueue(item).unwrap()
     };
-    let (first, retry) = (
-        enqueue(idempotent(9, 0, 3, 1)),
-        enqueue(idempotent(9, 0, 3, 1)),
-    );
+    let [first, retry] = [(); 2].map(|()| enqueue(idempotent(9, 0, 3, 1)));
     assert_eq!(first.until(deadline).await.unwrap().base_offset, Offset(3));
     assert_eq!(retry.until(deadline).await.unwrap().base_offset, Offset(3));
     assert_eq!(cluster.replica(0).high_watermark(), Offset(4));
@@ -41,11 +38,9 @@ async fn a_retry_of_an_idempotent_batch_is_answered_with_its_first_offset() {
     cluster.open(1).await;
     cluster.elect(1).await;
     assert_eq!(cluster.ack(1, idempotent(9, 0, 4, 1)).await, 4);
-    let fenced = [idempotent(9, 1, 0, 1), idempotent(9, 0, 5, 1)];
-    assert_eq!(cluster.ack(1, fenced[0].clone()).await, 5);
-    let refused = cluster
-        .produce(1, fenced[1].clone(), Acks::All, LIMIT)
-        .await;
+    assert_eq!(cluster.ack(1, idempotent(9, 1, 0, 1)).await, 5);
+    let fenced = idempotent(9, 0, 5, 1);
+    let refused = cluster.produce(1, fenced, Acks::All, LIMIT).await;
     assert!(
         matches!(refused, Err(AppendError::InvalidProducerEpoch { .. })),
         "{refused:?}"

@@ -16,22 +16,12 @@ async fn without_a_majority_writes_time_out_and_keep_their_order() {
     assert_eq!(cluster.ack(0, value("a")).await, 0);
     cluster.router.cut(cluster.nodes[0].id);
     // acks=1 needs the leader's disk only.
-    let on_disk = cluster
-        .produce(0, value("b"), Acks::Leader, LIMIT)
-        .await
-        .unwrap();
-    assert_eq!(on_disk.base_offset, Offset(1));
+    let on_disk = cluster.produce(0, value("b"), Acks::Leader, LIMIT).await;
+    assert_eq!(on_disk.unwrap().base_offset, Offset(1));
     // Not committed, so not visible.
     assert_eq!(cluster.replica(0).high_watermark(), Offset(1));
-    assert!(
-        cluster
-            .replica(0)
-            .read(fetch(1))
-            .await
-            .unwrap()
-            .records
-            .is_empty()
-    );
+    let read = cluster.replica(0).read(fetch(1)).await;
+    assert!(read.unwrap().records.is_empty());
 
     const COUNT: usize = 50;
     let deadline = Instant::now() + SHORT;
@@ -134,11 +124,8 @@ async fn min_insync_replicas_is_checked_before_and_after() {
         })
     );
     // acks=1 does not check the ISR.
-    let one = cluster
-        .produce(0, value("b"), Acks::Leader, LIMIT)
-        .await
-        .unwrap();
-    assert_eq!(one.base_offset, Offset(0));
+    let one = cluster.produce(0, value("b"), Acks::Leader, LIMIT).await;
+    assert_eq!(one.unwrap().base_offset, Offset(0));
 
     // All three replicas are required, so a majority is not enough: the third must have the record or leave the ISR.
     let ids: Vec<BrokerId> = cluster.nodes.iter().map(|node| node.id.broker_id).collect();
@@ -200,12 +187,9 @@ async fn the_leader_reports_the_progress_of_its_followers_and_the_commit_index()
     assert_eq!(log.committed(), log.last_entry_id().map(|(index, _)| index));
     let progress = cluster.replica(0).progress().unwrap();
     assert_eq!(progress.followers.len(), 2);
-    assert!(
-        progress
-            .followers
-            .iter()
-            .all(|f| f.matched == progress.last_index)
-    );
+    for follower in &progress.followers {
+        assert_eq!(follower.matched, progress.last_index);
+    }
     assert_eq!(cluster.replica(1).progress(), None);
     cluster.stop_all().await;
 }

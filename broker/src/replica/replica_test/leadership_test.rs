@@ -8,12 +8,9 @@ use super::*;
 async fn a_follower_refuses_requests_and_names_the_leader() {
     let mut cluster = Cluster::start(3, 1).await;
     cluster.wait_for_leadership(1, |l| l.leader.is_some()).await;
-    let refused = cluster
-        .produce(1, value("a"), Acks::All, LIMIT)
-        .await
-        .unwrap_err();
-    let AppendError::NotLeader { leader: Some(hint) } = refused else {
-        panic!("{refused}")
+    let refused = cluster.produce(1, value("a"), Acks::All, LIMIT).await;
+    let Err(AppendError::NotLeader { leader: Some(hint) }) = refused else {
+        panic!("{refused:?}")
     };
     assert_eq!(hint.broker_id, BrokerId(1));
     let refused = cluster.replica(1).read(fetch(0)).await.unwrap_err();
@@ -61,14 +58,10 @@ async fn a_new_leader_goes_on_where_the_old_one_was_cut_off() {
     cluster.elect(1).await;
     assert_eq!(cluster.ack(1, value("b")).await, 1);
     cluster.router.heal();
-    cluster
-        .replica(1)
-        .raft()
-        .unwrap()
-        .trigger()
-        .heartbeat()
-        .await
-        .unwrap();
+    let leader = cluster.replica(1);
+    let raft = leader.raft().unwrap();
+    raft.trigger().heartbeat().await.unwrap();
+    drop(raft);
     cluster.wait_for_watermark(0, 2).await;
     let expected = contents(&cluster.read_all(1).await);
     assert_eq!(contents(&cluster.read_all(0).await), expected);
@@ -76,28 +69,19 @@ async fn a_new_leader_goes_on_where_the_old_one_was_cut_off() {
     assert!(epochs[0] < epochs[1], "{epochs:?}");
 
     // A client that read "a" in the first epoch learns where that epoch ended.
-    let end = cluster
-        .replica(1)
-        .epoch_end_offset(LeaderEpoch(-1), LeaderEpoch(epochs[0]))
-        .unwrap();
-    assert_eq!(end.unwrap().end_offset, Offset(1));
+    let end = leader.epoch_end_offset(LeaderEpoch(-1), LeaderEpoch(epochs[0]));
+    assert_eq!(end.unwrap().unwrap().end_offset, Offset(1));
     let request = ReadRequest {
         last_fetched_epoch: LeaderEpoch(epochs[0]),
         ..fetch(2)
     };
-    let diverging = cluster
-        .replica(1)
-        .read(request)
-        .await
-        .unwrap()
-        .diverging
-        .unwrap();
+    let diverging = leader.read(request).await.unwrap().diverging.unwrap();
     assert_eq!(diverging.end_offset, Offset(1));
     let request = ReadRequest {
         current_leader_epoch: LeaderEpoch(epochs[0]),
         ..fetch(0)
     };
-    let fenced = cluster.replica(1).read(request).await;
+    let fenced = leader.read(request).await;
     assert!(
         matches!(fenced, Err(ReadError::FencedLeaderEpoch { .. })),
         "{fenced:?}"

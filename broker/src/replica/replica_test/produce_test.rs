@@ -18,10 +18,8 @@ async fn acked_records_are_on_every_replica_in_order() {
     assert_eq!(cluster.ack(0, value("e")).await, 4);
     assert_eq!(cluster.replica(0).high_watermark(), Offset(5));
     let expected = contents(&cluster.read_all(0).await);
-    assert_eq!(
-        expected.iter().map(|c| c.0).collect::<Vec<_>>(),
-        vec![0, 1, 4]
-    );
+    let offsets: Vec<i64> = expected.iter().map(|c| c.0).collect();
+    assert_eq!(offsets, [0, 1, 4]);
     for n in 1..3 {
         cluster.wait_for_watermark(n, 5).await;
         assert_eq!(contents(&cluster.read_all(n).await), expected);
@@ -41,10 +39,8 @@ async fn concurrent_writes_keep_their_order_and_share_entries() {
         })
         .collect();
     for (n, future) in futures.into_iter().enumerate() {
-        assert_eq!(
-            future.until(deadline).await.unwrap().base_offset,
-            Offset(n as i64)
-        );
+        let appended = future.until(deadline).await.unwrap();
+        assert_eq!(appended.base_offset, Offset(n as i64));
     }
     let entries = cluster.replica(0).log().last_entry_id().unwrap().0 - entries_before;
     assert!(entries < 50, "{entries} entries for 1000 items");
@@ -68,12 +64,7 @@ async fn every_acked_record_survives_a_crash_of_all() {
             let item = item(records, Acks::None, Instant::now() + LIMIT);
             cluster.replica(leader).enqueue(item).unwrap();
         }
-        for n in 0..3 {
-            cluster.crash(n).await;
-        }
-        for n in 0..3 {
-            cluster.open(n).await;
-        }
+        cluster.crash_and_reopen_all().await;
         leader = elect_any(&cluster).await;
         let read: BTreeMap<_, _> = contents(&cluster.read_all(leader).await)
             .into_iter()
@@ -146,11 +137,8 @@ async fn log_append_time_is_stamped_by_the_leader() {
     cluster
         .state
         .send_modify(|state| state.log_append_time = true);
-    let appended = cluster
-        .produce(0, value("a"), Acks::All, LIMIT)
-        .await
-        .unwrap();
-    let time = appended.log_append_time_ms.unwrap();
+    let appended = cluster.produce(0, value("a"), Acks::All, LIMIT).await;
+    let time = appended.unwrap().log_append_time_ms.unwrap();
     let read = cluster.read_all(0).await;
     let header = BatchHeader::parse(&read[0]).unwrap();
     header.verify_crc(&read[0]).unwrap();

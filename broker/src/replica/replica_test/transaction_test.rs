@@ -2,11 +2,11 @@
 //! changes of the leader and copies of the log.
 
 use chronik_storage::AbortedTransaction;
-use chronik_types::epoch::ProducerEpoch;
 use chronik_types::id::ProducerId;
 
 use super::*;
-use crate::replica::test_batches::transactional;
+use crate::replica::test_batches::{commit_marker, transactional};
+use crate::replica::test_log::purge_all;
 use crate::replica::transaction::{Confirmation, Marker, NO_MARKER};
 use crate::replica::{Ends, ReadResult, log_store};
 use crate::test_wait::{until, wait_for};
@@ -45,14 +45,11 @@ async fn produce(
     appended.map(|appended| appended.base_offset.0)
 }
 
-fn marker(producer_id: i64, epoch: i16, is_commit: bool) -> Marker {
+fn marker(producer_id: i64, is_commit: bool) -> Marker {
     Marker {
         producer_id: ProducerId(producer_id),
-        producer_epoch: ProducerEpoch(epoch),
-        coordinator_epoch: 1,
         is_commit,
-        transaction_version: 1,
-        after: None,
+        ..commit_marker(0, 1)
     }
 }
 
@@ -126,25 +123,18 @@ async fn consumers_read_up_to_the_first_open_transaction_and_learn_what_was_abor
     assert_eq!(latest(Isolation::ReadCommitted).await, 0);
     assert_eq!(latest(Isolation::ReadUncommitted).await, 4);
 
-    assert_eq!(end(&cluster, 0, marker(7, 0, false)).await, 4);
+    assert_eq!(end(&cluster, 0, marker(7, false)).await, 4);
     assert_eq!(cluster.replica(0).ends(), ends(5, 3));
     let found = read(&cluster, 0, 0).await;
-    assert_eq!(
-        (offsets(&found), aborted(&found)),
-        (vec![0, 2], vec![(7, 0)])
-    );
-    assert_eq!(end(&cluster, 0, marker(8, 0, true)).await, 5);
+    assert_eq!(offsets(&found), [0, 2]);
+    assert_eq!(aborted(&found), [(7, 0)]);
+    assert_eq!(end(&cluster, 0, marker(8, true)).await, 5);
 
     // Every replica has the same answer, also after a crash of all of them.
     for is_after_crash in [false, true] {
         if is_after_crash {
             cluster.wait_for_followers(0).await;
-            for n in 0..3 {
-                cluster.crash(n).await;
-            }
-            for n in 0..3 {
-                cluster.open(n).await;
-            }
+            cluster.crash_and_reopen_all().await;
             cluster.elect(1).await;
         }
         for n in 0..3 {
@@ -158,10 +148,8 @@ async fn consumers_read_up_to_the_first_open_transaction_and_learn_what_was_abor
         }
     }
     let uncommitted = cluster.replica(1).read(fetch(0)).await.unwrap();
-    assert_eq!(
-        (offsets(&uncommitted).len(), uncommitted.aborted.len()),
-        (5, 0)
-    );
+    assert_eq!(offsets(&uncommitted).len(), 5);
+    assert!(uncommitted.aborted.is_empty());
     cluster.stop_all().await;
 }
 
@@ -174,14 +162,14 @@ async fn a_transaction_is_continued_and_ended_under_another_leader() {
     assert_eq!(write(&cluster, 1, transactional(7, 0, 1, 1), None).await, 1);
     let not_leader = cluster.replica(0).clone();
     until("it follows", || !not_leader.leadership().borrow().is_leader).await;
-    let refused = not_leader.append_marker(None, marker(7, 0, true)).await;
+    let refused = not_leader.append_marker(None, marker(7, true)).await;
     assert!(
         matches!(refused, Err(AppendError::NotLeader { .. })),
         "{refused:?}"
     );
-    let ended = end(&cluster, 1, marker(7, 0, true)).await;
+    let ended = end(&cluster, 1, marker(7, true)).await;
     // A coordinator that has not heard of that repeats the marker.
-    assert!(end(&cluster, 1, marker(7, 0, true)).await > ended);
+    assert!(end(&cluster, 1, marker(7, true)).await > ended);
 
     // A batch of the transaction that has ended is late.
     let late = produce(&cluster, 1, &transactional(7, 0, 2, 1), FIRST).await;
@@ -210,13 +198,11 @@ async fn deleted_records_of_an_open_transaction_do_not_hold_consumers_back() {
     cluster.ack(0, value("b")).await;
     assert_eq!(replica.ends(), ends(5, 4));
     assert_eq!(write(&cluster, 0, transactional(7, 0, 3, 1), None).await, 5);
-    end(&cluster, 0, marker(7, 0, false)).await;
+    end(&cluster, 0, marker(7, false)).await;
     assert_eq!(replica.ends(), ends(7, 7));
     let found = read(&cluster, 0, 4).await;
-    assert_eq!(
-        (offsets(&found), aborted(&found)),
-        (vec![4, 5, 6], vec![(7, 5)])
-    );
+    assert_eq!(offsets(&found), [4, 5, 6]);
+    assert_eq!(aborted(&found), [(7, 5)]);
     cluster.stop_all().await;
 }
 
@@ -228,22 +214,16 @@ async fn a_copy_of_the_log_brings_its_transactions_along() {
     cluster.router.cut(cluster.nodes[2].id);
     write(&cluster, 0, transactional(7, 0, 0, 1), FIRST).await;
     write(&cluster, 0, transactional(8, 0, 0, 1), FIRST).await;
-    assert_eq!(end(&cluster, 0, marker(7, 0, false)).await, 3);
+    assert_eq!(end(&cluster, 0, marker(7, false)).await, 3);
     // The follower cannot get the entries from Raft's log.
-    let leader = cluster.replica(0).clone();
-    let index = leader.state.applied_index().unwrap();
-    leader.purge(index).await.unwrap();
-    let is_purged = || log_store::purged(leader.log()).is_some_and(|purged| purged.index >= index);
-    until("the log is purged", is_purged).await;
+    purge_all(cluster.replica(0)).await;
     cluster.router.heal();
     cluster.ack(0, value("last")).await;
     wait_for_ends(&cluster, 2, ends(5, 2)).await;
     assert!(log_store::purged(cluster.replica(2).log()).is_some());
     let found = read(&cluster, 2, 0).await;
-    assert_eq!(
-        (offsets(&found), aborted(&found)),
-        (vec![0, 1], vec![(7, 1)])
-    );
+    assert_eq!(offsets(&found), [0, 1]);
+    assert_eq!(aborted(&found), [(7, 1)]);
     // As the leader it knows which transactions are open.
     cluster.wait_for_followers(0).await;
     cluster.elect(2).await;
@@ -254,7 +234,7 @@ async fn a_copy_of_the_log_brings_its_transactions_along() {
         Err(AppendError::TransactionUnconfirmed { last_marker })
     );
     assert_eq!(write(&cluster, 2, transactional(8, 0, 1, 1), None).await, 5);
-    assert_eq!(end(&cluster, 2, marker(8, 0, true)).await, 6);
+    assert_eq!(end(&cluster, 2, marker(8, true)).await, 6);
     assert_eq!(cluster.replica(2).ends(), ends(7, 7));
     cluster.stop_all().await;
 }

@@ -49,11 +49,9 @@ mod tests {
 
     use SegmentState::{Active, Sealed};
 
-    fn config(retention_ms: i64, retention_bytes: i64) -> LogConfig {
+    fn config() -> LogConfig {
         LogConfig {
             deletes: true,
-            retention_ms,
-            retention_bytes,
             segment_ms: 7 * DAY,
             max_compaction_lag_ms: i64::MAX,
             ..LogConfig::default()
@@ -64,16 +62,16 @@ mod tests {
     fn old_segments_are_sealed() {
         let log = segments(&[(Sealed, 10, 0), (Active, 10, DAY)]);
         let due = |config, now| is_roll_due(&log, &config, now);
-        assert!(!due(config(-1, -1), 8 * DAY));
-        assert!(due(config(-1, -1), 8 * DAY + 1));
+        assert!(!due(config(), 8 * DAY));
+        assert!(due(config(), 8 * DAY + 1));
         let compacted = LogConfig {
             compacts: true,
             max_compaction_lag_ms: DAY,
-            ..config(-1, -1)
+            ..config()
         };
         assert!(due(compacted, 2 * DAY + 1));
         let empty = segments(&[(Active, 0, 0)]);
-        assert!(!is_roll_due(&empty, &config(-1, -1), 9 * DAY));
+        assert!(!is_roll_due(&empty, &config(), 9 * DAY));
     }
 
     #[test]
@@ -81,14 +79,14 @@ mod tests {
         let log = segments(&[(Sealed, 10, 0), (Sealed, 10, 0), (Active, 10, 0)]);
         let compacted = LogConfig {
             compacts: true,
-            ..config(-1, -1)
+            ..config()
         };
         let need = |config, start| purge_need(&log, &config, Offset(start));
         assert_eq!(need(compacted, 0), Some(200));
         assert_eq!(need(compacted, 300), Some(300));
-        assert_eq!(need(config(-1, -1), 99), None);
-        assert_eq!(need(config(-1, -1), 100), Some(100));
-        assert_eq!(need(config(-1, -1), 250), Some(200));
+        assert_eq!(need(config(), 99), None);
+        assert_eq!(need(config(), 100), Some(100));
+        assert_eq!(need(config(), 250), Some(200));
         assert_eq!(purge_need(&[], &compacted, Offset(0)), None);
     }
 }
