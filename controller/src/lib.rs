@@ -30,6 +30,8 @@ pub mod rpc;
 pub mod tier;
 
 mod program;
+#[cfg(test)]
+mod testing;
 
 pub use program::run;
 

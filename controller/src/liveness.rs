@@ -178,9 +178,8 @@ impl Expired {
 
 #[cfg(test)]
 mod tests {
-    use chronik_types::cluster_image::{Broker, Drain};
-
     use super::*;
+    use crate::testing::{broker_mut, image};
 
     const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -207,13 +206,8 @@ mod tests {
             start + Duration::from_secs(4)
         );
         liveness.restore(expired, start + Duration::from_secs(10));
-        assert_eq!(
-            liveness
-                .expire(start + Duration::from_secs(20))
-                .brokers
-                .len(),
-            2
-        );
+        let expired = liveness.expire(start + Duration::from_secs(20));
+        assert_eq!(expired.brokers.len(), 2);
     }
 
     #[test]
@@ -238,19 +232,10 @@ mod tests {
         let start = Instant::now();
         let mut liveness = Liveness::new(TIMEOUT);
         liveness.renew_broker(session(1, 5), start);
-        let mut image = ClusterImage::default();
+        let mut image = image(3, &[]);
         for (broker_id, epoch, fenced) in [(1, 7, false), (2, 8, false), (3, 9, true)] {
-            let broker = Broker {
-                broker_id: BrokerId(broker_id),
-                incarnation_id: Uuid::from_u128(1),
-                broker_epoch: BrokerEpoch(epoch),
-                rpc_address: "b:1".to_owned(),
-                rack: None,
-                fenced,
-                drain: Drain::None,
-                transaction_version: 0,
-            };
-            image.brokers.insert(broker.broker_id, broker);
+            broker_mut(&mut image, broker_id).broker_epoch = BrokerEpoch(epoch);
+            broker_mut(&mut image, broker_id).fenced = fenced;
         }
         let later = start + Duration::from_secs(1);
         liveness.adopt(&image, later);

@@ -190,6 +190,7 @@ mod tests {
     use v1::config_change::Operation;
 
     use super::*;
+    use crate::testing::configs;
 
     fn altered(present: &Configs, changes: &[v1::ConfigChange]) -> Result<Configs, Refused> {
         super::altered(&ResourceConfigs::default(), present, changes)
@@ -203,57 +204,35 @@ mod tests {
         }
     }
 
-    fn map(pairs: &[(&str, &str)]) -> Configs {
-        let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-        pairs.iter().map(owned).collect()
-    }
-
     fn check(
         present: &[(&str, &str)],
         change: v1::ConfigChange,
         expected: Option<&[(&str, &str)]>,
     ) {
-        assert_eq!(altered(&map(present), &[change]).ok(), expected.map(map));
+        let altered = altered(&configs(present), &[change]);
+        assert_eq!(altered.ok(), expected.map(configs));
     }
 
     #[test]
     fn configs_are_set_deleted_appended_and_subtracted() {
-        let policy = "cleanup.policy";
-        check(
-            &[],
-            change("retention.ms", Operation::Set, "5"),
-            Some(&[("retention.ms", "5")]),
-        );
-        check(&[], change("retention.ms", Operation::Set, "x"), None);
+        let retention = |operation, value| change("retention.ms", operation, value);
+        let five = [("retention.ms", "5")];
+        check(&[], retention(Operation::Set, "5"), Some(&five));
+        check(&[], retention(Operation::Set, "x"), None);
         check(&[], change("no.such", Operation::Set, "1"), None);
+        check(&five, retention(Operation::Delete, ""), Some(&[]));
+        check(&[], retention(Operation::Append, "1"), None);
+        let policy = |value| [("cleanup.policy", value)];
+        let append = || change("cleanup.policy", Operation::Append, "compact");
+        let subtract = || change("cleanup.policy", Operation::Subtract, "delete");
+        check(&[], append(), Some(&policy("delete,compact")));
         check(
-            &[("retention.ms", "5")],
-            change("retention.ms", Operation::Delete, ""),
-            Some(&[]),
+            &policy("compact,delete"),
+            subtract(),
+            Some(&policy("compact")),
         );
-        check(
-            &[],
-            change(policy, Operation::Append, "compact"),
-            Some(&[(policy, "delete,compact")]),
-        );
-        let both = [(policy, "compact,delete")];
-        check(
-            &both,
-            change(policy, Operation::Subtract, "delete"),
-            Some(&[(policy, "compact")]),
-        );
-        let none = [(policy, "")];
-        check(
-            &[],
-            change(policy, Operation::Subtract, "delete"),
-            Some(&none),
-        );
-        check(
-            &none,
-            change(policy, Operation::Append, "compact"),
-            Some(&[(policy, "compact")]),
-        );
-        check(&[], change("retention.ms", Operation::Append, "1"), None);
+        check(&[], subtract(), Some(&policy("")));
+        check(&policy(""), append(), Some(&policy("compact")));
     }
 
     #[test]
@@ -263,12 +242,12 @@ mod tests {
         defaults.set(Resource {
             kind: ResourceKind::Broker,
             name: ALL_BROKERS.to_owned(),
-            configs: map(&[("log.cleanup.policy", ""), ("log.retention.ms", "-1")]),
+            configs: configs(&[("log.cleanup.policy", ""), ("log.retention.ms", "-1")]),
         });
         let append = change("cleanup.policy", Operation::Append, "compact");
         let appended = super::altered(&defaults, &Configs::new(), &[append]);
-        assert_eq!(appended, Ok(map(&[("cleanup.policy", "compact")])));
-        let tiered = map(&[("remote.storage.enable", "true")]);
+        assert_eq!(appended, Ok(configs(&[("cleanup.policy", "compact")])));
+        let tiered = configs(&[("remote.storage.enable", "true")]);
         let local = [change("local.retention.ms", Operation::Set, "9999999999")];
         assert!(super::altered(&defaults, &tiered, &local).is_ok());
         assert!(altered(&tiered, &local).is_err());
@@ -276,14 +255,14 @@ mod tests {
 
     #[test]
     fn all_configs_of_a_topic_are_replaced() {
-        let present = map(&[
+        let present = configs(&[
             ("retention.ms", "5"),
             ("segment.ms", "6"),
             ("flush.ms", "7"),
         ]);
         let others = change("", Operation::ResetOthers, "");
         let set = change("segment.ms", Operation::Set, "8");
-        let expected = Ok(map(&[("segment.ms", "8")]));
+        let expected = Ok(configs(&[("segment.ms", "8")]));
         assert_eq!(altered(&present, &[set.clone(), others.clone()]), expected);
         assert_eq!(altered(&present, &[others.clone(), set]), expected);
         assert_eq!(altered(&present, &[others]), Ok(Configs::new()));
@@ -296,7 +275,7 @@ mod tests {
         check(&retention, unknown.clone(), Some(&retention));
         let set = change("segment.ms", Operation::Set, "7");
         let both = altered(&Configs::new(), &[unknown, set]).unwrap();
-        assert_eq!(both, map(&[("segment.ms", "7")]));
+        assert_eq!(both, configs(&[("segment.ms", "7")]));
     }
 
     #[test]

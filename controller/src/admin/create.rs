@@ -426,19 +426,17 @@ mod tests {
     use chronik_types::cluster_image::{Reassignment, ReassignmentCause};
 
     use super::*;
-    use crate::placement::plan::tests::{change_partition, image};
+    use crate::testing::{image, partition_mut};
 
     #[test]
     fn partitions_added_during_a_move_get_the_usual_number_of_replicas() {
         let mut image = image(4, &[&[3, 4, 1, 2]]);
-        change_partition(&mut image, 0, |partition| {
-            partition.reassignment = Some(Box::new(Reassignment {
-                target: vec![BrokerId(3), BrokerId(4)],
-                original: vec![BrokerId(1), BrokerId(2)],
-                active: true,
-                cause: ReassignmentCause::Request,
-            }));
-        });
+        partition_mut(&mut image, 0).reassignment = Some(Box::new(Reassignment {
+            target: vec![BrokerId(3), BrokerId(4)],
+            original: vec![BrokerId(1), BrokerId(2)],
+            active: true,
+            cause: ReassignmentCause::Request,
+        }));
         let config = Config::default();
         let wanted = v1::NewPartitions {
             name: "t".to_owned(),

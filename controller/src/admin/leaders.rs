@@ -201,26 +201,20 @@ mod tests {
     use chronik_types::epoch::PartitionEpoch;
 
     use super::*;
-    use crate::placement::plan::tests::{change_partition, image};
+    use crate::testing::{image, partition_mut};
 
     #[test]
     fn leaders_are_asked_again_until_the_image_shows_the_request() {
         let mut image = image(2, &[&[1, 2]]);
-        change_partition(&mut image, 0, |partition| {
-            partition.leader = Some(BrokerId(2));
-        });
+        partition_mut(&mut image, 0).leader = Some(BrokerId(2));
         let asked = without_preferred_leader(&image);
         let wanted = [asked[0].result.as_ref().copied().unwrap()];
         // The request named an earlier epoch, and was skipped.
-        change_partition(&mut image, 0, |partition| {
-            partition.partition_epoch = PartitionEpoch(7);
-        });
+        partition_mut(&mut image, 0).partition_epoch = PartitionEpoch(7);
         let again = not_asked(&image, &wanted);
         assert_eq!(again.len(), 1);
         assert_eq!(again[0].at.partition_epoch, PartitionEpoch(7));
-        change_partition(&mut image, 0, |partition| {
-            partition.wanted_leader = Some(BrokerId(1));
-        });
+        partition_mut(&mut image, 0).wanted_leader = Some(BrokerId(1));
         assert!(not_asked(&image, &wanted).is_empty());
     }
 }

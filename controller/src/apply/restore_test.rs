@@ -1,18 +1,14 @@
 //! Tests how a restore affects ids, epochs, sessions and replicas.
 
-use std::collections::BTreeMap;
-
-use chronik_types::cluster_image::{Gateway, Restore};
-use chronik_types::epoch::LeaderEpoch;
-use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId, TopicId};
+use chronik_types::cluster_image::Restore;
+use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use uuid::Uuid;
 
 use crate::apply::apply;
-use crate::command::{
-    BrokerSession, Command, HeldReplica, Outcome, PartitionReport, RegisterBroker, ReportOutcome,
-    ReportPartitions, TopicPlan,
-};
+use crate::apply::tests::{accepted, create, partition, report};
+use crate::command::{Command, HeldReplica, Outcome, RegisterBroker};
 use crate::state::{PendingRestore, State, StateDump};
+use crate::testing::{gateway, registration, topic_id};
 
 const FLOOR: u64 = 1_000_000_000_000;
 
@@ -24,13 +20,8 @@ fn register(state: &mut State, broker_id: i32, held: Option<&[(u64, u64)]>) {
     let held = held.map(|held| held.iter().map(replica).collect());
     let id = u128::from(broker_id.unsigned_abs());
     let command = Command::RegisterBroker(RegisterBroker {
-        broker_id: BrokerId(broker_id),
-        incarnation_id: Uuid::from_u128(id),
-        rpc_address: format!("b{broker_id}:1"),
-        rack: None,
-        storage_id: Uuid::from_u128(100 + id),
         held,
-        transaction_version: 2,
+        ..registration(broker_id, id, 100 + id)
     });
     // Encoded and decoded, as through the log.
     let json = serde_json::to_string(&command).unwrap();
@@ -41,52 +32,17 @@ fn register(state: &mut State, broker_id: i32, held: Option<&[(u64, u64)]>) {
     ));
 }
 
-fn create(state: &mut State, id: u128, brokers: &[i32]) {
-    let plan = TopicPlan {
-        topic_id: TopicId(Uuid::from_u128(id)),
-        name: format!("t{id}"),
-        configs: BTreeMap::new(),
-        assignments: vec![brokers.iter().copied().map(BrokerId).collect()],
-    };
-    apply(state, Command::CreateTopics { topics: vec![plan] });
-}
-
-/// Broker 1 reports that it leads group 1, with all replicas in sync.
-fn lead(state: &mut State) {
-    let topic = state.image.topic(TopicId(Uuid::from_u128(1))).unwrap();
-    let report = PartitionReport {
-        raft_group_id: RaftGroupId(1),
-        leader_epoch: LeaderEpoch(1),
-        partition_epoch: topic.partitions[0].partition_epoch,
-        caught_up: (1..=3).map(BrokerId).collect(),
-        voters: Vec::new(),
-    };
-    let session = BrokerSession {
-        broker_id: BrokerId(1),
-        broker_epoch: state.image.brokers[&BrokerId(1)].broker_epoch,
-    };
-    let reports = vec![report];
-    let command = Command::ReportPartitions(ReportPartitions { session, reports });
-    let (outcome, _) = apply(state, command);
-    assert_eq!(outcome, Outcome::Reported(vec![ReportOutcome::Accepted]));
-}
-
 /// Three brokers, a topic on all of them that broker 1 leads (group 1), a topic on broker 1 (group 2), and a gateway.
 fn cluster() -> State {
     let mut state = State::default();
     for broker_id in 1..=3 {
         register(&mut state, broker_id, None);
     }
-    create(&mut state, 1, &[1, 2, 3]);
-    create(&mut state, 2, &[1]);
-    lead(&mut state);
-    let gateway = Gateway {
-        gateway_id: "g".to_owned(),
-        incarnation_id: Uuid::nil(),
-        rack: None,
-        endpoints: Vec::new(),
-        transaction_version: 0,
-    };
+    create(&mut state, 1, "t1", &[&[1, 2, 3]]);
+    create(&mut state, 2, "t2", &[&[1]]);
+    let epoch = partition(&state).partition_epoch;
+    assert_eq!(report(&mut state, 1, 1, epoch, &[1, 2, 3]), accepted());
+    let gateway = gateway("g", 0);
     apply(&mut state, Command::RegisterGateway { gateway });
     apply(&mut state, Command::AllocateProducerIds { count: 1000 });
     state
@@ -106,7 +62,7 @@ fn restored(backup: &State, floor: u64) -> State {
 }
 
 fn replicas(state: &State, topic: u128) -> Vec<(i32, u64)> {
-    let topic = state.image.topic(TopicId(Uuid::from_u128(topic))).unwrap();
+    let topic = state.image.topic(topic_id(topic)).unwrap();
     let partition = &topic.partitions[0];
     let pair = |replica: &ReplicaId| (replica.broker_id.0, replica.incarnation);
     partition.replicas.iter().map(pair).collect()
@@ -118,7 +74,7 @@ fn no_id_or_epoch_is_reused_after_a_restore() {
     let backup_revision = backup.image.revision;
     // Changes made after the backup, which the restore loses.
     let mut lost = backup.clone();
-    create(&mut lost, 3, &[1]);
+    create(&mut lost, 3, "t3", &[&[1]]);
     apply(&mut lost, Command::AllocateProducerIds { count: 1000 });
 
     let mut state = restored(&backup, FLOOR);
@@ -130,8 +86,8 @@ fn no_id_or_epoch_is_reused_after_a_restore() {
     assert_eq!(state.image.restores, [expected]);
     assert!(state.image.is_forgotten(lost.image.revision));
     assert!(!state.image.is_forgotten(backup_revision) && !state.image.is_forgotten(FLOOR));
-    create(&mut state, 4, &[1]);
-    let topic = state.image.topic(TopicId(Uuid::from_u128(4))).unwrap();
+    create(&mut state, 4, "t4", &[&[1]]);
+    let topic = state.image.topic(topic_id(4)).unwrap();
     assert!(topic.partitions[0].raft_group_id.0 >= FLOOR);
     assert!(topic.partitions[0].replicas[0].incarnation > FLOOR);
     let (ids, _) = apply(&mut state, Command::AllocateProducerIds { count: 1 });
@@ -156,7 +112,7 @@ fn sessions_and_leaders_are_established_again_after_a_restore() {
     let image = &state.image;
     assert!(image.brokers.values().all(|broker| broker.fenced));
     assert!(image.gateways.is_empty());
-    let led = &backup.image.topics[&TopicId(Uuid::from_u128(1))].partitions[0];
+    let led = &backup.image.topics[&topic_id(1)].partitions[0];
     assert_eq!((led.leader, led.isr.len()), (Some(BrokerId(1)), 3));
     for (id, topic) in &image.topics {
         let (now, before) = (&topic.partitions[0], &backup.image.topics[id].partitions[0]);

@@ -11,43 +11,27 @@ use std::collections::BTreeMap;
 
 use chronik_types::cluster_image::{Partition, ReassignmentCause};
 use chronik_types::epoch::{LeaderEpoch, PartitionEpoch};
-use chronik_types::id::{BrokerId, PartitionIndex, RaftGroupId, TopicId};
-use uuid::Uuid;
+use chronik_types::id::{BrokerId, PartitionIndex, RaftGroupId};
 
 use super::apply;
 use crate::command::{
-    BrokerSession, Command, Outcome, PartitionAt, PartitionReport, ReassignmentChange,
-    RegisterBroker, ReportOutcome, ReportPartitions, TopicPlan,
+    BrokerSession, Command, Outcome, PartitionReport, ReassignmentChange, ReportOutcome,
+    ReportPartitions, TopicPlan,
 };
 use crate::state::State;
+use crate::testing::{broker_ids, registration, topic_id};
 
 fn register(state: &mut State, broker_id: i32, incarnation: u128, storage: u128) -> Outcome {
-    let command = Command::RegisterBroker(RegisterBroker {
-        broker_id: BrokerId(broker_id),
-        incarnation_id: Uuid::from_u128(incarnation),
-        rpc_address: format!("b{broker_id}:1"),
-        rack: None,
-        storage_id: Uuid::from_u128(storage),
-        held: None,
-        transaction_version: 2,
-    });
+    let command = Command::RegisterBroker(registration(broker_id, incarnation, storage));
     apply(state, command).0
 }
 
-fn topic_id(id: u128) -> TopicId {
-    TopicId(Uuid::from_u128(id))
-}
-
-fn create(state: &mut State, id: u128, name: &str, assignments: &[&[i32]]) -> Outcome {
-    let assignments = assignments
-        .iter()
-        .map(|ids| ids.iter().copied().map(BrokerId).collect())
-        .collect();
+pub fn create(state: &mut State, id: u128, name: &str, assignments: &[&[i32]]) -> Outcome {
     let plan = TopicPlan {
         topic_id: topic_id(id),
         name: name.to_owned(),
         configs: BTreeMap::new(),
-        assignments,
+        assignments: assignments.iter().copied().map(broker_ids).collect(),
     };
     apply(state, Command::CreateTopics { topics: vec![plan] }).0
 }
@@ -60,29 +44,35 @@ fn session(state: &State, broker_id: i32) -> BrokerSession {
     }
 }
 
-fn report(
+fn fence(state: &mut State, broker_id: i32) {
+    let brokers = vec![session(state, broker_id)];
+    apply(state, Command::FenceBrokers { brokers });
+}
+
+pub fn report(
     state: &mut State,
     reporter: i32,
     leader_epoch: i32,
     partition_epoch: PartitionEpoch,
     caught_up: &[i32],
 ) -> Outcome {
-    let session = session(state, reporter);
-    let reports = vec![PartitionReport {
+    let report = PartitionReport {
         raft_group_id: RaftGroupId(1),
         leader_epoch: LeaderEpoch(leader_epoch),
         partition_epoch,
-        caught_up: caught_up.iter().copied().map(BrokerId).collect(),
+        caught_up: broker_ids(caught_up),
         voters: Vec::new(),
-    }];
-    apply(
-        state,
-        Command::ReportPartitions(ReportPartitions { session, reports }),
-    )
-    .0
+    };
+    apply_report(state, reporter, report)
 }
 
-fn partition(state: &State) -> Partition {
+fn apply_report(state: &mut State, reporter: i32, report: PartitionReport) -> Outcome {
+    let (session, reports) = (session(state, reporter), vec![report]);
+    let command = Command::ReportPartitions(ReportPartitions { session, reports });
+    apply(state, command).0
+}
+
+pub fn partition(state: &State) -> Partition {
     state.image.topic(topic_id(1)).unwrap().partitions[0].clone()
 }
 
@@ -93,13 +83,8 @@ fn isr(state: &State) -> Vec<i32> {
 /// Brokers 1 to 3 and a topic of one partition with group 1 on all of them.
 fn three_brokers() -> State {
     let mut state = State::default();
-    for id in 1..=3_u8 {
-        register(
-            &mut state,
-            i32::from(id),
-            u128::from(id),
-            u128::from(id) + 100,
-        );
+    for (id, incarnation, storage) in [(1, 1, 101), (2, 2, 102), (3, 3, 103)] {
+        register(&mut state, id, incarnation, storage);
     }
     assert_eq!(
         create(&mut state, 1, "t", &[&[1, 2, 3]]),
@@ -108,16 +93,15 @@ fn three_brokers() -> State {
     state
 }
 
-fn accepted() -> Outcome {
+pub fn accepted() -> Outcome {
     Outcome::Reported(vec![ReportOutcome::Accepted])
 }
 
 fn move_to(state: &mut State, target: Option<&[i32]>) -> Outcome {
-    let target = target.map(|ids| ids.iter().copied().map(BrokerId).collect());
     let change = ReassignmentChange {
         topic_id: topic_id(1),
         partition: PartitionIndex(0),
-        target,
+        target: target.map(broker_ids),
         cause: ReassignmentCause::Request,
         planned_from: None,
         keeps_replica_count: false,

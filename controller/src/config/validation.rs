@@ -136,16 +136,22 @@ mod tests {
         }
     }
 
+    #[track_caller]
+    fn assert_refused(config: &Config, expected: &str) {
+        let why = config.validate().unwrap_err();
+        assert!(why.contains(expected), "{why}");
+    }
+
     #[test]
     fn defaults_are_valid_and_two_controllers_are_not() {
         let mut config = Config::default();
         assert_eq!(config.validate(), Ok(()));
         config.controllers = vec![address(1), address(2)];
-        assert!(config.validate().unwrap_err().contains("1, 3 or 5"));
+        assert_refused(&config, "1, 3 or 5");
         config.controllers = vec![address(1), address(2), address(3)];
         assert_eq!(config.validate(), Ok(()));
         config.controller_id = 9;
-        assert!(config.validate().unwrap_err().contains("not one of them"));
+        assert_refused(&config, "not one of them");
     }
 
     #[test]
@@ -154,26 +160,16 @@ mod tests {
             session_timeout_ms: 600,
             ..Default::default()
         };
-        assert!(
-            config
-                .validate()
-                .unwrap_err()
-                .contains("session-timeout-ms")
-        );
+        assert_refused(&config, "session-timeout-ms");
         config = Config::default();
         config.raft.election_timeout_min_ms = 100;
-        assert!(
-            config
-                .validate()
-                .unwrap_err()
-                .contains("election-timeout-min-ms")
-        );
+        assert_refused(&config, "election-timeout-min-ms");
         config = Config {
             controllers: vec![address(1)],
             ..Default::default()
         };
         config.controllers[0].rpc_address = "nowhere".to_owned();
-        assert!(config.validate().unwrap_err().contains("host:port"));
+        assert_refused(&config, "host:port");
     }
 
     #[test]
@@ -188,18 +184,13 @@ mod tests {
         assert_eq!(config.validate(), Ok(()));
         assert!(config.warnings()[0].contains("0.0.0.0:7002"));
         config.controllers[1].rpc_address = config.controllers[0].rpc_address.clone();
-        assert!(config.validate().unwrap_err().contains("two have"));
+        assert_refused(&config, "two have");
         config.controllers[1].rpc_address = "http://host2:7001".to_owned();
-        assert!(
-            config
-                .validate()
-                .unwrap_err()
-                .contains("write 'host2:7001'")
-        );
+        assert_refused(&config, "write 'host2:7001'");
         config = Config {
             rest_listen: Config::default().rpc_listen,
             ..Config::default()
         };
-        assert!(config.validate().unwrap_err().contains("same port, 7001"));
+        assert_refused(&config, "same port, 7001");
     }
 }

@@ -1,9 +1,8 @@
 //! Which files are accepted as backups, and which are not.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use chronik_types::id::{BrokerId, TopicId};
+use chronik_types::id::BrokerId;
 use chronik_types::resource_configs::{Resource, ResourceKind};
 use tempfile::TempDir;
 
@@ -11,31 +10,27 @@ use super::*;
 use crate::apply::apply;
 use crate::command::{Command, RegisterBroker, TopicPlan};
 use crate::state::State;
+use crate::testing::{configs, registration, topic_id};
 
 /// A state with one broker and one topic on it.
 fn dump() -> StateDump {
     let mut state = State::default();
     let register = RegisterBroker {
-        broker_id: BrokerId(1),
-        incarnation_id: Uuid::from_u128(1),
-        rpc_address: "b1:1".to_owned(),
         rack: Some("it's".to_owned()),
-        storage_id: Uuid::from_u128(2),
-        held: None,
-        transaction_version: 2,
+        ..registration(1, 1, 2)
     };
     apply(&mut state, Command::RegisterBroker(register));
     let plan = TopicPlan {
-        topic_id: TopicId(Uuid::from_u128(3)),
+        topic_id: topic_id(3),
         name: "t".to_owned(),
-        configs: BTreeMap::from([("retention.ms".to_owned(), "5".to_owned())]),
+        configs: configs(&[("retention.ms", "5")]),
         assignments: vec![vec![BrokerId(1)]; 3],
     };
     apply(&mut state, Command::CreateTopics { topics: vec![plan] });
     let subscription = Resource {
         kind: ResourceKind::ClientMetrics,
         name: "all".to_owned(),
-        configs: BTreeMap::from([("metrics".to_owned(), "*".to_owned())]),
+        configs: configs(&[("metrics", "*")]),
     };
     apply(&mut state, Command::SetResourceConfigs(subscription));
     StateDump::from(&state)

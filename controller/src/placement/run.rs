@@ -184,28 +184,16 @@ fn awaits_leader(image: &ClusterImage, partition: &Partition) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use chronik_types::cluster_image::Broker;
-    use uuid::Uuid;
-
     use super::*;
-    use crate::placement::plan::tests::{change_partition, image};
+    use crate::testing::{broker_mut, image, partition_mut};
 
     #[test]
     fn a_broker_settles_again_after_each_registration() {
         let (id, delay, start) = (BrokerId(1), Duration::from_secs(3), Instant::now());
         let image = |epoch: u64, fenced: bool| {
-            let mut image = ClusterImage::default();
-            let broker = Broker {
-                broker_id: id,
-                incarnation_id: Uuid::nil(),
-                broker_epoch: BrokerEpoch(epoch),
-                rpc_address: String::new(),
-                rack: None,
-                fenced,
-                drain: Default::default(),
-                transaction_version: 0,
-            };
-            image.brokers.insert(id, broker);
+            let mut image = image(1, &[]);
+            broker_mut(&mut image, 1).broker_epoch = BrokerEpoch(epoch);
+            broker_mut(&mut image, 1).fenced = fenced;
             image
         };
         let mut settling = Settling::default();
@@ -231,25 +219,22 @@ mod tests {
         let later = start + delay;
         assert!(settling.is_settled(BrokerId(1), delay, later));
 
-        change_partition(&mut image, 1, |p| p.isr = vec![BrokerId(2)]);
+        partition_mut(&mut image, 1).isr = vec![BrokerId(2)];
         settling.observe(&image, later);
         assert!(!settling.is_settled(BrokerId(1), delay, later));
         assert!(settling.is_settled(BrokerId(2), delay, later));
         assert_eq!(settling.next(delay, later), Some(later + RECOVERY_MAX));
         assert!(settling.is_settled(BrokerId(1), delay, later + RECOVERY_MAX));
-        let broker_2 = image.brokers.get_mut(&BrokerId(2)).unwrap();
-        broker_2.fenced = true;
-        change_partition(&mut image, 1, |p| p.leader = None);
+        broker_mut(&mut image, 2).fenced = true;
+        partition_mut(&mut image, 1).leader = None;
         settling.observe(&image, later);
         assert!(
             settling.is_settled(BrokerId(1), delay, later),
             "there is no leader to catch up with"
         );
-        image.brokers.get_mut(&BrokerId(2)).unwrap().fenced = false;
-        change_partition(&mut image, 1, |p| {
-            p.leader = Some(BrokerId(2));
-            p.isr.push(BrokerId(1));
-        });
+        broker_mut(&mut image, 2).fenced = false;
+        partition_mut(&mut image, 1).leader = Some(BrokerId(2));
+        partition_mut(&mut image, 1).isr.push(BrokerId(1));
         settling.observe(&image, later);
         assert!(settling.is_settled(BrokerId(1), delay, later));
     }
@@ -259,7 +244,7 @@ mod tests {
         let (delay, start) = (Duration::from_secs(3), Instant::now());
         let mut image = image(2, &[&[1, 2], &[2, 1]]);
         let mut settling = Settling::default();
-        change_partition(&mut image, 1, |p| p.leader = None);
+        partition_mut(&mut image, 1).leader = None;
         settling.observe(&image, start);
         let later = start + delay;
         settling.observe(&image, later);
@@ -269,21 +254,21 @@ mod tests {
         settling.observe(&image, given_up);
         assert!(settling.is_settled(BrokerId(1), delay, given_up));
         // This partition is no longer waited for, but the next one is.
-        change_partition(&mut image, 0, |p| p.leader = None);
+        partition_mut(&mut image, 0).leader = None;
         settling.observe(&image, given_up);
         assert!(!settling.is_settled(BrokerId(1), delay, given_up));
-        change_partition(&mut image, 0, |p| p.leader = Some(BrokerId(1)));
+        partition_mut(&mut image, 0).leader = Some(BrokerId(1));
         settling.observe(&image, given_up);
         assert!(settling.is_settled(BrokerId(1), delay, given_up));
 
-        image.brokers.get_mut(&BrokerId(2)).unwrap().fenced = true;
+        broker_mut(&mut image, 2).fenced = true;
         settling.observe(&image, later);
         assert!(
             settling.is_settled(BrokerId(1), delay, later),
             "the partition cannot elect one"
         );
-        image.brokers.get_mut(&BrokerId(2)).unwrap().fenced = false;
-        change_partition(&mut image, 1, |p| p.leader = Some(BrokerId(2)));
+        broker_mut(&mut image, 2).fenced = false;
+        partition_mut(&mut image, 1).leader = Some(BrokerId(2));
         settling.observe(&image, later);
         assert!(settling.is_settled(BrokerId(1), delay, later));
     }

@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 
 use chronik_fuzz::{Counted, Random, Subject, check};
 use chronik_proto::v1;
-use chronik_types::id::{BrokerId, TopicId};
+use chronik_types::id::BrokerId;
 use openraft::EntryPayload;
 use prost::Message;
-use uuid::Uuid;
 
 use super::codec;
 use super::network::snapshot_from_wire;
 use super::type_config::Proposal;
 use crate::apply::apply;
-use crate::command::{Command, RegisterBroker, TopicPlan};
+use crate::command::{Command, TopicPlan};
 use crate::state::{State, StateDump};
+use crate::testing::{registration, topic_id};
 
 #[global_allocator]
 static ALLOCATOR: Counted = Counted;
 
 fn command(random: &mut Random) -> Command {
     let plan = TopicPlan {
-        topic_id: TopicId(Uuid::from_u128(random.any().into())),
+        topic_id: topic_id(random.any().into()),
         name: "topic".to_owned(),
         configs: BTreeMap::from([("retention.ms".to_owned(), random.number().to_string())]),
         assignments: vec![vec![BrokerId(1)]; 3],
@@ -78,16 +78,7 @@ fn read_append(input: &[u8]) {
 
 fn snapshot(random: &mut Random) -> Vec<u8> {
     let mut state = State::default();
-    let register = RegisterBroker {
-        broker_id: BrokerId(1),
-        incarnation_id: Uuid::from_u128(1),
-        rpc_address: "b1:1".to_owned(),
-        rack: None,
-        storage_id: Uuid::from_u128(2),
-        held: None,
-        transaction_version: 2,
-    };
-    apply(&mut state, Command::RegisterBroker(register));
+    apply(&mut state, Command::RegisterBroker(registration(1, 1, 2)));
     apply(&mut state, command(random));
     serde_json::to_vec(&StateDump::from(&state)).unwrap()
 }

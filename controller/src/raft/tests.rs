@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use chronik_types::cluster_image::{Controller, Gateway};
-use chronik_types::id::{BrokerId, ControllerId, TopicId};
+use chronik_types::cluster_image::Controller;
+use chronik_types::id::{BrokerId, ControllerId};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -15,11 +15,12 @@ use super::codec;
 use super::log_store::LogStore;
 use super::network::{snapshot_chunks, snapshot_from_wire};
 use super::state_machine::StateMachine;
-use super::type_config::{Entry, Proposal, RaftVote, TypeConfig};
+use super::type_config::{Entry, LogId, Proposal, RaftVote, TypeConfig};
 use crate::command::{BecomeLeader, Command, RegisterBroker, TopicPlan};
-use crate::db::{Db, LogPosition};
+use crate::db::{Contents, Db, LogPosition};
 use crate::image_feed::{ImageFeed, Missing};
 use crate::state::{PendingRestore, StateDump};
+use crate::testing::{gateway, registration, topic_id};
 
 struct Builder;
 
@@ -32,7 +33,11 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
 }
 
 async fn open(folder: &TempDir) -> (LogStore, StateMachine, ImageFeed) {
-    let (db, mut contents, _worker) = Db::open(folder.path()).await.unwrap();
+    let (db, contents, _worker) = Db::open(folder.path()).await.unwrap();
+    stores_of(db, contents)
+}
+
+fn stores_of(db: Db, mut contents: Contents) -> (LogStore, StateMachine, ImageFeed) {
     let log_store = LogStore::new(db.clone(), &mut contents).unwrap();
     let (machine, feed) = StateMachine::new(db, &mut contents, 100).unwrap();
     (log_store, machine, feed)
@@ -47,11 +52,7 @@ async fn reopen(
     let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(5);
     loop {
         match Db::open(folder.path()).await {
-            Ok((db, mut contents, _worker)) => {
-                let log_store = LogStore::new(db.clone(), &mut contents).unwrap();
-                let (machine, feed) = StateMachine::new(db, &mut contents, 100).unwrap();
-                return (log_store, machine, feed);
-            }
+            Ok((db, contents, _worker)) => return stores_of(db, contents),
             // The worker releases the folder's lock when it ends.
             Err(error) => assert!(tokio::time::Instant::now() < deadline, "{error}"),
         }
@@ -71,29 +72,18 @@ fn commands() -> Vec<Command> {
             }],
         }),
         Command::RegisterBroker(RegisterBroker {
-            broker_id: BrokerId(7),
-            incarnation_id: Uuid::from_u128(1),
-            rpc_address: "b:1".to_owned(),
             rack: Some("r".to_owned()),
-            storage_id: Uuid::from_u128(2),
-            held: None,
-            transaction_version: 2,
+            ..registration(7, 1, 2)
         }),
         Command::RegisterGateway {
-            gateway: Gateway {
-                gateway_id: "g".to_owned(),
-                incarnation_id: Uuid::from_u128(3),
-                rack: None,
-                endpoints: Vec::new(),
-                transaction_version: 0,
-            },
+            gateway: gateway("g", 3),
         },
         Command::CreateTopics {
             topics: ["kept", "gone"]
                 .into_iter()
                 .zip(10..)
                 .map(|(name, id)| TopicPlan {
-                    topic_id: TopicId(Uuid::from_u128(id)),
+                    topic_id: topic_id(id),
                     name: name.to_owned(),
                     configs: [("retention.ms".to_owned(), "5".to_owned())].into(),
                     assignments: vec![vec![BrokerId(7)]; 3],
@@ -101,21 +91,28 @@ fn commands() -> Vec<Command> {
                 .collect(),
         },
         Command::DeleteTopics {
-            topic_ids: vec![TopicId(Uuid::from_u128(11))],
+            topic_ids: vec![topic_id(11)],
         },
         Command::RaiseProducerIds { floor: 1 << 32 },
         Command::AllocateProducerIds { count: 1000 },
     ]
 }
 
+fn log_id(index: u64) -> LogId {
+    codec::log_id(LogPosition { term: 1, index })
+}
+
+fn entry(index: u64, command: &Command) -> Entry {
+    let proposal = Proposal::encode(command).unwrap();
+    Entry::new(log_id(index), EntryPayload::Normal(proposal))
+}
+
 fn entries() -> Vec<Entry> {
-    let log_id = |index| codec::log_id(LogPosition { term: 1, index });
     let voters = [1, 2, 3].into();
     let membership = openraft::Membership::new_with_defaults(vec![voters], []);
     let mut entries = vec![Entry::new(log_id(0), EntryPayload::Membership(membership))];
     for (index, command) in (1..).zip(commands()) {
-        let proposal = Proposal::encode(&command).unwrap();
-        entries.push(Entry::new(log_id(index), EntryPayload::Normal(proposal)));
+        entries.push(entry(index, &command));
     }
     entries
 }
@@ -149,10 +146,7 @@ async fn a_restart_recovers_log_vote_and_state() {
         .append(entries(), IOFlushed::noop())
         .await
         .unwrap();
-    log_store
-        .purge(codec::log_id(LogPosition { term: 1, index: 1 }))
-        .await
-        .unwrap();
+    log_store.purge(log_id(1)).await.unwrap();
     apply_all(&mut machine, entries()).await;
     let before = dump(&mut machine).await;
     let applied = machine.applied_state().await.unwrap();
@@ -196,22 +190,8 @@ async fn a_snapshot_round_trips_and_replaces_the_whole_state() {
     assert_eq!((received_vote, &received.meta), (vote, &snapshot.meta));
 
     let (log_store, mut other, feed) = open(&target).await;
-    let old = Command::RegisterBroker(RegisterBroker {
-        broker_id: BrokerId(99),
-        incarnation_id: Uuid::from_u128(1),
-        rpc_address: "old:1".to_owned(),
-        rack: None,
-        storage_id: Uuid::from_u128(2),
-        held: None,
-        transaction_version: 2,
-    });
-    let log_id = codec::log_id(LogPosition { term: 1, index: 0 });
-    let proposal = Proposal::encode(&old).unwrap();
-    apply_all(
-        &mut other,
-        vec![Entry::new(log_id, EntryPayload::Normal(proposal))],
-    )
-    .await;
+    let old = Command::RegisterBroker(registration(99, 1, 2));
+    apply_all(&mut other, vec![entry(0, &old)]).await;
     other
         .install_snapshot(&received.meta, received.snapshot)
         .await
@@ -237,12 +217,8 @@ async fn a_snapshot_round_trips_and_replaces_the_whole_state() {
     let mut newer = snapshot.snapshot;
     newer.schema_version += 1;
     let data = serde_json::to_vec(&newer).unwrap();
-    assert!(
-        snapshot_from_wire(header, &data)
-            .unwrap_err()
-            .message()
-            .contains("schema version")
-    );
+    let refused = snapshot_from_wire(header, &data).unwrap_err();
+    assert!(refused.message().contains("schema version"), "{refused}");
 }
 
 #[tokio::test]
@@ -251,8 +227,7 @@ async fn entries_beyond_the_cache_are_read_from_the_database() {
     let (mut log_store, machine, _feed) = open(&folder).await;
     let large: Arc<str> = "x".repeat(8 * 1024 * 1024).into();
     for index in 0..8 {
-        let log_id = codec::log_id(LogPosition { term: 1, index });
-        let entry = Entry::new(log_id, EntryPayload::Normal(Proposal(large.clone())));
+        let entry = Entry::new(log_id(index), EntryPayload::Normal(Proposal(large.clone())));
         log_store.append([entry], IOFlushed::noop()).await.unwrap();
     }
     let indexes = |entries: Vec<Entry>| -> Vec<u64> {

@@ -146,57 +146,15 @@ fn problem(kind: ProblemKind, what: &str, names: &[String]) -> Option<dto::Healt
 
 #[cfg(test)]
 mod tests {
-    use chronik_types::cluster_image::{Gateway, Partition, Topic};
-    use chronik_types::epoch::BrokerEpoch;
-    use chronik_types::id::{BrokerId, PartitionIndex, ReplicaId, TopicId};
-    use uuid::Uuid;
+    use chronik_types::id::BrokerId;
 
     use super::*;
-
-    fn broker(id: i32) -> Broker {
-        Broker {
-            broker_id: BrokerId(id),
-            incarnation_id: Uuid::nil(),
-            broker_epoch: BrokerEpoch(1),
-            rpc_address: String::new(),
-            rack: None,
-            fenced: false,
-            drain: Drain::None,
-            transaction_version: 0,
-        }
-    }
+    use crate::testing::{broker, broker_mut, gateway, image};
 
     /// Three brokers, one gateway, and a partition on each broker.
     fn healthy() -> ClusterImage {
-        let mut image = ClusterImage::default();
-        for id in 1..=3 {
-            image.brokers.insert(BrokerId(id), broker(id));
-        }
-        let gateway = Gateway {
-            gateway_id: "g".to_owned(),
-            incarnation_id: Uuid::nil(),
-            rack: None,
-            endpoints: Vec::new(),
-            transaction_version: 0,
-        };
-        image.gateways.insert("g".to_owned(), gateway);
-        let partition = |index: i32| Partition {
-            partition: PartitionIndex(index),
-            replicas: vec![ReplicaId {
-                broker_id: BrokerId(index + 1),
-                incarnation: 1,
-            }],
-            isr: vec![BrokerId(index + 1)],
-            leader: Some(BrokerId(index + 1)),
-            ..Partition::default()
-        };
-        let topic = Topic {
-            topic_id: TopicId(Uuid::nil()),
-            name: "t".into(),
-            configs: Default::default(),
-            partitions: (0..3).map(partition).collect(),
-        };
-        image.topics.insert(topic.topic_id, topic.into());
+        let mut image = image(3, &[&[1], &[2], &[3]]);
+        image.gateways.insert("g".to_owned(), gateway("g", 0));
         image
     }
 
@@ -220,10 +178,7 @@ mod tests {
             },
             &[(NoBrokers, 1)],
         );
-        let fence = |image: &mut ClusterImage| {
-            let broker = image.brokers.get_mut(&BrokerId(2)).unwrap();
-            broker.fenced = true;
-        };
+        let fence = |image: &mut ClusterImage| broker_mut(image, 2).fenced = true;
         check(fence, &[(BrokersDown, 1), (PartitionsOffline, 1)]);
     }
 

@@ -38,14 +38,10 @@ fn lacks_majority(image: &ClusterImage, partition: &Partition) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
-    use chronik_types::cluster_image::{Broker, Drain};
-    use chronik_types::epoch::BrokerEpoch;
-    use chronik_types::id::{BrokerId, TopicId};
-    use uuid::Uuid;
+    use chronik_types::id::BrokerId;
 
     use super::*;
+    use crate::testing::{broker_ids, broker_mut, configs, image, topic_mut};
     use PartitionState::{
         AtMinIsr, NotPreferredLeader, Offline, Reassigning, UnderMinIsr, UnderReplicated,
     };
@@ -61,36 +57,15 @@ mod tests {
         min: &str,
         expected: &[PartitionState],
     ) {
-        let mut image = ClusterImage::default();
-        for id in 1..=3 {
-            let broker = Broker {
-                broker_id: BrokerId(id),
-                incarnation_id: Uuid::nil(),
-                broker_epoch: BrokerEpoch(1),
-                rpc_address: String::new(),
-                rack: None,
-                fenced: fenced.contains(&id),
-                drain: Drain::None,
-                transaction_version: 0,
-            };
-            image.brokers.insert(broker.broker_id, broker);
+        let mut image = image(3, &[&[1, 2, 3]]);
+        for id in fenced {
+            broker_mut(&mut image, *id).fenced = true;
         }
-        let replica = |id| ReplicaId {
-            broker_id: BrokerId(id),
-            incarnation: 1,
-        };
-        let partition = Partition {
-            replicas: vec![replica(1), replica(2), replica(3)],
-            isr: isr.iter().copied().map(BrokerId).collect(),
-            leader: leader.map(BrokerId),
-            ..Partition::default()
-        };
-        let topic = Topic {
-            topic_id: TopicId(Uuid::nil()),
-            name: "t".into(),
-            configs: BTreeMap::from([("min.insync.replicas".to_owned(), min.to_owned())]),
-            partitions: vec![partition.clone()],
-        };
+        let topic = topic_mut(&mut image);
+        topic.configs = configs(&[("min.insync.replicas", min)]);
+        topic.partitions[0].isr = broker_ids(isr);
+        topic.partitions[0].leader = leader.map(BrokerId);
+        let topic = image.topic_by_name("t").unwrap();
         let all = [
             UnderReplicated,
             UnderMinIsr,
@@ -101,7 +76,7 @@ mod tests {
         ];
         let found = all
             .into_iter()
-            .filter(|state| is_in(&image, &topic, &partition, *state));
+            .filter(|state| is_in(&image, topic, &topic.partitions[0], *state));
         assert_eq!(found.collect::<Vec<_>>(), expected, "{isr:?} {leader:?}");
     }
 

@@ -78,22 +78,15 @@ mod tests {
             (Code::Unavailable, Code::DeadlineExceeded)
         );
         let refused = ConnectError("connection refused".into());
-        assert_eq!(
-            forwarded(Status::from_error(Box::new(refused))).code(),
-            Code::Unavailable
-        );
         let reset = std::io::Error::from(std::io::ErrorKind::ConnectionReset);
-        assert_eq!(
-            forwarded(Status::from_error(Box::new(reset))).code(),
-            Code::DeadlineExceeded
-        );
-        assert_eq!(
-            forwarded(Status::already_exists("x")).code(),
-            Code::AlreadyExists
-        );
-        assert_eq!(
-            forwarded(Status::unavailable("x")).code(),
-            Code::Unavailable
-        );
+        for (status, expected) in [
+            (Status::from_error(Box::new(refused)), Code::Unavailable),
+            (Status::from_error(Box::new(reset)), Code::DeadlineExceeded),
+            (Status::already_exists("x"), Code::AlreadyExists),
+            (Status::unavailable("x"), Code::Unavailable),
+        ] {
+            let case = status.to_string();
+            assert_eq!(forwarded(status).code(), expected, "{case}");
+        }
     }
 }

@@ -3,24 +3,16 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::common::{FakeBroker, Group, Watcher, create, new_topic, until, within};
+use crate::common::{FakeBroker, Group, Watcher, new_topic, until, within};
 use crate::disk::until_readiness_says;
+use crate::rest::router;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode};
 use axum::response::Response;
 use chronik_controller::backup::{Restored, restore};
-use chronik_controller::metrics::Metrics;
-use chronik_controller::rest;
-use chronik_proto::v1;
-use chronik_telemetry::http::Health;
 use chronik_types::cluster_image::ClusterImage;
 use tower::ServiceExt;
-
-fn rest_of(group: &Group, index: usize) -> Router {
-    let (_, registry) = Metrics::new();
-    rest::router(group.controller(index).clone(), registry, Health::new())
-}
 
 /// Requests a backup, without reading the body of the answer.
 async fn ask(router: &Router) -> Response {
@@ -31,9 +23,14 @@ async fn ask(router: &Router) -> Response {
     answer.unwrap()
 }
 
+async fn until_served(router: &Router, what: &str) {
+    let served = async || (ask(router).await.status() == StatusCode::OK).then_some(());
+    until(what, served).await;
+}
+
 /// Asks a controller for a backup and saves it.
 async fn back_up(group: &Group, index: usize, name: &str) -> PathBuf {
-    let response = ask(&rest_of(group, index)).await;
+    let response = ask(&router(group.controller(index))).await;
     assert_eq!(response.status(), StatusCode::OK);
     let header = |name: &str| response.headers()[name].to_str().unwrap().to_owned();
     let (revision, length) = (header("chronik-revision"), header("content-length"));
@@ -44,30 +41,17 @@ async fn back_up(group: &Group, index: usize, name: &str) -> PathBuf {
     let bytes = to_bytes(response.into_body(), 100_000_000).await.unwrap();
     assert_eq!(length, bytes.len().to_string());
     let folder = group.config(index).data_dir;
-    let left: Vec<_> = std::fs::read_dir(&folder)
-        .unwrap()
-        .filter(|entry| {
-            entry
-                .as_ref()
-                .unwrap()
-                .file_name()
-                .to_string_lossy()
-                .contains("backup")
-        })
-        .collect();
-    assert!(left.is_empty(), "{left:?}");
+    for entry in std::fs::read_dir(&folder).unwrap() {
+        let left = entry.unwrap().file_name();
+        assert!(!left.to_string_lossy().contains("backup"), "{left:?}");
+    }
     let path = folder.parent().unwrap().join(name);
     std::fs::write(&path, bytes).unwrap();
     path
 }
 
 async fn create_topic(group: &Group, index: usize, name: &str) {
-    let created = create(&mut group.admin(index), vec![new_topic(name, 3, 1)], 0).await;
-    assert_eq!(
-        created[0].error(),
-        v1::AdminError::TimedOut,
-        "{name}: created, without a leader"
-    );
+    group.create_leaderless(index, new_topic(name, 3, 1)).await;
 }
 
 async fn lose_all(group: &mut Group) {
@@ -94,15 +78,7 @@ async fn a_restore_recovers_everything_and_watchers_continue() {
     let at_backup = group.image(follower, "all", known).await;
     let backup = back_up(&group, follower, "a.backup").await;
     create_topic(&group, leader, "newer").await;
-    let mut admin = group.admin(leader);
-    let allocate = v1::AllocateProducerIdsRequest { count: 10 };
-    let last_id = admin
-        .allocate_producer_ids(allocate)
-        .await
-        .unwrap()
-        .into_inner()
-        .first
-        + 9;
+    let last_id = group.allocate_producer_ids(leader, 10).await + 9;
     let mut watcher = Watcher::open(group.channel(follower), ClusterImage::default()).await;
     let has_newer = |image: &ClusterImage| image.topic_by_name("newer").is_some();
     watcher.until("the newer topic", has_newer).await;
@@ -111,9 +87,7 @@ async fn a_restore_recovers_everything_and_watchers_continue() {
         let restored = restore_at(&group, index, &backup).await.unwrap();
         assert_eq!((restored.revision, restored.topic_count), (revision, 1));
     }
-    for index in 0..3 {
-        group.restart(index).await;
-    }
+    group.restart_all().await;
     let leader = group.leader().await;
 
     // A watcher that followed the cluster before continues with the image that it gets now.
@@ -133,13 +107,7 @@ async fn a_restore_recovers_everything_and_watchers_continue() {
     assert_eq!(kept.unwrap().topic_id, was.unwrap().topic_id);
     assert!(image.topic_by_name("newer").is_none());
     assert_eq!(image.controllers.len(), 3);
-    let mut admin = group.admin(leader);
-    let first_id = admin
-        .allocate_producer_ids(allocate)
-        .await
-        .unwrap()
-        .into_inner()
-        .first;
+    let first_id = group.allocate_producer_ids(leader, 10).await;
     assert!(first_id > last_id, "{first_id} {last_id}");
     FakeBroker::register(&group, leader, 1).await;
     create_topic(&group, leader, "after").await;
@@ -149,11 +117,7 @@ async fn a_restore_recovers_everything_and_watchers_continue() {
     group.kill(lost).await;
     group.lose_disk(lost);
     group.restart(lost).await;
-    group
-        .until("a vote for the new disk", |group| {
-            group.controller(lost).node().is_settled()
-        })
-        .await;
+    group.until_settled(lost).await;
     let revision = group.controller(leader).image().revision;
     let image = group
         .image(lost, "all", |image| image.revision >= revision)
@@ -175,7 +139,7 @@ async fn a_restore_recovers_everything_and_watchers_continue() {
 #[tokio::test]
 async fn a_controller_serves_at_most_two_backups_at_a_time() {
     let group = Group::start(1).await;
-    let router = rest_of(&group, group.leader().await);
+    let router = router(group.controller(group.leader().await));
     // The backups are too large to be sent before the client reads them.
     let mut under_way = vec![ask(&router).await, ask(&router).await];
     for answer in &under_way {
@@ -185,16 +149,10 @@ async fn a_controller_serves_at_most_two_backups_at_a_time() {
     assert_eq!(third.status(), StatusCode::SERVICE_UNAVAILABLE);
     // One client leaves, and the other reads its backup.
     drop(under_way.pop());
-    until("a place, after a client left", async || {
-        (ask(&router).await.status() == StatusCode::OK).then_some(())
-    })
-    .await;
+    until_served(&router, "a place, after a client left").await;
     let body = under_way.remove(0).into_body();
     assert!(!to_bytes(body, 100_000_000).await.unwrap().is_empty());
-    until("a place, after a backup was taken", async || {
-        (ask(&router).await.status() == StatusCode::OK).then_some(())
-    })
-    .await;
+    until_served(&router, "a place, after a backup was taken").await;
 }
 
 #[tokio::test]
@@ -210,23 +168,15 @@ async fn only_controllers_of_the_same_backup_found_a_group() {
     // One controller has nothing, and two have different backups of the same revision.
     restore_at(&group, 1, &first).await.unwrap();
     restore_at(&group, 2, &second).await.unwrap();
-    for index in 0..3 {
-        group.restart(index).await;
-    }
-    for (index, other) in [
-        (0, "controller 2 from backup"),
-        (1, "controller 1 from nothing"),
-    ] {
-        until_readiness_says(&group, index, other).await;
-    }
+    group.restart_all().await;
+    until_readiness_says(&group, 0, "controller 2 from backup").await;
+    until_readiness_says(&group, 1, "controller 1 from nothing").await;
     for index in 0..3 {
         group.kill(index).await;
         group.lose_disk(index);
         restore_at(&group, index, &first).await.unwrap();
     }
-    for index in 0..3 {
-        group.restart(index).await;
-    }
+    group.restart_all().await;
     group.leader().await;
 }
 

@@ -15,11 +15,7 @@ async fn with_brokers<T>(group: &Group, count: i32, work: impl Future<Output = T
         brokers.push(FakeBroker::register(group, at, broker_id).await);
     }
     let leading = brokers.iter_mut().map(|broker| {
-        let mut heart = FakeBroker {
-            broker_id: broker.broker_id,
-            broker_epoch: broker.broker_epoch,
-            sessions: broker.sessions.clone(),
-        };
+        let mut heart = broker.clone();
         let images = group.controller(at).feed().subscribe();
         async move {
             tokio::join!(
@@ -72,31 +68,15 @@ async fn one_controller_creates_topics_and_recovers_them() {
     .await;
     let before = group.controller(leader).image();
     let plain = before.topic_by_name("plain").unwrap();
-    assert!(
-        plain
-            .partitions
-            .iter()
-            .all(|p| p.leader.is_some() && p.isr.len() == 3)
-    );
-    let preferred = |id: i32| {
-        plain
-            .partitions
-            .iter()
-            .filter(move |p| p.leader == Some(BrokerId(id)))
-    };
-    assert!(
-        (1..=3).all(|id| preferred(id).count() == 2),
-        "leaders are balanced"
-    );
+    for partition in &plain.partitions {
+        assert!(partition.leader.is_some() && partition.isr.len() == 3);
+    }
+    for id in (1..=3).map(BrokerId) {
+        let led = plain.partitions.iter().filter(|p| p.leader == Some(id));
+        assert_eq!(led.count(), 2, "leaders are balanced");
+    }
 
-    let mut admin = group.admin(leader);
-    let request = v1::AllocateProducerIdsRequest { count: 500 };
-    let first = admin
-        .allocate_producer_ids(request)
-        .await
-        .unwrap()
-        .into_inner()
-        .first;
+    let first = group.allocate_producer_ids(leader, 500).await;
     group.kill(leader).await;
     group.restart(leader).await;
     assert_eq!(group.leader().await, leader);
@@ -105,13 +85,7 @@ async fn one_controller_creates_topics_and_recovers_them() {
         (&after.topics, &after.cluster_id),
         (&before.topics, &before.cluster_id)
     );
-    let mut admin = group.admin(leader);
-    let second = admin
-        .allocate_producer_ids(request)
-        .await
-        .unwrap()
-        .into_inner()
-        .first;
+    let second = group.allocate_producer_ids(leader, 500).await;
     assert_eq!(second, first + 500, "producer ids are given out once");
 }
 
@@ -143,8 +117,7 @@ async fn any_controller_accepts_writes_and_the_group_survives_its_leader() {
     assert_eq!(image.controllers.len(), 3);
     assert!(image.controller_leader.is_some());
 
-    let watcher = Watcher::open(group.channel(follower), Default::default()).await;
-    let mut watcher = { watcher };
+    let mut watcher = Watcher::open(group.channel(follower), Default::default()).await;
     watcher
         .until("image", |image| image.topic_by_name("a").is_some())
         .await;
@@ -155,12 +128,9 @@ async fn any_controller_accepts_writes_and_the_group_survives_its_leader() {
     println!("a new leader after {:?}", killed.elapsed());
     assert_ne!(next, leader);
     let survivor = group.follower_of(next);
-    let created = create(&mut group.admin(survivor), vec![new_topic("b", 1, 1)], 0).await;
-    assert_eq!(
-        created[0].error(),
-        v1::AdminError::TimedOut,
-        "created, without a leader"
-    );
+    group
+        .create_leaderless(survivor, new_topic("b", 1, 1))
+        .await;
 
     // The watcher continues at another controller from its revision.
     let mut resumed = Watcher::open(group.channel(next), watcher.image.clone()).await;
@@ -208,12 +178,8 @@ async fn any_controller_accepts_writes_and_the_group_survives_its_leader() {
 
     // Kill and restart all controllers at once.
     let before = group.controller(next).image();
-    for index in 0..3 {
-        group.kill(index).await;
-    }
-    for index in 0..3 {
-        group.restart(index).await;
-    }
+    group.kill_all().await;
+    group.restart_all().await;
     let leader = group.leader().await;
     let after = group.controller(leader).image();
     assert_eq!(

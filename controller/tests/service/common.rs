@@ -12,7 +12,8 @@ use chronik_proto::v1::watch_client::WatchClient;
 use chronik_proto::{uuid_bytes, v1};
 use chronik_types::cluster_image::{ClusterImage, ImageChange};
 use tempfile::TempDir;
-use tokio::net::TcpListener;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
 use uuid::Uuid;
@@ -47,7 +48,7 @@ pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T
 pub struct Group {
     folder: TempDir,
     addresses: Vec<ControllerAddress>,
-    pub controllers: Vec<Option<Running>>,
+    controllers: Vec<Option<Running>>,
     /// Sockets of controllers that were never started.
     reserved: Vec<Option<Listeners>>,
     pub session_timeout_ms: u32,
@@ -76,10 +77,7 @@ impl Group {
         let mut addresses = Vec::new();
         let mut listeners = Vec::new();
         for id in (1..).take(count) {
-            let pair = Listeners {
-                rpc: bind(0).await,
-                rest: bind(0).await,
-            };
+            let pair = free_listeners().await;
             addresses.push(ControllerAddress {
                 id,
                 rpc_address: pair.rpc.local_addr().unwrap().to_string(),
@@ -87,10 +85,10 @@ impl Group {
             });
             listeners.push(pair);
         }
-        let mut group = Self {
+        Self {
             folder,
             addresses,
-            controllers: Vec::new(),
+            controllers: (0..count).map(|_| None).collect(),
             reserved: listeners.into_iter().map(Some).collect(),
             session_timeout_ms: 3000,
             raft: RaftSettings {
@@ -98,9 +96,7 @@ impl Group {
                 retained_log_entries: 10,
                 ..RaftSettings::default()
             },
-        };
-        group.controllers.resize_with(count, || None);
-        group
+        }
     }
 
     pub fn config(&self, index: usize) -> Config {
@@ -130,6 +126,18 @@ impl Group {
         self.controllers[index] = Some(running);
     }
 
+    pub async fn restart_all(&mut self) {
+        for index in 0..self.controllers.len() {
+            self.restart(index).await;
+        }
+    }
+
+    pub async fn kill_all(&mut self) {
+        for index in 0..self.controllers.len() {
+            self.kill(index).await;
+        }
+    }
+
     pub async fn kill(&mut self, index: usize) {
         within("kill", self.controllers[index].take().unwrap().kill()).await;
     }
@@ -153,6 +161,12 @@ impl Group {
     /// Waits until the group is as wanted.
     pub async fn until(&self, what: &str, mut wanted: impl FnMut(&Self) -> bool) {
         until(what, async || wanted(self).then_some(())).await;
+    }
+
+    /// Waits until a controller with a new disk is a voter.
+    pub async fn until_settled(&self, index: usize) {
+        let is_settled = |group: &Self| group.controller(index).node().is_settled();
+        self.until("a vote for the new disk", is_settled).await;
     }
 
     /// Index of the leader, once all running controllers agree on it.
@@ -207,6 +221,30 @@ impl Group {
         SessionsClient::new(self.channel(index))
     }
 
+    /// Creates a topic for which no broker reports a leader.
+    pub async fn create_leaderless(&self, index: usize, topic: v1::NewTopic) {
+        let created = create(&mut self.admin(index), vec![topic], 0).await;
+        assert_eq!(created[0].error(), v1::AdminError::TimedOut, "{created:?}");
+    }
+
+    /// Returns the first id.
+    pub async fn allocate_producer_ids(&self, index: usize, count: u32) -> i64 {
+        let request = v1::AllocateProducerIdsRequest { count };
+        let answer = self.admin(index).allocate_producer_ids(request).await;
+        answer.unwrap().into_inner().first
+    }
+
+    /// The whole answer of a controller's REST port, with status line and headers.
+    pub async fn http_get(&self, index: usize, path: &str) -> String {
+        let address = &self.addresses[index].rest_address;
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).await.unwrap();
+        answer
+    }
+
     /// Waits until the image of a controller is as wanted.
     pub async fn image(
         &self,
@@ -219,11 +257,19 @@ impl Group {
     }
 }
 
-pub async fn bind(port: u16) -> TcpListener {
+pub async fn free_listeners() -> Listeners {
+    Listeners {
+        rpc: bind(0).await,
+        rest: bind(0).await,
+    }
+}
+
+async fn bind(port: u16) -> TcpListener {
     TcpListener::bind(("127.0.0.1", port)).await.unwrap()
 }
 
 /// A broker as the controllers see it: registers, and reports that it leads the partitions assigned to it.
+#[derive(Clone)]
 pub struct FakeBroker {
     pub broker_id: i32,
     pub broker_epoch: u64,
@@ -246,11 +292,7 @@ impl FakeBroker {
     }
 
     pub async fn heartbeat(&mut self) -> bool {
-        let request = v1::BrokerHeartbeatRequest {
-            broker_id: self.broker_id,
-            broker_epoch: self.broker_epoch,
-            ..Default::default()
-        };
+        let request = heartbeat(self.broker_id, self.broker_epoch, 0);
         within("heartbeat", self.sessions.broker_heartbeat(request))
             .await
             .unwrap()
@@ -263,11 +305,7 @@ impl FakeBroker {
         let mut ticks = tokio::time::interval(interval);
         loop {
             ticks.tick().await;
-            let request = v1::BrokerHeartbeatRequest {
-                broker_id: self.broker_id,
-                broker_epoch: self.broker_epoch,
-                ..Default::default()
-            };
+            let request = heartbeat(self.broker_id, self.broker_epoch, 0);
             // The controller may be down for a moment.
             let _ = self.sessions.broker_heartbeat(request).await;
         }
@@ -342,9 +380,29 @@ pub fn registration(
         broker_id,
         incarnation_id: uuid_bytes(incarnation_id),
         rpc_address: format!("broker{broker_id}:1"),
-        rack: None,
         storage_id: uuid_bytes(storage_id),
-        cluster_id: String::new(),
+        ..Default::default()
+    }
+}
+
+/// The registration of a broker whose process and data folder stay the same.
+pub fn registration_with(broker_id: i32, transaction_version: u32) -> v1::RegisterBrokerRequest {
+    let id = Uuid::from_u128(broker_id.unsigned_abs().into());
+    v1::RegisterBrokerRequest {
+        transaction_version,
+        ..registration(broker_id, id, id)
+    }
+}
+
+pub fn heartbeat(
+    broker_id: i32,
+    broker_epoch: u64,
+    transaction_version: u32,
+) -> v1::BrokerHeartbeatRequest {
+    v1::BrokerHeartbeatRequest {
+        broker_id,
+        broker_epoch,
+        transaction_version,
         ..Default::default()
     }
 }

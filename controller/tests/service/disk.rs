@@ -2,26 +2,14 @@
 
 use std::time::Instant;
 
-use crate::common::{Group, bind, create, new_topic, until, within};
+use crate::common::{FakeBroker, Group, free_listeners, new_topic, until, within};
 use chronik_controller::db::Db;
 use chronik_controller::raft::founding::{Identity, NodeId};
-use chronik_controller::{Listeners, start_on};
-use chronik_proto::v1;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use chronik_controller::start_on;
 
 /// Creates a topic without leaders, which is all that these tests need.
 async fn create_topic(group: &Group, index: usize, name: &str) {
-    let created = create(&mut group.admin(index), vec![new_topic(name, 1, 1)], 0).await;
-    assert_eq!(
-        created[0].error(),
-        v1::AdminError::TimedOut,
-        "{name}: created, without a leader"
-    );
-}
-
-async fn register_broker(group: &Group, index: usize) {
-    crate::common::FakeBroker::register(group, index, 1).await;
+    group.create_leaderless(index, new_topic(name, 1, 1)).await;
 }
 
 fn node_id(group: &Group, index: usize) -> Option<NodeId> {
@@ -30,11 +18,7 @@ fn node_id(group: &Group, index: usize) -> Option<NodeId> {
 
 /// Waits until the controller votes under a node id that is not a founder's.
 async fn until_replaced(group: &Group, index: usize) -> NodeId {
-    group
-        .until("a vote for the new disk", |group| {
-            group.controller(index).node().is_settled()
-        })
-        .await;
+    group.until_settled(index).await;
     let node_id = node_id(group, index).unwrap();
     assert_ne!(
         node_id.incarnation(),
@@ -48,7 +32,7 @@ async fn until_replaced(group: &Group, index: usize) -> NodeId {
 async fn disks_lost_one_after_the_other_lose_no_data() {
     let mut group = Group::start(3).await;
     let leader = group.leader().await;
-    register_broker(&group, leader).await;
+    FakeBroker::register(&group, leader, 1).await;
     create_topic(&group, leader, "before").await;
 
     // A follower's disk.
@@ -100,32 +84,26 @@ async fn disks_lost_one_after_the_other_lose_no_data() {
     for index in (0..3).filter(|index| *index != leader) {
         group.kill(index).await;
     }
-    for index in 0..3 {
-        group.restart(index).await;
-    }
+    group.restart_all().await;
     let leader = group.leader().await;
     assert_eq!(group.controller(leader).image().topics, image.topics);
-}
-
-/// The answer of `/readyz`.
-async fn readiness(group: &Group, index: usize) -> String {
-    let address = &group.config(index).controllers[index].rest_address;
-    let mut stream = TcpStream::connect(address).await.unwrap();
-    let request = b"GET /readyz HTTP/1.1\r\nhost: controller\r\nconnection: close\r\n\r\n";
-    stream.write_all(request).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    answer
 }
 
 /// Waits until `/readyz` gives this reason.
 pub async fn until_readiness_says(group: &Group, index: usize, reason: &str) {
     let what = format!("/readyz of controller {} to say {reason:?}", index + 1);
     let said = async || {
-        let answer = readiness(group, index).await;
+        let answer = group.http_get(index, "/readyz").await;
         answer.contains(reason).then_some(())
     };
     until(&what, said).await;
+}
+
+async fn until_all_are_founders(group: &Group) {
+    for index in 0..3 {
+        let node_id = until("all to be founders", async || node_id(group, index)).await;
+        assert_eq!(node_id.incarnation(), 0);
+    }
 }
 
 #[tokio::test]
@@ -142,14 +120,7 @@ async fn a_group_is_founded_once_all_controllers_run_and_names_the_missing_ones(
     group.restart(2).await;
     group.leader().await;
     println!("a leader {:?} after the last one came", started.elapsed());
-    for index in 0..3 {
-        group
-            .until("all to be founders", |group| {
-                node_id(group, index).is_some()
-            })
-            .await;
-        assert_eq!(node_id(&group, index).unwrap().incarnation(), 0);
-    }
+    until_all_are_founders(&group).await;
 }
 
 /// Resets a controller to the moment before its decision: an empty disk, but with the disk
@@ -171,24 +142,13 @@ async fn a_partly_founded_group_is_completed_by_the_same_disks() {
     let disks: Vec<Identity> = (0..3)
         .map(|index| group.controller(index).node().standing().identity)
         .collect();
-    for index in 0..3 {
-        group.kill(index).await;
-    }
+    group.kill_all().await;
     // Only the first controller had its decision on disk.
     forget_decision(&group, 1, &disks[1]).await;
     forget_decision(&group, 2, &disks[2]).await;
-    for index in 0..3 {
-        group.restart(index).await;
-    }
+    group.restart_all().await;
     group.leader().await;
-    for index in 0..3 {
-        group
-            .until("all to be founders", |group| {
-                node_id(group, index).is_some()
-            })
-            .await;
-        assert_eq!(node_id(&group, index).unwrap().incarnation(), 0);
-    }
+    until_all_are_founders(&group).await;
 }
 
 #[tokio::test]
@@ -199,10 +159,7 @@ async fn the_data_folder_of_another_controller_is_rejected() {
     let mut config = group.config(0);
     config.data_dir = group.config(1).data_dir;
     group.kill(1).await;
-    let listeners = Listeners {
-        rpc: bind(0).await,
-        rest: bind(0).await,
-    };
+    let listeners = free_listeners().await;
     let error = start_on(config, listeners).await.err().unwrap().to_string();
     assert!(
         error.contains("belongs to controller 2, controller-id is 1"),

@@ -1,6 +1,6 @@
 //! The log and the database stay small, whatever the number of commands.
 
-use crate::common::{FakeBroker, Group, create, new_topic, within};
+use crate::common::{FakeBroker, Group, new_topic, within};
 use chronik_controller::config::RaftSettings;
 use chronik_controller::db::Db;
 use chronik_proto::v1;
@@ -75,16 +75,13 @@ async fn large_commands_are_bounded_by_bytes() {
         snapshot_log_bytes: 64 * 1024,
         ..RaftSettings::default()
     };
-    for index in 0..3 {
-        group.restart(index).await;
-    }
+    group.restart_all().await;
     let leader = group.leader().await;
     let _broker = FakeBroker::register(&group, leader, 1).await;
     // Each command holds an assignment of all its partitions.
     for number in 0..20 {
         let topic = new_topic(&format!("t{number}"), 5_000, 1);
-        let created = create(&mut group.admin(leader), vec![topic], 0).await;
-        assert_eq!(created[0].error(), v1::AdminError::TimedOut);
+        group.create_leaderless(leader, topic).await;
     }
     let short = |group: &Group| (0..3).all(|index| log_entries(group, index) <= 8);
     group.until("short logs", short).await;

@@ -1,9 +1,8 @@
 //! Concurrent requests, each of which would succeed alone.
 
 use chronik_proto::v1;
-use uuid::Uuid;
 
-use crate::common::{Group, create, new_topic, registration};
+use crate::common::{Group, create, new_topic, registration_with};
 
 #[tokio::test]
 async fn of_two_decommissions_that_leave_too_few_brokers_one_is_refused() {
@@ -11,12 +10,8 @@ async fn of_two_decommissions_that_leave_too_few_brokers_one_is_refused() {
     let group = Group::start_with(1, 600_000).await;
     group.leader().await;
     let mut sessions = group.sessions(0);
-    for broker_id in 1..=4_i32 {
-        let id = Uuid::from_u128(broker_id.unsigned_abs().into());
-        let request = v1::RegisterBrokerRequest {
-            transaction_version: 2,
-            ..registration(broker_id, id, id)
-        };
+    for broker_id in 1..=4 {
+        let request = registration_with(broker_id, 2);
         sessions.register_broker(request).await.unwrap();
     }
     let created = create(&mut group.admin(0), vec![new_topic("t", 1, 3)], 0).await;

@@ -48,14 +48,11 @@ pub async fn call(router: &Router, method: Method, uri: &str, body: &str) -> (St
     )
 }
 
-/// The last part of a problem's type.
-fn kind(problem: &Value) -> &str {
-    problem["type"]
-        .as_str()
-        .unwrap()
-        .rsplit('/')
-        .next()
-        .unwrap()
+/// The status and the last part of the problem's type, such as "404 unknown-topic".
+async fn refusal(router: &Router, method: Method, uri: &str, body: &str) -> String {
+    let (status, problem) = call(router, method, uri, body).await;
+    let (_, kind) = problem["type"].as_str().unwrap().rsplit_once('/').unwrap();
+    format!("{} {kind}", status.as_u16())
 }
 
 #[tokio::test]
@@ -86,22 +83,20 @@ async fn cancelling_a_partition_requires_its_topic() {
     let group = Group::start(1).await;
     let router = router(group.controller(group.leader().await));
     let uri = "/v1/reassignments?partition=0";
-    let (status, problem) = call(&router, Method::DELETE, uri, "").await;
-    let refused = (StatusCode::BAD_REQUEST, "invalid-request");
-    assert_eq!((status, kind(&problem)), refused);
+    let refused = refusal(&router, Method::DELETE, uri, "").await;
+    assert_eq!(refused, "400 invalid-request");
 }
 
 #[tokio::test]
 async fn cancelling_moves_of_an_unknown_topic_is_refused() {
     let group = Group::start(1).await;
     let router = router(group.controller(group.leader().await));
-    let unknown = (StatusCode::NOT_FOUND, "unknown-topic");
     for uri in [
         "/v1/reassignments?topic=ordres",
         "/v1/reassignments?topic=ordres&partition=0",
     ] {
-        let (status, problem) = call(&router, Method::DELETE, uri, "").await;
-        assert_eq!((status, kind(&problem)), unknown);
+        let refused = refusal(&router, Method::DELETE, uri, "").await;
+        assert_eq!(refused, "404 unknown-topic", "{uri}");
     }
     let (status, _) = call(&router, Method::DELETE, "/v1/reassignments", "").await;
     assert_eq!(status, StatusCode::OK, "there is nothing to cancel");
@@ -112,43 +107,27 @@ async fn topics_are_managed_through_any_controller() {
     let group = Group::start(3).await;
     let leader = group.leader().await;
     let mut broker = FakeBroker::register(&group, leader, 1).await;
-    let mut heart = FakeBroker {
-        sessions: broker.sessions.clone(),
-        ..broker
-    };
+    let mut heart = broker.clone();
     let images = group.controller(leader).feed().subscribe();
     let router = router(group.controller(group.follower_of(leader)));
     let work = async {
         let topic = r#"{"name":"t","partition_count":2,"replication_factor":1,"configs":{"retention.ms":"5"}}"#;
         let (status, created) = call(&router, Method::POST, "/v1/topics", topic).await;
-        assert_eq!(
-            (status, &created["partition_count"]),
-            (StatusCode::CREATED, &json!(2))
-        );
-        let (status, problem) = call(&router, Method::POST, "/v1/topics", topic).await;
-        assert_eq!(
-            (status, kind(&problem)),
-            (StatusCode::CONFLICT, "topic-already-exists")
-        );
+        assert_eq!(status, StatusCode::CREATED);
+        assert_eq!(created["partition_count"], 2);
+        let refused = refusal(&router, Method::POST, "/v1/topics", topic).await;
+        assert_eq!(refused, "409 topic-already-exists");
         let bad = r#"{"name":"a/b"}"#;
-        let (status, problem) = call(&router, Method::POST, "/v1/topics", bad).await;
-        assert_eq!(
-            (status, kind(&problem)),
-            (StatusCode::BAD_REQUEST, "invalid-topic-name")
-        );
+        let refused = refusal(&router, Method::POST, "/v1/topics", bad).await;
+        assert_eq!(refused, "400 invalid-topic-name");
 
         let (_, topic) = call(&router, Method::GET, "/v1/topics/t", "").await;
         assert_eq!(topic["configs"], json!({"retention.ms": "5"}));
         let partition = &topic["partitions"][0];
-        assert_eq!(
-            (&partition["leader"], &partition["leader_epoch"]),
-            (&json!(1), &json!(1)),
-            "{topic}"
-        );
-        assert_eq!(
-            (&partition["replicas"], &partition["isr"]),
-            (&json!([1]), &json!([1]))
-        );
+        assert_eq!(partition["leader"], 1, "{topic}");
+        assert_eq!(partition["leader_epoch"], 1, "{topic}");
+        assert_eq!(partition["replicas"], json!([1]));
+        assert_eq!(partition["isr"], json!([1]));
         let (_, topics) = call(&router, Method::GET, "/v1/topics", "").await;
         assert_eq!(topics["topics"][0]["name"], "t");
 
@@ -159,36 +138,22 @@ async fn topics_are_managed_through_any_controller() {
         let configs = json!({"cleanup.policy": "delete,compact", "segment.ms": "7"});
         assert_eq!(topic["configs"], configs);
         let patch = r#"{"configs":{"no.such.key":"1"}}"#;
-        let (status, problem) = call(&router, Method::PATCH, uri, patch).await;
-        assert_eq!(
-            (status, kind(&problem)),
-            (StatusCode::BAD_REQUEST, "invalid-config")
-        );
+        let refused = refusal(&router, Method::PATCH, uri, patch).await;
+        assert_eq!(refused, "400 invalid-config");
 
         let uri = "/v1/topics/t/partitions";
         let (status, topic) = call(&router, Method::POST, uri, r#"{"total_count":3}"#).await;
-        assert_eq!(
-            (status, &topic["partition_count"]),
-            (StatusCode::OK, &json!(3))
-        );
-        let (status, problem) = call(&router, Method::POST, uri, r#"{"total_count":3}"#).await;
-        assert_eq!(
-            (status, kind(&problem)),
-            (StatusCode::BAD_REQUEST, "invalid-partitions")
-        );
+        assert_eq!(status, StatusCode::OK);
+        assert_eq!(topic["partition_count"], 3);
+        let refused = refusal(&router, Method::POST, uri, r#"{"total_count":3}"#).await;
+        assert_eq!(refused, "400 invalid-partitions");
 
         let (status, _) = call(&router, Method::DELETE, "/v1/topics/t", "").await;
         assert_eq!(status, StatusCode::NO_CONTENT);
-        let (status, problem) = call(&router, Method::GET, "/v1/topics/t", "").await;
-        assert_eq!(
-            (status, kind(&problem)),
-            (StatusCode::NOT_FOUND, "unknown-topic")
-        );
-        let (status, problem) = call(&router, Method::DELETE, "/v1/topics/t", "").await;
-        assert_eq!(
-            (status, kind(&problem)),
-            (StatusCode::NOT_FOUND, "unknown-topic")
-        );
+        let refused = refusal(&router, Method::GET, "/v1/topics/t", "").await;
+        assert_eq!(refused, "404 unknown-topic");
+        let refused = refusal(&router, Method::DELETE, "/v1/topics/t", "").await;
+        assert_eq!(refused, "404 unknown-topic");
     };
     tokio::select! {
         () = broker.lead_all(images) => panic!("the broker ended"),
@@ -204,10 +169,8 @@ async fn the_cluster_is_described_and_errors_are_problems() {
     FakeBroker::register(&group, 0, 7).await;
     let router = router(group.controller(0));
     let (_, cluster) = call(&router, Method::GET, "/v1/cluster", "").await;
-    assert_eq!(
-        (&cluster["controller_leader"], &cluster["broker_count"]),
-        (&json!(1), &json!(1))
-    );
+    assert_eq!(cluster["controller_leader"], 1);
+    assert_eq!(cluster["broker_count"], 1);
     let (_, controllers) = call(&router, Method::GET, "/v1/controllers", "").await;
     assert_eq!(controllers["controllers"][0]["is_leader"], true);
     let (_, brokers) = call(&router, Method::GET, "/v1/brokers", "").await;
@@ -245,17 +208,11 @@ async fn openapi_names_every_route() {
     let group = Group::start(1).await;
     let router = router(group.controller(0));
     let (_, document) = call(&router, Method::GET, "/openapi.json", "").await;
-    let mut routes: Vec<String> = document["paths"]
-        .as_object()
-        .unwrap()
-        .iter()
-        .flat_map(|(path, item)| {
-            item.as_object()
-                .unwrap()
-                .keys()
-                .map(move |method| format!("{method} {path}"))
-        })
-        .collect();
+    let mut routes = Vec::new();
+    for (path, item) in document["paths"].as_object().unwrap() {
+        let methods = item.as_object().unwrap().keys();
+        routes.extend(methods.map(|method| format!("{method} {path}")));
+    }
     routes.sort_unstable();
     assert_eq!(
         routes,
@@ -398,9 +355,7 @@ async fn lists_are_paged_on_request() {
 async fn probes_and_metrics_answer_on_the_rest_port() {
     let group = Group::start(1).await;
     group.leader().await;
-    let (metrics, registry) = Metrics::new();
-    drop(metrics);
-    let router = rest::router(group.controller(0).clone(), registry, Health::new());
+    let router = router(group.controller(0));
     let get = async |uri: &str| {
         let request = Request::get(uri).body(Body::empty()).unwrap();
         let response = router.clone().oneshot(request).await.unwrap();
@@ -412,8 +367,7 @@ async fn probes_and_metrics_answer_on_the_rest_port() {
     assert_eq!(get("/readyz").await.0, StatusCode::SERVICE_UNAVAILABLE);
     assert_eq!(get("/metrics").await.0, StatusCode::OK);
     // Metrics of the running controller itself.
-    let address = group.controllers[0].as_ref().unwrap().rest_address;
-    let text = within("metrics", http_get(address, "/metrics")).await;
+    let text = within("metrics", group.http_get(0, "/metrics")).await;
     for name in [
         "chronik_controller_is_leader 1",
         "chronik_controller_image_revision 1",
@@ -429,19 +383,6 @@ async fn probes_and_metrics_answer_on_the_rest_port() {
     ] {
         assert!(text.contains(name), "{name} is not in\n{text}");
     }
-    assert!(
-        within("ready", http_get(address, "/readyz"))
-            .await
-            .contains("200 OK")
-    );
-}
-
-async fn http_get(address: std::net::SocketAddr, path: &str) -> String {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut text = String::new();
-    stream.read_to_string(&mut text).await.unwrap();
-    text
+    let ready = within("ready", group.http_get(0, "/readyz")).await;
+    assert!(ready.contains("200 OK"), "{ready}");
 }

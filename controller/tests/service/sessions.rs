@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::common::{FakeBroker, Group, create, new_topic, registration, report, until};
+use crate::common::{
+    FakeBroker, Group, create, heartbeat, new_topic, registration, registration_with, report, until,
+};
 use chronik_proto::v1::sessions_client::SessionsClient;
 use chronik_proto::{uuid_bytes, v1};
 use chronik_types::cluster_image::{ClusterImage, Topic};
@@ -18,13 +20,21 @@ fn topic_a(group: &Group) -> Arc<Topic> {
     image.topic_by_name("a").unwrap().clone()
 }
 
+/// Whether the broker has to register again.
+async fn is_fenced(
+    sessions: &mut SessionsClient<Channel>,
+    request: v1::BrokerHeartbeatRequest,
+) -> bool {
+    let answer = sessions.broker_heartbeat(request).await;
+    answer.unwrap().into_inner().fenced
+}
+
 #[tokio::test]
 async fn a_broker_without_heartbeats_is_fenced() {
     let group = Group::start_with(1, 900).await;
     let mut quiet = FakeBroker::register(&group, 0, 1).await;
     let mut lively = FakeBroker::register(&group, 0, 2).await;
-    let created = create(&mut group.admin(0), vec![new_topic("a", 1, 2)], 0).await;
-    assert_eq!(created[0].error(), v1::AdminError::TimedOut);
+    group.create_leaderless(0, new_topic("a", 1, 2)).await;
     let partition = topic_a(&group).partitions[0].clone();
     let results = quiet
         .report(vec![report(&partition, 1, partition.partition_epoch.0)])
@@ -55,18 +65,10 @@ async fn a_broker_without_heartbeats_is_fenced() {
     assert!(after <= before + 2, "{before} {after}");
 
     let request = v1::BrokerHeartbeatRequest {
-        broker_id: 2,
-        broker_epoch: lively.broker_epoch,
         shutting_down: true,
-        ..Default::default()
+        ..heartbeat(2, lively.broker_epoch, 0)
     };
-    let response = lively
-        .sessions
-        .broker_heartbeat(request)
-        .await
-        .unwrap()
-        .into_inner();
-    assert!(response.fenced);
+    assert!(is_fenced(&mut lively.sessions, request).await);
     assert!(
         group.controller(0).image().brokers[&BrokerId(2)].fenced,
         "at once"
@@ -127,9 +129,9 @@ async fn registrations_are_checked() {
     let error = sessions.register_broker(malformed).await.unwrap_err();
     assert_eq!(error.code(), Code::InvalidArgument);
 
-    let gateway = |incarnation: u128| v1::RegisterGatewayRequest {
+    let gateway = v1::RegisterGatewayRequest {
         gateway_id: "g".to_owned(),
-        incarnation_id: uuid_bytes(Uuid::from_u128(incarnation)),
+        incarnation_id: uuid_bytes(Uuid::from_u128(1)),
         rack: None,
         endpoints: vec![v1::Endpoint {
             host: "h".to_owned(),
@@ -137,33 +139,10 @@ async fn registrations_are_checked() {
         }],
         transaction_version: 0,
     };
-    sessions.register_gateway(gateway(1)).await.unwrap();
-    let heartbeat = |incarnation: u128, leaving| v1::GatewayHeartbeatRequest {
-        gateway_id: "g".to_owned(),
-        incarnation_id: uuid_bytes(Uuid::from_u128(incarnation)),
-        leaving,
-        transaction_version: 0,
-    };
-    let expired =
-        |response: tonic::Response<v1::GatewayHeartbeatResponse>| response.into_inner().expired;
-    assert!(!expired(
-        sessions
-            .gateway_heartbeat(heartbeat(1, false))
-            .await
-            .unwrap()
-    ));
-    assert!(expired(
-        sessions
-            .gateway_heartbeat(heartbeat(2, false))
-            .await
-            .unwrap()
-    ));
-    assert!(expired(
-        sessions
-            .gateway_heartbeat(heartbeat(1, true))
-            .await
-            .unwrap()
-    ));
+    sessions.register_gateway(gateway).await.unwrap();
+    assert!(!FakeGateway::new(&group, 1).is_expired(false).await);
+    assert!(FakeGateway::new(&group, 2).is_expired(false).await);
+    assert!(FakeGateway::new(&group, 1).is_expired(true).await);
     assert!(group.controller(0).image().gateways.is_empty());
 }
 
@@ -243,44 +222,29 @@ async fn a_cluster_with_transactions_refuses_brokers_without() {
     let group = Group::start(1).await;
     group.leader().await;
     let mut sessions = group.sessions(0);
-    let with = |broker_id: i32, transaction_version| {
-        let id = Uuid::from_u128(broker_id.unsigned_abs().into());
-        v1::RegisterBrokerRequest {
-            transaction_version,
-            ..registration(broker_id, id, id)
-        }
+    let register = async |broker_id: i32, transaction_version: u32| {
+        let request = registration_with(broker_id, transaction_version);
+        group.sessions(0).register_broker(request).await
     };
     let transactions = || vec![new_topic("__transaction_state", 1, 1)];
-    sessions.register_broker(with(1, 0)).await.unwrap();
+    register(1, 0).await.unwrap();
     let refused = create(&mut group.admin(0), transactions(), 0).await;
     assert_eq!(refused[0].error(), v1::AdminError::InvalidTopicName);
 
     // The same process, with what a controller of an earlier release did not store.
     let epoch =
         |answer: tonic::Response<v1::RegisterBrokerResponse>| answer.into_inner().broker_epoch;
-    let before = epoch(sessions.register_broker(with(1, 0)).await.unwrap());
-    let after = epoch(sessions.register_broker(with(1, 2)).await.unwrap());
+    let before = epoch(register(1, 0).await.unwrap());
+    let after = epoch(register(1, 2).await.unwrap());
     assert_eq!(before, after);
-    let heartbeat = |transaction_version| v1::BrokerHeartbeatRequest {
-        broker_id: 1,
-        broker_epoch: after,
-        transaction_version,
-        ..Default::default()
-    };
-    let has_to_register =
-        |answer: tonic::Response<v1::BrokerHeartbeatResponse>| answer.into_inner().fenced;
-    assert!(has_to_register(
-        sessions.broker_heartbeat(heartbeat(3)).await.unwrap()
-    ));
-    assert!(!has_to_register(
-        sessions.broker_heartbeat(heartbeat(2)).await.unwrap()
-    ));
+    assert!(is_fenced(&mut sessions, heartbeat(1, after, 3)).await);
+    assert!(!is_fenced(&mut sessions, heartbeat(1, after, 2)).await);
 
     let created = create(&mut group.admin(0), transactions(), 0).await;
     assert_eq!(created[0].error(), v1::AdminError::TimedOut);
-    let refused = sessions.register_broker(with(2, 0)).await.unwrap_err();
+    let refused = register(2, 0).await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition);
-    sessions.register_broker(with(2, 2)).await.unwrap();
+    register(2, 2).await.unwrap();
 }
 
 /// Regression: during an upgrade, controllers of the previous release ignored what a new leader stored about a broker.
@@ -289,19 +253,13 @@ async fn a_cluster_with_transactions_refuses_brokers_without() {
 async fn support_for_transactions_is_stored_once_all_controllers_know_it() {
     let mut group = Group::start_with(3, 600_000).await;
     group.leader().await;
-    for index in 0..3 {
-        group.kill(index).await;
-    }
+    group.kill_all().await;
     // The third one may still have the previous release.
     group.restart(0).await;
     group.restart(1).await;
     let leader = group.leader().await;
     let mut sessions = group.sessions(leader);
-    let id = Uuid::from_u128(1);
-    let register = || v1::RegisterBrokerRequest {
-        transaction_version: 2,
-        ..registration(1, id, id)
-    };
+    let register = || registration_with(1, 2);
     let registered = sessions.register_broker(register()).await.unwrap();
     let broker_epoch = registered.into_inner().broker_epoch;
     let stored = |group: &Group| {
@@ -309,19 +267,13 @@ async fn support_for_transactions_is_stored_once_all_controllers_know_it() {
         image.brokers[&BrokerId(1)].transaction_version
     };
     assert_eq!(stored(&group), 0);
-    let heartbeat = || v1::BrokerHeartbeatRequest {
-        broker_id: 1,
-        broker_epoch,
-        transaction_version: 2,
-        ..Default::default()
-    };
-    let answer = sessions.broker_heartbeat(heartbeat()).await.unwrap();
-    assert!(!answer.into_inner().fenced, "registering again is no use");
+    let fenced = is_fenced(&mut sessions, heartbeat(1, broker_epoch, 2)).await;
+    assert!(!fenced, "registering again is no use");
 
     group.restart(2).await;
     until("the broker has to register again", async || {
-        let answer = sessions.broker_heartbeat(heartbeat()).await.unwrap();
-        answer.into_inner().fenced.then_some(())
+        let fenced = is_fenced(&mut sessions, heartbeat(1, broker_epoch, 2)).await;
+        fenced.then_some(())
     })
     .await;
     sessions.register_broker(register()).await.unwrap();
@@ -333,8 +285,7 @@ async fn thousands_of_reports_take_few_transactions() {
     let group = Group::start(1).await;
     group.leader().await;
     let mut broker = FakeBroker::register(&group, 0, 1).await;
-    let created = create(&mut group.admin(0), vec![new_topic("a", 3000, 1)], 0).await;
-    assert_eq!(created[0].error(), v1::AdminError::TimedOut);
+    group.create_leaderless(0, new_topic("a", 3000, 1)).await;
     let topic = topic_a(&group);
     let reports = topic
         .partitions
@@ -350,11 +301,7 @@ async fn thousands_of_reports_take_few_transactions() {
         group.controller(0).node().status().last_log_index,
         before + 1
     );
-    let topic = topic_a(&group);
-    assert!(
-        topic
-            .partitions
-            .iter()
-            .all(|p| p.leader == Some(BrokerId(1)))
-    );
+    for partition in &topic_a(&group).partitions {
+        assert_eq!(partition.leader, Some(BrokerId(1)));
+    }
 }

@@ -2,11 +2,10 @@
 
 use chronik_types::cluster_image::Drain;
 use chronik_types::epoch::BrokerEpoch;
-
 use chronik_types::resource_configs::{Resource, ResourceKind};
 
 use super::*;
-use crate::command::{BrokerRefusal, TopicRefusal};
+use crate::command::{BrokerRefusal, RegisterBroker, TopicRefusal};
 
 #[test]
 fn a_broker_id_belongs_to_one_data_folder_at_a_time() {
@@ -27,13 +26,7 @@ fn a_broker_id_belongs_to_one_data_folder_at_a_time() {
     assert!(epoch(&state) > first);
     assert_eq!(partition(&state).replicas, before);
     // Fenced, then back with another disk: its replicas are new ones.
-    let session = session(&state, 1);
-    apply(
-        &mut state,
-        Command::FenceBrokers {
-            brokers: vec![session],
-        },
-    );
+    fence(&mut state, 1);
     assert_eq!(
         register(&mut state, 1, 79, 999),
         Outcome::BrokerRegistered(BrokerEpoch(state.image.revision))
@@ -49,35 +42,21 @@ fn a_broker_is_unregistered_when_fenced_and_empty_and_a_drain_outlives_its_resta
     let mut state = five_brokers();
     let unregister = |state: &mut State, id: i32| {
         let broker_id = BrokerId(id);
-        match apply(state, Command::UnregisterBroker { broker_id }).0 {
-            Outcome::Broker(result) => result,
-            other => panic!("{other:?}"),
-        }
+        broker_result(state, Command::UnregisterBroker { broker_id })
     };
-    let fence = |state: &mut State, id: i32| {
-        let brokers = vec![session(state, id)];
-        apply(state, Command::FenceBrokers { brokers });
-    };
-    assert!(matches!(
-        unregister(&mut state, 5),
-        Err(BrokerRefusal::Active(_))
-    ));
+    let active = BrokerRefusal::Active(BrokerId(5));
+    assert_eq!(unregister(&mut state, 5), Err(active));
     fence(&mut state, 5);
     assert_eq!(unregister(&mut state, 5), Ok(()));
     assert!(!state.image.brokers.contains_key(&BrokerId(5)));
-    assert!(matches!(
-        unregister(&mut state, 5),
-        Err(BrokerRefusal::Unknown(_))
-    ));
+    let unknown = BrokerRefusal::Unknown(BrokerId(5));
+    assert_eq!(unregister(&mut state, 5), Err(unknown));
     fence(&mut state, 3);
-    let held = unregister(&mut state, 3);
-    assert!(matches!(
-        held,
-        Err(BrokerRefusal::HoldsReplicas {
-            replica_count: 1,
-            ..
-        })
-    ));
+    let held = BrokerRefusal::HoldsReplicas {
+        broker_id: BrokerId(3),
+        replica_count: 1,
+    };
+    assert_eq!(unregister(&mut state, 3), Err(held));
     move_to(&mut state, Some(&[1, 2, 4]));
     fence(&mut state, 4);
     assert!(
@@ -93,7 +72,11 @@ fn a_broker_is_unregistered_when_fenced_and_empty_and_a_drain_outlives_its_resta
 
 fn decommission(state: &mut State, id: i32) -> Result<(), BrokerRefusal> {
     let (broker_id, drain) = (BrokerId(id), Drain::Replicas);
-    match apply(state, Command::SetBrokerDrain { broker_id, drain }).0 {
+    broker_result(state, Command::SetBrokerDrain { broker_id, drain })
+}
+
+fn broker_result(state: &mut State, command: Command) -> Result<(), BrokerRefusal> {
+    match apply(state, command).0 {
         Outcome::Broker(result) => result,
         other => panic!("{other:?}"),
     }
@@ -137,13 +120,8 @@ fn a_cluster_has_either_transactions_or_brokers_that_do_not_support_them() {
     let mut state = three_brokers();
     let register_old = |state: &mut State, id: u8| {
         let command = Command::RegisterBroker(RegisterBroker {
-            broker_id: BrokerId(i32::from(id)),
-            incarnation_id: Uuid::from_u128(u128::from(id)),
-            rpc_address: format!("b{id}:1"),
-            rack: None,
-            storage_id: Uuid::from_u128(u128::from(id) + 100),
-            held: None,
             transaction_version: 0,
+            ..registration(i32::from(id), u128::from(id), u128::from(id) + 100)
         });
         apply(state, command).0
     };

@@ -1,28 +1,22 @@
 //! Any command sequence gives the same state on every controller, and the invariants hold.
 
-use chronik_types::cluster_image::{Broker, ClusterImage, ClusterSettings, Drain, Gateway};
+use chronik_types::cluster_image::{ClusterImage, ClusterSettings, Drain};
 use chronik_types::epoch::BrokerEpoch;
 use chronik_types::resource_configs::{Resource, ResourceKind};
 use proptest::prelude::*;
+use uuid::Uuid;
 
 use super::*;
-use crate::command::{GatewaySession, WantedLeader};
+use crate::command::{GatewaySession, PartitionAt, WantedLeader};
 use crate::state::StateDump;
+use crate::testing::gateway;
 
 fn any_command() -> impl Strategy<Value = Command> {
     let broker = 0..4_i32;
     let id = 0..6_u128;
     prop_oneof![
         (broker.clone(), id.clone(), 0..2_u128).prop_map(|(broker, incarnation, storage)| {
-            Command::RegisterBroker(RegisterBroker {
-                broker_id: BrokerId(broker),
-                incarnation_id: Uuid::from_u128(incarnation),
-                rpc_address: "a:1".to_owned(),
-                rack: None,
-                storage_id: Uuid::from_u128(storage),
-                held: None,
-                transaction_version: 2,
-            })
+            Command::RegisterBroker(registration(broker, incarnation, storage))
         }),
         (broker.clone(), 0..40_u64).prop_map(|(broker, epoch)| Command::FenceBrokers {
             brokers: vec![BrokerSession {
@@ -74,13 +68,7 @@ fn any_command() -> impl Strategy<Value = Command> {
                 }
             ),
         id.prop_map(|id| Command::RegisterGateway {
-            gateway: Gateway {
-                gateway_id: format!("g{}", id % 2),
-                incarnation_id: Uuid::from_u128(id),
-                rack: None,
-                endpoints: Vec::new(),
-                transaction_version: 0,
-            },
+            gateway: gateway(&format!("g{}", id % 2), id),
         }),
         (
             0..6_u128,
@@ -147,9 +135,9 @@ fn any_at(id: u128, epoch: i32) -> PartitionAt {
 
 /// Replaces some sessions with present ones, so that those commands get past the first check.
 fn with_current_epoch(state: &State, command: Command) -> Command {
-    let current = |session: BrokerSession| match state.image.brokers.get(&session.broker_id) {
-        Some(broker) if session.broker_epoch.0.is_multiple_of(4) => session_of(broker),
-        _ => session,
+    let current = |given: BrokerSession| match state.image.brokers.get(&given.broker_id) {
+        Some(_) if given.broker_epoch.0.is_multiple_of(4) => session(state, given.broker_id.0),
+        _ => given,
     };
     match command {
         Command::ReportPartitions(ReportPartitions { session, reports }) => {
@@ -162,13 +150,6 @@ fn with_current_epoch(state: &State, command: Command) -> Command {
             brokers: brokers.into_iter().map(current).collect(),
         },
         other => other,
-    }
-}
-
-fn session_of(broker: &Broker) -> BrokerSession {
-    BrokerSession {
-        broker_id: broker.broker_id,
-        broker_epoch: broker.broker_epoch,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::command::WantedLeader;
+use crate::placement::plan::at;
 
 #[test]
 fn reports_with_an_outdated_leader_epoch_or_partition_epoch_are_refused() {
@@ -47,12 +48,7 @@ fn a_fenced_broker_loses_leadership_and_isr_except_as_the_last_member() {
     let epoch = partition(&state).partition_epoch;
     report(&mut state, 1, 1, epoch, &[1, 2, 3]);
     let first = session(&state, 1);
-    apply(
-        &mut state,
-        Command::FenceBrokers {
-            brokers: vec![first],
-        },
-    );
+    fence(&mut state, 1);
     assert_eq!((partition(&state).leader, isr(&state)), (None, vec![2, 3]));
     assert!(state.image.brokers[&BrokerId(1)].fenced);
     let reports = Vec::new();
@@ -67,12 +63,8 @@ fn a_fenced_broker_loses_leadership_and_isr_except_as_the_last_member() {
     // Ending an old session does not affect the next one.
     register(&mut state, 1, 50, 101);
     let revision = state.image.revision;
-    apply(
-        &mut state,
-        Command::FenceBrokers {
-            brokers: vec![first],
-        },
-    );
+    let brokers = vec![first];
+    apply(&mut state, Command::FenceBrokers { brokers });
     assert_eq!(state.image.revision, revision);
     assert!(!state.image.brokers[&BrokerId(1)].fenced);
 }
@@ -81,12 +73,7 @@ fn a_fenced_broker_loses_leadership_and_isr_except_as_the_last_member() {
 fn a_wanted_leader_must_be_in_sync_and_is_cleared_once_it_leads_or_is_fenced() {
     let mut state = five_brokers();
     let want = |state: &mut State, leader: i32| {
-        let now = partition(state);
-        let at = PartitionAt {
-            topic_id: topic_id(1),
-            partition: now.partition,
-            partition_epoch: now.partition_epoch,
-        };
+        let at = at(topic_id(1), &partition(state));
         let leader = Some(BrokerId(leader));
         let leaders = vec![WantedLeader { at, leader }];
         apply(state, Command::SetWantedLeaders { leaders });
@@ -98,12 +85,6 @@ fn a_wanted_leader_must_be_in_sync_and_is_cleared_once_it_leads_or_is_fenced() {
     report(&mut state, 2, 2, epoch, &[1, 2, 3]);
     assert_eq!(partition(&state).wanted_leader, None);
     assert_eq!(want(&mut state, 3), Some(BrokerId(3)));
-    let gone = session(&state, 3);
-    apply(
-        &mut state,
-        Command::FenceBrokers {
-            brokers: vec![gone],
-        },
-    );
+    fence(&mut state, 3);
     assert_eq!(partition(&state).wanted_leader, None);
 }

@@ -5,29 +5,23 @@ use chronik_types::id::ReplicaId;
 
 use super::*;
 use crate::command::ReassignmentRefusal;
+use crate::placement::plan::at;
 
 fn activate(state: &mut State) {
-    let now = partition(state);
-    let at = PartitionAt {
-        topic_id: topic_id(1),
-        partition: now.partition,
-        partition_epoch: now.partition_epoch,
-    };
-    let partitions = vec![at];
+    let partitions = vec![at(topic_id(1), &partition(state))];
     apply(state, Command::ActivateReassignments { partitions });
 }
 
 fn report_voters(state: &mut State, reporter: i32, caught_up: &[i32], voters: Vec<ReplicaId>) {
-    let (session, known) = (session(state, reporter), partition(state));
-    let reports = vec![PartitionReport {
+    let known = partition(state);
+    let report = PartitionReport {
         raft_group_id: RaftGroupId(1),
         leader_epoch: known.leader_epoch,
         partition_epoch: known.partition_epoch,
-        caught_up: caught_up.iter().copied().map(BrokerId).collect(),
+        caught_up: broker_ids(caught_up),
         voters,
-    }];
-    let command = Command::ReportPartitions(ReportPartitions { session, reports });
-    assert_eq!(apply(state, command).0, accepted());
+    };
+    assert_eq!(apply_report(state, reporter, report), accepted());
 }
 
 fn replicas(state: &State) -> Vec<i32> {
@@ -56,13 +50,8 @@ fn a_move_ends_when_exactly_the_target_replicas_vote_and_are_in_sync() {
         "a replica that stays keeps its incarnation"
     );
     assert_eq!(under_way.replicas[0].incarnation, state.image.revision);
-    assert_eq!(
-        (under_way.adding(), under_way.removing()),
-        (
-            vec![BrokerId(4), BrokerId(5)],
-            vec![BrokerId(2), BrokerId(3)]
-        )
-    );
+    assert_eq!(under_way.adding(), broker_ids(&[4, 5]));
+    assert_eq!(under_way.removing(), broker_ids(&[2, 3]));
     let target = under_way.target_replicas();
     assert_eq!(target, under_way.replicas[..3]);
 
@@ -88,18 +77,14 @@ fn an_outdated_report_of_voters_does_not_end_a_changed_move() {
     move_to(&mut state, None);
     move_to(&mut state, Some(&[1, 4, 5]));
     assert_eq!(partition(&state).target_replicas(), target);
-    let reports = vec![PartitionReport {
+    let report = PartitionReport {
         raft_group_id: RaftGroupId(1),
         leader_epoch: early.leader_epoch,
         partition_epoch: early.partition_epoch,
         caught_up: (1..=5).map(BrokerId).collect(),
         voters: target,
-    }];
-    let session = session(&state, 1);
-    apply(
-        &mut state,
-        Command::ReportPartitions(ReportPartitions { session, reports }),
-    );
+    };
+    apply_report(&mut state, 1, report);
     assert!(partition(&state).reassignment.is_some());
 }
 
@@ -120,10 +105,8 @@ fn a_cancelled_move_keeps_all_replicas_until_the_original_voters_are_restored() 
     assert_eq!(replicas(&state), [1, 2, 3, 4, 5]);
     let back = partition(&state);
     assert_eq!(back.target_replicas(), before.replicas);
-    assert_eq!(
-        (back.adding(), back.removing()),
-        (vec![], vec![BrokerId(4), BrokerId(5)])
-    );
+    assert!(back.adding().is_empty());
+    assert_eq!(back.removing(), broker_ids(&[4, 5]));
     report_voters(&mut state, 1, &[1, 2, 3], before.replicas.clone());
     let done = partition(&state);
     assert_eq!((done.reassignment, done.replicas), (None, before.replicas));
@@ -154,13 +137,7 @@ fn a_dead_target_does_not_block_a_move_and_a_lost_disk_gets_a_new_replica() {
     move_to(&mut state, Some(&[1, 4, 5]));
     activate(&mut state);
     let target = partition(&state).target_replicas();
-    let gone = session(&state, 5);
-    apply(
-        &mut state,
-        Command::FenceBrokers {
-            brokers: vec![gone],
-        },
-    );
+    fence(&mut state, 5);
     report_voters(&mut state, 1, &[1, 4], target);
     assert_eq!(partition(&state).reassignment, None);
     assert_eq!((replicas(&state), isr(&state)), (vec![1, 4, 5], vec![1, 4]));
@@ -174,7 +151,7 @@ fn planned_move(target: &[i32], cause: ReassignmentCause) -> ReassignmentChange 
     ReassignmentChange {
         topic_id: topic_id(1),
         partition: PartitionIndex(0),
-        target: Some(target.iter().copied().map(BrokerId).collect()),
+        target: Some(broker_ids(target)),
         cause,
         planned_from: Some((1..=3).map(BrokerId).collect()),
         keeps_replica_count: false,

@@ -3,18 +3,17 @@
 use chronik_types::resource_configs::{Resource, ResourceKind};
 
 use super::*;
+use crate::testing::configs;
 
 #[test]
 fn only_a_change_of_its_configs_changes_a_resource() {
     let mut state = State::default();
-    let mut set = |configs: &[(&str, &str)]| {
-        let own = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-        let configs: BTreeMap<_, _> = configs.iter().map(own).collect();
-        let (kind, name) = (ResourceKind::ClientMetrics, "s".to_owned());
+    let mut set = |pairs: &[(&str, &str)]| {
+        let kind = ResourceKind::ClientMetrics;
         let resource = Resource {
             kind,
-            name,
-            configs,
+            name: "s".to_owned(),
+            configs: configs(pairs),
         };
         let (_, change) = apply(&mut state, Command::SetResourceConfigs(resource));
         let resources = &state.image.resource_configs;
