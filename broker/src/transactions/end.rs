@@ -92,8 +92,14 @@ fn end_with_epoch(known: &Transaction, request: &EndTransaction, now_ms: i64) ->
             let next = known.decided(is_commit, request.version, new_id, now_ms);
             write(&request.transactional_id, &next, next.next_producer())
         }
-        // There is nothing to abort, but the epoch ends nevertheless.
-        (_, false) => next_epoch(known, request, now_ms),
+        // There is nothing to abort, but the epoch ends nevertheless. As in Kafka, the transaction starts at its abort.
+        (_, false) => {
+            let empty = Transaction {
+                started_ms: now_ms,
+                ..known.clone()
+            };
+            next_epoch(&empty, request, now_ms)
+        }
         (_, true) => refuse(TransactionError::InvalidState),
     }
 }

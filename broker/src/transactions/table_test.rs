@@ -159,6 +159,7 @@ impl Script {
                 self.apply(vec![record(id, Some(&transaction))]);
                 "ok".to_owned()
             }
+            "started" => self.table.get(id).unwrap().started_ms.to_string(),
             "show" => match self.table.get(id) {
                 None => "nothing".to_owned(),
                 Some(one) => {
@@ -279,6 +280,38 @@ fn aborting_nothing_ends_the_epoch() {
         show a -> CompleteAbort 1/1
         abort2 a 1/0 -> 1/1
         abort2 a 1/1 -> 1/2
+        ",
+    );
+}
+
+#[test]
+fn a_transaction_without_partitions_starts_when_it_is_aborted() {
+    check(
+        "
+        init a -> 1/0
+        started a -> -1
+        wait 10 -> 0
+        abort2 a 1/0 -> 1/1
+        started a -> 1000010
+        A repeated request changes nothing.
+        wait 10 -> 0
+        abort2 a 1/0 -> 1/1
+        started a -> 1000010
+        A transaction with partitions keeps its start time, and does not pass it on to the next one.
+        add2 a 1/1 t-0 -> ok
+        wait 10 -> 0
+        abort2 a 1/1 -> 1/2
+        marked a -> abort2 1/2
+        started a -> 1000020
+        abort2 a 1/2 -> 1/3
+        started a -> 1000030
+        So does one that timed out in the last epoch.
+        epoch b 90/32766 -> ok
+        add2 b 90/32766 t-0 -> ok
+        wait 60000 -> 1
+        marked b -> abort2 90/32767
+        abort2 b 90/32766 -> 6/0
+        started b -> 1000030
         ",
     );
 }
