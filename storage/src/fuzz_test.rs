@@ -18,8 +18,8 @@ use crate::entry::{LogEntry, Payload, Purged, TermStart};
 use crate::partition_log::state::ReplicaState;
 use crate::partition_log::{Origin, Replacement};
 use crate::records::marker::{self, TransactionEnd};
-use crate::records::test_batches::{Plain, batch, body};
-use crate::records::{self, Limit, codec, edit};
+use crate::records::test_batches::{COMPRESSIONS, Plain, batch, body, compress};
+use crate::records::{self, Limit, edit};
 use crate::segment::sidecar::{self, SLOT_SIZE};
 use crate::segment::{Segment, SegmentId, marker_index, offset_index, time_index};
 use crate::transfer::{LogManifest, ManifestSegment};
@@ -53,15 +53,8 @@ fn record_batch(random: &mut Random) -> Vec<u8> {
         let value = (random.below(3) > 0).then_some(&text[..]);
         plain.push((number, random.number(), Some(&text[..]), value));
     }
-    let compression = [
-        Compression::None,
-        Compression::Gzip,
-        Compression::Snappy,
-        Compression::Lz4,
-        Compression::Zstd,
-    ][random.index(5)];
-    let mut compressed = Vec::new();
-    codec::compress(compression, None, &body(&plain), &mut compressed).unwrap();
+    let compression = COMPRESSIONS[random.index(5)];
+    let compressed = compress(compression, &body(&plain));
     batch(compression as i16, plain.len() as i32, &compressed).to_vec()
 }
 

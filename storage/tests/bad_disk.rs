@@ -6,24 +6,17 @@
 mod common;
 
 use std::io::ErrorKind;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_storage::disk::FaultyDisk;
-use chronik_storage::disk::faulty::{Fault, Operation};
-use chronik_storage::{Disk, LogEntry, PartitionLog, Storage, StorageConfig, StorageError};
+use chronik_storage::disk::faulty::Operation;
+use chronik_storage::{Disk, LogEntry, PartitionLog, Storage, StorageError};
 use chronik_types::offset::Offset;
 use common::*;
 
-fn open_with(disk: &FaultyDisk, change: impl FnOnce(&mut StorageConfig)) -> Storage {
-    let mut config = small_config();
-    change(&mut config);
-    Storage::open(config, Arc::new(disk.clone()) as Arc<dyn Disk>).unwrap()
-}
-
 fn append_next(log: &PartitionLog, size: usize) -> Result<LogEntry, StorageError> {
-    let index = log.last_entry_id().map_or(0, |(index, _)| index + 1);
+    let index = next_index(log);
     let entry = data(index, 1, log.log_end_offset().0, &vec![index as u8; size]);
     log.check_room(size)?;
     append(log, vec![entry.clone()])?;
@@ -75,13 +68,8 @@ fn records_are_rejected_before_the_disk_is_full_and_accepted_again_later() {
     assert!(disk.used_bytes() < 400_000);
     assert!(is_full(append_next(&log, 10)));
     log.save_replica_state(next + 1, Bytes::new());
-    let (done, receiver) = callback();
-    log.set_log_start(Offset(written.len() as i64 - 2), done)
-        .unwrap();
-    answer(&receiver).unwrap();
-    let (done, receiver) = callback();
-    log.purge(next + 1, done).unwrap();
-    answer(&receiver).unwrap();
+    set_log_start(&log, Offset(written.len() as i64 - 2)).unwrap();
+    purge(&log, next + 1).unwrap();
     eventually("records are taken again", || append_next(&log, 10).is_ok());
     assert!(!storage.is_full());
     eventually("the old segments are deleted", || {
@@ -108,8 +96,8 @@ fn a_completely_full_disk_does_not_stop_the_storage() {
     assert!(error.is_out_of_room(), "{error}");
     assert!(storage.is_full());
     assert!(is_full(append_next(&log, 10)));
-    let mut ended = 0;
-    while log.last_entry_id().unwrap().0 < 300 && ended == 0 {
+    let mut is_waiting = false;
+    while log.last_entry_id().unwrap().0 < 300 && !is_waiting {
         // The WAL has room in its files, and waits when it needs a new one.
         let next = log.last_entry_id().unwrap().0 + 1;
         let (done, receiver) = callback();
@@ -117,11 +105,9 @@ fn a_completely_full_disk_does_not_stop_the_storage() {
             .unwrap();
         log.set_committed(next);
         written.push(membership(next, 1, &[7; 90]));
-        if receiver.recv_timeout(Duration::from_millis(200)).is_err() {
-            ended += 1;
-        }
+        is_waiting = receiver.recv_timeout(Duration::from_millis(200)).is_err();
     }
-    assert_eq!(ended, 1, "the WAL waits");
+    assert!(is_waiting, "the WAL waits");
     assert_eq!(entries(&log), written);
     assert_eq!(
         log.read(Offset(0), Offset(10), usize::MAX).unwrap().len(),
@@ -131,10 +117,7 @@ fn a_completely_full_disk_does_not_stop_the_storage() {
     // A power failure now loses no confirmed data.
     let durable = log.durable_index().unwrap() as usize + 1;
     let copy = disk.crash_copy();
-    assert_eq!(
-        entries(&open(&copy).open_log(group(1)).unwrap())[..durable],
-        written[..durable]
-    );
+    assert_eq!(entries_on(&copy)[..durable], written[..durable]);
     disk.set_capacity(Some(10_000_000));
     eventually("all is written", || {
         log.durable_index() == log.last_entry_id().map(|(i, _)| i)
@@ -143,8 +126,7 @@ fn a_completely_full_disk_does_not_stop_the_storage() {
     log.roll().unwrap();
     storage.close().unwrap();
     drop((storage, log));
-    let again = open(&disk.crash(&mut || false));
-    let log = again.open_log(group(1)).unwrap();
+    let (again, log) = open_with_log(&disk.crash(&mut || false));
     assert_eq!(entries(&log)[..written.len()], written);
     assert!(again.damaged().is_empty());
 }
@@ -155,13 +137,8 @@ fn a_flush_that_fails_for_lack_of_space_is_retried() {
     let storage = open_with(&disk, |config| config.reserve_bytes = Some(0));
     let log = storage.open_log(group(1)).unwrap();
     for path_contains in [".log", ".raft", "checkpoint.new"] {
-        let (operation, error) = (Operation::Write, ErrorKind::StorageFull);
-        disk.inject(Fault {
-            operation,
-            path_contains,
-            after: 0,
-            error,
-        });
+        let error = ErrorKind::StorageFull;
+        inject(&disk, Operation::Write, path_contains, 0, error);
         let before = storage.stats().flush_retries;
         eventually("the flusher meets the full disk and tries again", || {
             let _ = append_next(&log, 300);
@@ -176,8 +153,7 @@ fn a_flush_that_fails_for_lack_of_space_is_retried() {
     }
     let expected = entries(&log);
     storage.close().unwrap();
-    let again = open(&disk.crash(&mut || false));
-    assert_eq!(entries(&again.open_log(group(1)).unwrap()), expected);
+    assert_eq!(entries_on(&disk.crash(&mut || false)), expected);
 }
 
 /// A closed storage with two logs of several segments each.
@@ -194,27 +170,16 @@ fn closed() -> FaultyDisk {
     disk.crash(&mut || false)
 }
 
-fn read_all(log: &PartitionLog) -> Result<Vec<Bytes>, StorageError> {
-    log.read(Offset(0), log.log_end_offset(), usize::MAX)
-}
-
 #[test]
 fn read_errors_are_reported_and_other_data_stays_readable() {
     let disk = closed();
-    let storage = open(&disk);
-    let (log, other) = (
-        storage.open_log(group(1)).unwrap(),
-        storage.open_log(group(2)).unwrap(),
-    );
+    let (storage, log) = open_with_log(&disk);
+    let other = storage.open_log(group(2)).unwrap();
     let second = log.segments()[1].base_offset;
-    disk.inject(Fault {
-        operation: Operation::Read,
-        path_contains: "/1/00000000000000000000.log",
-        after: 0,
-        error: ErrorKind::Other,
-    });
+    let first = "/1/00000000000000000000.log";
+    inject(&disk, Operation::Read, first, 0, ErrorKind::Other);
     assert!(storage.damaged().is_empty());
-    let error = read_all(&log).unwrap_err();
+    let error = try_read_all(&log).unwrap_err();
     assert!(error.is_damage());
     assert!(
         matches!(&error, StorageError::Corrupt { file, position: 0, .. } if file.ends_with("1/00000000000000000000.log")),
@@ -233,7 +198,7 @@ fn read_errors_are_reported_and_other_data_stays_readable() {
             .is_empty()
     );
     append_next(&log, 10).unwrap();
-    assert_eq!(read_all(&other).unwrap().len(), 40);
+    assert_eq!(read_all(&other).len(), 40);
     assert_eq!(other.damage(), None);
 }
 
@@ -255,22 +220,21 @@ fn a_log_with_a_missing_or_short_file_opens_as_damaged_and_can_be_replaced() {
                     true => Disk::remove_file(&disk, &path).unwrap(),
                     false => disk.set_content(&path, content[..content.len() / 2].to_vec()),
                 }
-                let storage = open(&disk);
-                let log = storage.open_log(group(1)).unwrap();
+                let (storage, log) = open_with_log(&disk);
                 let other = storage.open_log(group(2)).unwrap();
-                assert!(read_all(&other).unwrap().len() >= 40);
+                assert!(read_all(&other).len() >= 40);
                 assert_eq!(storage.damaged().is_empty(), is_index, "{}", path.display());
                 if is_index {
-                    assert_eq!(read_all(&log).unwrap().len(), 40);
+                    assert_eq!(read_all(&log).len(), 40);
                     continue;
                 }
                 assert_eq!(log.damage().unwrap().file, path);
-                assert!(read_all(&log).unwrap_err().is_damage());
+                assert!(try_read_all(&log).unwrap_err().is_damage());
                 // The log continues at its end, and nothing is written behind the hole.
                 append_next(&log, 10).unwrap();
                 log.roll().unwrap();
                 assert_eq!(log.read(Offset(40), Offset(41), 1).unwrap().len(), 1);
-                assert!(log.export(40).is_err() || read_all(&log).is_err());
+                assert!(log.export(40).is_err() || try_read_all(&log).is_err());
                 repair(&storage, &log, &other);
             }
         }
@@ -282,23 +246,11 @@ fn repair(storage: &Storage, log: &PartitionLog, peer: &PartitionLog) {
     let last = peer.last_entry_id().unwrap().0;
     peer.set_committed(last);
     let export = peer.export(last).unwrap();
-    let installer = storage
-        .install(log.group_id(), export.manifest().clone())
-        .unwrap();
-    for (number, segment) in export.manifest().segments.iter().enumerate() {
-        for file in [
-            chronik_storage::SegmentFile::Log,
-            chronik_storage::SegmentFile::Sidecar,
-        ] {
-            let size = segment.file_bytes(file) as usize;
-            let bytes = export.read_chunk(number, file, 0, size).unwrap();
-            installer.write(number, file, 0, &bytes).unwrap();
-        }
-    }
+    let installer = receive_all(storage, log.group_id(), &export);
     installer.commit(Bytes::new()).unwrap();
     assert_eq!(log.damage(), None);
     assert!(storage.damaged().is_empty());
-    assert_eq!(read_all(log).unwrap(), read_all(peer).unwrap());
+    assert_eq!(read_all(log), read_all(peer));
 }
 
 #[test]
@@ -321,15 +273,11 @@ fn the_scrub_finds_any_flipped_bit_of_sealed_segments() {
         }
         let whole = disk.content(&path).unwrap();
         for bit in (0..whole.len() * 8).step_by(997) {
-            let disk = disk.copy();
-            let mut damaged = whole.clone();
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            disk.set_content(&path, damaged);
-            let storage = scrubbing(&disk);
+            let storage = scrubbing(&with_flipped_bit(&disk, &path, bit));
             eventually("the damage is found", || !storage.damaged().is_empty());
             assert_eq!(storage.damaged()[0].group, group(2));
             let log = storage.open_log(group(2)).unwrap();
-            assert!(read_all(&log).unwrap_err().is_damage());
+            assert!(try_read_all(&log).unwrap_err().is_damage());
         }
     }
 }
@@ -352,31 +300,12 @@ fn the_scrub_keeps_to_its_rate_and_stops_at_once() {
 #[test]
 fn a_failed_fsync_of_installed_files_stops_the_storage() {
     let source = closed();
-    let storage = open(&source);
-    let peer = storage.open_log(group(1)).unwrap();
+    let (_storage, peer) = open_with_log(&source);
     let export = peer.export(peer.committed().unwrap()).unwrap();
     let disk = FaultyDisk::new();
     let storage = open(&disk);
-    let installer = storage
-        .install(group(1), export.manifest().clone())
-        .unwrap();
-    for (number, segment) in export.manifest().segments.iter().enumerate() {
-        for file in [
-            chronik_storage::SegmentFile::Log,
-            chronik_storage::SegmentFile::Sidecar,
-        ] {
-            let size = segment.file_bytes(file) as usize;
-            let bytes = export.read_chunk(number, file, 0, size).unwrap();
-            installer.write(number, file, 0, &bytes).unwrap();
-        }
-    }
-    let (operation, error) = (Operation::Sync, ErrorKind::Other);
-    disk.inject(Fault {
-        operation,
-        path_contains: ".log",
-        after: 0,
-        error,
-    });
+    let installer = receive_all(&storage, group(1), &export);
+    inject(&disk, Operation::Sync, ".log", 0, ErrorKind::Other);
     let poisoned = |result| matches!(result, Err(StorageError::Poisoned { .. }));
     assert!(poisoned(installer.check_segment(0)));
     // A second fsync would succeed, and hide the failure.

@@ -13,7 +13,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use chronik_storage::disk::FaultyDisk;
-use chronik_storage::disk::faulty::{Fault, Operation};
+use chronik_storage::disk::faulty::Operation;
 use chronik_storage::{LogEntry, OpenError, PartitionLog, StorageError};
 use chronik_types::offset::Offset;
 use common::*;
@@ -22,9 +22,7 @@ const FIRST_WAL: &str = "wal/00000000000000000001.wal";
 
 /// A disk with three confirmed appends in the first WAL file, and where each frame ends.
 fn three_frames() -> (FaultyDisk, Vec<LogEntry>, Vec<usize>) {
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let log = storage.open_log(group(1)).unwrap();
+    let (disk, storage, log) = new_log();
     let entries = vec![
         data(0, 1, 0, b"first"),
         data(1, 1, 1, b"second"),
@@ -37,11 +35,6 @@ fn three_frames() -> (FaultyDisk, Vec<LogEntry>, Vec<usize>) {
     }
     drop((storage, log));
     (disk.crash(&mut || false), entries, ends)
-}
-
-fn found(disk: &FaultyDisk) -> Vec<LogEntry> {
-    let storage = open(disk);
-    entries(&storage.open_log(group(1)).unwrap())
 }
 
 #[test]
@@ -60,16 +53,15 @@ fn a_torn_last_frame_is_discarded() {
             let disk = disk.copy();
             disk.set_content(&path, torn);
             let count = if is_whole { 3 } else { 2 };
-            assert_eq!(found(&disk), expected[..count], "torn at {size}");
+            assert_eq!(entries_on(&disk), expected[..count], "torn at {size}");
             // The log continues after the cut, and the cut stays where it was.
-            let storage = open(&disk);
-            let log = storage.open_log(group(1)).unwrap();
+            let (storage, log) = open_with_log(&disk);
             let next = data(count as u64, 2, count as i64, b"next");
             append(&log, vec![next.clone()]).unwrap();
             drop((storage, log));
             let disk = disk.crash(&mut || false);
             let all: Vec<_> = expected[..count].iter().cloned().chain([next]).collect();
-            assert_eq!(found(&disk), all);
+            assert_eq!(entries_on(&disk), all);
         }
     }
 }
@@ -78,13 +70,9 @@ fn a_torn_last_frame_is_discarded() {
 fn a_damaged_last_frame_is_discarded() {
     let (disk, expected, ends) = three_frames();
     let path = in_dir(FIRST_WAL);
-    let whole = disk.content(&path).unwrap();
     for bit in ends[1] * 8..ends[2] * 8 {
-        let mut torn = whole.clone();
-        torn[bit / 8] ^= 1 << (bit % 8);
-        let disk = disk.copy();
-        disk.set_content(&path, torn);
-        assert_eq!(found(&disk), expected[..2], "bit {bit}");
+        let disk = with_flipped_bit(&disk, &path, bit);
+        assert_eq!(entries_on(&disk), expected[..2], "bit {bit}");
     }
 }
 
@@ -92,12 +80,9 @@ fn a_damaged_last_frame_is_discarded() {
 fn damage_before_the_last_frame_is_reported_and_nothing_is_discarded() {
     let (disk, _, ends) = three_frames();
     let path = in_dir(FIRST_WAL);
-    let whole = disk.content(&path).unwrap();
     for bit in 0..ends[1] * 8 {
-        let mut damaged = whole.clone();
-        damaged[bit / 8] ^= 1 << (bit % 8);
-        let disk = disk.copy();
-        disk.set_content(&path, damaged.clone());
+        let disk = with_flipped_bit(&disk, &path, bit);
+        let damaged = disk.content(&path).unwrap();
         match try_open(&disk) {
             Err(OpenError::Corrupt {
                 file,
@@ -132,16 +117,14 @@ fn records_that_look_like_frames_do_not_delay_a_start() {
         let size = content.len() as u64;
         let disk = disk.copy();
         disk.set_content(&path, content);
-        assert_eq!(found(&disk), expected);
+        assert_eq!(entries_on(&disk), expected);
         assert!(disk.read_bytes() < 10 * size, "{}", disk.read_bytes());
     }
 }
 
 #[test]
 fn a_missing_or_emptied_wal_file_is_reported() {
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let log = storage.open_log(group(1)).unwrap();
+    let (disk, storage, log) = new_log();
     // Three files, none of them recycled yet.
     for index in 0..20 {
         append(&log, vec![data(index, 1, index as i64, &[1; 300])]).unwrap();
@@ -162,9 +145,7 @@ fn a_missing_or_emptied_wal_file_is_reported() {
 
 #[test]
 fn old_frames_in_a_recycled_file_are_never_replayed() {
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let log = storage.open_log(group(1)).unwrap();
+    let (disk, _storage, log) = new_log();
     let mut expected = Vec::new();
     // Frames of one size: in a recycled file an old frame starts exactly where the new ones end.
     for index in 0..120 {
@@ -173,7 +154,7 @@ fn old_frames_in_a_recycled_file_are_never_replayed() {
         log.set_committed(index);
         expected.push(entry);
         let crashed = disk.crash_copy();
-        assert_eq!(found(&crashed), expected);
+        assert_eq!(entries_on(&crashed), expected);
     }
     let newest = paths_with(&disk, ".wal").pop().unwrap();
     assert_eq!(
@@ -184,10 +165,7 @@ fn old_frames_in_a_recycled_file_are_never_replayed() {
 }
 
 fn is_failed(storage: &chronik_storage::Storage) -> bool {
-    let mut failed = pin!(storage.failed());
-    let poll = failed
-        .as_mut()
-        .poll(&mut Context::from_waker(Waker::noop()));
+    let poll = pin!(storage.failed()).poll(&mut Context::from_waker(Waker::noop()));
     matches!(poll, Poll::Ready(StorageError::Poisoned { .. }))
 }
 
@@ -198,17 +176,10 @@ fn a_failed_write_or_fsync_poisons_the_storage_permanently() {
         (Operation::Write, ErrorKind::Other),
         (Operation::Sync, ErrorKind::Other),
     ] {
-        let disk = FaultyDisk::new();
-        let storage = open(&disk);
-        let log = storage.open_log(group(1)).unwrap();
+        let (disk, storage, log) = new_log();
         append(&log, vec![data(0, 1, 0, b"good")]).unwrap();
         assert!(!is_failed(&storage));
-        disk.inject(Fault {
-            operation,
-            path_contains: ".wal",
-            after: 0,
-            error,
-        });
+        inject(&disk, operation, ".wal", 0, error);
         let answers: Vec<_> = (1..4)
             .filter_map(|index| {
                 let (done, receiver) = callback();
@@ -217,16 +188,13 @@ fn a_failed_write_or_fsync_poisons_the_storage_permanently() {
             })
             .collect();
         assert!(!answers.is_empty());
+        let poisoned = |result| matches!(result, Err(StorageError::Poisoned { .. }));
         for receiver in &answers {
-            assert!(matches!(
-                answer(receiver),
-                Err(StorageError::Poisoned { .. })
-            ));
+            assert!(poisoned(answer(receiver)));
         }
         // The disk works again; the storage must not.
         disk.clear_faults();
         assert!(is_failed(&storage));
-        let poisoned = |result| matches!(result, Err(StorageError::Poisoned { .. }));
         assert!(poisoned(append(&log, vec![data(4, 1, 4, b"late")])));
         assert!(poisoned(vote(&log, b"v")));
         assert!(poisoned(truncate(&log, Some(0))));
@@ -235,49 +203,33 @@ fn a_failed_write_or_fsync_poisons_the_storage_permanently() {
         assert!(poisoned(storage.close()));
         assert_eq!(log.durable_index(), Some(0));
         drop((storage, log));
-        let after = found(&disk.crash(&mut || false));
+        let after = entries_on(&disk.crash(&mut || false));
         assert_eq!(after, vec![data(0, 1, 0, b"good")]);
     }
 }
 
 #[test]
 fn data_left_in_the_page_cache_by_a_failed_fsync_is_synced_before_it_counts() {
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let log = storage.open_log(group(1)).unwrap();
-    let (operation, error) = (Operation::Sync, ErrorKind::Other);
-    disk.inject(Fault {
-        operation,
-        path_contains: ".wal",
-        after: 0,
-        error,
-    });
+    let (disk, storage, log) = new_log();
+    inject(&disk, Operation::Sync, ".wal", 0, ErrorKind::Other);
     assert!(append(&log, vec![data(0, 1, 0, b"x")]).is_err());
     disk.clear_faults();
     drop((storage, log));
     // The process restarts and sees the frame, though the kernel has not written it. A plain fsync
     // would now succeed without writing anything.
-    let storage = open(&disk);
-    let log = storage.open_log(group(1)).unwrap();
+    let (storage, log) = open_with_log(&disk);
     assert_eq!(log.durable_index(), Some(0));
     drop((storage, log));
-    assert_eq!(found(&disk.crash(&mut || false)), vec![data(0, 1, 0, b"x")]);
+    let after = entries_on(&disk.crash(&mut || false));
+    assert_eq!(after, vec![data(0, 1, 0, b"x")]);
 }
 
 #[test]
 fn a_failure_while_flushing_or_checkpointing_poisons_and_loses_nothing() {
     for path_contains in [".log", ".raft", "checkpoint", "partitions", "/wal"] {
         for operation in [Operation::Write, Operation::Sync, Operation::Other] {
-            let disk = FaultyDisk::new();
-            let storage = open(&disk);
-            let log = storage.open_log(group(1)).unwrap();
-            let error = ErrorKind::Other;
-            disk.inject(Fault {
-                operation,
-                path_contains,
-                after: 3,
-                error,
-            });
+            let (disk, storage, log) = new_log();
+            inject(&disk, operation, path_contains, 3, ErrorKind::Other);
             let mut confirmed = Vec::new();
             for index in 0..60 {
                 let entry = data(index, 1, index as i64, &[1; 400]);
@@ -290,7 +242,7 @@ fn a_failure_while_flushing_or_checkpointing_poisons_and_loses_nothing() {
             let _ = storage.close();
             disk.clear_faults();
             drop((storage, log));
-            let found = found(&disk.crash(&mut || false));
+            let found = entries_on(&disk.crash(&mut || false));
             assert!(
                 found.starts_with(&confirmed),
                 "{path_contains} {operation:?}"
@@ -301,9 +253,7 @@ fn a_failure_while_flushing_or_checkpointing_poisons_and_loses_nothing() {
 
 /// A closed storage with several segments, and its content.
 fn closed() -> (FaultyDisk, Vec<LogEntry>, Vec<Bytes>) {
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let log = storage.open_log(group(1)).unwrap();
+    let (disk, storage, log) = new_log();
     log.set_segment_bytes(9000);
     for index in 0..48 {
         let offset = log.log_end_offset().0;
@@ -323,16 +273,14 @@ fn closed() -> (FaultyDisk, Vec<LogEntry>, Vec<Bytes>) {
     vote(&log, b"vote").unwrap();
     log.set_committed(47);
     let all = entries(&log);
-    let read = log
-        .read(Offset(0), log.log_end_offset(), usize::MAX)
-        .unwrap();
+    let read = read_all(&log);
     storage.close().unwrap();
     drop((storage, log));
     (disk.crash(&mut || false), all, read)
 }
 
 /// Reads everything in every way; each answer must be right, or an error that reports the damage.
-fn read_all(log: &PartitionLog, all: &[LogEntry], read: &[Bytes]) -> usize {
+fn count_read_errors(log: &PartitionLog, all: &[LogEntry], read: &[Bytes]) -> usize {
     let mut errors = 0;
     let mut check = |result: Result<bool, StorageError>| match result {
         Ok(is_right) => assert!(is_right),
@@ -340,41 +288,28 @@ fn read_all(log: &PartitionLog, all: &[LogEntry], read: &[Bytes]) -> usize {
         Err(error) => panic!("{error}"),
     };
     let end = log.log_end_offset();
-    check(
-        log.read(Offset(0), end, usize::MAX)
-            .map(|found| found == read),
-    );
+    let result = log.read(Offset(0), end, usize::MAX);
+    check(result.map(|found| found == read));
     for offset in 0..end.0 {
-        check(
-            log.read(Offset(offset), end, 1)
-                .map(|found| read.contains(&found[0])),
-        );
+        let result = log.read(Offset(offset), end, 1);
+        check(result.map(|found| read.contains(&found[0])));
     }
     let next = all.len() as u64;
-    check(
-        log.read_entries(0..next, usize::MAX)
-            .map(|found| found == all),
-    );
+    let result = log.read_entries(0..next, usize::MAX);
+    check(result.map(|found| found == all));
     for entry in all {
         let index = entry.index;
-        check(
-            log.read_entries(index..index + 1, 1)
-                .map(|found| found[0] == *entry),
-        );
+        let result = log.read_entries(index..index + 1, 1);
+        check(result.map(|found| found[0] == *entry));
         check(log.offset_at(index).map(|found| found.is_some()));
     }
-    let time_of = |batch: &Bytes| i64::from_be_bytes(batch[35..43].try_into().unwrap());
     for time in [0, 55, 70, 90, 105, 200] {
-        let expected = read.iter().find(|batch| time_of(batch) >= time);
-        check(
-            log.batch_for_timestamp(time, end)
-                .map(|found| found.as_ref() == expected),
-        );
+        let expected = read.iter().find(|batch| max_timestamp_of(batch) >= time);
+        let result = log.batch_for_timestamp(time, end);
+        check(result.map(|found| found.as_ref() == expected));
     }
-    check(
-        log.max_timestamp_batch(end)
-            .map(|found| found.as_ref() == read.last()),
-    );
+    let result = log.max_timestamp_batch(end);
+    check(result.map(|found| found.as_ref() == read.last()));
     errors
 }
 
@@ -389,10 +324,7 @@ fn flipped_bits_in_any_file_are_found_and_never_served() {
             .map_or("none".into(), |e| e.to_string_lossy().into_owned());
         found_kinds.insert(kind.clone());
         for bit in (0..whole.len() * 8).step_by(if whole.len() > 3000 { 61 } else { 13 }) {
-            let mut damaged = whole.clone();
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            let disk = disk.copy();
-            disk.set_content(&path, damaged);
+            let disk = with_flipped_bit(&disk, &path, bit);
             let storage = match try_open(&disk) {
                 Ok(storage) => storage,
                 Err(OpenError::Corrupt { .. }) => continue,
@@ -402,7 +334,7 @@ fn flipped_bits_in_any_file_are_found_and_never_served() {
             if log.last_entry_id().is_none() {
                 panic!("the log is gone after bit {bit} of {}", path.display());
             }
-            let errors = read_all(&log, &all, &read);
+            let errors = count_read_errors(&log, &all, &read);
             match kind.as_str() {
                 "log" | "raft" => assert!(errors > 0, "bit {bit} of {}", path.display()),
                 _ => assert_eq!(errors, 0, "bit {bit} of {}", path.display()),
@@ -426,7 +358,7 @@ fn fuzzed_files_are_found_and_never_served() {
         match try_open(&disk) {
             Ok(storage) => {
                 let log = storage.open_log(group(1)).unwrap();
-                read_all(&log, &all, &read);
+                count_read_errors(&log, &all, &read);
             }
             Err(OpenError::Corrupt { .. }) => {}
             Err(error) => panic!("{error}"),
@@ -448,9 +380,8 @@ fn segment_files_that_are_short_or_gone_are_found() {
                     disk.set_content(&path, content);
                 }
             }
-            let storage = open(&disk);
-            let log = storage.open_log(group(1)).unwrap();
-            let errors = read_all(&log, &all, &read);
+            let (_storage, log) = open_with_log(&disk);
+            let errors = count_read_errors(&log, &all, &read);
             let is_index = path.to_string_lossy().ends_with("index");
             assert_eq!(errors == 0, is_index, "{}", path.display());
         }

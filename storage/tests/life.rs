@@ -12,18 +12,6 @@ use chronik_storage::{PartitionLog, Payload, Purged, SegmentState, Storage, Stor
 use chronik_types::offset::Offset;
 use common::*;
 
-fn purge(log: &PartitionLog, index: u64) -> Result<(), StorageError> {
-    let (done, receiver) = callback();
-    log.purge(index, done)?;
-    answer(&receiver)
-}
-
-fn set_log_start(log: &PartitionLog, offset: i64) -> Result<(), StorageError> {
-    let (done, receiver) = callback();
-    log.set_log_start(Offset(offset), done)?;
-    answer(&receiver)
-}
-
 /// Entry i (from 0) has offsets 2i and 2i + 1 and time 1000 + 10i; all are committed.
 fn fill(log: &PartitionLog, range: std::ops::Range<u64>) {
     for index in range {
@@ -35,24 +23,13 @@ fn fill(log: &PartitionLog, range: std::ops::Range<u64>) {
     }
 }
 
-fn log_files(disk: &FaultyDisk, group_id: u64) -> usize {
-    let paths = paths_with(disk, &format!("/{group_id}/"));
-    paths
-        .iter()
-        .filter(|path| path.extension().unwrap() == "log")
-        .count()
-}
-
 fn base_offsets(batches: &[Bytes]) -> Vec<i64> {
-    let base = |batch: &Bytes| i64::from_be_bytes(batch[..8].try_into().unwrap());
-    batches.iter().map(base).collect()
+    batches.iter().map(base_offset_of).collect()
 }
 
 #[test]
 fn purged_entries_are_hidden_from_raft_but_their_records_stay() {
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let log = storage.open_log(group(1)).unwrap();
+    let (disk, storage, log) = new_log();
     fill(&log, 0..30);
     assert!(matches!(
         purge(&log, 20),
@@ -108,17 +85,14 @@ fn purged_entries_are_hidden_from_raft_but_their_records_stay() {
 
 #[test]
 fn a_log_purged_to_its_end_continues_at_the_same_index() {
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let log = storage.open_log(group(1)).unwrap();
+    let (disk, _storage, log) = new_log();
     fill(&log, 0..5);
     log.save_replica_state(4, Bytes::from_static(b"4"));
     purge(&log, 4).unwrap();
-    set_log_start(&log, 10).unwrap();
+    set_log_start(&log, Offset(10)).unwrap();
     for close in [false, true, false] {
         let disk = disk.crash_copy();
-        let storage = open(&disk);
-        let log = storage.open_log(group(1)).unwrap();
+        let (storage, log) = open_with_log(&disk);
         assert_eq!(log.last_entry_id(), Some((4, 1)));
         assert_eq!((log.committed(), log.durable_index()), (Some(4), Some(4)));
         assert_eq!(
@@ -132,8 +106,7 @@ fn a_log_purged_to_its_end_continues_at_the_same_index() {
         if close {
             storage.close().unwrap();
         }
-        let again = open(&disk.crash_copy());
-        let log = again.open_log(group(1)).unwrap();
+        let (_again, log) = open_with_log(&disk.crash_copy());
         assert_eq!(entries(&log).len(), 3);
         let read = log.read(Offset(10), Offset(16), usize::MAX).unwrap();
         assert_eq!(base_offsets(&read), vec![10, 12, 14]);
@@ -142,9 +115,7 @@ fn a_log_purged_to_its_end_continues_at_the_same_index() {
 
 #[test]
 fn records_below_the_log_start_are_hidden_and_whole_segments_deleted() {
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let log = storage.open_log(group(1)).unwrap();
+    let (disk, storage, log) = new_log();
     fill(&log, 0..60);
     log.roll().unwrap();
     let before = log.segments();
@@ -169,65 +140,58 @@ fn records_below_the_log_start_are_hidden_and_whole_segments_deleted() {
         assert_eq!(base_offsets(&read)[0], start - 1);
         // The batch that holds the log start is the first that a lookup may find.
         let found = log.batch_for_timestamp(0, Offset(120)).unwrap().unwrap();
-        assert_eq!(base_offsets(&[found])[0], start - 1);
+        assert_eq!(base_offset_of(&found), start - 1);
         let next = Offset(start + 1);
         let found = log
             .batch_for_timestamp_from(next, 0, Offset(120))
             .unwrap()
             .unwrap();
-        assert_eq!(base_offsets(&[found])[0], start + 1);
+        assert_eq!(base_offset_of(&found), start + 1);
         let found = log.max_timestamp_batch(Offset(120)).unwrap().unwrap();
-        assert_eq!(base_offsets(&[found])[0], 118);
+        assert_eq!(base_offset_of(&found), 118);
     };
-    set_log_start(&log, start).unwrap();
-    set_log_start(&log, 1).unwrap();
+    set_log_start(&log, Offset(start)).unwrap();
+    set_log_start(&log, Offset(1)).unwrap();
     check(&log);
     // Raft may still need the entries.
-    assert_eq!(log_files(&disk, 1), before.len());
+    assert_eq!(log_files(&disk, 1).len(), before.len());
     assert_eq!(entries(&log).len(), 60);
     check(&open(&disk.crash_copy()).open_log(group(1)).unwrap());
     log.save_replica_state(59, Bytes::new());
     purge(&log, before[2].last_index - 1).unwrap();
     eventually("the first two segments are deleted", || {
-        log_files(&disk, 1) == before.len() - 2
+        log_files(&disk, 1).len() == before.len() - 2
     });
     assert_eq!(log.segments()[..], before[2..]);
     assert!(log.size_bytes() < size);
     check(&log);
-    for crash in [true, false] {
-        let disk = if crash {
-            disk.crash_copy()
-        } else {
-            disk.copy()
-        };
+    for copy in [FaultyDisk::crash_copy, FaultyDisk::copy] {
+        let disk = copy(&disk);
         let again = open(&disk);
         check(&again.open_log(group(1)).unwrap());
         // Segments that are in no checkpoint are in the WAL again.
-        assert!(log_files(&disk, 1) <= before.len() - 2);
+        assert!(log_files(&disk, 1).len() <= before.len() - 2);
     }
     // Everything, including the active segment.
     fill(&log, 60..62);
     log.save_replica_state(61, Bytes::new());
     purge(&log, 61).unwrap();
-    set_log_start(&log, 124).unwrap();
+    set_log_start(&log, Offset(124)).unwrap();
     eventually("nothing is left", || {
-        log_files(&disk, 1) == 0 && log.segments().is_empty()
+        log_files(&disk, 1).is_empty() && log.segments().is_empty()
     });
     assert_eq!(log.size_bytes(), 0);
     storage.close().unwrap();
     let disk = disk.crash(&mut || false);
     assert!(paths_with(&disk, "/1/").is_empty());
-    let again = open(&disk);
-    let log = again.open_log(group(1)).unwrap();
+    let (_again, log) = open_with_log(&disk);
     fill(&log, 62..64);
     assert_eq!(log.log_end_offset(), Offset(128));
 }
 
 #[test]
 fn an_idle_tail_in_the_wal_expires_without_becoming_a_segment() {
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let idle = storage.open_log(group(1)).unwrap();
+    let (disk, storage, idle) = new_log();
     fill(&idle, 0..3);
     let parts = idle.segments();
     assert_eq!(parts.len(), 1);
@@ -239,7 +203,7 @@ fn an_idle_tail_in_the_wal_expires_without_becoming_a_segment() {
     assert_eq!(parts[0].newest_ms, 1020);
     assert!(parts[0].created_ms > 1_000_000_000_000 && parts[0].created_ms <= parts[0].appended_ms);
     idle.save_replica_state(2, Bytes::new());
-    set_log_start(&idle, 4).unwrap();
+    set_log_start(&idle, Offset(4)).unwrap();
     purge(&idle, 2).unwrap();
     eventually("two of three entries are gone", || {
         idle.segments()[0].first_index == 2
@@ -248,7 +212,7 @@ fn an_idle_tail_in_the_wal_expires_without_becoming_a_segment() {
         base_offsets(&idle.read(Offset(4), Offset(6), 1).unwrap()),
         vec![4]
     );
-    set_log_start(&idle, 6).unwrap();
+    set_log_start(&idle, Offset(6)).unwrap();
     eventually("nothing is left", || idle.segments().is_empty());
     assert_eq!(storage.memory_bytes(), 0);
     assert!(paths_with(&disk, "/1/").is_empty());
@@ -256,8 +220,7 @@ fn an_idle_tail_in_the_wal_expires_without_becoming_a_segment() {
     let busy = storage.open_log(group(2)).unwrap();
     fill(&busy, 0..100);
     storage.close().unwrap();
-    let again = open(&disk.crash(&mut || false));
-    let idle = again.open_log(group(1)).unwrap();
+    let (_again, idle) = open_with_log(&disk.crash(&mut || false));
     assert_eq!(
         (idle.log_start_offset(), idle.log_end_offset()),
         (Offset(6), Offset(6))
@@ -299,9 +262,7 @@ fn a_rolled_log_continues_in_a_new_segment_even_after_a_restart() {
 
 #[test]
 fn control_entries_take_no_offset_and_come_back_from_memory_and_from_segments() {
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let log = storage.open_log(group(1)).unwrap();
+    let (disk, storage, log) = new_log();
     let control = |index, size| chronik_storage::LogEntry {
         index,
         term: 1,
@@ -319,15 +280,11 @@ fn control_entries_take_no_offset_and_come_back_from_memory_and_from_segments() 
     let too_large = append(&log, vec![control(6, 70_000)]);
     assert!(matches!(too_large, Err(StorageError::TooLarge { .. })));
     assert_eq!(entries(&log), expected);
-    assert_eq!(
-        entries(&open(&disk.crash_copy()).open_log(group(1)).unwrap()),
-        expected
-    );
+    assert_eq!(entries_on(&disk.crash_copy()), expected);
     log.set_committed(5);
     log.roll().unwrap();
     storage.close().unwrap();
-    let again = open(&disk.crash(&mut || false));
-    let log = again.open_log(group(1)).unwrap();
+    let (_again, log) = open_with_log(&disk.crash(&mut || false));
     assert!(log.read_entries_cached(0..6, 1).is_none());
     assert_eq!(entries(&log), expected);
     assert_eq!(log.log_end_offset(), Offset(3));
@@ -342,9 +299,7 @@ fn bytes_of(disk: &FaultyDisk, part: &str) -> usize {
 
 #[test]
 fn a_deleted_log_frees_its_files_and_its_share_of_the_wal() {
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let other = storage.open_log(group(1)).unwrap();
+    let (disk, storage, other) = new_log();
     fill(&other, 0..2);
     let write = |storage: &Storage, group_id| {
         let log = storage.open_log(group(group_id)).unwrap();

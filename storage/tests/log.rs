@@ -6,7 +6,7 @@ mod common;
 
 use bytes::Bytes;
 use chronik_storage::disk::FaultyDisk;
-use chronik_storage::{Payload, StorageError};
+use chronik_storage::{PartitionLog, Payload, StorageError};
 use chronik_types::offset::Offset;
 use common::*;
 
@@ -54,8 +54,7 @@ fn entries_come_back_after_a_crash_and_after_a_close() {
 
 #[test]
 fn entries_that_do_not_continue_the_log_are_rejected() {
-    let storage = open(&FaultyDisk::new());
-    let log = storage.open_log(group(1)).unwrap();
+    let (_, _storage, log) = new_log();
     append(&log, vec![blank(5, 1), data(6, 1, 0, b"x")]).unwrap();
     assert_eq!(log.first_index(), 5);
     let refused = |entries| match append(&log, entries) {
@@ -84,9 +83,7 @@ fn entries_that_do_not_continue_the_log_are_rejected() {
 
 #[test]
 fn committed_entries_cannot_be_truncated_and_a_truncation_survives_a_crash() {
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let log = storage.open_log(group(1)).unwrap();
+    let (disk, storage, log) = new_log();
     append(&log, (0..6).map(|i| data(i, 1, i as i64, b"old")).collect()).unwrap();
     log.set_committed(2);
     assert!(matches!(
@@ -109,14 +106,13 @@ fn committed_entries_cannot_be_truncated_and_a_truncation_survives_a_crash() {
     assert_eq!(starts, vec![(1, 0, 0), (2, 4, 4)]);
     let expected = entries(&log);
     drop((storage, log));
-    let storage = open(&disk.crash(&mut || false));
-    let log = storage.open_log(group(1)).unwrap();
+    let (_storage, log) = open_with_log(&disk.crash(&mut || false));
     assert_eq!(entries(&log), expected);
     assert_eq!(log.term_starts().len(), 2);
 }
 
 /// Writes `count` entries of several batches, all committed, ten entries per term.
-fn fill(log: &chronik_storage::PartitionLog, count: u64) -> Vec<Bytes> {
+fn fill(log: &PartitionLog, count: u64) -> Vec<Bytes> {
     let mut offset = log.log_end_offset().0;
     let mut all = Vec::new();
     for index in 0..count {
@@ -146,13 +142,18 @@ fn fill(log: &chronik_storage::PartitionLog, count: u64) -> Vec<Bytes> {
     all
 }
 
-fn check_reads(log: &chronik_storage::PartitionLog, all: &[Bytes]) {
+/// The offset after the batch's last record.
+fn end_of(batch: &Bytes) -> Offset {
+    let records = i32::from_be_bytes(batch[57..61].try_into().unwrap());
+    Offset(base_offset_of(batch) + i64::from(records))
+}
+
+fn check_reads(log: &PartitionLog, all: &[Bytes]) {
     let end = log.log_end_offset();
-    let first_of = |batch: &Bytes| i64::from_be_bytes(batch[..8].try_into().unwrap());
     for from in (0..end.0).step_by(3) {
         let at = all
             .iter()
-            .rposition(|batch| first_of(batch) <= from)
+            .rposition(|batch| base_offset_of(batch) <= from)
             .unwrap();
         let read = log.read(Offset(from), end, 1).unwrap();
         assert_eq!(read, all[at..=at].to_vec());
@@ -160,10 +161,7 @@ fn check_reads(log: &chronik_storage::PartitionLog, all: &[Bytes]) {
         assert_eq!(read, all[at..].to_vec());
         let limit = Offset(from + 6);
         let read = log.read(Offset(from), limit, usize::MAX).unwrap();
-        let below = all[at..].iter().take_while(|batch| {
-            let records = i32::from_be_bytes(batch[57..61].try_into().unwrap());
-            first_of(batch) + i64::from(records) <= limit.0
-        });
+        let below = all[at..].iter().take_while(|batch| end_of(batch) <= limit);
         assert_eq!(read, below.cloned().collect::<Vec<_>>());
     }
     assert_eq!(log.read(end, end, 1).unwrap(), Vec::<Bytes>::new());
@@ -173,33 +171,23 @@ fn check_reads(log: &chronik_storage::PartitionLog, all: &[Bytes]) {
     }
 }
 
-fn check_times(log: &chronik_storage::PartitionLog, all: &[Bytes]) {
+fn check_times(log: &PartitionLog, all: &[Bytes]) {
     let end = log.log_end_offset();
-    let time_of = |batch: &Bytes| i64::from_be_bytes(batch[35..43].try_into().unwrap());
-    let largest = all.iter().map(time_of).max().unwrap();
+    let largest = all.iter().map(max_timestamp_of).max().unwrap();
     for time in (0..=largest + 20).step_by(7) {
-        let expected = all.iter().find(|batch| time_of(batch) >= time).cloned();
-        assert_eq!(
-            log.batch_for_timestamp(time, end).unwrap(),
-            expected,
-            "time {time}"
-        );
+        let expected = all.iter().find(|batch| max_timestamp_of(batch) >= time);
+        let found = log.batch_for_timestamp(time, end).unwrap();
+        assert_eq!(found.as_ref(), expected, "time {time}");
     }
-    let expected = all.iter().find(|batch| time_of(batch) == largest).cloned();
-    assert_eq!(log.max_timestamp_batch(end).unwrap(), expected);
+    for limit in [end, Offset(end.0 / 2)] {
+        let mut below = all.iter().filter(|batch| end_of(batch) <= limit);
+        let largest = below.clone().map(max_timestamp_of).max().unwrap();
+        let expected = below.find(|batch| max_timestamp_of(batch) == largest);
+        let found = log.max_timestamp_batch(limit).unwrap();
+        assert_eq!(found.as_ref(), expected, "below {limit}");
+    }
     assert_eq!(log.batch_for_timestamp(0, Offset(0)).unwrap(), None);
     assert_eq!(log.max_timestamp_batch(Offset(0)).unwrap(), None);
-    let some = Offset(end.0 / 2);
-    let first_half = all.iter().filter(|batch| {
-        let base = i64::from_be_bytes(batch[..8].try_into().unwrap());
-        base + i64::from(i32::from_be_bytes(batch[57..61].try_into().unwrap())) <= some.0
-    });
-    let largest = first_half.clone().map(time_of).max().unwrap();
-    let expected = first_half
-        .clone()
-        .find(|batch| time_of(batch) == largest)
-        .cloned();
-    assert_eq!(log.max_timestamp_batch(some).unwrap(), expected);
 }
 
 #[test]
@@ -208,10 +196,10 @@ fn reads_and_lookups_are_the_same_from_memory_and_from_segments() {
     let storage = open(&disk);
     let log = storage.open_log(group(3)).unwrap();
     let all = fill(&log, 100);
+    let offsets_at_entries =
+        |log: &PartitionLog| -> Vec<_> { (0..100).map(|i| log.offset_at(i).unwrap()).collect() };
     let expected = entries(&log);
-    let offsets: Vec<_> = (0..100)
-        .map(|index| log.offset_at(index).unwrap())
-        .collect();
+    let offsets = offsets_at_entries(&log);
     check_reads(&log, &all);
     check_times(&log, &all);
     assert!(
@@ -230,12 +218,7 @@ fn reads_and_lookups_are_the_same_from_memory_and_from_segments() {
     );
     assert!(log.read_entries_cached(0..1, 1).is_none());
     assert_eq!(entries(&log), expected);
-    assert_eq!(
-        (0..100)
-            .map(|i| log.offset_at(i).unwrap())
-            .collect::<Vec<_>>(),
-        offsets
-    );
+    assert_eq!(offsets_at_entries(&log), offsets);
     assert_eq!(log.offset_at(100).unwrap(), None);
     assert_eq!(log.term_at(99).unwrap(), Some(10));
     assert_eq!(log.term_starts().len(), 10);
@@ -263,10 +246,7 @@ fn segments_hold_exactly_the_batches() {
     let all = fill(&log, 60);
     storage.close().unwrap();
     let mut bytes = Vec::new();
-    for path in paths_with(&disk, "/3/")
-        .iter()
-        .filter(|path| path.extension().unwrap() == "log")
-    {
+    for path in &log_files(&disk, 3) {
         let name: i64 = path.file_stem().unwrap().to_str().unwrap().parse().unwrap();
         let content = disk.content(path).unwrap();
         assert_eq!(name, i64::from_be_bytes(content[..8].try_into().unwrap()));
@@ -319,9 +299,7 @@ fn a_deleted_log_never_returns_and_its_group_id_can_be_reused() {
 
 #[test]
 fn an_entry_larger_than_a_wal_file_is_kept() {
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let log = storage.open_log(group(1)).unwrap();
+    let (disk, _storage, log) = new_log();
     let expected = vec![
         data(0, 1, 0, b"small"),
         data(1, 1, 1, &vec![7; 20_000]),
@@ -331,8 +309,7 @@ fn an_entry_larger_than_a_wal_file_is_kept() {
     for entry in &expected {
         append(&log, vec![entry.clone()]).unwrap();
     }
-    let again = open(&disk.crash(&mut || false));
-    let log = again.open_log(group(1)).unwrap();
+    let (again, log) = open_with_log(&disk.crash(&mut || false));
     assert_eq!(entries(&log), expected);
     log.set_committed(3);
     again.close().unwrap();
@@ -356,8 +333,7 @@ fn the_wal_stays_small_and_small_idle_logs_have_no_files() {
         paths_with(&disk, ".wal").len() <= 8
     });
     assert!(paths_with(&disk, "/100/").is_empty());
-    let again = open(&disk.crash(&mut || false));
-    let log = again.open_log(group(1)).unwrap();
+    let (again, log) = open_with_log(&disk.crash(&mut || false));
     assert_eq!(entries(&log).len(), 400);
     let idle = again.open_log(group(100)).unwrap();
     assert_eq!(entries(&idle), vec![membership(0, 0, b"abc"), blank(1, 1)]);
@@ -367,8 +343,7 @@ fn the_wal_stays_small_and_small_idle_logs_have_no_files() {
 
 #[test]
 fn memory_stays_within_its_budget_and_excess_uncommitted_data_is_rejected() {
-    let storage = open(&FaultyDisk::new());
-    let log = storage.open_log(group(1)).unwrap();
+    let (_, storage, log) = new_log();
     for index in 0..300 {
         // The flusher may be behind, since the budget is small.
         eventually("flushing makes room", || {
@@ -438,16 +413,13 @@ fn logs_that_commit_nothing_leave_room_for_others() {
 
 #[test]
 fn the_recovered_replica_state_is_never_ahead_of_the_log() {
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let log = storage.open_log(group(1)).unwrap();
+    let (disk, storage, log) = new_log();
     append(&log, (0..5).map(|i| data(i, 1, i as i64, b"x")).collect()).unwrap();
     log.set_committed(4);
     log.save_replica_state(3, Bytes::from_static(b"three"));
     log.save_replica_state(9, Bytes::from_static(b"ahead"));
     assert_eq!(log.replica_state(), Some((9, Bytes::from_static(b"ahead"))));
     storage.close().unwrap();
-    let again = open(&disk.crash(&mut || false));
-    let log = again.open_log(group(1)).unwrap();
+    let (_again, log) = open_with_log(&disk.crash(&mut || false));
     assert_eq!(log.replica_state(), Some((3, Bytes::from_static(b"three"))));
 }

@@ -6,11 +6,12 @@
 mod common;
 
 use std::io::ErrorKind;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_storage::disk::FaultyDisk;
-use chronik_storage::disk::faulty::{Fault, Operation};
+use chronik_storage::disk::faulty::Operation;
 use chronik_storage::{Driver, LogEntry, PartitionLog, Storage, StorageConfig};
 use chronik_types::offset::Offset;
 use common::*;
@@ -55,12 +56,8 @@ impl Driven {
 
     /// Runs all pending work of the flusher, while writes to these files find no room.
     fn flush_without_room(&mut self, operation: Operation, path_contains: &'static str) {
-        self.disk.inject(Fault {
-            operation,
-            path_contains,
-            after: 0,
-            error: ErrorKind::StorageFull,
-        });
+        let error = ErrorKind::StorageFull;
+        inject(&self.disk, operation, path_contains, 0, error);
         self.flush();
         assert!(self.storage.is_full(), "nothing met the fault");
         self.disk.clear_faults();
@@ -78,7 +75,7 @@ impl Driven {
 }
 
 fn append_in_memory(log: &PartitionLog, size: usize) {
-    let index = log.last_entry_id().map_or(0, |(index, _)| index + 1);
+    let index = next_index(log);
     let entry = data(index, 1, log.log_end_offset().0, &vec![index as u8; size]);
     log.append(vec![entry], Box::new(|_| {})).unwrap();
 }
@@ -89,9 +86,7 @@ fn append_in_memory(log: &PartitionLog, size: usize) {
 /// Entry 2 was truncated, but can only be replayed after entry 1, or after a record that supersedes both.
 #[test]
 fn a_truncated_log_can_be_replayed_after_recycling_was_retried() {
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let log = storage.open_log(group(1)).unwrap();
+    let (disk, storage, log) = new_log();
     append(&log, vec![data(0, 1, 0, &[7; 100])]).unwrap();
     log.set_committed(0);
     log.roll().unwrap();
@@ -129,8 +124,8 @@ fn wal_files_that_cannot_be_renamed_are_recycled_later() {
     driven.flush();
     assert_eq!(driven.storage.stats().wal_files, 2);
     assert_eq!(driven.wal_files_on_disk(), 2);
-    let storage = open(&driven.disk.crash(&mut || false));
-    assert_eq!(entries(&storage.open_log(group(1)).unwrap()), entries(&log));
+    let crashed = driven.disk.crash(&mut || false);
+    assert_eq!(entries_on(&crashed), entries(&log));
 }
 
 #[test]
@@ -151,12 +146,8 @@ fn a_failed_spare_wal_file_uses_no_space() {
 #[test]
 fn segments_of_a_failed_flush_use_no_space() {
     let disk = FaultyDisk::new();
-    let config = StorageConfig {
-        // So large that recycling never writes segments.
-        wal_file_size_bytes: 1 << 20,
-        ..small_config()
-    };
-    let storage = Storage::open(config, Arc::new(disk.clone())).unwrap();
+    // Recycling would write segments.
+    let storage = open_without_recycling(&disk);
     let log = storage.open_log(group(1)).unwrap();
     for _ in 0..9 {
         append_in_memory(&log, 900);
@@ -165,34 +156,18 @@ fn segments_of_a_failed_flush_use_no_space() {
     eventually("all is durable", || log.durable_index() == Some(last));
     log.set_committed(last);
     // The sidecar is the last of a segment's files to be written; there are two segments before.
-    let (operation, error) = (Operation::Write, ErrorKind::StorageFull);
-    disk.inject(Fault {
-        operation,
-        path_contains: ".raft",
-        after: 2,
-        error,
-    });
+    inject(&disk, Operation::Write, ".raft", 2, ErrorKind::StorageFull);
     let refused = log.roll().unwrap_err();
     assert!(refused.is_out_of_room(), "{refused}");
-    assert_eq!(
-        paths_with(&disk, "partitions/"),
-        Vec::<std::path::PathBuf>::new()
-    );
+    assert_eq!(paths_with(&disk, "partitions/"), Vec::<PathBuf>::new());
     disk.clear_faults();
 
     // The log is never written to a segment.
     log.save_replica_state(last, Bytes::new());
-    let (done, receiver) = callback();
-    log.set_log_start(log.log_end_offset(), done).unwrap();
-    answer(&receiver).unwrap();
-    let (done, receiver) = callback();
-    log.purge(last, done).unwrap();
-    answer(&receiver).unwrap();
+    set_log_start(&log, log.log_end_offset()).unwrap();
+    purge(&log, last).unwrap();
     storage.close().unwrap();
-    assert_eq!(
-        paths_with(&disk, "partitions/"),
-        Vec::<std::path::PathBuf>::new()
-    );
+    assert_eq!(paths_with(&disk, "partitions/"), Vec::<PathBuf>::new());
     drop((log, storage));
     let log = open(&disk).open_log(group(1)).unwrap();
     assert_eq!(log.log_end_offset(), Offset(9));

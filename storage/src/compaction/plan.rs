@@ -176,14 +176,10 @@ mod tests {
         let reason = |segments: &[Segment], cleaned, now| {
             due(segments, Offset(cleaned), &SETTINGS, now).map(|due| due.reason)
         };
-        assert_eq!(
-            reason(&segments, 0, 500),
-            Some(CompactionReason::DirtyRatio)
-        );
-        assert_eq!(
-            reason(&segments, 10, 500),
-            Some(CompactionReason::DirtyRatio)
-        );
+        for cleaned in [0, 10] {
+            let found = reason(&segments, cleaned, 500);
+            assert_eq!(found, Some(CompactionReason::DirtyRatio), "{cleaned}");
+        }
         assert_eq!(
             reason(&segments, 20, 500),
             None,

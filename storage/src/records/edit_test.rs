@@ -5,7 +5,7 @@ use std::io::Write;
 use proptest::prelude::*;
 
 use super::*;
-use crate::records::test_batches::{RECORDS, batch, body};
+use crate::records::test_batches::{COMPRESSIONS, RECORDS, batch, body, compress};
 
 /// Offset, time, key, and whether there is a value.
 type Found = (i64, i64, Option<Vec<u8>>, bool);
@@ -30,13 +30,8 @@ fn plain_of(batch: &Bytes) -> (BatchHeader, Vec<Found>) {
 
 #[test]
 fn remaining_records_keep_offset_and_timestamp_in_every_compression() {
-    for attributes in 0..=4 {
-        let mut compressed = Vec::new();
-        let compression = BatchHeader::parse(&batch(attributes, 4, b""))
-            .unwrap()
-            .compression();
-        codec::compress(compression.unwrap(), None, &body(&RECORDS), &mut compressed).unwrap();
-        let original = batch(attributes, 4, &compressed);
+    for (attributes, compression) in (0..).zip(COMPRESSIONS) {
+        let original = batch(attributes, 4, &compress(compression, &body(&RECORDS)));
         let (header, all) = plain_of(&original);
         assert_eq!(all.len(), 4);
         assert_eq!((all[1].0, all[1].1, all[1].3), (41, 1009, false));
@@ -112,19 +107,10 @@ fn a_horizon_goes_with_the_last_tombstone() {
 fn recompression_keeps_every_record_and_its_offset() {
     let misnumbered = RECORDS.map(|(_, time, key, value)| (7, time, key, value));
     let (header, expected) = plain_of(&batch(0, 4, &body(&RECORDS)));
-    let kinds = [
-        Compression::None,
-        Compression::Gzip,
-        Compression::Snappy,
-        Compression::Lz4,
-        Compression::Zstd,
-    ];
-    for from in kinds {
+    for from in COMPRESSIONS {
         for records in [RECORDS, misnumbered] {
-            let mut compressed = Vec::new();
-            codec::compress(from, None, &body(&records), &mut compressed).unwrap();
-            let original = batch(from as i16, 4, &compressed);
-            for to in kinds {
+            let original = batch(from as i16, 4, &compress(from, &body(&records)));
+            for to in COMPRESSIONS {
                 let header_of_original = BatchHeader::parse(&original).unwrap();
                 let new = rewritten(&header_of_original, &original, to, Some(2)).unwrap();
                 let (new_header, records) = plain_of(&new);

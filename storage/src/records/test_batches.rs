@@ -1,8 +1,9 @@
 //! Hand-made record batches for tests.
 
 use bytes::Bytes;
-use chronik_types::record_batch::{HEADER_SIZE, LENGTH_PREFIX_SIZE, crc32c};
+use chronik_types::record_batch::{Compression, HEADER_SIZE, LENGTH_PREFIX_SIZE, crc32c};
 
+use super::codec;
 use super::edit::put_varint;
 
 /// A record's offset delta, timestamp delta, key and value.
@@ -14,6 +15,21 @@ pub const RECORDS: [Plain<'_>; 4] = [
     (2, 4, None, Some(b"no key")),
     (3, 2, Some(b""), Some(b"")),
 ];
+
+/// In the order of their numbers in a batch's attributes.
+pub const COMPRESSIONS: [Compression; 5] = [
+    Compression::None,
+    Compression::Gzip,
+    Compression::Snappy,
+    Compression::Lz4,
+    Compression::Zstd,
+];
+
+pub fn compress(compression: Compression, body: &[u8]) -> Vec<u8> {
+    let mut out = Vec::new();
+    codec::compress(compression, None, body, &mut out).unwrap();
+    out
+}
 
 fn put_sized(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     put_varint(out, bytes.map_or(-1, |bytes| bytes.len() as i64));

@@ -5,7 +5,7 @@ use std::io::Write;
 use proptest::prelude::*;
 
 use super::edit::put_varint;
-use super::test_batches::{RECORDS, batch, body};
+use super::test_batches::{COMPRESSIONS, RECORDS, batch, body, compress};
 use super::*;
 
 /// Offset delta, timestamp, and whether there is a key.
@@ -40,21 +40,8 @@ const SEEN: [Seen; 4] = [
 
 /// The body in each compression, and in both framings of snappy.
 fn compressed(body: &[u8]) -> Vec<(i16, Vec<u8>)> {
-    let kinds = [
-        Compression::None,
-        Compression::Gzip,
-        Compression::Snappy,
-        Compression::Lz4,
-        Compression::Zstd,
-    ];
-    let mut all: Vec<(i16, Vec<u8>)> = (0..)
-        .zip(kinds)
-        .map(|(attributes, kind)| {
-            let mut out = Vec::new();
-            codec::compress(kind, None, body, &mut out).unwrap();
-            (attributes, out)
-        })
-        .collect();
+    let bodies = COMPRESSIONS.map(|kind| compress(kind, body));
+    let mut all: Vec<(i16, Vec<u8>)> = (0..).zip(bodies).collect();
     all.push((2, snap::raw::Encoder::new().compress_vec(body).unwrap()));
     all
 }

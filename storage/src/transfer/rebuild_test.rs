@@ -196,19 +196,12 @@ fn a_log_of_other_terms_is_refused() {
         case.theirs.term_starts = their.to_vec();
         case.check(fits.then_some((1..2, 1..2)));
     };
-    check(
-        &[start(1, 0), start(2, 4)],
-        &[start(1, 0), start(2, 4)],
-        true,
-    );
-    check(&[start(1, 0), start(2, 4)], &[start(2, 4)], true);
-    check(&[start(2, 4)], &[start(1, 0), start(2, 4)], true);
-    check(
-        &[start(1, 0), start(2, 4)],
-        &[start(1, 0), start(2, 5)],
-        false,
-    );
-    check(&[start(1, 0), start(2, 4)], &[start(1, 0)], false);
+    let both = [start(1, 0), start(2, 4)];
+    check(&both, &both, true);
+    check(&both, &[start(2, 4)], true);
+    check(&[start(2, 4)], &both, true);
+    check(&both, &[start(1, 0), start(2, 5)], false);
+    check(&both, &[start(1, 0)], false);
     check(&[start(1, 0)], &[start(1, 0), start(3, 7)], false);
     check(&[start(1, 0)], &[], false);
 }

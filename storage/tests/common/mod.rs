@@ -6,6 +6,7 @@
     reason = "each test file uses a part; tests may panic"
 )]
 
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,17 +14,20 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use chronik_storage::disk::FaultyDisk;
+use chronik_storage::disk::faulty::{Fault, Operation};
+use chronik_storage::disk::{FaultyDisk, RealDisk};
 use chronik_storage::{
-    Disk, LogEntry, LogManifest, OnDurable, OpenError, PartitionLog, Payload, SegmentFile, Storage,
-    StorageConfig, StorageError,
+    Export, Installer, LogEntry, LogManifest, OnDurable, OpenError, PartitionLog, Payload,
+    SegmentFile, Storage, StorageConfig, StorageError,
 };
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::{HEADER_SIZE, LENGTH_PREFIX_SIZE, crc32c, stamp};
+use tempfile::TempDir;
 
 pub const DIR: &str = "/data";
+pub const FILES: [SegmentFile; 2] = [SegmentFile::Log, SegmentFile::Sidecar];
 
 /// Settings so small that segments and WAL files change after a few entries.
 pub fn small_config() -> StorageConfig {
@@ -43,6 +47,40 @@ pub fn open(disk: &FaultyDisk) -> Storage {
     try_open(disk).unwrap()
 }
 
+pub fn open_with(disk: &FaultyDisk, change: impl FnOnce(&mut StorageConfig)) -> Storage {
+    let mut config = small_config();
+    change(&mut config);
+    Storage::open(config, Arc::new(disk.clone())).unwrap()
+}
+
+/// Opens a storage whose WAL file is so large that nothing is recycled.
+pub fn open_without_recycling(disk: &FaultyDisk) -> Storage {
+    open_with(disk, |config| config.wal_file_size_bytes = 1 << 20)
+}
+
+pub fn open_on_real_disk() -> (TempDir, Storage) {
+    let folder = tempfile::tempdir().unwrap();
+    let config = StorageConfig {
+        dir: folder.path().to_owned(),
+        ..small_config()
+    };
+    (folder, Storage::open(config, Arc::new(RealDisk)).unwrap())
+}
+
+/// Opens the storage and the log of group 1.
+pub fn open_with_log(disk: &FaultyDisk) -> (Storage, PartitionLog) {
+    let storage = open(disk);
+    let log = storage.open_log(group(1)).unwrap();
+    (storage, log)
+}
+
+/// A new disk, its storage, and the empty log of group 1.
+pub fn new_log() -> (FaultyDisk, Storage, PartitionLog) {
+    let disk = FaultyDisk::new();
+    let (storage, log) = open_with_log(&disk);
+    (disk, storage, log)
+}
+
 /// Opens a storage with so little memory that entries are evicted and refused all the time. It has
 /// the default number of WAL files, so that recycling keeps more than one.
 pub fn open_tight(disk: &FaultyDisk) -> Result<Storage, OpenError> {
@@ -51,11 +89,11 @@ pub fn open_tight(disk: &FaultyDisk) -> Result<Storage, OpenError> {
         wal_files_max: StorageConfig::default().wal_files_max,
         ..small_config()
     };
-    Storage::open(config, Arc::new(disk.clone()) as Arc<dyn Disk>)
+    Storage::open(config, Arc::new(disk.clone()))
 }
 
 pub fn try_open(disk: &FaultyDisk) -> Result<Storage, OpenError> {
-    Storage::open(small_config(), Arc::new(disk.clone()) as Arc<dyn Disk>)
+    Storage::open(small_config(), Arc::new(disk.clone()))
 }
 
 /// One batch with `records` records and a body of `body_size` bytes.
@@ -74,6 +112,14 @@ pub fn batch(base_offset: i64, records: i32, timestamp: i64, epoch: i32, body: &
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     stamp(&mut bytes, Offset(base_offset), LeaderEpoch(epoch));
     Bytes::from(bytes)
+}
+
+pub fn base_offset_of(batch: &Bytes) -> i64 {
+    i64::from_be_bytes(batch[..8].try_into().unwrap())
+}
+
+pub fn max_timestamp_of(batch: &Bytes) -> i64 {
+    i64::from_be_bytes(batch[35..43].try_into().unwrap())
 }
 
 /// An entry of one batch with one record.
@@ -134,11 +180,15 @@ pub fn answer(receiver: &Answer) -> Result<(), StorageError> {
         .expect("the callback must be called")
 }
 
-/// Appends and waits until it is durable.
-pub fn append(log: &PartitionLog, entries: Vec<LogEntry>) -> Result<(), StorageError> {
+/// Starts an operation and waits until it is durable.
+fn durably(start: impl FnOnce(OnDurable) -> Result<(), StorageError>) -> Result<(), StorageError> {
     let (done, receiver) = callback();
-    log.append(entries, done)?;
+    start(done)?;
     answer(&receiver)
+}
+
+pub fn append(log: &PartitionLog, entries: Vec<LogEntry>) -> Result<(), StorageError> {
+    durably(|done| log.append(entries, done))
 }
 
 /// Entry i has the term `1 + i / 7` and is blank, membership or data; all are committed.
@@ -163,24 +213,39 @@ pub fn fill_mixed(log: &PartitionLog, range: Range<u64>) {
 
 /// A replica with `count` entries, in segments of `segment_bytes`.
 pub fn replica(count: u64, segment_bytes: u64) -> (FaultyDisk, Storage, PartitionLog) {
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let log = storage.open_log(group(1)).unwrap();
+    let (disk, storage, log) = new_log();
     log.set_segment_bytes(segment_bytes);
     fill_mixed(&log, 0..count);
     (disk, storage, log)
 }
 
 pub fn truncate(log: &PartitionLog, index: Option<u64>) -> Result<(), StorageError> {
-    let (done, receiver) = callback();
-    log.truncate_after(index, done)?;
-    answer(&receiver)
+    durably(|done| log.truncate_after(index, done))
 }
 
 pub fn vote(log: &PartitionLog, vote: &[u8]) -> Result<(), StorageError> {
-    let (done, receiver) = callback();
-    log.save_vote(Bytes::copy_from_slice(vote), done)?;
-    answer(&receiver)
+    durably(|done| log.save_vote(Bytes::copy_from_slice(vote), done))
+}
+
+pub fn purge(log: &PartitionLog, index: u64) -> Result<(), StorageError> {
+    durably(|done| log.purge(index, done))
+}
+
+pub fn set_log_start(log: &PartitionLog, offset: Offset) -> Result<(), StorageError> {
+    durably(|done| log.set_log_start(offset, done))
+}
+
+/// An installer that has received every file of the export, each in one piece.
+pub fn receive_all(storage: &Storage, id: RaftGroupId, export: &Export) -> Installer {
+    let installer = storage.install(id, export.manifest().clone()).unwrap();
+    for (number, segment) in export.manifest().segments.iter().enumerate() {
+        for file in FILES {
+            let size = segment.file_bytes(file) as usize;
+            let bytes = export.read_chunk(number, file, 0, size).unwrap();
+            installer.write(number, file, 0, &bytes).unwrap();
+        }
+    }
+    installer
 }
 
 /// Replaces damaged segments by those of a peer, as `broker/src/upkeep/catch_up` does over the network.
@@ -198,7 +263,7 @@ pub fn rebuild(log: &PartitionLog, peer: &PartitionLog, all: bool) -> Result<boo
     for (number, segment) in wanted.iter().enumerate() {
         let theirs = export.manifest().segments.iter();
         let at = theirs.clone().position(|other| other == segment).unwrap();
-        for file in [SegmentFile::Log, SegmentFile::Sidecar] {
+        for file in FILES {
             let mut position = 0;
             loop {
                 let bytes = export.read_chunk(at, file, position, 1000)?;
@@ -218,14 +283,32 @@ pub fn group(id: u64) -> RaftGroupId {
     RaftGroupId(id)
 }
 
-/// All entries of the log.
+pub fn next_index(log: &PartitionLog) -> u64 {
+    log.last_entry_id().map_or(0, |(index, _)| index + 1)
+}
+
+/// All batches from the log start on.
+pub fn read_all(log: &PartitionLog) -> Vec<Bytes> {
+    try_read_all(log).unwrap()
+}
+
+pub fn try_read_all(log: &PartitionLog) -> Result<Vec<Bytes>, StorageError> {
+    log.read(log.log_start_offset(), log.log_end_offset(), usize::MAX)
+}
+
 pub fn entries(log: &PartitionLog) -> Vec<LogEntry> {
     try_entries(log).expect("entries can be read")
 }
 
+/// The entries that a start on this disk finds in the log of group 1.
+pub fn entries_on(disk: &FaultyDisk) -> Vec<LogEntry> {
+    let (_storage, log) = open_with_log(disk);
+    entries(&log)
+}
+
 /// All entries of the log; `None` if the disk fails.
 pub fn try_entries(log: &PartitionLog) -> Option<Vec<LogEntry>> {
-    let next = log.last_entry_id().map_or(0, |(index, _)| index + 1);
+    let next = next_index(log);
     let mut out: Vec<LogEntry> = Vec::new();
     let mut from = log.first_index();
     while from < next {
@@ -258,6 +341,59 @@ pub fn paths_with(disk: &FaultyDisk, part: &str) -> Vec<PathBuf> {
         .collect()
 }
 
+/// The `.log` files of a group's segments.
+pub fn log_files(disk: &FaultyDisk, group_id: u64) -> Vec<PathBuf> {
+    let mut paths = paths_with(disk, &format!("/{group_id}/"));
+    paths.retain(|path| path.extension().unwrap() == "log");
+    paths
+}
+
 pub fn in_dir(name: &str) -> PathBuf {
     Path::new(DIR).join(name)
+}
+
+/// Makes matching calls fail, once `after` of them have succeeded.
+pub fn inject(
+    disk: &FaultyDisk,
+    operation: Operation,
+    path_contains: &'static str,
+    after: usize,
+    error: ErrorKind,
+) {
+    disk.inject(Fault {
+        operation,
+        path_contains,
+        after,
+        error,
+    });
+}
+
+/// A copy of the disk, with one bit of a file flipped.
+pub fn with_flipped_bit(disk: &FaultyDisk, path: &Path, bit: usize) -> FaultyDisk {
+    let disk = disk.copy();
+    let mut content = disk.content(path).unwrap();
+    content[bit / 8] ^= 1 << (bit % 8);
+    disk.set_content(path, content);
+    disk
+}
+
+/// The disk after a power failure. Depending on the seed, none, all or some of the unsynced changes reach it.
+pub fn lose_power(disk: &FaultyDisk, seed: u64) -> FaultyDisk {
+    let mut random = Random(seed | 1);
+    disk.crash(&mut || match seed % 4 {
+        0 => false,
+        1 => true,
+        _ => !random.next().is_multiple_of(3),
+    })
+}
+
+pub struct Random(pub u64);
+
+impl Random {
+    pub fn next(&mut self) -> u64 {
+        self.0 ^= self.0 << 13;
+        self.0 ^= self.0 >> 7;
+        self.0 ^= self.0 << 17;
+        self.0
+    }
 }

@@ -44,9 +44,7 @@ pub fn visible(log: &PartitionLog, end: Offset, max_bytes: usize) -> HashSet<i64
 
 #[test]
 fn aborted_transactions_are_found_on_disk_even_without_the_index() {
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let log = storage.open_log(group(1)).unwrap();
+    let (disk, storage, log) = new_log();
     transaction(&log, 7, "a", "aborted");
     transaction(&log, 8, "b", "committed");
     write(&log, &[("c", "plain")]);
@@ -64,8 +62,7 @@ fn aborted_transactions_are_found_on_disk_even_without_the_index() {
             bytes[0] ^= 1;
             disk.set_content(path, bytes);
         }
-        let storage = open(&disk.crash_copy());
-        let log = storage.open_log(group(1)).unwrap();
+        let (_storage, log) = open_with_log(&disk.crash_copy());
         let read = log.read(Offset(0), Offset(3), usize::MAX).unwrap();
         let found = log.transactions_of(&read, Offset(7)).unwrap();
         let first = AbortedTransaction {
@@ -82,28 +79,20 @@ fn aborted_transactions_are_found_on_disk_even_without_the_index() {
 
 #[test]
 fn a_marker_stays_with_the_emptied_batch_of_its_transaction() {
-    let storage = open(&FaultyDisk::new());
-    let log = storage.open_log(group(1)).unwrap();
+    let (_, _storage, log) = new_log();
     transaction(&log, 5, "a", "aborted");
     end(&log, 5, true);
-    let mut request = CompactionRequest {
-        settings: SETTINGS,
-        now_ms: 0,
-        limit: Offset(0),
-        active_producers: HashMap::from([(ProducerId(5), Offset(0))]),
-        map_max_bytes: 1 << 20,
-    };
+    let mut request = request_at(&log, 0, MAP_BYTES);
+    request.active_producers.insert(ProducerId(5), Offset(0));
     let mut compact_later = |log: &PartitionLog, is_active: bool| {
         write(log, &[("b", "newer")]);
-        log.roll().unwrap();
-        purge_all(log).unwrap();
+        roll_and_purge(log);
         if !is_active {
             request.active_producers.clear();
         }
         request.now_ms += 10_000;
         request.limit = log.log_end_offset();
-        let mut pace = |_| ControlFlow::Continue(());
-        assert!(log.compact(&request, &mut pace).unwrap().is_complete);
+        assert!(compact(log, &request).is_complete);
         markers(log)
     };
     for _ in 0..3 {
@@ -116,13 +105,10 @@ fn a_marker_stays_with_the_emptied_batch_of_its_transaction() {
 
 #[test]
 fn a_marker_far_behind_its_transaction_is_found_in_memory() {
-    let config = StorageConfig {
-        memory_max_bytes: 64 << 20,
-        wal_file_size_bytes: 4 << 20,
-        ..small_config()
-    };
-    let disk = Arc::new(FaultyDisk::new()) as Arc<dyn Disk>;
-    let storage = Storage::open(config, disk).unwrap();
+    let storage = open_with(&FaultyDisk::new(), |config| {
+        config.memory_max_bytes = 64 << 20;
+        config.wal_file_size_bytes = 4 << 20;
+    });
     let log = storage.open_log(group(1)).unwrap();
     transaction(&log, 7, "a", "aborted");
     for _ in 0..2_500 {

@@ -1,14 +1,16 @@
 //! What compaction keeps and what it removes, case by case; and that it does not disturb anything else.
 
-use chronik_storage::{Export, Installer};
+use chronik_storage::CompactionDue;
 
 use super::*;
 
+fn due_at(log: &PartitionLog, now_ms: i64) -> Option<CompactionDue> {
+    log.compaction_due(&SETTINGS, log.log_end_offset(), now_ms)
+}
+
 #[test]
 fn the_last_value_of_each_key_stays_at_its_offset_and_segments_are_merged() {
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let log = storage.open_log(group(1)).unwrap();
+    let (disk, storage, log) = new_log();
     write(&log, &[("a", "1"), ("b", "1"), ("a", "2")]);
     log.roll().unwrap();
     write(&log, &[("c", "1")]);
@@ -18,33 +20,19 @@ fn the_last_value_of_each_key_stays_at_its_offset_and_segments_are_merged() {
     write(&log, &[("a", "3")]);
     log.roll().unwrap();
     // Raft may still need the entries.
-    assert!(
-        log.compaction_due(&SETTINGS, log.log_end_offset(), 100)
-            .is_none()
-    );
-    assert_eq!(compact_at(&log, 100, 1 << 20).unwrap().records_removed, 0);
+    assert!(due_at(&log, 100).is_none());
+    assert_eq!(compact_at(&log, 100).records_removed, 0);
     purge_all(&log).unwrap();
-    let due = log
-        .compaction_due(&SETTINGS, log.log_end_offset(), 100)
-        .unwrap();
+    let due = due_at(&log, 100).unwrap();
     assert_eq!(
         (due.reason, due.dirty_bytes),
         (CompactionReason::DirtyRatio, due.total_bytes)
     );
-    let report = compact_at(&log, 100, 1 << 20).unwrap();
+    let report = compact_at(&log, 100);
     assert!(report.is_complete && report.read_bytes > 0 && report.written_bytes > 0);
-    assert_eq!(
-        (
-            report.segments_before,
-            report.segments_after,
-            report.records_removed
-        ),
-        (4, 1, 3)
-    );
-    assert!(
-        log.compaction_due(&SETTINGS, log.log_end_offset(), 100)
-            .is_none()
-    );
+    assert_eq!((report.segments_before, report.segments_after), (4, 1));
+    assert_eq!(report.records_removed, 3);
+    assert!(due_at(&log, 100).is_none());
     let expected = ["3:c=1", "4:b=2", "5:a=3"];
     assert_eq!(shown(&log), expected);
     let parts = log.segments();
@@ -75,28 +63,19 @@ fn the_last_value_of_each_key_stays_at_its_offset_and_segments_are_merged() {
 
 #[test]
 fn tombstones_are_removed_after_their_retention() {
-    let storage = open(&FaultyDisk::new());
-    let log = storage.open_log(group(1)).unwrap();
+    let (_, _storage, log) = new_log();
     write(&log, &[("a", "1"), ("b", "1")]);
     write(&log, &[("a", "")]);
     compact_all(&log, 5000);
     assert_eq!(shown(&log), ["1:b=1", "2:a=-"]);
-    assert!(
-        log.compaction_due(&SETTINGS, log.log_end_offset(), 5999)
-            .is_none()
-    );
-    compact_at(&log, 5999, 1 << 20).unwrap();
+    assert!(due_at(&log, 5999).is_none());
+    compact_at(&log, 5999);
     assert_eq!(shown(&log), ["1:b=1", "2:a=-"]);
-    let due = log
-        .compaction_due(&SETTINGS, log.log_end_offset(), 6000)
-        .unwrap();
+    let due = due_at(&log, 6000).unwrap();
     assert_eq!(due.reason, CompactionReason::DeleteHorizon);
-    compact_at(&log, 6000, 1 << 20).unwrap();
+    compact_at(&log, 6000);
     assert_eq!(shown(&log), ["1:b=1"]);
-    assert!(
-        log.compaction_due(&SETTINGS, log.log_end_offset(), i64::MAX)
-            .is_none()
-    );
+    assert!(due_at(&log, i64::MAX).is_none());
     assert_eq!(log.log_end_offset(), Offset(3));
     write(&log, &[("a", "2")]);
     assert_eq!(shown(&log), ["1:b=1", "3:a=2"]);
@@ -104,31 +83,25 @@ fn tombstones_are_removed_after_their_retention() {
 
 #[test]
 fn a_removed_tombstone_does_not_make_compaction_due_again() {
-    let storage = open(&FaultyDisk::new());
-    let log = storage.open_log(group(1)).unwrap();
+    let (_, _storage, log) = new_log();
     write(&log, &[("a", "1")]);
     write(&log, &[("a", ""), ("b", "1")]);
     compact_all(&log, 5000);
     assert_eq!(shown(&log), ["1:a=-", "2:b=1"]);
-    compact_at(&log, 6000, 1 << 20).unwrap();
+    compact_at(&log, 6000);
     assert_eq!(shown(&log), ["2:b=1"]);
-    assert!(
-        log.compaction_due(&SETTINGS, log.log_end_offset(), i64::MAX)
-            .is_none()
-    );
+    assert!(due_at(&log, i64::MAX).is_none());
 }
 
 /// Kafka never compacts the newest segment, so there a log always ends with a batch. Here, an idle log is compacted
 /// as a whole.
 #[test]
 fn the_last_batch_of_the_log_stays_until_another_follows() {
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let log = storage.open_log(group(1)).unwrap();
+    let (disk, _storage, log) = new_log();
     write(&log, &[("a", "1"), ("b", "1")]);
     write(&log, &[("a", "")]);
     compact_all(&log, 5000);
-    compact_at(&log, 6000, 1 << 20).unwrap();
+    compact_at(&log, 6000);
     assert_eq!(shown(&log), ["1:b=1"]);
     let last = |log: &PartitionLog| {
         let left = log.read(Offset(2), log.log_end_offset(), 1).unwrap();
@@ -149,8 +122,7 @@ fn the_last_batch_of_the_log_stays_until_another_follows() {
 
 #[test]
 fn aborted_records_are_removed_and_open_transactions_block_compaction() {
-    let storage = open(&FaultyDisk::new());
-    let log = storage.open_log(group(1)).unwrap();
+    let (_, _storage, log) = new_log();
     write(&log, &[("a", "1"), ("b", "1")]);
     transaction(&log, 7, "a", "aborted");
     transaction(&log, 8, "b", "committed");
@@ -178,7 +150,7 @@ fn aborted_records_are_removed_and_open_transactions_block_compaction() {
     // producer 9 has just begun.
     assert_eq!(markers(&log), 2);
     // It is the last batch of the log, which stays until another follows.
-    compact_at(&log, 2500, 1 << 20).unwrap();
+    compact_at(&log, 2500);
     assert_eq!(markers(&log), 2);
     write(&log, &[("d", "1")]);
     compact_all(&log, 10_000_000);
@@ -189,8 +161,7 @@ fn aborted_records_are_removed_and_open_transactions_block_compaction() {
 
 #[test]
 fn a_transaction_with_more_keys_than_the_memory_holds_is_compacted() {
-    let storage = open(&FaultyDisk::new());
-    let log = storage.open_log(group(1)).unwrap();
+    let (_, _storage, log) = new_log();
     let write_keys = |value: &str| {
         for key in 0..50 {
             transaction(&log, 7, &format!("key {key:02}"), value);
@@ -203,10 +174,9 @@ fn a_transaction_with_more_keys_than_the_memory_holds_is_compacted() {
     write_keys("aborted");
     log.roll().unwrap();
     end(&log, 7, true);
-    log.roll().unwrap();
-    purge_all(&log).unwrap();
+    roll_and_purge(&log);
     // The smallest map holds 16 keys.
-    assert!(compact_at(&log, 100, 0).unwrap().is_complete);
+    assert!(compact(&log, &request_at(&log, 100, 0)).is_complete);
     let expected: Vec<_> = (0..50)
         .map(|key| format!("{}:key {key:02}=new", 51 + key))
         .collect();
@@ -215,25 +185,17 @@ fn a_transaction_with_more_keys_than_the_memory_holds_is_compacted() {
 
 #[test]
 fn the_last_batch_of_a_producer_stays_without_records() {
-    let storage = open(&FaultyDisk::new());
-    let log = storage.open_log(group(1)).unwrap();
+    let (_, _storage, log) = new_log();
     append_batch(&log, |base| {
         keyed(base, 10, 0, 5, &[pair("a", "1"), pair("b", "1")])
     })
     .unwrap();
     append_batch(&log, |base| keyed(base, 10, 0, 6, &[pair("a", "2")])).unwrap();
     write(&log, &[("a", "3"), ("b", "3")]);
-    log.roll().unwrap();
-    purge_all(&log).unwrap();
-    let mut request = CompactionRequest {
-        settings: SETTINGS,
-        now_ms: 100,
-        limit: Offset(5),
-        active_producers: HashMap::from([(ProducerId(5), Offset(1))]),
-        map_max_bytes: 1 << 20,
-    };
-    let mut pace = |_| ControlFlow::Continue(());
-    log.compact(&request, &mut pace).unwrap();
+    roll_and_purge(&log);
+    let mut request = request_at(&log, 100, MAP_BYTES);
+    request.active_producers.insert(ProducerId(5), Offset(1));
+    compact(&log, &request);
     let read = log.read(Offset(0), Offset(5), usize::MAX).unwrap();
     let header = BatchHeader::parse(&read[0]).unwrap();
     assert_eq!(
@@ -244,24 +206,20 @@ fn the_last_batch_of_a_producer_stays_without_records() {
         (header.base_offset, header.last_offset()),
         (Offset(0), Offset(1))
     );
-    assert_eq!(
-        (read.len(), shown(&log)),
-        (2, vec!["3:a=3".to_owned(), "4:b=3".to_owned()])
-    );
+    assert_eq!(read.len(), 2);
+    assert_eq!(shown(&log), ["3:a=3", "4:b=3"]);
     // When the producer is forgotten, its batch is removed too.
     request.active_producers.clear();
     write(&log, &[("c", "1")]);
-    log.roll().unwrap();
-    purge_all(&log).unwrap();
+    roll_and_purge(&log);
     request.limit = Offset(6);
-    log.compact(&request, &mut pace).unwrap();
+    compact(&log, &request);
     assert_eq!(log.read(Offset(0), Offset(5), usize::MAX).unwrap().len(), 1);
 }
 
 #[test]
 fn little_memory_needs_more_passes_with_the_same_result() {
-    let storage = open(&FaultyDisk::new());
-    let log = storage.open_log(group(1)).unwrap();
+    let (_, _storage, log) = new_log();
     for round in 0..6 {
         for key in 0..20 {
             write(&log, &[(&format!("key {key}"), &format!("{round}"))]);
@@ -270,7 +228,7 @@ fn little_memory_needs_more_passes_with_the_same_result() {
     }
     purge_all(&log).unwrap();
     // The smallest map holds 16 keys.
-    let report = compact_at(&log, 100, 0).unwrap();
+    let report = compact(&log, &request_at(&log, 100, 0));
     assert!(report.is_complete);
     let expected: Vec<_> = (0..20)
         .map(|key| format!("{}:key {key}=5", 100 + key))
@@ -278,40 +236,26 @@ fn little_memory_needs_more_passes_with_the_same_result() {
     assert_eq!(shown(&log), expected);
     // A compaction can be ended at any time.
     write(&log, &[("key 0", "6")]);
-    log.roll().unwrap();
-    purge_all(&log).unwrap();
-    let request = CompactionRequest {
-        settings: SETTINGS,
-        now_ms: 100,
-        limit: log.log_end_offset(),
-        active_producers: HashMap::new(),
-        map_max_bytes: 0,
-    };
+    roll_and_purge(&log);
+    let request = request_at(&log, 100, 0);
     let report = log
         .compact(&request, &mut |_| ControlFlow::Break(()))
         .unwrap();
     assert!(!report.is_complete);
-    assert!(
-        log.compact(&request, &mut |_| ControlFlow::Continue(()))
-            .unwrap()
-            .is_complete
-    );
+    assert!(compact(&log, &request).is_complete);
     assert_eq!(shown(&log)[0], "101:key 1=5");
     assert_eq!(shown(&log)[19], "120:key 0=6");
 }
 
 #[test]
 fn unreadable_batches_are_kept_and_others_are_compacted() {
-    let storage = open(&FaultyDisk::new());
-    let log = storage.open_log(group(1)).unwrap();
+    let (_, _storage, log) = new_log();
     write(&log, &[("a", "1")]);
     let unreadable = data(1, 1, 1, b"no record");
     append(&log, vec![unreadable.clone()]).unwrap();
     log.set_committed(1);
     write(&log, &[("a", "2")]);
-    log.roll().unwrap();
-    purge_all(&log).unwrap();
-    let report = compact_at(&log, 100, 1 << 20).unwrap();
+    let report = compact_all(&log, 100);
     assert_eq!((report.records_removed, report.unreadable_batches), (1, 1));
     assert!(report.is_complete);
     let left = log.read(Offset(0), Offset(3), usize::MAX).unwrap();
@@ -323,11 +267,8 @@ fn unreadable_batches_are_kept_and_others_are_compacted() {
 
 #[test]
 fn a_batch_with_too_many_records_is_kept() {
-    let config = StorageConfig {
-        memory_max_bytes: 64 << 20,
-        ..small_config()
-    };
-    let storage = Storage::open(config, Arc::new(FaultyDisk::new())).unwrap();
+    let disk = FaultyDisk::new();
+    let storage = open_with(&disk, |config| config.memory_max_bytes = 64 << 20);
     let log = storage.open_log(group(1)).unwrap();
     write(&log, &[("a", "1")]);
     let tombstones = vec![(Vec::new(), None); RECORDS_MAX + 1];
@@ -343,12 +284,7 @@ fn a_batch_with_too_many_records_is_kept() {
 #[test]
 fn a_log_can_be_deleted_at_every_step_of_a_compaction() {
     // In a real directory that was deleted, no file can be created.
-    let folder = tempfile::tempdir().unwrap();
-    let config = StorageConfig {
-        dir: folder.path().to_owned(),
-        ..small_config()
-    };
-    let storage = Storage::open(config, Arc::new(RealDisk)).unwrap();
+    let (_folder, storage) = open_on_real_disk();
     let (mut step, mut is_whole) = (0, false);
     while !is_whole {
         let log = storage.open_log(group(1)).unwrap();
@@ -359,13 +295,7 @@ fn a_log_can_be_deleted_at_every_step_of_a_compaction() {
             log.roll().unwrap();
         }
         purge_all(&log).unwrap();
-        let request = CompactionRequest {
-            settings: SETTINGS,
-            now_ms: 0,
-            limit: log.log_end_offset(),
-            active_producers: HashMap::new(),
-            map_max_bytes: 1 << 20,
-        };
+        let request = request_at(&log, 0, MAP_BYTES);
         let mut calls = 0;
         let compacted = log.compact(&request, &mut |_| {
             if calls == step {
@@ -393,28 +323,21 @@ fn a_log_can_be_deleted_at_every_step_of_a_compaction() {
 
 #[test]
 fn a_process_that_ends_during_a_compaction_leaves_no_files() {
-    let config = StorageConfig {
-        memory_max_bytes: 64 << 20,
-        segment_bytes: 64 << 20,
-        ..small_config()
+    let open_large = |disk: &FaultyDisk| {
+        open_with(disk, |config| {
+            config.memory_max_bytes = 64 << 20;
+            config.segment_bytes = 64 << 20;
+        })
     };
-    let open = |disk: &FaultyDisk| Storage::open(config.clone(), Arc::new(disk.clone())).unwrap();
     let disk = FaultyDisk::new();
-    let storage = open(&disk);
+    let storage = open_large(&disk);
     let log = storage.open_log(group(1)).unwrap();
     let value = "x".repeat(1 << 20);
     for key in ["a", "b", "c", "a"] {
         write(&log, &[(key, &value)]);
     }
-    log.roll().unwrap();
-    purge_all(&log).unwrap();
-    let request = CompactionRequest {
-        settings: SETTINGS,
-        now_ms: 100,
-        limit: log.log_end_offset(),
-        active_producers: HashMap::new(),
-        map_max_bytes: 1 << 20,
-    };
+    roll_and_purge(&log);
+    let request = request_at(&log, 100, MAP_BYTES);
     let mut ended = None;
     log.compact(&request, &mut |_| {
         if paths_with(&disk, ".log").len() == 1 {
@@ -427,7 +350,7 @@ fn a_process_that_ends_during_a_compaction_leaves_no_files() {
     .unwrap();
     let ended = ended.unwrap();
     assert_eq!(paths_with(&ended, ".log").len(), 2);
-    let storage = open(&ended);
+    let storage = open_large(&ended);
     assert_eq!(paths_with(&ended, ".log").len(), 1);
     let log = storage.open_log(group(1)).unwrap();
     assert_eq!(records(&log).unwrap().len(), 4);
@@ -435,8 +358,7 @@ fn a_process_that_ends_during_a_compaction_leaves_no_files() {
 
 #[test]
 fn unaffected_batches_are_copied_unchanged() {
-    let storage = open(&FaultyDisk::new());
-    let log = storage.open_log(group(1)).unwrap();
+    let (_, _storage, log) = new_log();
     for key in 0..30 {
         write(&log, &[(&format!("key {key}"), "only")]);
     }
@@ -454,13 +376,7 @@ fn unaffected_batches_are_copied_unchanged() {
 #[test]
 fn truncated_entries_are_no_obstacle_for_a_start_after_a_compaction() {
     let disk = FaultyDisk::new();
-    let config = StorageConfig {
-        // Nothing is recycled.
-        wal_file_size_bytes: 1 << 20,
-        ..small_config()
-    };
-    let open = |disk: &FaultyDisk| Storage::open(config.clone(), Arc::new(disk.clone())).unwrap();
-    let storage = open(&disk);
+    let storage = open_without_recycling(&disk);
     let log = storage.open_log(group(1)).unwrap();
     let old = (0..4).map(|index| data(index, 1, index as i64, b"old"));
     append(&log, old.collect()).unwrap();
@@ -474,7 +390,7 @@ fn truncated_entries_are_no_obstacle_for_a_start_after_a_compaction() {
     write(&other, &[("a", "2")]);
     assert_eq!(compact_all(&other, 100).records_removed, 1);
     append(&log, vec![data(2, 2, 1, b"new")]).unwrap();
-    let again = open(&disk.crash_copy());
+    let again = open_without_recycling(&disk.crash_copy());
     let found = again.open_log(group(1)).unwrap();
     assert_eq!(entries(&found), entries(&log));
     assert_eq!(found.vote(), Some(Bytes::from_static(b"new")));
@@ -483,16 +399,9 @@ fn truncated_entries_are_no_obstacle_for_a_start_after_a_compaction() {
 /// The WAL may still have the end of a compaction when a checkpoint has segments that are less clean.
 #[test]
 fn a_deleted_key_stays_deleted_after_a_rebuild_and_two_crashes() {
-    let peer_storage = open(&FaultyDisk::new());
-    let peer = peer_storage.open_log(group(1)).unwrap();
-    let config = StorageConfig {
-        // Nothing is recycled.
-        wal_file_size_bytes: 1 << 20,
-        ..small_config()
-    };
-    let open = |disk: &FaultyDisk| Storage::open(config.clone(), Arc::new(disk.clone())).unwrap();
+    let (_, _peer_storage, peer) = new_log();
     let disk = FaultyDisk::new();
-    let storage = open(&disk);
+    let storage = open_without_recycling(&disk);
     let log = storage.open_log(group(1)).unwrap();
     for log in [&peer, &log] {
         write(log, &[("a", "1")]);
@@ -503,10 +412,10 @@ fn a_deleted_key_stays_deleted_after_a_rebuild_and_two_crashes() {
     assert_eq!(shown(&log), ["1:a=-", "2:b=1"]);
 
     let disk = disk.crash_copy();
-    let file = paths_with(&disk, "/1/").into_iter();
-    let file = file.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
-    file.for_each(|path| Disk::remove_file(&disk, &path).unwrap());
-    let storage = open(&disk);
+    for path in log_files(&disk, 1) {
+        Disk::remove_file(&disk, &path).unwrap();
+    }
+    let storage = open_without_recycling(&disk);
     let log = storage.open_log(group(1)).unwrap();
     assert!(rebuild(&log, &peer, false).unwrap());
     assert_eq!(shown(&log), ["0:a=1", "1:a=-", "2:b=1"]);
@@ -516,7 +425,7 @@ fn a_deleted_key_stays_deleted_after_a_rebuild_and_two_crashes() {
     write(&other, &[("a", "2")]);
     assert_eq!(compact_all(&other, 5000).records_removed, 1);
 
-    let storage = open(&disk.crash_copy());
+    let storage = open_without_recycling(&disk.crash_copy());
     let log = storage.open_log(group(1)).unwrap();
     write(&log, &[("c", "1")]);
     compact_all(&log, 5000);
@@ -524,46 +433,22 @@ fn a_deleted_key_stays_deleted_after_a_rebuild_and_two_crashes() {
     assert_eq!(shown(&log), ["2:b=1", "3:c=1"]);
 }
 
-/// An installer with everything that the export has.
-fn received(storage: &Storage, export: &Export) -> Installer {
-    let manifest = export.manifest().clone();
-    let segments = manifest.segments.clone();
-    let installer = storage.install(group(1), manifest).unwrap();
-    for (number, segment) in segments.iter().enumerate() {
-        for file in [SegmentFile::Log, SegmentFile::Sidecar] {
-            let size = segment.file_bytes(file) as usize;
-            let bytes = export.read_chunk(number, file, 0, size).unwrap();
-            installer.write(number, file, 0, &bytes).unwrap();
-        }
-    }
-    installer
-}
-
 /// What a compaction has learned is wrong for the segments of another replica, which may have compacted less. If the
 /// log counted as clean, a tombstone could go before the older value that it hides.
 #[test]
 fn a_deleted_key_stays_deleted_if_a_copy_comes_during_a_compaction() {
-    let source = open(&FaultyDisk::new());
-    let from = source.open_log(group(1)).unwrap();
+    let (_, _source, from) = new_log();
     write(&from, &[("a", "1")]);
     write(&from, &[("a", "")]);
     write(&from, &[("b", "1")]);
     let export = from.export(2).unwrap();
     let (mut step, mut is_whole) = (0, false);
     while !is_whole {
-        let storage = open(&FaultyDisk::new());
-        let log = storage.open_log(group(1)).unwrap();
+        let (_, storage, log) = new_log();
         write(&log, &[("b", "1"), ("c", "1"), ("d", "1")]);
-        log.roll().unwrap();
-        purge_all(&log).unwrap();
-        let request = CompactionRequest {
-            settings: SETTINGS,
-            now_ms: 100,
-            limit: log.log_end_offset(),
-            active_producers: HashMap::new(),
-            map_max_bytes: 1 << 20,
-        };
-        let mut copy = Some(received(&storage, &export));
+        roll_and_purge(&log);
+        let request = request_at(&log, 100, MAP_BYTES);
+        let mut copy = Some(receive_all(&storage, group(1), &export));
         let mut calls = 0;
         log.compact(&request, &mut |_| {
             if calls == step {

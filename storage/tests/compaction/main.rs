@@ -16,18 +16,15 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_storage::disk::{FaultyDisk, RealDisk};
+use chronik_storage::disk::FaultyDisk;
 use chronik_storage::records::edit::{RECORDS_MAX, body_of, put_varint, records_of};
 use chronik_storage::{
     CompactionReason, CompactionReport, CompactionRequest, CompactionSettings, Disk, LogEntry,
-    PartitionLog, Payload, SegmentFile, SegmentState, Storage, StorageConfig, StorageError,
+    PartitionLog, Payload, SegmentState, Storage, StorageConfig, StorageError,
 };
-use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
-use chronik_types::record_batch::{
-    BatchHeader, HEADER_SIZE, LENGTH_PREFIX_SIZE, batches as batches_in, crc32c, stamp,
-};
+use chronik_types::record_batch::{BatchHeader, batches as batches_in, crc32c};
 use common::*;
 use proptest::prelude::*;
 
@@ -37,6 +34,8 @@ const SETTINGS: CompactionSettings = CompactionSettings {
     max_compaction_lag_ms: i64::MAX,
     min_cleanable_dirty_ratio: 0.0,
 };
+/// Enough for all keys of any test.
+const MAP_BYTES: usize = 1 << 20;
 const TRANSACTIONAL: i16 = 0x10;
 const CONTROL: i16 = 0x20;
 
@@ -66,20 +65,11 @@ fn keyed(base: i64, time: i64, attributes: i16, producer: i64, pairs: &[Pair]) -
         encoder.write_all(&body).unwrap();
         body = encoder.finish().unwrap();
     }
-    let mut out = vec![0; HEADER_SIZE];
-    out.extend(body);
-    let length = (out.len() - LENGTH_PREFIX_SIZE) as i32;
-    out[8..12].copy_from_slice(&length.to_be_bytes());
-    out[16] = 2;
+    let mut out = batch(base, pairs.len() as i32, time, 1, &body).to_vec();
     out[21..23].copy_from_slice(&attributes.to_be_bytes());
-    out[23..27].copy_from_slice(&(pairs.len() as i32 - 1).to_be_bytes());
-    out[27..35].copy_from_slice(&time.to_be_bytes());
-    out[35..43].copy_from_slice(&time.to_be_bytes());
     out[43..51].copy_from_slice(&producer.to_be_bytes());
-    out[57..61].copy_from_slice(&(pairs.len() as i32).to_be_bytes());
     let crc = crc32c(&out[21..]);
     out[17..21].copy_from_slice(&crc.to_be_bytes());
-    stamp(&mut out, Offset(base), LeaderEpoch(1));
     Bytes::from(out)
 }
 
@@ -88,7 +78,7 @@ fn marker_pair(is_abort: bool) -> Vec<Pair> {
 }
 
 fn append_batch(log: &PartitionLog, make: impl Fn(i64) -> Bytes) -> Result<LogEntry, StorageError> {
-    let index = log.last_entry_id().map_or(0, |(index, _)| index + 1);
+    let index = next_index(log);
     let base_offset = log.log_end_offset();
     let bytes = make(base_offset.0);
     let next_offset = BatchHeader::parse(&bytes).unwrap().next_offset();
@@ -112,37 +102,44 @@ fn purge_all(log: &PartitionLog) -> Result<(), StorageError> {
         return Ok(());
     };
     log.save_replica_state(last, Bytes::new());
-    let (done, receiver) = callback();
-    log.purge(last, done)?;
-    answer(&receiver)
+    purge(log, last)
 }
 
-fn compact_at(
-    log: &PartitionLog,
-    now_ms: i64,
-    map_max_bytes: usize,
-) -> Result<CompactionReport, StorageError> {
-    let request = CompactionRequest {
+/// A request for the whole log, without active producers.
+fn request_at(log: &PartitionLog, now_ms: i64, map_max_bytes: usize) -> CompactionRequest {
+    CompactionRequest {
         settings: SETTINGS,
         now_ms,
         limit: log.log_end_offset(),
         active_producers: HashMap::new(),
         map_max_bytes,
-    };
-    log.compact(&request, &mut |_| ControlFlow::Continue(()))
+    }
 }
 
-/// Rolls, purges and compacts the whole log.
-fn compact_all(log: &PartitionLog, now_ms: i64) -> CompactionReport {
+fn compact(log: &PartitionLog, request: &CompactionRequest) -> CompactionReport {
+    log.compact(request, &mut |_| ControlFlow::Continue(()))
+        .unwrap()
+}
+
+fn compact_at(log: &PartitionLog, now_ms: i64) -> CompactionReport {
+    compact(log, &request_at(log, now_ms, MAP_BYTES))
+}
+
+/// Makes the whole log cleanable.
+fn roll_and_purge(log: &PartitionLog) {
     log.roll().unwrap();
     purge_all(log).unwrap();
-    compact_at(log, now_ms, 1 << 20).unwrap()
+}
+
+fn compact_all(log: &PartitionLog, now_ms: i64) -> CompactionReport {
+    roll_and_purge(log);
+    compact_at(log, now_ms)
 }
 
 /// Offset, key and value of every data record that can be read, in order, including aborted ones.
 fn records(log: &PartitionLog) -> Result<Vec<(i64, Pair)>, StorageError> {
     let mut out = Vec::new();
-    for batch in log.read(log.log_start_offset(), log.log_end_offset(), usize::MAX)? {
+    for batch in try_read_all(log)? {
         let header = BatchHeader::parse(&batch).unwrap();
         if header.is_control() {
             continue;
@@ -186,9 +183,7 @@ fn shown(log: &PartitionLog) -> Vec<String> {
 }
 
 fn markers(log: &PartitionLog) -> usize {
-    let read = log
-        .read(log.log_start_offset(), log.log_end_offset(), usize::MAX)
-        .unwrap();
+    let read = read_all(log);
     let headers = read.iter().map(|batch| BatchHeader::parse(batch).unwrap());
     headers.filter(BatchHeader::is_control).count()
 }

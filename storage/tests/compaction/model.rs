@@ -102,7 +102,7 @@ fn open_log(disk: &FaultyDisk) -> Option<Storage> {
         segment_bytes: 1500,
         ..small_config()
     };
-    Storage::open(config, Arc::new(disk.clone()) as Arc<dyn Disk>).ok()
+    Storage::open(config, Arc::new(disk.clone())).ok()
 }
 
 impl World {
@@ -124,18 +124,16 @@ impl World {
         let (time, id) = (self.model.now_ms, producer.map_or(-1, i64::from));
         let base = log.log_end_offset().0;
         let appended = append_batch(&log, |base| keyed(base, time, attributes, id, pairs));
-        if attributes & CONTROL == 0 {
+        if attributes & CONTROL == 0 && appended.is_ok() {
             let fate = if producer.is_some() {
                 Fate::Open
             } else {
                 Fate::Committed
             };
             for (offset, pair) in (base..).zip(pairs) {
-                if appended.is_ok() {
-                    self.model.records.insert(offset, (pair.clone(), fate));
-                    let open = self.model.open.entry(producer.unwrap_or(0)).or_default();
-                    open.extend(producer.map(|_| offset));
-                }
+                self.model.records.insert(offset, (pair.clone(), fate));
+                let open = self.model.open.entry(producer.unwrap_or(0)).or_default();
+                open.extend(producer.map(|_| offset));
             }
         }
         appended.is_ok()
@@ -195,13 +193,7 @@ impl World {
             }
             Op::Compact(memory, is_cancelled) => {
                 let mut left = if *is_cancelled { 2 } else { usize::MAX };
-                let request = CompactionRequest {
-                    settings: SETTINGS,
-                    now_ms: self.model.now_ms,
-                    limit: log.log_end_offset(),
-                    active_producers: HashMap::new(),
-                    map_max_bytes: usize::from(*memory) * 10,
-                };
+                let request = request_at(&log, self.model.now_ms, usize::from(*memory) * 10);
                 let result = log.compact(&request, &mut |_| {
                     left = left.saturating_sub(1);
                     if left == 0 {
@@ -248,7 +240,7 @@ impl World {
         let export = log.export(last)?;
         let installer = storage.install(group(to), export.manifest().clone())?;
         for (number, segment) in export.manifest().segments.iter().enumerate() {
-            for file in [SegmentFile::Log, SegmentFile::Sidecar] {
+            for file in FILES {
                 let size = segment.file_bytes(file) as usize;
                 installer.write(number, file, 0, &export.read_chunk(number, file, 0, size)?)?;
             }
@@ -261,18 +253,7 @@ impl World {
     }
 
     fn crash(&mut self, seed: u64) {
-        let mut state = seed | 1;
-        let mut keep = || {
-            state ^= state << 13;
-            state ^= state >> 7;
-            state ^= state << 17;
-            match seed % 4 {
-                0 => false,
-                1 => true,
-                _ => !state.is_multiple_of(3),
-            }
-        };
-        let disk = self.disk.crash(&mut keep);
+        let disk = lose_power(&self.disk, seed);
         self.storage = None;
         self.disk = disk;
         let storage = open_log(&self.disk).unwrap();
@@ -297,10 +278,7 @@ impl World {
             storage.close().unwrap();
             self.storage = open_log(&self.disk);
             self.model.check(&self.log().unwrap());
-            let names = paths_with(&self.disk, "partitions/1/").into_iter();
-            let logs = names
-                .filter(|name| name.extension().unwrap() == "log")
-                .count();
+            let logs = log_files(&self.disk, 1).len();
             let parts = self.log().unwrap().segments().into_iter();
             let in_files = parts.filter(|part| part.state != SegmentState::Unflushed);
             assert_eq!(logs, in_files.filter(|part| part.size_bytes > 0).count());
@@ -345,19 +323,13 @@ proptest! {
 
 /// A fixed sequence with every operation.
 fn script(seed: u64) -> Vec<Op> {
-    let mut state = seed * 77 + 13;
-    let mut next = move || {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state
-    };
+    let mut random = Random(seed * 77 + 13);
     let mut ops = Vec::new();
     for step in 0..45u64 {
-        let number = next();
+        let number = random.next();
         let keys = (0..1 + number % 4).map(|i| ((number >> (8 * i)) as u8, (number >> i) & 7 == 0));
         ops.push(Op::Write(keys.collect(), number & 1 == 0));
-        match next() % 7 {
+        match random.next() % 7 {
             0 => ops.push(Op::Transaction(step as u8, number as u8)),
             1 => ops.push(Op::End(step as u8, number & 2 == 0)),
             2 => ops.extend([Op::Roll, Op::Purge]),

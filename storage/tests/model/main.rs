@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use chronik_storage::disk::FaultyDisk;
 use chronik_storage::{
-    Export, Installer, LogEntry, LogManifest, OpenError, PartitionLog, Payload, SegmentFile,
-    SegmentState, Storage, StorageError,
+    Export, Installer, LogEntry, LogManifest, OpenError, PartitionLog, Payload, SegmentState,
+    Storage, StorageError,
 };
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::batches as batches_in;
@@ -124,17 +124,6 @@ struct World {
     models: BTreeMap<u64, Model>,
     pending: Vec<(u64, usize, Answer)>,
     next_vote: u64,
-}
-
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0
-    }
 }
 
 fn op() -> impl Strategy<Value = Op> {

@@ -284,7 +284,7 @@ impl World {
         storage.forget_unfinished_copy(group(to));
         let installer = storage.install(group(to), manifest).ok()?;
         for segment in 0..installer.manifest().segments.len() {
-            for file in [SegmentFile::Log, SegmentFile::Sidecar] {
+            for file in FILES {
                 loop {
                     let position = installer.received(segment, file);
                     let bytes = export.read_chunk(segment, file, position, 700).ok()?;
@@ -317,9 +317,7 @@ impl World {
             in_files.map(|part| part.base_offset.0).collect::<Vec<_>>()
         };
         for log in logs {
-            let part = format!("partitions/{}/", log.group_id().0);
-            let paths = paths_with(&self.disk, &part).into_iter();
-            let found = paths.filter(|path| path.extension().unwrap() == "log");
+            let found = log_files(&self.disk, log.group_id().0).into_iter();
             let name = |path: std::path::PathBuf| path.file_name().unwrap().to_owned();
             let base = |name: std::ffi::OsString| name.to_str().unwrap()[..20].parse().unwrap();
             let found: Vec<i64> = found.map(name).map(base).collect();
@@ -329,13 +327,7 @@ impl World {
 
     /// Loses power and starts again. Anything that was confirmed before the failure must survive.
     pub(super) fn crash(&mut self, seed: u64) {
-        let mut random = Random(seed | 1);
-        let mut keep = || match seed % 4 {
-            0 => false,
-            1 => true,
-            _ => !random.next().is_multiple_of(3),
-        };
-        let disk = self.disk.crash(&mut keep);
+        let disk = lose_power(&self.disk, seed);
         // All callbacks run; those whose data did not reach the disk get an error.
         self.wait();
         self.storage = None;

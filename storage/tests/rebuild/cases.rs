@@ -13,37 +13,34 @@ fn any_damaged_file_is_rebuilt_from_a_replica_with_other_segments() {
             for how in [Damage::Flip(77), Damage::Short, Damage::Gone] {
                 let disk = disk.copy();
                 let before = {
-                    let storage = open(&disk.copy());
-                    let log = storage.open_log(group(1)).unwrap();
-                    (facts(&log), read_all(&log).unwrap(), entries(&log))
+                    let (_storage, log) = open_with_log(&disk.copy());
+                    (facts(&log), read_all(&log), entries(&log))
                 };
                 assert!(damage(&disk, &path, how));
-                let storage = open(&disk);
-                let log = storage.open_log(group(1)).unwrap();
+                let (storage, log) = open_with_log(&disk);
                 notice(&log);
                 assert_eq!(log.damage().unwrap().file, path, "{how:?}");
-                assert!(read_all(&log).is_err() || read_entries(&log).is_err());
+                assert!(try_read_all(&log).is_err() || read_entries(&log).is_err());
                 assert!(rebuild(&log, &peer, false).unwrap());
                 let check = |log: &PartitionLog| {
                     assert_eq!(log.damage(), None);
                     assert_eq!(facts(log), before.0, "{how:?} {}", path.display());
-                    assert_eq!(read_all(log).unwrap(), before.1);
+                    assert_eq!(read_all(log), before.1);
                     assert_eq!(entries(log), before.2);
                 };
                 check(&log);
                 assert!(storage.damaged().is_empty());
                 assert!(!rebuild(&log, &peer, false).unwrap());
                 // After a power failure, and with later entries.
-                let crashed = open(&disk.crash_copy());
-                let log = crashed.open_log(group(1)).unwrap();
+                let (crashed, log) = open_with_log(&disk.crash_copy());
                 notice(&log);
                 check(&log);
                 fill_mixed(&log, 60..70);
                 log.roll().unwrap();
                 crashed.close().unwrap();
                 assert_eq!(entries(&log).len(), 70);
-                let peers = read_all(&peer).unwrap();
-                assert_eq!(read_all(&log).unwrap()[..peers.len()], peers);
+                let peers = read_all(&peer);
+                assert_eq!(read_all(&log)[..peers.len()], peers);
             }
         }
     }
@@ -59,8 +56,7 @@ fn only_damaged_segments_are_copied_if_both_replicas_have_the_same_ones() {
         .filter(|path| path.file_stem() != third.file_stem())
         .collect();
     assert!(damage(&disk, &third, Damage::Flip(5)));
-    let storage = open(&disk);
-    let log = storage.open_log(group(1)).unwrap();
+    let (_storage, log) = open_with_log(&disk);
     notice(&log);
     assert!(rebuild(&log, &peer, false).unwrap());
     let now = files(&disk);
@@ -77,8 +73,7 @@ fn damaged_segments_and_those_of_another_log_are_rejected() {
     storage_of_peer.close().unwrap();
     let path = files(&disk)[4].clone();
     assert!(damage(&disk, &path, Damage::Flip(50)));
-    let storage = open(&disk);
-    let log = storage.open_log(group(1)).unwrap();
+    let (_storage, log) = open_with_log(&disk);
     notice(&log);
     let before = (facts(&log), files(&disk));
     // The peer has the same damage.
@@ -89,9 +84,7 @@ fn damaged_segments_and_those_of_another_log_are_rejected() {
     let (_, _short, short) = replica(20, 3000);
     let behind = rebuild(&log, &short, false).unwrap_err();
     assert!(matches!(behind, StorageError::IndexOutOfRange { .. }));
-    let other_disk = FaultyDisk::new();
-    let other_storage = open(&other_disk);
-    let other = other_storage.open_log(group(1)).unwrap();
+    let (_, _other_storage, other) = new_log();
     for index in 0..64 {
         append(&other, vec![data(index, 1, index as i64, &[1; 200])]).unwrap();
         other.set_committed(index);
@@ -110,15 +103,13 @@ fn power_can_fail_at_any_step_of_a_rebuild() {
     let disk = closed(40, 3000);
     let (_, _peer, peer) = replica(50, 1700);
     let whole = {
-        let storage = open(&disk.copy());
-        let log = storage.open_log(group(1)).unwrap();
-        (read_all(&log).unwrap(), entries(&log))
+        let (_storage, log) = open_with_log(&disk.copy());
+        (read_all(&log), entries(&log))
     };
     let path = files(&disk)[2].clone();
     assert!(damage(&disk, &path, Damage::Flip(9)));
     let run = |disk: &FaultyDisk, moment: Option<usize>| {
-        let storage = open(disk);
-        let log = storage.open_log(group(1)).unwrap();
+        let (_storage, log) = open_with_log(disk);
         notice(&log);
         // These entries are confirmed, and only in the WAL: changes to segments must not lose them.
         fill_mixed(&log, 40..43);
@@ -138,8 +129,7 @@ fn power_can_fail_at_any_step_of_a_rebuild() {
             let disk = disk.copy();
             let (rebuilt, _) = run(&disk, Some(moment));
             let disk = disk.crash(&mut || keeps);
-            let storage = open(&disk);
-            let log = storage.open_log(group(1)).unwrap();
+            let (_storage, log) = open_with_log(&disk);
             notice(&log);
             assert_eq!(log.last_entry_id(), Some((42, 7)), "{moment}");
             assert_eq!(log.vote(), Some(Bytes::from_static(b"mine")));
@@ -148,7 +138,7 @@ fn power_can_fail_at_any_step_of_a_rebuild() {
             let was_damaged = log.is_damaged();
             assert_eq!(rebuild(&log, &peer, false).unwrap(), was_damaged);
             assert!(!log.is_damaged());
-            assert_eq!(read_all(&log).unwrap()[..whole.0.len()], whole.0);
+            assert_eq!(read_all(&log)[..whole.0.len()], whole.0);
             assert_eq!(entries(&log)[..40], whole.1);
             assert_eq!(entries(&log).len(), 43);
         }
@@ -159,11 +149,7 @@ fn power_can_fail_at_any_step_of_a_rebuild() {
 #[test]
 fn a_deleted_file_damages_only_its_own_log() {
     let disk = FaultyDisk::new();
-    let config = StorageConfig {
-        wal_file_size_bytes: 1 << 20,
-        ..small_config()
-    };
-    let storage = Storage::open(config, Arc::new(disk.clone()) as Arc<dyn Disk>).unwrap();
+    let storage = open_without_recycling(&disk);
     let mut changes = storage.damage_changes();
     assert!(!has_changed(&mut changes));
     let log = storage.open_log(group(1)).unwrap();
@@ -182,7 +168,7 @@ fn a_deleted_file_damages_only_its_own_log() {
     }
     let body = vec![1; 20_000];
     eventually("the missing files are found", || {
-        let index = other.last_entry_id().map_or(0, |(index, _)| index + 1);
+        let index = next_index(&other);
         // Refused while memory is full.
         if append(&other, vec![data(index, 1, index as i64, &body)]).is_ok() {
             other.set_committed(index);
@@ -210,8 +196,7 @@ fn a_deleted_file_damages_only_its_own_log() {
     assert!(rebuild(&log, &peer, false).unwrap());
     storage.close().unwrap();
     drop((storage, log, other));
-    let storage = open(&disk.crash(&mut || false));
-    let log = storage.open_log(group(1)).unwrap();
+    let (storage, log) = open_with_log(&disk.crash(&mut || false));
     notice(&log);
     assert!(storage.damaged().is_empty());
     assert_eq!(entries(&log), entries(&peer));
@@ -228,12 +213,8 @@ fn damage_is_forgotten_with_deleted_segments() {
     assert!(log.is_damaged());
     let second = log.segments()[1];
     log.save_replica_state(59, Bytes::new());
-    let (done, receiver) = callback();
-    log.set_log_start(second.base_offset, done).unwrap();
-    answer(&receiver).unwrap();
-    let (done, receiver) = callback();
-    log.purge(second.first_index, done).unwrap();
-    answer(&receiver).unwrap();
+    set_log_start(&log, second.base_offset).unwrap();
+    purge(&log, second.first_index).unwrap();
     eventually("the damage is gone", || !log.is_damaged());
     assert!(has_changed(&mut changes));
     assert_eq!(log.rebuild_end(false).unwrap(), None);

@@ -11,14 +11,12 @@ mod model;
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::sync::Arc;
 use std::task::{Context, Waker};
 
 use bytes::Bytes;
 use chronik_storage::disk::FaultyDisk;
 use chronik_storage::{
-    DamageChanges, Disk, LogEntry, PartitionLog, Purged, SegmentFile, Storage, StorageConfig,
-    StorageError, TermStart,
+    DamageChanges, Disk, LogEntry, PartitionLog, Purged, Storage, StorageError, TermStart,
 };
 use chronik_types::offset::Offset;
 use common::*;
@@ -34,13 +32,8 @@ fn closed(count: u64, segment_bytes: u64) -> FaultyDisk {
     disk.crash(&mut || false)
 }
 
-fn read_all(log: &PartitionLog) -> Result<Vec<Bytes>, StorageError> {
-    log.read(log.log_start_offset(), log.log_end_offset(), usize::MAX)
-}
-
 fn read_entries(log: &PartitionLog) -> Result<Vec<LogEntry>, StorageError> {
-    let end = log.last_entry_id().map_or(0, |(index, _)| index + 1);
-    log.read_entries(log.first_index()..end, usize::MAX)
+    log.read_entries(log.first_index()..next_index(log), usize::MAX)
 }
 
 /// Reads each segment by itself, so that all damage is found.
@@ -140,7 +133,7 @@ fn use_other_files(storage: &Storage) {
         let log = storage.open_log(group(id)).unwrap();
         let export = log.export_files(9).unwrap();
         for segment in 0..export.manifest().segments.len() {
-            for file in [SegmentFile::Log, SegmentFile::Sidecar] {
+            for file in FILES {
                 export.read_chunk(segment, file, 0, 1).unwrap();
             }
         }

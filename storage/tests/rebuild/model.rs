@@ -70,19 +70,13 @@ impl Checked {
         }
     }
 
-    fn set_log_start(&self, offset: Offset) {
-        let (done, receiver) = callback();
-        self.log.set_log_start(offset, done).unwrap();
-        answer(&receiver).unwrap();
-    }
-
     /// Reads must return what was written, or an error that reports damage.
     fn check(&self, model: &PartitionLog) -> bool {
         let log = &self.log;
         assert_eq!(log.last_entry_id(), model.last_entry_id());
         assert_eq!(log.log_end_offset(), model.log_end_offset());
-        let records = read_all(log);
-        let end = log.last_entry_id().map_or(0, |(index, _)| index + 1);
+        let records = try_read_all(log);
+        let end = next_index(log);
         let entries = log.read_entries(log.first_index()..end, usize::MAX);
         match &records {
             Ok(records) => {
@@ -135,9 +129,9 @@ proptest! {
                 // Replicas agree on a log start, but apply it at different times.
                 Step::LogStart(at) => {
                     let offset = Offset(at as i64 % (model.log_end_offset().0 + 1));
-                    own.set_log_start(offset);
+                    set_log_start(&own.log, offset).unwrap();
                     if at % 3 > 0 {
-                        peer.set_log_start(offset);
+                        set_log_start(&peer.log, offset).unwrap();
                     }
                 }
                 Step::Restart(in_order) => own.restart(in_order),
@@ -187,7 +181,8 @@ proptest! {
             }
             next += 3;
             for replica in [&own, &peer] {
-                replica.set_log_start(own.log.log_start_offset().max(peer.log.log_start_offset()));
+                let later = own.log.log_start_offset().max(peer.log.log_start_offset());
+                set_log_start(&replica.log, later).unwrap();
                 replica.purge(next - 1);
                 eventually("segments below the log start are deleted", || {
                     let segments = replica.log.segments();

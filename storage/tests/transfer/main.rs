@@ -7,17 +7,19 @@
 mod common;
 mod restart;
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use chronik_storage::disk::{FaultyDisk, RealDisk};
+use chronik_storage::disk::FaultyDisk;
 use chronik_storage::{
-    Disk, Export, Installer, LogManifest, PartitionLog, Purged, SegmentFile, Storage,
-    StorageConfig, StorageError,
+    Disk, Export, Installer, LogManifest, PartitionLog, Purged, SegmentFile, Storage, StorageError,
 };
 use common::*;
 
-const FILES: [SegmentFile; 2] = [SegmentFile::Log, SegmentFile::Sidecar];
+/// A replica with 60 entries in several segments, and an export of all of them.
+fn exported() -> (Storage, PartitionLog, Export) {
+    let (_, storage, log) = replica(60, 3000);
+    let export = log.export(59).unwrap();
+    (storage, log, export)
+}
 
 fn pieces(export: &Export, segment: usize, file: SegmentFile) -> Vec<Bytes> {
     let mut out: Vec<Bytes> = Vec::new();
@@ -46,17 +48,28 @@ fn send_segment(export: &Export, installer: &Installer, segment: usize) {
     }
 }
 
+/// Sends the missing part of a segment. Returns the bytes that were sent.
+fn send_rest(export: &Export, installer: &Installer, segment: usize) -> u64 {
+    let mut sent = 0;
+    for file in FILES {
+        let mut position = installer.received(segment, file);
+        while let piece = export.read_chunk(segment, file, position, 333).unwrap()
+            && !piece.is_empty()
+        {
+            installer.write(segment, file, position, &piece).unwrap();
+            position += piece.len() as u64;
+            sent += piece.len() as u64;
+        }
+    }
+    sent
+}
+
 fn send(export: &Export, storage: &Storage, group_id: u64) -> Installer {
     let manifest = LogManifest::decode(&export.manifest().encode()).unwrap();
     let installer = storage.install(group(group_id), manifest).unwrap();
     (0..export.manifest().segments.len())
         .for_each(|segment| send_segment(export, &installer, segment));
     installer
-}
-
-fn read_all(log: &PartitionLog) -> Vec<Bytes> {
-    log.read(log.log_start_offset(), log.log_end_offset(), usize::MAX)
-        .unwrap()
 }
 
 #[test]
@@ -98,10 +111,9 @@ fn a_copied_log_is_identical_up_to_any_entry() {
             assert_eq!(read_all(log)[..], all[..read_all(log).len()]);
             let time = 9 + end.0 / 2;
             let found = log.batch_for_timestamp(time, end).unwrap();
-            let time_of = |b: &Bytes| i64::from_be_bytes(b[35..43].try_into().unwrap());
             let expected = read_all(log)
                 .into_iter()
-                .find(|batch| time_of(batch) >= time);
+                .find(|batch| max_timestamp_of(batch) >= time);
             assert_eq!(found, expected);
         };
         check(&installed);
@@ -163,9 +175,7 @@ fn a_bit_flipped_in_transit_is_detected_and_the_segment_can_be_resent() {
 fn an_install_replaces_a_log_that_is_in_use_and_an_incomplete_one_changes_nothing() {
     let (_, _from, log) = replica(40, 3000);
     let export = log.export(39).unwrap();
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let old = storage.open_log(group(1)).unwrap();
+    let (disk, storage, old) = new_log();
     fill_mixed(&old, 0..12);
     old.roll().unwrap();
     // Uncommitted entries of an old leader.
@@ -203,8 +213,7 @@ fn an_install_replaces_a_log_that_is_in_use_and_an_incomplete_one_changes_nothin
     assert!(disk.content(first).is_none());
     fill_mixed(&old, 40..45);
     storage.close().unwrap();
-    let again = open(&disk.crash(&mut || false));
-    let log = again.open_log(group(1)).unwrap();
+    let (_again, log) = open_with_log(&disk.crash(&mut || false));
     assert_eq!((log.first_index(), entries(&log).len()), (40, 5));
 }
 
@@ -217,12 +226,8 @@ fn exported_segments_stay_readable_after_their_deletion() {
     let expected = read_all(&log);
     let first = paths_with(&disk, "/1/")[0].clone();
     log.save_replica_state(59, Bytes::new());
-    let (done, receiver) = callback();
-    log.set_log_start(log.log_end_offset(), done).unwrap();
-    answer(&receiver).unwrap();
-    let (done, receiver) = callback();
-    log.purge(59, done).unwrap();
-    answer(&receiver).unwrap();
+    set_log_start(&log, log.log_end_offset()).unwrap();
+    purge(&log, 59).unwrap();
     eventually("the segments leave the log", || log.segments().is_empty());
     let sent: Vec<Bytes> = (0..count)
         .map(|segment| pieces(&export, segment, SegmentFile::Log).concat().into())
@@ -259,12 +264,8 @@ fn the_end_of_an_export_removes_no_files_that_came_later() {
     let end = log.log_end_offset();
     assert_eq!(export.manifest().segments.last().unwrap().base_offset, end);
     log.save_replica_state(5, Bytes::new());
-    let (done, receiver) = callback();
-    log.set_log_start(end, done).unwrap();
-    answer(&receiver).unwrap();
-    let (done, receiver) = callback();
-    log.purge(5, done).unwrap();
-    answer(&receiver).unwrap();
+    set_log_start(&log, end).unwrap();
+    purge(&log, 5).unwrap();
     eventually("the segments leave the log", || log.segments().is_empty());
     fill_mixed(&log, 6..10);
     log.roll().unwrap();
@@ -317,15 +318,7 @@ fn an_interrupted_copy_continues_with_the_received_data() {
     assert_eq!(sizes(&installer)[last], [0, 0]);
     let installer = installer.go_on(second.manifest().clone()).unwrap();
     for segment in 0..second.manifest().segments.len() {
-        for file in FILES {
-            let mut position = installer.received(segment, file);
-            while let piece = second.read_chunk(segment, file, position, 333).unwrap()
-                && !piece.is_empty()
-            {
-                installer.write(segment, file, position, &piece).unwrap();
-                position += piece.len() as u64;
-            }
-        }
+        send_rest(&second, &installer, segment);
     }
     installer.commit(Bytes::new()).unwrap();
     let copy = storage.open_log(group(5)).unwrap();
@@ -340,8 +333,7 @@ fn an_interrupted_copy_continues_with_the_received_data() {
 
 #[test]
 fn leftovers_of_a_deleted_log_do_not_affect_later_ones() {
-    let (_, _from, log) = replica(60, 3000);
-    let export = log.export(59).unwrap();
+    let (_from, log, export) = exported();
     let disk = FaultyDisk::new();
     let storage = open(&disk);
     let left = send(&export, &storage, 5);
@@ -384,12 +376,7 @@ fn a_log_is_deleted_while_other_files_come_and_go() {
     let (_, _from, log) = replica(60, 1000);
     let export = log.export(59).unwrap();
     // In a real directory that was deleted, no file can be created.
-    let folder = tempfile::tempdir().unwrap();
-    let config = StorageConfig {
-        dir: folder.path().to_owned(),
-        ..small_config()
-    };
-    let storage = Storage::open(config, Arc::new(RealDisk)).unwrap();
+    let (folder, storage) = open_on_real_disk();
     for _ in 0..50 {
         let begun = std::sync::Barrier::new(2);
         std::thread::scope(|scope| {

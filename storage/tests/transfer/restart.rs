@@ -1,9 +1,10 @@
 //! A copy that was in progress at shutdown or crash resumes after the restart. Received data is not rewritten, and
 //! whatever is on the disk, a log gets the right bytes or none.
 
+use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use chronik_storage::disk::faulty::{Fault, Operation};
+use chronik_storage::disk::faulty::Operation;
 
 use super::*;
 
@@ -49,22 +50,6 @@ fn half(storage: &Storage, export: &Export) -> Installer {
     installer
 }
 
-/// Sends the missing part of a segment. Returns the bytes that were sent.
-fn send_rest(export: &Export, installer: &Installer, segment: usize) -> u64 {
-    let mut sent = 0;
-    for file in FILES {
-        let mut position = installer.received(segment, file);
-        while let piece = export.read_chunk(segment, file, position, 333).unwrap()
-            && !piece.is_empty()
-        {
-            installer.write(segment, file, position, &piece).unwrap();
-            position += piece.len() as u64;
-            sent += piece.len() as u64;
-        }
-    }
-    sent
-}
-
 /// Sends what is missing, and a damaged segment once more. Returns the bytes that were sent.
 fn complete(export: &Export, installer: &Installer) -> u64 {
     let mut sent = 0;
@@ -77,6 +62,18 @@ fn complete(export: &Export, installer: &Installer) -> u64 {
         }
     }
     sent
+}
+
+/// A new storage, in which the Raft group has an older log or none.
+fn receiver(has_log: bool) -> (FaultyDisk, Storage) {
+    let disk = FaultyDisk::new();
+    let storage = open(&disk);
+    if has_log {
+        let old = storage.open_log(group(GROUP)).unwrap();
+        fill_mixed(&old, 0..4);
+        old.roll().unwrap();
+    }
+    (disk, storage)
 }
 
 /// A half-finished copy, on a disk of its own.
@@ -117,16 +114,9 @@ fn check_in_force(disk: &FaultyDisk, storage: Storage, log: &PartitionLog) {
 #[test]
 fn a_copy_continues_after_a_crash_with_the_received_data() {
     let (_, _from, log) = replica(60, 3000);
-    // The Raft group has a log already, or not.
     for has_log in [false, true] {
         let (first, second) = (log.export(40).unwrap(), log.export(59).unwrap());
-        let disk = FaultyDisk::new();
-        let storage = open(&disk);
-        if has_log {
-            let old = storage.open_log(group(GROUP)).unwrap();
-            fill_mixed(&old, 0..4);
-            old.roll().unwrap();
-        }
+        let (disk, storage) = receiver(has_log);
         let installer = half(&storage, &first);
         let came = received(&installer);
         // The process is killed, so everything that was written is there; and killed again before
@@ -157,8 +147,7 @@ fn a_copy_continues_after_a_crash_with_the_received_data() {
 
 #[test]
 fn a_copy_continues_after_an_orderly_stop() {
-    let (_, _from, log) = replica(60, 3000);
-    let export = log.export(59).unwrap();
+    let (_from, log, export) = exported();
     // The installer is dropped before the storage is closed, or after.
     for is_late in [false, true] {
         let disk = FaultyDisk::new();
@@ -181,8 +170,7 @@ fn a_copy_continues_after_an_orderly_stop() {
 
 #[test]
 fn a_copy_that_lost_unsynced_data_gets_the_right_bytes() {
-    let (_, _from, log) = replica(60, 3000);
-    let export = log.export(59).unwrap();
+    let (_from, log, export) = exported();
     let mut left = 0;
     for seed in 0..60u64 {
         let (disk, storage, installer) = begun(&export);
@@ -205,8 +193,7 @@ fn a_copy_that_lost_unsynced_data_gets_the_right_bytes() {
 
 #[test]
 fn a_copy_whose_files_end_in_zeros_gets_the_right_bytes() {
-    let (_, _from, log) = replica(60, 3000);
-    let export = log.export(59).unwrap();
+    let (_from, log, export) = exported();
     // The share of the bytes that is kept, and the new size of the file.
     for (kept, size) in [(0.0, 1.0), (0.3, 1.0), (0.99, 1.0), (1.0, 1.5), (0.5, 0.9)] {
         let (disk, storage, installer) = begun(&export);
@@ -234,8 +221,7 @@ fn a_copy_whose_files_end_in_zeros_gets_the_right_bytes() {
 
 #[test]
 fn a_crash_during_an_install_leaves_the_old_log_or_a_resumable_copy() {
-    let (_, _from, log) = replica(60, 3000);
-    let export = log.export(59).unwrap();
+    let (_from, log, export) = exported();
     let (mut left, mut in_force) = (0, 0);
     for keeps_all in [true, false] {
         for step in 0.. {
@@ -271,16 +257,9 @@ fn a_crash_during_an_install_leaves_the_old_log_or_a_resumable_copy() {
 
 #[test]
 fn files_with_a_torn_description_are_deleted() {
-    let (_, _from, log) = replica(60, 3000);
-    let export = log.export(59).unwrap();
+    let (_from, log, export) = exported();
     for has_log in [false, true] {
-        let disk = FaultyDisk::new();
-        let storage = open(&disk);
-        if has_log {
-            let old = storage.open_log(group(GROUP)).unwrap();
-            fill_mixed(&old, 0..4);
-            old.roll().unwrap();
-        }
+        let (disk, storage) = receiver(has_log);
         let own = files(&disk);
         let installer = half(&storage, &export);
         let whole = disk.content(&descriptions(&disk)[0]).unwrap();
@@ -303,11 +282,8 @@ fn files_with_a_torn_description_are_deleted() {
 
 #[test]
 fn only_the_latest_unfinished_copy_is_kept() {
-    let (_, _from, log) = replica(60, 3000);
-    let export = log.export(59).unwrap();
-    let disk = FaultyDisk::new();
-    let storage = open(&disk);
-    let first = half(&storage, &export);
+    let (_from, log, export) = exported();
+    let (disk, storage, first) = begun(&export);
     let names = files(&disk);
     let second = half(&storage, &export);
     let killed = disk.copy();
@@ -323,8 +299,7 @@ fn only_the_latest_unfinished_copy_is_kept() {
 
 #[test]
 fn the_unfinished_copy_of_a_deleted_group_never_returns() {
-    let (_, _from, log) = replica(60, 3000);
-    let export = log.export(59).unwrap();
+    let (_from, log, export) = exported();
     let disk = FaultyDisk::new();
     let storage = open(&disk);
     vote(&storage.open_log(group(GROUP)).unwrap(), b"mine").unwrap();
@@ -360,8 +335,7 @@ fn the_unfinished_copy_of_a_deleted_group_never_returns() {
 
 #[test]
 fn a_discarded_copy_is_deleted_and_its_file_names_are_not_reused() {
-    let (_, _from, log) = replica(60, 3000);
-    let export = log.export(59).unwrap();
+    let (_from, log, export) = exported();
     for has_log in [false, true] {
         let disk = FaultyDisk::new();
         let storage = open(&disk);
@@ -391,16 +365,10 @@ fn a_discarded_copy_is_deleted_and_its_file_names_are_not_reused() {
 /// Linux returns the bytes from memory, and another fsync finds nothing to do.
 #[test]
 fn a_copy_is_not_resumed_after_a_failed_sync() {
-    let (_, _from, log) = replica(60, 3000);
-    let export = log.export(59).unwrap();
+    let (_from, _log, export) = exported();
     let (disk, _storage, installer) = begun(&export);
     send_rest(&export, &installer, 1);
-    disk.inject(Fault {
-        operation: Operation::Sync,
-        path_contains: "/5/",
-        after: 0,
-        error: std::io::ErrorKind::Other,
-    });
+    inject(&disk, Operation::Sync, "/5/", 0, ErrorKind::Other);
     let failed = installer.check_segment(1).unwrap_err();
     assert!(matches!(failed, StorageError::Poisoned { .. }), "{failed}");
     // As if the process was killed: nothing is dropped before.
