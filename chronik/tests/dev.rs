@@ -11,7 +11,7 @@ use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStdout, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -173,6 +173,17 @@ fn assert_all_gone(pids: &[i32]) {
     pids.iter().for_each(|&pid| wait_until_gone(pid));
 }
 
+/// Runs a launcher that must end with exit code 1, and with all `parts` in its standard error.
+fn assert_fails(command: &mut Command, parts: &[&str]) -> Output {
+    let output = command.output().unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    let errors = std::str::from_utf8(&output.stderr).unwrap();
+    for part in parts {
+        assert!(errors.contains(part), "'{part}' is not in: {errors}");
+    }
+    output
+}
+
 fn stopped(data_dir: &Path) -> Vec<String> {
     let journal = std::fs::read_to_string(data_dir.join("stopped.txt")).unwrap();
     journal.lines().map(str::to_owned).collect()
@@ -252,21 +263,13 @@ fn a_service_that_dies_is_reported_and_the_others_keep_running() {
 #[test]
 fn a_service_that_fails_to_start_is_reported_and_the_others_are_stopped() {
     let installation = Installation::new();
-    let output = installation
-        .command()
-        .env("FAKE_FAIL", "broker-3")
-        .output()
-        .unwrap();
-    assert_eq!(output.status.code(), Some(1));
-    let errors = String::from_utf8(output.stderr).unwrap();
-    for part in [
+    let parts = [
         "broker-3",
         "exit code 7",
         "the disk is on fire",
         "broker-3.log",
-    ] {
-        assert!(errors.contains(part), "'{part}' is not in: {errors}");
-    }
+    ];
+    let output = assert_fails(installation.command().env("FAKE_FAIL", "broker-3"), &parts);
     assert!(!String::from_utf8(output.stdout).unwrap().contains("ready"));
 }
 
@@ -274,14 +277,8 @@ fn a_service_that_fails_to_start_is_reported_and_the_others_are_stopped() {
 fn a_second_launcher_for_the_same_folder_is_rejected() {
     let installation = Installation::new();
     let launcher = installation.start(|_| {});
-    let output = installation.command().output().unwrap();
-    assert_eq!(output.status.code(), Some(1));
-    let errors = String::from_utf8(output.stderr).unwrap();
-    assert!(errors.contains("already runs"), "{errors}");
-    assert!(
-        errors.contains(&launcher.child.id().to_string()),
-        "{errors}"
-    );
+    let pid = launcher.child.id().to_string();
+    assert_fails(&mut installation.command(), &["already runs", &pid]);
 }
 
 #[test]
@@ -364,12 +361,8 @@ fn a_closed_terminal_stops_the_cluster_in_order() {
 fn a_missing_program_is_reported_before_anything_starts() {
     let installation = Installation::new();
     std::fs::remove_file(installation.folder.path().join("chronik-gateway")).unwrap();
-    let output = installation.command().output().unwrap();
-    assert_eq!(output.status.code(), Some(1));
-    let errors = String::from_utf8(output.stderr).unwrap();
-    for part in ["chronik-gateway is missing", "--program-dir"] {
-        assert!(errors.contains(part), "'{part}' is not in: {errors}");
-    }
+    let parts = ["chronik-gateway is missing", "--program-dir"];
+    assert_fails(&mut installation.command(), &parts);
     assert!(!installation.data_dir().exists());
 }
 
@@ -378,10 +371,7 @@ fn a_cluster_whose_addresses_cannot_be_reported_is_stopped() {
     let installation = Installation::new();
     let full = std::fs::File::options().write(true).open("/dev/full");
     let mut command = installation.command();
-    let output = command.stdout(full.unwrap()).output().unwrap();
-    assert_eq!(output.status.code(), Some(1));
-    let errors = String::from_utf8(output.stderr).unwrap();
-    assert!(errors.contains("cannot write the result"), "{errors}");
+    assert_fails(command.stdout(full.unwrap()), &["cannot write the result"]);
     assert_eq!(stopped(&installation.data_dir()).len(), 7);
 }
 
@@ -399,25 +389,10 @@ fn a_kafka_port_in_use_is_reported_before_anything_starts() {
     assert_eq!(output.status.code(), Some(64));
 
     let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
-    command.args([
-        "dev",
-        "--brokers",
-        "1",
-        "--rest-port",
-        "0",
-        "--kafka-port",
-        &port,
-    ]);
-    let output = command
-        .arg("--data-dir")
-        .arg(installation.data_dir())
-        .output()
-        .unwrap();
-    assert_eq!(output.status.code(), Some(1));
-    let errors = String::from_utf8(output.stderr).unwrap();
-    assert!(
-        errors.contains(&port) && errors.contains("--kafka-port"),
-        "{errors}"
-    );
+    command
+        .args(["dev", "--brokers", "1", "--rest-port", "0"])
+        .args(["--kafka-port", &port, "--data-dir"])
+        .arg(installation.data_dir());
+    assert_fails(&mut command, &[&port, "--kafka-port"]);
     assert!(!installation.data_dir().join("cluster.toml").exists());
 }

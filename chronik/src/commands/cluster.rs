@@ -4,9 +4,8 @@ use anyhow::Context as _;
 use reqwest::Method;
 use serde_json::{Map, Value, json};
 
-use super::{backup, cell, client, items, show};
+use super::{Column, backup, cell, client, items, show, table};
 use crate::arguments::{Access, ClusterCommand};
-use crate::output::Table;
 
 const SETTINGS: &str = "/v1/cluster/settings";
 
@@ -78,16 +77,13 @@ async fn rebalance(access: &Access, dry_run: bool) -> anyhow::Result<()> {
         if moves.is_empty() {
             return "nothing to move\n".to_owned();
         }
-        let mut table = Table::new(&["TOPIC", "PARTITION", "FROM", "TO"]);
-        for one in moves {
-            table.row(vec![
-                cell(&one["topic"]),
-                cell(&one["partition"]),
-                cell(&one["from"]),
-                cell(&one["to"]),
-            ]);
-        }
-        table.render()
+        let columns: &[Column] = &[
+            ("TOPIC", "topic", cell),
+            ("PARTITION", "partition", cell),
+            ("FROM", "from", cell),
+            ("TO", "to", cell),
+        ];
+        table(columns, moves)
     })
 }
 

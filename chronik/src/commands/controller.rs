@@ -2,9 +2,8 @@
 
 use serde_json::Value;
 
-use super::{cell, client, items, show};
+use super::{Column, cell, client, items, show, table};
 use crate::arguments::ControllerCommand;
-use crate::output::Table;
 
 pub async fn run(command: ControllerCommand) -> anyhow::Result<()> {
     let ControllerCommand::List { access } = command;
@@ -13,14 +12,11 @@ pub async fn run(command: ControllerCommand) -> anyhow::Result<()> {
 }
 
 fn render(answer: &Value) -> String {
-    let mut table = Table::new(&["CONTROLLER", "LEADER", "REST", "RPC"]);
-    for controller in items(answer, "controllers") {
-        table.row(vec![
-            cell(&controller["controller_id"]),
-            cell(&controller["is_leader"]),
-            cell(&controller["rest_address"]),
-            cell(&controller["rpc_address"]),
-        ]);
-    }
-    table.render()
+    let columns: &[Column] = &[
+        ("CONTROLLER", "controller_id", cell),
+        ("LEADER", "is_leader", cell),
+        ("REST", "rest_address", cell),
+        ("RPC", "rpc_address", cell),
+    ];
+    table(columns, items(answer, "controllers"))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::arguments::{Access, DEFAULT_REST_URL, OutputFormat};
-use crate::output;
+use crate::output::{self, Table};
 use crate::rest::RestClient;
 
 pub mod broker;
@@ -40,6 +40,18 @@ fn show(
         OutputFormat::Json => output::print_json(answer),
         OutputFormat::Table => output::print(&table(answer)),
     }
+}
+
+/// A title, the name of a field, and how that is shown.
+type Column = (&'static str, &'static str, fn(&Value) -> String);
+
+fn table<'a>(columns: &[Column], rows: impl IntoIterator<Item = &'a Value>) -> String {
+    let mut table = Table::new(&columns.iter().map(|(title, ..)| *title).collect::<Vec<_>>());
+    for row in rows {
+        let cells = columns.iter().map(|(_, field, shown)| shown(&row[*field]));
+        table.row(cells.collect());
+    }
+    table.render()
 }
 
 /// A field as one cell of a table: lists joined by commas, empty values as `-`.

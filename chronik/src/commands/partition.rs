@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::{cell, client, items, show};
+use super::{Column, cell, client, items, show, table};
 use crate::arguments::{Access, PartitionCommand, UsageError};
 use crate::output::Table;
 use crate::rest::path_segment;
@@ -70,10 +70,7 @@ pub async fn reassign(
         .request(Method::POST, "/v1/reassignments", Some(&body))
         .await
         .context("cannot move replicas")?;
-    show(access, &answer, |answer| {
-        render_results(answer, "move requested")
-    })?;
-    check_accepted(&answer)
+    show_results(access, &answer, "move requested")
 }
 
 async fn reassignments(access: &Access) -> anyhow::Result<()> {
@@ -100,10 +97,7 @@ async fn cancel(access: &Access, all: bool, named: Named) -> anyhow::Result<()> 
             .request(Method::DELETE, path.trim_end_matches('?'), None)
             .await
             .context("cannot cancel moves of replicas")?;
-        show(access, &answer, |answer| {
-            render_results(answer, "move cancelled")
-        })?;
-        check_accepted(&answer)?;
+        show_results(access, &answer, "move cancelled")?;
     }
     Ok(())
 }
@@ -140,37 +134,21 @@ async fn elect_leaders(access: &Access, named: Named) -> anyhow::Result<()> {
         .request(Method::POST, "/v1/leader-elections", Some(&body))
         .await
         .context("cannot elect preferred leaders")?;
-    show(access, &answer, |answer| {
-        render_results(answer, "led by its preferred leader")
-    })?;
-    check_accepted(&answer)
+    show_results(access, &answer, "led by its preferred leader")
 }
 
 fn render_partitions(answer: &Value) -> String {
-    let mut table = Table::new(&[
-        "TOPIC",
-        "PARTITION",
-        "LEADER",
-        "REPLICAS",
-        "ISR",
-        "MIN ISR",
-        "ADDING",
-        "REMOVING",
-    ]);
-    for one in items(answer, "partitions") {
-        let names = [
-            "topic",
-            "partition",
-            "leader",
-            "replicas",
-            "isr",
-            "min_insync_replicas",
-            "adding",
-            "removing",
-        ];
-        table.row(names.iter().map(|name| cell(&one[*name])).collect());
-    }
-    table.render()
+    let columns: &[Column] = &[
+        ("TOPIC", "topic", cell),
+        ("PARTITION", "partition", cell),
+        ("LEADER", "leader", cell),
+        ("REPLICAS", "replicas", cell),
+        ("ISR", "isr", cell),
+        ("MIN ISR", "min_insync_replicas", cell),
+        ("ADDING", "adding", cell),
+        ("REMOVING", "removing", cell),
+    ];
+    table(columns, items(answer, "partitions"))
 }
 
 fn render_reassignments(answer: &Value) -> String {
@@ -223,6 +201,11 @@ fn copied_percent(copy: &Value) -> Option<u64> {
     let copied = copy["copied_bytes"].as_u64()?;
     let total = copy["total_bytes"].as_u64()?;
     copied.saturating_mul(100).checked_div(total)
+}
+
+fn show_results(access: &Access, answer: &Value, done: &str) -> anyhow::Result<()> {
+    show(access, answer, |answer| render_results(answer, done))?;
+    check_accepted(answer)
 }
 
 fn render_results(answer: &Value, done: &str) -> String {

@@ -5,9 +5,8 @@ use clap::Subcommand;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::{cell, client, items, show};
+use super::{Column, cell, client, items, show, table};
 use crate::arguments::Access;
-use crate::output::Table;
 use crate::rest::{RestClient, path_segment};
 
 /// The least that these commands wait: they take a few requests to the bucket for each partition.
@@ -150,22 +149,6 @@ fn with_topic(path: &str, topic: Option<&str>) -> String {
     topic.map_or(path.to_owned(), |topic| {
         format!("{path}?topic={}", path_segment(topic))
     })
-}
-
-type Column = (&'static str, &'static str, fn(&Value) -> String);
-
-/// Each column has a title, the name of its field, and how that is shown.
-fn table(columns: &[Column], rows: &[Value]) -> String {
-    let mut table = Table::new(&columns.iter().map(|(title, ..)| *title).collect::<Vec<_>>());
-    for row in rows {
-        table.row(
-            columns
-                .iter()
-                .map(|(_, field, shown)| shown(&row[*field]))
-                .collect(),
-        );
-    }
-    table.render()
 }
 
 fn render_status(answer: &Value) -> String {

@@ -4,9 +4,9 @@ use anyhow::Context as _;
 use reqwest::Method;
 use serde_json::{Map, Value, json};
 
-use super::{cell, client, items, partition, show};
+use super::{Column, cell, client, items, partition, show, table};
 use crate::arguments::{Access, OutputFormat, TopicCommand, UsageError};
-use crate::output::{self, Table};
+use crate::output;
 use crate::rest::path_segment;
 
 pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
@@ -79,18 +79,14 @@ pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
 async fn list(access: &Access, internal: bool) -> anyhow::Result<()> {
     let answer = client(access)?.get("/v1/topics").await?;
     show(access, &answer, |answer| {
-        let mut table = Table::new(&["TOPIC", "PARTITIONS", "REPLICATION FACTOR", "ID"]);
-        for topic in items(answer, "topics") {
-            if internal || topic["internal"] != Value::Bool(true) {
-                table.row(vec![
-                    cell(&topic["name"]),
-                    cell(&topic["partition_count"]),
-                    cell(&topic["replication_factor"]),
-                    cell(&topic["topic_id"]),
-                ]);
-            }
-        }
-        table.render()
+        let columns: &[Column] = &[
+            ("TOPIC", "name", cell),
+            ("PARTITIONS", "partition_count", cell),
+            ("REPLICATION FACTOR", "replication_factor", cell),
+            ("ID", "topic_id", cell),
+        ];
+        let is_listed = |topic: &&Value| internal || topic["internal"] != true;
+        table(columns, items(answer, "topics").iter().filter(is_listed))
     })
 }
 
@@ -147,22 +143,19 @@ async fn reassign(
 }
 
 fn render_topic(topic: &Value) -> String {
-    let mut table = Table::new(&["PARTITION", "LEADER", "LEADER EPOCH", "REPLICAS", "ISR"]);
-    for partition in items(topic, "partitions") {
-        table.row(vec![
-            cell(&partition["partition"]),
-            cell(&partition["leader"]),
-            cell(&partition["leader_epoch"]),
-            cell(&partition["replicas"]),
-            cell(&partition["isr"]),
-        ]);
-    }
+    let columns: &[Column] = &[
+        ("PARTITION", "partition", cell),
+        ("LEADER", "leader", cell),
+        ("LEADER EPOCH", "leader_epoch", cell),
+        ("REPLICAS", "replicas", cell),
+        ("ISR", "isr", cell),
+    ];
     format!(
         "topic    {}\nid       {}\nconfigs  {}\n\n{}",
         cell(&topic["name"]),
         cell(&topic["topic_id"]),
         cell(&topic["configs"]),
-        table.render()
+        table(columns, items(topic, "partitions"))
     )
 }
 
