@@ -60,6 +60,37 @@ impl Default for Options {
     }
 }
 
+impl Options {
+    pub fn one_controller() -> Self {
+        Self {
+            controllers: 1,
+            ..Self::default()
+        }
+    }
+
+    /// One service of each kind.
+    pub fn smallest() -> Self {
+        Self {
+            brokers: 1,
+            ..Self::one_controller()
+        }
+    }
+
+    /// Adds a variable to `environment`.
+    pub fn with_setting(mut self, name: &str, value: impl ToString) -> Self {
+        self.environment.push((name.to_owned(), value.to_string()));
+        self
+    }
+
+    /// Like `with_setting`, for several variables whose names begin with `prefix`.
+    pub fn with_settings(mut self, prefix: &str, settings: &[(&str, &str)]) -> Self {
+        for (name, value) in settings {
+            self = self.with_setting(&format!("{prefix}{name}"), value);
+        }
+        self
+    }
+}
+
 /// One process of the cluster, as `chronik dev` reported it.
 #[derive(Debug, Clone)]
 pub struct Service {
@@ -99,13 +130,7 @@ impl Cluster {
 
     /// Like `start`, with these settings in the brokers' table `log`. Names are as in environment variables.
     pub fn with_log_settings(name: &str, settings: &[(&str, &str)]) -> Self {
-        let setting = |(name, value): &(&str, &str)| {
-            (format!("CHRONIK_BROKER_LOG__{name}"), (*value).to_owned())
-        };
-        let options = Options {
-            environment: settings.iter().map(setting).collect(),
-            ..Options::default()
-        };
+        let options = Options::default().with_settings("CHRONIK_BROKER_LOG__", settings);
         Self::start_with(name, options)
     }
 
@@ -250,6 +275,13 @@ impl Cluster {
         self.restarted.remove(name);
     }
 
+    /// kill -9 of a service, then starts it and waits until it is ready.
+    pub fn crash_and_restart(&mut self, name: &str, deadline: Duration) {
+        self.kill_9(name);
+        self.start_service(name);
+        self.wait_until_ready(name, deadline);
+    }
+
     /// Stops a service with SIGTERM. Returns how long that took.
     pub fn stop_service(&mut self, name: &str) -> Duration {
         let process = &self.service(name).process;
@@ -327,17 +359,12 @@ impl Cluster {
     pub fn kill_9_everything(&mut self) {
         let launcher = self.launcher.take().expect("the cluster runs");
         let launcher = ProcessId::of(launcher.pid()).expect("the launcher runs");
-        let all: Vec<ProcessId> = self
-            .services
-            .values()
-            .map(|service| service.process.clone())
-            .collect();
-        for process in &all {
-            process.signal(libc::SIGKILL);
+        for service in self.services.values() {
+            service.process.signal(libc::SIGKILL);
         }
         launcher.kill_9();
-        for process in &all {
-            process.kill_9();
+        for service in self.services.values() {
+            service.process.kill_9();
         }
         self.restarted.clear();
     }
@@ -389,10 +416,8 @@ impl Drop for Cluster {
             self.show_logs();
         }
         self.restarted.clear();
-        if let Some(launcher) = self.launcher.take() {
-            // This kills the launcher, and the kernel then kills its children.
-            drop(launcher);
-        }
+        // This kills the launcher, and the kernel then kills its children.
+        drop(self.launcher.take());
         for service in self.services.values() {
             service.process.signal(libc::SIGKILL);
         }

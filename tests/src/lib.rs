@@ -7,6 +7,7 @@ pub mod agreement;
 pub mod cluster;
 pub mod kafka_cluster;
 pub mod kafka_tools;
+pub mod kcat;
 pub mod ledger;
 pub mod log_files;
 pub mod machine;

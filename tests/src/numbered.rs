@@ -2,18 +2,12 @@
 //!
 //! All records are in partition 0, about 1 KiB each, and written with acks=all.
 
-use std::process::Command;
 use std::time::Duration;
 
 use crate::cluster::Cluster;
-use crate::tools::{kcat, run_ok};
+use crate::kcat::Kcat;
 
 const DEADLINE: Duration = Duration::from_secs(120);
-
-fn at_partition_0(cluster: &Cluster, topic: &str, mode: &str) -> Command {
-    let bootstrap = cluster.bootstrap();
-    kcat(&[mode, "-b", &bootstrap, "-t", topic, "-p", "0"])
-}
 
 /// Writes `count` records, numbered from `first`.
 pub fn write(cluster: &Cluster, topic: &str, first: u64, count: u64) {
@@ -21,18 +15,13 @@ pub fn write(cluster: &Cluster, topic: &str, first: u64, count: u64) {
     let input: String = (first..first + count)
         .map(|number| format!("{number:08} {filler}\n"))
         .collect();
-    let options = ["acks=all", "enable.idempotence=true", "linger.ms=5"];
-    let options = options.iter().flat_map(|option| ["-X", *option]);
-    let mut produce = at_partition_0(cluster, topic, "-P");
-    produce.args(options);
-    run_ok(&mut produce, &input, DEADLINE);
+    let options = "-p 0 -X acks=all -X enable.idempotence=true -X linger.ms=5";
+    Kcat::of(cluster, topic, DEADLINE).write(options, &input);
 }
 
 /// Numbers of all records that can be read.
 pub fn read(cluster: &Cluster, topic: &str) -> Vec<u64> {
-    let mut consume = at_partition_0(cluster, topic, "-C");
-    consume.args(["-q", "-e", "-o", "beginning"]);
-    let output = run_ok(&mut consume, "", DEADLINE);
+    let output = Kcat::of(cluster, topic, DEADLINE).read("-p 0 -o beginning");
     let number = |line: &str| line[..8].parse().expect("a number");
     output.lines().map(number).collect()
 }

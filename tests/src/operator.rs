@@ -13,27 +13,29 @@ const DEADLINE: Duration = Duration::from_secs(120);
 
 pub struct Operator {
     urls: String,
+    deadline: Duration,
 }
 
 impl Operator {
     pub fn of(cluster: &Cluster) -> Self {
+        Self::with_deadline(cluster, DEADLINE)
+    }
+
+    /// Waits at most this long for each command.
+    pub fn with_deadline(cluster: &Cluster, deadline: Duration) -> Self {
         let urls = cluster.rest_addresses().iter();
         let urls: Vec<String> = urls.map(|address| format!("http://{address}")).collect();
         Self {
             urls: urls.join(","),
+            deadline,
         }
     }
 
     /// The words of `line` are the arguments.
     pub fn run(&self, line: &str) -> Finished {
         let mut command = Command::new(bin_dir().join("chronik"));
-        run(
-            command
-                .args(line.split(' '))
-                .env("CHRONIK_REST_URL", &self.urls),
-            "",
-            DEADLINE,
-        )
+        command.env("CHRONIK_REST_URL", &self.urls);
+        run(command.args(line.split(' ')), "", self.deadline)
     }
 
     /// Runs a command that must succeed, and returns its JSON.

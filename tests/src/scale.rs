@@ -11,7 +11,7 @@ use crate::cluster::{BROKERS, Cluster, Options};
 use crate::figures::{Allowance, cpu_time, memory_mib, report};
 use crate::probe::{self, Ack};
 use crate::rest::{Partition, Rest};
-use crate::tools::{franz_go, run_ok};
+use crate::tools::run_franz_go;
 use crate::wait::{holds, measure_over, wait_for};
 
 /// Size of the test, and the goals of its steps.
@@ -45,14 +45,10 @@ const DEADLINE: Duration = Duration::from_secs(300);
 
 /// Runs all steps, prints their figures, and checks them against the goals.
 pub fn run(name: &str, plan: &Plan) {
+    let rest_after = "CHRONIK_BROKER_REPLICATION__REST_AFTER_MS";
     let options = Options {
-        controllers: 1,
         alone: true,
-        environment: vec![(
-            "CHRONIK_BROKER_REPLICATION__REST_AFTER_MS".to_owned(),
-            plan.rest_after_ms.to_string(),
-        )],
-        ..Options::default()
+        ..Options::one_controller().with_setting(rest_after, plan.rest_after_ms)
     };
     let mut cluster = Cluster::start_with(name, options);
     let run = Run::new(name, plan, &cluster);
@@ -138,11 +134,7 @@ impl<'a> Run<'a> {
         let step = (self.topics.len() / count.max(1)).max(1);
         for topic in self.topics.iter().step_by(step) {
             let arguments = ["-topic", topic, "-count", "1"];
-            run_ok(
-                &mut franz_go("probe", &cluster.bootstrap(), &arguments),
-                "",
-                DEADLINE,
-            );
+            run_franz_go("probe", &cluster.bootstrap(), &arguments, DEADLINE);
         }
         began.elapsed()
     }
@@ -175,7 +167,7 @@ impl<'a> Run<'a> {
         let replicas = f64::from(self.partition_count()) * 3.0;
         let loaded = brokers_mib(cluster);
         let open = wait_for("replicas to rest", DEADLINE, || {
-            let open: f64 = metric_of_brokers(cluster, "chronik_broker_replicas_open")?;
+            let open: f64 = metric_sum(cluster, &BROKERS, "chronik_broker_replicas_open")?;
             holds(open * 100.0 <= replicas, format!("{open} are open"))?;
             Ok::<_, String>(open)
         });
@@ -319,11 +311,10 @@ fn brokers_mib(cluster: &Cluster) -> f64 {
 }
 
 fn leads(cluster: &Cluster, brokers: &[&str]) -> Result<f64, String> {
-    let metric = |broker: &&str| cluster.metric(broker, "chronik_broker_partitions_led");
-    brokers.iter().map(metric).sum()
+    metric_sum(cluster, brokers, "chronik_broker_partitions_led")
 }
 
-fn metric_of_brokers(cluster: &Cluster, name: &str) -> Result<f64, String> {
+fn metric_sum(cluster: &Cluster, brokers: &[&str], name: &str) -> Result<f64, String> {
     let metric = |broker: &&str| cluster.metric(broker, name);
-    BROKERS.iter().map(metric).sum()
+    brokers.iter().map(metric).sum()
 }

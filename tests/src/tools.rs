@@ -56,6 +56,11 @@ pub fn client_source(path: &str) -> PathBuf {
     project_root().join("tests/clients").join(path)
 }
 
+/// The arguments in a command line without quotes. Only spaces separate them, so one may be a tab or a newline.
+pub fn words(line: &str) -> Vec<&str> {
+    line.split(' ').filter(|word| !word.is_empty()).collect()
+}
+
 pub fn kcat(arguments: &[&str]) -> Command {
     let mut command = Command::new("kcat");
     if arguments.contains(&"-C") {
@@ -110,6 +115,11 @@ pub fn franz_go(command: &str, bootstrap: &str, arguments: &[&str]) -> Command {
         .args(["-brokers", bootstrap])
         .args(arguments);
     full
+}
+
+/// Runs a command of the franz-go client that must succeed, and returns its standard output.
+pub fn run_franz_go(command: &str, bootstrap: &str, arguments: &[&str], limit: Duration) -> String {
+    run_ok(&mut franz_go(command, bootstrap, arguments), "", limit)
 }
 
 pub fn python(script: &str, arguments: &[&str]) -> Command {

@@ -106,6 +106,23 @@ pub fn request_header(api_key: i16, version: i16, correlation_id: i32, flexible:
     bytes
 }
 
+/// Appends a zigzag varint, as in records.
+pub fn put_varint(out: &mut Vec<u8>, value: i64) {
+    let mut rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
+    while rest >= 0x80 {
+        out.push((rest as u8) | 0x80);
+        rest >>= 7;
+    }
+    out.push(rest as u8);
+}
+
+/// The checksum of record batches, computed bit by bit.
+pub fn crc32c(bytes: &[u8]) -> u32 {
+    let step = |crc: u32| (crc >> 1) ^ (0x82f6_3b78 & (crc & 1).wrapping_neg());
+    let add = |crc: u32, byte: &u8| (0..8).fold(crc ^ u32::from(*byte), |crc, _| step(crc));
+    !bytes.iter().fold(!0, add)
+}
+
 /// Sends ApiVersions v0 and checks the answer, to make sure that the port still serves.
 pub fn assert_serves(address: &str, after: &str) {
     let mut connection = RawConnection::open(address);

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::requests::{self, Refused, Sequence};
 use crate::cluster::{Cluster, Options};
 use crate::log_files;
-use crate::tools::{kcat, run, run_ok};
+use crate::tools::{kcat, run, run_ok, words};
 use crate::wait::{holds, wait_for};
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -28,27 +28,16 @@ const IN_SEQUENCE: [&str; 3] = ["first", "second", "third"];
 
 /// One service of each kind, and no time limits: recorded data is older than any limit when a test reads it.
 pub fn options() -> Options {
-    let setting = |name: &str, value: &str| (format!("CHRONIK_BROKER_{name}"), value.to_owned());
-    Options {
-        controllers: 1,
-        brokers: 1,
-        gateways: 1,
-        environment: vec![
-            setting("CONSUMER_GROUPS__OFFSETS_RETENTION_SECONDS", "3000000000"),
-            setting("REPLICATION__REST_AFTER_MS", "0"),
-        ],
-        ..Options::default()
-    }
+    let settings = [
+        ("CONSUMER_GROUPS__OFFSETS_RETENTION_SECONDS", "3000000000"),
+        ("REPLICATION__REST_AFTER_MS", "0"),
+    ];
+    Options::smallest().with_settings("CHRONIK_BROKER_", &settings)
 }
 
 /// Like `options`, but logs are sealed and compacted at once. For the cluster in which `fill` writes.
 pub fn options_of_maker() -> Options {
-    let mut options = options();
-    let name = "CHRONIK_BROKER_LOG__RETENTION_CHECK_INTERVAL_MS";
-    options
-        .environment
-        .push((name.to_owned(), "200".to_owned()));
-    options
+    options().with_setting("CHRONIK_BROKER_LOG__RETENTION_CHECK_INTERVAL_MS", 200)
 }
 
 /// Everything that clients and operators can see of the stored data, as lines of text.
@@ -234,14 +223,8 @@ fn fill_segments(cluster: &Cluster) {
 /// Commits offsets for a group that had a member, and for one that never had any.
 fn commit(cluster: &Cluster) {
     let bootstrap = cluster.bootstrap();
-    let mut consume = kcat(&[
-        "-b",
-        &bootstrap,
-        "-X",
-        "auto.offset.reset=earliest",
-        "-c",
-        "4",
-    ]);
+    let mut consume = kcat(&words("-X auto.offset.reset=earliest -c 4"));
+    consume.args(["-b", &bootstrap]);
     let read = run(consume.args(["-G", "readers", "plain"]), "", DEADLINE);
     assert_eq!(read.stdout.lines().count(), 4, "{read:?}");
     let address = &cluster.kafka()[0];

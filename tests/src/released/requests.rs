@@ -3,7 +3,7 @@
 //!
 //! Invariant: a response that does not have the format of its version causes a panic.
 
-use crate::wire::{Answer, RawConnection, request_header};
+use crate::wire::{Answer, RawConnection, crc32c, put_varint, request_header};
 
 const TIMEOUT_MS: i32 = 30_000;
 
@@ -66,21 +66,6 @@ pub fn batch(values: &[&str], timestamp: i64, sequence: Sequence) -> Vec<u8> {
         .i32(crc32c(&checked.0).cast_signed())
         .raw(&checked.0)
         .0
-}
-
-fn put_varint(out: &mut Vec<u8>, value: i64) {
-    let mut rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
-    while rest >= 0x80 {
-        out.push((rest as u8) | 0x80);
-        rest >>= 7;
-    }
-    out.push(rest as u8);
-}
-
-fn crc32c(bytes: &[u8]) -> u32 {
-    let step = |crc: u32| (crc >> 1) ^ (0x82f6_3b78 & (crc & 1).wrapping_neg());
-    let add = |crc: u32, byte: &u8| (0..8).fold(crc ^ u32::from(*byte), |crc, _| step(crc));
-    !bytes.iter().fold(!0, add)
 }
 
 /// Appends a batch with acks=all. Returns the offset of its first record.

@@ -1,15 +1,15 @@
 //! Administration with Apache Kafka's own tools, the REST API and `chronik`: all show the same cluster.
 
 use std::collections::BTreeMap;
-use std::process::Command;
 use std::time::Duration;
 
-use chronik_tests::bin_dir;
 use chronik_tests::cluster::Cluster;
 use chronik_tests::kafka_tools::{CONFIGS, KafkaTools, TOPICS};
+use chronik_tests::operator::Operator;
 use chronik_tests::rest::Partition;
-use chronik_tests::tools::{run, run_ok};
+use chronik_tests::tools::words;
 use chronik_tests::wait::{holds, wait_for};
+use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::api_versions::VERSIONS;
@@ -101,19 +101,9 @@ fn kafkas_own_tool_finds_every_version_usable(tools: &KafkaTools) {
 
 fn kafka_topics_creates_describes_alters_and_deletes(cluster: &Cluster, tools: &KafkaTools) {
     let topics = |arguments: &[&str]| tools.ok(TOPICS, arguments);
-    topics(&[
-        "--create",
-        "--topic",
-        "orders",
-        "--partitions",
-        "6",
-        "--replication-factor",
-        "3",
-        "--config",
-        "min.insync.replicas=2",
-        "--config",
-        "retention.ms=3600000",
-    ]);
+    let create = words("--create --topic orders --partitions 6 --replication-factor 3");
+    let configs = words("--config min.insync.replicas=2 --config retention.ms=3600000");
+    topics(&[create, configs].concat());
     let rest = cluster.rest();
     rest.wait_until_healthy("orders", DEADLINE);
     assert_tools_agree(cluster, tools, "orders", 6);
@@ -121,8 +111,8 @@ fn kafka_topics_creates_describes_alters_and_deletes(cluster: &Cluster, tools: &
     assert_eq!(topic["configs"]["min.insync.replicas"], "2", "{topic}");
     let by_name = topics(&["--describe", "--topic", "orders"]);
     assert!(by_name.contains("retention.ms=3600000"), "{by_name}");
-    let mut words = by_name.split_whitespace();
-    let id = words.find(|word| *word == "TopicId:").and(words.next());
+    let mut fields = by_name.split_whitespace();
+    let id = fields.find(|field| *field == "TopicId:").and(fields.next());
     let by_id = topics(&["--describe", &format!("--topic-id={}", id.expect("an id"))]);
     assert!(by_id.contains("Topic: orders"), "{by_id}");
 
@@ -172,7 +162,7 @@ fn kafka_topics_creates_describes_alters_and_deletes(cluster: &Cluster, tools: &
         holds(!list.lines().any(|line| line == "orders"), list)
     });
     wait_for("REST to show the same", DEADLINE, || {
-        let answer = rest.ask(reqwest::Method::GET, "/v1/topics/orders", None);
+        let answer = rest.ask(Method::GET, "/v1/topics/orders", None);
         let status = answer.expect("an answer").status;
         holds(status == 404, status)
     });
@@ -234,61 +224,30 @@ fn leaders_are_spread_over_the_brokers(cluster: &Cluster, tools: &KafkaTools) {
 }
 
 fn chronik_administers_topics_over_rest(cluster: &mut Cluster) {
-    let urls: Vec<String> = cluster
-        .rest_addresses()
-        .iter()
-        .map(|address| format!("http://{address}"))
-        .collect();
-    let urls = urls.join(",");
-    let chronik = |arguments: &[&str]| {
-        let mut command = Command::new(bin_dir().join("chronik"));
-        command.args(arguments).env("CHRONIK_REST_URL", &urls);
-        command
-    };
-    let ok = |arguments: &[&str]| run_ok(&mut chronik(arguments), "", DEADLINE);
-    let as_json = |arguments: &[&str]| -> Value {
-        let mut all = arguments.to_vec();
-        all.extend(["--output", "json"]);
-        let output = ok(&all);
-        serde_json::from_str(&output).unwrap_or_else(|error| panic!("{error}: {output}"))
-    };
-    ok(&[
-        "topic",
-        "create",
-        "books",
-        "--partitions",
-        "4",
-        "--replication-factor",
-        "3",
-    ]);
-    ok(&[
-        "topic",
-        "alter-config",
-        "books",
-        "--set",
-        "retention.ms=1000000",
-    ]);
-    ok(&["topic", "add-partitions", "books", "--total", "5"]);
-    let topic = as_json(&["topic", "describe", "books"]);
+    let operator = Operator::with_deadline(cluster, DEADLINE);
+    for line in [
+        "topic create books --partitions 4 --replication-factor 3",
+        "topic alter-config books --set retention.ms=1000000",
+        "topic add-partitions books --total 5",
+    ] {
+        operator.run(line).output_of_success(line);
+    }
+    let topic = operator.chronik("topic describe books");
     assert_eq!(
         topic["partitions"].as_array().map(Vec::len),
         Some(5),
         "{topic}"
     );
     assert_eq!(topic["configs"]["retention.ms"], "1000000", "{topic}");
-    let brokers = as_json(&["broker", "list"]);
+    let brokers = operator.chronik("broker list");
     assert_eq!(
         brokers["brokers"].as_array().map(Vec::len),
         Some(3),
         "{brokers}"
     );
-    assert_eq!(as_json(&["cluster", "describe"])["broker_count"], 3);
+    assert_eq!(operator.chronik("cluster describe")["broker_count"], 3);
 
-    let missing = run(
-        &mut chronik(&["topic", "describe", "no-such-topic"]),
-        "",
-        DEADLINE,
-    );
+    let missing = operator.run("topic describe no-such-topic");
     assert!(
         !missing.success && missing.stderr.contains("no-such-topic"),
         "{missing:?}"
@@ -297,21 +256,21 @@ fn chronik_administers_topics_over_rest(cluster: &mut Cluster) {
     // Every controller accepts writes, leader or not, even while another one is down.
     cluster.kill_9("controller-1");
     wait_for("a write with one controller down", DEADLINE, || {
-        let finished = run(&mut chronik(&["topic", "create", "after"]), "", DEADLINE);
+        let finished = operator.run("topic create after");
         holds(
             finished.success || finished.stderr.contains("exist"),
             finished.stderr,
         )
     });
     wait_for("a deletion with one controller down", DEADLINE, || {
-        let finished = run(&mut chronik(&["topic", "delete", "books"]), "", DEADLINE);
+        let finished = operator.run("topic delete books");
         holds(
             finished.success || finished.stderr.contains("no topic"),
             finished.stderr,
         )
     });
     wait_for("the topic to be gone", DEADLINE, || {
-        let finished = run(&mut chronik(&["topic", "describe", "books"]), "", DEADLINE);
+        let finished = operator.run("topic describe books");
         holds(!finished.success, finished.stdout)
     });
 }
@@ -334,22 +293,12 @@ fn rest_errors_are_problem_details_and_the_api_describes_itself(cluster: &Cluste
     }
     let topic = |name: &str| json!({"name": name, "partition_count": 1, "replication_factor": 1});
     for (method, path, body, status) in [
-        (reqwest::Method::GET, "/v1/topics/none", None, 404),
-        (reqwest::Method::GET, "/v1/nothing", None, 404),
-        (reqwest::Method::DELETE, "/v1/cluster", None, 405),
-        (
-            reqwest::Method::POST,
-            "/v1/topics",
-            Some(topic("bad name")),
-            400,
-        ),
-        (reqwest::Method::POST, "/v1/topics", Some(topic("..")), 400),
-        (
-            reqwest::Method::POST,
-            "/v1/topics",
-            Some(json!({"unknown": 1})),
-            400,
-        ),
+        (Method::GET, "/v1/topics/none", None, 404),
+        (Method::GET, "/v1/nothing", None, 404),
+        (Method::DELETE, "/v1/cluster", None, 405),
+        (Method::POST, "/v1/topics", Some(topic("bad name")), 400),
+        (Method::POST, "/v1/topics", Some(topic("..")), 400),
+        (Method::POST, "/v1/topics", Some(json!({"unknown": 1})), 400),
     ] {
         let answer = rest
             .ask(method.clone(), path, body.as_ref())

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::tools::{franz_go, run_ok};
+use chronik_tests::tools::run_franz_go;
 
 const DEADLINE: Duration = Duration::from_secs(120);
 
@@ -86,14 +86,9 @@ fn without_name(line: &str) -> String {
 
 #[test]
 fn a_second_codec_understands_every_api_in_every_version() {
-    let options = Options {
-        controllers: 1,
-        ..Options::default()
-    };
-    let mut cluster = Cluster::start_with("second-codec", options);
+    let mut cluster = Cluster::start_with("second-codec", Options::one_controller());
     let arguments = ["-timeout", "100s"];
-    let mut command = franz_go("versions", &cluster.bootstrap(), &arguments);
-    let output = run_ok(&mut command, "", DEADLINE);
+    let output = run_franz_go("versions", &cluster.bootstrap(), &arguments, DEADLINE);
     let called: Vec<String> = output.lines().map(without_name).collect();
     let promised: Vec<String> = VERSIONS.iter().copied().map(without_name).collect();
     assert_eq!(called, promised);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kafka_tools::KafkaTools;
+use chronik_tests::tools::words;
 use chronik_tests::wait::{holds, wait_for};
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -12,21 +13,11 @@ const CLIENT_METRICS: &str = "org.apache.kafka.tools.ClientMetricsCommand";
 
 #[test]
 fn a_java_producer_pushes_what_kafkas_tool_subscribes_to() {
-    let options = Options {
-        controllers: 1,
-        brokers: 1,
-        ..Options::default()
-    };
-    let mut cluster = Cluster::start_with("client-metrics", options);
+    let mut cluster = Cluster::start_with("client-metrics", Options::smallest());
     let tools = KafkaTools::start(&cluster);
     let client_metrics = |arguments: &[&str]| tools.ok(CLIENT_METRICS, arguments);
     let alter = ["--alter", "--name", SUBSCRIPTION, "--interval", "100"];
-    let selected = [
-        "--metrics",
-        "org.apache.kafka.producer.",
-        "--match",
-        "client_id=pushing.*",
-    ];
+    let selected = words("--metrics org.apache.kafka.producer. --match client_id=pushing.*");
     client_metrics(&[&alter[..], &selected[..]].concat());
     assert_eq!(client_metrics(&["--list"]).trim(), SUBSCRIPTION);
     let described = client_metrics(&["--describe"]);

@@ -1,11 +1,13 @@
 //! Unmodified Kafka clients: each writes a few thousand records with every codec it supports and reads them back, in
 //! order and unchanged. Then another client reads them, too.
 
+use std::process::Command;
 use std::time::Duration;
 
 use chronik_tests::cluster::Cluster;
-use chronik_tests::kafka_tools::KafkaTools;
-use chronik_tests::tools::{franz_go, kcat, node, python, run_ok};
+use chronik_tests::kafka_tools::{CONSOLE_CONSUMER, CONSOLE_PRODUCER, KafkaTools};
+use chronik_tests::kcat::Kcat;
+use chronik_tests::tools::{kcat, node, python, run_franz_go, run_ok, words};
 use serde_json::json;
 
 const RECORDS: usize = 3000;
@@ -30,11 +32,7 @@ fn topics(client: &str) -> String {
 fn franz_go_reads(cluster: &Cluster, writer: &str) {
     let (topics, records) = (topics(writer), RECORDS.to_string());
     let arguments = ["-writer", writer, "-topic", &topics, "-records", &records];
-    run_ok(
-        &mut franz_go("read", &cluster.bootstrap(), &arguments),
-        "",
-        DEADLINE,
-    );
+    run_franz_go("read", &cluster.bootstrap(), &arguments, DEADLINE);
 }
 
 fn value(writer: &str, number: usize) -> String {
@@ -52,80 +50,47 @@ fn all_values(writer: &str) -> String {
 fn franz_go_round_trips_every_codec() {
     let mut cluster = cluster_for("franz-go", 3);
     let records = RECORDS.to_string();
-    let mut command = franz_go("roundtrip", &cluster.bootstrap(), &["-records", &records]);
-    run_ok(&mut command, "", DEADLINE);
+    let arguments = ["-records", &records];
+    run_franz_go("roundtrip", &cluster.bootstrap(), &arguments, DEADLINE);
+    cluster.assert_sound();
+    cluster.stop();
+}
+
+/// Runs a client's own round trip, with the bootstrap addresses and the number of records as its last arguments.
+fn assert_round_trips(client: &str, mut script: Command) {
+    let mut cluster = cluster_for(client, 3);
+    script.args([cluster.bootstrap(), RECORDS.to_string()]);
+    run_ok(&mut script, "", DEADLINE);
+    franz_go_reads(&cluster, client);
     cluster.assert_sound();
     cluster.stop();
 }
 
 #[test]
 fn confluent_kafka_round_trips_every_codec() {
-    let mut cluster = cluster_for("confluent", 3);
-    let (bootstrap, records) = (cluster.bootstrap(), RECORDS.to_string());
-    run_ok(
-        &mut python("roundtrip.py", &["confluent", &bootstrap, &records]),
-        "",
-        DEADLINE,
-    );
-    franz_go_reads(&cluster, "confluent");
-    cluster.assert_sound();
-    cluster.stop();
+    assert_round_trips("confluent", python("roundtrip.py", &["confluent"]));
 }
 
 #[test]
 fn kafka_python_round_trips_every_codec() {
-    let mut cluster = cluster_for("kafka-python", 3);
-    let (bootstrap, records) = (cluster.bootstrap(), RECORDS.to_string());
-    run_ok(
-        &mut python("roundtrip.py", &["kafka-python", &bootstrap, &records]),
-        "",
-        DEADLINE,
-    );
-    franz_go_reads(&cluster, "kafka-python");
-    cluster.assert_sound();
-    cluster.stop();
+    assert_round_trips("kafka-python", python("roundtrip.py", &["kafka-python"]));
 }
 
 #[test]
 fn kafkajs_round_trips_every_codec() {
-    let mut cluster = cluster_for("kafkajs", 3);
-    let (bootstrap, records) = (cluster.bootstrap(), RECORDS.to_string());
-    run_ok(
-        &mut node("roundtrip.js", &[&bootstrap, &records]),
-        "",
-        DEADLINE,
-    );
-    franz_go_reads(&cluster, "kafkajs");
-    cluster.assert_sound();
-    cluster.stop();
+    assert_round_trips("kafkajs", node("roundtrip.js", &[]));
 }
 
 #[test]
 fn kcat_creates_a_topic_and_round_trips_every_codec() {
     let mut cluster = cluster_for("kcat", 1);
     kcat_creates_a_topic_by_writing_to_it(&cluster);
-    let bootstrap = cluster.bootstrap();
     let input = all_values("kcat");
     for codec in CODECS {
         let topic = format!("kcat-{codec}");
-        let mut produce = kcat(&[
-            "-P", "-b", &bootstrap, "-t", &topic, "-z", codec, "-X", "acks=all",
-        ]);
-        run_ok(&mut produce, &input, DEADLINE);
-        let mut consume = kcat(&[
-            "-C",
-            "-q",
-            "-e",
-            "-b",
-            &bootstrap,
-            "-t",
-            &topic,
-            "-o",
-            "beginning",
-            "-X",
-            "check.crcs=true",
-        ]);
-        let output = run_ok(&mut consume, "", DEADLINE);
+        let client = Kcat::of(&cluster, &topic, DEADLINE);
+        client.write(&format!("-z {codec} -X acks=all"), &input);
+        let output = client.read("-o beginning -X check.crcs=true");
         assert!(
             output == input,
             "{topic}: read {} of {RECORDS} lines",
@@ -139,13 +104,9 @@ fn kcat_creates_a_topic_and_round_trips_every_codec() {
 
 fn kcat_creates_a_topic_by_writing_to_it(cluster: &Cluster) {
     let bootstrap = cluster.kafka()[0].clone();
-    run_ok(
-        &mut kcat(&["-P", "-b", &bootstrap, "-t", "hello"]),
-        "hello\n",
-        DEADLINE,
-    );
-    let mut consume = kcat(&["-C", "-q", "-e", "-b", &bootstrap, "-t", "hello"]);
-    assert_eq!(run_ok(&mut consume, "", DEADLINE), "hello\n");
+    let hello = Kcat::at(&bootstrap, "hello", DEADLINE);
+    hello.write("", "hello\n");
+    assert_eq!(hello.read(""), "hello\n");
     let list = run_ok(&mut kcat(&["-L", "-J", "-b", &bootstrap]), "", DEADLINE);
     let list: serde_json::Value = serde_json::from_str(&list).expect("kcat -J prints JSON");
     assert_eq!(list["brokers"].as_array().map(Vec::len), Some(3), "{list}");
@@ -156,34 +117,15 @@ fn the_java_console_tools_round_trip_every_codec() {
     let mut cluster = cluster_for("java", 1);
     let tools = KafkaTools::start(&cluster);
     let input = all_values("java");
-    let records = RECORDS.to_string();
     for codec in CODECS {
         let topic = format!("java-{codec}");
-        let written = tools.run_with(
-            "org.apache.kafka.tools.ConsoleProducer",
-            &[
-                "--topic",
-                &topic,
-                "--compression-codec",
-                codec,
-                "--command-property",
-                "acks=all",
-            ],
-            &input,
-        );
+        let line =
+            format!("--topic {topic} --compression-codec {codec} --command-property acks=all");
+        let written = tools.run_with(CONSOLE_PRODUCER, &words(&line), &input);
         assert!(written.success, "{}", written.stderr);
-        let output = tools.ok(
-            "org.apache.kafka.tools.consumer.ConsoleConsumer",
-            &[
-                "--topic",
-                &topic,
-                "--from-beginning",
-                "--max-messages",
-                &records,
-                "--timeout-ms",
-                "30000",
-            ],
-        );
+        let line =
+            format!("--topic {topic} --from-beginning --max-messages {RECORDS} --timeout-ms 30000");
+        let output = tools.ok(CONSOLE_CONSUMER, &words(&line));
         assert!(
             output == input,
             "{topic}: read {} of {RECORDS} lines",

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use chronik_tests::cluster::Cluster;
 use chronik_tests::kafka_tools::{CONFIGS, KafkaTools, TOPICS};
-use chronik_tests::tools::{kcat, python, run, run_ok};
+use chronik_tests::kcat::Kcat;
+use chronik_tests::tools::{python, run_ok, words};
 use chronik_tests::wait::{holds, wait_for};
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -93,8 +94,7 @@ fn kafkas_tools_set_and_read_every_config(cluster: &Cluster) {
     assert_eq!(described(&output), expected, "{output}");
 
     // acks=all never needs more replicas than the topic has.
-    let mut produce = kcat(&["-P", "-b", &bootstrap, "-t", "all", "-X", "acks=all"]);
-    run_ok(&mut produce, "record\n", DEADLINE);
+    Kcat::of(cluster, "all", DEADLINE).write("-X acks=all", "record\n");
 
     configs(&[
         "--alter",
@@ -107,11 +107,9 @@ fn kafkas_tools_set_and_read_every_config(cluster: &Cluster) {
     let output = configs(&["--describe"]);
     assert_eq!(described(&output)["cleanup.policy"], "");
     // Deleting a config that does not exist is no error.
-    configs(&[
-        "--alter",
-        "--delete-config",
-        "cleanup.policy,no.such.config",
-    ]);
+    configs(&words(
+        "--alter --delete-config cleanup.policy,no.such.config",
+    ));
     assert!(!described(&configs(&["--describe"])).contains_key("cleanup.policy"));
 
     // The API of older clients replaces all configs.
@@ -121,25 +119,12 @@ fn kafkas_tools_set_and_read_every_config(cluster: &Cluster) {
     let expected = BTreeMap::from([("segment.ms", "70000")]);
     assert_eq!(described(&output), expected, "{output}");
 
-    let tiered = [
-        "--create",
-        "--topic",
-        "tiered",
-        "--config",
-        "remote.storage.enable=true",
-    ];
+    let tiered = words("--create --topic tiered --config remote.storage.enable=true");
     let refused = tools.run(TOPICS, &tiered);
     let told = format!("{}{}", refused.stdout, refused.stderr);
     assert!(told.contains("the cluster has no bucket"), "{told}");
 
-    let broker = [
-        "--entity-type",
-        "brokers",
-        "--entity-name",
-        "1",
-        "--describe",
-        "--all",
-    ];
+    let broker = words("--entity-type brokers --entity-name 1 --describe --all");
     let output = tools.ok(CONFIGS, &broker);
     let broker = described(&output);
     assert_eq!(broker["num.partitions"], "1", "{output}");
@@ -159,13 +144,8 @@ fn kafkas_tools_set_and_read_every_config(cluster: &Cluster) {
 
     for entity in ["groups", "client-metrics"] {
         tools.ok(CONFIGS, &["--entity-type", entity, "--describe"]);
-        let one = [
-            "--entity-type",
-            entity,
-            "--entity-name",
-            "any",
-            "--describe",
-        ];
+        let line = format!("--entity-type {entity} --entity-name any --describe");
+        let one = words(&line);
         let output = tools.ok(CONFIGS, &one);
         assert!(output.contains("doesn't exist"), "{output}");
         let output = tools.ok(CONFIGS, &[&one[..], &["--all"]].concat());
@@ -174,29 +154,23 @@ fn kafkas_tools_set_and_read_every_config(cluster: &Cluster) {
 }
 
 fn a_default_applies_to_topics_without_a_value_of_their_own(cluster: &Cluster) {
-    let (bootstrap, tools) = (cluster.bootstrap(), KafkaTools::start(cluster));
-    let words = |line: &'static str| line.split(' ').collect::<Vec<_>>();
+    let tools = KafkaTools::start(cluster);
     tools.ok(
         TOPICS,
         &words("--create --topic own --config max.message.bytes=9000"),
     );
-    let alter = |change| {
+    let alter = |change: &str| {
         let brokers = words("--entity-type brokers --entity-default --alter");
         tools.run(CONFIGS, &[brokers, words(change)].concat())
     };
     let expect = |topic: &str, is_accepted: bool| {
+        let client = Kcat::of(cluster, topic, DEADLINE);
         wait_for("the limit to apply", DEADLINE, || {
-            let mut produce = kcat(&["-P", "-b", &bootstrap, "-t", topic]);
-            let told = run(&mut produce, &"x".repeat(5_000), DEADLINE).stderr;
-            let is_refused = told.contains("Message size too large");
-            holds(
-                if is_accepted {
-                    told.is_empty()
-                } else {
-                    is_refused
-                },
-                told,
-            )
+            let told = client.try_write("", &"x".repeat(5_000)).stderr;
+            match is_accepted {
+                true => holds(told.is_empty(), &told),
+                false => holds(told.contains("Message size too large"), &told),
+            }
         });
     };
     alter("--add-config message.max.bytes=1000").output_of_success("kafka-configs");

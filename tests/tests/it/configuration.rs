@@ -59,10 +59,8 @@ fn a_cluster_runs_beside_kubernetes_services_of_the_same_names() {
     let filter = (filter.0.to_owned(), filter.1.to_owned());
     let injected = SERVICES.iter().flat_map(|service| kubernetes(service));
     let options = Options {
-        controllers: 1,
-        brokers: 1,
         environment: injected.chain([filter]).collect(),
-        ..Options::default()
+        ..Options::smallest()
     };
     let mut cluster = Cluster::start_with("kubernetes", options);
     cluster.assert_sound();
@@ -171,12 +169,7 @@ fn a_file_in_another_encoding_is_refused_with_what_to_do() {
 
 #[test]
 fn sighup_reloads_only_the_log_filter() {
-    let options = Options {
-        controllers: 1,
-        brokers: 1,
-        ..Options::default()
-    };
-    let mut cluster = Cluster::start_with("sighup", options);
+    let mut cluster = Cluster::start_with("sighup", Options::smallest());
     let names: Vec<String> = cluster.services().map(|s| s.name.clone()).collect();
     assert_eq!(names.len(), 3, "{names:?}");
     for name in names {

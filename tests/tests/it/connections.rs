@@ -6,7 +6,7 @@ use std::time::Duration;
 use chronik_telemetry::process::raise_open_files_limit;
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::figures::{memory_mib, report};
-use chronik_tests::tools::{kcat, run_ok};
+use chronik_tests::kcat::Kcat;
 use chronik_tests::wait::{holds, wait_for};
 use chronik_tests::wire::{Answer, RawConnection, request_header};
 use serde_json::json;
@@ -27,13 +27,7 @@ const SLOW_MIB_MAX: f64 = 300.0;
 /// A small cluster with one setting of the gateway's table `limits`.
 fn cluster(name: &str, setting: &str, value: usize) -> Cluster {
     let setting = format!("CHRONIK_GATEWAY_LIMITS__{setting}");
-    let options = Options {
-        controllers: 1,
-        brokers: 1,
-        environment: vec![(setting, value.to_string())],
-        ..Options::default()
-    };
-    Cluster::start_with(name, options)
+    Cluster::start_with(name, Options::smallest().with_setting(&setting, value))
 }
 
 fn check_answers(connection: &mut RawConnection) {
@@ -62,11 +56,9 @@ fn ten_thousand_idle_connections_cost_little() {
     report(&format!("{IDLE} idle connections take {grown:.0} MiB"));
     assert!(grown < IDLE_MIB_MAX, "the gateway grew by {grown:.0} MiB");
 
-    let bootstrap = cluster.bootstrap();
-    let mut produce = kcat(&["-P", "-b", &bootstrap, "-t", "other"]);
-    run_ok(&mut produce, "served\n", DEADLINE);
-    let mut consume = kcat(&["-C", "-q", "-e", "-b", &bootstrap, "-t", "other"]);
-    assert_eq!(run_ok(&mut consume, "", DEADLINE).trim(), "served");
+    let other = Kcat::of(&cluster, "other", DEADLINE);
+    other.write("", "served\n");
+    assert_eq!(other.read("").trim(), "served");
     idle.iter_mut().step_by(100).for_each(check_answers);
 
     drop(idle);
@@ -104,11 +96,9 @@ fn clients_that_do_not_read_share_a_bounded_memory() {
     let rest = cluster.rest();
     rest.create_topic(TOPIC, 1, 1, json!({}));
     rest.wait_until_healthy(TOPIC, DEADLINE);
-    let bootstrap = cluster.bootstrap();
-    let mut produce = kcat(&["-P", "-b", &bootstrap, "-t", TOPIC]);
-    produce.args(["-X", "batch.size=60000"]);
+    let client = Kcat::of(&cluster, TOPIC, DEADLINE);
     let line = "x".repeat(RECORD_BYTES) + "\n";
-    run_ok(&mut produce, &line.repeat(RECORDS), DEADLINE);
+    client.write("-X batch.size=60000", &line.repeat(RECORDS));
 
     let gateway = cluster.service("gateway-1").process.clone();
     let before = memory_mib(gateway.pid);
@@ -126,10 +116,7 @@ fn clients_that_do_not_read_share_a_bounded_memory() {
     report(&format!("{SLOW} slow clients take {grown:.0} MiB"));
     assert!(grown < SLOW_MIB_MAX, "the gateway grew by {grown:.0} MiB");
 
-    let mut consume = kcat(&[
-        "-C", "-q", "-e", "-b", &bootstrap, "-t", TOPIC, "-f", "%S\n",
-    ]);
-    let read = run_ok(&mut consume, "", DEADLINE);
+    let read = client.read("-f %S\n");
     assert_eq!(read.lines().count(), RECORDS, "records for another client");
 
     for (mut connection, size) in slow.into_iter().zip(sizes) {

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use chronik_tests::cluster::{BROKERS, Cluster, Options};
 use chronik_tests::kafka_tools::{CONSUMER_GROUPS, KafkaTools};
+use chronik_tests::kcat::Kcat;
 use chronik_tests::process::Talking;
-use chronik_tests::tools::{kafka_tool, kcat, run_ok};
+use chronik_tests::tools::kafka_tool;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};
 
@@ -33,14 +34,8 @@ impl Group<'_> {
     fn join(&mut self, protocol: &str) {
         let bootstrap = self.cluster.bootstrap();
         let mut command = kafka_tool("org.apache.kafka.tools.VerifiableConsumer", &["--verbose"]);
-        command.args([
-            "--bootstrap-server",
-            &bootstrap,
-            "--topic",
-            TOPIC,
-            "--group-id",
-            "g",
-        ]);
+        command.args(["--bootstrap-server", &bootstrap]);
+        command.args(["--topic", TOPIC, "--group-id", "g"]);
         command.args(["--group-protocol", protocol, "--reset-policy", "earliest"]);
         let process = Talking::spawn(
             protocol,
@@ -96,21 +91,10 @@ impl Group<'_> {
                 all.len() == PARTITIONS as usize && assigned.iter().all(|own| own.len() == each);
             holds(is_even, format!("{assigned:?}"))
         });
+        let client = Kcat::of(self.cluster, TOPIC, DEADLINE);
         for partition in 0..PARTITIONS {
-            let mut command = kcat(&[
-                "-P",
-                "-b",
-                &self.cluster.bootstrap(),
-                "-t",
-                TOPIC,
-                "-p",
-                &partition.to_string(),
-            ]);
-            run_ok(
-                command.args(["-X", "enable.idempotence=true"]),
-                &"a record\n".repeat(10),
-                DEADLINE,
-            );
+            let options = format!("-p {partition} -X enable.idempotence=true");
+            client.write(&options, &"a record\n".repeat(10));
         }
         self.written += 10;
         wait_for("commits of all records", DEADLINE, || {
@@ -146,19 +130,9 @@ impl Group<'_> {
 
 #[test]
 fn a_group_changes_its_protocol_and_back_while_it_consumes_each_record_once() {
-    let quick = (
-        "CHRONIK_BROKER_CONSUMER_GROUPS__CONSUMER_HEARTBEAT_INTERVAL_MS",
-        "300",
-    );
-    let environment = vec![(quick.0.to_owned(), quick.1.to_owned())];
-    let mut cluster = Cluster::start_with(
-        "consumer-protocol",
-        Options {
-            controllers: 1,
-            environment,
-            ..Options::default()
-        },
-    );
+    let heartbeat = "CHRONIK_BROKER_CONSUMER_GROUPS__CONSUMER_HEARTBEAT_INTERVAL_MS";
+    let options = Options::one_controller().with_setting(heartbeat, 300);
+    let mut cluster = Cluster::start_with("consumer-protocol", options);
     let tools = KafkaTools::start(&cluster);
     cluster
         .rest()
@@ -184,9 +158,7 @@ fn a_group_changes_its_protocol_and_back_while_it_consumes_each_record_once() {
     assert_eq!(upgraded, ["UPGRADED", "false", "true"].into(), "{members}");
     // One of them is the coordinator.
     for broker in BROKERS {
-        group.cluster.kill_9(broker);
-        group.cluster.start_service(broker);
-        group.cluster.wait_until_ready(broker, DEADLINE);
+        group.cluster.crash_and_restart(broker, DEADLINE);
     }
     group.check_works(&tools, "Consumer");
     group.leave_last();

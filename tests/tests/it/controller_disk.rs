@@ -206,9 +206,7 @@ fn a_backup_brings_the_metadata_back_and_nothing_newer_is_deleted() {
         rest.wait_until_healthy(topic, DEADLINE);
     }
     for name in ["broker-1", "controller-2", "broker-3"] {
-        cluster.kill_9(name);
-        cluster.start_service(name);
-        cluster.wait_until_ready(name, DEADLINE);
+        cluster.crash_and_restart(name, DEADLINE);
     }
     for produced in &kept {
         produced.verify(&cluster);

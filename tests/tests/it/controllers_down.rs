@@ -8,6 +8,7 @@ use std::time::Duration;
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::ledger::{Produced, Production, produce};
 use chronik_tests::rest::Rest;
+use chronik_tests::tools::words;
 use chronik_tests::wait::{holds, wait_for};
 use reqwest::Method;
 use serde_json::json;
@@ -38,21 +39,8 @@ fn records_flow_and_processes_restart_while_every_controller_is_down() {
         rest.wait_until_healthy(topic, DEADLINE);
     }
     // One idempotent producer writes through everything that follows.
-    let throughout = Production::start(
-        &cluster,
-        "throughout",
-        &[
-            "-partitions",
-            "6",
-            "-until-told",
-            "-records",
-            "3000000",
-            "-rate",
-            "15000",
-            "-timeout",
-            "290s",
-        ],
-    );
+    let arguments = words("-partitions 6 -until-told -records 3000000 -rate 15000 -timeout 290s");
+    let throughout = Production::start(&cluster, "throughout", &arguments);
     throughout.wait_until_acked(10_000, DEADLINE);
     let controllers = ["controller-1", "controller-2", "controller-3"];
     for controller in controllers {
@@ -60,14 +48,10 @@ fn records_flow_and_processes_restart_while_every_controller_is_down() {
     }
     let mut filled = vec![fill(&cluster, "without", &[])];
 
-    cluster.kill_9("broker-2");
-    cluster.start_service("broker-2");
-    cluster.wait_until_ready("broker-2", DEADLINE);
+    cluster.crash_and_restart("broker-2", DEADLINE);
     filled.push(fill(&cluster, "broker-restarted", &[]));
 
-    cluster.kill_9("gateway-1");
-    cluster.start_service("gateway-1");
-    cluster.wait_until_ready("gateway-1", DEADLINE);
+    cluster.crash_and_restart("gateway-1", DEADLINE);
     // Not idempotent: producer ids come from the controllers, and the restarted gateway has none left.
     filled.push(fill(&cluster, "gateway-restarted", &["-idempotent=false"]));
 
@@ -130,21 +114,8 @@ fn a_controller_leader_that_dies_is_invisible_to_records() {
     let rest = cluster.rest();
     rest.create_topic("steady", 6, 3, json!({}));
     rest.wait_until_healthy("steady", DEADLINE);
-    let production = Production::start(
-        &cluster,
-        "steady",
-        &[
-            "-partitions",
-            "6",
-            "-records",
-            "3000000",
-            "-until-told",
-            "-rate",
-            "25000",
-            "-timeout",
-            "100s",
-        ],
-    );
+    let arguments = words("-partitions 6 -records 3000000 -until-told -rate 25000 -timeout 100s");
+    let production = Production::start(&cluster, "steady", &arguments);
     production.wait_until_acked(25_000, DEADLINE);
     let name = format!("controller-{}", rest.controller_leader(DEADLINE));
     cluster.kill_9(&name);

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
+use chronik_tests::kcat::Kcat;
 use chronik_tests::ledger::Production;
 use chronik_tests::log_files::{content, files};
 use chronik_tests::numbered::write;
-use chronik_tests::tools::{kcat, run_ok};
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
@@ -26,16 +26,8 @@ fn cluster(name: &str, options: Options) -> Cluster {
         ("SCRUB_BYTES_PER_SECOND", "67108864"),
         ("MEMORY_MAX_BYTES", "16777216"),
     ];
-    let environment = settings
-        .map(|(name, value)| (format!("CHRONIK_BROKER_STORAGE__{name}"), value.to_owned()))
-        .to_vec();
-    Cluster::start_with(
-        name,
-        Options {
-            environment,
-            ..options
-        },
-    )
+    let options = options.with_settings("CHRONIK_BROKER_STORAGE__", &settings);
+    Cluster::start_with(name, options)
 }
 
 fn flip(path: &Path) {
@@ -153,12 +145,7 @@ fn damaged_files_of_a_follower_and_of_a_leader_come_back_while_records_are_writt
 
 #[test]
 fn without_another_replica_damage_stays_reported_and_the_rest_of_the_log_works() {
-    let options = Options {
-        controllers: 1,
-        brokers: 1,
-        ..Options::default()
-    };
-    let mut cluster = cluster("damage-alone", options);
+    let mut cluster = cluster("damage-alone", Options::smallest());
     let configs = json!({"segment.bytes": "1048576"});
     cluster.rest().create_topic("alone", 1, 1, configs);
     cluster.rest().wait_until_healthy("alone", DEADLINE);
@@ -177,14 +164,8 @@ fn without_another_replica_damage_stays_reported_and_the_rest_of_the_log_works()
     let log = cluster.log("broker-1");
     assert!(log.contains("stays damaged for now") && log.contains("no other replica in sync"));
     write(&cluster, "alone", 6 * 1024, 10);
-    let bootstrap = cluster.bootstrap();
-    let newest = |from: &str| {
-        let mut consume = kcat(&[
-            "-C", "-q", "-e", "-b", &bootstrap, "-t", "alone", "-p", "0", "-o", from,
-        ]);
-        run_ok(&mut consume, "", DEADLINE)
-    };
-    assert_eq!(newest("-10").lines().count(), 10);
+    let newest = Kcat::of(&cluster, "alone", DEADLINE).read("-p 0 -o -10");
+    assert_eq!(newest.lines().count(), 10);
     cluster.assert_no_panic();
     cluster.stop();
 }

@@ -4,24 +4,23 @@ use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, STOP_BOUND};
 use chronik_tests::figures::report;
-use chronik_tests::ledger::Production;
+use chronik_tests::ledger::{Production, produce};
+use chronik_tests::tools::{run_franz_go, words};
+use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(120);
 const PRODUCE_DEADLINE: Duration = Duration::from_secs(300);
 /// Some seconds of writing at full speed, so that a fault hits many requests.
 const RECORDS: u64 = 300_000;
+const AT_FULL_SPEED: [&str; 6] = ["-partitions", "6", "-records", "300000", "-timeout", "290s"];
 
 #[test]
 fn acked_records_survive_a_leader_killed_and_restarted_in_the_middle() {
     let mut cluster = Cluster::start("kill-leader");
     let rest = cluster.rest();
     rest.create_topic("kill-leader", 6, 3, json!({"min.insync.replicas": "2"}));
-    let production = Production::start(
-        &cluster,
-        "kill-leader",
-        &["-partitions", "6", "-records", "300000", "-timeout", "290s"],
-    );
+    let production = Production::start(&cluster, "kill-leader", &AT_FULL_SPEED);
     production.wait_until_acked(RECORDS / 4, PRODUCE_DEADLINE);
     let leader = rest.wait_for_leader("kill-leader", 0);
     let broker = format!("broker-{leader}");
@@ -53,11 +52,7 @@ fn acked_records_survive_kill_9_of_every_process_at_once() {
     cluster
         .rest()
         .create_topic("kill-all", 6, 3, json!({"min.insync.replicas": "2"}));
-    let production = Production::start(
-        &cluster,
-        "kill-all",
-        &["-partitions", "6", "-records", "300000", "-timeout", "290s"],
-    );
+    let production = Production::start(&cluster, "kill-all", &AT_FULL_SPEED);
     production.wait_until_acked(RECORDS / 3, PRODUCE_DEADLINE);
     cluster.kill_9_everything();
     cluster.launch();
@@ -83,11 +78,7 @@ fn acked_records_survive_kill_9_of_every_process_at_once() {
 fn a_gateway_killed_under_load_loses_and_repeats_nothing() {
     let mut cluster = Cluster::start("gateway-kill");
     cluster.rest().create_topic("through", 6, 3, json!({}));
-    let production = Production::start(
-        &cluster,
-        "through",
-        &["-partitions", "6", "-records", "300000", "-timeout", "290s"],
-    );
+    let production = Production::start(&cluster, "through", &AT_FULL_SPEED);
     for stage in 1..=3 {
         production.wait_until_acked(stage * 50_000, PRODUCE_DEADLINE);
         cluster.kill_9("gateway-1");
@@ -106,21 +97,8 @@ fn a_broker_stopped_in_order_hands_over_without_an_error_to_clients() {
     let rest = cluster.rest();
     rest.create_topic("handover", 12, 3, json!({}));
     rest.wait_until_healthy("handover", DEADLINE);
-    let production = Production::start(
-        &cluster,
-        "handover",
-        &[
-            "-partitions",
-            "12",
-            "-records",
-            "3000000",
-            "-until-told",
-            "-rate",
-            "20000",
-            "-timeout",
-            "290s",
-        ],
-    );
+    let arguments = words("-partitions 12 -records 3000000 -until-told -rate 20000 -timeout 290s");
+    let production = Production::start(&cluster, "handover", &arguments);
     production.wait_until_acked(20_000, PRODUCE_DEADLINE);
     let took = cluster.stop_service("broker-2");
     report(&format!(
@@ -155,25 +133,13 @@ fn acks_all_is_refused_while_too_few_replicas_are_in_sync() {
     rest.create_topic("strict", 1, 3, json!({"min.insync.replicas": "3"}));
     rest.wait_until_healthy("strict", DEADLINE);
     cluster.kill_9("broker-3");
-    chronik_tests::wait::wait_for("the ISR to shrink", DEADLINE, || {
+    wait_for("the ISR to shrink", DEADLINE, || {
         let partition = rest.partition("strict", 0)?;
         let shrunk = partition.isr == [1, 2] && partition.leader.is_some();
-        chronik_tests::wait::holds(shrunk, format!("{partition:?}"))
+        holds(shrunk, format!("{partition:?}"))
     });
-    let refused = chronik_tests::ledger::produce(
-        &cluster,
-        "strict",
-        &[
-            "-partitions",
-            "1",
-            "-records",
-            "10",
-            "-retries",
-            "2",
-            "-idempotent=false",
-        ],
-        DEADLINE,
-    );
+    let arguments = words("-partitions 1 -records 10 -retries 2 -idempotent=false");
+    let refused = produce(&cluster, "strict", &arguments, DEADLINE);
     assert_eq!(
         refused.acked, 0,
         "acknowledged with two of three in-sync replicas"
@@ -185,12 +151,8 @@ fn acks_all_is_refused_while_too_few_replicas_are_in_sync() {
     );
     cluster.start_service("broker-3");
     rest.wait_until_healthy("strict", DEADLINE);
-    let mut probe = chronik_tests::tools::franz_go(
-        "probe",
-        &cluster.bootstrap(),
-        &["-topic", "strict", "-count", "5"],
-    );
-    chronik_tests::tools::run_ok(&mut probe, "", DEADLINE);
+    let arguments = ["-topic", "strict", "-count", "5"];
+    run_franz_go("probe", &cluster.bootstrap(), &arguments, DEADLINE);
     cluster.assert_no_panic();
     cluster.stop();
 }

@@ -38,11 +38,8 @@ fn settled(rest: &Rest, topic: &str) -> Partition {
 #[test]
 fn a_killed_leader_is_replaced_in_each_of_twenty_rounds() {
     // A killed broker soon gets its leadership back, so that the next round can begin.
-    let back_after = ("CHRONIK_CONTROLLER_LEADER_BALANCE_DELAY_MS", "500");
-    let options = Options {
-        environment: vec![(back_after.0.to_owned(), back_after.1.to_owned())],
-        ..Options::default()
-    };
+    let back_after = "CHRONIK_CONTROLLER_LEADER_BALANCE_DELAY_MS";
+    let options = Options::default().with_setting(back_after, 500);
     let mut cluster = Cluster::start_with("failover", options);
     let rest = cluster.rest();
     let mut gaps = Vec::new();

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use chronik_tests::cluster::Cluster;
 use chronik_tests::figures::{Spread, cpu_time, proportional_memory_mib, report, watch};
-use chronik_tests::tools::{franz_go, run_ok};
+use chronik_tests::tools::{run_franz_go, words};
 use chronik_tests::wait::measure_over;
 use serde_json::json;
 
@@ -24,11 +24,7 @@ fn a_fresh_cluster_takes_its_first_record() {
         // Includes the start of the client and the creation of the topic.
         let began = Instant::now();
         let arguments = ["-topic", "first", "-count", "1"];
-        run_ok(
-            &mut franz_go("probe", &cluster.bootstrap(), &arguments),
-            "",
-            DEADLINE,
-        );
+        run_franz_go("probe", &cluster.bootstrap(), &arguments, DEADLINE);
         times.push(cluster.started_in() + began.elapsed());
         cluster.stop();
     }
@@ -40,34 +36,23 @@ fn a_fresh_cluster_takes_its_first_record() {
     watch("slowest start to the first record", slowest, goal);
 }
 
+fn services_mib(cluster: &Cluster) -> f64 {
+    let pids = cluster.pids().into_iter();
+    pids.map(proportional_memory_mib).sum()
+}
+
 #[test]
 fn an_idle_cluster_with_300_partitions_is_measured() {
     let mut cluster = Cluster::start("idle");
     let rest = cluster.rest();
-    let empty: f64 = cluster
-        .pids()
-        .into_iter()
-        .map(proportional_memory_mib)
-        .sum();
+    let empty = services_mib(&cluster);
     let began = Instant::now();
     rest.create_topic("idle", 300, 3, json!({}));
     rest.wait_until_healthy("idle", DEADLINE);
     let created = began.elapsed();
     // Writes to every partition, so that none is idle only because it was never used.
-    let arguments = [
-        "-topic",
-        "idle",
-        "-partitions",
-        "300",
-        "-records",
-        "3000",
-        "-idempotent=false",
-    ];
-    run_ok(
-        &mut franz_go("produce", &cluster.bootstrap(), &arguments),
-        "",
-        DEADLINE,
-    );
+    let arguments = words("-topic idle -partitions 300 -records 3000 -idempotent=false");
+    run_franz_go("produce", &cluster.bootstrap(), &arguments, DEADLINE);
     rest.wait_until_healthy("idle", DEADLINE);
 
     let mut processes: Vec<(String, u32)> = cluster
@@ -85,11 +70,7 @@ fn an_idle_cluster_with_300_partitions_is_measured() {
         })
         .collect();
     let share: f64 = shares.iter().sum();
-    let full: f64 = cluster
-        .pids()
-        .into_iter()
-        .map(proportional_memory_mib)
-        .sum();
+    let full = services_mib(&cluster);
     report(&format!(
         "300 partitions x 3 replicas: created in {:.2} s; idle they use {:.2} % of one core; \
          memory of all 7 processes {full:.0} MiB, {empty:.0} MiB before them",

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chronik_tests::cluster::Cluster;
-use chronik_tests::tools::{kcat, run_ok};
+use chronik_tests::kcat::Kcat;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
@@ -13,18 +13,14 @@ const RECORDS: usize = 3000;
 
 fn write(cluster: &Cluster, numbers: std::ops::Range<usize>) {
     let lines: String = numbers.map(|number| format!("{number:06}\n")).collect();
-    let bootstrap = cluster.bootstrap();
-    let arguments = ["-P", "-b", &bootstrap, "-t", "near", "-p", "0"];
-    run_ok(&mut kcat(&arguments), &lines, DEADLINE);
+    Kcat::of(cluster, "near", DEADLINE).write("-p 0", &lines);
 }
 
 /// All records of the partition, as a consumer in `rack` gets them.
 fn read(cluster: &Cluster, rack: &str) -> Vec<usize> {
-    let (bootstrap, rack) = (cluster.bootstrap(), format!("client.rack={rack}"));
-    let mut consume = kcat(&["-C", "-b", &bootstrap, "-t", "near", "-e", "-q"]);
     // A follower learns a moment later than its leader what is committed, so the end that it reports may be too low.
-    consume.args(["-X", &rack, "-X", "fetch.wait.max.ms=500"]);
-    let lines = run_ok(&mut consume, "", DEADLINE);
+    let options = format!("-X client.rack={rack} -X fetch.wait.max.ms=500");
+    let lines = Kcat::of(cluster, "near", DEADLINE).read(&options);
     let numbers = lines.lines().map(|line| line.parse().expect("a number"));
     numbers.collect()
 }

@@ -9,6 +9,7 @@ use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::ledger::produce;
 use chronik_tests::log_files::available;
 use chronik_tests::numbered::{read, write};
+use chronik_tests::tools::words;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
@@ -38,10 +39,7 @@ fn a_full_disk_refuses_records_until_there_is_free_space() {
     );
     let reserve = free - 8 * GIB;
     let setting = "CHRONIK_BROKER_STORAGE__RESERVE_BYTES";
-    let options = Options {
-        environment: vec![(setting.to_owned(), reserve.to_string())],
-        ..Options::default()
-    };
+    let options = Options::default().with_setting(setting, reserve);
     let mut cluster = Cluster::start_with("full-disk", options);
     let rest = cluster.rest();
     rest.create_topic("full", 1, 3, json!({"min.insync.replicas": "2"}));
@@ -52,8 +50,7 @@ fn a_full_disk_refuses_records_until_there_is_free_space() {
 
     let filler = cluster.file("filler");
     let filling = File::create(&filler).expect("the folder is writable");
-    let once = ["-partitions", "1", "-records", "1", "-retries", "0"];
-    let once = [&once[..], &["-idempotent=false"]].concat();
+    let once = words("-partitions 1 -records 1 -retries 0 -idempotent=false");
     // Brokers check their disks ten times a second.
     wait_for("records to be refused", DEADLINE, || {
         // Other tests may free space at any time.

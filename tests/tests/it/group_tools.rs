@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kafka_tools::{CONSUMER_GROUPS, KafkaTools};
+use chronik_tests::kcat::Kcat;
 use chronik_tests::process::Talking;
-use chronik_tests::tools::{franz_go, kcat, run_ok};
+use chronik_tests::tools::franz_go;
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -66,24 +67,13 @@ fn assert_figures(rows: &[Row], expected: &[[&str; 4]]) {
 }
 
 fn write(cluster: &Cluster, partition: u32, records: usize) {
-    let (bootstrap, partition) = (cluster.bootstrap(), partition.to_string());
-    let arguments = [
-        "-P", "-b", &bootstrap, "-t", TOPIC, "-p", &partition, "-X", "acks=all",
-    ];
-    run_ok(
-        &mut kcat(&arguments),
-        &"a record\n".repeat(records),
-        DEADLINE,
-    );
+    let options = format!("-p {partition} -X acks=all");
+    Kcat::of(cluster, TOPIC, DEADLINE).write(&options, &"a record\n".repeat(records));
 }
 
 #[test]
 fn kafka_consumer_groups_shows_the_right_figures() {
-    let options = Options {
-        controllers: 1,
-        ..Options::default()
-    };
-    let mut cluster = Cluster::start_with("group-tools", options);
+    let mut cluster = Cluster::start_with("group-tools", Options::one_controller());
     let tools = KafkaTools::start(&cluster);
     let groups = |arguments: &[&str]| tools.ok(CONSUMER_GROUPS, arguments);
     cluster.rest().create_topic(TOPIC, 3, 3, json!({}));

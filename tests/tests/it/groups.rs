@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::process::Talking;
-use chronik_tests::tools::{franz_go, run_ok};
+use chronik_tests::tools::{franz_go, run_franz_go, words};
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
@@ -38,14 +38,7 @@ impl Member {
                 let list = words.next().unwrap_or_default();
                 self.assigned = list.split(',').filter_map(|id| id.parse().ok()).collect();
             }
-            Some("record") => {
-                let partition = words.next().and_then(|word| word.parse().ok());
-                let offset = words.next().and_then(|word| word.parse().ok());
-                let record = partition
-                    .zip(offset)
-                    .unwrap_or_else(|| panic!("a bad line: {line}"));
-                self.records.push(record);
-            }
+            Some("record") => self.records.push(record(line)),
             _ => panic!("a bad line: {line}"),
         }
     }
@@ -56,23 +49,30 @@ impl Member {
         }
     }
 
+    fn wait_for_records(&mut self, what: &str, count: usize) {
+        wait_for(what, DEADLINE, || {
+            self.look();
+            let seen = self.records.len();
+            holds(seen >= count, format!("{seen} of {count}"))
+        });
+    }
+
     fn leave(mut self) -> Vec<(i32, i64)> {
         self.look();
-        let Self {
-            process,
-            mut records,
-            ..
-        } = self;
-        for line in process.finish(DEADLINE) {
-            let mut words = line.split(' ');
-            if words.next() == Some("record") {
-                let mut number = || words.next().and_then(|word| word.parse::<i64>().ok());
-                let (partition, offset) = number().zip(number()).expect("a record line");
-                records.push((i32::try_from(partition).expect("a partition"), offset));
-            }
-        }
-        records
+        let lines = self.process.finish(DEADLINE);
+        let last = lines.iter().filter(|line| line.starts_with("record"));
+        self.records.extend(last.map(|line| record(line)));
+        self.records
     }
+}
+
+/// Partition and offset in a line `record PARTITION OFFSET`.
+fn record(line: &str) -> (i32, i64) {
+    let mut numbers = line.split(' ').skip(1);
+    let partition = numbers.next().and_then(|word| word.parse().ok());
+    let offset = numbers.next().and_then(|word| word.parse().ok());
+    let record = partition.zip(offset);
+    record.unwrap_or_else(|| panic!("a bad line: {line}"))
 }
 
 fn wait_for_sharing(members: &mut [Member], partitions: i32) {
@@ -95,20 +95,8 @@ fn wait_for_sharing(members: &mut [Member], partitions: i32) {
 }
 
 fn produce(cluster: &Cluster, topic: &str, partitions: u32, records: usize) {
-    let (partitions, records) = (partitions.to_string(), records.to_string());
-    let arguments = [
-        "-topic",
-        topic,
-        "-partitions",
-        &partitions,
-        "-records",
-        &records,
-    ];
-    let output = run_ok(
-        &mut franz_go("produce", &cluster.bootstrap(), &arguments),
-        "",
-        DEADLINE,
-    );
+    let line = format!("-topic {topic} -partitions {partitions} -records {records}");
+    let output = run_franz_go("produce", &cluster.bootstrap(), &words(&line), DEADLINE);
     assert!(output.contains("\"unknown\":0"), "{output}");
 }
 
@@ -172,13 +160,7 @@ fn members_at_different_gateways_share_the_partitions_and_resume_after_a_restart
     cluster.launch();
     produce(&cluster, "work", 6, 600);
     let mut reader = Member::join(&cluster, "member-3", &cluster.bootstrap(), "work");
-    wait_for("the new records to be delivered", DEADLINE, || {
-        reader.look();
-        holds(
-            reader.records.len() >= 600,
-            format!("{} of 600", reader.records.len()),
-        )
-    });
+    reader.wait_for_records("the new records to be delivered", 600);
     let resumed = counts(reader.leave());
     assert_eq!(resumed.len(), 600);
     assert!(
@@ -214,18 +196,10 @@ fn a_group_survives_the_loss_of_its_coordinator() {
     rest.create_topic("work", 6, 3, json!({}));
     produce(&cluster, "work", 6, 600);
     let mut member = Member::join(&cluster, "member-1", &cluster.bootstrap(), "work");
-    wait_for("the first records", DEADLINE, || {
-        member.look();
-        holds(
-            member.records.len() >= 600,
-            format!("{} of 600", member.records.len()),
-        )
-    });
+    member.wait_for_records("the first records", 600);
     // One of the brokers is the group's coordinator, so restart each of them.
     for broker in ["broker-1", "broker-2", "broker-3"] {
-        cluster.kill_9(broker);
-        cluster.start_service(broker);
-        cluster.wait_until_ready(broker, DEADLINE);
+        cluster.crash_and_restart(broker, DEADLINE);
         rest.wait_until_healthy("work", DEADLINE);
         rest.wait_until_healthy("__consumer_offsets", DEADLINE);
     }

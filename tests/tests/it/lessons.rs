@@ -7,8 +7,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
+use chronik_tests::kcat::Kcat;
 use chronik_tests::ledger::produce;
-use chronik_tests::tools::{kcat, run_ok};
+use chronik_tests::tools::words;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
@@ -17,27 +18,13 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// Writes 40,000 unique records of 1 KB, far more than one buffer holds, to the smallest cluster.
 #[test]
 fn a_single_broker_keeps_every_record_it_acknowledged() {
-    let options = Options {
-        controllers: 1,
-        brokers: 1,
-        ..Options::default()
-    };
-    let mut cluster = Cluster::start_with("single", options);
+    let mut cluster = Cluster::start_with("single", Options::smallest());
     let rest = cluster.rest();
     for acks in ["1", "all"] {
         let topic = format!("acks-{acks}");
         rest.create_topic(&topic, 1, 1, json!({}));
-        let arguments = [
-            "-partitions",
-            "1",
-            "-records",
-            "40000",
-            "-size",
-            "1024",
-            "-acks",
-            acks,
-        ];
-        let produced = produce(&cluster, &topic, &arguments, DEADLINE);
+        let line = format!("-partitions 1 -records 40000 -size 1024 -acks {acks}");
+        let produced = produce(&cluster, &topic, &words(&line), DEADLINE);
         produced.assert_all_acked(40_000);
         produced.verify(&cluster);
     }
@@ -92,14 +79,10 @@ fn collect(bytes: &[u8], prefix: &[u8], found: &mut BTreeSet<u32>) {
 #[test]
 fn every_replica_holds_every_record_on_its_disk() {
     // Small files, because all of them are searched.
-    let wal_file_size = ("CHRONIK_BROKER_STORAGE__WAL_FILE_SIZE_BYTES", "1048576");
-    let options = Options {
-        environment: vec![(wal_file_size.0.to_owned(), wal_file_size.1.to_owned())],
-        ..Options::default()
-    };
+    let wal_file_size = "CHRONIK_BROKER_STORAGE__WAL_FILE_SIZE_BYTES";
+    let options = Options::default().with_setting(wal_file_size, 1_048_576);
     let mut cluster = Cluster::start_with("replicas", options);
     let rest = cluster.rest();
-    let bootstrap = cluster.bootstrap();
     for acks in ["all", "1", "0"] {
         let topic = format!("copies-{acks}");
         rest.create_topic(&topic, 1, 3, json!({"min.insync.replicas": "2"}));
@@ -108,11 +91,7 @@ fn every_replica_holds_every_record_on_its_disk() {
         let input: String = (0..500)
             .map(|number| format!("{prefix}{number:06};\n"))
             .collect();
-        let setting = format!("acks={acks}");
-        let mut command = kcat(&[
-            "-P", "-b", &bootstrap, "-t", &topic, "-p", "0", "-X", &setting,
-        ]);
-        run_ok(&mut command, &input, DEADLINE);
+        Kcat::of(&cluster, &topic, DEADLINE).write(&format!("-p 0 -X acks={acks}"), &input);
         for broker in 1..=3 {
             let folder = cluster.data_dir().join(format!("broker-{broker}"));
             wait_for(
@@ -134,7 +113,7 @@ fn every_replica_holds_every_record_on_its_disk() {
 fn a_dead_leader_is_replaced_without_loss() {
     let mut cluster = Cluster::start("dead-leader");
     let rest = cluster.rest();
-    let bootstrap = cluster.bootstrap();
+    let client = Kcat::of(&cluster, "kept", DEADLINE);
     rest.create_topic("kept", 1, 3, json!({"min.insync.replicas": "2"}));
     rest.wait_until_healthy("kept", DEADLINE);
     let produced = produce(
@@ -161,13 +140,7 @@ fn a_dead_leader_is_replaced_without_loss() {
     );
     // Kafka clients see the same leader.
     wait_for("kcat to see the same leader", DEADLINE, || {
-        let list = run_ok(
-            &mut kcat(&["-L", "-J", "-b", &bootstrap, "-t", "kept"]),
-            "",
-            DEADLINE,
-        );
-        let list: serde_json::Value =
-            serde_json::from_str(&list).map_err(|error| error.to_string())?;
+        let list = client.metadata()?;
         let leader = list["topics"][0]["partitions"][0]["leader"].as_i64();
         holds(
             leader == seen.leader,
@@ -175,10 +148,7 @@ fn a_dead_leader_is_replaced_without_loss() {
         )
     });
     produced.verify(&cluster);
-    let mut more = kcat(&[
-        "-P", "-b", &bootstrap, "-t", "kept", "-p", "0", "-X", "acks=all",
-    ]);
-    run_ok(&mut more, "one more\n", DEADLINE);
+    client.write("-p 0 -X acks=all", "one more\n");
     cluster.assert_no_panic();
     cluster.stop();
 }

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_tests::cluster::{BROKERS, Cluster};
-use chronik_tests::kafka_tools::{KafkaTools, TOPICS};
+use chronik_tests::kafka_tools::{CONFIGS, KafkaTools, TOPICS};
+use chronik_tests::kcat::Kcat;
 use chronik_tests::log_files;
 use chronik_tests::numbered::{read, write};
-use chronik_tests::tools::{kafka_tool, kcat, run, run_ok};
+use chronik_tests::tools::{kafka_tool, run_ok, words};
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
@@ -15,19 +16,21 @@ const DEADLINE: Duration = Duration::from_secs(120);
 const MIB: u64 = 1 << 20;
 
 fn earliest(cluster: &Cluster, topic: &str) -> i64 {
-    let query = format!("{topic}:0:-2");
-    let bootstrap = cluster.bootstrap();
+    let client = Kcat::of(cluster, topic, DEADLINE);
     // kcat does not retry, and after a restart the leader may still change.
     wait_for("an answer about the log start", DEADLINE, || {
-        let asked = run(
-            &mut kcat(&["-Q", "-b", &bootstrap, "-t", &query]),
-            "",
-            DEADLINE,
-        );
-        holds(asked.success, &asked.stderr)?;
-        let offset = asked.stdout.trim().rsplit(' ').next().unwrap_or_default();
-        offset.parse().map_err(|_| asked.stdout.clone())
+        client.offset_at(-2)
     })
+}
+
+/// Waits until the size of the records on each broker's disk is as wanted.
+fn wait_for_sizes(cluster: &Cluster, what: &str, is_wanted: fn(u64) -> bool) {
+    for broker in BROKERS {
+        wait_for(&format!("{broker} to {what}"), DEADLINE, || {
+            let bytes = log_files::size(cluster, broker);
+            holds(is_wanted(bytes), format!("{bytes} bytes"))
+        });
+    }
 }
 
 /// Kills all services with -9 and starts them again.
@@ -97,12 +100,7 @@ fn retention_by_size_and_age_frees_the_disks_of_all_replicas() {
         let start = earliest(&cluster, "kept");
         holds(start > 10 * 1024, start)
     });
-    for broker in BROKERS {
-        wait_for(&format!("{broker} to delete"), DEADLINE, || {
-            let bytes = log_files::size(&cluster, broker);
-            holds(bytes < 6 * MIB, format!("{bytes} bytes"))
-        });
-    }
+    wait_for_sizes(&cluster, "delete", |bytes| bytes < 6 * MIB);
     let start = earliest(&cluster, "kept");
     let all: Vec<u64> = (start as u64..16 * 1024).collect();
     assert_eq!(read(&cluster, "kept"), all);
@@ -110,27 +108,11 @@ fn retention_by_size_and_age_frees_the_disks_of_all_replicas() {
     assert!(earliest(&cluster, "kept") >= start);
     // By age, with a config that takes effect without a restart.
     let bootstrap = cluster.bootstrap();
-    let mut alter = kafka_tool(
-        "kafka.admin.ConfigCommand",
-        &[
-            "--bootstrap-server",
-            &bootstrap,
-            "--alter",
-            "--entity-type",
-            "topics",
-            "--entity-name",
-            "kept",
-            "--add-config",
-            "retention.ms=1000",
-        ],
-    );
+    let mut alter = kafka_tool(CONFIGS, &["--bootstrap-server", &bootstrap]);
+    alter.args(words("--alter --entity-type topics --entity-name kept"));
+    alter.args(["--add-config", "retention.ms=1000"]);
     run_ok(&mut alter, "", DEADLINE);
-    for broker in BROKERS {
-        wait_for(&format!("{broker} to delete all"), DEADLINE, || {
-            let bytes = log_files::size(&cluster, broker);
-            holds(bytes == 0, format!("{bytes} bytes"))
-        });
-    }
+    wait_for_sizes(&cluster, "delete all", |bytes| bytes == 0);
     assert_eq!(earliest(&cluster, "kept"), 16 * 1024);
     cluster.assert_no_panic();
     cluster.stop();
@@ -141,12 +123,7 @@ fn a_deleted_topic_frees_its_disk_space(cluster: &Cluster, tools: &KafkaTools) {
     rest.create_topic("gone", 1, 3, json!({}));
     rest.wait_until_healthy("gone", DEADLINE);
     write(cluster, "gone", 0, 8 * 1024);
-    for broker in BROKERS {
-        wait_for(&format!("{broker} to write segments"), DEADLINE, || {
-            let bytes = log_files::size(cluster, broker);
-            holds(bytes > 4 * MIB, format!("{bytes} bytes"))
-        });
-    }
+    wait_for_sizes(cluster, "write segments", |bytes| bytes > 4 * MIB);
     tools.ok(TOPICS, &["--delete", "--topic", "gone"]);
     for broker in BROKERS {
         wait_for(&format!("{broker} to delete"), DEADLINE, || {
@@ -158,23 +135,7 @@ fn a_deleted_topic_frees_its_disk_space(cluster: &Cluster, tools: &KafkaTools) {
 
 /// The last value of each key.
 fn read_by_key(cluster: &Cluster, topic: &str) -> BTreeMap<String, String> {
-    let bootstrap = cluster.bootstrap();
-    let mut consume = kcat(&[
-        "-C",
-        "-q",
-        "-e",
-        "-b",
-        &bootstrap,
-        "-t",
-        topic,
-        "-p",
-        "0",
-        "-o",
-        "beginning",
-        "-K",
-        "\t",
-    ]);
-    let output = run_ok(&mut consume, "", DEADLINE);
+    let output = Kcat::of(cluster, topic, DEADLINE).read("-p 0 -o beginning -K \t");
     let pairs = output.lines().filter_map(|line| line.split_once('\t'));
     pairs
         .map(|(key, value)| (key.to_owned(), value[..8].to_owned()))
@@ -199,29 +160,9 @@ fn a_compacted_topic_keeps_the_last_value_of_every_key_on_every_replica() {
             input.push_str(&format!("key-{key:03}\t{round:08} {filler}\n"));
         }
     }
-    let bootstrap = cluster.bootstrap();
-    let mut produce = kcat(&[
-        "-P",
-        "-b",
-        &bootstrap,
-        "-t",
-        "latest",
-        "-p",
-        "0",
-        "-K",
-        "\t",
-        "-X",
-        "acks=all",
-        "-X",
-        "enable.idempotence=true",
-    ]);
-    run_ok(&mut produce, &input, DEADLINE);
-    for broker in BROKERS {
-        wait_for(&format!("{broker} to compact"), DEADLINE, || {
-            let bytes = log_files::size(&cluster, broker);
-            holds(bytes < 3 * MIB, format!("{bytes} bytes"))
-        });
-    }
+    let latest = Kcat::of(&cluster, "latest", DEADLINE);
+    latest.write("-p 0 -K \t -X acks=all -X enable.idempotence=true", &input);
+    wait_for_sizes(&cluster, "compact", |bytes| bytes < 3 * MIB);
     let expected: BTreeMap<String, String> = (0..KEYS)
         .map(|key| (format!("key-{key:03}"), format!("{:08}", ROUNDS - 1)))
         .collect();
@@ -236,24 +177,20 @@ fn a_compacted_topic_keeps_the_last_value_of_every_key_on_every_replica() {
     rest.wait_until_healthy("latest", DEADLINE);
 
     // Records without a key are refused, because the next compaction would delete them.
-    let to_latest = ["-P", "-b", &bootstrap, "-t", "latest", "-p", "0"];
-    let refused = run(&mut kcat(&to_latest), "no key\n", DEADLINE);
+    let refused = latest.try_write("-p 0", "no key\n");
     let told = format!("{}{}", refused.stdout, refused.stderr);
     assert!(told.contains("Delivery failed"), "{refused:?}");
     // librdkafka's text for INVALID_RECORD. Any other error would not be about the key.
     assert!(told.contains("failed to validate record"), "{refused:?}");
 
     // Consumers see a tombstone for delete.retention.ms. After that, nothing is left of the key.
-    let keyed = [&to_latest[..], &["-K", "\t", "-Z", "-X", "acks=all"]].concat();
-    run_ok(&mut kcat(&keyed), "key-000\t\n", DEADLINE);
+    let keyed = "-p 0 -K \t -Z -X acks=all";
+    latest.write(keyed, "key-000\t\n");
     let full = format!("key-001\t{:08} {filler}\n", ROUNDS);
     wait_for("a deleted key to disappear", DEADLINE, || {
         // Compaction only reads sealed segments, and more records seal the current one.
-        run_ok(&mut kcat(&keyed), &full.repeat(300), DEADLINE);
-        let of_latest = [
-            "-C", "-q", "-e", "-b", &bootstrap, "-t", "latest", "-K", "\t",
-        ];
-        let lines = run_ok(&mut kcat(&of_latest), "", DEADLINE);
+        latest.write(keyed, &full.repeat(300));
+        let lines = latest.read("-K \t");
         let left = lines.lines().filter(|line| line.starts_with("key-000"));
         let mut other = lines.lines().filter(|line| line.starts_with("key-002"));
         assert!(other.next().is_some(), "other keys stay");

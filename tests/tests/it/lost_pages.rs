@@ -49,12 +49,7 @@ fn lose_power(cluster: &Cluster, disk: &Path) {
 /// confirmed after that must not depend on them.
 #[test]
 fn what_a_controller_confirms_after_a_failed_fsync_survives_a_power_failure() {
-    let options = Options {
-        controllers: 1,
-        brokers: 1,
-        ..Options::default()
-    };
-    let mut cluster = Cluster::start_with("lost-pages", options);
+    let mut cluster = Cluster::start_with("lost-pages", Options::smallest());
     let disk = cluster.file("disk");
     fs::create_dir(&disk).expect("the folder is writable");
     let shim = cluster.file("lost_pages.so");

@@ -23,12 +23,7 @@ fn apis() -> Vec<(i16, u64)> {
 
 #[test]
 fn whatever_arrives_the_gateway_continues_to_serve() {
-    let options = Options {
-        controllers: 1,
-        brokers: 1,
-        ..Options::default()
-    };
-    let mut cluster = Cluster::start_with("malformed", options);
+    let mut cluster = Cluster::start_with("malformed", Options::smallest());
     wrong_lengths_and_counts_close_only_the_connection(&cluster);
     unknown_versions_are_answered_in_a_form_every_client_reads(&cluster);
     random_frames_leave_the_process_serving(&cluster);
@@ -58,6 +53,11 @@ fn wrong_lengths_and_counts_close_only_the_connection(cluster: &Cluster) {
     let truncated = vec![0, 3, 0];
     let mut long_client_id = request_header(3, 1, 5, false);
     long_client_id[8..10].copy_from_slice(&i16::MAX.to_be_bytes());
+    let assert_only_it_closes = |mut connection: RawConnection, what: &str| {
+        let answer = connection.answer(what);
+        assert_eq!(answer, Answer::Closed, "{what} was answered");
+        assert_serves(&address, what);
+    };
     for (what, frame) in [
         ("Metadata v12 with 2^31 topics", metadata),
         ("Metadata v1 with 2^31 topics", old_metadata),
@@ -69,12 +69,7 @@ fn wrong_lengths_and_counts_close_only_the_connection(cluster: &Cluster) {
         let mut connection = RawConnection::open(&address);
         connection.send_frame(&frame);
         connection.end_of_input();
-        assert_eq!(
-            connection.answer(what),
-            Answer::Closed,
-            "{what} was answered"
-        );
-        assert_serves(&address, what);
+        assert_only_it_closes(connection, what);
     }
     for (what, length) in [
         ("a length of -1", u32::MAX),
@@ -84,12 +79,7 @@ fn wrong_lengths_and_counts_close_only_the_connection(cluster: &Cluster) {
         let mut connection = RawConnection::open(&address);
         connection.send(&length.to_be_bytes());
         connection.send(&[0; 64]);
-        assert_eq!(
-            connection.answer(what),
-            Answer::Closed,
-            "{what} was answered"
-        );
-        assert_serves(&address, what);
+        assert_only_it_closes(connection, what);
     }
     let grown = memory_mib(gateway.pid) - before;
     assert!(

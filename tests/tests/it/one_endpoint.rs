@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::kafka_tools::{CONSUMER_GROUPS, KafkaTools};
+use chronik_tests::kafka_tools::{CONSOLE_CONSUMER, CONSOLE_PRODUCER, CONSUMER_GROUPS, KafkaTools};
+use chronik_tests::kcat::Kcat;
 use chronik_tests::ledger::{Production, verify};
 use chronik_tests::rest::Partition;
-use chronik_tests::tools::{kcat, run_ok};
+use chronik_tests::tools::words;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};
 
@@ -18,11 +19,7 @@ const RECORDS: usize = 3000;
 
 /// A cluster whose gateway was restarted with only the first of its listeners, and the address of that listener.
 fn cluster_behind_one_port() -> (Cluster, String) {
-    let options = Options {
-        controllers: 1,
-        ..Options::default()
-    };
-    let mut cluster = Cluster::start_with("one-endpoint", options);
+    let mut cluster = Cluster::start_with("one-endpoint", Options::one_controller());
     let port = cluster.kafka()[0].clone();
     cluster.stop_service("gateway-1");
     let listeners = json!([port]).to_string();
@@ -30,12 +27,6 @@ fn cluster_behind_one_port() -> (Cluster, String) {
     cluster.start_service_with("gateway-1", &environment);
     cluster.wait_until_ready("gateway-1", DEADLINE);
     (cluster, port)
-}
-
-fn metadata(port: &str, topic: &str) -> Result<Value, String> {
-    let arguments = ["-L", "-J", "-b", port, "-t", topic];
-    let list = run_ok(&mut kcat(&arguments), "", DEADLINE);
-    serde_json::from_str(&list).map_err(|error| format!("{error}: {list}"))
 }
 
 /// Partition, leader, replicas, sorted ISR.
@@ -68,7 +59,7 @@ fn assert_metadata_is_true(cluster: &Cluster, port: &str, topic: &str) {
     let rest = cluster.rest();
     wait_for("Metadata of the real brokers", DEADLINE, || {
         let held = rest.partitions(topic)?;
-        let told = metadata(port, topic)?;
+        let told = Kcat::at(port, topic, DEADLINE).metadata()?;
         let brokers = json!([1, 2, 3].map(|id| json!({"id": id, "name": port})));
         holds(told["brokers"] == brokers, &told)?;
         holds(as_listed(&told["topics"][0]) == as_held(&held), &told)?;
@@ -88,8 +79,7 @@ fn java_tools_write_and_read(tools: &KafkaTools, topic: &str) {
         ["--reader-property", "parse.key=true"],
         ["--reader-property", "key.separator=:"],
     ];
-    let class = "org.apache.kafka.tools.ConsoleProducer";
-    let written = tools.run_with(class, &keyed.concat(), &input);
+    let written = tools.run_with(CONSOLE_PRODUCER, &keyed.concat(), &input);
     assert!(written.success, "{}", written.stderr);
     let records = RECORDS.to_string();
     let all = [
@@ -102,7 +92,7 @@ fn java_tools_write_and_read(tools: &KafkaTools, topic: &str) {
         ["--formatter-property", "print.key=true"],
     ];
     let output = tools.ok(
-        "org.apache.kafka.tools.consumer.ConsoleConsumer",
+        CONSOLE_CONSUMER,
         &[&["--from-beginning"], &all.concat()[..]].concat(),
     );
 
@@ -133,16 +123,9 @@ fn java_tools_write_and_read(tools: &KafkaTools, topic: &str) {
 
 /// Everything acknowledged to the verified producer can be read once, in order and unchanged.
 fn franz_go_writes_and_reads(cluster: &Cluster, port: &str, topic: &str) {
-    let partitions = PARTITIONS.to_string();
-    let records = (2 * RECORDS).to_string();
-    let arguments = [
-        "-partitions",
-        &partitions,
-        "-records",
-        &records,
-        "-acks",
-        "all",
-    ];
+    let records = 2 * RECORDS;
+    let line = format!("-partitions {PARTITIONS} -records {records} -acks all");
+    let arguments = words(&line);
     let production = Production::start_at(port, &cluster.file(""), topic, &arguments);
     let produced = production.finish(DEADLINE);
     produced.assert_all_acked(2 * RECORDS as u64);

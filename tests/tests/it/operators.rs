@@ -91,12 +91,7 @@ fn cluster_health_has_an_exit_code_and_reasons() {
 
 #[test]
 fn programs_read_the_metrics_the_api_and_exit_codes() {
-    let options = Options {
-        controllers: 1,
-        brokers: 1,
-        ..Options::default()
-    };
-    let mut cluster = Cluster::start_with("programs", options);
+    let mut cluster = Cluster::start_with("programs", Options::smallest());
     metrics_are_read_in_both_text_formats(&cluster);
     // It expects no other topics.
     a_generated_client_works_with_the_openapi_document(&cluster);

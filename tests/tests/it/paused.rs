@@ -7,6 +7,7 @@ use chronik_tests::checker::stall::{LOG_THREAD, Stall};
 use chronik_tests::cluster::Cluster;
 use chronik_tests::figures::report;
 use chronik_tests::ledger::Production;
+use chronik_tests::tools::words;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
@@ -32,8 +33,7 @@ fn a_paused_broker_is_replaced_and_no_record_is_lost() {
     rest.wait_until_healthy("paused", DEADLINE);
     rest.wait_until_healthy("strict", DEADLINE);
     rest.wait_until_healthy("alone", DEADLINE);
-    let arguments = ["-partitions", "6", "-records", "3000000", "-until-told"];
-    let arguments = [&arguments[..], &["-rate", "8000", "-timeout", "290s"]].concat();
+    let arguments = words("-partitions 6 -records 3000000 -until-told -rate 8000 -timeout 290s");
     let production = Production::start(&cluster, "paused", &arguments);
     production.wait_until_acked(10_000, PRODUCE_DEADLINE);
 
@@ -106,8 +106,7 @@ fn a_broker_leads_nothing_while_its_disk_hangs() {
     let rest = cluster.rest();
     rest.create_topic("stuck", 6, 3, json!({"min.insync.replicas": "2"}));
     rest.wait_until_healthy("stuck", DEADLINE);
-    let arguments = ["-partitions", "6", "-records", "3000000", "-until-told"];
-    let arguments = [&arguments[..], &["-rate", "2000", "-timeout", "290s"]].concat();
+    let arguments = words("-partitions 6 -records 3000000 -until-told -rate 2000 -timeout 290s");
     let production = Production::start(&cluster, "stuck", &arguments);
     production.wait_until_acked(2_000, PRODUCE_DEADLINE);
     let leads_some = || {

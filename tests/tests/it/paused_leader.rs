@@ -4,18 +4,17 @@
 use std::time::Duration;
 
 use chronik_tests::cluster::Cluster;
+use chronik_tests::kcat::Kcat;
 use chronik_tests::process::Talking;
-use chronik_tests::tools::{kcat, python, run_ok};
+use chronik_tests::tools::python;
 use chronik_tests::wait::{holds, wait_for};
-use serde_json::{Value, json};
+use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(120);
 
 /// The leader of a topic's only partition, as the gateway reports it to clients.
 fn advertised_leader(bootstrap: &str, topic: &str) -> Result<i64, String> {
-    let mut list = kcat(&["-L", "-J", "-b", bootstrap, "-t", topic]);
-    let list: Value = serde_json::from_str(&run_ok(&mut list, "", DEADLINE))
-        .map_err(|error| error.to_string())?;
+    let list = Kcat::at(bootstrap, topic, DEADLINE).metadata()?;
     let leader = &list["topics"][0]["partitions"][0]["leader"];
     leader.as_i64().ok_or_else(|| list.to_string())
 }
@@ -51,9 +50,7 @@ fn first_records_of_a_producer_survive_a_paused_leader() {
     paused.signal(libc::SIGCONT);
     rest.wait_until_healthy("first-records", DEADLINE);
 
-    let mut consume = kcat(&["-C", "-b", &bootstrap, "-t", "first-records", "-p", "0"]);
-    consume.args(["-q", "-e", "-o", "beginning"]);
-    let found = run_ok(&mut consume, "", DEADLINE);
+    let found = Kcat::at(&bootstrap, "first-records", DEADLINE).read("-p 0 -o beginning");
     assert_eq!(found, "first\nsecond\n", "reported: {outcomes:?}");
     let is_delivered = |outcome: &String| outcome.starts_with("ok ");
     assert!(outcomes.iter().all(is_delivered), "{outcomes:?}");

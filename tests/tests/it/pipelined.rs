@@ -5,8 +5,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use chronik_tests::cluster::Cluster;
+use chronik_tests::kcat::Kcat;
 use chronik_tests::process::OwnChild;
-use chronik_tests::tools::{kcat, run_ok};
+use chronik_tests::tools::kcat;
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(240);
@@ -20,10 +21,7 @@ fn records_of_a_producer_keep_their_order_under_load() {
     rest.wait_until_healthy("pipelined", DEADLINE);
     write_numbers(&cluster.bootstrap());
 
-    let bootstrap = cluster.bootstrap();
-    let mut consume = kcat(&["-C", "-b", &bootstrap, "-t", "pipelined", "-p", "0"]);
-    consume.args(["-q", "-e", "-o", "beginning", "-f", "%k\n"]);
-    let output = run_ok(&mut consume, "", DEADLINE);
+    let output = Kcat::of(&cluster, "pipelined", DEADLINE).read("-p 0 -o beginning -f %k\n");
     let found: Vec<usize> = output
         .lines()
         .map(|line| line.parse().expect("a number"))

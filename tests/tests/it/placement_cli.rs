@@ -36,12 +36,9 @@ fn an_operator_moves_drains_and_balances_by_the_command_line() {
         ("RAFT_KEEP_BYTES", "16777216"),
         ("RETENTION_CHECK_INTERVAL_MS", "200"),
     ];
-    let setting =
-        |(name, value): (&str, &str)| (format!("CHRONIK_BROKER_LOG__{name}"), value.to_owned());
     let options = Options {
         brokers: 4,
-        environment: keeps_little.map(setting).to_vec(),
-        ..Options::default()
+        ..Options::default().with_settings("CHRONIK_BROKER_LOG__", &keeps_little)
     };
     let mut cluster = Cluster::start_with("placement", options);
     let rest = cluster.rest();

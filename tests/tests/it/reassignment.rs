@@ -8,7 +8,7 @@ use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kafka_tools::KafkaTools;
 use chronik_tests::ledger::Production;
 use chronik_tests::rest::Rest;
-use chronik_tests::tools::run_ok;
+use chronik_tests::tools::{run_franz_go, words};
 use chronik_tests::wait::{holds, wait_for};
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -35,10 +35,14 @@ fn create_on(rest: &Rest, topic: &str, assignments: &[Vec<i64>]) {
     assert!(answer.status < 300, "{answer:?}");
 }
 
+/// The moves of a topic's partitions, as REST and Kafka's tool take them.
+fn moves(topic: &str, targets: &[Vec<i64>]) -> Vec<Value> {
+    let one = |(index, ids): (usize, &Vec<i64>)| json!({"topic": topic, "partition": index, "replicas": ids});
+    targets.iter().enumerate().map(one).collect()
+}
+
 fn ask_to_move(rest: &Rest, topic: &str, targets: &[Vec<i64>]) {
-    let partition = |(index, replicas): (usize, &Vec<i64>)| json!({"topic": topic, "partition": index, "replicas": replicas});
-    let partitions: Vec<Value> = targets.iter().enumerate().map(partition).collect();
-    let body = json!({ "partitions": partitions });
+    let body = json!({ "partitions": moves(topic, targets) });
     let answer = rest.ask(Method::POST, "/v1/reassignments", Some(&body));
     let answer = answer.expect("a controller answers");
     assert_eq!(answer.status, 200, "{answer:?}");
@@ -77,13 +81,9 @@ fn every_partition_moves_under_load_and_nothing_is_lost_or_repeated() {
     create_on(&rest, "moved", &rotated(&[1, 2, 3], 6, 3));
     // This topic keeps none of its old replicas.
     create_on(&rest, "disjoint", &rotated(&[1, 2], 2, 2));
-    let arguments = ["-until-told", "-records", "3000000"];
-    let arguments = [&arguments[..], &["-rate", "8000", "-timeout", "290s"]].concat();
-    let with = |partitions: &'static str| {
-        let mut all = vec!["-partitions", partitions];
-        all.extend(&arguments);
-        all
-    };
+    let arguments = words("-until-told -records 3000000 -rate 8000 -timeout 290s");
+    let with =
+        |partitions: &'static str| [vec!["-partitions", partitions], arguments.clone()].concat();
     let productions = [
         Production::start(&cluster, "moved", &with("6")),
         Production::start(&cluster, "disjoint", &with("2")),
@@ -177,9 +177,7 @@ fn kafkas_own_tools_move_list_verify_cancel_and_elect() {
     create_on(&rest, "tool", &rotated(&[1, 2, 3], 3, 3));
     let plan = cluster.file("plan.json");
     let write_plan = |targets: &[Vec<i64>]| {
-        let partition = |(index, replicas): (usize, &Vec<i64>)| json!({"topic": "tool", "partition": index, "replicas": replicas});
-        let partitions: Vec<Value> = targets.iter().enumerate().map(partition).collect();
-        let text = json!({"version": 1, "partitions": partitions}).to_string();
+        let text = json!({"version": 1, "partitions": moves("tool", targets)}).to_string();
         std::fs::write(&plan, text).expect("the folder is writable");
     };
     let path = plan.to_string_lossy().into_owned();
@@ -228,15 +226,9 @@ fn kafkas_own_tools_move_list_verify_cancel_and_elect() {
     rest.wait_until_healthy("tool", DEADLINE);
 
     let elect = |kind: &str| {
-        let arguments = [
-            "--election-type",
-            kind,
-            "--topic",
-            "tool",
-            "--partition",
-            "0",
-        ];
-        tools.run("org.apache.kafka.tools.LeaderElectionCommand", &arguments)
+        let line = format!("--election-type {kind} --topic tool --partition 0");
+        let class = "org.apache.kafka.tools.LeaderElectionCommand";
+        tools.run(class, &words(&line))
     };
     let first = elect("preferred");
     assert!(first.success, "{first:?}");
@@ -253,8 +245,7 @@ fn a_broker_is_drained_decommissioned_and_removed_under_load() {
     let rest = cluster.rest();
     rest.create_topic("drained", 12, 3, json!({"min.insync.replicas": "2"}));
     rest.wait_until_healthy("drained", DEADLINE);
-    let arguments = ["-partitions", "12", "-records", "3000000", "-until-told"];
-    let arguments = [&arguments[..], &["-rate", "10000", "-timeout", "290s"]].concat();
+    let arguments = words("-partitions 12 -records 3000000 -until-told -rate 10000 -timeout 290s");
     let production = Production::start(&cluster, "drained", &arguments);
     production.wait_until_acked(20_000, PRODUCE_DEADLINE);
     let drain = |body: Value| {
@@ -338,8 +329,7 @@ fn a_broker_with_an_empty_disk_is_refilled_by_itself() {
     cluster.kill_9("broker-1");
     produced.verify(&cluster);
     let more = ["-topic", "refilled", "-count", "20"];
-    let mut probe = chronik_tests::tools::franz_go("probe", &cluster.bootstrap(), &more);
-    run_ok(&mut probe, "", DEADLINE);
+    run_franz_go("probe", &cluster.bootstrap(), &more, DEADLINE);
     cluster.start_service("broker-1");
     rest.wait_until_healthy("refilled", DEADLINE);
     cluster.assert_no_panic();

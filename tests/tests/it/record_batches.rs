@@ -4,9 +4,9 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::tools::{kcat, run_ok};
+use chronik_tests::kcat::Kcat;
 use chronik_tests::wait::{holds, wait_for};
-use chronik_tests::wire::{Answer, RawConnection, request_header};
+use chronik_tests::wire::{Answer, RawConnection, crc32c, put_varint, request_header};
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -22,24 +22,6 @@ const ZSTD: i16 = 4;
 fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.expect("the clock is right").as_millis() as i64
-}
-
-/// CRC-32C, bit by bit.
-fn crc32c(bytes: &[u8]) -> u32 {
-    !bytes.iter().fold(!0, |crc, byte| {
-        (0..8).fold(crc ^ u32::from(*byte), |crc, _| {
-            (crc >> 1) ^ (0x82f6_3b78 & (crc & 1).wrapping_neg())
-        })
-    })
-}
-
-fn put_varint(out: &mut Vec<u8>, value: i64) {
-    let mut left = ((value << 1) ^ (value >> 63)) as u64;
-    while left >= 0x80 {
-        out.push(left as u8 | 0x80);
-        left >>= 7;
-    }
-    out.push(left as u8);
 }
 
 /// A batch with these timestamps but no maximum timestamp in its header, as Sarama up to 1.45 sends it.
@@ -123,30 +105,14 @@ fn produce(cluster: &Cluster, version: i16, topic: &str, batch: &[u8]) -> Verdic
 
 /// The offset that ListOffsets returns for a timestamp; -2 asks for the first offset.
 fn offset_at(cluster: &Cluster, topic: &str, timestamp: i64) -> i64 {
-    let query = format!("{topic}:0:{timestamp}");
-    let output = run_ok(
-        &mut kcat(&["-Q", "-b", &cluster.bootstrap(), "-t", &query]),
-        "",
-        DEADLINE,
-    );
-    let offset = output
-        .trim()
-        .rsplit(' ')
-        .next()
-        .and_then(|offset| offset.parse().ok());
-    offset.unwrap_or_else(|| panic!("{output}"))
+    let offset = Kcat::of(cluster, topic, DEADLINE).offset_at(timestamp);
+    offset.unwrap_or_else(|error| panic!("{error}"))
 }
 
 #[test]
 fn record_batches_are_treated_as_by_apache_kafka() {
-    let environment = [("CHRONIK_BROKER_LOG__RETENTION_CHECK_INTERVAL_MS", "200")];
-    let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let options = Options {
-        controllers: 1,
-        brokers: 1,
-        environment: environment.to_vec(),
-        ..Options::default()
-    };
+    let check_interval = "CHRONIK_BROKER_LOG__RETENTION_CHECK_INTERVAL_MS";
+    let options = Options::smallest().with_setting(check_interval, 200);
     let mut cluster = Cluster::start_with("record-batches", options);
     retention_uses_the_timestamps_of_records(&cluster);
     batches_rejected_by_apache_kafka_are_rejected_with_its_errors(&cluster);

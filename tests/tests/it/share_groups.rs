@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kafka_tools::{CONFIGS, KafkaTools};
-use chronik_tests::tools::{kcat, run_ok};
+use chronik_tests::kcat::Kcat;
+use chronik_tests::tools::words;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
@@ -15,32 +16,14 @@ const SHARE_GROUPS: &str = "org.apache.kafka.tools.consumer.group.ShareGroupComm
 
 /// Takes `count` records, and returns them as `deliveries:value`.
 fn consume(tools: &KafkaTools, count: usize, more: &[&str]) -> Vec<String> {
-    let count = count.to_string();
-    let arguments = [
-        "--topic",
-        "jobs",
-        "--group",
-        "g",
-        "--max-messages",
-        &count,
-        "--timeout-ms",
-        "60000",
-    ];
-    let format = [
-        "--formatter-property",
-        "print.delivery=true",
-        "--formatter-property",
-        "key.separator=:",
-    ];
+    let line = format!("--topic jobs --group g --max-messages {count} --timeout-ms 60000");
+    let format = "--formatter-property print.delivery=true --formatter-property key.separator=:";
     // So that it holds no other records when it ends.
     let limit = format!("max.poll.records={count}");
-    let strict = [
-        "--command-property",
-        &limit,
-        "--command-property",
-        "share.acquire.mode=record_limit",
-    ];
-    let printed = tools.ok(CONSUMER, &[&arguments[..], &format, &strict, more].concat());
+    let strict =
+        format!("--command-property {limit} --command-property share.acquire.mode=record_limit");
+    let arguments = [words(&line), words(format), words(&strict), more.to_vec()];
+    let printed = tools.ok(CONSUMER, &arguments.concat());
     printed
         .lines()
         .map(|line| line.replace("Delivery:", ""))
@@ -67,33 +50,15 @@ fn check_progress(tools: &KafkaTools, start_offset: &str, lag: &str) {
 
 #[test]
 fn a_queue_keeps_what_was_accepted_and_released_over_a_crash_of_everything() {
-    let mut cluster = Cluster::start_with(
-        "share-groups",
-        Options {
-            controllers: 1,
-            ..Options::default()
-        },
-    );
+    let mut cluster = Cluster::start_with("share-groups", Options::one_controller());
     let tools = KafkaTools::start(&cluster);
     let groups = |arguments: &[&str]| tools.ok(SHARE_GROUPS, arguments);
     cluster.rest().create_topic("jobs", 1, 3, json!({}));
-    run_ok(
-        &mut kcat(&["-P", "-b", &cluster.bootstrap(), "-t", "jobs"]),
-        "a\nb\nc\nd\ne\n",
-        DEADLINE,
-    );
-    let configs = "share.auto.offset.reset=earliest";
+    Kcat::of(&cluster, "jobs", DEADLINE).write("", "a\nb\nc\nd\ne\n");
+    let alter = words("--alter --entity-type groups --entity-name g --add-config");
     tools.ok(
         CONFIGS,
-        &[
-            "--alter",
-            "--entity-type",
-            "groups",
-            "--entity-name",
-            "g",
-            "--add-config",
-            configs,
-        ],
+        &[alter, vec!["share.auto.offset.reset=earliest"]].concat(),
     );
 
     assert_eq!(consume(&tools, 2, &[]), ["1:a", "1:b"]);
@@ -115,15 +80,8 @@ fn a_queue_keeps_what_was_accepted_and_released_over_a_crash_of_everything() {
             .eq(["GROUP", "STATE", "g", "Empty"])
     );
 
-    groups(&[
-        "--reset-offsets",
-        "--group",
-        "g",
-        "--topic",
-        "jobs",
-        "--to-earliest",
-        "--execute",
-    ]);
+    let reset = words("--reset-offsets --group g --topic jobs --to-earliest --execute");
+    groups(&reset);
     check_progress(&tools, "0", "5");
     assert_eq!(consume(&tools, 1, &["--reject"]), ["1:a"]);
     check_progress(&tools, "1", "4");

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kafka_tools::KafkaTools;
+use chronik_tests::kcat::Kcat;
 use chronik_tests::process::{ProcessId, Talking};
-use chronik_tests::tools::{franz_go, kafka_tool, kcat, python, run_ok};
+use chronik_tests::tools::{kafka_tool, python, run_franz_go, words};
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
@@ -18,24 +19,8 @@ const UNCOMMITTED: &str = "read_uncommitted";
 
 /// The values of a partition in their order, as a reader with this isolation level sees them.
 fn read(cluster: &Cluster, topic: &str, partition: u32, isolation: &str) -> Vec<String> {
-    let (bootstrap, partition) = (cluster.bootstrap(), partition.to_string());
-    let isolation = format!("isolation.level={isolation}");
-    let arguments = [
-        "-C",
-        "-q",
-        "-e",
-        "-b",
-        &bootstrap,
-        "-t",
-        topic,
-        "-p",
-        &partition,
-        "-o",
-        "beginning",
-        "-X",
-        &isolation,
-    ];
-    let output = run_ok(&mut kcat(&arguments), "", DEADLINE);
+    let options = format!("-p {partition} -o beginning -X isolation.level={isolation}");
+    let output = Kcat::of(cluster, topic, DEADLINE).read(&options);
     output.lines().map(str::to_owned).collect()
 }
 
@@ -133,11 +118,7 @@ fn franz_go_commits_aborts_and_copies_with_offsets() {
     }
     let bootstrap = cluster.bootstrap();
     let arguments = ["-topic", "source", "-id", "id", "-transactions", "9"];
-    run_ok(
-        &mut franz_go("transact", &bootstrap, &arguments),
-        "",
-        DEADLINE,
-    );
+    run_franz_go("transact", &bootstrap, &arguments, DEADLINE);
     // Every third of the transactions was aborted.
     let kept = (0..9).filter(|transaction| transaction % 3 != 2);
     let expected = |partition: u32| -> Vec<String> {
@@ -147,7 +128,7 @@ fn franz_go_commits_aborts_and_copies_with_offsets() {
             .collect()
     };
     let arguments = ["-topic", "source", "-to", "copy", "-records", "60"];
-    run_ok(&mut franz_go("copy", &bootstrap, &arguments), "", DEADLINE);
+    run_franz_go("copy", &bootstrap, &arguments, DEADLINE);
     for partition in 0..3 {
         for topic in ["source", "copy"] {
             expect_committed(&cluster, topic, partition, &expected(partition));
@@ -163,27 +144,13 @@ fn franz_go_commits_aborts_and_copies_with_offsets() {
 fn copier(cluster: &Cluster, partition: u32) -> Talking {
     let (bootstrap, partition) = (cluster.bootstrap(), partition.to_string());
     let id = format!("copier-{partition}");
-    let mut command = kafka_tool(
-        "org.apache.kafka.tools.TransactionalMessageCopier",
-        &[
-            "--broker-list",
-            &bootstrap,
-            "--input-topic",
-            "source",
-            "--input-partition",
-            &partition,
-            "--output-topic",
-            "copy",
-            "--consumer-group",
-            &id,
-            "--transactional-id",
-            &id,
-            "--transaction-size",
-            "20",
-            "--enable-random-aborts",
-            "--use-group-metadata",
-        ],
-    );
+    let class = "org.apache.kafka.tools.TransactionalMessageCopier";
+    let mut command = kafka_tool(class, &["--broker-list", &bootstrap]);
+    command
+        .args(["--input-topic", "source", "--input-partition", &partition])
+        .args(["--output-topic", "copy", "--transaction-size", "20"])
+        .args(["--consumer-group", &id, "--transactional-id", &id])
+        .args(["--enable-random-aborts", "--use-group-metadata"]);
     Talking::spawn(&id, &mut command, &cluster.file(&format!("{id}.log")))
 }
 
@@ -194,14 +161,11 @@ fn java_copies_each_record_once_while_brokers_are_killed() {
     for topic in ["source", "copy"] {
         cluster.rest().create_topic(topic, 2, 3, json!({}));
     }
-    let bootstrap = cluster.bootstrap();
+    let source = Kcat::of(&cluster, "source", DEADLINE);
     let values: Vec<String> = (0..RECORDS).map(|number| number.to_string()).collect();
     let input = values.join("\n") + "\n";
     for partition in ["0", "1"] {
-        let arguments = [
-            "-P", "-b", &bootstrap, "-t", "source", "-p", partition, "-X", "acks=all",
-        ];
-        run_ok(&mut kcat(&arguments), &input, DEADLINE);
+        source.write(&format!("-p {partition} -X acks=all"), &input);
     }
     let copiers = [copier(&cluster, 0), copier(&cluster, 1)];
     let is_working = |line: &str| {
@@ -285,15 +249,7 @@ fn kafka_transactions_shows_transactions_and_aborts_one() {
     });
 
     // The transaction no longer holds readers back.
-    let arguments = [
-        "abort",
-        "--topic",
-        "t",
-        "--partition",
-        "0",
-        "--start-offset",
-        "0",
-    ];
+    let arguments = words("abort --topic t --partition 0 --start-offset 0");
     kafka_transactions(&tools, &arguments);
     expect_committed(&cluster, "t", 0, &["kept"]);
     producers.0.finish(DEADLINE);

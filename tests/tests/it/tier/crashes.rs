@@ -32,15 +32,11 @@ fn a_leader_is_killed_at_every_step_of_an_upload() {
     ];
     for (moment, step, records) in steps {
         // So that the records are one segment, and no cleaning writes the manifest.
-        tiered
-            .operator()
-            .chronik(&format!("topic alter-config {TOPIC} --delete segment.ms"));
+        tiered.alter(TOPIC, "--delete segment.ms");
         write(&tiered.cluster, TOPIC, end, records);
         end += records;
         let arrival = tiered.relay.hold(moment, step);
-        tiered
-            .operator()
-            .chronik(&format!("topic alter-config {TOPIC} --set segment.ms=1"));
+        tiered.alter(TOPIC, "--set segment.ms=1");
         let (held, leader) = (arrival(), tiered.leader(TOPIC));
         tiered.cluster.kill_9(&leader);
         tiered.wait_until_only_in_bucket(TOPIC, end);
@@ -53,9 +49,7 @@ fn a_leader_is_killed_at_every_step_of_an_upload() {
 
     // The manifest no longer names the objects, but they are still there.
     let arrival = tiered.relay.hold(AfterServer, MANIFEST);
-    tiered
-        .operator()
-        .chronik(&format!("topic alter-config {TOPIC} --set retention.ms=1"));
+    tiered.alter(TOPIC, "--set retention.ms=1");
     let (_held, leader) = (arrival(), tiered.leader(TOPIC));
     tiered.cluster.kill_9(&leader);
     wait_for("the next leader to delete them", DEADLINE, || {

@@ -7,13 +7,14 @@ use chronik_tests::ledger::produce;
 use chronik_tests::log_files::available;
 use chronik_tests::process::Talking;
 use chronik_tests::s3::relay::{Request, error};
-use chronik_tests::tools::{kcat, run_ok};
+use chronik_tests::tools::{kcat, words};
 use jiff::{SignedDuration, Timestamp};
 
 use super::*;
 
 const TOPIC: &str = "shaky";
 const STEP: u64 = 100;
+const SHORT_TIMEOUT: (&str, &str) = ("CHRONIK_BROKER_BUCKET__REQUEST_TIMEOUT_MS", "700");
 
 type Fault = fn(&Request) -> Vec<u8>;
 
@@ -25,11 +26,8 @@ fn assert_tail_is_served(tiered: &Tiered, end: &mut u64, cause: &str) {
         state["local_start_offset"] == *end && state["waiting_bytes"].as_u64() > Some(0),
         "{state}"
     );
-    let (bootstrap, from) = (tiered.cluster.bootstrap(), end.to_string());
-    let mut consume = kcat(&[
-        "-C", "-b", &bootstrap, "-t", TOPIC, "-o", &from, "-e", "-q", "-f", ".",
-    ]);
-    assert_eq!(run_ok(&mut consume, "", DEADLINE).len() as u64, STEP);
+    let tail = tiered.kcat(TOPIC).read(&format!("-o {end} -f ."));
+    assert_eq!(tail.len() as u64, STEP);
     *end += STEP;
 }
 
@@ -48,13 +46,7 @@ fn offsets(range: std::ops::Range<u64>) -> Vec<String> {
 
 #[test]
 fn uploads_outlast_every_failure_of_the_bucket() {
-    let mut tiered = Tiered::start(
-        "tier-uploads",
-        &[
-            AT_ONCE,
-            ("CHRONIK_BROKER_BUCKET__REQUEST_TIMEOUT_MS", "700"),
-        ],
-    );
+    let mut tiered = Tiered::start("tier-uploads", &[AT_ONCE, SHORT_TIMEOUT]);
     tiered.create(TOPIC, json!({}));
     let mut end = STEP;
     tiered.fill(TOPIC, 0, end);
@@ -159,13 +151,7 @@ fn orphans_fill_several_pages(tiered: &Tiered) {
 
 #[test]
 fn consumers_wait_for_objects_that_cannot_be_read_and_never_get_wrong_records() {
-    let tiered = Tiered::start(
-        "tier-reads",
-        &[
-            AT_ONCE,
-            ("CHRONIK_BROKER_BUCKET__REQUEST_TIMEOUT_MS", "700"),
-        ],
-    );
+    let tiered = Tiered::start("tier-reads", &[AT_ONCE, SHORT_TIMEOUT]);
     tiered.create(TOPIC, json!({}));
     (0..5).for_each(|round| tiered.fill(TOPIC, round * STEP, round * STEP + STEP));
     let segments = tiered.segments(TOPIC);
@@ -250,12 +236,7 @@ fn a_disk_that_fills_without_the_bucket_refuses_records_and_keeps_all_others() {
     );
     tiered.relay.set(Request::reset);
     let more_than_fits = "-partitions 1 -records 30000 -size 10000 -retries 0 -idempotent=false";
-    let produced = produce(
-        &tiered.cluster,
-        TOPIC,
-        &Vec::from_iter(more_than_fits.split(' ')),
-        DEADLINE,
-    );
+    let produced = produce(&tiered.cluster, TOPIC, &words(more_than_fits), DEADLINE);
     assert!(
         produced.acked > 100 && produced.first_error.contains("KAFKA_STORAGE_ERROR"),
         "{produced:?}"

@@ -9,6 +9,7 @@ mod retention;
 use std::time::Duration;
 
 use chronik_tests::cluster::{BROKERS, Cluster, Options};
+use chronik_tests::kcat::Kcat;
 use chronik_tests::numbered::{read, write};
 use chronik_tests::operator::Operator;
 use chronik_tests::s3::relay::Relay;
@@ -42,17 +43,11 @@ fn options(relay: &Relay, settings: &[(&str, &str)]) -> Options {
     ];
     let mut environment = s3::environment(relay.address());
     environment.extend(bucket_setting("ORPHAN_AGE_MS", "1000"));
-    environment.extend(
-        quick
-            .iter()
-            .chain(settings)
-            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned())),
-    );
-    Options {
-        controllers: 1,
+    let options = Options {
         environment,
-        ..Options::default()
-    }
+        ..Options::one_controller()
+    };
+    options.with_settings("", &[&quick[..], settings].concat())
 }
 
 impl Tiered {
@@ -88,6 +83,16 @@ impl Tiered {
 
     fn operator(&self) -> Operator {
         Operator::of(&self.cluster)
+    }
+
+    /// Runs `chronik topic alter-config` with these flags.
+    fn alter(&self, topic: &str, flags: &str) {
+        let line = format!("topic alter-config {topic} {flags}");
+        self.operator().chronik(&line);
+    }
+
+    fn kcat(&self, topic: &str) -> Kcat {
+        Kcat::of(&self.cluster, topic, DEADLINE)
     }
 
     fn leader(&self, topic: &str) -> String {

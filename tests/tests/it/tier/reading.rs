@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use chronik_tests::kafka_tools::KafkaTools;
 use chronik_tests::log_files;
-use chronik_tests::tools::{franz_go, kafka_tool, kcat, run_ok};
+use chronik_tests::tools::{kafka_tool, kcat, run_franz_go, run_ok, words};
 
 use super::*;
 
@@ -58,9 +58,7 @@ fn sealed_segments_leave_the_disks_and_are_read_from_the_bucket() {
     assert_eq!(read(&tiered.cluster, "old"), Vec::from_iter(0..RECORDS));
 
     // The topic is quiet now.
-    tiered
-        .operator()
-        .chronik("topic alter-config old --set segment.ms=100");
+    tiered.alter("old", "--set segment.ms=100");
     tiered.wait_until_only_in_bucket("old", RECORDS);
     for broker in BROKERS {
         wait_for(&format!("{broker} to delete"), DEADLINE, || {
@@ -109,21 +107,13 @@ fn consumers_share_downloads(tiered: &Tiered) {
     let counter = downloaded.clone();
     tiered.relay.set(move |request| {
         let answer = request.forward();
-        counter.fetch_add(
-            if request.is("GET", ".log") {
-                answer.len()
-            } else {
-                0
-            },
-            Ordering::Relaxed,
-        );
+        if request.is("GET", ".log") {
+            counter.fetch_add(answer.len(), Ordering::Relaxed);
+        }
         answer
     });
-    let bootstrap = tiered.cluster.bootstrap();
-    let count = || {
-        let mut consume = kcat(&["-C", "-b", &bootstrap, "-t", "old", "-e", "-q", "-f", "."]);
-        assert_eq!(run_ok(&mut consume, "", DEADLINE).len() as u64, RECORDS);
-    };
+    let old = tiered.kcat("old");
+    let count = || assert_eq!(old.read("-f .").len() as u64, RECORDS);
     std::thread::scope(|scope| drop([(); 3].map(|()| scope.spawn(count))));
     let downloaded = downloaded.load(Ordering::Relaxed) as u64;
     assert!(
@@ -135,35 +125,16 @@ fn consumers_share_downloads(tiered: &Tiered) {
 fn aborted_records_are_left_out(tiered: &Tiered) {
     tiered.create("paid", json!({"segment.ms": "100"}));
     let bootstrap = tiered.cluster.bootstrap();
-    let arguments = [
-        "-topic",
-        "paid",
-        "-partitions",
-        "1",
-        "-transactions",
-        "6",
-        "-records",
-        "1",
-    ];
-    run_ok(
-        &mut franz_go("transact", &bootstrap, &arguments),
-        "",
-        DEADLINE,
-    );
+    let arguments = words("-topic paid -partitions 1 -transactions 6 -records 1");
+    run_franz_go("transact", &bootstrap, &arguments, DEADLINE);
     // Each transaction has a marker.
     tiered.wait_until_only_in_bucket("paid", 12);
     for (level, expected) in [
         ("read_committed", &[0, 1, 3, 4][..]),
         ("read_uncommitted", &[0, 1, 2, 3, 4, 5]),
     ] {
-        let level = format!("isolation.level={level}");
-        let found = run_ok(
-            &mut kcat(&[
-                "-C", "-b", &bootstrap, "-t", "paid", "-e", "-q", "-X", &level,
-            ]),
-            "",
-            DEADLINE,
-        );
+        let options = format!("-X isolation.level={level}");
+        let found = tiered.kcat("paid").read(&options);
         assert_eq!(
             found,
             expected
@@ -184,19 +155,8 @@ fn a_follower_reads_the_bucket(tiered: &mut Tiered, leader: &str) {
         .cluster
         .start_service_with(near, &[("CHRONIK_BROKER_RACK", "near")]);
     let bootstrap = tiered.cluster.bootstrap();
-    let mut consume = kcat(&[
-        "-C",
-        "-b",
-        &bootstrap,
-        "-t",
-        "old",
-        "-c",
-        "3",
-        "-o",
-        "70",
-        "-X",
-        "client.rack=near",
-    ]);
+    let mut consume = kcat(&["-C", "-b", &bootstrap, "-t", "old"]);
+    consume.args(words("-c 3 -o 70 -X client.rack=near"));
     wait_for("a read from the follower", DEADLINE, || {
         let found = run_ok(&mut consume, "", DEADLINE);
         assert!(

@@ -2,7 +2,7 @@
 
 use chronik_tests::kafka_tools::{CONSUMER_GROUPS, KafkaTools};
 use chronik_tests::ledger::produce;
-use chronik_tests::tools::{franz_go, kcat, run, run_ok};
+use chronik_tests::tools::run_franz_go;
 
 use super::*;
 
@@ -84,11 +84,7 @@ fn a_cluster_whose_disks_are_all_lost_comes_back_from_the_bucket() {
         ("ahead", "cut", "0=150"),
     ] {
         let arguments = ["-group", group, "-topic", topic, "-offsets", offsets];
-        run_ok(
-            &mut franz_go("hold", &tiered.cluster.bootstrap(), &arguments),
-            "",
-            DEADLINE,
-        );
+        run_franz_go("hold", &tiered.cluster.bootstrap(), &arguments, DEADLINE);
     }
     wait_for("a backup with the groups", DEADLINE, || {
         let contents = rest.get("/v1/tier/contents")?;
@@ -152,11 +148,7 @@ fn another_cluster_mounts_a_topic(tiered: &Tiered) {
     let mount = format!("tier mount {id} --replication-factor 1");
     operator.chronik(&format!("{mount} --read-only --name seen"));
     assert_eq!(read(&other, "seen"), Vec::from_iter(0..200));
-    let refused = run(
-        &mut kcat(&["-P", "-b", &other.bootstrap(), "-t", "seen", "-p", "0"]),
-        "new\n",
-        DEADLINE,
-    );
+    let refused = Kcat::of(&other, "seen", DEADLINE).try_write("-p 0", "new\n");
     assert!(!refused.success, "{refused:?}");
     tiered.fill("cut", 200, 300);
     wait_for("the mount to follow", DEADLINE, || {

@@ -1,6 +1,7 @@
 //! Deletion of records from the bucket, with virtual-hosted-style URLs and server-side encryption.
 
 use chronik_tests::kafka_tools::{KafkaTools, TOPICS};
+use chronik_tests::tools::words;
 
 use super::*;
 
@@ -102,7 +103,7 @@ fn objects_are_deleted_by_retention_on_request_and_with_their_topic() {
 
     let compacted =
         "--create --topic c --config remote.storage.enable=true --config cleanup.policy=compact";
-    let refused = tools.run(TOPICS, &Vec::from_iter(compacted.split(' ')));
+    let refused = tools.run(TOPICS, &words(compacted));
     assert!(
         !refused.success
             && refused
