@@ -93,7 +93,6 @@ pub struct Restored {
     pub cluster_id: String,
     pub backup_id: Uuid,
     pub revision: u64,
-    pub created_at_ms: i64,
     pub topic_count: usize,
 }
 
@@ -132,7 +131,6 @@ async fn restore_into(config: &Config, from: &Path) -> anyhow::Result<Restored> 
         cluster_id: dump.cluster_id.clone(),
         backup_id: label.backup_id,
         revision: dump.revision,
-        created_at_ms: label.created_at_ms,
         topic_count: dump.topics.len(),
     };
     dump.pending_restore = Some(PendingRestore {

@@ -211,18 +211,10 @@ impl Args {
         let mut config: Config =
             chronik_telemetry::config::load(basics.config.as_deref(), ENV_PREFIX)
                 .map_err(|error| error.to_string())?;
-        if let Some(controller_id) = basics.controller_id {
-            config.controller_id = controller_id;
-        }
-        if let Some(data_dir) = basics.data_dir {
-            config.data_dir = data_dir;
-        }
-        if let Some(rpc_listen) = self.rpc_listen {
-            config.rpc_listen = rpc_listen;
-        }
-        if let Some(rest_listen) = self.rest_listen {
-            config.rest_listen = rest_listen;
-        }
+        config.controller_id = basics.controller_id.unwrap_or(config.controller_id);
+        config.data_dir = basics.data_dir.unwrap_or(config.data_dir);
+        config.rpc_listen = self.rpc_listen.unwrap_or(config.rpc_listen);
+        config.rest_listen = self.rest_listen.unwrap_or(config.rest_listen);
         config.validate()?;
         Ok(config)
     }

@@ -153,24 +153,15 @@ impl Controller {
     }
 
     pub fn liveness(&self) -> MutexGuard<'_, Liveness> {
-        self.inner
-            .liveness
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner.liveness)
     }
 
     pub fn moves(&self) -> MutexGuard<'_, Moves> {
-        self.inner
-            .moves
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner.moves)
     }
 
     pub fn caught_up(&self) -> MutexGuard<'_, CaughtUp> {
-        self.inner
-            .caught_up
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner.caught_up)
     }
 
     pub async fn settings(&self) -> tokio::sync::MutexGuard<'_, ()> {
@@ -278,6 +269,10 @@ impl Controller {
         let reached = tokio::time::timeout(limit, reached).await;
         matches!(reached, Ok(Ok(_)))
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The revision that an answer is based on; 0 if it names none.

@@ -36,7 +36,6 @@ mod testing;
 pub use program::run;
 
 use std::io;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
@@ -77,8 +76,6 @@ impl Listeners {
 
 /// A controller that runs in this process.
 pub struct Running {
-    pub rpc_address: SocketAddr,
-    pub rest_address: SocketAddr,
     controller: Controller,
     stop: CancellationToken,
     tasks: Vec<(&'static str, JoinHandle<anyhow::Result<()>>)>,
@@ -180,8 +177,6 @@ async fn start_parts(mut config: Config, listeners: Listeners) -> anyhow::Result
     });
     info!(%rpc_address, %rest_address, "controller started");
     Ok(Running {
-        rpc_address,
-        rest_address,
         controller,
         stop,
         tasks: tasks.tasks,
@@ -212,7 +207,6 @@ impl Running {
             stop,
             tasks,
             db_worker,
-            ..
         } = self;
         if !stop.is_cancelled() {
             controller.node().hand_over().await;
@@ -248,7 +242,6 @@ impl Running {
             stop,
             tasks,
             db_worker,
-            ..
         } = self;
         stop.cancel();
         for (_, task) in tasks {

@@ -176,14 +176,11 @@ impl Metrics {
         metrics.gateway_heartbeat();
         chronik_tier::bucket::add_examples(&metrics.bucket_requests);
         for state in ["active", "fenced"] {
-            metrics.brokers.get_or_create(&StateLabel { state }).set(0);
+            set_count(&metrics.brokers, state, 0);
         }
         metrics.observe_attention(&ClusterImage::default());
         for state in ["led", "leaderless"] {
-            metrics
-                .partitions
-                .get_or_create(&StateLabel { state })
-                .set(0);
+            set_count(&metrics.partitions, state, 0);
         }
         for position in ["last", "applied", "snapshot", "purged"] {
             let label = PositionLabel { position };
@@ -220,33 +217,15 @@ impl Metrics {
         self.is_leader
             .set(u64::from(*controller.role().borrow() == Role::Leader));
         self.revision.set(image.revision);
-        let fenced = image
-            .brokers
-            .values()
-            .filter(|broker| broker.fenced)
-            .count() as u64;
-        let registered = image.brokers.len() as u64;
-        self.brokers
-            .get_or_create(&StateLabel { state: "fenced" })
-            .set(fenced);
-        self.brokers
-            .get_or_create(&StateLabel { state: "active" })
-            .set(registered - fenced);
+        let fenced = image.brokers.values().filter(|one| one.fenced).count();
+        set_count(&self.brokers, "fenced", fenced);
+        set_count(&self.brokers, "active", image.brokers.len() - fenced);
         self.gateways.set(image.gateways.len() as u64);
         self.topics.set(image.topics.len() as u64);
         let partitions = || image.topics.values().flat_map(|topic| &topic.partitions);
-        let led = partitions()
-            .filter(|partition| partition.leader.is_some())
-            .count() as u64;
-        let all = partitions().count() as u64;
-        self.partitions
-            .get_or_create(&StateLabel { state: "led" })
-            .set(led);
-        self.partitions
-            .get_or_create(&StateLabel {
-                state: "leaderless",
-            })
-            .set(all - led);
+        let led = partitions().filter(|one| one.leader.is_some()).count();
+        set_count(&self.partitions, "led", led);
+        set_count(&self.partitions, "leaderless", partitions().count() - led);
         self.observe_attention(&image);
         self.reassignment_lag
             .set(controller.moves().total_lag(now()));
@@ -277,18 +256,18 @@ impl Metrics {
             let topics = image.topics.values();
             let partitions = topics.flat_map(|t| t.partitions.iter().map(move |p| (t, p)));
             let found = partitions.filter(|(t, p)| is_partition_in(image, t, p, state));
-            self.partitions
-                .get_or_create(&StateLabel { state: label })
-                .set(found.count() as u64);
+            set_count(&self.partitions, label, found.count());
         }
         let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
         let moving = partitions.filter(|p| p.reassignment.is_some());
         let (active, waiting): (Vec<_>, Vec<_>) =
             moving.partition(|p| p.active_reassignment().is_some());
-        for (state, count) in [("active", active.len()), ("waiting", waiting.len())] {
-            self.reassignments
-                .get_or_create(&StateLabel { state })
-                .set(count as u64);
-        }
+        set_count(&self.reassignments, "active", active.len());
+        set_count(&self.reassignments, "waiting", waiting.len());
     }
+}
+
+fn set_count(gauges: &Family<StateLabel, NumberGauge>, state: &'static str, count: usize) {
+    let label = StateLabel { state };
+    gauges.get_or_create(&label).set(count as u64);
 }

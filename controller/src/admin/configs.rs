@@ -11,7 +11,7 @@ use chronik_types::topic_config;
 use chronik_types::topic_config::tier::MOUNT;
 use tonic::Status;
 
-use super::{Refused, propose_topics, topic_result};
+use super::{Refused, propose_topics, topic_named_twice, topic_result};
 use crate::command::{Command, SetTopicConfigs, TopicRefusal};
 use crate::controller::Controller;
 
@@ -46,10 +46,7 @@ pub async fn alter_topic_configs(
         let result = if seen.insert(topic.name.clone()) {
             alter(controller, &topic, request.validate_only).await?
         } else {
-            Err(Refused::new(
-                v1::AdminError::DuplicateInRequest,
-                "the request names the topic twice",
-            ))
+            Err(topic_named_twice())
         };
         topics.push(topic_result(topic.name, result));
     }

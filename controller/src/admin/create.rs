@@ -10,7 +10,7 @@ use chronik_types::topic_name::{self, CONSUMER_OFFSETS, TRANSACTION_STATE};
 use tonic::Status;
 use uuid::Uuid;
 
-use super::{Refused, await_leaders, propose_topics, topic_result};
+use super::{Refused, await_leaders, propose_topics, topic_named_twice, topic_result};
 use crate::apply::collision_key;
 use crate::command::{Command, PartitionsPlan, TopicPlan, TopicRefusal};
 use crate::config::Config;
@@ -40,13 +40,13 @@ pub async fn create_topics(
         {
             results.push((topic.name.clone(), planner.topic(topic)));
         } else if !results.iter().any(|(name, _)| *name == topic.name) {
-            let refused = Refused::new(E::DuplicateInRequest, "the request names the topic twice");
-            results.push((topic.name.clone(), Err(refused)));
+            results.push((topic.name.clone(), Err(topic_named_twice())));
         }
     }
     let mut leaderless = HashSet::new();
     if !request.validate_only {
-        let created = propose_plans(controller, &mut results).await?;
+        let command = |topics| Command::CreateTopics { topics };
+        let created = propose_plans(controller, &mut results, command).await?;
         leaderless = await_leaders(controller, &created, request.timeout_ms).await;
     }
     let topics = results
@@ -68,31 +68,14 @@ pub async fn create_partitions(
         let result = if seen.insert(topic.name.as_str()) {
             planner.partitions(topic)
         } else {
-            Err(Refused::new(
-                E::DuplicateInRequest,
-                "the request names the topic twice",
-            ))
+            Err(topic_named_twice())
         };
         results.push((topic.name.clone(), result));
     }
     let mut leaderless = HashSet::new();
-    let plans: Vec<PartitionsPlan> = results
-        .iter()
-        .filter_map(|(_, result)| result.as_ref().ok().cloned())
-        .collect();
-    if !request.validate_only && !plans.is_empty() {
-        let outcomes =
-            propose_topics(controller, Command::CreatePartitions { topics: plans }).await?;
-        let grown: Vec<TopicId> = outcomes
-            .iter()
-            .filter_map(|o| o.as_ref().ok().copied())
-            .collect();
-        let planned = results.iter_mut().filter(|(_, result)| result.is_ok());
-        for ((_, result), outcome) in planned.zip(outcomes) {
-            if let Err(refusal) = outcome {
-                *result = Err(refusal.into());
-            }
-        }
+    if !request.validate_only {
+        let command = |topics| Command::CreatePartitions { topics };
+        let grown = propose_plans(controller, &mut results, command).await?;
         leaderless = await_leaders(controller, &grown, request.timeout_ms).await;
     }
     let topics = results
@@ -137,7 +120,8 @@ pub async fn create_planned(
         .into_iter()
         .map(|plan| (plan.name.clone(), Ok(plan)))
         .collect();
-    propose_plans(controller, &mut results).await?;
+    let command = |topics| Command::CreateTopics { topics };
+    propose_plans(controller, &mut results, command).await?;
     Ok(results
         .into_iter()
         .try_for_each(|(name, result)| result.map(drop).map_err(|refused| about(&name, refused))))
@@ -150,20 +134,21 @@ fn about(topic: &str, refused: Refused) -> Refused {
     )
 }
 
-/// Proposes the planned topics, and replaces refused plans with the refusals. Returns the created topics.
-async fn propose_plans(
+/// Proposes the plans, and replaces refused ones with the refusals. Returns the topics of the others.
+async fn propose_plans<Plan: Clone>(
     controller: &Controller,
-    results: &mut [(String, Result<TopicPlan, Refused>)],
+    results: &mut [(String, Result<Plan, Refused>)],
+    command: fn(Vec<Plan>) -> Command,
 ) -> Result<Vec<TopicId>, Status> {
-    let plans: Vec<TopicPlan> = results
+    let plans: Vec<Plan> = results
         .iter()
         .filter_map(|(_, result)| result.as_ref().ok().cloned())
         .collect();
     if plans.is_empty() {
         return Ok(Vec::new());
     }
-    let outcomes = propose_topics(controller, Command::CreateTopics { topics: plans }).await?;
-    let created = outcomes
+    let outcomes = propose_topics(controller, command(plans)).await?;
+    let accepted = outcomes
         .iter()
         .filter_map(|outcome| outcome.as_ref().ok().copied())
         .collect();
@@ -173,7 +158,7 @@ async fn propose_plans(
             *result = Err(refusal.into());
         }
     }
-    Ok(created)
+    Ok(accepted)
 }
 
 fn timed_out() -> Refused {

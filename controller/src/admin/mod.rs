@@ -88,10 +88,7 @@ pub async fn delete_topics(
         let present = find(&image, &topic);
         let result = match present {
             Err(refused) => Err(refused),
-            Ok(present) if !seen.insert(present.topic_id) => Err(Refused::new(
-                v1::AdminError::DuplicateInRequest,
-                "the request names the topic twice",
-            )),
+            Ok(present) if !seen.insert(present.topic_id) => Err(topic_named_twice()),
             Ok(present) => {
                 found.push(present.topic_id);
                 Ok(present.topic_id)
@@ -141,6 +138,11 @@ pub async fn allocate_producer_ids(
         }
         _ => Err(error::unexpected("AllocateProducerIds")),
     }
+}
+
+fn topic_named_twice() -> Refused {
+    let why = "the request names the topic twice";
+    Refused::new(v1::AdminError::DuplicateInRequest, why)
 }
 
 fn topic_result(name: String, result: Result<TopicId, Refused>) -> v1::TopicResult {

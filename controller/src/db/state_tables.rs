@@ -344,53 +344,25 @@ async fn load_controllers(connection: &mut SqliteConnection) -> Result<Vec<Contr
 }
 
 async fn load_brokers(connection: &mut SqliteConnection) -> Result<Vec<BrokerRow>, DbError> {
-    type Row = (
-        i32,
-        String,
-        i64,
-        String,
-        Option<String>,
-        bool,
-        String,
-        String,
-        u32,
-    );
-    let rows: Vec<Row> = sqlx::query_as(
-        "SELECT broker_id, incarnation_id, broker_epoch, rpc_address, rack, fenced, storage_id,
-                drain, transaction_version
-         FROM brokers",
-    )
-    .fetch_all(connection)
-    .await?;
-    rows.into_iter()
-        .map(
-            |(
-                broker_id,
-                incarnation_id,
-                epoch,
-                rpc_address,
-                rack,
-                fenced,
-                storage_id,
-                drain,
-                transaction_version,
-            )| {
-                let broker = Broker {
-                    broker_id: BrokerId(broker_id),
-                    incarnation_id: uuid(&incarnation_id)?,
-                    broker_epoch: BrokerEpoch(unsigned("broker epoch", epoch)?),
-                    rpc_address,
-                    rack,
-                    fenced,
-                    drain: json("drain", &format!("\"{drain}\""))?,
-                    transaction_version,
-                };
-                Ok(BrokerRow {
-                    broker,
-                    storage_id: uuid(&storage_id)?,
-                })
-            },
-        )
+    let rows = sqlx::query("SELECT * FROM brokers")
+        .fetch_all(connection)
+        .await?;
+    rows.iter()
+        .map(|row| {
+            let drain: &str = row.try_get("drain")?;
+            let broker = Broker {
+                broker_id: BrokerId(row.try_get("broker_id")?),
+                incarnation_id: uuid(row.try_get("incarnation_id")?)?,
+                broker_epoch: BrokerEpoch(unsigned("broker epoch", row.try_get("broker_epoch")?)?),
+                rpc_address: row.try_get("rpc_address")?,
+                rack: row.try_get("rack")?,
+                fenced: row.try_get("fenced")?,
+                drain: json("drain", &format!("\"{drain}\""))?,
+                transaction_version: row.try_get("transaction_version")?,
+            };
+            let storage_id = uuid(row.try_get("storage_id")?)?;
+            Ok(BrokerRow { broker, storage_id })
+        })
         .collect()
 }
 

@@ -19,12 +19,10 @@ pub use leaders::{preferred_leader, wanted_leaders};
 pub fn partitions(image: &ClusterImage) -> Vec<(TopicId, &Partition)> {
     let mut topics: Vec<_> = image.topics.values().collect();
     topics.sort_unstable_by_key(|topic| topic.topic_id);
-    let of_topic = |topic| {
-        let topic: &std::sync::Arc<chronik_types::cluster_image::Topic> = topic;
-        let topic_id = topic.topic_id;
-        topic.partitions.iter().map(move |p| (topic_id, p))
-    };
-    topics.into_iter().flat_map(of_topic).collect()
+    topics
+        .into_iter()
+        .flat_map(|topic| topic.partitions.iter().map(move |p| (topic.topic_id, p)))
+        .collect()
 }
 
 /// Names the partition at its present epoch.

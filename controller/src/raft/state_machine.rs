@@ -243,16 +243,9 @@ impl Touched {
     /// The changed rows with their present values.
     fn rows(self, machine: &StateMachine) -> io::Result<StateRows> {
         let (state, image) = (&machine.state, &machine.state.image);
-        let (topics, removed_topics) = split(
-            self.topics.iter(),
-            |id| image.topic(**id).cloned(),
-            |id| *id,
-        );
-        let (gateways, removed_gateways) = split(
-            self.gateways.iter(),
-            |id| image.gateways.get(*id).cloned(),
-            |id| id.clone(),
-        );
+        let (topics, removed_topics) = split(&self.topics, |id| image.topic(*id).cloned());
+        let (gateways, removed_gateways) =
+            split(&self.gateways, |id| image.gateways.get(id).cloned());
         let partitions = self
             .partitions
             .into_iter()
@@ -264,16 +257,9 @@ impl Touched {
             })
             .collect();
         let present = |id: &ControllerId| image.controllers.get(id).cloned();
-        let (brokers, removed_brokers) = split(
-            self.brokers.iter(),
-            |id| {
-                image
-                    .brokers
-                    .get(*id)
-                    .map(|broker| broker_row(state, broker))
-            },
-            |id| *id,
-        );
+        let (brokers, removed_brokers) = split(&self.brokers, |id| {
+            Some(broker_row(state, image.brokers.get(id)?))
+        });
         Ok(StateRows {
             applied: codec::applied_row(machine.applied.as_ref(), &machine.membership)?,
             cluster: ClusterRow {
@@ -300,16 +286,12 @@ impl Touched {
 }
 
 /// The values that exist now, and the keys of those that do not.
-fn split<K: Copy, T, R>(
-    keys: impl Iterator<Item = K>,
-    present: impl Fn(&K) -> Option<T>,
-    key: impl Fn(K) -> R,
-) -> (Vec<T>, Vec<R>) {
+fn split<K: Clone, T>(keys: &BTreeSet<K>, present: impl Fn(&K) -> Option<T>) -> (Vec<T>, Vec<K>) {
     let (mut found, mut gone) = (Vec::new(), Vec::new());
-    for item in keys {
-        match present(&item) {
+    for key in keys {
+        match present(key) {
             Some(value) => found.push(value),
-            None => gone.push(key(item)),
+            None => gone.push(key.clone()),
         }
     }
     (found, gone)

@@ -110,35 +110,22 @@ impl Problem {
     /// The problem of one result; `None` if it succeeded.
     pub fn of_result(error: v1::AdminError, detail: String) -> Option<Self> {
         use v1::AdminError as E;
+        let invalid = |kind, title| (StatusCode::BAD_REQUEST, kind, title);
+        let conflict = |kind, title| (StatusCode::CONFLICT, kind, title);
+        let not_found = |kind, title| (StatusCode::NOT_FOUND, kind, title);
         let (status, kind, title) = match error {
             E::None => return None,
-            E::TopicAlreadyExists => (
-                StatusCode::CONFLICT,
-                "topic-already-exists",
-                "Topic already exists",
-            ),
-            E::UnknownTopic => (StatusCode::NOT_FOUND, "unknown-topic", "Unknown topic"),
-            E::InvalidTopicName => (
-                StatusCode::BAD_REQUEST,
-                "invalid-topic-name",
-                "Invalid topic name",
-            ),
-            E::InvalidPartitions => (
-                StatusCode::BAD_REQUEST,
-                "invalid-partitions",
-                "Invalid number of partitions",
-            ),
-            E::InvalidReplicationFactor => (
-                StatusCode::BAD_REQUEST,
-                "invalid-replication-factor",
-                "Invalid replication factor",
-            ),
-            E::InvalidReplicaAssignment => (
-                StatusCode::BAD_REQUEST,
-                "invalid-replica-assignment",
-                "Invalid replica assignment",
-            ),
-            E::InvalidConfig => (StatusCode::BAD_REQUEST, "invalid-config", "Invalid config"),
+            E::TopicAlreadyExists => conflict("topic-already-exists", "Topic already exists"),
+            E::UnknownTopic => not_found("unknown-topic", "Unknown topic"),
+            E::InvalidTopicName => invalid("invalid-topic-name", "Invalid topic name"),
+            E::InvalidPartitions => invalid("invalid-partitions", "Invalid number of partitions"),
+            E::InvalidReplicationFactor => {
+                invalid("invalid-replication-factor", "Invalid replication factor")
+            }
+            E::InvalidReplicaAssignment => {
+                invalid("invalid-replica-assignment", "Invalid replica assignment")
+            }
+            E::InvalidConfig => invalid("invalid-config", "Invalid config"),
             E::InvalidRequest => return Some(Self::invalid_request(detail)),
             E::BucketFailed => return Some(Self::bucket_failed(detail)),
             E::TimedOut => (
@@ -146,61 +133,27 @@ impl Problem {
                 "not-yet-in-effect",
                 "Done, but not in effect yet",
             ),
-            E::DuplicateInRequest => (
-                StatusCode::BAD_REQUEST,
-                "duplicate-in-request",
-                "Named twice in one request",
+            E::DuplicateInRequest => invalid("duplicate-in-request", "Named twice in one request"),
+            E::UnknownPartition => not_found("unknown-partition", "Unknown partition"),
+            E::UnknownBroker => not_found("unknown-broker", "Unknown broker"),
+            E::NoReassignmentInProgress => {
+                not_found("no-reassignment-in-progress", "No reassignment in progress")
+            }
+            E::LeaderNotAvailable => conflict("leader-not-available", "No leader"),
+            E::PreferredLeaderNotAvailable => conflict(
+                "preferred-leader-not-available",
+                "Preferred leader not available",
             ),
-            E::UnknownPartition
-            | E::NoReassignmentInProgress
-            | E::LeaderNotAvailable
-            | E::PreferredLeaderNotAvailable
-            | E::ElectionNotNeeded
-            | E::UncleanElectionUnsupported
-            | E::UnknownBroker
-            | E::BrokerNeeded
-            | E::Changed => of_placement(error),
+            E::ElectionNotNeeded => conflict("election-not-needed", "Election not needed"),
+            E::UncleanElectionUnsupported => (
+                StatusCode::NOT_IMPLEMENTED,
+                "unclean-election-unsupported",
+                "Unclean elections are not supported",
+            ),
+            E::BrokerNeeded => conflict("broker-needed", "The broker is needed"),
+            E::Changed => conflict("changed", "Changed by another request"),
         };
         Some(Self::new(status, kind, title, detail))
-    }
-}
-
-/// Problems with the placement of replicas and leaders.
-fn of_placement(error: v1::AdminError) -> (StatusCode, &'static str, &'static str) {
-    use v1::AdminError as E;
-    let conflict = |kind, title| (StatusCode::CONFLICT, kind, title);
-    let not_found = |kind, title| (StatusCode::NOT_FOUND, kind, title);
-    match error {
-        E::UnknownPartition => not_found("unknown-partition", "Unknown partition"),
-        E::UnknownBroker => not_found("unknown-broker", "Unknown broker"),
-        E::NoReassignmentInProgress => {
-            not_found("no-reassignment-in-progress", "No reassignment in progress")
-        }
-        E::LeaderNotAvailable => conflict("leader-not-available", "No leader"),
-        E::PreferredLeaderNotAvailable => conflict(
-            "preferred-leader-not-available",
-            "Preferred leader not available",
-        ),
-        E::ElectionNotNeeded => conflict("election-not-needed", "Election not needed"),
-        E::UncleanElectionUnsupported => (
-            StatusCode::NOT_IMPLEMENTED,
-            "unclean-election-unsupported",
-            "Unclean elections are not supported",
-        ),
-        E::BrokerNeeded => conflict("broker-needed", "The broker is needed"),
-        E::None
-        | E::TopicAlreadyExists
-        | E::UnknownTopic
-        | E::InvalidTopicName
-        | E::InvalidPartitions
-        | E::InvalidReplicationFactor
-        | E::InvalidReplicaAssignment
-        | E::InvalidConfig
-        | E::InvalidRequest
-        | E::BucketFailed
-        | E::TimedOut
-        | E::DuplicateInRequest
-        | E::Changed => conflict("changed", "Changed by another request"),
     }
 }
 

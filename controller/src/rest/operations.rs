@@ -135,10 +135,7 @@ async fn set_drain(
 }
 
 fn done(result: v1::BrokerResult) -> Result<(), Problem> {
-    match Problem::of_result(result.error(), result.error_message) {
-        Some(problem) => Err(problem),
-        None => Ok(()),
-    }
+    Problem::of_result(result.error(), result.error_message).map_or(Ok(()), Err)
 }
 
 fn drain_in(image: &ClusterImage, broker_id: i32) -> Result<Json<dto::Drain>, Problem> {

@@ -254,12 +254,7 @@ pub async fn rebalance(
             cause: v1::reassignment::Cause::Balance.into(),
             ..Default::default()
         };
-        let response = api
-            .admin
-            .alter_reassignments(traced(request, &headers))
-            .await?;
-        api.controller.await_revision_of(&response).await;
-        let Json(answered) = results(response.into_inner())?;
+        let Json(answered) = alter(&api, &headers, request).await?;
         moves = accepted(moves, answered);
     }
     Ok(Json(dto::Rebalance {

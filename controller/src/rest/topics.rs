@@ -7,7 +7,6 @@ use axum::response::{IntoResponse, Response};
 use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin;
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::id::TopicId;
 use tonic::Request;
 
 use super::Api;
@@ -217,15 +216,9 @@ pub fn traced<T>(message: T, headers: &HeaderMap) -> Request<T> {
     request
 }
 
-fn done(results: v1::TopicResults) -> Result<TopicId, Problem> {
+fn done(results: v1::TopicResults) -> Result<(), Problem> {
     let result = results.topics.into_iter().next().ok_or_else(no_result)?;
-    match Problem::of_result(result.error(), result.error_message) {
-        Some(problem) => Err(problem),
-        None => Ok(TopicId(
-            chronik_proto::uuid("topic_id", &result.topic_id)
-                .map_err(|error| Problem::internal(error.to_string()))?,
-        )),
-    }
+    Problem::of_result(result.error(), result.error_message).map_or(Ok(()), Err)
 }
 
 fn topic_in(image: &ClusterImage, name: &str) -> Result<Json<dto::Topic>, Problem> {

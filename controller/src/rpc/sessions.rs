@@ -38,6 +38,11 @@ impl SessionsRpc {
         Self { controller }
     }
 
+    async fn propose(&self, command: Command) -> Result<Outcome, Status> {
+        let outcome = self.controller.propose(command).await;
+        outcome.map_err(error::proposal)
+    }
+
     async fn register_broker_here(
         &self,
         request: v1::RegisterBrokerRequest,
@@ -83,12 +88,7 @@ impl SessionsRpc {
             held,
             transaction_version: request.transaction_version,
         });
-        match self
-            .controller
-            .propose(command)
-            .await
-            .map_err(error::proposal)?
-        {
+        match self.propose(command).await? {
             Outcome::BrokerRegistered(broker_epoch) => {
                 let session = BrokerSession {
                     broker_id,
@@ -132,10 +132,7 @@ impl SessionsRpc {
             let command = Command::FenceBrokers {
                 brokers: vec![session],
             };
-            self.controller
-                .propose(command)
-                .await
-                .map_err(error::proposal)?;
+            self.propose(command).await?;
             self.controller.liveness().end_broker(session);
             tracing::info!(
                 broker_id = session.broker_id.0,
@@ -181,12 +178,7 @@ impl SessionsRpc {
                 session,
                 reports: reports.iter().map(report_from_wire).collect(),
             });
-            let outcome = self
-                .controller
-                .propose(command)
-                .await
-                .map_err(error::proposal)?;
-            match outcome {
+            match self.propose(command).await? {
                 Outcome::Reported(outcomes) => {
                     let results = reports.iter().zip(outcomes).map(|(report, outcome)| {
                         v1::PartitionReportResult {

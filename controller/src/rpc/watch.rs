@@ -50,7 +50,7 @@ impl Watch for WatchRpc {
         tokio::spawn(async move {
             controller.metrics().watchers.inc();
             tokio::select! {
-                () = feed_watcher(&controller, request, &events) => {}
+                _ = feed_watcher(&controller, request, &events) => {}
                 () = events.closed() => {}
                 () = stop.cancelled() => {}
             }
@@ -61,59 +61,44 @@ impl Watch for WatchRpc {
 }
 
 /// Sends events until the watcher is gone.
-async fn feed_watcher(controller: &Controller, request: v1::WatchRequest, events: &Events) {
+async fn feed_watcher(
+    controller: &Controller,
+    request: v1::WatchRequest,
+    events: &Events,
+) -> Option<()> {
     let feed = controller.feed();
     let mut images = feed.subscribe();
     // A controller that belongs to no cluster yet has nothing to show.
-    if images
-        .wait_for(|image| !image.cluster_id.is_empty())
-        .await
-        .is_err()
-    {
-        return;
-    }
+    let has_cluster = images.wait_for(|image| !image.cluster_id.is_empty());
+    has_cluster.await.ok()?;
     let mut revision = first_revision(&mut images, &request).await;
     loop {
         images.borrow_and_update();
-        let sent = match feed.missing_since(revision) {
-            Missing::Nothing => {
-                if images.changed().await.is_err() {
-                    return;
-                }
-                continue;
-            }
+        match feed.missing_since(revision) {
+            Missing::Nothing => images.changed().await.ok()?,
             Missing::Image(image) => {
                 controller.metrics().full_images.inc();
                 revision = image.revision;
-                send(events, v1::watch_event::Event::Image((&*image).into())).await
+                send(events, v1::watch_event::Event::Image((&*image).into())).await?;
             }
             Missing::Changes(changes) => {
-                let mut sent = true;
                 for change in changes {
                     let delta = v1::ImageDelta {
                         base_revision: revision,
                         change: Some((&*change).into()),
                     };
                     revision = change.revision;
-                    sent = send(events, v1::watch_event::Event::Delta(delta)).await;
-                    if !sent {
-                        break;
-                    }
+                    send(events, v1::watch_event::Event::Delta(delta)).await?;
                 }
-                sent
             }
-        };
-        if !sent {
-            return;
         }
     }
 }
 
-async fn send(events: &Events, event: v1::watch_event::Event) -> bool {
-    events
-        .send(Ok(v1::WatchEvent { event: Some(event) }))
-        .await
-        .is_ok()
+/// `None` if the watcher is gone.
+async fn send(events: &Events, event: v1::watch_event::Event) -> Option<()> {
+    let event = v1::WatchEvent { event: Some(event) };
+    events.send(Ok(event)).await.ok()
 }
 
 /// The revision from which the stream starts: the watcher's, if it exists here. A watcher that

@@ -30,9 +30,7 @@ impl SessionsRpc {
         let takes_id = self.takes_id(&asked, &image);
         let session = if takes_id { &asked } else { &renamed };
         gateway.gateway_id.clone_from(&session.gateway_id);
-        let command = Command::RegisterGateway { gateway };
-        let registered = self.controller.propose(command).await;
-        registered.map_err(error::proposal)?;
+        self.propose(Command::RegisterGateway { gateway }).await?;
         self.controller.liveness().renew_gateway(session, now());
         let (gateway_id, registered_as) = (&asked.gateway_id, &session.gateway_id);
         if takes_id {
@@ -106,10 +104,7 @@ impl SessionsRpc {
 
     async fn remove_gateway(&self, session: GatewaySession) -> Result<(), Status> {
         let gateways = vec![session.clone()];
-        let removed = self
-            .controller
-            .propose(Command::RemoveGateways { gateways });
-        removed.await.map_err(error::proposal)?;
+        self.propose(Command::RemoveGateways { gateways }).await?;
         self.controller.liveness().end_gateway(&session);
         Ok(())
     }
