@@ -24,6 +24,8 @@ use crate::rpc::error;
 struct Rules {
     /// In messages.
     noun: &'static str,
+    /// Whether the empty name is refused. Among brokers it stands for all of them.
+    needs_name: bool,
     schema: Schema,
     check_together: fn(&Configs) -> Result<(), String>,
     /// Largest size of all resources of the kind together. They are part of the cluster image.
@@ -32,6 +34,7 @@ struct Rules {
 
 const BROKERS: Rules = Rules {
     noun: "broker",
+    needs_name: false,
     schema: Schema {
         is_list: |name| {
             broker_config::key(name)
@@ -50,6 +53,7 @@ const BROKERS: Rules = Rules {
 
 const CLIENT_METRICS: Rules = Rules {
     noun: "subscription",
+    needs_name: true,
     schema: Schema {
         is_list: client_metrics::is_list,
         effective: client_metrics::effective,
@@ -61,6 +65,7 @@ const CLIENT_METRICS: Rules = Rules {
 
 const GROUPS: Rules = Rules {
     noun: "group",
+    needs_name: true,
     schema: Schema {
         is_list: |_| false,
         effective: group_config::effective,
@@ -178,7 +183,7 @@ fn altered(
     changes: &[v1::ConfigChange],
 ) -> Result<Configs, Refused> {
     let (noun, bytes_max) = (rules.noun, rules.all_bytes_max);
-    if name.is_empty() && noun != BROKERS.noun {
+    if name.is_empty() && rules.needs_name {
         return Err(Refused::new(
             E::InvalidRequest,
             format!("the {noun} has no name"),
