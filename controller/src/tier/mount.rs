@@ -167,16 +167,29 @@ async fn restore_defaults(controller: &Controller, backup: &Backup) -> Result<()
                    restore it into an empty cluster";
         return Err(invalid(why).into());
     }
-    for resource in backup
-        .resources
-        .iter()
-        .filter(|one| one.kind == ResourceKind::Broker)
-    {
-        let proposed = controller
-            .propose(Command::SetResourceConfigs(resource.clone()))
-            .await;
-        proposed.map_err(|failed| Failure::Status(error::proposal(failed)))?;
+    for resource in &backup.resources {
+        if resource.kind == ResourceKind::Broker {
+            propose(controller, Command::SetResourceConfigs(resource.clone())).await?;
+        }
     }
+    Ok(())
+}
+
+/// Restores the cluster's settings, and the configs that `restore_defaults` leaves out.
+async fn restore_settings(controller: &Controller, backup: &Backup) -> Result<(), Failure> {
+    let settings = backup.settings.clone();
+    propose(controller, Command::SetClusterSettings { settings }).await?;
+    for resource in &backup.resources {
+        if resource.kind != ResourceKind::Broker {
+            propose(controller, Command::SetResourceConfigs(resource.clone())).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn propose(controller: &Controller, command: Command) -> Result<(), Failure> {
+    let proposed = controller.propose(command).await;
+    proposed.map_err(|failed| Failure::Status(error::proposal(failed)))?;
     Ok(())
 }
 
@@ -214,26 +227,10 @@ async fn restore(
         .into_iter()
         .partition(|plan| plan.name == CONSUMER_OFFSETS);
     let ends = take_over(controller, bucket, &plans).await?;
-    let mut commands = vec![Command::RaiseProducerIds {
-        floor: backup.next_producer_id.saturating_add(PRODUCER_ID_GAP),
-    }];
+    let floor = backup.next_producer_id.saturating_add(PRODUCER_ID_GAP);
+    propose(controller, Command::RaiseProducerIds { floor }).await?;
     if !plans.is_empty() {
-        commands.push(Command::SetClusterSettings {
-            settings: backup.settings.clone(),
-        });
-        commands.extend(
-            backup
-                .resources
-                .iter()
-                .cloned()
-                .map(Command::SetResourceConfigs),
-        );
-    }
-    for command in commands {
-        controller
-            .propose(command)
-            .await
-            .map_err(|failed| Failure::Status(error::proposal(failed)))?;
+        restore_settings(controller, &backup).await?;
     }
     create(controller, offsets_topic).await?;
     let group_count = restore_groups(controller, &backup, &plans, &ends).await?;
