@@ -225,6 +225,7 @@ mod tests {
     use v1::config_change::Operation;
 
     use super::*;
+    use crate::testing::{broker_mut, configs, image, topic_mut};
 
     fn alter(
         all: &BTreeMap<String, Configs>,
@@ -287,6 +288,50 @@ mod tests {
             set(&WIDE_GROUPS, &[session, heartbeat]),
             Err(E::InvalidConfig)
         );
+    }
+
+    #[track_caller]
+    fn assert_refused(image: &ClusterImage, broker: &str, pairs: &[(&str, &str)], why: &str) {
+        let refused = check_broker(image, broker, &configs(pairs)).unwrap_err();
+        assert!(refused.message.contains(why), "{}", refused.message);
+    }
+
+    #[test]
+    fn defaults_are_refused_where_they_would_be_ignored() {
+        let mut image = image(1, &[]);
+        let for_ever = [("log.retention.ms", "-1")];
+        assert_refused(&image, ALL_BROKERS, &for_ever, "has been upgraded");
+        assert_eq!(check_broker(&image, "2", &Configs::new()), Ok(()));
+        broker_mut(&mut image, 1).transaction_version = 2;
+        assert_refused(&image, "2", &for_ever, "there is no broker '2'");
+        assert_eq!(check_broker(&image, "1", &configs(&for_ever)), Ok(()));
+    }
+
+    #[test]
+    fn defaults_are_refused_if_they_contradict_each_other_or_a_topic() {
+        let mut image = image(1, &[&[1]]);
+        broker_mut(&mut image, 1).transaction_version = 2;
+        let lags = configs(&[
+            ("log.cleaner.min.compaction.lag.ms", "6"),
+            ("log.cleaner.max.compaction.lag.ms", "5"),
+        ]);
+        assert!(check_broker(&image, ALL_BROKERS, &lags).is_err());
+
+        let tiered = |local_ms| {
+            configs(&[
+                ("remote.storage.enable", "true"),
+                ("local.retention.ms", local_ms),
+            ])
+        };
+        topic_mut(&mut image).configs = tiered("1000");
+        let shorter = [("log.retention.ms", "999")];
+        assert_refused(&image, ALL_BROKERS, &shorter, "topic 't'");
+        assert_refused(&image, "1", &shorter, "topic 't'");
+        let as_long = configs(&[("log.retention.ms", "1000")]);
+        assert_eq!(check_broker(&image, ALL_BROKERS, &as_long), Ok(()));
+        // A topic that contradicts the present defaults too does not block a change.
+        topic_mut(&mut image).configs = tiered("9999999999");
+        assert_eq!(check_broker(&image, ALL_BROKERS, &as_long), Ok(()));
     }
 
     #[test]

@@ -186,8 +186,39 @@ fn now_ms() -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+    use crate::testing::{configs, topic_id};
+
+    #[test]
+    fn a_topic_keeps_the_retention_that_it_had_by_default() {
+        let defaults = Resource {
+            kind: ResourceKind::Broker,
+            name: ALL_BROKERS.to_owned(),
+            configs: configs(&[("log.retention.ms", "-1"), ("log.retention.bytes", "5")]),
+        };
+        let backup = Backup {
+            resources: vec![defaults],
+            ..Backup::default()
+        };
+        let topic = SavedTopic {
+            topic_id: topic_id(1),
+            name: "t".to_owned(),
+            partition_count: 1,
+            replication_factor: 1,
+            configs: configs(&[(RETENTION_BYTES, "7"), ("segment.ms", "9")]),
+        };
+        // The built-in default, the cluster's default, and the topic's own values.
+        let expected = configs(&[
+            (CLEANUP_POLICY, "delete"),
+            (RETENTION_MS, "-1"),
+            (RETENTION_BYTES, "7"),
+            ("segment.ms", "9"),
+        ]);
+        assert_eq!(backup.with_retention(&topic).configs, expected);
+    }
+
     #[test]
     fn a_cluster_id_stays_one_folder() {
-        assert_eq!(super::folder_of("prod-1/../é"), "prod-1=2f=2e=2e=2f=c3=a9");
+        assert_eq!(folder_of("prod-1/../é"), "prod-1=2f=2e=2e=2f=c3=a9");
     }
 }

@@ -18,6 +18,7 @@ use chronik_tier::Bucket;
 use chronik_tier::inventory::{self, PARALLEL_MAX};
 use chronik_tier::layout::Place;
 use chronik_tier::writer::Writer;
+use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::TopicId;
 use chronik_types::resource_configs::{Configs, ResourceKind};
 use chronik_types::topic_config::tier::{MOUNT, Mount, TierConfig};
@@ -151,7 +152,18 @@ async fn mount(
 
 /// Restores the configs of brokers. They come first, because the configs of topics are checked against them.
 async fn restore_defaults(controller: &Controller, backup: &Backup) -> Result<(), Failure> {
-    let (image, saved) = (controller.image(), backup.resource_configs());
+    check_defaults(&controller.image(), backup)?;
+    for resource in &backup.resources {
+        if resource.kind == ResourceKind::Broker {
+            propose(controller, Command::SetResourceConfigs(resource.clone())).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a backup if its topics would get other defaults than they had, or if this cluster's own topics would.
+fn check_defaults(image: &ClusterImage, backup: &Backup) -> Result<(), Refused> {
+    let saved = backup.resource_configs();
     let (own, saved) = (
         image.resource_configs.of(ResourceKind::Broker),
         saved.of(ResourceKind::Broker),
@@ -165,12 +177,7 @@ async fn restore_defaults(controller: &Controller, backup: &Backup) -> Result<()
     if has_other_defaults || has_other_topics && own != saved {
         let why = "the backup has other defaults of topic configs than this cluster, which could delete records: \
                    restore it into an empty cluster";
-        return Err(invalid(why).into());
-    }
-    for resource in &backup.resources {
-        if resource.kind == ResourceKind::Broker {
-            propose(controller, Command::SetResourceConfigs(resource.clone())).await?;
-        }
+        return Err(invalid(why));
     }
     Ok(())
 }
@@ -467,4 +474,57 @@ async fn create(
         }
     });
     Ok(described.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::broker_config::ALL_BROKERS;
+    use chronik_types::resource_configs::Resource;
+
+    use super::*;
+    use crate::testing::{configs, image, topic_id, topic_mut};
+
+    fn retention(broker: &str, ms: &str) -> Resource {
+        Resource {
+            kind: ResourceKind::Broker,
+            name: broker.to_owned(),
+            configs: configs(&[("log.retention.ms", ms)]),
+        }
+    }
+
+    #[test]
+    fn a_restore_changes_the_defaults_of_no_topic() {
+        let mut backup = Backup {
+            resources: vec![retention(ALL_BROKERS, "1000")],
+            ..Backup::default()
+        };
+        let mut empty = ClusterImage::default();
+        assert_eq!(check_defaults(&empty, &backup), Ok(()));
+        // The restored topics would get this default.
+        empty.resource_configs.set(retention("1", "5"));
+        assert!(check_defaults(&empty, &backup).is_err());
+
+        // Topic `t` is not in the backup, and would get its default.
+        let mut used = image(1, &[&[1]]);
+        assert!(check_defaults(&used, &backup).is_err());
+        used.resource_configs.set(retention(ALL_BROKERS, "-1"));
+        assert!(check_defaults(&used, &backup).is_err());
+        used.resource_configs.set(retention(ALL_BROKERS, "1000"));
+        assert_eq!(check_defaults(&used, &backup), Ok(()));
+
+        // An internal topic takes no defaults.
+        let mut internal = image(1, &[&[1]]);
+        topic_mut(&mut internal).name = CONSUMER_OFFSETS.into();
+        assert_eq!(check_defaults(&internal, &backup), Ok(()));
+
+        // A topic of the backup gets back the defaults that it had.
+        backup.topics.push(SavedTopic {
+            topic_id: topic_id(1),
+            name: "t".to_owned(),
+            partition_count: 1,
+            replication_factor: 1,
+            configs: Configs::new(),
+        });
+        assert_eq!(check_defaults(&image(1, &[&[1]]), &backup), Ok(()));
+    }
 }
