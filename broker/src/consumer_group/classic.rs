@@ -151,22 +151,8 @@ impl<W> ClassicGroup<W> {
 
     /// Makes all waiting members join again.
     pub fn interrupt(&mut self, out: &mut Out<W>) {
-        let error = GroupError::RebalanceInProgress;
         for (id, member) in &mut self.members {
-            let member_id = id.clone();
-            let join = member
-                .awaiting_join
-                .take()
-                .map(|one| (one, Reply::Join(Err(JoinRefused { error, member_id }))));
-            let sync = member
-                .awaiting_sync
-                .take()
-                .map(|one| (one, Reply::Sync(Err(error))));
-            out.extend(
-                join.into_iter()
-                    .chain(sync)
-                    .map(|(waiter, reply)| Effect::Reply(waiter, reply)),
-            );
+            member.refuse_waiting(id, GroupError::RebalanceInProgress, out);
         }
     }
 
@@ -265,10 +251,7 @@ impl<W> ClassicGroup<W> {
         member_id: &str,
         instance: Option<&str>,
     ) -> Result<(), GroupError> {
-        self.check_member(member_id, instance)?;
-        if generation != self.generation {
-            return Err(GroupError::IllegalGeneration);
-        }
+        self.check_generation(generation, member_id, instance)?;
         match self.state {
             GroupState::Empty => Err(GroupError::UnknownMember),
             GroupState::PreparingRebalance => {
@@ -328,10 +311,7 @@ impl<W> ClassicGroup<W> {
         if from_outside {
             return Err(GroupError::UnknownMember);
         }
-        self.check_member(member_id, instance)?;
-        if generation != self.generation {
-            return Err(GroupError::IllegalGeneration);
-        }
+        self.check_generation(generation, member_id, instance)?;
         if self.state == GroupState::CompletingRebalance {
             return Err(GroupError::RebalanceInProgress);
         }
@@ -351,6 +331,16 @@ impl<W> ClassicGroup<W> {
         if generation < 0 && (is_unnamed || self.state == GroupState::Empty) {
             return Ok(());
         }
+        self.check_generation(generation, member_id, instance)
+    }
+
+    /// Checks that the caller is a member of the current generation.
+    fn check_generation(
+        &self,
+        generation: i32,
+        member_id: &str,
+        instance: Option<&str>,
+    ) -> Result<(), GroupError> {
         self.check_member(member_id, instance)?;
         match generation == self.generation {
             true => Ok(()),

@@ -11,7 +11,7 @@ mod records_test;
 use bytes::{BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
-use crate::coordinator::batch::{Record, UnreadableRecord};
+use crate::coordinator::batch::{Record, UnreadableRecord, parse_versioned};
 use crate::coordinator::fields::{
     for_each_tag, get_bytes, get_i16, get_i32, get_i64, get_string, get_versioned_length,
     get_versioned_string, put_compact_string, put_length, put_nullable_string, put_string,
@@ -147,17 +147,7 @@ impl OffsetValue {
     }
 
     pub fn parse(bytes: &Bytes) -> Result<OffsetValue, UnreadableRecord> {
-        const WHAT: &str = "committed offset";
-        let mut bytes = bytes.clone();
-        let bytes = &mut bytes;
-        let version = get_i16(bytes).ok_or(UnreadableRecord::Malformed(WHAT))?;
-        if !(0..=4).contains(&version) {
-            return Err(UnreadableRecord::UnknownVersion {
-                what: WHAT,
-                version,
-            });
-        }
-        let mut parse = || {
+        parse_versioned(bytes, "committed offset", 4, |bytes, version| {
             let offset = get_i64(bytes)?;
             let leader_epoch = if version >= 3 { get_i32(bytes)? } else { -1 };
             let metadata = get_versioned_string(bytes, version >= 4)??;
@@ -179,8 +169,7 @@ impl OffsetValue {
                 expire_timestamp_ms: (expire >= 0).then_some(expire),
                 topic_id,
             })
-        };
-        parse().ok_or(UnreadableRecord::Malformed(WHAT))
+        })
     }
 }
 
@@ -218,17 +207,7 @@ impl GroupValue {
     }
 
     pub fn parse(bytes: &Bytes) -> Result<GroupValue, UnreadableRecord> {
-        const WHAT: &str = "group metadata";
-        let mut bytes = bytes.clone();
-        let bytes = &mut bytes;
-        let version = get_i16(bytes).ok_or(UnreadableRecord::Malformed(WHAT))?;
-        if !(0..=4).contains(&version) {
-            return Err(UnreadableRecord::UnknownVersion {
-                what: WHAT,
-                version,
-            });
-        }
-        parse_group(bytes, version).ok_or(UnreadableRecord::Malformed(WHAT))
+        parse_versioned(bytes, "group metadata", 4, parse_group)
     }
 }
 

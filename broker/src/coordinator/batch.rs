@@ -50,6 +50,21 @@ pub enum UnreadableRecord {
     UnknownVersion { what: &'static str, version: i16 },
 }
 
+/// Parses a record's value that begins with its version. `parse` reads the rest, and `what` names the value in errors.
+pub fn parse_versioned<T>(
+    value: &Bytes,
+    what: &'static str,
+    version_max: i16,
+    parse: impl FnOnce(&mut Bytes, i16) -> Option<T>,
+) -> Result<T, UnreadableRecord> {
+    let mut bytes = value.clone();
+    let version = super::fields::get_i16(&mut bytes).ok_or(UnreadableRecord::Malformed(what))?;
+    if !(0..=version_max).contains(&version) {
+        return Err(UnreadableRecord::UnknownVersion { what, version });
+    }
+    parse(&mut bytes, version).ok_or(UnreadableRecord::Malformed(what))
+}
+
 /// Encodes one batch with base offset 0 and no leader epoch; the replica sets both.
 pub fn encode(records: &[Record], timestamp_ms: i64) -> Bytes {
     encode_from(None, records, timestamp_ms)
@@ -195,24 +210,12 @@ mod tests {
         ];
         let mut batch = encode(&written, 1_234);
         let read = RecordBatchDecoder::decode(&mut batch).unwrap();
-        let read: Vec<_> = read
-            .records
-            .into_iter()
-            .map(|r| {
-                (
-                    r.offset,
-                    r.timestamp,
-                    Record {
-                        key: r.key.unwrap(),
-                        value: r.value,
-                    },
-                )
-            })
-            .collect();
-        for (at, record) in written.iter().enumerate() {
-            assert_eq!(read[at], (at as i64, 1_234, record.clone()));
+        assert_eq!(read.records.len(), written.len());
+        for (at, theirs) in read.records.into_iter().enumerate() {
+            assert_eq!((theirs.offset, theirs.timestamp), (at as i64, 1_234));
+            let (key, value) = (theirs.key.unwrap(), theirs.value);
+            assert_eq!(Record { key, value }, written[at]);
         }
-        assert_eq!(read.len(), written.len());
     }
 
     #[test]

@@ -12,7 +12,7 @@ use chronik_types::epoch::ProducerEpoch;
 use chronik_types::id::ProducerId;
 
 use super::transaction::{NO_EPOCH, NO_PRODUCER, Partitions, Producer, Status, Transaction};
-use crate::coordinator::batch::{Record, UnreadableRecord};
+use crate::coordinator::batch::{Record, UnreadableRecord, parse_versioned};
 use crate::coordinator::fields::{
     for_each_tag, get_i16, get_i32, get_i64, get_string, get_versioned_length,
     get_versioned_string, put_compact_length, put_compact_string, put_string, put_uvarint,
@@ -112,21 +112,12 @@ fn put_tags(out: &mut BytesMut, transaction: &Transaction) {
     }
 }
 
-/// Parses the value of a record.
 pub fn parse_value(bytes: &Bytes) -> Result<Transaction, UnreadableRecord> {
-    const WHAT: &str = "transaction metadata";
-    let mut bytes = bytes.clone();
-    let version = get_i16(&mut bytes).ok_or(UnreadableRecord::Malformed(WHAT))?;
-    if !(0..=VALUE_VERSION).contains(&version) {
-        return Err(UnreadableRecord::UnknownVersion {
-            what: WHAT,
-            version,
-        });
-    }
-    parse(&mut bytes, version >= 1).ok_or(UnreadableRecord::Malformed(WHAT))
+    parse_versioned(bytes, "transaction metadata", VALUE_VERSION, parse)
 }
 
-fn parse(bytes: &mut Bytes, flexible: bool) -> Option<Transaction> {
+fn parse(bytes: &mut Bytes, version: i16) -> Option<Transaction> {
+    let flexible = version >= 1;
     let producer = Producer {
         id: ProducerId(get_i64(bytes)?),
         epoch: ProducerEpoch(get_i16(bytes)?),
@@ -168,8 +159,7 @@ fn parse_partitions(bytes: &mut Bytes, flexible: bool) -> Option<Partitions> {
     Some(topics)
 }
 
-fn apply_tag(transaction: &mut Transaction, tag: u64, value: &[u8]) {
-    let mut value = value;
+fn apply_tag(transaction: &mut Transaction, tag: u64, mut value: &[u8]) {
     match tag {
         PREVIOUS_PRODUCER_ID => {
             let id = get_i64(&mut value).map(ProducerId);

@@ -6,42 +6,36 @@ use bytes::Bytes;
 
 use super::member::{Member, elect_protocol};
 use super::{
-    ClassicGroup, Effect, GroupError, GroupState, Join, JoinRefused, Joined, JoinedMember,
+    ClassicGroup, Effect, GroupError, GroupState, Join, Joined, JoinedMember,
     NEW_MEMBER_JOIN_TIMEOUT, Now, Out, Purpose, Reply,
 };
 
 impl<W> ClassicGroup<W> {
     /// The answer is an effect of this call or of a later one.
     pub fn join(&mut self, now: Now, request: Join, waiter: W, out: &mut Out<W>) {
-        let refuse = |error| {
-            let member_id = request.member_id.clone();
-            Reply::Join(Err(JoinRefused { error, member_id }))
-        };
+        let refuse = |waiter: W, error| Effect::refuse_join(waiter, error, &request.member_id);
         if !self.has_room_for(&request.member_id) {
             self.remove_and_rebalance(now, &request.member_id.clone(), out);
-            return out.push(Effect::Reply(waiter, refuse(GroupError::GroupFull)));
+            return out.push(refuse(waiter, GroupError::GroupFull));
         }
         if !self.supports(&request) {
-            return out.push(Effect::Reply(
-                waiter,
-                refuse(GroupError::InconsistentProtocol),
-            ));
+            return out.push(refuse(waiter, GroupError::InconsistentProtocol));
         }
         if !self.fits(&request) {
-            return out.push(Effect::Reply(waiter, refuse(GroupError::MetadataTooLarge)));
+            return out.push(refuse(waiter, GroupError::MetadataTooLarge));
         }
         if request.member_id.is_empty() {
             return self.join_new(now, request, waiter, out);
         }
         if self.pending_members.contains_key(&request.member_id) {
             if request.group_instance_id.is_some() {
-                return out.push(Effect::Reply(waiter, refuse(GroupError::UnknownMember)));
+                return out.push(refuse(waiter, GroupError::UnknownMember));
             }
             let id = request.member_id.clone();
             return self.add_member(now, id, request, waiter, out);
         }
         match self.check_member(&request.member_id, request.group_instance_id.as_deref()) {
-            Err(error) => out.push(Effect::Reply(waiter, refuse(error))),
+            Err(error) => out.push(refuse(waiter, error)),
             Ok(()) => self.rejoin(now, request, waiter, out),
         }
     }
@@ -120,11 +114,8 @@ impl<W> ClassicGroup<W> {
         if request.require_known_member_id {
             self.pending_members
                 .insert(id.clone(), now.moment + request.session_timeout);
-            let refused = JoinRefused {
-                error: GroupError::MemberIdRequired,
-                member_id: id,
-            };
-            return out.push(Effect::Reply(waiter, Reply::Join(Err(refused))));
+            let error = GroupError::MemberIdRequired;
+            return out.push(Effect::refuse_join(waiter, error, &id));
         }
         self.add_member(now, id, request, waiter, out);
     }
@@ -186,11 +177,7 @@ impl<W> ClassicGroup<W> {
                 out.push(Effect::Reply(waiter, Reply::Join(Ok(joined))));
             }
             GroupState::Empty => {
-                let refused = JoinRefused {
-                    error: GroupError::UnknownMember,
-                    member_id: id,
-                };
-                out.push(Effect::Reply(waiter, Reply::Join(Err(refused))));
+                out.push(Effect::refuse_join(waiter, GroupError::UnknownMember, &id));
             }
             GroupState::PreparingRebalance
             | GroupState::CompletingRebalance
@@ -211,11 +198,8 @@ impl<W> ClassicGroup<W> {
         member.client_id = request.client_id;
         member.client_host = request.client_host;
         if let Some(earlier) = member.awaiting_join.replace(waiter) {
-            let refused = JoinRefused {
-                error: GroupError::RebalanceInProgress,
-                member_id: id.to_owned(),
-            };
-            out.push(Effect::Reply(earlier, Reply::Join(Err(refused))));
+            let error = GroupError::RebalanceInProgress;
+            out.push(Effect::refuse_join(earlier, error, id));
         }
     }
 
@@ -234,19 +218,7 @@ impl<W> ClassicGroup<W> {
         let Some(mut member) = self.members.remove(&old_id) else {
             return;
         };
-        if let Some(waiter) = member.awaiting_join.take() {
-            let fenced = JoinRefused {
-                error: GroupError::FencedInstance,
-                member_id: old_id.clone(),
-            };
-            out.push(Effect::Reply(waiter, Reply::Join(Err(fenced))));
-        }
-        if let Some(waiter) = member.awaiting_sync.take() {
-            out.push(Effect::Reply(
-                waiter,
-                Reply::Sync(Err(GroupError::FencedInstance)),
-            ));
-        }
+        member.refuse_waiting(&old_id, GroupError::FencedInstance, out);
         if let Some(instance) = &member.group_instance_id {
             self.static_members.insert(instance.clone(), new_id.clone());
         }

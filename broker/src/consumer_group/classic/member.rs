@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::Join;
+use super::{Effect, GroupError, Join, Out, Reply};
 use crate::consumer_group::config::{millis, whole_millis};
 use crate::consumer_group::records::MemberValue;
 use crate::coordinator::Moment;
@@ -44,6 +44,16 @@ impl<W> Member<W> {
 
     pub fn is_awaiting(&self) -> bool {
         self.awaiting_join.is_some() || self.awaiting_sync.is_some()
+    }
+
+    /// Answers the member's waiting calls with an error.
+    pub(super) fn refuse_waiting(&mut self, id: &str, error: GroupError, out: &mut Out<W>) {
+        if let Some(waiter) = self.awaiting_join.take() {
+            out.push(Effect::refuse_join(waiter, error, id));
+        }
+        if let Some(waiter) = self.awaiting_sync.take() {
+            out.push(Effect::Reply(waiter, Reply::Sync(Err(error))));
+        }
     }
 
     pub fn supports(&self, protocol: &str) -> bool {

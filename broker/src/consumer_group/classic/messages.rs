@@ -139,6 +139,13 @@ pub enum Effect<W> {
     Store(Purpose, GroupValue),
 }
 
+impl<W> Effect<W> {
+    pub(super) fn refuse_join(waiter: W, error: GroupError, member_id: &str) -> Effect<W> {
+        let member_id = member_id.to_owned();
+        Effect::Reply(waiter, Reply::Join(Err(JoinRefused { error, member_id })))
+    }
+}
+
 /// A member's description for operators.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberDescription {

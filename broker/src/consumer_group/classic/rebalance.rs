@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::member::{Member, elect_protocol};
 use super::{
-    ClassicGroup, Effect, GroupError, GroupState, InitialRebalance, JoinRefused, Moment,
+    ClassicGroup, Effect, GroupError, GroupState, InitialRebalance, Moment,
     NEW_MEMBER_JOIN_TIMEOUT, Now, Out, POSTPONED_REBALANCE_MIN, Purpose, Reply,
 };
 
@@ -245,19 +245,7 @@ impl<W> ClassicGroup<W> {
         let Some(mut member) = self.members.remove(id) else {
             return false;
         };
-        if let Some(waiter) = member.awaiting_join.take() {
-            let refused = JoinRefused {
-                error: GroupError::UnknownMember,
-                member_id: id.to_owned(),
-            };
-            out.push(Effect::Reply(waiter, Reply::Join(Err(refused))));
-        }
-        if let Some(waiter) = member.awaiting_sync.take() {
-            out.push(Effect::Reply(
-                waiter,
-                Reply::Sync(Err(GroupError::UnknownMember)),
-            ));
-        }
+        member.refuse_waiting(id, GroupError::UnknownMember, out);
         if let Some(instance) = &member.group_instance_id {
             self.static_members.remove(instance);
         }

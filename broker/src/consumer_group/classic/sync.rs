@@ -44,10 +44,8 @@ impl<W> ClassicGroup<W> {
     }
 
     pub(super) fn check_sync(&self, request: &Sync) -> Result<(), GroupError> {
-        self.check_member(&request.member_id, request.group_instance_id.as_deref())?;
-        if request.generation != self.generation {
-            return Err(GroupError::IllegalGeneration);
-        }
+        let instance = request.group_instance_id.as_deref();
+        self.check_generation(request.generation, &request.member_id, instance)?;
         let differs =
             |asked: &Option<String>, own: &Option<String>| asked.is_some() && asked != own;
         if differs(&request.protocol_type, &self.protocol_type)
