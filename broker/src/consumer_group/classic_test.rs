@@ -57,32 +57,15 @@ impl Scene {
         let mut out = Vec::new();
         let mut lines = Vec::new();
         let now = self.now();
+        let id = text(&rest, "id").unwrap_or_default();
+        let instance = text(&rest, "instance");
+        let (group, generation) = (&mut self.group, number(&rest, "gen"));
         match verb {
-            "join" => self
-                .group
-                .join(now, join(&rest), rest[0].to_owned(), &mut out),
-            "sync" => self
-                .group
-                .sync(now, sync(&rest), rest[0].to_owned(), &mut out),
-            "heartbeat" => {
-                let id = text(&rest, "id").unwrap_or_default();
-                let outcome =
-                    self.group
-                        .heartbeat(now, number(&rest, "gen"), id, text(&rest, "instance"));
-                lines.push(result(outcome));
-            }
-            "commit" => {
-                let id = text(&rest, "id").unwrap_or_default();
-                let outcome =
-                    self.group
-                        .check_commit(now, number(&rest, "gen"), id, text(&rest, "instance"));
-                lines.push(result(outcome));
-            }
-            "leave" => {
-                let id = text(&rest, "id").unwrap_or_default();
-                let outcome = self.group.leave(now, id, text(&rest, "instance"), &mut out);
-                lines.push(result(outcome));
-            }
+            "join" => group.join(now, join(&rest), rest[0].to_owned(), &mut out),
+            "sync" => group.sync(now, sync(&rest), rest[0].to_owned(), &mut out),
+            "heartbeat" => lines.push(result(group.heartbeat(now, generation, id, instance))),
+            "commit" => lines.push(result(group.check_commit(now, generation, id, instance))),
+            "leave" => lines.push(result(group.leave(now, id, instance, &mut out))),
             "stored" => {
                 let outcome = if rest[0] == "ok" {
                     Ok(())
@@ -90,7 +73,7 @@ impl Scene {
                     Err(GroupError::TimedOut)
                 };
                 let purpose = self.stores.pop_front().expect("a write is under way");
-                self.group.stored(now, purpose, outcome, &mut out);
+                group.stored(now, purpose, outcome, &mut out);
             }
             "time" => self.advance(rest[0].parse().unwrap(), &mut out),
             "show" => lines.push(self.show()),
@@ -110,19 +93,9 @@ impl Scene {
     }
 
     fn show(&self) -> String {
-        let ids: Vec<_> = self
-            .group
-            .describe()
-            .into_iter()
-            .map(|member| member.member_id)
-            .collect();
-        let group = &self.group;
-        format!(
-            "{} gen={} [{}]",
-            group.state().name(),
-            group.generation(),
-            ids.join(" ")
-        )
+        let ids: Vec<&str> = self.group.members().keys().map(String::as_str).collect();
+        let (state, generation) = (self.group.state().name(), self.group.generation());
+        format!("{state} gen={generation} [{}]", ids.join(" "))
     }
 
     fn effect(&mut self, effect: Effect<String>) -> String {
@@ -225,6 +198,11 @@ fn describe(reply: Reply) -> String {
     }
 }
 
+fn lines_of(transcript: &str) -> impl Iterator<Item = &str> {
+    let lines = transcript.lines().map(str::trim);
+    lines.filter(|line| !line.is_empty())
+}
+
 /// Runs the commands of a transcript and compares their output with the expected one. The commands:
 ///
 /// ```text
@@ -238,11 +216,7 @@ fn check(transcript: &str) {
     let mut scene = Scene::new();
     let mut actual = String::new();
     let mut expected = String::new();
-    for line in transcript
-        .lines()
-        .map(str::trim)
-        .filter(|line| !line.is_empty())
-    {
+    for line in lines_of(transcript) {
         writeln!(expected, "{line}").unwrap();
         if line.starts_with('>') {
             continue;

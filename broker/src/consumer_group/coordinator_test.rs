@@ -2,7 +2,7 @@
 
 mod deletion_test;
 mod leadership_test;
-mod transactions_test;
+pub(super) mod transactions_test;
 mod wire_test;
 mod writes_test;
 
@@ -12,11 +12,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_types::id::RaftGroupId;
 use tokio_util::sync::CancellationToken;
+use tonic::{Response, Status};
 use uuid::Uuid;
 
 use super::classic::{Join, JoinRefused, Joined, JoinedMember, MemberDescription, Sync, Synced};
 use super::consumer_protocol::subscription;
-use super::table::{CallerMembership, Commit, FetchedOffset, Group};
+use super::table::{CallerMembership, Commit, FetchedOffset, Group, Outcomes};
 use super::{ConsumerGroups, GroupConfig, GroupCoordinator, GroupError};
 use crate::coordinator::memory_log::MemoryLog;
 use crate::replicas::Replicas;
@@ -29,6 +30,15 @@ fn config() -> GroupConfig {
         initial_rebalance_delay_ms: 0,
         session_timeout_min_ms: 50,
         ..GroupConfig::default()
+    }
+}
+
+/// Offsets expire after a second.
+fn short_retention() -> GroupConfig {
+    GroupConfig {
+        offsets_retention_seconds: 1,
+        offsets_retention_check_interval_ms: 20,
+        ..config()
     }
 }
 
@@ -52,9 +62,13 @@ impl Broker {
     /// A broker that leads a new log.
     async fn leading(config: GroupConfig) -> Broker {
         let broker = Broker::start(MemoryLog::new(), config);
-        broker.log.lead(1);
-        broker.wait_until_leading().await;
+        broker.lead(1).await;
         broker
+    }
+
+    async fn lead(&self, epoch: i32) {
+        self.log.lead(epoch);
+        self.wait_until_leading().await;
     }
 
     async fn wait_until_leading(&self) {
@@ -68,16 +82,14 @@ impl Broker {
     /// A real replica steps down after an append with an unknown outcome. This one is elected again.
     async fn lead_again(&self, epoch: i32) {
         assert!(!self.get().is_leading());
-        self.log.lead(epoch);
-        self.wait_until_leading().await;
+        self.lead(epoch).await;
     }
 
     /// Moves the leadership to another broker, which is returned.
     async fn fail_over(&self, epoch: i32) -> Broker {
         self.log.follow();
         let next = Broker::start(self.log.replica(), config());
-        next.log.lead(epoch);
-        next.wait_until_leading().await;
+        next.lead(epoch).await;
         next
     }
 }
@@ -149,6 +161,25 @@ pub(super) fn outside() -> CallerMembership {
     CallerMembership::outside()
 }
 
+pub(super) fn membership(joined: &Joined) -> CallerMembership {
+    CallerMembership {
+        generation: joined.generation,
+        member_id: joined.member_id.clone(),
+        ..outside()
+    }
+}
+
+/// Commits offsets. The request as a whole has to be accepted.
+pub(super) async fn commit_all(
+    coordinator: &GroupCoordinator,
+    group: &str,
+    who: &CallerMembership,
+    commits: Vec<Commit>,
+) -> Outcomes {
+    let outcomes = within(coordinator.commit(group, who, commits, None)).await;
+    outcomes.unwrap()
+}
+
 async fn commit_one(coordinator: &GroupCoordinator, offset: i64) -> Result<(), GroupError> {
     let commits = vec![commit("t", 0, offset)];
     within(coordinator.commit("g", &outside(), commits, None)).await?[0]
@@ -160,6 +191,37 @@ fn committed(coordinator: &GroupCoordinator, group: &str) -> Vec<(String, i32, i
         .into_iter()
         .map(|f| (f.topic, f.partition, f.value.unwrap().offset))
         .collect()
+}
+
+/// A stable group with one member, which subscribes to `read`.
+async fn reader(coordinator: &GroupCoordinator, protocol_type: &str) -> CallerMembership {
+    let mut request = join("", "a");
+    request.protocol_type = protocol_type.to_owned();
+    request.protocols = vec![("range".to_owned(), subscription(&["read"], &Vec::new()))];
+    let joined = within(coordinator.join("g", request)).await.unwrap();
+    let sync = Sync {
+        generation: joined.generation,
+        member_id: joined.member_id.clone(),
+        assignments: vec![(joined.member_id.clone(), Bytes::new())],
+        ..Sync::default()
+    };
+    within(coordinator.sync("g", sync)).await.unwrap();
+    membership(&joined)
+}
+
+async fn leave(coordinator: &GroupCoordinator, who: CallerMembership) {
+    let members = [(who.member_id, None)];
+    within(coordinator.leave("g", &members)).await.unwrap();
+}
+
+async fn until_expired(coordinator: &GroupCoordinator, group: &str) {
+    let is_gone = || coordinator.describe(group) == Err(GroupError::UnknownGroup);
+    until(&format!("the group {group} expires"), is_gone).await;
+}
+
+/// The response to a call of the gRPC service.
+async fn response<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> T {
+    within(call).await.unwrap().into_inner()
 }
 
 /// A client that joins until it is accepted, assigns if it leads, and returns its own assignment.

@@ -8,23 +8,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_storage::{RealDisk, Storage, StorageConfig};
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
-use chronik_types::epoch::{LeaderEpoch, PartitionEpoch, ProducerEpoch};
-use chronik_types::id::{BrokerId, PartitionIndex, ProducerId, RaftGroupId, ReplicaId, TopicId};
+use chronik_types::epoch::{LeaderEpoch, PartitionEpoch};
+use chronik_types::id::{BrokerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
 use chronik_types::topic_name::CONSUMER_OFFSETS;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::classic::Sync;
-use super::coordinator_test::{join, outside};
-use super::table::{CallerMembership, Commit};
+use super::coordinator_test::transactions_test::{marker, transaction};
+use super::coordinator_test::{commit_all, join, membership, outside};
+use super::table::Commit;
 use super::{ConsumerGroups, GroupConfig, GroupCoordinator, GroupError};
-use crate::coordinator::InTransaction;
 use crate::peers::{LinkTiming, Peers, PeersOptions};
 use crate::replica::raft_config::{RaftTiming, raft_config};
-use crate::replica::{
-    Confirmation, LogConfig, Marker, PartitionState, RecordConfig, Replica, ReplicaOptions, Upkeep,
-};
+use crate::replica::{LogConfig, PartitionState, RecordConfig, Replica, ReplicaOptions, Upkeep};
 use crate::replicas::Replicas;
 use crate::test_wait::{until, within};
 use crate::throttle::Throttle;
@@ -199,16 +197,10 @@ async fn groups_and_offsets_survive_a_restart_of_the_broker() {
     };
     let synced = within(coordinator.sync("g", sync)).await.unwrap();
     assert_eq!(&synced.assignment[..], b"p0");
-    let who = CallerMembership {
-        generation: joined.generation,
-        member_id: "a".to_owned(),
-        ..outside()
-    };
+    let who = membership(&joined);
     for offset in 0..50 {
         let commits = vec![commit("orders", offset)];
-        let outcomes = within(coordinator.commit("g", &who, commits, None))
-            .await
-            .unwrap();
+        let outcomes = commit_all(&coordinator, "g", &who, commits).await;
         assert_eq!(outcomes, vec![Ok(())]);
     }
     let before = (coordinator.describe("g"), coordinator.offsets("g", None));
@@ -233,16 +225,11 @@ async fn offsets_of_transactions_survive_a_restart_and_end_with_a_marker() {
     let dir = tempfile::tempdir().unwrap();
     let broker = Broker::start(dir.path()).await;
     let coordinator = broker.coordinator().await;
-    let transaction = InTransaction {
-        producer_id: ProducerId(7),
-        producer_epoch: ProducerEpoch(0),
-        confirmation: Some(Confirmation::Epoch),
-    };
     // The batches have no sequence numbers, so equal ones are not taken for repetitions.
     let who = outside();
     for offset in [1, 2, 3] {
         let offsets = vec![commit("orders", offset)];
-        let commit = coordinator.commit_with_transaction("g", &who, offsets, transaction);
+        let commit = coordinator.commit_with_transaction("g", &who, offsets, transaction(7, 0));
         assert_eq!(within(commit).await, Ok(vec![Ok(())]));
     }
     broker.stop().await;
@@ -256,14 +243,7 @@ async fn offsets_of_transactions_survive_a_restart_and_end_with_a_marker() {
         (offset, fetched[0].is_unstable)
     };
     assert_eq!(shown(), (None, true));
-    let marker = Marker {
-        producer_id: ProducerId(7),
-        producer_epoch: ProducerEpoch(1),
-        coordinator_epoch: 1,
-        is_commit: true,
-        transaction_version: 2,
-        after: None,
-    };
+    let marker = marker(7, 0, true);
     let replica = broker.replicas.get(OFFSETS).unwrap();
     within(replica.append_marker(None, marker)).await.unwrap();
     until("the marker is applied", || shown() == (Some(3), false)).await;
@@ -282,9 +262,7 @@ async fn coordinators_follow_the_image() {
             ..commit("kept", 2)
         },
     ];
-    within(coordinator.commit("g", &outside(), commits, None))
-        .await
-        .unwrap();
+    commit_all(&coordinator, "g", &outside(), commits).await;
 
     // The offsets of a deleted topic are removed.
     let mut without_orders = image();

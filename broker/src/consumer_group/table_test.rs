@@ -40,10 +40,8 @@ impl Coordinator {
     /// With the topic `t` of four partitions. Each change is assigned at once.
     fn new() -> Coordinator {
         Coordinator::with(|config| {
-            (
-                config.consumer_assignment_interval_ms,
-                config.share_assignment_interval_ms,
-            ) = (0, 0)
+            config.consumer_assignment_interval_ms = 0;
+            config.share_assignment_interval_ms = 0;
         })
     }
 
@@ -120,6 +118,11 @@ impl Coordinator {
     #[track_caller]
     fn check(&mut self, request: Heartbeat, expected: &str) {
         assert_eq!(self.ask(request).as_deref(), Ok(expected));
+    }
+
+    #[track_caller]
+    fn check_refused(&mut self, request: Heartbeat, expected: GroupError) {
+        assert_eq!(self.ask(request), Err(expected));
     }
 
     fn state(&self) -> String {

@@ -15,9 +15,8 @@ use super::init_producer::InitProducer;
 use super::record::record;
 use super::table::{Answer, TransactionTable};
 use super::transaction::{NO_PRODUCER, Partitions, Producer, Transaction};
-use crate::coordinator::Now;
-use crate::coordinator::StateMachine;
 use crate::coordinator::batch::Record;
+use crate::coordinator::{Now, StateMachine};
 
 /// A coordinator without a log: what is decided is committed at once.
 pub struct Script {
@@ -32,13 +31,8 @@ const START_MS: i64 = 1_000_000;
 
 impl Script {
     pub fn new() -> Script {
-        let mut table = TransactionTable::new(Arc::new(TransactionConfig::default()));
-        table.loaded(Now {
-            wall_ms: START_MS,
-            ..Now::default()
-        });
         Script {
-            table,
+            table: loaded(&[], START_MS),
             log: Vec::new(),
             now_ms: START_MS,
             next_producer_id: 1,
@@ -139,14 +133,7 @@ impl Script {
             // Another broker takes over, whose clock shows so much more.
             "move" => {
                 self.now_ms += id.parse::<i64>().unwrap();
-                self.table = TransactionTable::new(Arc::new(TransactionConfig::default()));
-                for (offset, record) in (0..).zip(&self.log) {
-                    self.table.replay(record, Offset(offset));
-                }
-                self.table.loaded(Now {
-                    wall_ms: self.now_ms,
-                    ..Now::default()
-                });
+                self.table = loaded(&self.log, self.now_ms);
                 "ok".to_owned()
             }
             // As if the producer had reached this epoch.
@@ -172,6 +159,19 @@ impl Script {
             other => panic!("unknown command {other}"),
         }
     }
+}
+
+/// The table of a broker that begins to lead at `wall_ms`.
+fn loaded(log: &[Record], wall_ms: i64) -> TransactionTable {
+    let mut table = TransactionTable::new(Arc::new(TransactionConfig::default()));
+    for (offset, record) in (0..).zip(log) {
+        table.replay(record, Offset(offset));
+    }
+    table.loaded(Now {
+        wall_ms,
+        ..Now::default()
+    });
+    table
 }
 
 fn producer(word: &str) -> Producer {

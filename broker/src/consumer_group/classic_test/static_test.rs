@@ -164,11 +164,7 @@ fn an_operator_removes_a_static_member_by_its_instance() {
 #[test]
 fn a_group_is_restored_from_its_record() {
     let mut scene = Scene::new();
-    for line in STATIC
-        .lines()
-        .map(str::trim)
-        .filter(|l| !l.is_empty() && !l.starts_with('>'))
-    {
+    for line in lines_of(STATIC).filter(|line| !line.starts_with('>')) {
         scene.run(line);
     }
     let value = scene.last_value.clone().unwrap();

@@ -8,41 +8,17 @@ use super::*;
 use crate::coordinator::memory_log::Fault;
 use crate::rpc::groups::GroupsService;
 
-/// A stable group with one member, which subscribes to `read`.
-async fn reader(coordinator: &GroupCoordinator, protocol_type: &str) -> CallerMembership {
-    let mut request = join("", "a");
-    request.protocol_type = protocol_type.to_owned();
-    request.protocols = vec![("range".to_owned(), subscription(&["read"], &Vec::new()))];
-    let joined = within(coordinator.join("g", request)).await.unwrap();
-    let sync = Sync {
-        generation: joined.generation,
-        member_id: joined.member_id.clone(),
-        assignments: vec![(joined.member_id.clone(), Bytes::new())],
-        ..Sync::default()
-    };
-    within(coordinator.sync("g", sync)).await.unwrap();
-    CallerMembership {
-        generation: joined.generation,
-        member_id: joined.member_id,
-        ..outside()
-    }
-}
-
 #[tokio::test]
 async fn a_group_is_deleted_with_its_offsets_once_it_has_no_members() {
     let broker = Broker::leading(config()).await;
     let coordinator = broker.get();
     let who = reader(&coordinator, "consumer").await;
     let commits = (0..2_500).map(|at| commit("read", at, 1)).collect();
-    within(coordinator.commit("g", &who, commits, None))
-        .await
-        .unwrap();
+    commit_all(&coordinator, "g", &who, commits).await;
     let delete = async |group: &str| within(coordinator.delete_group(group)).await;
     assert_eq!(delete("g").await, Err(GroupError::NonEmptyGroup));
     assert_eq!(delete("nobody").await, Err(GroupError::UnknownGroup));
-    within(coordinator.leave("g", &[(who.member_id, None)]))
-        .await
-        .unwrap();
+    leave(&coordinator, who).await;
     assert_eq!(delete("g").await, Ok(()));
     assert_eq!(coordinator.describe("g"), Err(GroupError::UnknownGroup));
     assert_eq!(delete("g").await, Err(GroupError::UnknownGroup));
@@ -95,9 +71,7 @@ async fn offsets_of_topics_that_members_read_are_not_deleted() {
         commit("left", 1, 1),
         commit("read", 0, 2),
     ];
-    within(coordinator.commit("g", &who, commits, None))
-        .await
-        .unwrap();
+    commit_all(&coordinator, "g", &who, commits).await;
     let named = [
         ("left".to_owned(), vec![0, 7]),
         ("read".to_owned(), vec![0]),
@@ -107,9 +81,7 @@ async fn offsets_of_topics_that_members_read_are_not_deleted() {
     assert_eq!(outcomes, Ok(vec![Ok(()), Ok(()), in_use]));
     let left = vec![("left".to_owned(), 1, 1), ("read".to_owned(), 0, 2)];
     assert_eq!(committed(&coordinator, "g"), left);
-    within(coordinator.leave("g", &[(who.member_id, None)]))
-        .await
-        .unwrap();
+    leave(&coordinator, who).await;
     let outcomes = within(coordinator.delete_offsets("g", &named)).await;
     assert_eq!(outcomes, Ok(vec![Ok(()); 3]));
     let next = broker.fail_over(2).await;
@@ -144,8 +116,7 @@ async fn the_service_reports_every_group_and_partition() {
             partitions: vec![3, 0],
         }],
     };
-    let deleted = within(service.delete_offsets(Request::new(offsets))).await;
-    let deleted = deleted.unwrap().into_inner();
+    let deleted = response(service.delete_offsets(Request::new(offsets))).await;
     let partitions: Vec<_> = deleted
         .results
         .iter()
@@ -159,13 +130,8 @@ async fn the_service_reports_every_group_and_partition() {
         named(GROUP, "g"),
     ];
     let request = Request::new(v1::DeleteGroupsRequest { groups });
-    let deleted = within(service.delete_groups(request)).await.unwrap();
-    let errors: Vec<_> = deleted
-        .into_inner()
-        .groups
-        .iter()
-        .map(|g| g.error())
-        .collect();
+    let deleted = response(service.delete_groups(request)).await;
+    let errors: Vec<_> = deleted.groups.iter().map(|g| g.error()).collect();
     let expected = [
         v1::GroupError::NotCoordinator,
         v1::GroupError::UnknownGroup,

@@ -25,21 +25,12 @@ async fn many_members_share_one_generation_and_survive_a_failover() {
         clients.spawn(member(broker.get(), format!("member-{n:03}")));
     }
     let members: Vec<_> = within(clients.join_all()).await;
-    assert_eq!(
-        members
-            .iter()
-            .filter(|(joined, _)| !joined.members.is_empty())
-            .count(),
-        1
-    );
+    let leaders = members.iter().filter(|one| !one.0.members.is_empty());
+    assert_eq!(leaders.count(), 1);
     for (joined, synced) in &members {
         assert_eq!(joined.generation, members[0].0.generation);
         assert_eq!(synced.assignment, joined.member_id.as_bytes());
-        let who = CallerMembership {
-            generation: joined.generation,
-            member_id: joined.member_id.clone(),
-            ..outside()
-        };
+        let who = membership(joined);
         let commits = vec![commit("t", 1, 5), commit("u", 2, 6)];
         let outcomes = broker.get().commit("g", &who, commits, None).await.unwrap();
         assert_eq!(outcomes, vec![Ok(()), Ok(())]);
@@ -56,11 +47,7 @@ async fn many_members_share_one_generation_and_survive_a_failover() {
         (description.state, description.members.len()),
         ("Stable", 200)
     );
-    let who = CallerMembership {
-        generation: members[9].0.generation,
-        member_id: members[9].0.member_id.clone(),
-        ..outside()
-    };
+    let who = membership(&members[9].0);
     assert_eq!(next.get().heartbeat("g", &who).await, Ok(()));
     until("the old leader steps down", || !broker.get().is_leading()).await;
     assert_eq!(
@@ -133,8 +120,7 @@ async fn unreadable_records_do_not_stop_the_groups() {
     ];
     log.push(batch::encode(&strange, 1), 1);
     let broker = Broker::start(log, config());
-    broker.log.lead(2);
-    broker.wait_until_leading().await;
+    broker.lead(2).await;
     assert_eq!(broker.get().list(), Ok(vec![]));
     commit_one(&broker.get(), 8).await.unwrap();
     let next = broker.fail_over(3).await;

@@ -14,7 +14,7 @@ use crate::coordinator::memory_log::Fault;
 use crate::coordinator::{InTransaction, TransactionRefusal};
 use crate::replica::{Confirmation, Marker};
 
-fn transaction(producer_id: i64, epoch: i16) -> InTransaction {
+pub fn transaction(producer_id: i64, epoch: i16) -> InTransaction {
     InTransaction {
         producer_id: ProducerId(producer_id),
         producer_epoch: ProducerEpoch(epoch),
@@ -22,17 +22,21 @@ fn transaction(producer_id: i64, epoch: i16) -> InTransaction {
     }
 }
 
-/// Ends the transaction of that epoch, as its coordinator does.
-fn end(log: &MemoryLog, producer_id: i64, epoch: i16, is_commit: bool) {
-    let marker = Marker {
+/// The marker that ends the transaction of that epoch.
+pub fn marker(producer_id: i64, epoch: i16, is_commit: bool) -> Marker {
+    Marker {
         producer_id: ProducerId(producer_id),
         producer_epoch: ProducerEpoch(epoch + 1),
         coordinator_epoch: 1,
         is_commit,
         transaction_version: 2,
         after: None,
-    };
-    log.push_marker(marker, 1);
+    }
+}
+
+/// Ends the transaction of that epoch, as its coordinator does.
+fn end(log: &MemoryLog, producer_id: i64, epoch: i16, is_commit: bool) {
+    log.push_marker(marker(producer_id, epoch, is_commit), 1);
 }
 
 async fn commit_with(
@@ -46,6 +50,12 @@ async fn commit_with(
     within(commit).await?[0]
 }
 
+/// Like `commit_with`, from outside the group. It has to succeed.
+async fn commit_pending(coordinator: &GroupCoordinator, transaction: InTransaction, offset: i64) {
+    let outcome = commit_with(coordinator, transaction, &outside(), offset).await;
+    assert_eq!(outcome, Ok(()), "offset {offset}");
+}
+
 /// The committed offset of the partition, and whether a transaction may replace it.
 fn shown(coordinator: &GroupCoordinator) -> (Option<i64>, bool) {
     let asked = [("t".to_owned(), vec![0])];
@@ -54,32 +64,25 @@ fn shown(coordinator: &GroupCoordinator) -> (Option<i64>, bool) {
     (offset, fetched[0].is_unstable)
 }
 
+async fn until_stable(coordinator: &GroupCoordinator, offset: i64) {
+    let what = format!("a marker leaves offset {offset}");
+    until(&what, || shown(coordinator) == (Some(offset), false)).await;
+}
+
 #[tokio::test]
 async fn offsets_take_effect_with_the_commit_marker() {
     let broker = Broker::leading(config()).await;
     let coordinator = broker.get();
     commit_one(&coordinator, 1).await.unwrap();
-    commit_with(&coordinator, transaction(7, 0), &outside(), 5)
-        .await
-        .unwrap();
+    commit_pending(&coordinator, transaction(7, 0), 5).await;
     assert_eq!(shown(&coordinator), (Some(1), true));
     // The last value of a transaction counts.
-    commit_with(&coordinator, transaction(7, 0), &outside(), 6)
-        .await
-        .unwrap();
+    commit_pending(&coordinator, transaction(7, 0), 6).await;
     end(&broker.log, 7, 0, true);
-    until("the marker is applied", || {
-        shown(&coordinator) == (Some(6), false)
-    })
-    .await;
-    commit_with(&coordinator, transaction(7, 1), &outside(), 9)
-        .await
-        .unwrap();
+    until_stable(&coordinator, 6).await;
+    commit_pending(&coordinator, transaction(7, 1), 9).await;
     end(&broker.log, 7, 1, false);
-    until("the marker is applied", || {
-        shown(&coordinator) == (Some(6), false)
-    })
-    .await;
+    until_stable(&coordinator, 6).await;
     let next = broker.fail_over(2).await;
     assert_eq!(shown(&next.get()), (Some(6), false));
 }
@@ -88,16 +91,11 @@ async fn offsets_take_effect_with_the_commit_marker() {
 async fn open_transactions_survive_a_failover() {
     let broker = Broker::leading(config()).await;
     // The group consists of nothing else.
-    commit_with(&broker.get(), transaction(7, 0), &outside(), 5)
-        .await
-        .unwrap();
+    commit_pending(&broker.get(), transaction(7, 0), 5).await;
     let next = broker.fail_over(2).await;
     assert_eq!(shown(&next.get()), (None, true));
     end(&next.log, 7, 0, true);
-    until("the marker is applied", || {
-        shown(&next.get()) == (Some(5), false)
-    })
-    .await;
+    until_stable(&next.get(), 5).await;
 }
 
 #[tokio::test]
@@ -115,20 +113,13 @@ async fn the_partition_decides_whether_a_transaction_may_write() {
         Err(TransactionRefusal::Unconfirmed { last_marker }.into())
     );
     assert_eq!(shown(&coordinator), (None, false));
-    commit_with(&coordinator, transaction(7, 0), &outside(), 5)
-        .await
-        .unwrap();
+    commit_pending(&coordinator, transaction(7, 0), 5).await;
     // The transaction is open, so it needs no confirmation.
-    commit_with(&coordinator, unconfirmed, &outside(), 6)
-        .await
-        .unwrap();
+    commit_pending(&coordinator, unconfirmed, 6).await;
     end(&broker.log, 7, 0, true);
     let late = commit_with(&coordinator, transaction(7, 0), &outside(), 7).await;
     assert_eq!(late, Err(TransactionRefusal::InvalidProducerEpoch.into()));
-    until("the marker is applied", || {
-        shown(&coordinator) == (Some(6), false)
-    })
-    .await;
+    until_stable(&coordinator, 6).await;
 }
 
 #[tokio::test]
@@ -141,7 +132,7 @@ async fn a_producer_need_not_name_a_member_and_a_rebalance_does_not_stop_it() {
         member_id: member_id.to_owned(),
         ..outside()
     };
-    let id = &joined.member_id;
+    let (id, generation) = (&joined.member_id, joined.generation);
     let check = async |who: CallerMembership, expected| {
         let outcome = commit_with(&coordinator, transaction(7, 0), &who, 5).await;
         assert_eq!(outcome, expected, "{who:?}");
@@ -152,17 +143,13 @@ async fn a_producer_need_not_name_a_member_and_a_rebalance_does_not_stop_it() {
         "CompletingRebalance"
     );
     check(outside(), Ok(())).await;
-    check(member(joined.generation, id), Ok(())).await;
+    check(member(generation, id), Ok(())).await;
     check(
-        member(joined.generation + 1, id),
+        member(generation + 1, id),
         Err(GroupError::IllegalGeneration),
     )
     .await;
-    check(
-        member(joined.generation, "b"),
-        Err(GroupError::UnknownMember),
-    )
-    .await;
+    check(member(generation, "b"), Err(GroupError::UnknownMember)).await;
     let stranger = member(1, "a");
     let other = coordinator.commit_with_transaction(
         "missing",
@@ -172,26 +159,19 @@ async fn a_producer_need_not_name_a_member_and_a_rebalance_does_not_stop_it() {
     );
     assert_eq!(within(other).await, Err(GroupError::IllegalGeneration));
     end(&broker.log, 7, 0, true);
-    until("the marker is applied during the rebalance", || {
-        shown(&coordinator) == (Some(5), false)
-    })
-    .await;
+    until_stable(&coordinator, 5).await;
 }
 
 #[tokio::test]
 async fn a_deleted_group_takes_its_pending_offsets_along() {
     let broker = Broker::leading(config()).await;
     let coordinator = broker.get();
-    commit_with(&coordinator, transaction(7, 0), &outside(), 5)
-        .await
-        .unwrap();
+    commit_pending(&coordinator, transaction(7, 0), 5).await;
     within(coordinator.delete_group("g")).await.unwrap();
     end(&broker.log, 7, 0, true);
     // Written after the marker, so the marker is applied.
     let other = vec![commit("t", 0, 1)];
-    within(coordinator.commit("other", &outside(), other, None))
-        .await
-        .unwrap();
+    commit_all(&coordinator, "other", &outside(), other).await;
     assert_eq!(shown(&coordinator), (None, false));
     let next = broker.fail_over(2).await;
     assert_eq!(shown(&next.get()), (None, false));
@@ -200,24 +180,12 @@ async fn a_deleted_group_takes_its_pending_offsets_along() {
 
 #[tokio::test]
 async fn pending_offsets_keep_a_group_from_expiring() {
-    let config = GroupConfig {
-        offsets_retention_seconds: 1,
-        offsets_retention_check_interval_ms: 20,
-        ..config()
-    };
-    let broker = Broker::leading(config).await;
+    let broker = Broker::leading(short_retention()).await;
     let coordinator = broker.get();
-    commit_with(&coordinator, transaction(7, 0), &outside(), 5)
-        .await
-        .unwrap();
+    commit_pending(&coordinator, transaction(7, 0), 5).await;
     let other = vec![commit("t", 0, 1)];
-    within(coordinator.commit("other", &outside(), other, None))
-        .await
-        .unwrap();
-    until("the other group expires", || {
-        coordinator.describe("other") == Err(GroupError::UnknownGroup)
-    })
-    .await;
+    commit_all(&coordinator, "other", &outside(), other).await;
+    until_expired(&coordinator, "other").await;
     assert_eq!(shown(&coordinator), (None, true));
 }
 
@@ -231,10 +199,7 @@ async fn offsets_with_an_unknown_outcome_belong_to_the_transaction_if_the_log_ha
     broker.lead_again(2).await;
     assert_eq!(shown(&coordinator), (None, true));
     end(&broker.log, 7, 0, true);
-    until("the marker is applied", || {
-        shown(&coordinator) == (Some(5), false)
-    })
-    .await;
+    until_stable(&coordinator, 5).await;
 }
 
 #[tokio::test]
@@ -306,8 +271,7 @@ async fn memory_and_replay_agree(events: Vec<Event>, upto: Index) {
             Event::WithTransaction { producer_id } => {
                 let epoch = epochs[producer_id as usize];
                 let transaction = transaction(producer_id, epoch);
-                let committed = commit_with(&coordinator, transaction, &outside(), offset).await;
-                assert_eq!(committed, Ok(()));
+                commit_pending(&coordinator, transaction, offset).await;
             }
             Event::End {
                 producer_id,
@@ -326,16 +290,13 @@ async fn memory_and_replay_agree(events: Vec<Event>, upto: Index) {
     }
     // Written last, so everything before it is applied.
     let last = vec![commit("last", 0, 1)];
-    within(coordinator.commit("g", &outside(), last, None))
-        .await
-        .unwrap();
+    commit_all(&coordinator, "g", &outside(), last).await;
     let log = MemoryLog::new();
     for batch in compacted(broker.log.batches(), upto) {
         log.push(batch, 1);
     }
     let next = Broker::start(log, config());
-    next.log.lead(2);
-    next.wait_until_leading().await;
+    next.lead(2).await;
     assert_eq!(shown(&coordinator), shown(&next.get()));
 }
 

@@ -26,11 +26,8 @@ async fn the_service_maps_requests_and_errors() {
         require_known_member_id: true,
         ..Default::default()
     };
-    let join = |request: v1::JoinGroupRequest| async {
-        within(service.join_group(Request::new(request)))
-            .await
-            .unwrap()
-            .into_inner()
+    let join = async |request: v1::JoinGroupRequest| {
+        response(service.join_group(Request::new(request))).await
     };
     let first = join(request.clone()).await;
     assert_eq!(first.error(), v1::GroupError::MemberIdRequired);
@@ -48,32 +45,19 @@ async fn the_service_maps_requests_and_errors() {
         (joined.error(), joined.generation),
         (v1::GroupError::None, 1)
     );
-    let elsewhere = v1::JoinGroupRequest {
-        raft_group_id: 99,
-        ..request.clone()
+    let error_with = async |change: fn(&mut v1::JoinGroupRequest)| {
+        let mut changed = request.clone();
+        change(&mut changed);
+        join(changed).await.error()
     };
-    assert_eq!(
-        join(elsewhere).await.error(),
-        v1::GroupError::NotCoordinator
-    );
-    let hasty = v1::JoinGroupRequest {
-        session_timeout_ms: 1,
-        ..request.clone()
-    };
-    assert_eq!(
-        join(hasty).await.error(),
-        v1::GroupError::InvalidSessionTimeout
-    );
-    let nameless = v1::JoinGroupRequest {
-        consumer_group: String::new(),
-        ..request.clone()
-    };
-    assert_eq!(join(nameless).await.error(), v1::GroupError::InvalidGroup);
-    let wordy = v1::JoinGroupRequest {
-        client_id: "x".repeat(40_000),
-        ..request
-    };
-    assert_eq!(join(wordy).await.error(), v1::GroupError::MetadataTooLarge);
+    let elsewhere = error_with(|join| join.raft_group_id = 99).await;
+    assert_eq!(elsewhere, v1::GroupError::NotCoordinator);
+    let hasty = error_with(|join| join.session_timeout_ms = 1).await;
+    assert_eq!(hasty, v1::GroupError::InvalidSessionTimeout);
+    let nameless = error_with(|join| join.consumer_group.clear()).await;
+    assert_eq!(nameless, v1::GroupError::InvalidGroup);
+    let wordy = error_with(|join| join.client_id = "x".repeat(40_000)).await;
+    assert_eq!(wordy, v1::GroupError::MetadataTooLarge);
 
     let offset = |partition, metadata: &str| v1::OffsetToCommit {
         topic: "t".to_owned(),
@@ -94,14 +78,9 @@ async fn the_service_maps_requests_and_errors() {
         ..Default::default()
     };
     let results = |commit: v1::CommitOffsetsRequest| async {
-        let response = within(service.commit_offsets(Request::new(commit)))
-            .await
-            .unwrap();
-        let results = response.into_inner().results;
-        results
-            .iter()
-            .map(|result| result.error())
-            .collect::<Vec<_>>()
+        let committed = response(service.commit_offsets(Request::new(commit))).await;
+        let errors = committed.results.iter().map(|result| result.error());
+        errors.collect::<Vec<_>>()
     };
     assert_eq!(
         results(commit.clone()).await,
@@ -118,10 +97,7 @@ async fn the_service_maps_requests_and_errors() {
         }],
         ..Default::default()
     };
-    let synced = within(service.sync_group(Request::new(sync)))
-        .await
-        .unwrap()
-        .into_inner();
+    let synced = response(service.sync_group(Request::new(sync))).await;
     assert_eq!(
         (synced.error(), &synced.assignment[..]),
         (v1::GroupError::None, &b"p0"[..])
@@ -145,17 +121,10 @@ async fn the_service_maps_requests_and_errors() {
         require_stable: true,
         knows_unstable: true,
     };
-    let fetched = within(service.fetch_offsets(Request::new(fetch)))
-        .await
-        .unwrap()
-        .into_inner();
+    let fetched = response(service.fetch_offsets(Request::new(fetch))).await;
     let offsets: Vec<_> = fetched.groups[0].offsets.iter().map(|o| o.offset).collect();
     assert_eq!(offsets, vec![5, -1]);
-    let listed = service
-        .list_groups(Request::new(v1::ListGroupsRequest {}))
-        .await
-        .unwrap();
-    let listed = listed.into_inner();
+    let listed = response(service.list_groups(Request::new(v1::ListGroupsRequest {}))).await;
     assert_eq!(
         (listed.error(), listed.groups[0].state.as_str()),
         (v1::GroupError::None, "Stable")
@@ -167,11 +136,7 @@ async fn the_service_maps_requests_and_errors() {
     let describe = v1::DescribeGroupsRequest {
         groups: refs.to_vec(),
     };
-    let described = service
-        .describe_groups(Request::new(describe))
-        .await
-        .unwrap()
-        .into_inner();
+    let described = response(service.describe_groups(Request::new(describe))).await;
     assert_eq!(described.groups[0].members[0].assignment, &b"p0"[..]);
     assert_eq!(described.groups[1].error(), v1::GroupError::UnknownGroup);
     assert_eq!(described.groups[1].state, "Dead");

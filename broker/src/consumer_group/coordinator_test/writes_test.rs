@@ -128,22 +128,11 @@ async fn the_last_leave_is_in_the_log_before_its_answer() {
 
 #[tokio::test]
 async fn old_offsets_and_empty_groups_expire_from_memory_and_log() {
-    let config = GroupConfig {
-        offsets_retention_seconds: 1,
-        offsets_retention_check_interval_ms: 20,
-        ..config()
-    };
-    let broker = Broker::leading(config).await;
+    let broker = Broker::leading(short_retention()).await;
     let coordinator = broker.get();
     let (joined, _) = within(member(coordinator.clone(), "a".to_owned())).await;
-    let who = CallerMembership {
-        generation: joined.generation,
-        member_id: joined.member_id.clone(),
-        ..outside()
-    };
-    within(coordinator.commit("g", &who, vec![commit("t", 0, 1)], None))
-        .await
-        .unwrap();
+    let who = membership(&joined);
+    commit_all(&coordinator, "g", &who, vec![commit("t", 0, 1)]).await;
     for (group, retention_ms) in [("aged", None), ("simple", Some(60_000))] {
         let commits = vec![commit("t", 0, 1)];
         within(coordinator.commit(group, &outside(), commits, retention_ms))
@@ -151,18 +140,10 @@ async fn old_offsets_and_empty_groups_expire_from_memory_and_log() {
             .unwrap();
     }
     // A group in use keeps its offsets while those of unused groups expire.
-    until("the aged group expires", || {
-        coordinator.describe("aged") == Err(GroupError::UnknownGroup)
-    })
-    .await;
+    until_expired(&coordinator, "aged").await;
     assert_eq!(committed(&coordinator, "g").len(), 1);
-    within(coordinator.leave("g", &[(joined.member_id, None)]))
-        .await
-        .unwrap();
-    until("the empty group expires", || {
-        coordinator.describe("g") == Err(GroupError::UnknownGroup)
-    })
-    .await;
+    leave(&coordinator, who).await;
+    until_expired(&coordinator, "g").await;
     assert_eq!(committed(&coordinator, "g"), vec![]);
     let next = broker.fail_over(2).await;
     let listed = next.get().list().unwrap();
@@ -175,32 +156,11 @@ async fn old_offsets_and_empty_groups_expire_from_memory_and_log() {
 
 #[tokio::test]
 async fn offsets_of_topics_without_subscribers_expire_in_a_live_group() {
-    let config = GroupConfig {
-        offsets_retention_seconds: 1,
-        offsets_retention_check_interval_ms: 20,
-        ..config()
-    };
-    let broker = Broker::leading(config).await;
+    let broker = Broker::leading(short_retention()).await;
     let coordinator = broker.get();
-    let mut request = join("", "a");
-    request.protocols = vec![("range".to_owned(), subscription(&["read"], &Vec::new()))];
-    let joined = within(coordinator.join("g", request)).await.unwrap();
-    let sync = Sync {
-        generation: joined.generation,
-        member_id: joined.member_id.clone(),
-        assignments: vec![(joined.member_id.clone(), Bytes::new())],
-        ..Sync::default()
-    };
-    within(coordinator.sync("g", sync)).await.unwrap();
-    let who = CallerMembership {
-        generation: joined.generation,
-        member_id: joined.member_id,
-        ..outside()
-    };
+    let who = reader(&coordinator, "consumer").await;
     let commits = vec![commit("left", 0, 1), commit("read", 0, 2)];
-    within(coordinator.commit("g", &who, commits, None))
-        .await
-        .unwrap();
+    commit_all(&coordinator, "g", &who, commits).await;
     until("an offset expires", || {
         committed(&coordinator, "g").len() < 2
     })
@@ -226,9 +186,7 @@ async fn offsets_of_a_deleted_topic_are_removed_and_those_of_its_successor_stay(
         with_id(2, 22),
         commit("u", 0, 1),
     ];
-    within(coordinator.commit("g", &outside(), commits, None))
-        .await
-        .unwrap();
+    commit_all(&coordinator, "g", &outside(), commits).await;
     for topics in [[("t", 11, 3)], [("t", 22, 3)]] {
         broker.coordinators.follow(&Arc::new(image_with(&topics)));
     }
@@ -251,8 +209,7 @@ async fn offsets_of_a_topic_that_was_deleted_during_a_failover_are_removed() {
     next.coordinators
         .follow(&Arc::new(image_with(&[("t", 11, 1)])));
     next.coordinators.follow(&Arc::default());
-    next.log.lead(2);
-    next.wait_until_leading().await;
+    next.lead(2).await;
     until("the offset is removed", || {
         committed(&next.get(), "g").is_empty()
     })
@@ -268,9 +225,7 @@ async fn a_large_commit_goes_in_several_batches_below_the_size_limit() {
             ..commit("topic", n, i64::from(n))
         })
         .collect();
-    let outcomes = within(broker.get().commit("g", &outside(), commits, None))
-        .await
-        .unwrap();
+    let outcomes = commit_all(&broker.get(), "g", &outside(), commits).await;
     assert!(outcomes.iter().all(Result::is_ok));
     let batches = broker.log.batches();
     assert!(batches.len() >= 2 && batches.iter().all(|batch| batch.len() < 1_048_588));

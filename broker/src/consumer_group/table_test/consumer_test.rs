@@ -60,9 +60,9 @@ fn an_old_epoch_is_fenced_unless_only_an_answer_was_lost() {
         owns("a", 1, ""),
         beat("a", 4),
     ] {
-        assert_eq!(c.ask(wrong), Err(GroupError::FencedMemberEpoch));
+        c.check_refused(wrong, GroupError::FencedMemberEpoch);
     }
-    assert_eq!(c.ask(beat("c", 3)), Err(GroupError::UnknownMember));
+    c.check_refused(beat("c", 3), GroupError::UnknownMember);
     c.check(joins("a"), "3: t0 t1");
 }
 
@@ -78,7 +78,7 @@ fn a_member_is_removed_when_it_is_silent_or_does_not_revoke() {
     c.wait(Duration::from_secs(9));
     c.check(beat("a", 4), "4");
     c.wait(Duration::from_secs(1));
-    assert_eq!(c.ask(beat("a", 4)), Err(GroupError::UnknownMember));
+    c.check_refused(beat("a", 4), GroupError::UnknownMember);
     c.check(beat("c", 5), "6: t0 t1 t2 t3");
 }
 
@@ -87,7 +87,7 @@ fn a_member_that_is_due_is_removed_once_the_log_takes_records_again() {
     let mut c = pair();
     c.log.is_full = true;
     c.wait(SESSION * 2);
-    assert_eq!(c.ask(joins("c")), Err(GroupError::TimedOut));
+    c.check_refused(joins("c"), GroupError::TimedOut);
     assert_eq!(c.state(), "Consumer Stable 2");
     c.log.is_full = false;
     c.wait(Duration::from_secs(1));
@@ -98,17 +98,11 @@ fn a_member_that_is_due_is_removed_once_the_log_takes_records_again() {
 fn a_static_member_keeps_its_partitions_over_a_restart() {
     let mut c = Coordinator::new();
     c.check(as_instance("i", joins("a")), "2: t0 t1 t2 t3");
-    assert_eq!(
-        c.ask(as_instance("i", joins("b"))),
-        Err(GroupError::UnreleasedInstance)
-    );
+    c.check_refused(as_instance("i", joins("b")), GroupError::UnreleasedInstance);
     c.check(as_instance("i", beat("a", -2)), "-2");
     c.fail_over();
     c.check(as_instance("i", joins("b")), "2: t0 t1 t2 t3");
-    assert_eq!(
-        c.ask(as_instance("i", beat("a", 2))),
-        Err(GroupError::FencedInstance)
-    );
+    c.check_refused(as_instance("i", beat("a", 2)), GroupError::FencedInstance);
     c.check(as_instance("i", beat("b", -2)), "-2");
     c.check(joins("c"), "3:");
     c.wait(SESSION / 2);
@@ -183,10 +177,8 @@ fn a_member_commits_under_any_epoch_since_it_got_the_partition() {
 #[test]
 fn offsets_of_subscribed_topics_stay_and_an_empty_group_expires() {
     let mut c = Coordinator::with(|config| {
-        (
-            config.offsets_retention_seconds,
-            config.offsets_retention_check_interval_ms,
-        ) = (10, 1_000);
+        config.offsets_retention_seconds = 10;
+        config.offsets_retention_check_interval_ms = 1_000;
     });
     c.check(joins("a"), "2: t0 t1 t2 t3");
     c.commit(&member("a", 2), "t0 u0").unwrap();
@@ -237,8 +229,8 @@ fn bad_requests_name_their_fault() {
         ),
     ];
     for (request, error) in cases {
-        assert_eq!(c.ask(request), Err(error));
+        c.check_refused(request, error);
     }
     c.ask(joins("a")).unwrap();
-    assert_eq!(c.ask(joins("b")), Err(GroupError::GroupFull));
+    c.check_refused(joins("b"), GroupError::GroupFull);
 }

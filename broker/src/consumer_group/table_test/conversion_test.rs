@@ -2,22 +2,22 @@
 
 use super::*;
 
-/// Joins and syncs without waiting. A leader assigns `to_itself`. The answer is `generation: partitions`.
+/// The member `old` joins and syncs without waiting. A leader assigns `to_itself`. The answer is
+/// `generation: partitions`.
 fn rejoin(
     c: &mut Coordinator,
-    id: &str,
     is_known: bool,
     owned: &str,
     to_itself: &str,
 ) -> Result<String, GroupError> {
-    let mut reply = c.begin_join(id, is_known, &partitions(owned));
+    let mut reply = c.begin_join("old", is_known, &partitions(owned));
     c.wait(Duration::ZERO);
     let Ok(Reply::Join(joined)) = reply.try_recv() else {
         panic!("the join waits");
     };
     let joined = joined.map_err(|refused| refused.error)?;
     let Ok(Reply::Sync(synced)) = c
-        .begin_sync(&joined, vec![(id.to_owned(), partitions(to_itself))])
+        .begin_sync(&joined, vec![("old".to_owned(), partitions(to_itself))])
         .try_recv()
     else {
         panic!("the sync waits");
@@ -32,10 +32,16 @@ fn rejoin(
     }))
 }
 
+/// Like `rejoin`, for a member that the group has already.
+#[track_caller]
+fn check_rejoin(c: &mut Coordinator, owned: &str, to_itself: &str, expected: &str) {
+    assert_eq!(rejoin(c, true, owned, to_itself).as_deref(), Ok(expected));
+}
+
 /// A classic group in which `old` has everything, and has committed an offset.
 fn classic(mut c: Coordinator) -> Coordinator {
     assert_eq!(
-        rejoin(&mut c, "old", false, "", "t0 t1 t2 t3").unwrap(),
+        rejoin(&mut c, false, "", "t0 t1 t2 t3").unwrap(),
         "1: t0 t1 t2 t3"
     );
     c.commit(&member("old", 1), "t0").unwrap();
@@ -52,15 +58,9 @@ fn a_group_is_upgraded_and_downgraded_while_a_member_runs() {
         Err(GroupError::RebalanceInProgress)
     );
     assert_eq!(c.commit(&member("old", 1), "t3"), Ok(()));
-    assert_eq!(
-        rejoin(&mut c, "old", true, "t0 t1 t2 t3", "").unwrap(),
-        "1: t0 t1"
-    );
+    check_rejoin(&mut c, "t0 t1 t2 t3", "", "1: t0 t1");
     c.check(beat("new", 2), "2");
-    assert_eq!(
-        rejoin(&mut c, "old", true, "t0 t1", "").unwrap(),
-        "2: t0 t1"
-    );
+    check_rejoin(&mut c, "t0 t1", "", "2: t0 t1");
     c.check(beat("new", 2), "2: t2 t3");
     assert_eq!(
         (c.classic_heartbeat("old", 2), c.state().as_str()),
@@ -74,25 +74,16 @@ fn a_group_is_upgraded_and_downgraded_while_a_member_runs() {
         c.classic_heartbeat("old", 2),
         Err(GroupError::RebalanceInProgress)
     );
-    assert_eq!(
-        rejoin(&mut c, "old", true, "t0 t1", "t0 t1 t2 t3").unwrap(),
-        "3: t0 t1 t2 t3"
-    );
+    check_rejoin(&mut c, "t0 t1", "t0 t1 t2 t3", "3: t0 t1 t2 t3");
     assert_eq!(c.offset_count(), 2);
 }
 
 #[test]
 fn a_partition_that_a_classic_member_is_revoking_is_not_given_away_by_an_upgrade() {
     let mut c = classic(Coordinator::new());
-    assert_eq!(
-        rejoin(&mut c, "old", true, "t0 t1 t2 t3", "t0 t1").unwrap(),
-        "2: t0 t1"
-    );
+    check_rejoin(&mut c, "t0 t1 t2 t3", "t0 t1", "2: t0 t1");
     c.check(joins("new"), "3:");
-    assert_eq!(
-        rejoin(&mut c, "old", true, "t0 t1", "").unwrap(),
-        "3: t0 t1"
-    );
+    check_rejoin(&mut c, "t0 t1", "", "3: t0 t1");
     c.check(beat("new", 3), "3: t2 t3");
 }
 
@@ -105,11 +96,11 @@ fn with_online_changes_off_only_empty_groups_change() {
     c.wait(SESSION);
     c.check(joins("new"), "2: t0 t1 t2 t3");
     assert_eq!(
-        rejoin(&mut c, "old", false, "", ""),
+        rejoin(&mut c, false, "", ""),
         Err(GroupError::InconsistentProtocol)
     );
     c.check(beat("new", -1), "-1");
-    assert_eq!(rejoin(&mut c, "old", false, "", "t0").unwrap(), "1: t0");
+    assert_eq!(rejoin(&mut c, false, "", "t0").unwrap(), "1: t0");
     c.fail_over();
     assert_eq!(
         (c.state().as_str(), c.offset_count()),
@@ -126,5 +117,5 @@ fn a_group_of_other_programs_is_not_upgraded() {
     };
     c.run(|table, step| table.join(step, "g", request, oneshot::channel().0));
     let refused = GroupError::WrongType("the group is classic, and its members are not consumers");
-    assert_eq!(c.ask(joins("new")), Err(refused));
+    c.check_refused(joins("new"), refused);
 }

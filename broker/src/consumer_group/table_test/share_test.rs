@@ -104,13 +104,8 @@ fn offsets_are_changed_only_without_members_and_fence_the_leader() {
     };
     ask(&mut c, joins("a"));
     load(&mut c, "t0", 1, 5).unwrap();
-    assert_eq!(
-        (alter(&mut c), delete(&mut c)),
-        (
-            Err(GroupError::NonEmptyGroup),
-            Err(GroupError::NonEmptyGroup)
-        )
-    );
+    assert_eq!(alter(&mut c), Err(GroupError::NonEmptyGroup));
+    assert_eq!(delete(&mut c), Err(GroupError::NonEmptyGroup));
     ask(&mut c, beat("a", -1));
     assert_eq!(alter(&mut c), Ok(()));
     assert_eq!(store(&mut c, 1, 1, 30), Err(GroupError::FencedShareState));
@@ -134,10 +129,8 @@ fn state_goes_with_its_topic_or_its_group_and_does_not_expire() {
     );
     c.wait(Duration::from_secs(30 * 24 * 3_600));
     c.set_topics(&[("t", 1)]);
-    assert_eq!(
-        (load(&mut c, "t0", 1, 5), load(&mut c, "u0", 1, 5)),
-        (Ok(None), Err(GroupError::UnknownPartition))
-    );
+    assert_eq!(load(&mut c, "t0", 1, 5), Ok(None));
+    assert_eq!(load(&mut c, "u0", 1, 5), Err(GroupError::UnknownPartition));
     c.run(|table, step| table.delete_group(step, "g")).unwrap();
     c.fail_over_compacted(c.log.records.len(), true);
     assert_eq!(c.log.records, vec![]);
