@@ -7,8 +7,8 @@
 //!  3. create the topics           their leaders go on where the manifests end
 //! ```
 //!
-//! Invariant: nothing changes until all topics are validated and placed. Each step is idempotent, and a topic that
-//! already exists is skipped.
+//! Invariant: nothing in the bucket changes until all topics are validated and placed. Only the configs of brokers are
+//! restored before that. Each step is idempotent, and a topic that already exists is skipped.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -152,6 +152,7 @@ async fn mount(
 
 /// Restores the configs of brokers. They come first, because the configs of topics are checked against them.
 async fn restore_defaults(controller: &Controller, backup: &Backup) -> Result<(), Failure> {
+    let _no_other_change = controller.settings().await;
     check_defaults(&controller.image(), backup)?;
     for resource in &backup.resources {
         if resource.kind == ResourceKind::Broker {
