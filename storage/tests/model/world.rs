@@ -90,8 +90,8 @@ impl World {
             Op::Room => self.disk.clear_faults(),
             Op::Close => {
                 self.disk.clear_faults();
+                let logs: Vec<_> = (1..4).filter_map(|id| self.log(id)).collect();
                 if let Some(storage) = self.storage.take() {
-                    let logs: Vec<_> = (1..4).filter_map(|id| self.log(id)).collect();
                     let result = storage.close();
                     self.wait();
                     if result.is_ok() {
