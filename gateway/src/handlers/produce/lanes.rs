@@ -2,7 +2,7 @@
 //!
 //! Invariant: if a request fails with a retriable error, the later requests of that connection to the same partition
 //! fail too, until the client has seen the failure. A request also fails while an earlier one is unanswered at another
-//! leader.
+//! leader. Without sequence numbers, it fails if the last acknowledged one went to another leader.
 
 mod failure;
 
@@ -92,6 +92,8 @@ struct Lane {
     /// Requests of this turn that were sent and are unanswered. All of them went to `route`.
     under_way: usize,
     route: Option<Route>,
+    /// The broker that the client takes for the leader: it acknowledged the last batch without a sequence number.
+    leader: Option<BrokerId>,
     failure: Option<Failure>,
     /// The last answer was a success, and requests have followed each other without a pause since.
     is_flowing: bool,
@@ -240,6 +242,20 @@ impl Lanes {
         }
     }
 
+    /// Notes which leader acknowledges a request, before it leaves.
+    ///
+    /// A client has a connection for each broker. If a gateway passed its requests on to a new leader, the client would
+    /// move at some later refresh of its metadata, and a request on the new connection could overtake one on the old.
+    /// So the next request fails, as in Apache Kafka. Sequence numbers make that unnecessary.
+    pub fn acknowledged(&self, key: &Key, ticket: &Ticket) {
+        if ticket.position.is_none()
+            && let Some(lane) = self.lock().lanes.get_mut(key)
+            && ticket.turn == lane.turn
+        {
+            lane.leader = lane.route.map(|route| route.broker_id);
+        }
+    }
+
     /// Removes a request, because its answer is about to be sent to the client.
     pub fn leave(&self, key: &Key, ticket: Ticket, was_sent: bool, code: ErrorCode, now: Instant) {
         let mut table = self.lock();
@@ -256,6 +272,9 @@ impl Lanes {
             if was_sent {
                 lane.under_way -= 1;
             }
+            if code == ErrorCode::NotLeaderOrFollower {
+                lane.leader = None;
+            }
             lane.fail(&ticket, code);
             if let Some(failure) = &mut lane.failure
                 && is_sent_again(code)
@@ -269,7 +288,7 @@ impl Lanes {
             self.left.notify_waiters();
         } else if lane.unanswered == 0 {
             lane.is_flowing = false;
-            if lane.failure.is_none() {
+            if lane.failure.is_none() && lane.leader.is_none() {
                 lanes.remove(key);
             }
         }
@@ -283,7 +302,11 @@ impl Lane {
         }
         let route = route?;
         let is_first = self.under_way == 0;
-        if !is_first && (self.route != Some(route) || route.leader_epoch.is_none()) {
+        let has_moved = match is_first {
+            true => self.leader.is_some_and(|leader| leader != route.broker_id),
+            false => self.route != Some(route) || route.leader_epoch.is_none(),
+        };
+        if has_moved {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         self.route = Some(route);

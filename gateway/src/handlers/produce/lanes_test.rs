@@ -35,6 +35,9 @@ impl Connection {
     fn answer(&self, sent: (Ticket, Result<Pass, ErrorCode>), code: ErrorCode) {
         let (ticket, pass) = sent;
         let code = pass.err().unwrap_or(code);
+        if !code.is_error() {
+            self.lanes.acknowledged(&self.key, &ticket);
+        }
         self.lanes
             .leave(&self.key, ticket, pass.is_ok(), code, self.now);
     }
@@ -154,6 +157,23 @@ fn a_leader_change_ends_the_connection_of_a_pipelining_client() {
         client.now += RESUME_WAIT;
         let read_before_the_end = client.send(position.and(at(2)), leader(1, 3));
         assert_eq!(read_before_the_end.1, Err(FAILED));
+    }
+}
+
+#[test]
+fn only_batches_with_sequence_numbers_are_passed_on_to_a_new_leader() {
+    for (position, expected) in [(None, Some(FAILED)), (at(0), None)] {
+        let mut client = Connection::new();
+        client.answer(client.send(position, leader(1, 3)), ErrorCode::None);
+        let reelected = client.send(position, leader(1, 4));
+        assert!(reelected.1.is_ok());
+        client.answer(reelected, ErrorCode::None);
+        let moved = client.send(position, leader(2, 5));
+        assert_eq!(moved.1.err(), expected);
+        client.answer(moved, ErrorCode::None);
+        // A client may use one connection for all brokers.
+        client.now += QUIET;
+        assert!(client.send(position, leader(2, 5)).1.is_ok());
     }
 }
 

@@ -171,7 +171,7 @@ fn numbered(sequence: i32) -> k::ProduceRequest {
 
 impl Cluster {
     /// Makes broker 2 the leader of partition 0 of "t".
-    fn replace_leader(&self) {
+    async fn replace_leader(&self) {
         self.controller.image.send_modify(|image| {
             let mut topic = (**image.topic_by_name("t").unwrap()).clone();
             topic.partitions[0].leader = Some(BrokerId(2));
@@ -179,6 +179,11 @@ impl Cluster {
             image.put_topic(Arc::new(topic));
             image.revision += 1;
         });
+        until("the gateway learns of the new leader", async || {
+            let metadata = self.client(0).await.call(&all_topics(), 1).await;
+            metadata.topics[0].partitions[0].leader_id == 2
+        })
+        .await;
     }
 }
 
@@ -189,12 +194,7 @@ async fn no_request_overtakes_one_whose_leader_does_not_respond() {
     let mut client = cluster.client(0).await;
     let first = client.send(&numbered(0), 7).await;
     cluster.brokers[0].state.wait_for_produced(1).await;
-    cluster.replace_leader();
-    until("the gateway learns of the new leader", async || {
-        let metadata = cluster.client(0).await.call(&all_topics(), 1).await;
-        metadata.topics[0].partitions[0].leader_id == 2
-    })
-    .await;
+    cluster.replace_leader().await;
     let second = client.send(&numbered(1), 7).await;
     // The client has not seen an error yet, so neither request may succeed.
     let (answered, response) = client.receive::<k::ProduceRequest>(7).await;
@@ -213,6 +213,20 @@ async fn no_request_overtakes_one_whose_leader_does_not_respond() {
         assert_eq!(partition_of(&retried).error_code, 0, "sequence {sequence}");
     }
     assert_eq!(cluster.brokers[1].state.produced.lock().unwrap().len(), 3);
+}
+
+#[tokio::test]
+async fn a_producer_without_idempotence_learns_of_a_new_leader() {
+    let cluster = Cluster::start(1).await;
+    let mut old = cluster.client(0).await;
+    assert_eq!(produce_code(&mut old, "t", 0, 10_000).await, 0);
+    cluster.replace_leader().await;
+    let mut new = cluster.client(0).await;
+    assert_eq!(produce_code(&mut new, "t", 0, 10_000).await, 0);
+    // The client may have sent this one first.
+    let code = produce_code(&mut old, "t", 0, 10_000).await;
+    assert_eq!(code, ErrorCode::NotLeaderOrFollower.code());
+    assert_eq!(cluster.brokers[1].state.produced.lock().unwrap().len(), 1);
 }
 
 #[tokio::test]

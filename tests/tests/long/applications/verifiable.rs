@@ -16,8 +16,6 @@ use super::kills::{self, Kills};
 use super::topics::{self, IDEMPOTENT, INPUT, PARTITIONS, Topic, verifiable_producer};
 
 const GROUP: &str = "verifiable";
-/// Otherwise requests on two connections can overtake each other when a leader changes (decision 0020).
-const ONE_IN_FLIGHT: &[&str] = &["max.in.flight.requests.per.connection=1"];
 
 /// A partition and an offset in it.
 type Place = (u64, u64);
@@ -219,7 +217,7 @@ fn loses_nothing(protocol: &'static str) {
     topics::create(&cluster, INPUT);
     let mut clients = [
         producer(&cluster, "idempotent-producer", 100, IDEMPOTENT),
-        producer(&cluster, "plain-producer", 200, ONE_IN_FLIGHT),
+        producer(&cluster, "plain-producer", 200, &[]),
         consumer(&cluster, "consumer-1", protocol),
         consumer(&cluster, "consumer-2", protocol),
     ];

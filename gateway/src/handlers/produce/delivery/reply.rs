@@ -27,7 +27,7 @@ impl Delivery {
             let again = Box::pin(self.send_again(&transaction, acks)).await;
             self.collect(again).await;
         }
-        self.leave_lanes();
+        self.leave_lanes(acks);
         match acks {
             0 => self.reply_to_acks_0(),
             _ => self.reply(),
@@ -86,13 +86,16 @@ impl Delivery {
         }
     }
 
-    fn leave_lanes(&mut self) {
+    fn leave_lanes(&mut self, acks: i16) {
         let now = std::time::Instant::now();
         for topic in &self.topics {
             for slot in &topic.slots {
                 if let Some(ticket) = slot.ticket {
                     let key = (topic.key.clone(), slot.response.index);
                     let lanes = &self.producing.lanes;
+                    if acks != 0 && !slot.error.is_error() {
+                        lanes.acknowledged(&key, &ticket);
+                    }
                     lanes.leave(&key, ticket, slot.was_sent, slot.error, now);
                 }
             }
