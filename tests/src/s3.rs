@@ -3,6 +3,7 @@
 pub mod relay;
 
 use std::fs::File;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -30,9 +31,19 @@ pub struct S3Server {
 impl S3Server {
     /// Returns when objects can be written.
     pub fn start() -> Self {
+        Self::start_in(&std::env::temp_dir(), 0)
+    }
+
+    /// For measurements. Like a server on another machine, it leaves the disk to the brokers: its objects are in
+    /// memory. It also runs at the lowest priority.
+    pub fn start_apart() -> Self {
+        Self::start_in(Path::new("/dev/shm"), 19)
+    }
+
+    fn start_in(parent: &Path, niceness: u8) -> Self {
         let folder = tempfile::Builder::new()
             .prefix("chronik-test-s3-")
-            .tempdir()
+            .tempdir_in(parent)
             .expect("a temporary folder");
         let identities = json!({"identities": [{
             "name": "test",
@@ -41,7 +52,10 @@ impl S3Server {
         }]});
         std::fs::write(folder.path().join("s3.json"), identities.to_string())
             .expect("the folder is writable");
-        let mut command = Command::new(cached("seaweedfs/bin/weed"));
+        let mut command = Command::new("nice");
+        command
+            .arg(format!("-n{niceness}"))
+            .arg(cached("seaweedfs/bin/weed"));
         command.current_dir(folder.path()).args(
             "server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -master.volumeSizeLimitMB=1024 \
              -volume.max=100 -volume.minFreeSpace=0 -filer -filer.localSocket=filer.sock -s3 -s3.config=s3.json \

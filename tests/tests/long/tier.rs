@@ -1,4 +1,4 @@
-//! What the S3 tier costs and gains, as ratios within one run. The S3 server shares the machine and its disk.
+//! What the S3 tier costs and gains, as ratios within one run. The S3 server needs 8 GB in /dev/shm.
 
 use std::time::{Duration, Instant};
 
@@ -29,7 +29,7 @@ struct Bench {
 
 #[test]
 fn the_tier_is_measured() {
-    let s3 = S3Server::start();
+    let s3 = S3Server::start_apart();
     let mut environment = s3::environment(s3.address());
     let settings = [
         ("CHRONIK_BROKER_TIER__CHECK_INTERVAL_MS", "200"),
@@ -137,6 +137,10 @@ impl Bench {
         let bootstrap = self.cluster.bootstrap();
         let consume = || {
             let mut consume = kcat(&["-C", "-b", &bootstrap, "-t", "read", "-e", "-q", "-f", "."]);
+            // Otherwise it gets fresh pages for each answer, and needs more CPU time than the cluster.
+            consume.envs(
+                ["MALLOC_MMAP_THRESHOLD_", "MALLOC_TRIM_THRESHOLD_"].map(|name| (name, "33554432")),
+            );
             assert_eq!(run_ok(&mut consume, "", DEADLINE).len() as u64, RECORDS);
         };
         let hot = self.rate("from the disks", consume);
