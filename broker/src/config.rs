@@ -195,18 +195,10 @@ impl Args {
         let mut config: Config =
             chronik_telemetry::config::load(self.config.as_deref(), ENV_PREFIX)
                 .map_err(|error| error.to_string())?;
-        if let Some(broker_id) = self.broker_id {
-            config.broker_id = broker_id;
-        }
-        if let Some(data_dir) = self.data_dir {
-            config.data_dir = data_dir;
-        }
-        if let Some(rpc_listen) = self.rpc_listen {
-            config.rpc_listen = rpc_listen;
-        }
-        if let Some(http_listen) = self.http_listen {
-            config.http_listen = http_listen;
-        }
+        config.broker_id = self.broker_id.unwrap_or(config.broker_id);
+        config.data_dir = self.data_dir.unwrap_or(config.data_dir);
+        config.rpc_listen = self.rpc_listen.unwrap_or(config.rpc_listen);
+        config.http_listen = self.http_listen.unwrap_or(config.http_listen);
         if !self.controllers.is_empty() {
             config.controllers = self.controllers;
         }

@@ -5,7 +5,7 @@
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::registry::Registry;
+use prometheus_client::registry::{Metric, Registry};
 
 pub const REPLICAS: &str = "chronik_broker_replicas";
 pub const REPLICAS_OPEN: &str = "chronik_broker_replicas_open";
@@ -33,59 +33,41 @@ pub const LATE_TRANSACTIONS: &str = "chronik_broker_late_transactions";
 pub const REGISTERED: &str = "chronik_broker_registered";
 pub const IMAGE_REVISION: &str = "chronik_broker_image_revision";
 
-/// Cheap to clone; clones update the same metrics.
+/// Cheap to clone; clones update the same metrics. Their help texts are in `register`.
 #[derive(Debug, Clone)]
 pub struct BrokerMetrics {
-    /// Replicas that run on this broker.
     pub replicas: Gauge,
     /// Replicas whose Raft instance is open, as of the last pass of `resting`.
     pub replicas_open: Gauge,
     /// Replicas whose Raft instance failed and waits to be reopened, as of the same pass.
     pub replicas_failed: Gauge,
-    /// Replicas that are assigned to this broker but do not run.
     pub replicas_missing: Gauge,
-    /// Partitions that this broker leads.
     pub partitions_led: Gauge,
-    /// Elections that this broker won.
     pub leaders_elected: Counter,
-    /// Elections that this broker started.
     pub campaigns: Counter,
     /// From the decision to campaign to the won election.
     pub election_seconds: Histogram,
     /// From passing entries to a follower's link, including the wait for the link's budget, to the answer that they are
     /// on the follower's disk.
     pub replication_seconds: Histogram,
-    /// Partition reports sent to the controllers.
     pub reports: Counter,
     /// 1 while the disk is stuck, else 0.
     pub disk_stuck: Gauge,
-    /// Brokers that this broker is connected to.
     pub peers_connected: Gauge,
-    /// Bytes of segment files copied from other brokers.
     pub copied_bytes: Counter,
-    /// Bytes of segment files sent to other brokers.
     pub copied_bytes_served: Counter,
-    /// Logs that were replaced by a copy of their leader's log.
     pub copies_installed: Counter,
-    /// Copies of logs that failed.
     pub copies_failed: Counter,
-    /// Logs with missing, unreadable or corrupt files.
     pub logs_damaged: Gauge,
-    /// Logs whose damaged files were replaced from another replica.
     pub rebuilds: Counter,
-    /// Rebuilds of damaged logs that failed and will be retried.
     pub rebuilds_failed: Counter,
-    /// How often retention raised a log start offset.
     pub retention_runs: Counter,
-    /// Completed compactions of logs.
     pub compactions: Counter,
     /// Records that a share group will not get again although it never accepted or rejected them.
     pub share_records_given_up: Counter,
     /// Partitions led here with a transaction that should have ended, as of the last pass of `log_life`.
     pub late_transactions: Gauge,
-    /// 1 while the broker has a session with the controllers.
     pub registered: Gauge,
-    /// Revision of the cluster image in use.
     pub image_revision: Gauge,
 }
 
@@ -93,162 +75,122 @@ impl BrokerMetrics {
     /// Creates the metrics and registers them.
     pub fn register(registry: &mut Registry) -> Self {
         let metrics = Self {
-            replicas: Gauge::default(),
-            replicas_open: Gauge::default(),
-            replicas_failed: Gauge::default(),
-            replicas_missing: Gauge::default(),
-            partitions_led: Gauge::default(),
-            leaders_elected: Counter::default(),
-            campaigns: Counter::default(),
-            election_seconds: seconds_histogram(),
-            replication_seconds: replication_histogram(),
-            reports: Counter::default(),
-            peers_connected: Gauge::default(),
-            copied_bytes: Counter::default(),
-            copied_bytes_served: Counter::default(),
-            copies_installed: Counter::default(),
-            copies_failed: Counter::default(),
-            logs_damaged: Gauge::default(),
-            rebuilds: Counter::default(),
-            rebuilds_failed: Counter::default(),
-            retention_runs: Counter::default(),
-            compactions: Counter::default(),
-            share_records_given_up: Counter::default(),
-            late_transactions: Gauge::default(),
-            registered: Gauge::default(),
-            image_revision: Gauge::default(),
-            disk_stuck: Gauge::default(),
-        };
-        let m = &metrics;
-        let gauges = [
-            (
+            disk_stuck: add_to(
+                registry,
                 DISK_STUCK,
                 "1 while the disk is stuck and other brokers take over the partitions led here",
-                &m.disk_stuck,
             ),
-            (REPLICAS, "Replicas that run on this broker", &m.replicas),
-            (
+            replicas: add_to(registry, REPLICAS, "Replicas that run on this broker"),
+            replicas_missing: add_to(
+                registry,
                 REPLICAS_MISSING,
                 "Replicas that are assigned to this broker but do not run",
-                &m.replicas_missing,
             ),
-            (
+            replicas_open: add_to(
+                registry,
                 REPLICAS_OPEN,
                 "Replicas whose Raft instance is open; the others are at rest",
-                &m.replicas_open,
             ),
-            (
+            replicas_failed: add_to(
+                registry,
                 REPLICAS_FAILED,
                 "Replicas whose Raft instance failed and waits to be reopened",
-                &m.replicas_failed,
             ),
-            (
+            partitions_led: add_to(
+                registry,
                 PARTITIONS_LED,
                 "Partitions that this broker leads",
-                &m.partitions_led,
             ),
-            (
+            logs_damaged: add_to(
+                registry,
                 LOGS_DAMAGED,
                 "Logs with missing, unreadable or corrupt files",
-                &m.logs_damaged,
             ),
-            (
+            peers_connected: add_to(
+                registry,
                 PEERS_CONNECTED,
                 "Brokers that this broker is connected to",
-                &m.peers_connected,
             ),
-            (
+            late_transactions: add_to(
+                registry,
                 LATE_TRANSACTIONS,
                 "Partitions led by this broker with a transaction open for 20 minutes without new records",
-                &m.late_transactions,
             ),
-            (
+            registered: add_to(
+                registry,
                 REGISTERED,
                 "1 while the broker has a session with the controllers",
-                &m.registered,
             ),
-            (
+            image_revision: add_to(
+                registry,
                 IMAGE_REVISION,
                 "Revision of the cluster image in use",
-                &m.image_revision,
             ),
-        ];
-        for (name, help, gauge) in gauges {
-            registry.register(name, help, gauge.clone());
-        }
-        let counters = [
-            (
-                LEADERS_ELECTED,
-                "Elections that this broker won",
-                &m.leaders_elected,
-            ),
-            (
-                CAMPAIGNS,
-                "Elections that this broker started",
-                &m.campaigns,
-            ),
-            (
+            leaders_elected: add_to(registry, LEADERS_ELECTED, "Elections that this broker won"),
+            campaigns: add_to(registry, CAMPAIGNS, "Elections that this broker started"),
+            reports: add_to(
+                registry,
                 REPORTS,
                 "Partition reports sent to the controllers",
-                &m.reports,
             ),
-            (
+            copied_bytes: add_to(
+                registry,
                 COPIED_BYTES,
                 "Bytes of segment files copied from other brokers",
-                &m.copied_bytes,
             ),
-            (
+            copied_bytes_served: add_to(
+                registry,
                 COPIED_BYTES_SERVED,
                 "Bytes of segment files sent to other brokers",
-                &m.copied_bytes_served,
             ),
-            (
+            copies_installed: add_to(
+                registry,
                 COPIES_INSTALLED,
                 "Logs that were replaced by a copy of their leader's log",
-                &m.copies_installed,
             ),
-            (
-                COPIES_FAILED,
-                "Copies of logs that failed",
-                &m.copies_failed,
-            ),
-            (
+            copies_failed: add_to(registry, COPIES_FAILED, "Copies of logs that failed"),
+            rebuilds: add_to(
+                registry,
                 REBUILDS,
                 "Logs whose damaged files were replaced from another replica",
-                &m.rebuilds,
             ),
-            (
+            rebuilds_failed: add_to(
+                registry,
                 REBUILDS_FAILED,
                 "Rebuilds of damaged logs that failed and will be retried",
-                &m.rebuilds_failed,
             ),
-            (
+            retention_runs: add_to(
+                registry,
                 RETENTION_RUNS,
                 "How often retention raised a log start offset",
-                &m.retention_runs,
             ),
-            (COMPACTIONS, "Completed compactions of logs", &m.compactions),
-            (
+            compactions: add_to(registry, COMPACTIONS, "Completed compactions of logs"),
+            share_records_given_up: add_to(
+                registry,
                 SHARE_RECORDS_GIVEN_UP,
                 "Records that share groups gave up after their last delivery",
-                &m.share_records_given_up,
             ),
-        ];
-        for (name, help, counter) in counters {
-            registry.register(name, help, counter.clone());
-        }
+            election_seconds: seconds_histogram(),
+            replication_seconds: replication_histogram(),
+        };
         registry.register(
             ELECTION_SECONDS,
             "Time from the decision to campaign to the won election",
-            m.election_seconds.clone(),
+            metrics.election_seconds.clone(),
         );
         registry.register(
             REPLICATION_SECONDS,
             "Time from passing entries to a follower's link to the answer that they are on the follower's disk",
-            m.replication_seconds.clone(),
+            metrics.replication_seconds.clone(),
         );
         metrics
     }
+}
+
+fn add_to<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
+    let metric = M::default();
+    registry.register(name, help, metric.clone());
+    metric
 }
 
 /// Buckets from 1 ms to 16 s.

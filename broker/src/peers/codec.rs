@@ -133,24 +133,22 @@ fn entry_size(entry: &v1::RaftEntry) -> usize {
 }
 
 fn entry_to_wire(entry: Entry) -> v1::RaftEntry {
-    let (payload, traceparent) = match entry.payload {
-        EntryPayload::Blank => (None, String::new()),
-        EntryPayload::Normal(EntryData::Control(control)) => (
-            Some(v1::raft_entry::Payload::Control(encode_control(control))),
-            String::new(),
-        ),
-        EntryPayload::Normal(EntryData::Batches(batches)) => (
-            Some(v1::raft_entry::Payload::Batches(batches.bytes)),
-            batches
-                .trace
-                .map_or_else(String::new, |trace| trace.traceparent()),
-        ),
-        EntryPayload::Membership(membership) => (
-            Some(v1::raft_entry::Payload::Membership(encode_membership(
-                &membership,
-            ))),
-            String::new(),
-        ),
+    use v1::raft_entry::Payload;
+    let mut traceparent = String::new();
+    let payload = match entry.payload {
+        EntryPayload::Blank => None,
+        EntryPayload::Normal(EntryData::Control(control)) => {
+            Some(Payload::Control(encode_control(control)))
+        }
+        EntryPayload::Normal(EntryData::Batches(batches)) => {
+            if let Some(trace) = batches.trace {
+                traceparent = trace.traceparent();
+            }
+            Some(Payload::Batches(batches.bytes))
+        }
+        EntryPayload::Membership(membership) => {
+            Some(Payload::Membership(encode_membership(&membership)))
+        }
     };
     v1::RaftEntry {
         term: term(&entry.log_id),
@@ -414,23 +412,16 @@ mod tests {
         let members = BTreeSet::from([replica(1), replica(2)]);
         let membership = Membership::new_with_defaults(vec![members.clone()], members);
         let batches = Batches::stamped(Bytes::from_static(b"batch bytes"), None);
+        let control = Control::LogStart(Offset(4));
+        let entry = |term, index, payload| Entry {
+            log_id: log_id(term, index),
+            payload,
+        };
         vec![
-            Entry {
-                log_id: log_id(2, 5),
-                payload: EntryPayload::Blank,
-            },
-            Entry {
-                log_id: log_id(3, 6),
-                payload: EntryPayload::Membership(membership),
-            },
-            Entry {
-                log_id: log_id(3, 7),
-                payload: EntryPayload::Normal(EntryData::Batches(batches)),
-            },
-            Entry {
-                log_id: log_id(3, 8),
-                payload: EntryPayload::Normal(EntryData::Control(Control::LogStart(Offset(4)))),
-            },
+            entry(2, 5, EntryPayload::Blank),
+            entry(3, 6, EntryPayload::Membership(membership)),
+            entry(3, 7, EntryPayload::Normal(EntryData::Batches(batches))),
+            entry(3, 8, EntryPayload::Normal(EntryData::Control(control))),
         ]
     }
 

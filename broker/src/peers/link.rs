@@ -87,10 +87,6 @@ impl Link {
         })
     }
 
-    pub fn peer(&self) -> BrokerId {
-        self.peer
-    }
-
     pub fn is_connected(&self) -> bool {
         self.lock().connection.is_some()
     }
@@ -339,10 +335,6 @@ pub struct ReplicationSession {
 impl ReplicationSession {
     pub fn id(&self) -> u64 {
         self.id
-    }
-
-    pub fn link(&self) -> &Arc<Link> {
-        &self.link
     }
 
     /// Sends an append made for this session.
