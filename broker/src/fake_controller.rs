@@ -9,8 +9,8 @@ use std::time::Duration;
 use chronik_proto::v1;
 use chronik_proto::v1::sessions_server::{Sessions, SessionsServer};
 use chronik_proto::v1::watch_server::{Watch, WatchServer};
-use chronik_types::cluster_image::{Broker, ClusterImage, Drain, Partition, Topic};
-use chronik_types::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
+use chronik_types::cluster_image::{Broker, ClusterImage, Partition, Topic};
+use chronik_types::epoch::{BrokerEpoch, LeaderEpoch};
 use chronik_types::id::{BrokerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
 use futures::stream::{BoxStream, StreamExt};
 use tokio::net::TcpListener;
@@ -20,6 +20,8 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
+
+use crate::test_values;
 
 #[derive(Clone)]
 pub struct FakeController {
@@ -112,9 +114,6 @@ impl FakeController {
                     raft_group_id: RaftGroupId((first_group + index) as u64),
                     isr: replicas.iter().map(|replica| replica.broker_id).collect(),
                     replicas,
-                    leader: None,
-                    leader_epoch: LeaderEpoch(0),
-                    partition_epoch: PartitionEpoch(0),
                     ..Partition::default()
                 }
             });
@@ -230,14 +229,10 @@ impl Sessions for FakeController {
         let request = request.into_inner();
         let broker_epoch = self.change(|image| {
             let broker = Broker {
-                broker_id: BrokerId(request.broker_id),
                 incarnation_id: chronik_proto::uuid("id", &request.incarnation_id).unwrap(),
                 broker_epoch: BrokerEpoch(image.revision),
                 rpc_address: request.rpc_address,
-                rack: None,
-                fenced: false,
-                drain: Drain::None,
-                transaction_version: 0,
+                ..test_values::broker(BrokerId(request.broker_id))
             };
             image.brokers.insert(broker.broker_id, broker);
             image.revision

@@ -42,6 +42,25 @@ pub struct Assigned {
     pub moving: Option<Moving>,
 }
 
+impl Assigned {
+    pub fn new(topic_id: TopicId, partition: &Partition) -> Assigned {
+        Assigned {
+            group: partition.raft_group_id,
+            place: Place {
+                topic_id,
+                partition: partition.partition,
+            },
+            replicas: partition.replicas.clone(),
+            voters: partition.target_replicas(),
+            moving: partition.active_reassignment().map(|_| Moving {
+                partition_epoch: partition.partition_epoch,
+                leader: partition.leader,
+                leader_epoch: partition.leader_epoch,
+            }),
+        }
+    }
+}
+
 /// The image's state of a partition whose replicas are being moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Moving {
@@ -217,12 +236,10 @@ pub fn rank(view: &GroupView<'_>, world: &World<'_>, status: LeaderStatus) -> Op
             LinkState::Up | LinkState::Connecting
         ) && !world.fenced.contains(&broker)
     };
-    let candidates = view.replicas.iter().filter(|replica| {
+    let mut candidates = view.replicas.iter().filter(|replica| {
         **replica == view.me || (Some(**replica) != gone && may_campaign(replica.broker_id))
     });
-    let place = candidates
-        .into_iter()
-        .position(|replica| *replica == view.me)?;
+    let place = candidates.position(|replica| *replica == view.me)?;
     u32::try_from(place).ok()
 }
 
@@ -274,36 +291,16 @@ pub fn campaign_delay(
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use uuid::Uuid;
 
     use super::*;
-    use crate::peers::LinkStatus;
+    use crate::test_values::{links, replica_on};
+    use LinkState::{Refused, Silent, Up};
 
     const MS: Duration = Duration::from_millis(1);
 
-    fn replica(broker: i32) -> ReplicaId {
-        ReplicaId {
-            broker_id: BrokerId(broker),
-            incarnation: 1,
-        }
-    }
-
     fn incarnation(number: u128) -> Uuid {
         Uuid::from_u128(number)
-    }
-
-    fn links(states: &[(i32, LinkState)]) -> LinkTable {
-        let status = |state| LinkStatus {
-            state,
-            incarnation: Some(incarnation(1)),
-            inbound: None,
-        };
-        let links = states
-            .iter()
-            .map(|(broker, state)| (BrokerId(*broker), status(*state)));
-        LinkTable(links.collect::<BTreeMap<_, _>>())
     }
 
     fn contact(broker: i32, process: u128) -> Option<LeaderContact> {
@@ -318,6 +315,7 @@ mod tests {
     struct Case {
         me: i32,
         leader: Option<i32>,
+        voted_for: i32,
         links: LinkTable,
         contact: Option<LeaderContact>,
         fenced: BTreeSet<BrokerId>,
@@ -332,6 +330,7 @@ mod tests {
             Self {
                 me,
                 leader,
+                voted_for: leader.unwrap_or(9),
                 links,
                 contact,
                 fenced,
@@ -341,14 +340,14 @@ mod tests {
         }
 
         fn decide(&self) -> (LeaderStatus, Option<Duration>) {
-            let replicas = [replica(1), replica(2), replica(3)];
+            let replicas = [1, 2, 3].map(replica_on);
             let view = GroupView {
-                me: replica(self.me),
+                me: replica_on(self.me),
                 replicas: &replicas,
-                leader: self.leader.map(replica),
+                leader: self.leader.map(replica_on),
                 is_leader: self.leader == Some(self.me),
                 term: 5,
-                voted_for: replica(self.leader.unwrap_or(9)),
+                voted_for: replica_on(self.voted_for),
                 attempts: self.attempts,
                 is_damaged: self.is_damaged,
             };
@@ -363,19 +362,14 @@ mod tests {
         }
     }
 
-    use LinkState::{Refused, Silent, Up};
-
     #[test]
     fn survivors_of_a_dead_leader_campaign_in_order_of_preference() {
-        let first = Case::new(2, Some(1), &[(1, Refused), (3, Up)]);
+        let mut first = Case::new(2, Some(1), &[(1, Refused), (3, Up)]);
         assert_eq!(first.decide(), (LeaderStatus::Dead, Some(Duration::ZERO)));
         let second = Case::new(3, Some(1), &[(1, Refused), (2, Up)]);
         assert_eq!(second.decide(), (LeaderStatus::Dead, Some(150 * MS)));
-        let again = Case {
-            attempts: 3,
-            ..first
-        };
-        assert_eq!(again.decide().1, Some(160 * MS));
+        first.attempts = 3;
+        assert_eq!(first.decide().1, Some(160 * MS));
     }
 
     #[test]
@@ -395,24 +389,13 @@ mod tests {
     #[test]
     fn a_damaged_replica_campaigns_last() {
         let up = [(1, Up), (2, Up), (3, Up)];
-        let damaged = Case {
-            is_damaged: true,
-            ..Case::new(1, None, &up)
-        };
-        assert_eq!(damaged.decide().1, Some(450 * MS));
-        let again = Case {
-            attempts: 1,
-            ..damaged
-        };
-        assert!(
-            again.decide().1
-                > Case {
-                    is_damaged: false,
-                    ..again
-                }
-                .decide()
-                .1
-        );
+        let mut case = Case::new(1, None, &up);
+        case.is_damaged = true;
+        assert_eq!(case.decide().1, Some(450 * MS));
+        case.attempts = 1;
+        let retry_if_damaged = case.decide().1;
+        case.is_damaged = false;
+        assert!(retry_if_damaged > case.decide().1);
     }
 
     #[test]
@@ -454,40 +437,25 @@ mod tests {
 
     #[test]
     fn fencing_decides_when_the_link_state_is_unclear() {
-        let fenced = BTreeSet::from([BrokerId(1)]);
-        let silent = Case::new(2, Some(1), &[(1, Silent), (3, Up)]);
-        let silent = Case {
-            fenced: fenced.clone(),
-            ..silent
-        };
+        let mut silent = Case::new(2, Some(1), &[(1, Silent), (3, Up)]);
+        silent.fenced.insert(BrokerId(1));
         assert_eq!(silent.decide(), (LeaderStatus::Dead, Some(Duration::ZERO)));
-        let up = Case {
-            fenced,
-            ..Case::new(2, Some(1), &[(1, Up), (3, Up)])
-        };
+        let mut up = Case::new(2, Some(1), &[(1, Up), (3, Up)]);
+        up.fenced.insert(BrokerId(1));
         assert_eq!(up.decide(), (LeaderStatus::Fenced, Some(1_000 * MS)));
     }
 
     #[test]
     fn a_restarted_leader_no_longer_leads() {
-        let restarted = Case::new(2, Some(1), &[(1, Up), (3, Up)]);
-        let restarted = Case {
-            contact: contact(1, 77),
-            ..restarted
-        };
+        let mut case = Case::new(2, Some(1), &[(1, Up), (3, Up)]);
+        case.contact = contact(1, 77);
         assert_eq!(
-            restarted.decide(),
+            case.decide(),
             (LeaderStatus::Restarted, Some(Duration::ZERO))
         );
         // After a restart of this broker, the recorded leader gets time to contact it.
-        let unheard = Case {
-            contact: None,
-            ..restarted
-        };
-        assert_eq!(
-            unheard.decide(),
-            (LeaderStatus::Unconfirmed, Some(550 * MS))
-        );
+        case.contact = None;
+        assert_eq!(case.decide(), (LeaderStatus::Unconfirmed, Some(550 * MS)));
     }
 
     #[test]
@@ -512,28 +480,8 @@ mod tests {
 
     #[test]
     fn a_replica_that_led_before_its_restart_campaigns_first() {
-        let replicas = [replica(1), replica(2), replica(3)];
-        let links = links(&[(1, Up), (2, Up)]);
-        let fenced = BTreeSet::new();
-        let view = GroupView {
-            me: replica(3),
-            replicas: &replicas,
-            leader: None,
-            is_leader: false,
-            term: 5,
-            voted_for: replica(3),
-            attempts: 0,
-            is_damaged: false,
-        };
-        let world = World {
-            links: &links,
-            fenced: &fenced,
-            contact: None,
-        };
-        let timing = CampaignTiming::new(150 * MS);
-        assert_eq!(
-            campaign_delay(&view, &world, LeaderStatus::None, &timing),
-            Some(Duration::ZERO)
-        );
+        let mut case = Case::new(3, None, &[(1, Up), (2, Up)]);
+        case.voted_for = 3;
+        assert_eq!(case.decide(), (LeaderStatus::None, Some(Duration::ZERO)));
     }
 }

@@ -45,6 +45,8 @@ mod fuzz_test;
 mod process;
 mod program;
 #[cfg(test)]
+mod test_values;
+#[cfg(test)]
 mod test_wait;
 
 #[cfg(test)]

@@ -167,13 +167,10 @@ impl Reconciler {
             {
                 replica.ask_upkeep();
             }
-            let assigned = wanted.assigned(*group);
-            if running.assigned != assigned {
-                running.assigned.clone_from(&assigned);
-                self.options
-                    .groups
-                    .send(GroupEvent::Assigned(assigned))
-                    .ok();
+            if running.assigned != wanted.assigned {
+                running.assigned.clone_from(&wanted.assigned);
+                let event = GroupEvent::Assigned(wanted.assigned.clone());
+                self.options.groups.send(event).ok();
             }
         }
     }
@@ -275,7 +272,7 @@ impl Reconciler {
                     self.on_disk.insert(group);
                     let running = RunningReplica {
                         replica_id: wanted.replica_id,
-                        assigned: wanted.assigned(group),
+                        assigned: wanted.assigned,
                         state,
                     };
                     self.running.insert(group, running);

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use chronik_types::cluster_image::{Broker, ClusterImage, Drain, Partition, Restore, Topic};
-use chronik_types::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
+use chronik_types::cluster_image::{Broker, ClusterImage, Partition, Restore, Topic};
+use chronik_types::epoch::BrokerEpoch;
 use chronik_types::id::{PartitionIndex, TopicId};
 use chronik_types::resource_configs::{Resource, ResourceKind};
 
 use super::assignment::{AssignmentChange, Wanted};
 use super::*;
+use crate::test_values;
 
 fn replica(broker: i32, incarnation: u64) -> ReplicaId {
     ReplicaId {
@@ -24,10 +25,6 @@ fn image(groups: &[(u64, &[ReplicaId])]) -> ClusterImage {
             partition: PartitionIndex(index),
             raft_group_id: RaftGroupId(*group),
             replicas: replicas.to_vec(),
-            isr: Vec::new(),
-            leader: None,
-            leader_epoch: LeaderEpoch(0),
-            partition_epoch: PartitionEpoch(0),
             ..Partition::default()
         })
         .collect();
@@ -176,14 +173,8 @@ fn logs_forgotten_by_a_restore_are_kept() {
 fn an_image_is_trusted_once_it_lists_this_process() {
     let mut image = image(&[]);
     let broker = |incarnation_id| Broker {
-        broker_id: BrokerId(1),
         incarnation_id,
-        broker_epoch: BrokerEpoch(1),
-        rpc_address: "a:1".to_owned(),
-        rack: None,
-        fenced: false,
-        drain: Drain::None,
-        transaction_version: 0,
+        ..test_values::broker(BrokerId(1))
     };
     let us = Uuid::from_u128(5);
     let view = |image: &ClusterImage, live| ClusterView {
@@ -215,18 +206,8 @@ fn an_image_is_trusted_once_it_lists_this_process() {
 #[test]
 fn only_brokers_that_share_a_partition_are_peers() {
     let mut image = image(&[(7, &[replica(1, 5), replica(2, 5)]), (8, &[replica(3, 5)])]);
-    for id in 1..=3 {
-        let broker = Broker {
-            broker_id: BrokerId(id),
-            incarnation_id: Uuid::nil(),
-            broker_epoch: BrokerEpoch(1),
-            rpc_address: format!("b:{id}"),
-            rack: None,
-            fenced: false,
-            drain: Drain::None,
-            transaction_version: 0,
-        };
-        image.brokers.insert(BrokerId(id), broker);
+    for id in [1, 2, 3].map(BrokerId) {
+        image.brokers.insert(id, test_values::broker(id));
     }
     let mut assignment = Assignment::new(BrokerId(1));
     assignment.apply(&image);

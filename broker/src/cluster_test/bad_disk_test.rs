@@ -7,12 +7,12 @@ use std::time::Duration;
 use chronik_proto::v1::PartitionError;
 use chronik_storage::disk::faulty::{Fault, Operation};
 use chronik_types::offset::Offset;
-use tempfile::TempDir;
 
 use super::harness::{
-    BROKERS, Cluster, RESERVE_BYTES, all_in_sync, all_registered, others_lead, preferred_leaders,
+    BROKERS, Cluster, RESERVE_BYTES, all_in_sync, all_registered, create_topic, first_leader,
+    preferred_leaders, read_log, roll, until_others_lead,
 };
-use crate::fake_controller::{FakeController, Serving};
+use crate::fake_controller::FakeController;
 use crate::test_wait::{until, wait_for};
 
 const GROUP: u64 = 1;
@@ -21,35 +21,17 @@ const FULL: i32 = 2;
 const THIRD: i32 = 3;
 
 /// A partition that broker 1 leads.
-struct Scene {
-    cluster: Cluster,
-    serving: Serving,
-    /// Deleted when dropped, so it must outlive the brokers.
-    _folder: TempDir,
-}
-
-impl Scene {
-    async fn start() -> Scene {
-        let folder = tempfile::tempdir().unwrap();
-        let serving = FakeController::serve().await;
-        let controller = &serving.controller;
-        let cluster = Cluster::on_faulty_disks(folder.path(), &serving);
-        all_registered(controller).await;
-        controller.create_topic("t", 1, &BROKERS);
-        all_in_sync(controller, "a leader").await;
-        preferred_leaders(controller).await;
-        Scene {
-            cluster,
-            serving,
-            _folder: folder,
-        }
-    }
+async fn start() -> (Cluster, FakeController) {
+    let (cluster, controller) = Cluster::on_faulty_disks().await;
+    all_registered(&controller).await;
+    create_topic(&controller, 1).await;
+    preferred_leaders(&controller).await;
+    (cluster, controller)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_whose_disk_is_full_votes_for_the_next_leader() {
-    let mut scene = Scene::start().await;
-    let (cluster, controller) = (&mut scene.cluster, &scene.serving.controller);
+    let (mut cluster, controller) = start().await;
     let mut wrote = vec!["with room".to_owned()];
     cluster.produce(GROUP, &wrote[0]).await;
 
@@ -73,11 +55,8 @@ async fn a_follower_whose_disk_is_full_votes_for_the_next_leader() {
 
     // The leader dies. Broker 3 has every record, but needs the vote of the full broker to win.
     cluster.kill(LEADER);
-    let led = |image: &chronik_types::cluster_image::ClusterImage| {
-        let topic = image.topic_by_name("t");
-        topic.is_some_and(|topic| topic.partitions[0].leader.is_some_and(|id| id.0 == THIRD))
-    };
-    controller.wait_for("broker 3 leads", led).await;
+    let leads = || first_leader(&controller) == Some(THIRD);
+    until("broker 3 leads", leads).await;
     // It cannot commit anything, but serves what it knew to be committed.
     let all = wrote.len() - 1;
     assert_eq!(cluster.earliest(THIRD, GROUP).await, Some(0));
@@ -89,14 +68,13 @@ async fn a_follower_whose_disk_is_full_votes_for_the_next_leader() {
     assert_eq!(cluster.produce(GROUP, &wrote[wrote.len() - 1]).await, THIRD);
     assert_eq!(cluster.read(THIRD, GROUP, wrote.len()).await, wrote);
     cluster.start_broker(LEADER, None);
-    all_in_sync(controller, "every replica is in sync again").await;
-    scene.cluster.end();
+    all_in_sync(&controller, "every replica is in sync again").await;
+    cluster.end();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entries_in_flight_when_the_disks_fill_up_reach_all_replicas() {
-    let mut scene = Scene::start().await;
-    let (cluster, controller) = (&mut scene.cluster, &scene.serving.controller);
+    let (mut cluster, controller) = start().await;
     for other in [LEADER, THIRD] {
         cluster.links.cut(&[(other, FULL), (FULL, other)]);
     }
@@ -116,35 +94,27 @@ async fn entries_in_flight_when_the_disks_fill_up_reach_all_replicas() {
     drop(followed);
     // So any two of them can continue, though they accept no new records.
     cluster.kill(LEADER);
-    let others = [FULL, THIRD];
-    let leader = wait_for("another leader", async || {
-        let image = controller.image();
-        let leader = image.topic_by_name("t").unwrap().partitions[0].leader?.0;
-        others.contains(&leader).then_some(leader)
-    })
-    .await;
-    until_refused(cluster, leader).await;
+    until_others_lead(&controller, LEADER).await;
+    let leader = first_leader(&controller).unwrap();
+    until_refused(&cluster, leader).await;
     assert_eq!(cluster.read(leader, GROUP, wrote.len()).await, wrote);
-    scene.cluster.end();
+    cluster.end();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_with_a_full_disk_rejects_records_and_hands_over() {
-    let mut scene = Scene::start().await;
-    let (cluster, controller) = (&mut scene.cluster, &scene.serving.controller);
+    let (mut cluster, controller) = start().await;
     cluster.produce(GROUP, "with room").await;
     cluster.fill_disk(LEADER, RESERVE_BYTES / 4).await;
-    until_refused(cluster, LEADER).await;
+    until_refused(&cluster, LEADER).await;
     assert_eq!(cluster.read(LEADER, GROUP, 1).await, vec!["with room"]);
     // A clean shutdown fits into the reserve.
     cluster.stop_in_order(LEADER).await;
-    controller
-        .wait_for("other brokers lead", |image| others_lead(image, LEADER))
-        .await;
+    until_others_lead(&controller, LEADER).await;
     cluster.disks[&LEADER].set_capacity(None);
     cluster.start_broker(LEADER, None);
-    all_in_sync(controller, "the restarted broker is in sync").await;
-    scene.cluster.end();
+    all_in_sync(&controller, "the restarted broker is in sync").await;
+    cluster.end();
 }
 
 async fn until_refused(cluster: &Cluster, id: i32) {
@@ -157,21 +127,19 @@ async fn until_refused(cluster: &Cluster, id: i32) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_segment_that_the_leader_cannot_read_is_rebuilt_from_a_peer() {
-    let mut scene = Scene::start().await;
-    let (cluster, controller) = (&mut scene.cluster, &scene.serving.controller);
+    let (mut cluster, controller) = start().await;
     let wrote: Vec<String> = (0..20).map(|number| format!("record {number}")).collect();
     for value in &wrote {
         cluster.produce(GROUP, value).await;
     }
     for id in BROKERS {
-        let log = cluster.started_replica_of(id, GROUP).await.log().clone();
+        let replica = cluster.started_replica_of(id, GROUP).await;
+        let log = replica.log();
         until("every record is committed and durable", || {
             log.committed() == log.durable_index() && log.log_end_offset() == Offset(20)
         })
         .await;
-        tokio::task::spawn_blocking(move || log.roll().unwrap())
-            .await
-            .unwrap();
+        roll(&replica).await;
     }
     // Restart the leader, so that it reads from disk, not from memory.
     cluster.stop_in_order(LEADER).await;
@@ -186,11 +154,8 @@ async fn a_segment_that_the_leader_cannot_read_is_rebuilt_from_a_peer() {
         error: ErrorKind::Other,
     });
     cluster.start_broker(LEADER, None);
-    let log = cluster
-        .started_replica_of(LEADER, GROUP)
-        .await
-        .log()
-        .clone();
+    let replica = cluster.started_replica_of(LEADER, GROUP).await;
+    let log = replica.log();
     // The first read finds the error: here a consumer's, otherwise the scrub's. No read returns wrong data.
     let is_found = async || {
         let found = cluster.fetch(LEADER, GROUP, Duration::ZERO).await;
@@ -200,17 +165,15 @@ async fn a_segment_that_the_leader_cannot_read_is_rebuilt_from_a_peer() {
     };
     wait_for("a read finds the error", is_found).await;
     until("the log is rebuilt", || !log.is_damaged()).await;
-    let read = move || log.read(Offset(0), log.log_end_offset(), usize::MAX);
-    let batches = tokio::task::spawn_blocking(read).await.unwrap().unwrap();
-    assert_eq!(super::client::values(&batches.concat()), wrote);
-    all_in_sync(controller, "every replica is in sync").await;
-    scene.cluster.end();
+    assert_eq!(read_log(&replica, Offset(0)).await, wrote);
+    drop(replica);
+    all_in_sync(&controller, "every replica is in sync").await;
+    cluster.end();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_stops_after_a_failed_fsync_and_the_others_take_over() {
-    let mut scene = Scene::start().await;
-    let (cluster, controller) = (&mut scene.cluster, &scene.serving.controller);
+    let (mut cluster, controller) = start().await;
     cluster.produce(GROUP, "before").await;
     let disk = cluster.disks[&LEADER].clone();
     disk.inject(Fault {
@@ -225,14 +188,12 @@ async fn a_broker_stops_after_a_failed_fsync_and_the_others_take_over() {
     let why = cluster.ended_by_itself(LEADER).await;
     assert!(why.contains("wal"), "{why}");
     cluster.produce(GROUP, "after").await;
-    controller
-        .wait_for("other brokers lead", |image| others_lead(image, LEADER))
-        .await;
+    until_others_lead(&controller, LEADER).await;
     // Unsynced data is lost with the process; acknowledged records are not.
     cluster.disks.insert(LEADER, disk.crash(&mut || false));
     cluster.start_broker(LEADER, None);
-    all_in_sync(controller, "the restarted broker is in sync").await;
-    preferred_leaders(controller).await;
+    all_in_sync(&controller, "the restarted broker is in sync").await;
+    preferred_leaders(&controller).await;
     let read = wait_for("the restarted broker leads again", async || {
         let found = cluster.fetch(LEADER, GROUP, Duration::from_secs(1)).await;
         (found.error() == PartitionError::None)
@@ -247,5 +208,5 @@ async fn a_broker_stops_after_a_failed_fsync_and_the_others_take_over() {
     );
     assert_eq!(read.first().map(String::as_str), Some("before"));
     assert_eq!(read.last().map(String::as_str), Some("after"));
-    scene.cluster.end();
+    cluster.end();
 }

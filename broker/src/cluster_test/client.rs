@@ -9,6 +9,7 @@ use tonic::transport::Channel;
 
 use super::harness::Cluster;
 use crate::replica::test_batches;
+use crate::rpc::data_test::{list_offset, produce};
 use crate::test_wait::wait_for;
 
 /// One request on a stream that stays open, like a gateway's.
@@ -73,18 +74,9 @@ impl Cluster {
         batch: Vec<u8>,
         confirmation: Option<v1::TransactionConfirmation>,
     ) -> v1::PartitionError {
-        let request = v1::ProduceRequest {
-            request_id: 1,
-            acks: -1,
-            timeout_ms: limit.as_millis() as u32,
-            partitions: vec![v1::PartitionProduce {
-                raft_group_id: group,
-                records: batch.into(),
-                leader_epoch: None,
-                confirmation,
-            }],
-            ..Default::default()
-        };
+        let mut request = produce(1, -1, group, batch);
+        request.timeout_ms = limit.as_millis() as u32;
+        request.partitions[0].confirmation = confirmation;
         let mut client = self.client(id).await;
         let responses = client.produce(left_open(request)).await;
         match responses.unwrap().into_inner().next().await {
@@ -135,34 +127,14 @@ impl Cluster {
         values
     }
 
-    async fn list_offset(
-        &self,
-        id: i32,
-        group: u64,
-        timestamp: i64,
-    ) -> v1::PartitionListOffsetsResult {
-        let asked = v1::PartitionListOffsets {
-            raft_group_id: group,
-            current_leader_epoch: -1,
-            timestamp,
-        };
-        let request = v1::ListOffsetsRequest {
-            read_committed: false,
-            partitions: vec![asked],
-        };
-        let mut client = self.client(id).await;
-        let response = client.list_offsets(request).await.unwrap().into_inner();
-        response.partitions.into_iter().next().unwrap()
-    }
-
     /// The partition's log start offset, as its leader reports it.
     pub async fn earliest(&self, id: i32, group: u64) -> Option<i64> {
-        let found = self.list_offset(id, group, -2).await;
+        let found = list_offset(&mut self.client(id).await, group, -2, false).await;
         (found.error() == v1::PartitionError::None).then_some(found.offset)
     }
 
     pub async fn replica_exists(&self, id: i32, group: u64) -> bool {
-        let found = self.list_offset(id, group, -1).await;
+        let found = list_offset(&mut self.client(id).await, group, -1, false).await;
         found.error() != v1::PartitionError::UnknownPartition
     }
 }

@@ -6,33 +6,34 @@ use std::time::{Duration, Instant};
 use chronik_proto::v1;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::harness::{BROKERS, Cluster, all_in_sync};
+use super::harness::{BROKERS, Cluster, all_in_sync, create_topic};
 use super::links::{Direction, both_directions};
-use crate::fake_controller::{FakeController, Serving};
+use crate::fake_controller::FakeController;
 use crate::test_wait::{stays, until, wait_for};
 
 /// One partition with a record in it, its leader, and the others.
 struct Scene {
     cluster: Cluster,
+    controller: FakeController,
     leader: i32,
     others: Vec<i32>,
 }
 
 const GROUP: u64 = 1;
 
-async fn scene(folder: &std::path::Path, serving: &Serving) -> Scene {
-    scene_of(Cluster::start(folder, serving), serving).await
+async fn scene() -> Scene {
+    scene_of(Cluster::start().await).await
 }
 
-async fn scene_of(cluster: Cluster, serving: &Serving) -> Scene {
+async fn scene_of((cluster, controller): (Cluster, FakeController)) -> Scene {
     // Do not move leadership to the preferred leader: only the links that a test cuts may move it.
-    serving.controller.keep_leaders();
-    serving.controller.create_topic("t", 1, &BROKERS);
-    all_in_sync(&serving.controller, "a leader").await;
+    controller.keep_leaders();
+    create_topic(&controller, 1).await;
     let leader = cluster.produce(GROUP, "one").await;
     let others = BROKERS.into_iter().filter(|id| *id != leader).collect();
     Scene {
         cluster,
+        controller,
         leader,
         others,
     }
@@ -60,14 +61,14 @@ impl Scene {
     }
 
     /// Heals the network, and checks that no election follows and that no record is lost or added.
-    async fn heal(self, controller: &FakeController, expected: &[&str]) {
+    async fn heal(self, expected: &[&str]) {
         let leader = *BROKERS
             .iter()
             .find(|id| self.leads(**id) && **id != self.leader)
             .unwrap_or(&self.leader);
         let term = self.term(leader);
         self.cluster.links.heal();
-        all_in_sync(controller, "every replica is in sync again").await;
+        all_in_sync(&self.controller, "every replica is in sync again").await;
         let others: Vec<i32> = BROKERS.into_iter().filter(|id| *id != leader).collect();
         until("the other brokers follow the leader", || {
             others
@@ -92,14 +93,10 @@ const STEP_DOWN_BOUND: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_isolated_leader_acknowledges_nothing_and_steps_down() {
-    let folder = tempfile::tempdir().unwrap();
-    let serving = FakeController::serve().await;
-    let scene = scene(folder.path(), &serving).await;
+    let scene = scene().await;
     let old = scene.leader;
-    scene
-        .cluster
-        .links
-        .cut(&both_directions(old, &scene.others));
+    let isolated = both_directions(old, &scene.others);
+    scene.cluster.links.cut(&isolated);
     let begun = Instant::now();
     assert_eq!(scene.ask(old, "lost").await, v1::PartitionError::TimedOut);
     scene.produce_elsewhere("two").await;
@@ -123,19 +120,17 @@ async fn an_isolated_leader_acknowledges_nothing_and_steps_down() {
         scene.term(old) == term
     })
     .await;
-    scene.heal(&serving.controller, &["one", "two"]).await;
+    scene.heal(&["one", "two"]).await;
 }
 
 /// The links show that the leader is gone, so its followers do not wait for the end of its lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_isolated_leader_is_replaced_before_its_lease_ends() {
-    let folder = tempfile::tempdir().unwrap();
-    let serving = FakeController::serve().await;
-    let cluster = Cluster::tuned(folder.path(), &serving, |settings| {
+    let started = Cluster::tuned(|settings| {
         // Longer than any wait of these tests.
         settings.election_timeout_max_ms = 600_000;
     });
-    let scene = scene_of(cluster, &serving).await;
+    let scene = scene_of(started.await).await;
     let isolated = both_directions(scene.leader, &scene.others);
     scene.cluster.links.cut(&isolated);
     let next = scene.produce_elsewhere("two").await;
@@ -146,9 +141,7 @@ async fn an_isolated_leader_is_replaced_before_its_lease_ends() {
 /// Its broker is alive, so its followers would wait for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_raft_has_failed_is_replaced() {
-    let folder = tempfile::tempdir().unwrap();
-    let serving = FakeController::serve().await;
-    let scene = scene(folder.path(), &serving).await;
+    let scene = scene().await;
     wait_for("another broker leads", async || {
         // On a slow machine, it may be reopened and elected again.
         if scene.leads(scene.leader)
@@ -161,14 +154,12 @@ async fn a_leader_whose_raft_has_failed_is_replaced() {
     .await;
     let next = scene.produce_elsewhere("two").await;
     assert_eq!(scene.cluster.read(next, GROUP, 2).await, ["one", "two"]);
-    scene.heal(&serving.controller, &["one", "two"]).await;
+    scene.heal(&["one", "two"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_receives_nothing_is_replaced() {
-    let folder = tempfile::tempdir().unwrap();
-    let serving = FakeController::serve().await;
-    let scene = scene(folder.path(), &serving).await;
+    let scene = scene().await;
     let old = scene.leader;
     let inbound: Vec<Direction> = scene.others.iter().map(|other| (*other, old)).collect();
     scene.cluster.links.cut(&inbound);
@@ -177,26 +168,16 @@ async fn a_leader_that_receives_nothing_is_replaced() {
     assert_eq!(unknown, v1::PartitionError::TimedOut);
     let next = scene.produce_elsewhere("two").await;
     let now = scene.cluster.read(next, GROUP, 2).await;
-    let expected = [["one", "unknown", "two"].as_slice(), &["one", "two"]];
-    assert!(
-        expected.contains(
-            &now.iter()
-                .map(String::as_str)
-                .collect::<Vec<_>>()
-                .as_slice()
-        ),
-        "{now:?}"
-    );
-    until("the old leader steps down", || !scene.leads(old)).await;
     let now: Vec<&str> = now.iter().map(String::as_str).collect();
-    scene.heal(&serving.controller, &now).await;
+    let expected = [["one", "unknown", "two"].as_slice(), &["one", "two"]];
+    assert!(expected.contains(&now.as_slice()), "{now:?}");
+    until("the old leader steps down", || !scene.leads(old)).await;
+    scene.heal(&now).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_messages_are_lost_is_replaced() {
-    let folder = tempfile::tempdir().unwrap();
-    let serving = FakeController::serve().await;
-    let scene = scene(folder.path(), &serving).await;
+    let scene = scene().await;
     let old = scene.leader;
     let outbound: Vec<Direction> = scene.others.iter().map(|other| (old, *other)).collect();
     scene.cluster.links.cut(&outbound);
@@ -204,20 +185,16 @@ async fn a_leader_whose_messages_are_lost_is_replaced() {
     until("the old leader steps down", || !scene.leads(old)).await;
     assert_ne!(scene.ask(old, "lost").await, v1::PartitionError::None);
     assert_eq!(scene.cluster.read(next, GROUP, 2).await, ["one", "two"]);
-    scene.heal(&serving.controller, &["one", "two"]).await;
+    scene.heal(&["one", "two"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_only_loses_its_leader_causes_no_election() {
-    let folder = tempfile::tempdir().unwrap();
-    let serving = FakeController::serve().await;
-    let scene = scene(folder.path(), &serving).await;
+    let scene = scene().await;
     let (leader, follower) = (scene.leader, scene.others[0]);
     let term = scene.term(leader);
-    scene
-        .cluster
-        .links
-        .cut(&both_directions(leader, &[follower]));
+    let separated = both_directions(leader, &[follower]);
+    scene.cluster.links.cut(&separated);
     // Longer than any lease or campaign delay. The third broker still hears from the leader.
     let begun = Instant::now();
     let mut pace = interval(Duration::from_millis(200));
@@ -241,5 +218,5 @@ async fn a_follower_that_only_loses_its_leader_causes_no_election() {
     let mut expected = vec!["one".to_owned()];
     expected.extend((0..count).map(|n| format!("more {n}")));
     let expected: Vec<&str> = expected.iter().map(String::as_str).collect();
-    scene.heal(&serving.controller, &expected).await;
+    scene.heal(&expected).await;
 }

@@ -2,17 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use chronik_storage::disk::FaultyDisk;
-use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::{BrokerId, RaftGroupId};
+use chronik_types::offset::Offset;
+use tempfile::TempDir;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
+use super::client::values;
 use super::links::Links;
 use crate::Host;
 use crate::config::{Config, ReplicationSettings};
@@ -31,9 +33,9 @@ pub struct TestBroker {
     pub rpc_address: SocketAddr,
     pub replicas: WeakReplicas,
     pub peers: Peers,
-    kill: Option<oneshot::Sender<()>>,
+    kill: oneshot::Sender<()>,
     stop: CancellationToken,
-    thread: Option<JoinHandle<anyhow::Result<()>>>,
+    thread: JoinHandle<anyhow::Result<()>>,
 }
 
 impl TestBroker {
@@ -72,25 +74,24 @@ impl TestBroker {
             rpc_address,
             replicas,
             peers,
-            kill: Some(kill),
+            kill,
             stop,
-            thread: Some(thread),
+            thread,
         }
     }
 
-    fn kill(mut self) {
-        self.kill.take().unwrap().send(()).unwrap();
-        self.thread.take().unwrap().join().unwrap().unwrap();
+    fn kill(self) {
+        self.kill.send(()).unwrap();
+        self.thread.join().unwrap().unwrap();
     }
 
-    fn stop(mut self) {
+    fn stop(self) {
         self.stop.cancel();
-        self.thread.take().unwrap().join().unwrap().unwrap();
+        self.thread.join().unwrap().unwrap();
     }
 }
 
 pub struct Cluster {
-    pub folder: PathBuf,
     controller: String,
     tune: fn(&mut ReplicationSettings),
     /// The links between brokers, which a test can cut.
@@ -98,6 +99,10 @@ pub struct Cluster {
     /// Disks that a test can make fail, by broker. Brokers without one store their files in `folder`.
     pub disks: BTreeMap<i32, FaultyDisk>,
     pub brokers: BTreeMap<i32, TestBroker>,
+    /// The fake controller, which stops when it is dropped.
+    pub serving: Option<Serving>,
+    /// Deleted when dropped, so it must outlive the brokers.
+    pub folder: TempDir,
 }
 
 /// `RUST_LOG=info` shows the brokers' logs.
@@ -111,50 +116,47 @@ fn init_log() {
 }
 
 impl Cluster {
-    pub fn start(folder: &Path, controller: &Serving) -> Cluster {
-        Self::tuned(folder, controller, |_| {})
+    pub async fn start() -> (Cluster, FakeController) {
+        Self::tuned(|_| {}).await
     }
 
-    pub fn tuned(
-        folder: &Path,
-        controller: &Serving,
-        tune: fn(&mut ReplicationSettings),
-    ) -> Cluster {
-        Self::on(BTreeMap::new(), folder, controller, tune)
+    pub async fn tuned(tune: fn(&mut ReplicationSettings)) -> (Cluster, FakeController) {
+        Self::on(BTreeMap::new(), tune).await
     }
 
     /// Gives every broker a disk that the test can make fail.
-    pub fn on_faulty_disks(folder: &Path, controller: &Serving) -> Cluster {
+    pub async fn on_faulty_disks() -> (Cluster, FakeController) {
         let disks = BROKERS.map(|id| (id, FaultyDisk::new()));
-        Self::on(disks.into(), folder, controller, |_| {})
+        Self::on(disks.into(), |_| {}).await
     }
 
-    fn on(
+    async fn on(
         disks: BTreeMap<i32, FaultyDisk>,
-        folder: &Path,
-        controller: &Serving,
         tune: fn(&mut ReplicationSettings),
-    ) -> Cluster {
+    ) -> (Cluster, FakeController) {
         init_log();
+        let serving = FakeController::serve().await;
+        let controller = serving.controller.clone();
         let mut cluster = Cluster {
-            folder: folder.to_owned(),
-            controller: controller.address.clone(),
+            controller: serving.address.clone(),
             tune,
             links: Links::default(),
             disks,
             brokers: BTreeMap::new(),
+            serving: Some(serving),
+            folder: tempfile::tempdir().unwrap(),
         };
         for id in BROKERS {
             cluster.start_broker(id, None);
         }
-        cluster
+        (cluster, controller)
     }
 
     /// `rpc_listen`: the broker's previous address, so that its peers find it without a controller.
     pub fn start_broker(&mut self, id: i32, rpc_listen: Option<SocketAddr>) {
         let mut config = Config {
             broker_id: id,
-            data_dir: self.folder.join(format!("broker-{id}")),
+            data_dir: self.folder.path().join(format!("broker-{id}")),
             rpc_listen: rpc_listen.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 0))),
             http_listen: SocketAddr::from(([127, 0, 0, 1], 0)),
             controllers: vec![self.controller.clone()],
@@ -197,11 +199,9 @@ impl Cluster {
 
     /// Waits for a broker that stops because of an error, and returns the error.
     pub async fn ended_by_itself(&mut self, id: i32) -> String {
-        let mut broker = self.brokers.remove(&id).unwrap();
-        let thread = broker.thread.take().unwrap();
-        let ended = || thread.is_finished().then_some(());
-        wait_for("the broker ends", async || ended()).await;
-        let outcome = thread.join().unwrap();
+        let broker = self.brokers.remove(&id).unwrap();
+        until("the broker ends", || broker.thread.is_finished()).await;
+        let outcome = broker.thread.join().unwrap();
         format!("{:#}", outcome.expect_err("the broker fails"))
     }
 
@@ -234,14 +234,14 @@ impl Cluster {
     }
 }
 
-pub fn leaders(controller: &FakeController) -> Vec<Option<i32>> {
-    let image = controller.image();
-    let topic = image.topic_by_name("t").unwrap();
-    topic
-        .partitions
-        .iter()
-        .map(|p| p.leader.map(|id| id.0))
-        .collect()
+/// The partitions of the topic `t`, which all tests use.
+fn partitions(image: &ClusterImage) -> &[Partition] {
+    &image.topic_by_name("t").unwrap().partitions
+}
+
+/// The leader of the first partition, as the controller knows it.
+pub fn first_leader(controller: &FakeController) -> Option<i32> {
+    partitions(&controller.image())[0].leader.map(|id| id.0)
 }
 
 pub async fn all_registered(controller: &FakeController) {
@@ -250,34 +250,46 @@ pub async fn all_registered(controller: &FakeController) {
         .await;
 }
 
+/// Creates the topic on all brokers, and waits until it has leaders and is in sync.
+pub async fn create_topic(controller: &FakeController, partition_count: usize) {
+    controller.create_topic("t", partition_count, &BROKERS);
+    all_in_sync(controller, "the new topic has leaders").await;
+}
+
 pub async fn all_in_sync(controller: &FakeController, what: &str) {
-    controller
-        .wait_for(what, |image| {
-            image.topic_by_name("t").is_some_and(|topic| {
-                topic
-                    .partitions
-                    .iter()
-                    .all(|p| p.leader.is_some() && p.isr.len() == 3)
-            })
-        })
-        .await;
+    let is_in_sync = |p: &Partition| p.leader.is_some() && p.isr.len() == 3;
+    let are_in_sync = |image: &ClusterImage| partitions(image).iter().all(is_in_sync);
+    controller.wait_for(what, are_in_sync).await;
 }
 
 pub async fn preferred_leaders(controller: &FakeController) {
-    controller
-        .wait_for("every preferred leader leads", |image| {
-            let topic = image.topic_by_name("t").unwrap();
-            topic
-                .partitions
-                .iter()
-                .all(|p| p.leader == Some(p.replicas[0].broker_id))
-        })
-        .await;
+    let is_preferred = |p: &Partition| p.leader == Some(p.replicas[0].broker_id);
+    let lead = |image: &ClusterImage| partitions(image).iter().all(is_preferred);
+    controller.wait_for("preferred leaders lead", lead).await;
 }
 
 /// Whether every partition has a leader other than `broker`.
 pub fn others_lead(image: &ClusterImage, broker: i32) -> bool {
-    let topic = image.topic_by_name("t").unwrap();
-    let mut leaders = topic.partitions.iter().map(|p| p.leader);
+    let mut leaders = partitions(image).iter().map(|p| p.leader);
     leaders.all(|leader| leader.is_some_and(|id| id != BrokerId(broker)))
+}
+
+pub async fn until_others_lead(controller: &FakeController, broker: i32) {
+    let lead = |image: &ClusterImage| others_lead(image, broker);
+    controller.wait_for("other brokers lead", lead).await;
+}
+
+/// Seals the active segment of the replica.
+pub async fn roll(replica: &Replica) {
+    let log = replica.log().clone();
+    let roll = move || log.roll().unwrap();
+    tokio::task::spawn_blocking(roll).await.unwrap();
+}
+
+/// The records of the replica's log from an offset on, in memory or on disk.
+pub async fn read_log(replica: &Replica, from: Offset) -> Vec<String> {
+    let log = replica.log().clone();
+    let read = move || log.read(from, log.log_end_offset(), usize::MAX);
+    let batches = tokio::task::spawn_blocking(read).await.unwrap().unwrap();
+    values(&batches.concat())
 }

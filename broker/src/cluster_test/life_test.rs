@@ -6,22 +6,18 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::harness::{
-    BROKERS, Cluster, all_in_sync, all_registered, leaders, others_lead, preferred_leaders,
+    BROKERS, Cluster, all_in_sync, all_registered, create_topic, first_leader, preferred_leaders,
+    until_others_lead,
 };
-use crate::fake_controller::FakeController;
 use crate::test_wait::{until, wait_for};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partitions_survive_the_death_of_their_leader() {
-    let folder = tempfile::tempdir().unwrap();
-    let serving = FakeController::serve().await;
-    let controller = &serving.controller;
-    let mut cluster = Cluster::start(folder.path(), &serving);
-    all_registered(controller).await;
+    let (mut cluster, controller) = Cluster::start().await;
+    all_registered(&controller).await;
 
     let begun = Instant::now();
-    controller.create_topic("t", 6, &BROKERS);
-    all_in_sync(controller, "six leaders").await;
+    create_topic(&controller, 6).await;
     println!("6 partitions have leaders after {:?}", begun.elapsed());
 
     let mut wrote: Vec<String> = Vec::new();
@@ -35,7 +31,7 @@ async fn partitions_survive_the_death_of_their_leader() {
         cluster.produce(1, &wrote[wrote.len() - 1]).await;
         times.push(begun.elapsed());
         cluster.start_broker(leader, None);
-        all_in_sync(controller, "the dead broker is back in every ISR").await;
+        all_in_sync(&controller, "the dead broker is back in every ISR").await;
     }
     println!("from the death of a leader to the next acked write: {times:?}");
     assert!(
@@ -44,8 +40,8 @@ async fn partitions_survive_the_death_of_their_leader() {
     );
 
     // The preferred leaders take over again.
-    preferred_leaders(controller).await;
-    let leader = leaders(controller)[0].unwrap();
+    preferred_leaders(&controller).await;
+    let leader = first_leader(&controller).unwrap();
     // The image may show the leader before it is ready.
     let leadership = cluster.replica_of(leader, 1).leadership();
     until("the leader is ready", || leadership.borrow().ready).await;
@@ -55,45 +51,35 @@ async fn partitions_survive_the_death_of_their_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopping_broker_hands_over_first() {
-    let folder = tempfile::tempdir().unwrap();
-    let serving = FakeController::serve().await;
-    let controller = &serving.controller;
-    let mut cluster = Cluster::start(folder.path(), &serving);
-    controller.create_topic("t", 6, &BROKERS);
-    all_in_sync(controller, "six leaders").await;
-    preferred_leaders(controller).await;
+    let (mut cluster, controller) = Cluster::start().await;
+    create_topic(&controller, 6).await;
+    preferred_leaders(&controller).await;
     let group = 1;
     let leader = cluster.produce(group, "one").await;
 
     let begun = Instant::now();
     cluster.stop_in_order(leader).await;
     println!("a broker shut down cleanly in {:?}", begun.elapsed());
-    controller
-        .wait_for("other brokers lead", |image| others_lead(image, leader))
-        .await;
+    until_others_lead(&controller, leader).await;
     let next = cluster.produce(group, "two").await;
     assert_eq!(cluster.read(next, group, 2).await, vec!["one", "two"]);
 
     cluster.start_broker(leader, None);
-    all_in_sync(controller, "the restarted broker is in sync").await;
-    preferred_leaders(controller).await;
+    all_in_sync(&controller, "the restarted broker is in sync").await;
+    preferred_leaders(&controller).await;
     cluster.end();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_brokers_restart_and_serve_without_any_controller() {
-    let folder = tempfile::tempdir().unwrap();
-    let serving = FakeController::serve().await;
-    let controller = serving.controller.clone();
-    let mut cluster = Cluster::start(folder.path(), &serving);
-    controller.create_topic("t", 3, &BROKERS);
-    all_in_sync(&controller, "three leaders").await;
+    let (mut cluster, controller) = Cluster::start().await;
+    create_topic(&controller, 3).await;
     for group in 1..=3 {
         cluster.produce(group, &format!("of {group}")).await;
     }
-    wait_for_saved_images(folder.path(), controller.image().revision).await;
+    wait_for_saved_images(cluster.folder.path(), controller.image().revision).await;
 
-    drop(serving);
+    drop(cluster.serving.take());
     let addresses: BTreeMap<i32, SocketAddr> =
         BROKERS.iter().map(|id| (*id, cluster.kill(*id))).collect();
     let begun = Instant::now();
@@ -123,12 +109,8 @@ async fn wait_for_saved_images(folder: &Path, revision: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn logs_of_a_deleted_topic_are_deleted() {
-    let folder = tempfile::tempdir().unwrap();
-    let serving = FakeController::serve().await;
-    let controller = &serving.controller;
-    let mut cluster = Cluster::start(folder.path(), &serving);
-    controller.create_topic("t", 3, &BROKERS);
-    all_in_sync(controller, "three leaders").await;
+    let (mut cluster, controller) = Cluster::start().await;
+    create_topic(&controller, 3).await;
     let leader = cluster.produce(1, "gone soon").await;
     controller.delete_topic("t");
     wait_until_gone(&cluster, leader).await;

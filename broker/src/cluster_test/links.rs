@@ -20,19 +20,10 @@ use crate::peers::{ConnectError, Connector, FrameStream, Frames, LinkTiming};
 pub type Direction = (i32, i32);
 
 /// The directions that are cut. Data on them is delayed, not lost, as in TCP while the network drops packets.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Links {
     cut: Arc<watch::Sender<BTreeSet<Direction>>>,
     brokers: Arc<Mutex<BTreeMap<SocketAddr, i32>>>,
-}
-
-impl Default for Links {
-    fn default() -> Self {
-        Links {
-            cut: Arc::new(watch::Sender::new(BTreeSet::new())),
-            brokers: Arc::default(),
-        }
-    }
 }
 
 impl Links {

@@ -9,10 +9,10 @@ use chronik_types::offset::Offset;
 
 use super::client::values;
 use super::harness::{
-    BROKERS, Cluster, all_in_sync, all_registered, others_lead, preferred_leaders,
+    BROKERS, Cluster, all_in_sync, all_registered, create_topic, others_lead, preferred_leaders,
+    read_log, roll,
 };
 use crate::fake_controller::FakeController;
-use crate::replica::Replica;
 use crate::test_wait::{until, wait_for};
 
 const GROUP: u64 = 1;
@@ -40,7 +40,7 @@ impl Cluster {
     /// The partition's files on one broker, in log order.
     fn files(&self, id: i32, extension: &str) -> Vec<PathBuf> {
         let folder = format!("broker-{id}/storage/partitions/{GROUP}");
-        let entries = std::fs::read_dir(self.folder.join(folder)).unwrap();
+        let entries = std::fs::read_dir(self.folder.path().join(folder)).unwrap();
         let paths = entries.map(|entry| entry.unwrap().path());
         let mut paths: Vec<PathBuf> = paths
             .filter(|path| path.extension().is_some_and(|e| e == extension))
@@ -71,26 +71,10 @@ impl Cluster {
     }
 }
 
-async fn roll(replica: &Replica) {
-    let log = replica.log().clone();
-    tokio::task::spawn_blocking(move || log.roll().unwrap())
-        .await
-        .unwrap();
-}
-
-/// The records of the replica's log from an offset on, in memory or on disk.
-async fn read_log(replica: &Replica, from: Offset) -> Vec<String> {
-    let log = replica.log().clone();
-    let read = move || log.read(from, log.log_end_offset(), usize::MAX);
-    let batches = tokio::task::spawn_blocking(read).await.unwrap().unwrap();
-    values(&batches.concat())
-}
-
 /// Writes a partition with three segments on each broker, led by the broker whose files will be damaged.
 async fn written(cluster: &Cluster, controller: &FakeController) -> Vec<String> {
     all_registered(controller).await;
-    controller.create_topic("t", 1, &BROKERS);
-    all_in_sync(controller, "a leader").await;
+    create_topic(controller, 1).await;
     preferred_leaders(controller).await;
     let mut wrote = Vec::new();
     for _ in 0..3 {
@@ -123,11 +107,8 @@ async fn all_are_the_same(cluster: &Cluster, wrote: &[String]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_leader_hands_over_and_is_rebuilt() {
-    let folder = tempfile::tempdir().unwrap();
-    let serving = FakeController::serve().await;
-    let controller = &serving.controller;
-    let mut cluster = Cluster::start(folder.path(), &serving);
-    let mut wrote = written(&cluster, controller).await;
+    let (mut cluster, controller) = Cluster::start().await;
+    let mut wrote = written(&cluster, &controller).await;
     // Restart it, so that it reads from disk, not from memory.
     cluster.stop_in_order(DAMAGED).await;
     cluster.start_broker(DAMAGED, None);
@@ -138,7 +119,7 @@ async fn a_damaged_leader_hands_over_and_is_rebuilt() {
         leadership.borrow().ready
     })
     .await;
-    all_in_sync(controller, "the restarted broker is in sync").await;
+    all_in_sync(&controller, "the restarted broker is in sync").await;
     damage(&cluster.files(DAMAGED, "log")[1], Damage::Flip);
     let others_lead = || others_lead(&controller.image(), DAMAGED);
     // Every read returns correct records or an error, and the first read of the damaged part detects the damage.
@@ -172,18 +153,15 @@ async fn a_damaged_leader_hands_over_and_is_rebuilt() {
     // The rebuilt files survive a restart.
     cluster.stop_in_order(DAMAGED).await;
     cluster.start_broker(DAMAGED, None);
-    all_in_sync(controller, "the restarted broker is in sync").await;
+    all_in_sync(&controller, "the restarted broker is in sync").await;
     all_are_the_same(&cluster, &wrote).await;
     cluster.end();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn missing_and_truncated_files_are_rebuilt_after_a_start() {
-    let folder = tempfile::tempdir().unwrap();
-    let serving = FakeController::serve().await;
-    let controller = &serving.controller;
-    let mut cluster = Cluster::start(folder.path(), &serving);
-    let mut wrote = written(&cluster, controller).await;
+    let (mut cluster, controller) = Cluster::start().await;
+    let mut wrote = written(&cluster, &controller).await;
     for (number, extension, how) in [
         (0, "log", Damage::Gone),
         (2, "raft", Damage::Short),
@@ -207,7 +185,7 @@ async fn missing_and_truncated_files_are_rebuilt_after_a_start() {
         };
         assert_eq!(names("log"), names("raft"));
         drop(damaged);
-        all_in_sync(controller, "the restarted broker is in sync").await;
+        all_in_sync(&controller, "the restarted broker is in sync").await;
         all_are_the_same(&cluster, &wrote).await;
     }
     cluster.end();
@@ -215,11 +193,8 @@ async fn missing_and_truncated_files_are_rebuilt_after_a_start() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_another_replica_a_damaged_log_still_takes_records() {
-    let folder = tempfile::tempdir().unwrap();
-    let serving = FakeController::serve().await;
-    let controller = &serving.controller;
-    let mut cluster = Cluster::start(folder.path(), &serving);
-    all_registered(controller).await;
+    let (mut cluster, controller) = Cluster::start().await;
+    all_registered(&controller).await;
     controller.create_topic("t", 1, &[DAMAGED]);
     cluster.produce(GROUP, "first").await;
     roll(&cluster.replica_of(DAMAGED, GROUP)).await;

@@ -1,25 +1,22 @@
 //! Replicas at rest, whose Raft instance is closed, and what opens it again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::time::{Duration, Instant};
 
-use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::BrokerId;
 
 use super::harness::{
-    BROKERS, Cluster, TestBroker, all_in_sync, leaders, others_lead, preferred_leaders,
+    BROKERS, Cluster, TestBroker, all_in_sync, create_topic, first_leader, preferred_leaders,
+    until_others_lead,
 };
-use crate::fake_controller::{FakeController, Serving};
+use crate::fake_controller::FakeController;
 use crate::leadership::rest_election::{Campaign, Election, elect_at_rest};
 use crate::replica::engine::EngineStatus;
 use crate::test_wait::{stays, until};
 
 impl Cluster {
-    fn that_rests_soon(folder: &Path, controller: &Serving) -> Cluster {
-        Cluster::tuned(folder, controller, |replication| {
-            replication.rest_after_ms = 200;
-        })
+    async fn that_rests_soon() -> (Cluster, FakeController) {
+        Cluster::tuned(|replication| replication.rest_after_ms = 200).await
     }
 
     /// Waits until every replica has closed its Raft instance.
@@ -59,13 +56,9 @@ impl Cluster {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_replicas_rest_and_wake_up_for_records() {
-    let folder = tempfile::tempdir().unwrap();
-    let serving = FakeController::serve().await;
-    let controller = &serving.controller;
-    let mut cluster = Cluster::that_rests_soon(folder.path(), &serving);
-    controller.create_topic("t", 6, &BROKERS);
-    all_in_sync(controller, "six leaders").await;
-    preferred_leaders(controller).await;
+    let (mut cluster, controller) = Cluster::that_rests_soon().await;
+    create_topic(&controller, 6).await;
+    preferred_leaders(&controller).await;
     for group in 1..=6 {
         cluster.produce(group, "one").await;
     }
@@ -88,8 +81,7 @@ async fn idle_replicas_rest_and_wake_up_for_records() {
     let opened = cluster.opened() - cluster.opened_by(leader);
     cluster.kill(leader);
     // The election itself opens no Raft instance.
-    let is_led = |image: &ClusterImage| others_lead(image, leader);
-    controller.wait_for("other brokers lead", is_led).await;
+    until_others_lead(&controller, leader).await;
     assert_eq!(cluster.opened(), opened);
     let begun = Instant::now();
     cluster.produce(1, "four").await;
@@ -106,26 +98,20 @@ async fn idle_replicas_rest_and_wake_up_for_records() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_returning_broker_causes_no_election() {
-    let folder = tempfile::tempdir().unwrap();
-    let serving = FakeController::serve().await;
-    let controller = &serving.controller;
-    let mut cluster = Cluster::that_rests_soon(folder.path(), &serving);
+    let (mut cluster, controller) = Cluster::that_rests_soon().await;
     controller.keep_leaders();
-    controller.create_topic("t", 6, &BROKERS);
-    all_in_sync(controller, "six leaders").await;
+    create_topic(&controller, 6).await;
     for group in 1..=6 {
         cluster.produce(group, "one").await;
     }
     // Make the two remaining brokers lead all six partitions.
-    let leader = leaders(controller)[0].unwrap();
+    let leader = first_leader(&controller).unwrap();
     cluster.kill(leader);
-    controller
-        .wait_for("other brokers lead", |image| others_lead(image, leader))
-        .await;
+    until_others_lead(&controller, leader).await;
     cluster.wait_for_rest().await;
     let before = cluster.terms();
     cluster.start_broker(leader, None);
-    all_in_sync(controller, "the restarted broker is in sync").await;
+    all_in_sync(&controller, "the restarted broker is in sync").await;
     cluster.wait_for_rest().await;
     assert_eq!(cluster.terms(), before, "no election");
     cluster.end();
@@ -133,22 +119,13 @@ async fn a_returning_broker_causes_no_election() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resting_candidate_learns_a_higher_term_from_its_pre_vote() {
-    let folder = tempfile::tempdir().unwrap();
-    let serving = FakeController::serve().await;
-    let controller = &serving.controller;
-    let cluster = Cluster::that_rests_soon(folder.path(), &serving);
+    let (cluster, controller) = Cluster::that_rests_soon().await;
     controller.keep_leaders();
-    controller.create_topic("t", 1, &BROKERS);
-    all_in_sync(controller, "a leader").await;
+    create_topic(&controller, 1).await;
     let leader = cluster.produce(1, "one").await;
     cluster.wait_for_rest().await;
-    let [asking, ahead] = BROKERS
-        .into_iter()
-        .filter(|broker| *broker != leader)
-        .collect::<Vec<i32>>()[..]
-    else {
-        panic!("three brokers");
-    };
+    let mut followers = BROKERS.into_iter().filter(|broker| *broker != leader);
+    let (asking, ahead) = (followers.next().unwrap(), followers.next().unwrap());
     let taken = cluster.replica_of(ahead, 1).engine().stand(20).await;
     assert_eq!(taken.unwrap().vote.leader_id.term, 21);
     let replica = cluster.replica_of(asking, 1);
@@ -165,13 +142,9 @@ async fn a_resting_candidate_learns_a_higher_term_from_its_pre_vote() {
 /// The last message to a follower may be lost although no link breaks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resting_leader_contacts_followers_that_may_lack_the_commit_index() {
-    let folder = tempfile::tempdir().unwrap();
-    let serving = FakeController::serve().await;
-    let controller = &serving.controller;
-    let cluster = Cluster::that_rests_soon(folder.path(), &serving);
+    let (cluster, controller) = Cluster::that_rests_soon().await;
     controller.keep_leaders();
-    controller.create_topic("t", 1, &BROKERS);
-    all_in_sync(controller, "a leader").await;
+    create_topic(&controller, 1).await;
     let leader = cluster.replica_of(cluster.produce(1, "one").await, 1);
     cluster.wait_for_rest().await;
     let behind = || leader.engine().behind_at_rest(&BTreeSet::new()).len();

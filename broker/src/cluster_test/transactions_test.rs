@@ -7,7 +7,6 @@ use chronik_proto::v1::{self, PartitionError, TransactionError};
 use tonic::transport::Channel;
 
 use super::harness::{BROKERS, Cluster, all_in_sync};
-use crate::fake_controller::FakeController;
 use crate::replica::state_machine::now_ms;
 use crate::replica::test_batches::transactional;
 use crate::test_wait::wait_for;
@@ -59,13 +58,10 @@ impl Cluster {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_ends_everywhere_although_its_coordinator_dies() {
-    let folder = tempfile::tempdir().unwrap();
-    let serving = FakeController::serve().await;
-    let controller = &serving.controller;
-    let mut cluster = Cluster::start(folder.path(), &serving);
+    let (mut cluster, controller) = Cluster::start().await;
     controller.create_topic("t", PARTITIONS.len(), &BROKERS);
     controller.create_topic("__transaction_state", 1, &BROKERS);
-    all_in_sync(controller, "three leaders").await;
+    all_in_sync(&controller, "three leaders").await;
     let init = async |mut client: TransactionsClient<Channel>| {
         let request = v1::InitProducerRequest {
             raft_group_id: COORDINATOR,

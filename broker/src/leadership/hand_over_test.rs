@@ -1,7 +1,6 @@
 //! Tests of hand-overs that succeed, and of partitions whose hand-over fails.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_types::id::BrokerId;
@@ -11,10 +10,11 @@ use tokio::time::Instant;
 
 use super::hand_over::{HandOver, Successors, hand_over_all, hand_over_to};
 use crate::controller_client::ClusterView;
-use crate::peers::{LinkState, LinkStatus, LinkTable};
+use crate::peers::{LinkState, LinkTable};
 use crate::replica::Acks;
 use crate::replica::test_batches::value;
 use crate::replica::test_cluster::{Cluster, LIMIT};
+use crate::test_values::links;
 use crate::test_wait::wait_for;
 
 /// Three replicas with one record. The first one leads.
@@ -69,28 +69,14 @@ async fn leadership_is_not_handed_to_a_follower_that_is_behind() {
 
 /// Successors of which only the nodes in `up` are reachable.
 fn successors(cluster: &Cluster, up: &[usize]) -> Successors {
-    let up = up.iter().map(|node| cluster.nodes[*node].id.broker_id);
-    successors_behind(watch::channel(links(up)).1)
+    let link = |node: &usize| (cluster.nodes[*node].id.broker_id.0, LinkState::Up);
+    let up: Vec<_> = up.iter().map(link).collect();
+    successors_behind(watch::channel(links(&up)).1)
 }
 
 fn successors_behind(links: watch::Receiver<LinkTable>) -> Successors {
-    let view = ClusterView {
-        image: Arc::default(),
-        live: false,
-        connected: false,
-    };
-    Successors {
-        links,
-        view: watch::channel(view).1,
-    }
-}
-
-fn links(up: impl Iterator<Item = BrokerId>) -> LinkTable {
-    let status = LinkStatus {
-        state: LinkState::Up,
-        ..LinkStatus::UNKNOWN
-    };
-    LinkTable(up.map(|broker| (broker, status)).collect())
+    let view = watch::channel(ClusterView::default()).1;
+    Successors { links, view }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -120,7 +106,7 @@ async fn a_stopping_broker_serves_partitions_that_it_cannot_hand_over() {
 #[test]
 fn successors_are_dead_when_all_refuse_connections() {
     let brokers = [2, 3].map(BrokerId);
-    let links = watch::Sender::new(links(brokers.into_iter()));
+    let links = watch::Sender::new(links(&brokers.map(|broker| (broker.0, LinkState::Up))));
     let successors = successors_behind(links.subscribe());
     let change = |broker: BrokerId, state: LinkState| {
         links.send_modify(|table| {

@@ -196,214 +196,135 @@ impl Followers {
 mod tests {
     use super::*;
     use crate::replica::FollowerProgress;
+    use crate::test_values::replica_on;
+    use FollowerState::{CaughtUp, Lagging, Unreachable};
+    use Reach::{Dead, Reachable};
 
-    fn replica(broker: i32) -> ReplicaId {
-        ReplicaId {
-            broker_id: BrokerId(broker),
-            incarnation: 1,
-        }
+    const IN_SYNC: &[BrokerId] = &[BrokerId(2)];
+
+    /// The only follower of a partition, on broker 2.
+    struct Observed {
+        followers: Followers,
+        start: Instant,
     }
 
-    fn progress(last: u64, matched: Option<u64>) -> Progress {
-        let follower = FollowerProgress {
-            replica: replica(2),
-            matched,
-        };
-        Progress {
-            last_index: Some(last),
-            followers: vec![follower],
+    impl Observed {
+        fn new(isr: &[BrokerId], lag_max_seconds: u64) -> Observed {
+            let (start, lag_max) = (Instant::now(), Duration::from_secs(lag_max_seconds));
+            let followers = Followers::new(&[replica_on(2)], isr, lag_max, start);
+            Observed { followers, start }
         }
-    }
 
-    fn state(
-        followers: &mut Followers,
-        progress: &Progress,
-        reachable: bool,
-        now: Instant,
-    ) -> FollowerState {
-        let reach = match reachable {
-            true => Reach::Reachable,
-            false => Reach::Dead,
-        };
-        followers.observe(progress, |_| reach, now)[&BrokerId(2)]
+        /// Its state `ms` after the start, when the log ends at `last` and it has the entries up to `matched`.
+        fn look(
+            &mut self,
+            last: u64,
+            matched: Option<u64>,
+            reach: Reach,
+            ms: u64,
+        ) -> FollowerState {
+            let replica = replica_on(2);
+            let progress = Progress {
+                last_index: Some(last),
+                followers: vec![FollowerProgress { replica, matched }],
+            };
+            let now = self.start + Duration::from_millis(ms);
+            self.followers.observe(&progress, |_| reach, now)[&replica.broker_id]
+        }
     }
 
     #[test]
     fn a_short_link_failure_removes_no_follower_from_the_isr() {
-        let start = Instant::now();
-        let mut followers = Followers::new(
-            &[replica(2)],
-            &[BrokerId(2)],
-            Duration::from_secs(10),
-            start,
-        );
-        let there = progress(100, Some(100));
-        let mut at = |milliseconds: u64, reach: Reach| {
-            let now = start + Duration::from_millis(milliseconds);
-            followers.observe(&there, |_| reach, now)[&BrokerId(2)]
-        };
-        assert_eq!(at(0, Reach::Unreachable), FollowerState::CaughtUp);
-        assert_eq!(at(400, Reach::Unreachable), FollowerState::CaughtUp);
-        assert_eq!(at(450, Reach::Reachable), FollowerState::CaughtUp);
-        assert_eq!(at(500, Reach::Unreachable), FollowerState::CaughtUp);
-        assert_eq!(at(1_000, Reach::Unreachable), FollowerState::Unreachable);
-        assert_eq!(at(1_100, Reach::Reachable), FollowerState::CaughtUp);
-        assert_eq!(at(1_200, Reach::Dead), FollowerState::Unreachable);
+        let mut follower = Observed::new(IN_SYNC, 10);
+        let mut at = |ms, reach| follower.look(100, Some(100), reach, ms);
+        assert_eq!(at(0, Reach::Unreachable), CaughtUp);
+        assert_eq!(at(400, Reach::Unreachable), CaughtUp);
+        assert_eq!(at(450, Reachable), CaughtUp);
+        assert_eq!(at(500, Reach::Unreachable), CaughtUp);
+        assert_eq!(at(1_000, Reach::Unreachable), Unreachable);
+        assert_eq!(at(1_100, Reachable), CaughtUp);
+        assert_eq!(at(1_200, Dead), Unreachable);
     }
 
     #[test]
     fn a_flapping_follower_stays_out_longer_each_time() {
-        let start = Instant::now();
-        let mut followers = Followers::new(
-            &[replica(2)],
-            &[BrokerId(2)],
-            Duration::from_secs(10),
-            start,
-        );
-        let there = progress(100, Some(100));
-        let mut now = start;
-        // Down for a second and up again: how long until it counts as caught up?
+        let mut follower = Observed::new(IN_SYNC, 10);
+        let mut ms = 0;
+        // Down for a second and up again: how many milliseconds until it counts as caught up?
         let mut flap = || {
-            now += Duration::from_secs(1);
-            assert_ne!(
-                state(&mut followers, &there, false, now),
-                FollowerState::CaughtUp
-            );
-            let up = now;
-            while state(&mut followers, &there, true, now) != FollowerState::CaughtUp {
-                assert!(!followers.is_settled(), "it must be observed again");
-                now += Duration::from_millis(500);
+            ms += 1_000;
+            assert_ne!(follower.look(100, Some(100), Dead, ms), CaughtUp);
+            let up = ms;
+            while follower.look(100, Some(100), Reachable, ms) != CaughtUp {
+                assert!(
+                    !follower.followers.is_settled(),
+                    "it must be observed again"
+                );
+                ms += 500;
             }
-            now - up
+            ms - up
         };
-        let seconds = Duration::from_secs;
-        assert_eq!(flap(), Duration::ZERO, "the first time is free");
-        assert_eq!(
-            [flap(), flap(), flap()],
-            [seconds(2), seconds(4), seconds(8)]
-        );
-        assert_eq!(
-            [flap(), flap(), flap()],
-            [seconds(16), seconds(30), seconds(30)]
-        );
+        assert_eq!(flap(), 0, "the first time is free");
+        assert_eq!([flap(), flap(), flap()], [2_000, 4_000, 8_000]);
+        assert_eq!([flap(), flap(), flap()], [16_000, 30_000, 30_000]);
         // After a quiet minute, earlier flaps no longer count.
-        now += FLAP_WINDOW;
-        assert_eq!(
-            state(&mut followers, &there, false, now),
-            FollowerState::Unreachable
-        );
-        assert_eq!(
-            state(&mut followers, &there, true, now),
-            FollowerState::CaughtUp
-        );
+        ms += FLAP_WINDOW.as_secs() * 1_000;
+        assert_eq!(follower.look(100, Some(100), Dead, ms), Unreachable);
+        assert_eq!(follower.look(100, Some(100), Reachable, ms), CaughtUp);
     }
 
     #[test]
     fn a_follower_that_reached_an_earlier_end_in_time_is_caught_up() {
-        let start = Instant::now();
-        let second = Duration::from_secs(1);
-        let mut followers = Followers::new(&[replica(2)], &[BrokerId(2)], 10 * second, start);
-        let at = |seconds: u32| start + second * seconds;
-        use FollowerState::{CaughtUp, Lagging, Unreachable};
+        let mut follower = Observed::new(IN_SYNC, 10);
         // It never has the newest entry, but always those of a moment ago.
-        assert_eq!(
-            state(&mut followers, &progress(100, Some(90)), true, at(0)),
-            CaughtUp
-        );
-        assert_eq!(
-            state(&mut followers, &progress(200, Some(150)), true, at(8)),
-            CaughtUp
-        );
-        assert_eq!(
-            state(&mut followers, &progress(300, Some(210)), true, at(16)),
-            CaughtUp
-        );
+        assert_eq!(follower.look(100, Some(90), Reachable, 0), CaughtUp);
+        assert_eq!(follower.look(200, Some(150), Reachable, 8_000), CaughtUp);
+        assert_eq!(follower.look(300, Some(210), Reachable, 16_000), CaughtUp);
         // Then it makes no progress.
-        assert_eq!(
-            state(&mut followers, &progress(400, Some(210)), true, at(18)),
-            CaughtUp
-        );
-        assert_eq!(
-            state(&mut followers, &progress(400, Some(210)), true, at(19)),
-            Lagging
-        );
-        assert!(!followers.is_settled());
-        assert_eq!(
-            state(&mut followers, &progress(400, Some(400)), true, at(20)),
-            CaughtUp
-        );
-        assert!(followers.is_settled());
-        assert_eq!(
-            state(&mut followers, &progress(400, Some(400)), false, at(21)),
-            Unreachable
-        );
-    }
-
-    /// Observes an in-sync follower. Arguments: last entry of the log, last entry of the follower, whether its broker
-    /// is reachable, time in milliseconds.
-    fn looks(lag_max: Duration) -> impl FnMut(u64, u64, bool, u64) -> FollowerState {
-        let start = Instant::now();
-        let mut followers = Followers::new(&[replica(2)], &[BrokerId(2)], lag_max, start);
-        move |last, matched, reachable, ms| {
-            let now = start + Duration::from_millis(ms);
-            state(
-                &mut followers,
-                &progress(last, Some(matched)),
-                reachable,
-                now,
-            )
-        }
+        assert_eq!(follower.look(400, Some(210), Reachable, 18_000), CaughtUp);
+        assert_eq!(follower.look(400, Some(210), Reachable, 19_000), Lagging);
+        assert!(!follower.followers.is_settled());
+        assert_eq!(follower.look(400, Some(400), Reachable, 20_000), CaughtUp);
+        assert!(follower.followers.is_settled());
+        assert_eq!(follower.look(400, Some(400), Dead, 21_000), Unreachable);
     }
 
     #[test]
     fn a_disconnected_follower_must_catch_up_first() {
-        let mut look = looks(Duration::from_secs(30));
-        assert_eq!(look(9, 9, true, 10), FollowerState::CaughtUp);
-        assert_eq!(look(50, 9, false, 20), FollowerState::Unreachable);
+        let mut follower = Observed::new(IN_SYNC, 30);
+        assert_eq!(follower.look(9, Some(9), Reachable, 10), CaughtUp);
+        assert_eq!(follower.look(50, Some(9), Dead, 20), Unreachable);
         // Back within the lag limit, but far behind.
-        assert_eq!(look(500, 9, true, 30), FollowerState::Lagging);
-        assert_eq!(look(500, 499, true, 40), FollowerState::Lagging);
-        assert_eq!(look(500, 500, true, 50), FollowerState::CaughtUp);
+        assert_eq!(follower.look(500, Some(9), Reachable, 30), Lagging);
+        assert_eq!(follower.look(500, Some(499), Reachable, 40), Lagging);
+        assert_eq!(follower.look(500, Some(500), Reachable, 50), CaughtUp);
     }
 
     #[test]
     fn a_follower_that_missed_few_entries_must_catch_up_too() {
-        let mut look = looks(Duration::from_secs(30));
-        assert_eq!(look(500, 500, true, 50), FollowerState::CaughtUp);
+        let mut follower = Observed::new(IN_SYNC, 30);
+        assert_eq!(follower.look(500, Some(500), Reachable, 50), CaughtUp);
         // It had everything when it was last observed.
-        assert_eq!(look(500, 500, false, 60), FollowerState::Unreachable);
-        assert_eq!(look(600, 500, true, 70), FollowerState::Lagging);
-        assert_eq!(look(600, 600, true, 80), FollowerState::CaughtUp);
+        assert_eq!(follower.look(500, Some(500), Dead, 60), Unreachable);
+        assert_eq!(follower.look(600, Some(500), Reachable, 70), Lagging);
+        assert_eq!(follower.look(600, Some(600), Reachable, 80), CaughtUp);
     }
 
     #[test]
     fn a_follower_gets_the_full_lag_time_after_an_idle_period() {
-        let mut look = looks(Duration::from_secs(10));
-        assert_eq!(look(9, 9, true, 0), FollowerState::CaughtUp);
+        let mut follower = Observed::new(IN_SYNC, 10);
+        assert_eq!(follower.look(9, Some(9), Reachable, 0), CaughtUp);
         // An hour later there are new records, which it does not have yet.
-        assert_eq!(look(20, 9, true, 3_600_000), FollowerState::CaughtUp);
-        assert_eq!(look(20, 9, true, 3_609_000), FollowerState::CaughtUp);
-        assert_eq!(look(20, 9, true, 3_611_000), FollowerState::Lagging);
+        assert_eq!(follower.look(20, Some(9), Reachable, 3_600_000), CaughtUp);
+        assert_eq!(follower.look(20, Some(9), Reachable, 3_609_000), CaughtUp);
+        assert_eq!(follower.look(20, Some(9), Reachable, 3_611_000), Lagging);
     }
 
     #[test]
     fn a_follower_outside_the_isr_must_catch_up_first() {
-        let now = Instant::now();
-        let mut followers = Followers::new(&[replica(2)], &[], Duration::from_secs(10), now);
-        let behind = progress(100, Some(3));
-        assert_eq!(
-            state(&mut followers, &behind, true, now),
-            FollowerState::Lagging
-        );
-        let nothing = progress(100, None);
-        assert_eq!(
-            state(&mut followers, &nothing, true, now),
-            FollowerState::Lagging
-        );
-        let there = progress(100, Some(100));
-        assert_eq!(
-            state(&mut followers, &there, true, now),
-            FollowerState::CaughtUp
-        );
+        let mut follower = Observed::new(&[], 10);
+        assert_eq!(follower.look(100, Some(3), Reachable, 0), Lagging);
+        assert_eq!(follower.look(100, None, Reachable, 0), Lagging);
+        assert_eq!(follower.look(100, Some(100), Reachable, 0), CaughtUp);
     }
 }

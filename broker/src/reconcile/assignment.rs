@@ -10,39 +10,23 @@ use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId, TopicId};
 use chronik_types::resource_configs::{Configs, ResourceKind};
 
-use crate::leadership::{Assigned, Moving, Place};
+use crate::leadership::Assigned;
 use crate::replica::PartitionState;
 
 /// One replica that the image assigns to this broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
     pub replica_id: ReplicaId,
-    pub place: Place,
-    /// Preferred leader first.
-    pub replicas: Vec<ReplicaId>,
-    /// The voters once any move has completed.
-    pub voters: Vec<ReplicaId>,
-    pub moving: Option<Moving>,
+    pub assigned: Assigned,
     pub state: PartitionState,
 }
 
 impl Wanted {
-    pub(super) fn assigned(&self, group: RaftGroupId) -> Assigned {
-        Assigned {
-            group,
-            place: self.place,
-            replicas: self.replicas.clone(),
-            voters: self.voters.clone(),
-            moving: self.moving,
-        }
-    }
-
     /// Whether all replicas were assigned together and thus are the group's first voters. A replica that was assigned
     /// later waits for the leader to add it.
     pub fn is_founder(&self) -> bool {
-        self.replicas
-            .iter()
-            .all(|replica| replica.incarnation == self.replica_id.incarnation)
+        let mut replicas = self.assigned.replicas.iter();
+        replicas.all(|replica| replica.incarnation == self.replica_id.incarnation)
     }
 }
 
@@ -128,12 +112,9 @@ impl Assignment {
             });
         }
         if change.moved || change.placed {
-            let replicas = self.wanted.values().flat_map(|wanted| &wanted.replicas);
             let mut peers = BTreeSet::new();
-            for replica in replicas {
-                if !peers.contains(&replica.broker_id) {
-                    peers.insert(replica.broker_id);
-                }
+            for wanted in self.wanted.values() {
+                peers.extend(wanted.assigned.replicas.iter().map(|id| id.broker_id));
             }
             peers.remove(&self.broker_id);
             self.peers = peers;
@@ -169,24 +150,14 @@ impl Assignment {
             };
             let wanted = Wanted {
                 replica_id,
-                place: Place {
-                    topic_id: topic.topic_id,
-                    partition: partition.partition,
-                },
-                replicas: partition.replicas.clone(),
-                voters: partition.target_replicas(),
-                moving: partition.active_reassignment().map(|_| Moving {
-                    partition_epoch: partition.partition_epoch,
-                    leader: partition.leader,
-                    leader_epoch: partition.leader_epoch,
-                }),
+                assigned: Assigned::new(topic.topic_id, partition),
                 state: PartitionState::new(topic, partition),
             };
             match self.wanted.get_mut(&group) {
                 Some(known) if *known == wanted => {}
                 Some(known) => {
                     change.moved |= known.replica_id != replica_id;
-                    change.placed |= known.replicas != wanted.replicas;
+                    change.placed |= known.assigned.replicas != wanted.assigned.replicas;
                     change.updated.push(group);
                     *known = wanted;
                 }

@@ -83,17 +83,14 @@ pub(super) async fn open_one(
     if is_new
         && wanted.is_founder()
         && let Err(error) = replica
-            .initialize(wanted.replicas.iter().copied().collect())
+            .initialize(wanted.assigned.replicas.iter().copied().collect())
             .await
     {
         replica.shutdown().await;
         return Err(error);
     }
     options.replicas.insert(group, replica.clone());
-    let assigned = wanted.assigned(group);
-    options
-        .groups
-        .send(GroupEvent::Opened(assigned, replica))
-        .ok();
+    let event = GroupEvent::Opened(wanted.assigned.clone(), replica);
+    options.groups.send(event).ok();
     Ok(state)
 }

@@ -94,39 +94,62 @@ impl<Q, A> Talk<Q, A> {
     }
 
     async fn answer(&mut self) -> A {
-        timeout(LIMIT, self.answers.message())
-            .await
-            .unwrap()
-            .unwrap()
-            .unwrap()
+        let answer = timeout(LIMIT, self.answers.message()).await;
+        answer.unwrap().unwrap().unwrap()
     }
 }
 
-async fn produce_stream(
-    client: &mut DataClient<Channel>,
-) -> Talk<v1::ProduceRequest, v1::ProduceResponse> {
+type ProduceStream = Talk<v1::ProduceRequest, v1::ProduceResponse>;
+type FetchStream = Talk<v1::FetchRequest, v1::FetchResponse>;
+
+impl ProduceStream {
+    async fn ask(&mut self, request: v1::ProduceRequest) -> v1::PartitionProduceResult {
+        self.send(request).await;
+        self.answer().await.partitions.remove(0)
+    }
+}
+
+impl FetchStream {
+    async fn ask(&mut self, request: v1::FetchRequest) -> v1::PartitionFetchResult {
+        self.send(request).await;
+        self.answer().await.partitions.remove(0)
+    }
+}
+
+async fn produce_stream(client: &mut DataClient<Channel>) -> ProduceStream {
     let (requests, receiver) = mpsc::channel(64);
-    let answers = client
-        .produce(ReceiverStream::new(receiver))
-        .await
-        .unwrap()
-        .into_inner();
+    let response = client.produce(ReceiverStream::new(receiver)).await;
+    let answers = response.unwrap().into_inner();
     Talk { requests, answers }
 }
 
-async fn fetch_stream(
-    client: &mut DataClient<Channel>,
-) -> Talk<v1::FetchRequest, v1::FetchResponse> {
+async fn fetch_stream(client: &mut DataClient<Channel>) -> FetchStream {
     let (requests, receiver) = mpsc::channel(64);
-    let answers = client
-        .fetch(ReceiverStream::new(receiver))
-        .await
-        .unwrap()
-        .into_inner();
+    let response = client.fetch(ReceiverStream::new(receiver)).await;
+    let answers = response.unwrap().into_inner();
     Talk { requests, answers }
 }
 
-fn produce(request_id: u64, acks: i32, group: u64, records: Vec<u8>) -> v1::ProduceRequest {
+pub async fn list_offset(
+    client: &mut DataClient<Channel>,
+    group: u64,
+    timestamp: i64,
+    read_committed: bool,
+) -> v1::PartitionListOffsetsResult {
+    let asked = v1::PartitionListOffsets {
+        raft_group_id: group,
+        current_leader_epoch: -1,
+        timestamp,
+    };
+    let request = v1::ListOffsetsRequest {
+        read_committed,
+        partitions: vec![asked],
+    };
+    let response = client.list_offsets(request).await.unwrap();
+    response.into_inner().partitions.remove(0)
+}
+
+pub fn produce(request_id: u64, acks: i32, group: u64, records: Vec<u8>) -> v1::ProduceRequest {
     v1::ProduceRequest {
         request_id,
         acks,
@@ -149,10 +172,10 @@ struct Fetch {
     from_follower: bool,
 }
 
-impl Default for Fetch {
-    fn default() -> Self {
+impl Fetch {
+    fn at(offset: i64) -> Fetch {
         Fetch {
-            offset: 0,
+            offset,
             min_bytes: 1,
             max_bytes: 1 << 20,
             max_wait: LIMIT,
@@ -254,8 +277,7 @@ async fn a_request_that_is_bound_to_another_leader_epoch_is_refused() {
     let mut send = async |leader_epoch| {
         let mut request = produce(1, -1, GROUP, value("b"));
         request.partitions[0].leader_epoch = Some(leader_epoch);
-        stream.send(request).await;
-        stream.answer().await.partitions.remove(0)
+        stream.ask(request).await
     };
     let refused = send(epoch - 1).await;
     assert_eq!(refused.error(), PartitionError::NotLeader);
@@ -266,35 +288,20 @@ async fn a_request_that_is_bound_to_another_leader_epoch_is_refused() {
 }
 
 #[tokio::test]
-async fn acks_zero_has_no_answer_unless_it_asks_for_a_receipt() {
-    let mut cluster = Cluster::start(1, 1).await;
-    let mut client = serve(&cluster, 0).await;
-    let mut stream = produce_stream(&mut client).await;
-    stream.send(produce(1, 0, GROUP, value("a"))).await;
-    let mut request = produce(2, 0, GROUP, value("b"));
-    request.receipt = true;
-    stream.send(request).await;
-    let answer = stream.answer().await;
-    assert_eq!(
-        (answer.request_id, answer.partitions[0].base_offset),
-        (2, 1)
-    );
-    cluster.stop_all().await;
-}
-
-#[tokio::test]
-async fn acks_zero_has_no_answer_and_is_appended() {
-    let mut cluster = Cluster::start(1, 1).await;
-    let mut client = serve(&cluster, 0).await;
-    let mut stream = produce_stream(&mut client).await;
-    stream.send(produce(1, 0, GROUP, value("a"))).await;
-    stream.send(produce(2, 1, GROUP, value("b"))).await;
-    let answer = stream.answer().await;
-    assert_eq!(
-        (answer.request_id, answer.partitions[0].base_offset),
-        (2, 1)
-    );
-    cluster.stop_all().await;
+async fn acks_zero_is_appended_and_has_no_answer_unless_it_asks_for_a_receipt() {
+    for (acks, receipt) in [(0, true), (1, false)] {
+        let mut cluster = Cluster::start(1, 1).await;
+        let mut client = serve(&cluster, 0).await;
+        let mut stream = produce_stream(&mut client).await;
+        stream.send(produce(1, 0, GROUP, value("a"))).await;
+        let mut request = produce(2, acks, GROUP, value("b"));
+        request.receipt = receipt;
+        stream.send(request).await;
+        let answer = stream.answer().await;
+        let answered = (answer.request_id, answer.partitions[0].base_offset);
+        assert_eq!(answered, (2, 1), "acks {acks}, receipt {receipt}");
+        cluster.stop_all().await;
+    }
 }
 
 #[tokio::test]
@@ -303,18 +310,14 @@ async fn produce_errors_are_reported_per_partition() {
     cluster.wait_for_leadership(1, |l| l.leader.is_some()).await;
     let mut follower = serve(&cluster, 1).await;
     let mut stream = produce_stream(&mut follower).await;
-    stream.send(produce(1, -1, GROUP, value("a"))).await;
-    let refused = stream.answer().await.partitions.remove(0);
+    let refused = stream.ask(produce(1, -1, GROUP, value("a"))).await;
     assert_eq!(refused.error(), PartitionError::NotLeader);
     assert_eq!(refused.leader.unwrap().broker_id, 1);
     assert_eq!(refused.base_offset, -1);
 
     let mut leader = serve(&cluster, 0).await;
     let mut stream = produce_stream(&mut leader).await;
-    let mut refused = async |request| {
-        stream.send(request).await;
-        stream.answer().await.partitions.remove(0).error()
-    };
+    let mut refused = async |request| stream.ask(request).await.error();
     let unknown = refused(produce(1, -1, UNKNOWN_GROUP, value("a"))).await;
     assert_eq!(unknown, PartitionError::UnknownPartition);
     let empty = refused(produce(2, -1, GROUP, Vec::new())).await;
@@ -333,7 +336,7 @@ async fn a_waiting_fetch_returns_as_soon_as_there_are_records() {
     let mut cluster = Cluster::start(1, 1).await;
     let mut client = serve(&cluster, 0).await;
     let mut stream = fetch_stream(&mut client).await;
-    stream.send(fetch(1, Fetch::default())).await;
+    stream.send(fetch(1, Fetch::at(0))).await;
     cluster.ack(0, value("a")).await;
     let started = Instant::now();
     let answer = stream.answer().await;
@@ -353,7 +356,7 @@ async fn a_fetch_below_min_bytes_ends_at_max_wait_or_on_request() {
     let much = |max_wait| Fetch {
         min_bytes: 1_000_000,
         max_wait,
-        ..Fetch::default()
+        ..Fetch::at(0)
     };
     stream.send(fetch(1, much(LIMIT))).await;
     stream
@@ -384,40 +387,15 @@ async fn a_fetch_is_cut_by_bytes_but_never_below_one_batch() {
     }
     let mut client = serve(&cluster, 0).await;
     let mut stream = fetch_stream(&mut client).await;
-    stream
-        .send(fetch(
-            1,
-            Fetch {
-                max_bytes: 10,
-                ..Fetch::default()
-            },
-        ))
-        .await;
-    assert_eq!(base_offsets(&stream.answer().await.partitions[0]), vec![0]);
-    stream
-        .send(fetch(
-            2,
-            Fetch {
-                max_bytes: 2500,
-                offset: 1,
-                ..Fetch::default()
-            },
-        ))
-        .await;
-    assert_eq!(
-        base_offsets(&stream.answer().await.partitions[0]),
-        vec![1, 2]
-    );
-    stream
-        .send(fetch(
-            3,
-            Fetch {
-                offset: 6,
-                ..Fetch::default()
-            },
-        ))
-        .await;
-    let answer = stream.answer().await.partitions.remove(0);
+    let limited = |offset, max_bytes| Fetch {
+        max_bytes,
+        ..Fetch::at(offset)
+    };
+    let answer = stream.ask(fetch(1, limited(0, 10))).await;
+    assert_eq!(base_offsets(&answer), vec![0]);
+    let answer = stream.ask(fetch(2, limited(1, 2500))).await;
+    assert_eq!(base_offsets(&answer), vec![1, 2]);
+    let answer = stream.ask(fetch(3, Fetch::at(6))).await;
     assert_eq!(answer.error(), PartitionError::OffsetOutOfRange);
     assert_eq!((answer.log_start_offset, answer.high_watermark), (0, 5));
     cluster.stop_all().await;
@@ -429,15 +407,7 @@ async fn a_leader_that_was_replaced_unnoticed_reports_no_offset_out_of_range() {
     cluster.ack(0, value("a")).await;
     let mut client = serve(&cluster, 0).await;
     let mut stream = fetch_stream(&mut client).await;
-    let mut fetch_beyond = async || {
-        let offset = 2;
-        let beyond = Fetch {
-            offset,
-            ..Fetch::default()
-        };
-        stream.send(fetch(1, beyond)).await;
-        stream.answer().await.partitions.remove(0).error()
-    };
+    let mut fetch_beyond = async || stream.ask(fetch(1, Fetch::at(2))).await.error();
     let refused = async || match fetch_beyond().await {
         // On a busy machine a majority may not answer in time.
         PartitionError::NotLeader => None,
@@ -462,15 +432,7 @@ async fn a_waiting_fetch_ends_when_leadership_moves() {
     cluster.ack(0, value("a")).await;
     let mut client = serve(&cluster, 0).await;
     let mut stream = fetch_stream(&mut client).await;
-    stream
-        .send(fetch(
-            1,
-            Fetch {
-                offset: 1,
-                ..Fetch::default()
-            },
-        ))
-        .await;
+    stream.send(fetch(1, Fetch::at(1))).await;
     let started = Instant::now();
     let to = cluster.nodes[1].id;
     cluster.replica(0).transfer_leadership(to).await.unwrap();
@@ -488,22 +450,7 @@ async fn offsets_by_time_and_by_epoch() {
         .await;
     let mut client = serve(&cluster, 0).await;
     let mut list = async |group, timestamp| {
-        let asked = v1::PartitionListOffsets {
-            raft_group_id: group,
-            current_leader_epoch: -1,
-            timestamp,
-        };
-        let request = v1::ListOffsetsRequest {
-            read_committed: false,
-            partitions: vec![asked],
-        };
-        let answer = client
-            .list_offsets(request)
-            .await
-            .unwrap()
-            .into_inner()
-            .partitions
-            .remove(0);
+        let answer = list_offset(&mut client, group, timestamp, false).await;
         (answer.error(), answer.offset, answer.timestamp)
     };
     assert_eq!(list(GROUP, -1).await, (PartitionError::None, 2, -1));

@@ -3,7 +3,7 @@
 pub mod assigned_groups;
 pub mod data;
 #[cfg(test)]
-mod data_test;
+pub(crate) mod data_test;
 pub mod error;
 pub mod groups;
 pub mod segments;

@@ -7,7 +7,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
-use crate::host::{Cluster, DISK_RESERVE_BYTES, Host};
+use crate::host::{Cluster, DISK_RESERVE_BYTES, Host, Hosts};
 use crate::plan::Wishes;
 use crate::trace::event;
 
@@ -54,7 +54,7 @@ impl Faults {
         &mut self,
         now_ms: u64,
         cluster: &Cluster,
-        hosts: &mut BTreeMap<BrokerId, Host>,
+        hosts: &mut Hosts,
         random: &mut StdRng,
     ) -> Result<(), String> {
         self.end_dying(now_ms, cluster, hosts, random);
@@ -68,17 +68,19 @@ impl Faults {
         if now_ms >= self.next_at_ms && now_ms < cluster.plan.fault_ms {
             let mean = cluster.plan.fault_interval_ms;
             self.next_at_ms = now_ms + random.random_range(mean / 4..mean * 2);
-            self.strike(now_ms, cluster, hosts, random)?;
+            let kind = random.random_range(0..21);
+            match kind {
+                0..=5 | 12..=13 | 15 | 17..=18 => {
+                    self.strike_machine(kind, now_ms, cluster, hosts, random)?
+                }
+                _ => self.strike_cluster(kind, now_ms, cluster, hosts, random),
+            }
         }
         Ok(())
     }
 
     /// Ends all faults at once.
-    pub fn heal(
-        &mut self,
-        cluster: &Cluster,
-        hosts: &mut BTreeMap<BrokerId, Host>,
-    ) -> Result<(), String> {
+    pub fn heal(&mut self, cluster: &Cluster, hosts: &mut Hosts) -> Result<(), String> {
         event!("everything is healed");
         self.repairs.clear();
         self.dying.clear();
@@ -101,20 +103,15 @@ impl Faults {
             host.disk_stalls_until = 0;
             host.fsync_max_ms = cluster.plan.fsync_max_ms;
             cluster.network.set_frozen(host.id, false);
-            self.start(host.id, cluster, host)?;
+            self.start(cluster, host)?;
         }
         Ok(())
     }
 
-    fn start(
-        &mut self,
-        broker: BrokerId,
-        cluster: &Cluster,
-        host: &mut Host,
-    ) -> Result<(), String> {
+    fn start(&self, cluster: &Cluster, host: &mut Host) -> Result<(), String> {
         if host.running.is_none() {
-            event!("broker {broker} starts");
-            cluster.network.power_returns(broker);
+            event!("broker {} starts", host.id);
+            cluster.network.power_returns(host.id);
             host.start(cluster, cluster.plan.view(&self.wishes))?;
         }
         Ok(())
@@ -129,13 +126,13 @@ impl Faults {
         &mut self,
         repair: &Repair,
         cluster: &Cluster,
-        hosts: &mut BTreeMap<BrokerId, Host>,
+        hosts: &mut Hosts,
     ) -> Result<(), String> {
         event!("repair: {repair:?}");
         match *repair {
             Repair::Start(broker) => {
                 if let Some(host) = hosts.get_mut(&broker) {
-                    self.start(broker, cluster, host)?;
+                    self.start(cluster, host)?;
                 }
             }
             Repair::Heal(from, to) => cluster.network.heal(from, to),
@@ -151,7 +148,7 @@ impl Faults {
                 if let Some(host) = hosts.get_mut(&broker).filter(|host| host.cannot_read) {
                     host.kill(&cluster.network);
                     cluster.network.set_frozen(broker, false);
-                    self.start(broker, cluster, host)?;
+                    self.start(cluster, host)?;
                 }
             }
             Repair::WholeIsr(id) => {
@@ -177,7 +174,7 @@ impl Faults {
         &mut self,
         now_ms: u64,
         cluster: &Cluster,
-        hosts: &mut BTreeMap<BrokerId, Host>,
+        hosts: &mut Hosts,
         random: &mut StdRng,
     ) {
         let due: Vec<(BrokerId, bool)> = self
@@ -202,7 +199,7 @@ impl Faults {
         &mut self,
         now_ms: u64,
         cluster: &Cluster,
-        hosts: &mut BTreeMap<BrokerId, Host>,
+        hosts: &mut Hosts,
         random: &mut StdRng,
     ) -> Result<(), String> {
         for host in hosts.values_mut().filter(|host| host.has_stopped()) {
@@ -217,32 +214,13 @@ impl Faults {
         Ok(())
     }
 
-    fn strike(
-        &mut self,
-        now_ms: u64,
-        cluster: &Cluster,
-        hosts: &mut BTreeMap<BrokerId, Host>,
-        random: &mut StdRng,
-    ) -> Result<(), String> {
-        let kind = random.random_range(0..21);
-        match kind {
-            0..=5 | 12..=13 | 15 | 17..=18 => {
-                self.strike_machine(kind, now_ms, cluster, hosts, random)
-            }
-            _ => {
-                self.strike_cluster(kind, now_ms, cluster, hosts, random);
-                Ok(())
-            }
-        }
-    }
-
     /// A fault of one machine, or of all of them.
     fn strike_machine(
         &mut self,
         kind: u32,
         now_ms: u64,
         cluster: &Cluster,
-        hosts: &mut BTreeMap<BrokerId, Host>,
+        hosts: &mut Hosts,
         random: &mut StdRng,
     ) -> Result<(), String> {
         let one = *cluster.plan.brokers.choose(random).unwrap();
@@ -290,7 +268,7 @@ impl Faults {
                 // A new process has no records in memory.
                 host.kill(&cluster.network);
                 cluster.network.set_frozen(one, false);
-                self.start(one, cluster, host)?;
+                self.start(cluster, host)?;
                 if let Some(path) = host.make_unreadable(random) {
                     event!("broker {one} cannot read {path}");
                     self.later(now_ms + span, Repair::ReadableDisk(one));
@@ -313,7 +291,7 @@ impl Faults {
         kind: u32,
         now_ms: u64,
         cluster: &Cluster,
-        hosts: &mut BTreeMap<BrokerId, Host>,
+        hosts: &mut Hosts,
         random: &mut StdRng,
     ) {
         let brokers = &cluster.plan.brokers;
@@ -380,13 +358,7 @@ impl Faults {
     }
 
     /// The power of the whole cluster fails.
-    fn end_all(
-        &mut self,
-        now_ms: u64,
-        cluster: &Cluster,
-        hosts: &mut BTreeMap<BrokerId, Host>,
-        random: &mut StdRng,
-    ) {
+    fn end_all(&mut self, now_ms: u64, cluster: &Cluster, hosts: &mut Hosts, random: &mut StdRng) {
         for host in hosts.values_mut() {
             if host.running.is_some() {
                 end(host, true, cluster, random);
@@ -397,7 +369,7 @@ impl Faults {
     }
 }
 
-fn set_isr(group: RaftGroupId, isr: &[BrokerId], hosts: &BTreeMap<BrokerId, Host>) {
+fn set_isr(group: RaftGroupId, isr: &[BrokerId], hosts: &Hosts) {
     for running in hosts.values().filter_map(|host| host.running.as_ref()) {
         if let Some(state) = running.states.get(&group) {
             state.send_modify(|state| state.isr = isr.to_vec());

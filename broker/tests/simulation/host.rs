@@ -40,6 +40,8 @@ pub struct Cluster {
     pub network: Network,
 }
 
+pub type Hosts = BTreeMap<BrokerId, Host>;
+
 /// A machine, and the process that runs on it.
 pub struct Host {
     pub id: BrokerId,

@@ -8,7 +8,7 @@ use chronik_broker::controller_client::ClusterView;
 use chronik_broker::leadership::Place;
 use chronik_broker::replica::{LogConfig, PartitionState, RecordConfig};
 use chronik_types::cluster_image::{Broker, ClusterImage, Drain, Partition, Topic};
-use chronik_types::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
+use chronik_types::epoch::BrokerEpoch;
 use chronik_types::id::{BrokerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -175,11 +175,8 @@ impl Plan {
             raft_group_id: group.id,
             replicas: group.replicas.clone(),
             isr: group.state().isr,
-            leader: None,
-            leader_epoch: LeaderEpoch(0),
-            partition_epoch: PartitionEpoch(0),
-            reassignment: None,
             wanted_leader: wishes.leaders.get(&group.id).copied(),
+            ..Partition::default()
         });
         image.put_topic(Arc::new(Topic {
             topic_id: TOPIC,

@@ -120,25 +120,20 @@ impl Reader {
         };
         let result = match result {
             Ok(result) => result,
-            Err(ReadError::NotLeader { leader }) => {
+            Err(error) => {
+                let hint = match &error {
+                    ReadError::NotLeader { leader } => leader.map(|hint| hint.broker_id),
+                    // The replica is behind another one from which this reader has read.
+                    ReadError::OffsetOutOfRange { .. } => None,
+                    // Only a broker that cannot read its disk may return this error.
+                    ReadError::Corrupt(_) if may_be_unreadable => None,
+                    _ => return Err(format!("a reader got an unexpected error: {error}")),
+                };
                 self.resume_at_ms = now_ms + random.random_range(5..50);
                 let somewhere = *self.brokers.choose(random).unwrap();
-                self.target = leader.map_or(somewhere, |hint| hint.broker_id);
+                self.target = hint.unwrap_or(somewhere);
                 return Ok(None);
             }
-            // The replica is behind another one from which this reader has read.
-            Err(ReadError::OffsetOutOfRange { .. }) => {
-                self.resume_at_ms = now_ms + random.random_range(5..50);
-                self.target = *self.brokers.choose(random).unwrap();
-                return Ok(None);
-            }
-            // Only a broker that cannot read its disk may return this error.
-            Err(ReadError::Corrupt(_)) if may_be_unreadable => {
-                self.resume_at_ms = now_ms + random.random_range(5..50);
-                self.target = *self.brokers.choose(random).unwrap();
-                return Ok(None);
-            }
-            Err(error) => return Err(format!("a reader got an unexpected error: {error}")),
         };
         if let Some(end) = result.diverging {
             return Err(format!(

@@ -1,7 +1,6 @@
 //! One run: a cluster and its clients go through the faults of a seed, and everything is healed. Then all machines lose
 //! their power once more, and the logs are compared with what clients were promised.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_broker::replica::Acks;
@@ -10,7 +9,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use crate::faults::Faults;
-use crate::host::{Cluster, Host};
+use crate::host::{Cluster, Host, Hosts};
 use crate::invariants::acked_records_survive::AckedRecordsSurvive;
 use crate::invariants::idempotent_once_in_order::IdempotentOnceInOrder;
 use crate::invariants::life_after_healing::LifeAfterHealing;
@@ -62,7 +61,7 @@ struct Run {
     random: StdRng,
     now_ms: u64,
     cluster: Cluster,
-    hosts: BTreeMap<BrokerId, Host>,
+    hosts: Hosts,
     faults: Faults,
     transit: Transit,
     producers: Vec<Producer>,

@@ -3,15 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use chronik_types::id::BrokerId;
+use chronik_types::id::{BrokerId, RaftGroupId};
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use crate::host::Host;
+use crate::host::Hosts;
 use crate::requests::{Answer, Ask, Request, Response};
-use chronik_types::id::RaftGroupId;
 
 /// Requests and responses in flight, by arrival time and by the order in which they were sent.
+#[derive(Default)]
 pub struct Transit {
     latency_max_ms: u64,
     count: u64,
@@ -26,11 +26,7 @@ impl Transit {
     pub fn new(latency_max_ms: u64) -> Transit {
         Transit {
             latency_max_ms,
-            count: 0,
-            now_ms: 0,
-            requests: BTreeMap::new(),
-            responses: BTreeMap::new(),
-            last: BTreeMap::new(),
+            ..Transit::default()
         }
     }
 
@@ -54,7 +50,7 @@ impl Transit {
     }
 
     /// Delivers requests that are due, and collects the answers that brokers have given.
-    pub fn step(&mut self, now_ms: u64, hosts: &mut BTreeMap<BrokerId, Host>, random: &mut StdRng) {
+    pub fn step(&mut self, now_ms: u64, hosts: &mut Hosts, random: &mut StdRng) {
         self.now_ms = now_ms;
         while let Some(entry) = self.requests.first_entry()
             && entry.key().0 <= now_ms

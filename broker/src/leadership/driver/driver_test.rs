@@ -14,20 +14,15 @@ use uuid::Uuid;
 
 use super::*;
 use crate::leadership::campaign::held_vote;
-use crate::peers::{LinkState, LinkStatus, LinkTiming, PeersOptions};
+use crate::peers::LinkState::Up;
+use crate::peers::{LinkTiming, PeersOptions};
 use crate::replica::raft_config::{RaftTiming, raft_config};
 use crate::replica::{LogConfig, PartitionState, RecordConfig, ReplicaOptions, Upkeep};
+use crate::test_values::{links, replica_on};
 use crate::test_wait::until;
 use crate::throttle::Throttle;
 
 const GROUP: RaftGroupId = RaftGroupId(7);
-
-fn replica_id(broker: i32) -> ReplicaId {
-    ReplicaId {
-        broker_id: BrokerId(broker),
-        incarnation: 1,
-    }
-}
 
 async fn open(storage: &Storage, peers: &Peers, voters: &[ReplicaId]) -> Arc<Replica> {
     let state = PartitionState {
@@ -77,18 +72,13 @@ pub fn options(stop: CancellationToken) -> DriverOptions {
         is_disk_stuck: watch::channel(false).1,
         stop: stop.clone(),
     });
-    let view = ClusterView {
-        image: Arc::default(),
-        live: false,
-        connected: false,
-    };
     DriverOptions {
         broker_id: BrokerId(1),
         timing: CampaignTiming::new(Duration::from_secs(3600)),
         step_down_after: Duration::from_secs(3600),
         peers,
         replicas,
-        view: watch::channel(view).1,
+        view: watch::channel(ClusterView::default()).1,
         groups: mpsc::unbounded_channel().1,
         nudges,
         led: mpsc::unbounded_channel().0,
@@ -96,16 +86,6 @@ pub fn options(stop: CancellationToken) -> DriverOptions {
         draining: watch::channel(false).1,
         stop,
     }
-}
-
-pub fn links(up: &[i32]) -> LinkTable {
-    let status = LinkStatus {
-        state: LinkState::Up,
-        incarnation: Some(Uuid::from_u128(1)),
-        inbound: None,
-    };
-    let links = up.iter().map(|broker| (BrokerId(*broker), status));
-    LinkTable(links.collect())
 }
 
 fn opened(in_order: &[ReplicaId], replica: &Arc<Replica>) -> GroupEvent {
@@ -129,14 +109,14 @@ async fn a_campaign_blocked_by_a_rival_ends_and_the_next_uses_a_higher_term() {
     let folder = tempfile::tempdir().unwrap();
     let stop = CancellationToken::new();
     let (mut driver, mut events) = Driver::new(options(stop.clone()));
-    let voters = [1, 2, 3].map(replica_id);
+    let voters = [1, 2, 3].map(replica_on);
     let storage = storage(folder.path());
     let replica = open(&storage, &driver.options.peers, &voters).await;
     until("the first election", || held_vote(&replica).term == 1).await;
     driver.group_event(opened(&voters, &replica));
     let nudge = |term| Nudge { group: GROUP, term };
     // Broker 2 is connected, broker 3 is not.
-    driver.links = links(&[2]);
+    driver.links = links(&[(2, Up)]);
     driver.nudged(nudge(1));
     until("the replica campaigns", || held_vote(&replica).term == 2).await;
     let running = driver.groups[&GROUP].running.clone().unwrap();
@@ -153,7 +133,7 @@ async fn a_campaign_blocked_by_a_rival_ends_and_the_next_uses_a_higher_term() {
     assert_eq!(held_vote(&replica).term, 6);
 
     // With both other brokers connected, the rival may win without this replica, and gets a moment to do so.
-    driver.links = links(&[2, 3]);
+    driver.links = links(&[(2, Up), (3, Up)]);
     driver.nudged(nudge(20));
     while driver.groups[&GROUP].running.is_some() {
         let event = events.recv().await.unwrap();
@@ -170,7 +150,7 @@ async fn requested_hand_overs_are_considered_again_after_a_change_of_voters() {
     let folder = tempfile::tempdir().unwrap();
     let stop = CancellationToken::new();
     let (mut driver, _events) = Driver::new(options(stop.clone()));
-    let voters = [1, 2, 3].map(replica_id);
+    let voters = [1, 2, 3].map(replica_on);
     let storage = storage(folder.path());
     let replica = open(&storage, &driver.options.peers, &voters).await;
     driver.group_event(opened(&voters, &replica));
@@ -188,12 +168,12 @@ async fn the_second_candidate_waits_less_as_groups_get_leaders() {
     let stop = CancellationToken::new();
     let (mut driver, _events) = Driver::new(options(stop.clone()));
     driver.options.timing = CampaignTiming::new(Duration::from_millis(50));
-    let voters = [1, 2, 3].map(replica_id);
+    let voters = [1, 2, 3].map(replica_on);
     let storage = storage(folder.path());
     let replica = open(&storage, &driver.options.peers, &voters).await;
-    driver.links = links(&[2, 3]);
+    driver.links = links(&[(2, Up), (3, Up)]);
     driver.leaderless = 10_000;
-    let second = [2, 1, 3].map(replica_id);
+    let second = [2, 1, 3].map(replica_on);
     driver.group_event(opened(&second, &replica));
     let waits = |driver: &Driver| {
         let due = driver.groups[&GROUP].due.unwrap();

@@ -3,23 +3,24 @@
 use std::sync::Arc;
 
 use chronik_types::cluster_image::{
-    Broker, ClusterImage, Drain, Partition, Reassignment, ReassignmentCause, Topic,
+    ClusterImage, Drain, Partition, Reassignment, ReassignmentCause, Topic,
 };
-use chronik_types::epoch::BrokerEpoch;
 use chronik_types::id::{BrokerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::driver_test::{links, options};
+use super::driver_test::options;
 use super::hand_back::successors;
 use super::{Driver, TaskEvent};
 use crate::controller_client::ClusterView;
 use crate::leadership::hand_over::HandOver;
-use crate::leadership::{Assigned, GroupEvent, Moving, Place};
+use crate::leadership::{Assigned, GroupEvent, Place};
+use crate::peers::LinkState::Up;
 use crate::replica::test_batches::value;
 use crate::replica::test_cluster::Cluster;
+use crate::test_values::{broker, links, replica_on};
 use crate::test_wait::within;
 
 /// The group of the replicas in `Cluster`.
@@ -49,20 +50,10 @@ fn partition(replicas: Vec<ReplicaId>) -> Partition {
 fn image(partition: Partition, drained: &[BrokerId]) -> ClusterImage {
     let mut image = ClusterImage::default();
     for broker_id in partition.brokers() {
-        let drain = match drained.contains(&broker_id) {
-            true => Drain::Leaders,
-            false => Drain::None,
-        };
-        let broker = Broker {
-            broker_id,
-            incarnation_id: Uuid::nil(),
-            broker_epoch: BrokerEpoch(1),
-            rpc_address: String::new(),
-            rack: None,
-            fenced: false,
-            drain,
-            transaction_version: 0,
-        };
+        let mut broker = broker(broker_id);
+        if drained.contains(&broker_id) {
+            broker.drain = Drain::Leaders;
+        }
         image.brokers.insert(broker_id, broker);
     }
     image.put_topic(Arc::new(Topic {
@@ -89,7 +80,7 @@ impl Scene {
         cluster.wait_for_followers(0).await;
         let stop = CancellationToken::new();
         let (mut driver, events) = Driver::new(options(stop.clone()));
-        driver.links = links(&[2, 3]);
+        driver.links = links(&[(2, Up), (3, Up)]);
         Scene {
             cluster,
             driver,
@@ -105,17 +96,7 @@ impl Scene {
     /// Shows the image to the driver, and gives it the first replica.
     fn open(&mut self, image: ClusterImage) {
         let partition = PLACE.find(&image, GROUP).unwrap();
-        let assigned = Assigned {
-            group: GROUP,
-            place: PLACE,
-            replicas: partition.replicas.clone(),
-            voters: partition.target_replicas(),
-            moving: partition.active_reassignment().map(|_| Moving {
-                partition_epoch: partition.partition_epoch,
-                leader: partition.leader,
-                leader_epoch: partition.leader_epoch,
-            }),
-        };
+        let assigned = Assigned::new(PLACE.topic_id, partition);
         let view = ClusterView {
             image: Arc::new(image),
             live: true,
@@ -158,11 +139,7 @@ impl Scene {
 
 #[test]
 fn only_a_drained_broker_hands_over_to_others_than_the_wanted_leader() {
-    let replica = |broker| ReplicaId {
-        broker_id: BrokerId(broker),
-        incarnation: 1,
-    };
-    let partition = || partition([1, 2, 3].map(replica).to_vec());
+    let partition = || partition([1, 2, 3].map(replica_on).to_vec());
     let check = |partition: Partition, drained: &[BrokerId], expected: &[BrokerId]| {
         let image = image(partition.clone(), drained);
         assert_eq!(successors(&image, &partition, LEADER), expected);
@@ -217,7 +194,7 @@ async fn a_hand_over_does_not_wait_for_a_replica_that_is_being_added() {
     let mut scene = Scene::start().await;
     let (old, fourth) = (scene.replicas(), BrokerId(4));
     // The new replica is connected, but never gets the log.
-    scene.driver.links = links(&[2, 3, 4]);
+    scene.driver.links = links(&[(2, Up), (3, Up), (4, Up)]);
     let new = ReplicaId {
         broker_id: fourth,
         incarnation: 8,

@@ -92,16 +92,12 @@ pub fn move_progress(
 #[cfg(test)]
 mod tests {
     use chronik_types::epoch::{LeaderEpoch, PartitionEpoch};
-    use chronik_types::id::{PartitionIndex, RaftGroupId};
 
     use super::*;
     use FollowerState::{CaughtUp, Unreachable};
 
     fn partition(leader: i32, epoch: i32, isr: &[i32]) -> Partition {
         Partition {
-            partition: PartitionIndex(0),
-            raft_group_id: RaftGroupId(1),
-            replicas: Vec::new(),
             isr: isr.iter().copied().map(BrokerId).collect(),
             leader: Some(BrokerId(leader)),
             leader_epoch: LeaderEpoch(epoch),

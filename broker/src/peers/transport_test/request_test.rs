@@ -2,6 +2,16 @@
 
 use super::*;
 
+async fn grants_vote(client: &mut ReplicaClient, request: &VoteRequest<TypeConfig>) -> bool {
+    let answer = client.vote(request.clone(), RPCOption::new(LIMIT));
+    answer.await.unwrap().vote_granted
+}
+
+async fn grants_pre_vote(client: &mut ReplicaClient, request: &VoteRequest<TypeConfig>) -> bool {
+    let answer = client.pre_vote(request.clone(), RPCOption::new(LIMIT));
+    answer.await.unwrap().vote_granted
+}
+
 #[tokio::test]
 async fn a_heartbeat_takes_one_request_and_ends() {
     let (one, two) = pair().await;
@@ -19,22 +29,12 @@ async fn a_heartbeat_takes_one_request_and_ends() {
             .stream_append(input, RPCOption::new(LIMIT))
             .await
             .unwrap();
-        let first = timeout(LIMIT, output.next())
-            .await
-            .unwrap()
-            .unwrap()
-            .unwrap();
-        assert_eq!(first.is_ok(), good);
+        let first = timeout(LIMIT, output.next()).await.unwrap();
+        assert_eq!(first.unwrap().unwrap().is_ok(), good);
         assert!(timeout(LIMIT, output.next()).await.unwrap().is_none());
     }
-    assert_eq!(
-        two.peers
-            .leader_contacts()
-            .leader(RaftGroupId(5))
-            .unwrap()
-            .broker,
-        ONE
-    );
+    let contact = two.peers.leader_contacts().leader(RaftGroupId(5));
+    assert_eq!(contact.unwrap().broker, ONE);
 }
 
 #[tokio::test]
@@ -42,39 +42,25 @@ async fn votes_are_answered_and_a_longer_log_causes_a_nudge() {
     let (one, mut two) = pair().await;
     two.groups.add(5, FakeReplica::new(replica(TWO)));
     let mut client = one.client(5, replica(TWO)).await;
-    let option = || RPCOption::new(LIMIT);
     let mut request = VoteRequest::<TypeConfig>::new(vote(4, ONE), Some(log_id(3, 60)));
-    assert!(
-        client
-            .vote(request.clone(), option())
-            .await
-            .unwrap()
-            .vote_granted
-    );
-    assert!(
-        client
-            .pre_vote(request.clone(), option())
-            .await
-            .unwrap()
-            .vote_granted
-    );
+    assert!(grants_vote(&mut client, &request).await);
+    assert!(grants_pre_vote(&mut client, &request).await);
     assert!(two.nudged.try_recv().is_err());
 
     request.last_log_id = Some(log_id(3, 10));
     // A pre-vote causes a nudge too. Otherwise a group whose only candidate has a shorter log would never get a leader.
-    let asked = client.pre_vote(request.clone(), option()).await.unwrap();
-    assert!(!asked.vote_granted);
+    assert!(!grants_pre_vote(&mut client, &request).await);
     let nudge = |term| {
         let group = RaftGroupId(5);
         Some(Nudge { group, term })
     };
     assert_eq!(two.nudged.recv().await, nudge(3), "term 4 is not taken");
-    assert!(!client.vote(request, option()).await.unwrap().vote_granted);
+    assert!(!grants_vote(&mut client, &request).await);
     assert_eq!(two.nudged.recv().await, nudge(4));
 
     let mut client = one.client(99, replica(TWO)).await;
     let request = VoteRequest::<TypeConfig>::new(vote(4, ONE), None);
-    assert!(client.vote(request, option()).await.is_err());
+    assert!(client.vote(request, RPCOption::new(LIMIT)).await.is_err());
 }
 
 /// Senders give up and ask again, while the number of open requests of a peer is limited.
@@ -138,11 +124,8 @@ async fn a_connected_resting_leader_is_not_voted_out() {
     let status = two.wait_for(three, LinkState::Up).await;
     let mut client = one.client(5, replica(TWO)).await;
     let request = VoteRequest::<TypeConfig>::new(vote(4, ONE), Some(log_id(3, 60)));
-    let granted = client
-        .pre_vote(request.clone(), RPCOption::new(LIMIT))
-        .await
-        .unwrap();
-    assert!(granted.vote_granted, "broker 3 has made no contact yet");
+    let is_granted = grants_pre_vote(&mut client, &request).await;
+    assert!(is_granted, "broker 3 has made no contact yet");
 
     two.peers.leader_contacts().record(
         RaftGroupId(5),
@@ -150,19 +133,11 @@ async fn a_connected_resting_leader_is_not_voted_out() {
         three,
         status.incarnation.unwrap(),
     );
-    let refused = client
-        .pre_vote(request.clone(), RPCOption::new(LIMIT))
-        .await
-        .unwrap();
-    assert!(!refused.vote_granted);
+    assert!(!grants_pre_vote(&mut client, &request).await);
 
     drop(node_three);
     two.wait_for(three, LinkState::Refused).await;
-    let granted = client
-        .pre_vote(request, RPCOption::new(LIMIT))
-        .await
-        .unwrap();
-    assert!(granted.vote_granted);
+    assert!(grants_pre_vote(&mut client, &request).await);
 }
 
 #[tokio::test]

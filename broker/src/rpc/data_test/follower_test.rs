@@ -1,24 +1,14 @@
 //! Tests of fetches from a follower.
 
-use chronik_types::id::BrokerId;
-
 use super::*;
-use crate::peers::{LinkState, LinkStatus};
+use crate::peers::LinkState;
+use crate::test_values;
 use crate::test_wait::until;
-
-fn way_to(broker: BrokerId, state: LinkState) -> LinkTable {
-    let status = LinkStatus {
-        state,
-        ..LinkStatus::UNKNOWN
-    };
-    LinkTable([(broker, status)].into())
-}
 
 fn from_follower(offset: i64) -> v1::FetchRequest {
     let asked = Fetch {
-        offset,
         from_follower: true,
-        ..Fetch::default()
+        ..Fetch::at(offset)
     };
     fetch(offset as u64, asked)
 }
@@ -27,7 +17,7 @@ fn from_follower(offset: i64) -> v1::FetchRequest {
 async fn a_follower_serves_committed_records_and_names_the_leader_for_the_rest() {
     let mut cluster = Cluster::start(3, 1).await;
     let leader = cluster.nodes[0].id.broker_id;
-    let links = watch::Sender::new(way_to(leader, LinkState::Up));
+    let links = watch::Sender::new(test_values::links(&[(leader.0, LinkState::Up)]));
     let mut client = serve_with(&cluster, 1, links.subscribe(), 64 << 20).await;
     let mut stream = fetch_stream(&mut client).await;
     cluster.ack(0, value("a")).await;
@@ -37,8 +27,7 @@ async fn a_follower_serves_committed_records_and_names_the_leader_for_the_rest()
         follower.ends().high_watermark.0 == 1
     })
     .await;
-    stream.send(from_follower(0)).await;
-    let read = stream.answer().await.partitions.remove(0);
+    let read = stream.ask(from_follower(0)).await;
     assert_eq!(read.error(), PartitionError::None);
     assert_eq!((base_offsets(&read), read.high_watermark), (vec![0], 1));
 
@@ -51,15 +40,13 @@ async fn a_follower_serves_committed_records_and_names_the_leader_for_the_rest()
     // The consumer has already read further, from the leader, than the follower's log reaches.
     cluster.router.cut(cluster.nodes[1].id);
     cluster.ack(0, value("c")).await;
-    stream.send(from_follower(3)).await;
-    let refused = stream.answer().await.partitions.remove(0);
+    let refused = stream.ask(from_follower(3)).await;
     assert_eq!(refused.error(), PartitionError::NotLeader);
     assert_eq!(refused.leader.unwrap().broker_id, leader.0);
 
     // Without a connection to its leader, the follower cannot tell whether there are more records.
-    links.send_replace(way_to(leader, LinkState::Silent));
-    stream.send(from_follower(2)).await;
-    let refused = stream.answer().await.partitions.remove(0);
+    links.send_replace(test_values::links(&[(leader.0, LinkState::Silent)]));
+    let refused = stream.ask(from_follower(2)).await;
     assert_eq!(refused.error(), PartitionError::NotLeader);
     cluster.stop_all().await;
 }

@@ -47,10 +47,9 @@ async fn partitions_that_commit_nothing_leave_room_for_one_that_works() {
         }
     });
     for n in 0..2 * STOPPED {
-        to_working.send(produce(n, -1, WORKS, record.clone())).await;
-        let answer = to_working.answer().await;
-        assert_eq!(answer.partitions[0].error(), PartitionError::None);
-        assert_eq!(answer.partitions[0].base_offset, n as i64);
+        let answer = to_working.ask(produce(n, -1, WORKS, record.clone())).await;
+        assert_eq!(answer.error(), PartitionError::None);
+        assert_eq!(answer.base_offset, n as i64);
     }
     sending.await.unwrap();
     for _ in 0..2 * STOPPED {
@@ -68,9 +67,8 @@ async fn partitions_that_commit_nothing_leave_room_for_one_that_works() {
     let mut groups = (100..100 + STOPPED).cycle();
     let accepted = async || {
         let group = groups.next()?;
-        to_stopped.send(produce(0, -1, group, record.clone())).await;
-        let error = to_stopped.answer().await.partitions[0].error();
-        (error == PartitionError::None).then_some(())
+        let answer = to_stopped.ask(produce(0, -1, group, record.clone())).await;
+        (answer.error() == PartitionError::None).then_some(())
     };
     wait_for("a partition takes records again", accepted).await;
     stop.cancel();

@@ -31,11 +31,7 @@ fn marker(raft_group_id: u64, producer_epoch: i32, commit: bool) -> v1::Partitio
 }
 
 fn fetch_committed(request_id: u64, offset: i64, knows_aborted: bool) -> v1::FetchRequest {
-    let asked = Fetch {
-        offset,
-        ..Fetch::default()
-    };
-    let mut request = fetch(request_id, asked);
+    let mut request = fetch(request_id, Fetch::at(offset));
     if let Some(v1::fetch_request::Kind::Start(start)) = &mut request.kind {
         start.read_committed = true;
         start.knows_aborted = knows_aborted;
@@ -49,13 +45,11 @@ async fn a_transaction_is_written_ended_and_read() {
     let mut client = serve(&cluster, 0).await;
     let mut stream = produce_stream(&mut client).await;
     let records = || transactional(7, 0, 0, 2);
-    stream.send(in_transaction(1, None, records())).await;
-    let refused = stream.answer().await.partitions.remove(0);
+    let refused = stream.ask(in_transaction(1, None, records())).await;
     assert_eq!(refused.error(), PartitionError::TransactionUnconfirmed);
     assert_eq!((refused.last_marker, refused.base_offset), (-1, -1));
     let confirmed = Some(refused.last_marker);
-    stream.send(in_transaction(2, confirmed, records())).await;
-    let written = stream.answer().await.partitions.remove(0);
+    let written = stream.ask(in_transaction(2, confirmed, records())).await;
     assert_eq!(
         (written.error(), written.base_offset),
         (PartitionError::None, 0)
@@ -65,19 +59,7 @@ async fn a_transaction_is_written_ended_and_read() {
     let mut consumer = fetch_stream(&mut client).await;
     consumer.send(fetch_committed(1, 0, true)).await;
     cluster.ack(0, value("a")).await;
-    let mut list = async |read_committed| {
-        let asked = v1::PartitionListOffsets {
-            raft_group_id: GROUP,
-            current_leader_epoch: -1,
-            timestamp: -1,
-        };
-        let request = v1::ListOffsetsRequest {
-            read_committed,
-            partitions: vec![asked],
-        };
-        let answer = client.list_offsets(request).await.unwrap().into_inner();
-        answer.partitions[0].offset
-    };
+    let mut list = async |committed| list_offset(&mut client, GROUP, -1, committed).await.offset;
     assert_eq!((list(true).await, list(false).await), (0, 3));
 
     let described = async |client: &mut DataClient<Channel>| {
@@ -125,21 +107,18 @@ async fn a_transaction_is_written_ended_and_read() {
     };
     assert_eq!(read.aborted_transactions, [aborted]);
     // A gateway of the release before cannot have consumers skip them.
-    consumer.send(fetch_committed(3, 0, false)).await;
-    let read = consumer.answer().await.partitions.remove(0);
+    let read = consumer.ask(fetch_committed(3, 0, false)).await;
     assert_eq!(base_offsets(&read), [0, 2, 3]);
     let headers = read.records.iter().map(|batch| BatchHeader::parse(batch));
     let counts: Vec<i32> = headers.map(|header| header.unwrap().record_count).collect();
     assert_eq!(counts, [0, 1, 1]);
-    consumer.send(fetch(2, Fetch::default())).await;
-    let read = consumer.answer().await.partitions.remove(0);
+    let read = consumer.ask(fetch(2, Fetch::at(0))).await;
     assert_eq!(base_offsets(&read), [0, 2, 3]);
     assert_eq!(read.aborted_transactions, []);
 
     // The confirmation is from before the marker.
     let late = transactional(7, 0, 2, 1);
-    stream.send(in_transaction(3, confirmed, late)).await;
-    let refused = stream.answer().await.partitions.remove(0);
+    let refused = stream.ask(in_transaction(3, confirmed, late)).await;
     assert_eq!(refused.error(), PartitionError::TransactionUnconfirmed);
     assert_eq!(refused.last_marker, 3);
     cluster.stop_all().await;
