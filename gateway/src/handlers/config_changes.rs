@@ -1,7 +1,7 @@
 //! Changes of configs, for both APIs that make them. Clients can change the configs of topics, brokers and
 //! groups, and subscriptions to client metrics.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use chronik_proto::v1;
 use chronik_proto::v1::config_change::Operation;
@@ -10,7 +10,7 @@ use chronik_types::resource_configs::ResourceKind;
 use chronik_types::{broker_config, client_metrics, topic_config};
 
 use super::describe_configs::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
-use super::topic_results::{Outcome, by_name, call_outcome, named_twice, outcome, split_repeated};
+use super::topic_results::{Outcome, by_name, call_outcome, named_twice, outcome};
 use crate::error::{CallError, ErrorCode};
 use crate::metadata_cache::Snapshot;
 use crate::protocol::messages::StrBytes;
@@ -36,7 +36,8 @@ pub struct Config {
     pub value: Option<StrBytes>,
 }
 
-/// Makes the changes, and waits until the image shows them. Each resource gets one outcome.
+/// Makes the changes, and waits until the image shows them. Returns an outcome for each entry, in order.
+/// As in Apache Kafka, a resource that is named more than once is refused each time.
 pub async fn alter(
     context: &Context,
     resources: Vec<Resource>,
@@ -44,11 +45,15 @@ pub async fn alter(
 ) -> Vec<(Identity, Outcome)> {
     let services = &context.services;
     let mut topics = Vec::new();
-    let (resources, repeated) = split_repeated(resources, |resource| resource.identity.clone());
+    let mut counts: HashMap<Identity, usize> = HashMap::new();
+    for resource in &resources {
+        *counts.entry(resource.identity.clone()).or_default() += 1;
+    }
     // `None`: the controllers decide, about all topics together.
     let mut decided: Vec<Option<Outcome>> = Vec::with_capacity(resources.len());
     for resource in &resources {
         decided.push(match changes(resource) {
+            _ if counts[&resource.identity] > 1 => Some(named_twice()),
             Ok(Changes::None) => Some((ErrorCode::None, None)),
             Ok(Changes::OfTopic(changes)) => {
                 topics.push(changes);
@@ -62,17 +67,15 @@ pub async fn alter(
         });
     }
     let mut outcome_of = by_name(alter_topics(services, topics, validate_only).await);
-    let outcomes = resources
+    resources
         .into_iter()
         .zip(decided)
         .map(|(resource, decided)| {
             let (_, name) = &resource.identity;
             let outcome = decided.unwrap_or_else(|| outcome_of(name));
             (resource.identity, outcome)
-        });
-    let mut outcomes: Vec<_> = outcomes.collect();
-    outcomes.extend(repeated.into_iter().map(|one| (one, named_twice())));
-    outcomes
+        })
+        .collect()
 }
 
 async fn alter_topics(

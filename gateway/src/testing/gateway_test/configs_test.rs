@@ -326,8 +326,12 @@ async fn duplicate_configs_and_configs_without_a_value_reject_the_whole_request(
     let mut client = cluster.client(0).await;
     let invalid = ErrorCode::InvalidRequest.code();
     let set = |value| alter(TOPIC, "t", SET, "segment.ms", value);
+    let other = alter(BROKER, "1", SET, "log.retention.ms", Some("1"));
+    let twice = vec![set(Some("1")), other, set(Some("2"))];
+    let outcomes = alter_all(&mut client, twice, 1).await;
+    let codes: Vec<i16> = outcomes.into_iter().map(|(code, _)| code).collect();
+    assert_eq!(codes, [invalid, 0, invalid]);
     for resources in [
-        vec![set(Some("1")), set(Some("2"))],
         vec![set(None)],
         vec![{
             let mut twice = set(Some("1"));
