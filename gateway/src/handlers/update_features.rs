@@ -1,6 +1,8 @@
 //! UpdateFeatures, versions 0 to 2: feature levels follow the releases of the brokers and gateways, so nothing can be
 //! changed. As in Apache Kafka, an update to the present level succeeds.
 
+use std::ops::RangeInclusive;
+
 use chronik_types::cluster_image::ClusterImage;
 
 use super::api_versions::{Feature, features};
@@ -13,6 +15,8 @@ use crate::services::Context;
 
 /// First version without a result for each feature.
 const ONE_RESULT_FROM: i16 = 2;
+/// Upgrade, safe downgrade and unsafe downgrade. Version 0 has no such field, and is decoded as an upgrade.
+const UPGRADE_TYPES: RangeInclusive<i8> = 1..=3;
 
 pub async fn handle(
     context: Context,
@@ -49,6 +53,9 @@ fn refuse(image: &ClusterImage, update: &FeatureUpdateKey) -> Option<String> {
         .into_iter()
         .find(|known| known.name == feature)
     {
+        _ if !UPGRADE_TYPES.contains(&update.upgrade_type) => {
+            format!("Upgrade type {} does not exist.", update.upgrade_type)
+        }
         None => "This feature does not exist here.".to_owned(),
         Some(known) if known.present == level => return None,
         Some(Feature {

@@ -354,3 +354,22 @@ async fn the_controllers_are_described_in_every_version() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_feature_update_of_an_unknown_type_is_refused() {
+    let cluster = Cluster::start(1).await;
+    let mut client = cluster.client(0).await;
+    let invalid = ErrorCode::InvalidUpdateVersion.code();
+    for version in 1..=2 {
+        for (upgrade_type, expected) in [(0, invalid), (1, 0), (3, 0), (4, invalid)] {
+            let mut update = k::update_features_request::FeatureUpdateKey::default();
+            update.feature = "transaction.version".into();
+            update.max_version_level = 2;
+            update.upgrade_type = upgrade_type;
+            let mut request = k::UpdateFeaturesRequest::default();
+            request.feature_updates = vec![update];
+            let code = client.call(&request, version).await.error_code;
+            assert_eq!(code, expected, "type {upgrade_type} in version {version}");
+        }
+    }
+}
