@@ -1,6 +1,9 @@
 //! OffsetFetch, versions 1 to 10: for one group, from version 8 on for several, and with topic ids in version 10.
+//!
+//! Invariant: the offsets in an answer take at most `ANSWER_SIZE_MAX`, however often a request repeats partitions or
+//! groups. The group that exceeds it and all later ones get INVALID_REQUEST.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_proto::v1;
 use chronik_proto::v1::GroupError;
@@ -23,6 +26,10 @@ const BATCHES_FROM: i16 = 8;
 const TOPIC_IDS_FROM: i16 = 10;
 /// First version with an error for the whole response.
 const TOP_ERROR_FROM: i16 = 2;
+/// As much as a coordinator can send for one group.
+const ANSWER_SIZE_MAX: usize = chronik_proto::MESSAGE_SIZE_MAX;
+/// Bytes of a partition in an answer, without its metadata.
+const PARTITION_SIZE: usize = 20;
 
 /// What is requested of one group. Without `topics`: all its offsets.
 struct Asked {
@@ -33,11 +40,13 @@ struct Asked {
 }
 
 /// One partition's answer.
+#[derive(Clone)]
 struct Committed {
     partition: i32,
     offset: i64,
     leader_epoch: i32,
-    metadata: String,
+    /// Shared by the repetitions of a partition.
+    metadata: StrBytes,
     error: ErrorCode,
 }
 
@@ -49,6 +58,7 @@ struct Answer {
 
 pub async fn handle(context: Context, request: m::OffsetFetchRequest) -> m::OffsetFetchResponse {
     let require_stable = request.require_stable;
+    let mut room_bytes = ANSWER_SIZE_MAX;
     if context.version < BATCHES_FROM {
         let asked = Asked {
             group: request.group_id.to_string(),
@@ -61,19 +71,15 @@ pub async fn handle(context: Context, request: m::OffsetFetchRequest) -> m::Offs
                     .collect()
             }),
         };
-        return one_group(
-            context.version,
-            ask_group(&context, asked, require_stable).await,
-        );
+        let answer = ask_group(&context, asked, require_stable, &mut room_bytes).await;
+        return one_group(context.version, answer);
     }
     let mut groups = Vec::with_capacity(request.groups.len());
     for group in request.groups {
         let asked = read_group(group, context.version);
         let name = asked.group.clone();
-        groups.push(group_response(
-            name,
-            ask_group(&context, asked, require_stable).await,
-        ));
+        let answer = ask_group(&context, asked, require_stable, &mut room_bytes).await;
+        groups.push(group_response(name, answer));
     }
     message!(m::OffsetFetchResponse { groups: groups })
 }
@@ -99,7 +105,13 @@ fn read_group(group: m::offset_fetch_request::OffsetFetchRequestGroup, version: 
     }
 }
 
-async fn ask_group(context: &Context, asked: Asked, require_stable: bool) -> Answer {
+/// Subtracts the size of the answer from `room_bytes`.
+async fn ask_group(
+    context: &Context,
+    asked: Asked,
+    require_stable: bool,
+    room_bytes: &mut usize,
+) -> Answer {
     let snapshot = context.services.cache.load();
     let named = |key: &TopicKey| match key {
         // A name is passed on as it is, because offsets may outlive their topic.
@@ -108,17 +120,15 @@ async fn ask_group(context: &Context, asked: Asked, require_stable: bool) -> Ans
             .ok()
             .map(|t| t.name.to_string()),
     };
-    let wanted: Vec<v1::TopicPartitions> = asked
-        .topics
+    let wanted = distinct(asked.topics.as_deref().unwrap_or_default(), named);
+    // The coordinator copies the name of a topic for each of its partitions.
+    let names_bytes: usize = wanted
         .iter()
-        .flatten()
-        .filter_map(|(key, partitions)| {
-            Some(v1::TopicPartitions {
-                topic: named(key)?,
-                partitions: partitions.clone(),
-            })
-        })
-        .collect();
+        .map(|t| t.topic.len() * t.partitions.len())
+        .sum();
+    if *room_bytes == 0 || names_bytes > ANSWER_SIZE_MAX {
+        return failed(asked.topics, ErrorCode::InvalidRequest);
+    }
     let wire = v1::GroupOffsetsRequest {
         raft_group_id: 0,
         consumer_group: asked.group.clone(),
@@ -153,14 +163,52 @@ async fn ask_group(context: &Context, asked: Asked, require_stable: bool) -> Ans
         },
         Err(code) => return failed(asked.topics, code),
     };
-    let topics = match asked.topics {
+    let topics = match &asked.topics {
         Some(topics) => requested(topics, offsets, named),
         None => everything(&snapshot, context.version, offsets),
     };
+    *room_bytes = room_bytes.saturating_sub(size_bytes(&topics));
+    if *room_bytes == 0 {
+        return failed(asked.topics, ErrorCode::InvalidRequest);
+    }
     Answer {
         error: ErrorCode::None,
         topics,
     }
+}
+
+/// Each requested partition once.
+fn distinct(
+    topics: &[(TopicKey, Vec<i32>)],
+    named: impl Fn(&TopicKey) -> Option<String>,
+) -> Vec<v1::TopicPartitions> {
+    let mut wanted: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
+    for (key, partitions) in topics {
+        if let Some(name) = named(key) {
+            wanted.entry(name).or_default().extend(partitions);
+        }
+    }
+    wanted
+        .into_iter()
+        .map(|(topic, partitions)| v1::TopicPartitions {
+            topic,
+            partitions: partitions.into_iter().collect(),
+        })
+        .collect()
+}
+
+/// About how many bytes the topics take in an answer.
+fn size_bytes(topics: &[(TopicKey, Vec<Committed>)]) -> usize {
+    let mut size_bytes = 0;
+    for (key, offsets) in topics {
+        if let TopicKey::Name(name) = key {
+            size_bytes += name.len();
+        }
+        for offset in offsets {
+            size_bytes += PARTITION_SIZE + offset.metadata.len();
+        }
+    }
+    size_bytes
 }
 
 fn group_error_of(answer: &v1::FetchOffsetsResponse) -> GroupError {
@@ -175,7 +223,7 @@ fn nothing(partition: i32, error: ErrorCode) -> Committed {
         partition,
         offset: -1,
         leader_epoch: -1,
-        metadata: String::new(),
+        metadata: StrBytes::default(),
         error,
     }
 }
@@ -195,29 +243,29 @@ fn failed(topics: Option<Vec<(TopicKey, Vec<i32>)>>, error: ErrorCode) -> Answer
 }
 
 fn requested(
-    topics: Vec<(TopicKey, Vec<i32>)>,
+    topics: &[(TopicKey, Vec<i32>)],
     offsets: Vec<v1::CommittedOffset>,
     named: impl Fn(&TopicKey) -> Option<String>,
 ) -> Vec<(TopicKey, Vec<Committed>)> {
-    let found: BTreeMap<(String, i32), v1::CommittedOffset> = offsets
-        .into_iter()
-        .map(|o| ((o.topic.clone(), o.partition), o))
-        .collect();
+    let mut found: BTreeMap<String, BTreeMap<i32, Committed>> = BTreeMap::new();
+    for offset in offsets {
+        let of_topic = found.entry(offset.topic.clone()).or_default();
+        of_topic.insert(offset.partition, committed(offset));
+    }
     topics
-        .into_iter()
+        .iter()
         .map(|(key, partitions)| {
-            let name = named(&key);
-            let answers = partitions
-                .into_iter()
-                .map(|partition| match &name {
-                    None => nothing(partition, ErrorCode::UnknownTopicId),
-                    Some(name) => match found.get(&(name.clone(), partition)) {
-                        Some(offset) => committed(offset.clone()),
-                        None => nothing(partition, ErrorCode::None),
-                    },
-                })
-                .collect();
-            (key, answers)
+            let (of_topic, error) = match named(key) {
+                Some(name) => (found.get(&name), ErrorCode::None),
+                None => (None, ErrorCode::UnknownTopicId),
+            };
+            let answers = partitions.iter().map(|partition| {
+                let offset = of_topic.and_then(|offsets| offsets.get(partition));
+                offset
+                    .cloned()
+                    .unwrap_or_else(|| nothing(*partition, error))
+            });
+            (key.clone(), answers.collect())
         })
         .collect()
 }
@@ -256,7 +304,7 @@ fn committed(offset: v1::CommittedOffset) -> Committed {
         partition: offset.partition,
         offset: offset.offset,
         leader_epoch: offset.leader_epoch,
-        metadata: offset.metadata,
+        metadata: offset.metadata.into(),
         error: ErrorCode::None,
     }
 }
@@ -277,7 +325,7 @@ fn one_group(version: i16, answer: Answer) -> m::OffsetFetchResponse {
                         partition_index: o.partition,
                         committed_offset: o.offset,
                         committed_leader_epoch: o.leader_epoch,
-                        metadata: Some(o.metadata.into()),
+                        metadata: Some(o.metadata),
                         error_code: o.error.code(),
                     })
                 })
@@ -311,7 +359,7 @@ fn group_response(group: String, answer: Answer) -> OffsetFetchResponseGroup {
                         partition_index: o.partition,
                         committed_offset: o.offset,
                         committed_leader_epoch: o.leader_epoch,
-                        metadata: Some(o.metadata.into()),
+                        metadata: Some(o.metadata),
                         error_code: o.error.code(),
                     })
                 })

@@ -49,6 +49,7 @@ pub struct BrokerState {
     pub coordinator: Mutex<Coordinator>,
     /// Whether committed offsets may be replaced by an open transaction.
     pub has_unstable_offsets: AtomicBool,
+    pub offset_fetches: Mutex<Vec<v1::GroupOffsetsRequest>>,
     /// Fetches are answered when `released` is cancelled.
     pub holds_fetches: Mutex<bool>,
     pub not_leader_of: Mutex<HashMap<u64, v1::Leader>>,
@@ -94,6 +95,7 @@ impl FakeBroker {
             markers: Mutex::default(),
             coordinator: Mutex::default(),
             has_unstable_offsets: AtomicBool::new(false),
+            offset_fetches: Mutex::default(),
             holds_fetches: Mutex::default(),
             not_leader_of: Mutex::default(),
             finished: Mutex::default(),

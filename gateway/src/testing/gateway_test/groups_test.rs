@@ -155,6 +155,46 @@ async fn offsets_are_committed_and_fetched_in_every_version() {
 }
 
 #[tokio::test]
+async fn repetitions_in_an_offset_fetch_take_bounded_memory() {
+    use k::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+    let cluster = Cluster::start(1).await;
+    let mut client = cluster.client(0).await;
+    let mut find = k::FindCoordinatorRequest::default();
+    find.key = "g".into();
+    client.call(&find, 0).await;
+    let group = |name: &str, partitions: Vec<i32>| {
+        let mut topic = OffsetFetchRequestTopics::default();
+        topic.name = name.into();
+        topic.partition_indexes = partitions;
+        let mut group = OffsetFetchRequestGroup::default();
+        group.group_id = "g".into();
+        group.topics = Some(vec![topic]);
+        group
+    };
+    let mut request = k::OffsetFetchRequest::default();
+    request.groups = vec![
+        group(&"t".repeat(30_000), (0..4000).collect()),
+        group("t", vec![0, 1, 0]),
+        // Each has 4 KiB of metadata.
+        group("t", vec![0; 30_000]),
+        group("t", vec![0]),
+    ];
+    let groups = client.call(&request, 8).await.groups;
+    let codes: Vec<i16> = groups.iter().map(|group| group.error_code).collect();
+    let invalid = ErrorCode::InvalidRequest.code();
+    assert_eq!(codes, [invalid, 0, invalid, invalid]);
+    let partitions = groups[1].topics[0].partitions.iter();
+    let offsets: Vec<i64> = partitions.map(|p| p.committed_offset).collect();
+    assert_eq!(offsets, [42, -1, 42]);
+    let fetches = cluster.brokers[0].state.offset_fetches.lock().unwrap();
+    let asked: Vec<Vec<i32>> = fetches
+        .iter()
+        .map(|one| one.topics[0].partitions.clone())
+        .collect();
+    assert_eq!(asked, [vec![0, 1], vec![0]]);
+}
+
+#[tokio::test]
 async fn groups_and_offsets_are_deleted_in_every_version() {
     let cluster = Cluster::start(1).await;
     let mut client = cluster.client(0).await;

@@ -96,6 +96,8 @@ impl v1::groups_server::Groups for BrokerService {
         request: Request<v1::FetchOffsetsRequest>,
     ) -> Answer<v1::FetchOffsetsResponse> {
         let request = request.into_inner();
+        let mut fetches = self.state.offset_fetches.lock().unwrap();
+        fetches.extend_from_slice(&request.groups);
         let is_unstable = request.require_stable
             && request.knows_unstable
             && self.state.has_unstable_offsets.load(Ordering::Relaxed);
@@ -107,7 +109,7 @@ impl v1::groups_server::Groups for BrokerService {
                 partition: 0,
                 offset: 42,
                 leader_epoch: 1,
-                metadata: "note".to_owned(),
+                metadata: "m".repeat(4096),
                 unstable: is_unstable,
             }],
         });
