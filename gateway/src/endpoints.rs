@@ -109,10 +109,10 @@ fn score(broker_id: BrokerId, endpoint: &Endpoint) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use chronik_types::epoch::BrokerEpoch;
     use uuid::Uuid;
 
     use super::*;
+    use crate::testing::live_broker;
 
     fn gateway(id: &str, rack: Option<&str>, ports: &[u16]) -> Gateway {
         Gateway {
@@ -133,19 +133,9 @@ mod tests {
     fn image(brokers: &[(i32, Option<&str>)], gateways: Vec<Gateway>) -> ClusterImage {
         let mut image = ClusterImage::default();
         for (id, rack) in brokers {
-            image.brokers.insert(
-                BrokerId(*id),
-                Broker {
-                    broker_id: BrokerId(*id),
-                    incarnation_id: Uuid::nil(),
-                    broker_epoch: BrokerEpoch(1),
-                    rpc_address: String::new(),
-                    rack: rack.map(str::to_owned),
-                    fenced: false,
-                    drain: Default::default(),
-                    transaction_version: 0,
-                },
-            );
+            let mut broker = live_broker(*id, String::new());
+            broker.rack = rack.map(str::to_owned);
+            image.brokers.insert(broker.broker_id, broker);
         }
         for gateway in gateways {
             image.gateways.insert(gateway.gateway_id.clone(), gateway);

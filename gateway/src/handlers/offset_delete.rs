@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use chronik_proto::v1;
 
 use super::coordinator::{self, CALL_TIMEOUT};
-use super::resolve;
+use super::resolve::has_partition;
 use crate::error::{ErrorCode, group_error};
 use crate::metadata_cache::Snapshot;
 use crate::protocol::messages as m;
@@ -13,7 +13,6 @@ use crate::protocol::messages::offset_delete_request::OffsetDeleteRequestTopic;
 use crate::protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
-use crate::protocol::produce::TopicKey;
 use crate::services::Context;
 
 pub async fn handle(context: Context, request: m::OffsetDeleteRequest) -> m::OffsetDeleteResponse {
@@ -64,12 +63,6 @@ pub async fn handle(context: Context, request: m::OffsetDeleteRequest) -> m::Off
     }
 }
 
-fn exists(snapshot: &Snapshot, topic: &OffsetDeleteRequestTopic, partition: i32) -> bool {
-    resolve::topic(snapshot, &TopicKey::Name(topic.name.clone()))
-        .and_then(|topic| resolve::partition(topic, partition))
-        .is_ok()
-}
-
 /// The existing partitions that a request names in this topic. `None` if there are none.
 fn known_partitions(
     snapshot: &Snapshot,
@@ -77,7 +70,7 @@ fn known_partitions(
 ) -> Option<v1::TopicPartitions> {
     let partitions = topic.partitions.iter().map(|named| named.partition_index);
     let partitions: Vec<i32> = partitions
-        .filter(|index| exists(snapshot, topic, *index))
+        .filter(|index| has_partition(snapshot, &topic.name, *index))
         .collect();
     (!partitions.is_empty()).then(|| v1::TopicPartitions {
         topic: topic.name.to_string(),
@@ -91,7 +84,7 @@ fn respond(
     results: &HashMap<(String, i32), ErrorCode>,
 ) -> OffsetDeleteResponseTopic {
     let partition = |index: i32| {
-        let error = if exists(snapshot, &topic, index) {
+        let error = if has_partition(snapshot, &topic.name, index) {
             let result = results.get(&(topic.name.to_string(), index));
             // Requested, but missing in the answer.
             result.copied().unwrap_or(ErrorCode::RequestTimedOut)

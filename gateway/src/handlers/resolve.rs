@@ -30,6 +30,11 @@ pub fn partition(topic: &Topic, index: i32) -> Result<&Partition, ErrorCode> {
         .ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
+pub fn has_partition(snapshot: &Snapshot, name: &str, index: i32) -> bool {
+    let topic = snapshot.image.topic_by_name(name);
+    topic.is_some_and(|topic| partition(topic, index).is_ok())
+}
+
 /// The endpoint at which clients reach a broker.
 pub fn node(snapshot: &Snapshot, broker_id: BrokerId) -> Option<NodeEndpoint> {
     let endpoint = snapshot.endpoints.of(broker_id)?;

@@ -9,17 +9,15 @@ use chronik_types::cluster_image::Partition;
 use chronik_types::topic_name::CONSUMER_OFFSETS;
 
 use super::coordinator::partition_of_group;
-use super::resolve;
+use super::resolve::has_partition;
 use super::transaction_coordinator::{Confirming, ask, check_support, confirm};
 use crate::error::{ErrorCode, group_error};
 use crate::metadata_cache::Snapshot;
 use crate::protocol::messages as m;
-use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
 use crate::protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
-use crate::protocol::produce::TopicKey;
 use crate::services::Context;
 
 /// First version that adds the group's partition to the transaction.
@@ -49,12 +47,6 @@ pub async fn handle(
     message!(m::TxnOffsetCommitResponse {
         topics: topics.collect()
     })
-}
-
-fn exists(snapshot: &Snapshot, name: &StrBytes, partition: i32) -> bool {
-    resolve::topic(snapshot, &TopicKey::Name(name.clone()))
-        .and_then(|topic| resolve::partition(topic, partition))
-        .is_ok()
 }
 
 /// The offsets of a topic, without those of partitions that do not exist.
@@ -178,7 +170,7 @@ fn respond(
     results: &Result<Results, ErrorCode>,
 ) -> TxnOffsetCommitResponseTopic {
     let code = |index: i32| match results {
-        _ if !exists(snapshot, &topic.name, index) => ErrorCode::UnknownTopicOrPartition,
+        _ if !has_partition(snapshot, &topic.name, index) => ErrorCode::UnknownTopicOrPartition,
         Ok(results) => {
             let result = results.get(&(topic.name.to_string(), index));
             // Sent, but missing in the answer.

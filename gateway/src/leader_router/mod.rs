@@ -371,9 +371,8 @@ impl LeaderRouter {
 
 #[cfg(test)]
 mod tests {
-    use chronik_types::cluster_image::Drain;
-    use chronik_types::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
-    use chronik_types::id::{PartitionIndex, RaftGroupId};
+    use chronik_types::epoch::LeaderEpoch;
+    use chronik_types::id::RaftGroupId;
     use prometheus_client::registry::Registry;
     use tokio::task::yield_now;
     use tokio::time::{Duration, timeout};
@@ -382,6 +381,7 @@ mod tests {
     use super::*;
     use crate::config::Limits;
     use crate::testing::fakes::broker::FakeBroker;
+    use crate::testing::{hint, live_broker};
 
     fn router() -> LeaderRouter {
         LeaderRouter::new(1 << 20, Metrics::new(&mut Registry::default()))
@@ -389,21 +389,10 @@ mod tests {
 
     fn partition(leader: Option<i32>, leader_epoch: i32) -> Partition {
         Partition {
-            partition: PartitionIndex(0),
             raft_group_id: RaftGroupId(7),
-            replicas: Vec::new(),
-            isr: Vec::new(),
             leader: leader.map(BrokerId),
             leader_epoch: LeaderEpoch(leader_epoch),
-            partition_epoch: PartitionEpoch(0),
             ..Partition::default()
-        }
-    }
-
-    fn hint(broker_id: i32, leader_epoch: i32) -> v1::Leader {
-        v1::Leader {
-            broker_id,
-            leader_epoch,
         }
     }
 
@@ -425,16 +414,8 @@ mod tests {
         let router = router();
         let mut numbers = Vec::new();
         for incarnation in [1, 2] {
-            let broker = Broker {
-                broker_id: BrokerId(1),
-                incarnation_id: Uuid::from_u128(incarnation),
-                broker_epoch: BrokerEpoch(1),
-                rpc_address: fake.address.to_string(),
-                rack: None,
-                fenced: false,
-                drain: Drain::None,
-                transaction_version: 0,
-            };
+            let mut broker = live_broker(1, fake.address.to_string());
+            broker.incarnation_id = Uuid::from_u128(incarnation);
             let mut image = ClusterImage::default();
             image.brokers.insert(broker.broker_id, broker);
             router.follow(&image);

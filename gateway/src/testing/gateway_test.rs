@@ -56,10 +56,7 @@ impl Cluster {
     }
 
     async fn start_with(listeners: usize, change: impl FnOnce(&mut Config)) -> Self {
-        let mut brokers = Vec::new();
-        for id in 1..=3 {
-            brokers.push(FakeBroker::start(id));
-        }
+        let brokers: Vec<FakeBroker> = (1..=3).map(FakeBroker::start).collect();
         let controller = FakeController::start(&brokers.iter().collect::<Vec<_>>());
         controller.add_topic("t", 10, &[Some(1), Some(2), Some(3)]);
         let folder = tempfile::tempdir().unwrap();
@@ -110,6 +107,21 @@ async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
 fn all_topics() -> k::MetadataRequest {
     let mut request = k::MetadataRequest::default();
     request.topics = None;
+    request
+}
+
+/// A topic of two partitions with one replica each.
+fn creatable(name: &str) -> k::create_topics_request::CreatableTopic {
+    let mut topic = k::create_topics_request::CreatableTopic::default();
+    topic.name = name.into();
+    (topic.num_partitions, topic.replication_factor) = (2, 1);
+    topic
+}
+
+fn create_topics(topics: Vec<k::create_topics_request::CreatableTopic>) -> k::CreateTopicsRequest {
+    let mut request = k::CreateTopicsRequest::default();
+    request.topics = topics;
+    request.timeout_ms = 1000;
     request
 }
 

@@ -6,7 +6,34 @@ mod kafka_client;
 mod requests;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use chronik_proto::v1;
+use chronik_types::cluster_image::{Broker, Drain, TRANSACTION_VERSION};
+use chronik_types::epoch::BrokerEpoch;
+use chronik_types::id::BrokerId;
 use chronik_types::record_batch::{HEADER_SIZE, LENGTH_PREFIX_SIZE, crc32c};
+use uuid::Uuid;
+
+/// A live broker without a rack, as an image has it.
+pub fn live_broker(broker_id: i32, rpc_address: String) -> Broker {
+    Broker {
+        broker_id: BrokerId(broker_id),
+        incarnation_id: Uuid::nil(),
+        broker_epoch: BrokerEpoch(1),
+        rpc_address,
+        rack: None,
+        fenced: false,
+        drain: Drain::None,
+        transaction_version: TRANSACTION_VERSION,
+    }
+}
+
+/// The leader that a broker names when it refuses a request.
+pub fn hint(broker_id: i32, leader_epoch: i32) -> v1::Leader {
+    v1::Leader {
+        broker_id,
+        leader_epoch,
+    }
+}
 
 /// A batch of one uncompressed record with the value "v" and the given headers.
 pub fn batch_with_headers(headers: &[(&str, &str)]) -> Bytes {

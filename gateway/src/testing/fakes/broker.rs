@@ -20,8 +20,9 @@ use self::transactions::Coordinator;
 use super::{Process, serve, setting};
 
 /// What a fake broker does with produce requests.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub enum ProduceMode {
+    #[default]
     Answer,
     /// Answers once this many requests have arrived, the last one first.
     Reverse(usize),
@@ -37,6 +38,7 @@ pub enum ProduceMode {
     Unconfirmed,
 }
 
+#[derive(Default)]
 pub struct BrokerState {
     pub mode: Mutex<ProduceMode>,
     pub produced: Mutex<Vec<v1::ProduceRequest>>,
@@ -86,22 +88,7 @@ pub struct FakeBroker {
 
 impl FakeBroker {
     pub fn start(broker_id: i32) -> Self {
-        let state = Arc::new(BrokerState {
-            mode: Mutex::new(ProduceMode::Answer),
-            produced: Mutex::default(),
-            records: Mutex::default(),
-            fetches: Mutex::default(),
-            aborted: Mutex::default(),
-            markers: Mutex::default(),
-            coordinator: Mutex::default(),
-            has_unstable_offsets: AtomicBool::new(false),
-            offset_fetches: Mutex::default(),
-            holds_fetches: Mutex::default(),
-            not_leader_of: Mutex::default(),
-            finished: Mutex::default(),
-            changed: Notify::new(),
-            released: CancellationToken::new(),
-        });
+        let state = Arc::new(BrokerState::default());
         let service = BrokerService {
             broker_id,
             state: state.clone(),
@@ -135,6 +122,12 @@ impl FakeBroker {
     pub fn set_records(&self, raft_group_id: u64, records: Bytes) {
         let mut all = self.state.records.lock().unwrap();
         all.insert(raft_group_id, records);
+    }
+
+    /// Answers NOT_LEADER for this Raft group from now on, except to produce requests.
+    pub fn set_not_leader(&self, raft_group_id: u64, hint: v1::Leader) {
+        let mut all = self.state.not_leader_of.lock().unwrap();
+        all.insert(raft_group_id, hint);
     }
 }
 

@@ -10,10 +10,8 @@ use std::sync::Arc;
 
 use chronik_proto::settings::SettingsService;
 use chronik_proto::v1;
-use chronik_types::cluster_image::{
-    Broker, ClusterImage, Controller, Drain, Partition, TRANSACTION_VERSION, Topic,
-};
-use chronik_types::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
+use chronik_types::cluster_image::{ClusterImage, Controller, Partition, Topic};
+use chronik_types::epoch::{LeaderEpoch, PartitionEpoch};
 use chronik_types::id::{BrokerId, ControllerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
 use futures::StreamExt;
 use tokio::sync::watch;
@@ -22,6 +20,7 @@ use uuid::Uuid;
 
 use super::broker::FakeBroker;
 use super::{Answer, Outgoing, Process, serve, setting};
+use crate::testing::live_broker;
 
 /// A running fake controller; stops when dropped.
 pub struct FakeController {
@@ -39,20 +38,8 @@ impl FakeController {
             ..ClusterImage::default()
         };
         for broker in brokers {
-            let broker_id = BrokerId(broker.broker_id);
-            image.brokers.insert(
-                broker_id,
-                Broker {
-                    broker_id,
-                    incarnation_id: Uuid::nil(),
-                    broker_epoch: BrokerEpoch(1),
-                    rpc_address: broker.address.to_string(),
-                    rack: None,
-                    fenced: false,
-                    drain: Drain::None,
-                    transaction_version: TRANSACTION_VERSION,
-                },
-            );
+            let broker = live_broker(broker.broker_id, broker.address.to_string());
+            image.brokers.insert(broker.broker_id, broker);
         }
         let image = Arc::new(watch::Sender::new(image));
         let service = ControllerService {
@@ -88,6 +75,17 @@ impl FakeController {
     pub fn add_topic(&self, name: &str, first_group: u64, leaders: &[Option<i32>]) -> Uuid {
         add_topic(&self.image, name, first_group, leaders)
     }
+
+    pub fn change_image(&self, change: impl FnOnce(&mut ClusterImage)) {
+        change_image(&self.image, change);
+    }
+}
+
+fn change_image(image: &watch::Sender<ClusterImage>, change: impl FnOnce(&mut ClusterImage)) {
+    image.send_modify(|image| {
+        change(image);
+        image.revision += 1;
+    });
 }
 
 fn add_topic(
@@ -97,7 +95,7 @@ fn add_topic(
     leaders: &[Option<i32>],
 ) -> Uuid {
     let topic_id = Uuid::from_u128(u128::from(first_group));
-    image.send_modify(|image| {
+    change_image(image, |image| {
         let replicas: Vec<ReplicaId> = image
             .brokers
             .keys()
@@ -123,7 +121,6 @@ fn add_topic(
             partitions: partitions.collect(),
         };
         image.put_topic(Arc::new(topic));
-        image.revision += 1;
     });
     topic_id
 }
@@ -169,9 +166,8 @@ impl v1::sessions_server::Sessions for ControllerService {
             transaction_version: request.transaction_version,
         };
         let gateway = chronik_types::cluster_image::Gateway::try_from(gateway).unwrap();
-        self.image.send_modify(|image| {
+        change_image(&self.image, |image| {
             image.gateways.insert(gateway.gateway_id.clone(), gateway);
-            image.revision += 1;
         });
         Ok(Response::new(v1::RegisterGatewayResponse {
             session_timeout_ms: 3000,
@@ -187,9 +183,8 @@ impl v1::sessions_server::Sessions for ControllerService {
     ) -> Answer<v1::GatewayHeartbeatResponse> {
         let request = request.into_inner();
         if request.leaving {
-            self.image.send_modify(|image| {
+            change_image(&self.image, |image| {
                 image.gateways.remove(&request.gateway_id);
-                image.revision += 1;
             });
         }
         let expired = !self

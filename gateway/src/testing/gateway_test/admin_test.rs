@@ -7,13 +7,7 @@ async fn admin_requests_work_in_every_version() {
     let cluster = Cluster::start(1).await;
     let mut client = cluster.client(0).await;
     for version in 2..=7 {
-        let mut topic = k::create_topics_request::CreatableTopic::default();
-        topic.name = format!("made-{version}").into();
-        topic.num_partitions = 2;
-        topic.replication_factor = 1;
-        let mut request = k::CreateTopicsRequest::default();
-        request.topics = vec![topic];
-        request.timeout_ms = 1000;
+        let request = create_topics(vec![creatable(&format!("made-{version}"))]);
         let response = client.call(&request, version).await;
         assert_eq!(response.topics[0].error_code, 0, "version {version}");
         assert_eq!(response.topics[0].error_message, None);
@@ -81,28 +75,35 @@ async fn admin_requests_work_in_every_version() {
     }
 }
 
+/// Deletes the records of "t" before these offsets. Returns each partition's error code and low watermark.
+async fn delete_records(
+    client: &mut KafkaClient,
+    offsets: &[(i32, i64)],
+    timeout_ms: i32,
+    version: i16,
+) -> Vec<(i16, i64)> {
+    let mut topic = k::delete_records_request::DeleteRecordsTopic::default();
+    topic.name = "t".into();
+    for (index, offset) in offsets {
+        let mut partition = k::delete_records_request::DeleteRecordsPartition::default();
+        (partition.partition_index, partition.offset) = (*index, *offset);
+        topic.partitions.push(partition);
+    }
+    let mut request = k::DeleteRecordsRequest::default();
+    request.topics = vec![topic];
+    request.timeout_ms = timeout_ms;
+    let response = client.call(&request, version).await;
+    let results = response.topics[0].partitions.iter();
+    results.map(|p| (p.error_code, p.low_watermark)).collect()
+}
+
 #[tokio::test]
 async fn records_are_deleted_by_the_leaders_in_every_version() {
     let cluster = Cluster::start(1).await;
     let mut client = cluster.client(0).await;
     for version in 0..=2 {
-        let mut topic = k::delete_records_request::DeleteRecordsTopic::default();
-        topic.name = "t".into();
-        for (index, offset) in [(0, 7), (1, -1), (2, 51), (3, 1)] {
-            let mut partition = k::delete_records_request::DeleteRecordsPartition::default();
-            partition.partition_index = index;
-            partition.offset = offset;
-            topic.partitions.push(partition);
-        }
-        let mut request = k::DeleteRecordsRequest::default();
-        request.topics = vec![topic];
-        request.timeout_ms = 1000;
-        let response = client.call(&request, version).await;
-        let seen: Vec<(i16, i64)> = response.topics[0]
-            .partitions
-            .iter()
-            .map(|p| (p.error_code, p.low_watermark))
-            .collect();
+        let offsets = [(0, 7), (1, -1), (2, 51), (3, 1)];
+        let seen = delete_records(&mut client, &offsets, 1000, version).await;
         let out_of_range = ErrorCode::OffsetOutOfRange.code();
         let missing = ErrorCode::UnknownTopicOrPartition.code();
         assert_eq!(
@@ -117,17 +118,7 @@ async fn records_are_deleted_by_the_leaders_in_every_version() {
 async fn records_are_deleted_even_with_a_timeout_of_zero() {
     let cluster = Cluster::start(1).await;
     let mut client = cluster.client(0).await;
-    let mut partition = k::delete_records_request::DeleteRecordsPartition::default();
-    partition.offset = 7;
-    let mut topic = k::delete_records_request::DeleteRecordsTopic::default();
-    topic.name = "t".into();
-    topic.partitions = vec![partition];
-    let mut request = k::DeleteRecordsRequest::default();
-    request.topics = vec![topic];
-    request.timeout_ms = 0;
-    let response = client.call(&request, 2).await;
-    let partition = &response.topics[0].partitions[0];
-    assert_eq!((partition.error_code, partition.low_watermark), (0, 7));
+    assert_eq!(delete_records(&mut client, &[(0, 7)], 0, 2).await, [(0, 7)]);
 }
 
 #[tokio::test]
@@ -136,15 +127,7 @@ async fn duplicate_topics_in_a_request_are_unchanged_and_answered_once() {
     let mut client = cluster.client(0).await;
     let twice = ErrorCode::InvalidRequest.code();
 
-    let topic = |name: &str| {
-        let mut topic = k::create_topics_request::CreatableTopic::default();
-        topic.name = name.into();
-        (topic.num_partitions, topic.replication_factor) = (2, 1);
-        topic
-    };
-    let mut request = k::CreateTopicsRequest::default();
-    request.topics = vec![topic("twice"), topic("once"), topic("twice")];
-    request.timeout_ms = 1000;
+    let request = create_topics(["twice", "once", "twice"].map(creatable).into());
     let created = client.call(&request, 7).await;
     let codes: Vec<_> = created
         .topics
@@ -174,14 +157,8 @@ async fn duplicate_topics_in_a_request_are_unchanged_and_answered_once() {
     let deleted = client.call(&request, 6).await;
     let codes: Vec<_> = deleted.responses.iter().map(|t| t.error_code).collect();
     assert_eq!(codes, [0, twice]);
-    assert!(
-        cluster
-            .controller
-            .image
-            .borrow()
-            .topic_by_name("t")
-            .is_some()
-    );
+    let image = cluster.controller.image.borrow();
+    assert!(image.topic_by_name("t").is_some());
 }
 
 #[tokio::test]

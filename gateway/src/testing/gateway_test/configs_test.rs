@@ -1,5 +1,6 @@
 //! Configs of topics, brokers and groups, and the answers to requests about ACLs.
 
+use k::describe_configs_request::DescribeConfigsResource;
 use k::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
 use k::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 
@@ -47,15 +48,28 @@ pub(super) async fn alter_all(
     response.responses.iter().map(outcome).collect()
 }
 
+/// The error codes of the changes, in the latest version.
+async fn alter_codes(client: &mut KafkaClient, resources: Vec<AlterConfigsResource>) -> Vec<i16> {
+    let outcomes = alter_all(client, resources, 1).await;
+    outcomes.into_iter().map(|(code, _)| code).collect()
+}
+
+/// Asks for all configs of a resource.
+pub(super) fn all_configs(resource_type: i8, name: &str) -> DescribeConfigsResource {
+    let mut resource = DescribeConfigsResource::default();
+    resource.resource_type = resource_type;
+    resource.resource_name = name.into();
+    resource.configuration_keys = None;
+    resource
+}
+
 pub(super) async fn describe(
     client: &mut KafkaClient,
     resource_type: i8,
     name: &str,
     keys: Option<&[&str]>,
 ) -> DescribeConfigsResult {
-    let mut resource = k::describe_configs_request::DescribeConfigsResource::default();
-    resource.resource_type = resource_type;
-    resource.resource_name = name.into();
+    let mut resource = all_configs(resource_type, name);
     resource.configuration_keys = keys.map(|keys| keys.iter().map(|key| (*key).into()).collect());
     let mut request = k::DescribeConfigsRequest::default();
     request.resources = vec![resource];
@@ -86,19 +100,12 @@ async fn configs_are_changed_and_described_in_every_version() {
         assert_eq!(codes, vec![0, ErrorCode::InvalidRequest.code()]);
     }
     for version in 1..=4 {
-        let resource = |kind, name: &str| {
-            let mut resource = k::describe_configs_request::DescribeConfigsResource::default();
-            resource.resource_type = kind;
-            resource.resource_name = name.into();
-            resource.configuration_keys = None;
-            resource
-        };
         let mut request = k::DescribeConfigsRequest::default();
         request.resources = vec![
-            resource(TOPIC, "t"),
-            resource(BROKER, "1"),
-            resource(TOPIC, "none"),
-            resource(TOPIC, "no name"),
+            all_configs(TOPIC, "t"),
+            all_configs(BROKER, "1"),
+            all_configs(TOPIC, "none"),
+            all_configs(TOPIC, "no name"),
         ];
         request.include_synonyms = true;
         let response = client.call(&request, version).await;
@@ -240,8 +247,7 @@ async fn defaults_of_topics_are_set_for_one_broker_or_for_all() {
         alter(BROKER, "", SET, name, Some("1")),
         alter(BROKER, "2", SET, name, Some("2")),
     ];
-    let outcomes = alter_all(&mut client, changes, 1).await;
-    assert!(outcomes.iter().all(|(code, _)| *code == 0), "{outcomes:?}");
+    assert_eq!(alter_codes(&mut client, changes).await, [0, 0]);
     for (kind, resource, name, expected) in [
         (BROKER, "", name, (Some("1"), 3)),
         (BROKER, "1", name, (Some("1"), 3)),
@@ -268,12 +274,10 @@ async fn groups_are_described_with_their_defaults() {
         assert_eq!(nameless.error_code, invalid);
     }
     let set = alter(GROUP, "any", SET, name, Some("1"));
-    assert_eq!(
-        alter_all(&mut client, vec![set], 1).await[0].0,
-        ErrorCode::InvalidConfig.code()
-    );
+    let refused = ErrorCode::InvalidConfig.code();
+    assert_eq!(alter_codes(&mut client, vec![set]).await, [refused]);
     let delete = alter(GROUP, "any", DELETE, name, None);
-    assert_eq!(alter_all(&mut client, vec![delete], 1).await[0].0, 0);
+    assert_eq!(alter_codes(&mut client, vec![delete]).await, [0]);
     let mut request = k::ListConfigResourcesRequest::default();
     for (types, count) in [
         (vec![GROUP, CLIENT_METRICS], 0),
@@ -328,20 +332,11 @@ async fn duplicate_configs_and_configs_without_a_value_reject_the_whole_request(
     let set = |value| alter(TOPIC, "t", SET, "segment.ms", value);
     let other = alter(BROKER, "1", SET, "log.retention.ms", Some("1"));
     let twice = vec![set(Some("1")), other, set(Some("2"))];
-    let outcomes = alter_all(&mut client, twice, 1).await;
-    let codes: Vec<i16> = outcomes.into_iter().map(|(code, _)| code).collect();
-    assert_eq!(codes, [invalid, 0, invalid]);
-    for resources in [
-        vec![set(None)],
-        vec![{
-            let mut twice = set(Some("1"));
-            twice.configs.push(twice.configs[0].clone());
-            twice
-        }],
-    ] {
-        let outcomes = alter_all(&mut client, resources, 1).await;
-        let codes: Vec<i16> = outcomes.into_iter().map(|(code, _)| code).collect();
-        assert_eq!(codes, [invalid]);
+    assert_eq!(alter_codes(&mut client, twice).await, [invalid, 0, invalid]);
+    let mut config_twice = set(Some("1"));
+    config_twice.configs.extend(set(Some("1")).configs);
+    for resource in [set(None), config_twice] {
+        assert_eq!(alter_codes(&mut client, vec![resource]).await, [invalid]);
     }
     let topic = describe(&mut client, TOPIC, "t", Some(&["segment.ms"])).await;
     assert_eq!(topic.configs[0].value.as_deref(), Some("604800000"));
@@ -349,13 +344,9 @@ async fn duplicate_configs_and_configs_without_a_value_reject_the_whole_request(
     let mut config = k::create_topics_request::CreatableTopicConfig::default();
     config.name = "segment.ms".into();
     config.value = None;
-    let mut topic = k::create_topics_request::CreatableTopic::default();
-    topic.name = "without-value".into();
-    (topic.num_partitions, topic.replication_factor) = (1, 1);
+    let mut topic = creatable("without-value");
     topic.configs = vec![config];
-    let mut request = k::CreateTopicsRequest::default();
-    request.topics = vec![topic];
-    let created = client.call(&request, 7).await;
+    let created = client.call(&create_topics(vec![topic]), 7).await;
     let refused = ErrorCode::InvalidConfig.code();
     assert_eq!(created.topics[0].error_code, refused);
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::*;
-use crate::testing::batch;
+use crate::testing::{batch, hint};
 
 fn fetch(topic: &str, partitions: &[i32], max_wait_ms: i32, max_bytes: i32) -> k::FetchRequest {
     let mut wanted = k::fetch_request::FetchTopic::default();
@@ -27,6 +27,16 @@ fn fetch(topic: &str, partitions: &[i32], max_wait_ms: i32, max_bytes: i32) -> k
     request
 }
 
+/// Index, error code and bytes of records of each partition.
+fn sizes(response: &k::FetchResponse) -> Vec<(i32, i16, usize)> {
+    let partitions = response.responses[0].partitions.iter();
+    let sizes = partitions.map(|p| {
+        let size = p.records.as_ref().map_or(0, Bytes::len);
+        (p.partition_index, p.error_code, size)
+    });
+    sizes.collect()
+}
+
 #[tokio::test]
 async fn a_fetch_from_several_brokers_returns_when_the_first_has_records() {
     let cluster = Cluster::start(1).await;
@@ -38,17 +48,7 @@ async fn a_fetch_from_several_brokers_returns_when_the_first_has_records() {
         .call(&fetch("t", &[0, 1, 2], 15_000, 1 << 20), 11)
         .await;
     assert!(started.elapsed() < Duration::from_secs(10));
-    let partitions = &response.responses[0].partitions;
-    let seen: Vec<(i32, i16, usize)> = partitions
-        .iter()
-        .map(|p| {
-            (
-                p.partition_index,
-                p.error_code,
-                p.records.as_ref().map_or(0, Bytes::len),
-            )
-        })
-        .collect();
+    let seen = sizes(&response);
     assert_eq!(seen, vec![(0, 0, 0), (1, 0, records.len()), (2, 0, 0)]);
     for broker in [&cluster.brokers[0], &cluster.brokers[2]] {
         assert_eq!(*broker.state.finished.lock().unwrap(), 1);
@@ -89,12 +89,8 @@ async fn the_size_limit_of_a_fetch_applies_to_all_brokers_together() {
     let mut client = cluster.client(0).await;
     let limit = records.len() as i32 + 1;
     let response = client.call(&fetch("t", &[2, 0, 1], 100, limit), 11).await;
-    let sizes: Vec<usize> = response.responses[0]
-        .partitions
-        .iter()
-        .map(|p| p.records.as_ref().map_or(0, Bytes::len))
-        .collect();
-    let with_records = sizes.iter().filter(|size| **size > 0).count();
+    let sizes = sizes(&response);
+    let with_records = sizes.iter().filter(|(_, _, size)| *size > 0).count();
     assert_eq!(with_records, 1, "{sizes:?}");
 }
 
@@ -128,16 +124,7 @@ async fn records_that_a_client_does_not_take_make_other_fetches_smaller() {
 #[tokio::test]
 async fn a_fetch_follows_a_moved_leader_once() {
     let cluster = Cluster::start(1).await;
-    let leader = v1::Leader {
-        broker_id: 3,
-        leader_epoch: 9,
-    };
-    cluster.brokers[0]
-        .state
-        .not_leader_of
-        .lock()
-        .unwrap()
-        .insert(10, leader);
+    cluster.brokers[0].set_not_leader(10, hint(3, 9));
     let records = batch_with_headers(&[]);
     cluster.brokers[2].set_records(10, records.clone());
     let mut client = cluster.client(0).await;
@@ -151,16 +138,9 @@ async fn a_fetch_follows_a_moved_leader_once() {
 #[tokio::test]
 async fn a_fetch_that_finds_no_leader_reports_an_error() {
     let cluster = Cluster::start(1).await;
-    for (broker, (broker_id, leader_epoch)) in
-        cluster.brokers.iter().zip([(2, 9), (3, 10), (1, 11)])
-    {
-        let next = v1::Leader {
-            broker_id,
-            leader_epoch,
-        };
-        let mut not_leader_of = broker.state.not_leader_of.lock().unwrap();
-        not_leader_of.insert(10, next);
-    }
+    cluster.brokers[0].set_not_leader(10, hint(2, 9));
+    cluster.brokers[1].set_not_leader(10, hint(3, 10));
+    cluster.brokers[2].set_not_leader(10, hint(1, 11));
     let mut client = cluster.client(0).await;
     let response = client.call(&fetch("t", &[0], 100, 1 << 20), 12).await;
     let error = response.responses[0].partitions[0].error_code;
@@ -238,12 +218,11 @@ async fn fetch_sessions_and_topics_return_kafkas_errors() {
 #[tokio::test]
 async fn clients_too_old_for_zstd_get_an_error() {
     let cluster = Cluster::start(1).await;
-    cluster.controller.image.send_modify(|image| {
+    cluster.controller.change_image(|image| {
         for topic in image.topics.values_mut() {
             let configs = &mut Arc::make_mut(topic).configs;
             configs.insert("compression.type".to_owned(), "zstd".to_owned());
         }
-        image.revision += 1;
     });
     let mut client = cluster.client(0).await;
     let mut error = async |version| {
@@ -261,11 +240,10 @@ async fn clients_too_old_for_zstd_get_an_error() {
 #[tokio::test]
 async fn a_consumer_reads_from_an_in_sync_replica_in_its_rack() {
     let cluster = Cluster::start(1).await;
-    cluster.controller.image.send_modify(|image| {
+    cluster.controller.change_image(|image| {
         for (broker, rack) in image.brokers.values_mut().zip(["a", "b", "c"]) {
             broker.rack = Some(rack.to_owned());
         }
-        image.revision += 1;
     });
     let mut client = cluster.client(0).await;
     until("the gateway gets the racks", async || {
@@ -291,12 +269,7 @@ async fn a_consumer_reads_from_an_in_sync_replica_in_its_rack() {
     assert_eq!(read("b").await.as_ref(), Some(&nearby));
     assert_eq!(read("elsewhere").await.as_ref(), Some(&at_leader));
 
-    let leader = v1::Leader {
-        broker_id: 1,
-        leader_epoch: 1,
-    };
-    let behind = &cluster.brokers[1].state.not_leader_of;
-    behind.lock().unwrap().insert(10, leader);
+    cluster.brokers[1].set_not_leader(10, hint(1, 1));
     assert_eq!(read("b").await.as_ref(), Some(&at_leader), "it lags");
 }
 

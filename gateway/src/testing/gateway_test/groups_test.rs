@@ -76,11 +76,8 @@ async fn groups_find_their_coordinator_and_work_in_every_version() {
 
 #[tokio::test]
 async fn offsets_are_committed_and_fetched_in_every_version() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::with_coordinators().await;
     let mut client = cluster.client(0).await;
-    let mut find = k::FindCoordinatorRequest::default();
-    find.key = "g".into();
-    client.call(&find, 0).await;
     let topic_id = cluster.topic_id();
     for version in 2..=10 {
         let mut partition = k::offset_commit_request::OffsetCommitRequestPartition::default();
@@ -157,11 +154,8 @@ async fn offsets_are_committed_and_fetched_in_every_version() {
 #[tokio::test]
 async fn repetitions_in_an_offset_fetch_take_bounded_memory() {
     use k::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::with_coordinators().await;
     let mut client = cluster.client(0).await;
-    let mut find = k::FindCoordinatorRequest::default();
-    find.key = "g".into();
-    client.call(&find, 0).await;
     let group = |name: &str, partitions: Vec<i32>| {
         let mut topic = OffsetFetchRequestTopics::default();
         topic.name = name.into();
@@ -196,11 +190,8 @@ async fn repetitions_in_an_offset_fetch_take_bounded_memory() {
 
 #[tokio::test]
 async fn groups_and_offsets_are_deleted_in_every_version() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::with_coordinators().await;
     let mut client = cluster.client(0).await;
-    let mut find = k::FindCoordinatorRequest::default();
-    find.key = "g".into();
-    client.call(&find, 0).await;
     let expected = [
         ("g", ErrorCode::None),
         ("with-members", ErrorCode::NonEmptyGroup),

@@ -7,7 +7,9 @@ use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::{BrokerId, RaftGroupId, TopicId};
 use uuid::Uuid;
 
+use super::configs_test::all_configs;
 use super::*;
+use crate::testing::hint;
 
 #[tokio::test]
 async fn three_brokers_get_one_of_three_endpoints_each() {
@@ -63,13 +65,8 @@ async fn topics_are_created_for_metadata_but_not_for_produce() {
     );
     request.allow_auto_topic_creation = true;
     let metadata = client.call(&request, 9).await;
-    assert_eq!(
-        (
-            metadata.topics[0].error_code,
-            metadata.topics[0].partitions.len()
-        ),
-        (0, 2)
-    );
+    let created = &metadata.topics[0];
+    assert_eq!((created.error_code, created.partitions.len()), (0, 2));
     topic.name = Some("not valid".into());
     request.topics = Some(vec![topic]);
     for may_create in [true, false] {
@@ -88,7 +85,7 @@ async fn a_new_topic_is_shown_with_its_leaders() {
     let cluster = Cluster::start(1).await;
     let young = TopicId(Uuid::from_u128(90));
     let change = |leader_epoch: i32, leader: Option<i32>| {
-        cluster.controller.image.send_modify(|image| {
+        cluster.controller.change_image(|image| {
             let partition = Partition {
                 raft_group_id: RaftGroupId(90),
                 leader_epoch: LeaderEpoch(leader_epoch),
@@ -101,15 +98,12 @@ async fn a_new_topic_is_shown_with_its_leaders() {
                 configs: Default::default(),
                 partitions: vec![partition],
             }));
-            image.revision += 1;
         });
     };
     change(0, None);
     let (mut client, mut other) = (cluster.client(0).await, cluster.client(0).await);
-    let mut resource = k::describe_configs_request::DescribeConfigsResource::default();
-    (resource.resource_type, resource.resource_name) = (2, "young".into());
     let mut describe = k::DescribeConfigsRequest::default();
-    describe.resources = vec![resource];
+    describe.resources = vec![all_configs(2, "young")];
     until("the gateway gets the topic", async || {
         other.call(&describe, 1).await.results[0].error_code == 0
     })
@@ -148,11 +142,10 @@ async fn metadata_reports_partitions_without_a_leader() {
 #[tokio::test]
 async fn metadata_names_brokers_even_if_all_are_fenced() {
     let cluster = Cluster::start(1).await;
-    cluster.controller.image.send_modify(|image| {
+    cluster.controller.change_image(|image| {
         for broker in image.brokers.values_mut() {
             broker.fenced = true;
         }
-        image.revision += 1;
     });
     let mut client = cluster.client(0).await;
     until("metadata shows no leader", async || {
@@ -179,10 +172,7 @@ async fn a_gateway_that_knows_no_brokers_yet_waits_for_them() {
     // By then the gateway has answered whatever it can answer at once.
     let mut other = KafkaClient::connect(address).await;
     other.call(&k::ApiVersionsRequest::default(), 0).await;
-    controller.image.send_modify(|image| {
-        image.brokers = brokers;
-        image.revision += 1;
-    });
+    controller.change_image(|image| image.brokers = brokers);
     let (_, metadata) = client.receive::<k::MetadataRequest>(1).await;
     assert_eq!(metadata.brokers.len(), 1);
 }
@@ -190,22 +180,14 @@ async fn a_gateway_that_knows_no_brokers_yet_waits_for_them() {
 #[tokio::test]
 async fn a_leader_hint_redirects_later_requests_and_metadata() {
     let cluster = Cluster::start(1).await;
-    let leader = v1::Leader {
-        broker_id: 2,
-        leader_epoch: 5,
-    };
+    let leader = hint(2, 5);
     cluster.brokers[0].set_mode(ProduceMode::Refuse(PartitionError::NotLeader, Some(leader)));
     let mut client = cluster.client(0).await;
     let response = client.call(&produce("t", 0, -1, 1000), 10).await;
     let partition = partition_of(&response);
     assert_eq!(partition.error_code, ErrorCode::NotLeaderOrFollower.code());
-    assert_eq!(
-        (
-            partition.current_leader.leader_id,
-            partition.current_leader.leader_epoch
-        ),
-        (2, 5)
-    );
+    let named = &partition.current_leader;
+    assert_eq!((named.leader_id, named.leader_epoch), (2, 5));
     assert_eq!(response.node_endpoints[0].node_id, 2);
     until("the request goes to the new leader", async || {
         produce_code(&mut client, "t", 0, 1000).await == 0
@@ -220,11 +202,8 @@ async fn a_leader_hint_redirects_later_requests_and_metadata() {
 async fn another_replica_names_the_new_leader_if_the_old_one_is_unreachable() {
     let mut cluster = Cluster::start(1).await;
     let mut client = cluster.client(0).await;
-    let hint = v1::Leader {
-        broker_id: 3,
-        leader_epoch: 8,
-    };
-    cluster.brokers[1].set_mode(ProduceMode::Refuse(PartitionError::NotLeader, Some(hint)));
+    let leader = hint(3, 8);
+    cluster.brokers[1].set_mode(ProduceMode::Refuse(PartitionError::NotLeader, Some(leader)));
     cluster.brokers.remove(0);
     until("another replica is asked", async || {
         produce_code(&mut client, "t", 0, 2000).await == 0
@@ -288,15 +267,11 @@ async fn partitions_are_described_in_pages() {
     let mut topic = k::describe_topic_partitions_request::TopicRequest::default();
     topic.name = "t".into();
     request.topics = vec![topic];
-    let mut cursor = k::describe_topic_partitions_request::Cursor::default();
-    cursor.topic_name = "a".into();
-    request.cursor = Some(cursor);
-    let refused = client.call(&request, 0).await;
-    let code = refused.topics[0].error_code;
-    assert_eq!(code, ErrorCode::InvalidRequest.code());
-    let cursor = request.cursor.as_mut().unwrap();
-    (cursor.topic_name, cursor.partition_index) = ("t".into(), -1);
-    let refused = client.call(&request, 0).await;
-    let code = refused.topics[0].error_code;
-    assert_eq!(code, ErrorCode::InvalidRequest.code());
+    for (name, partition_index) in [("a", 0), ("t", -1)] {
+        let mut cursor = k::describe_topic_partitions_request::Cursor::default();
+        (cursor.topic_name, cursor.partition_index) = (name.into(), partition_index);
+        request.cursor = Some(cursor);
+        let code = client.call(&request, 0).await.topics[0].error_code;
+        assert_eq!(code, ErrorCode::InvalidRequest.code(), "{name}");
+    }
 }

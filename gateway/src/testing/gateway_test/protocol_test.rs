@@ -39,7 +39,7 @@ async fn unknown_versions_are_rejected_and_the_connection_continues() {
     }
 }
 
-fn api_versions() -> k::ApiVersionsRequest {
+pub(super) fn api_versions() -> k::ApiVersionsRequest {
     let mut request = k::ApiVersionsRequest::default();
     request.client_software_name = "a-client".into();
     request.client_software_version = "1.2.3-rc.1".into();
@@ -118,12 +118,6 @@ async fn malformed_bytes_close_the_connection_and_nothing_else() {
         assert_eq!(client.frame().await, None, "{bytes:?}");
     }
     let mut client = cluster.client(0).await;
-    assert_eq!(
-        client
-            .call(&produce("t", 0, -1, 1000), 7)
-            .await
-            .responses
-            .len(),
-        1
-    );
+    let response = client.call(&produce("t", 0, -1, 1000), 7).await;
+    assert_eq!(response.responses.len(), 1);
 }

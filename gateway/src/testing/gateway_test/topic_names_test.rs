@@ -1,7 +1,6 @@
 //! Requests that name a topic by id, twice, or in a way that Apache Kafka refuses.
 
 use k::create_partitions_request::CreatePartitionsTopic;
-use k::create_topics_request::CreatableTopic;
 use k::delete_topics_request::DeleteTopicState;
 use k::metadata_request::MetadataRequestTopic;
 use kafka_wire_core::Uuid;
@@ -89,13 +88,7 @@ async fn a_topic_is_not_deleted_by_both_name_and_id() {
 async fn the_name_of_the_metadata_log_and_an_empty_assignment_are_refused() {
     let cluster = Cluster::start(1).await;
     let mut client = cluster.client(0).await;
-    let create = message!(k::CreateTopicsRequest {
-        topics: vec![message!(CreatableTopic {
-            name: "__cluster_metadata".into(),
-            num_partitions: 1,
-            replication_factor: 1,
-        })]
-    });
+    let create = create_topics(vec![creatable("__cluster_metadata")]);
     assert_eq!(client.call(&create, 7).await.topics[0].error_code, INVALID);
     let grow = message!(k::CreatePartitionsRequest {
         topics: vec![message!(CreatePartitionsTopic {

@@ -4,18 +4,20 @@
 
 mod produce_test;
 
+use std::sync::MutexGuard;
 use std::sync::atomic::Ordering;
 
 use chronik_proto::v1::TransactionError;
 
+use super::protocol_test::api_versions;
 use super::*;
-use crate::testing::fakes::broker::transactions::CLOCK_MS;
+use crate::testing::fakes::broker::transactions::{CLOCK_MS, Coordinator};
 
 const ID: &str = "payments-1";
 
 impl Cluster {
     /// Starts a cluster in which both kinds of coordinators exist.
-    async fn with_coordinators() -> Cluster {
+    pub(super) async fn with_coordinators() -> Cluster {
         let cluster = Cluster::start(1).await;
         let mut client = cluster.client(0).await;
         for key_type in [0, 1] {
@@ -28,10 +30,13 @@ impl Cluster {
         cluster
     }
 
+    fn coordinator(&self) -> MutexGuard<'_, Coordinator> {
+        self.brokers[0].state.coordinator.lock().unwrap()
+    }
+
     /// Sets the errors that the coordinator answers next.
     fn refuse(&self, errors: impl IntoIterator<Item = TransactionError>) {
-        let mut coordinator = self.brokers[0].state.coordinator.lock().unwrap();
-        coordinator.errors.extend(errors);
+        self.coordinator().errors.extend(errors);
     }
 }
 
@@ -153,10 +158,9 @@ async fn partitions_and_offsets_are_added_in_every_version() {
         cluster.refuse([TransactionError::Concurrent; 100]);
         let code = client.call(&request, version).await.error_code;
         assert_eq!(code, ErrorCode::ConcurrentTransactions.code(), "{version}");
-        let state = &cluster.brokers[0].state;
-        state.coordinator.lock().unwrap().errors.clear();
+        cluster.coordinator().errors.clear();
     }
-    let coordinator = cluster.brokers[0].state.coordinator.lock().unwrap();
+    let coordinator = cluster.coordinator();
     let of_offsets = |(topic, _): &&(v1::TopicPartitions, u32)| topic.topic == "__consumer_offsets";
     assert_eq!(coordinator.added.iter().filter(of_offsets).count(), 5);
 }
@@ -185,7 +189,7 @@ async fn transactions_end_in_every_version() {
     let mut last = end(true);
     last.producer_epoch = 32_766;
     client.call(&last, 5).await;
-    let coordinator = cluster.brokers[0].state.coordinator.lock().unwrap();
+    let coordinator = cluster.coordinator();
     let ended = coordinator.ended.iter();
     let seen: Vec<_> = ended.map(|e| (e.commit, e.transaction_version)).collect();
     let expected = [(true, 0), (false, 0), (true, 0), (false, 0), (true, 0)];
@@ -211,7 +215,7 @@ async fn a_request_whose_client_has_given_up_ends_no_transaction() {
         let mut next = cluster.client(0).await;
         assert_eq!(next.call(&end(true), 4).await.error_code, 0);
     }
-    let coordinator = cluster.brokers[0].state.coordinator.lock().unwrap();
+    let coordinator = cluster.coordinator();
     assert!(coordinator.ended.iter().all(|ended| ended.commit));
 }
 
@@ -254,7 +258,7 @@ async fn offsets_are_committed_with_a_transaction_in_every_version() {
         ErrorCode::CoordinatorNotAvailable.code(),
     );
     assert_eq!((commit(1).await, commit(2).await), (absent, loading));
-    let coordinator = cluster.brokers[0].state.coordinator.lock().unwrap();
+    let coordinator = cluster.coordinator();
     let committed = coordinator.committed.iter();
     let markers: Vec<_> = committed.filter_map(|c| c.confirmation).collect();
     let markers: Vec<_> = markers.iter().map(|c| c.last_marker).collect();
@@ -394,9 +398,7 @@ async fn markers_reach_the_leaders_of_their_partitions() {
 async fn the_feature_of_transactions_needs_all_brokers() {
     let cluster = Cluster::start(1).await;
     let mut client = cluster.client(0).await;
-    let mut request = k::ApiVersionsRequest::default();
-    request.client_software_name = "a".into();
-    request.client_software_version = "1".into();
+    let request = api_versions();
     for version in 3..=5 {
         let answer = client.call(&request, version).await;
         let levels = answer.finalized_features.iter();
@@ -442,10 +444,9 @@ async fn the_feature_of_transactions_needs_all_brokers() {
             assert_eq!(answer.results.len(), usize::from(has_result));
         }
     }
-    cluster.controller.image.send_modify(|image| {
+    cluster.controller.change_image(|image| {
         let broker = image.brokers.values_mut().next().unwrap();
         broker.transaction_version = 0;
-        image.revision += 1;
     });
     until("the gateway learns of the old broker", async || {
         let answer = client.call(&request, 4).await;

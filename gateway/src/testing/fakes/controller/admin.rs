@@ -9,7 +9,7 @@ use chronik_types::resource_configs::{Resource, ResourceKind};
 use chronik_types::{client_metrics, group_config, topic_config};
 use tonic::{Request, Response, Status};
 
-use super::{ControllerService, add_topic};
+use super::{ControllerService, add_topic, change_image};
 use crate::testing::fakes::Answer;
 
 #[tonic::async_trait]
@@ -59,10 +59,7 @@ impl v1::admin_server::Admin for ControllerService {
                 .map(|t| t.topic_id);
             let error = match known {
                 Some(id) => {
-                    self.image.send_modify(|image| {
-                        image.remove_topic(id);
-                        image.revision += 1;
-                    });
+                    change_image(&self.image, |image| image.remove_topic(id));
                     v1::AdminError::None
                 }
                 None => v1::AdminError::UnknownTopic,
@@ -135,10 +132,7 @@ impl v1::admin_server::Admin for ControllerService {
                 }
             }
             if result.error() == v1::AdminError::None {
-                self.image.send_modify(|image| {
-                    image.put_topic(Arc::new(changed));
-                    image.revision += 1;
-                });
+                change_image(&self.image, |image| image.put_topic(Arc::new(changed)));
             }
             topics.push(result);
         }

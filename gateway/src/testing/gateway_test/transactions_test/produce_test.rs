@@ -17,7 +17,7 @@ fn transactional(partition: i32, epoch: i16, sequence: i32) -> k::ProduceRequest
 impl Cluster {
     /// What the coordinator was told about its transaction: the partitions added, and the number of checks.
     fn coordinated(&self) -> (Vec<i32>, usize) {
-        let coordinator = self.brokers[0].state.coordinator.lock().unwrap();
+        let coordinator = self.coordinator();
         let added = coordinator.added.iter();
         let partitions = added.flat_map(|(topic, _)| topic.partitions.clone());
         (partitions.collect(), coordinator.verified)
@@ -45,8 +45,7 @@ impl Cluster {
             topic: "t".to_owned(),
             partitions: vec![partition],
         };
-        let mut coordinator = self.brokers[0].state.coordinator.lock().unwrap();
-        coordinator.added.push((topic, 0));
+        self.coordinator().added.push((topic, 0));
     }
 }
 
@@ -91,8 +90,7 @@ async fn nothing_overtakes_a_batch_while_its_partition_is_added_again() {
     cluster.refuse([TransactionError::Concurrent]);
     client.send(&transactional(0, 3, 1), 12).await;
     until("the coordinator is asked", async || {
-        let coordinator = cluster.brokers[0].state.coordinator.lock().unwrap();
-        coordinator.errors.is_empty()
+        cluster.coordinator().errors.is_empty()
     })
     .await;
     client.send(&transactional(0, 3, 2), 12).await;
@@ -144,32 +142,15 @@ async fn a_batch_without_its_partition_in_the_transaction_is_refused() {
 async fn errors_of_the_coordinator_become_those_that_producers_expect() {
     use TransactionError as T;
     let cluster = Cluster::with_coordinators().await;
+    let fenced = ErrorCode::InvalidProducerEpoch;
+    let retriable = ErrorCode::NotEnoughReplicas;
+    let unmapped = ErrorCode::InvalidProducerIdMapping;
     for (error, before, since) in [
-        (
-            T::Fenced,
-            ErrorCode::InvalidProducerEpoch,
-            ErrorCode::InvalidProducerEpoch,
-        ),
-        (
-            T::Loading,
-            ErrorCode::NotEnoughReplicas,
-            ErrorCode::NotEnoughReplicas,
-        ),
-        (
-            T::TimedOut,
-            ErrorCode::NotEnoughReplicas,
-            ErrorCode::NotEnoughReplicas,
-        ),
-        (
-            T::Concurrent,
-            ErrorCode::NotEnoughReplicas,
-            ErrorCode::ConcurrentTransactions,
-        ),
-        (
-            T::InvalidProducerId,
-            ErrorCode::InvalidProducerIdMapping,
-            ErrorCode::InvalidProducerIdMapping,
-        ),
+        (T::Fenced, fenced, fenced),
+        (T::Loading, retriable, retriable),
+        (T::TimedOut, retriable, retriable),
+        (T::Concurrent, retriable, ErrorCode::ConcurrentTransactions),
+        (T::InvalidProducerId, unmapped, unmapped),
     ] {
         for (version, expected) in [(11, before), (12, since)] {
             cluster.brokers[0].set_mode(ProduceMode::Unconfirmed);
@@ -178,8 +159,7 @@ async fn errors_of_the_coordinator_become_those_that_producers_expect() {
             let mut client = cluster.client(0).await;
             let seen = code(&mut client, &transactional(0, 3, 0), version).await;
             assert_eq!(seen, expected.code(), "{error:?} {version}");
-            let state = &cluster.brokers[0].state;
-            state.coordinator.lock().unwrap().errors.clear();
+            cluster.coordinator().errors.clear();
         }
     }
 }
