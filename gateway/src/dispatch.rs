@@ -14,7 +14,6 @@ use tracing::error;
 
 use crate::error::ErrorCode;
 use crate::fetch_memory::FetchShare;
-use crate::handlers;
 use crate::handlers::produce::Producing;
 use crate::protocol::apis::kafka_apis;
 use crate::protocol::fetch::FetchResponse;
@@ -22,6 +21,7 @@ use crate::protocol::messages::{self as m, KafkaDecode, KafkaEncode};
 use crate::protocol::produce::{ProduceRequest, VERSION_MIN, refuse_old_version};
 use crate::protocol::{Api, Malformed, Response};
 use crate::services::Context;
+use crate::{expansion, handlers};
 
 /// How the gateway answers a request.
 #[derive(Debug)]
@@ -66,6 +66,9 @@ pub async fn produce(
 pub fn other(api: Api, context: Context, body: Bytes) -> BoxFuture<'static, Reply> {
     if !api.supports(context.version) {
         return std::future::ready(unsupported(api, &context)).boxed();
+    }
+    if let Err(error) = expansion::check(api, body.clone(), context.version) {
+        return std::future::ready(Reply::Malformed(error)).boxed();
     }
     macro_rules! answer {
         (produce) => {

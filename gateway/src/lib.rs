@@ -11,6 +11,7 @@ pub mod metrics;
 pub mod protocol;
 
 mod error;
+mod expansion;
 mod log_limit;
 
 mod endpoints;

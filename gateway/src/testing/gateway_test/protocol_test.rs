@@ -121,3 +121,37 @@ async fn malformed_bytes_close_the_connection_and_nothing_else() {
     let response = client.call(&produce("t", 0, -1, 1000), 7).await;
     assert_eq!(response.responses.len(), 1);
 }
+
+#[tokio::test]
+async fn small_requests_that_would_take_gigabytes_close_the_connection() {
+    use k::describe_configs_request::DescribeConfigsResource;
+
+    let cluster = Cluster::start(1).await;
+    let configs = |kind, names: Vec<String>| {
+        let resource = |name: String| {
+            let mut resource = DescribeConfigsResource::default();
+            resource.resource_type = kind;
+            resource.resource_name = name.into();
+            resource
+        };
+        let mut request = k::DescribeConfigsRequest::default();
+        request.resources = names.into_iter().map(resource).collect();
+        request
+    };
+    let mut client = cluster.client(0).await;
+    let answer = client.call(&configs(2, vec!["t".to_owned(); 8]), 4).await;
+    assert_eq!(answer.results.len(), 8);
+    let groups = (0..=10_000).map(|number| number.to_string()).collect();
+    for request in [configs(2, vec!["t".to_owned(); 9]), configs(32, groups)] {
+        let mut client = cluster.client(0).await;
+        client.send(&request, 4).await;
+        assert_eq!(client.frame().await, None);
+    }
+    let mut topic = k::elect_leaders_request::TopicPartitions::default();
+    topic.topic = "t".repeat(30_000).into();
+    topic.partitions = (0..3_000).collect();
+    let mut request = k::ElectLeadersRequest::default();
+    request.topic_partitions = Some(vec![topic]);
+    client.send(&request, 2).await;
+    assert_eq!(client.frame().await, None);
+}
