@@ -317,11 +317,16 @@ impl World {
             in_files.map(|part| part.base_offset.0).collect::<Vec<_>>()
         };
         for log in logs {
+            // The files of an interrupted copy stay, so that it can resume.
+            let files = paths_with(&self.disk, &format!("/{}/", log.group_id().0));
+            if files.iter().any(|path| path.extension().unwrap() == "copy") {
+                continue;
+            }
             let found = log_files(&self.disk, log.group_id().0).into_iter();
             let name = |path: std::path::PathBuf| path.file_name().unwrap().to_owned();
             let base = |name: std::ffi::OsString| name.to_str().unwrap()[..20].parse().unwrap();
             let found: Vec<i64> = found.map(name).map(base).collect();
-            assert_eq!(found, known(log));
+            assert_eq!(found, known(log), "{:?}", self.disk.paths());
         }
     }
 
