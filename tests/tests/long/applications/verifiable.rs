@@ -254,3 +254,8 @@ fn loses_nothing(protocol: &'static str) {
 fn a_classic_group_reads_all_that_was_acknowledged() {
     loses_nothing("classic");
 }
+
+#[test]
+fn a_group_of_kip_848_reads_all_that_was_acknowledged() {
+    loses_nothing("consumer");
+}
