@@ -29,6 +29,10 @@ async fn scene_of((cluster, controller): (Cluster, FakeController)) -> Scene {
     // Do not move leadership to the preferred leader: only the links that a test cuts may move it.
     controller.keep_leaders();
     create_topic(&controller, 1).await;
+    // A new partition counts all its replicas as in sync, even one that its broker has not opened yet.
+    for id in BROKERS {
+        cluster.started_replica_of(id, GROUP).await;
+    }
     let leader = cluster.produce(GROUP, "one").await;
     let others = BROKERS.into_iter().filter(|id| *id != leader).collect();
     Scene {
