@@ -62,7 +62,7 @@ pub async fn produce(
     Ok(handlers::produce::begin(context, producing, request).await)
 }
 
-/// Handles any other request. Nothing happens before the future is polled.
+/// Handles any other request. Its handler does not run before the future is polled.
 pub fn other(api: Api, context: Context, body: Bytes) -> BoxFuture<'static, Reply> {
     if !api.supports(context.version) {
         return std::future::ready(unsupported(api, &context)).boxed();

@@ -22,7 +22,7 @@ use crate::protocol::produce::TopicKey;
 
 /// With more lanes than this, failures are forgotten in partitions that the client no longer writes to.
 const IDLE_LANES_MAX: usize = 1024;
-/// With more lanes than this, all failures are forgotten. No client writes to so many partitions, but one can name
+/// With more lanes than this, all idle ones are forgotten. No client writes to so many partitions, but one can name
 /// them.
 const LANES_MAX: usize = 100_000;
 
