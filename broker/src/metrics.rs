@@ -240,6 +240,7 @@ mod tests {
             REBUILDS_FAILED,
             RETENTION_RUNS,
             COMPACTIONS,
+            SHARE_RECORDS_GIVEN_UP,
             LATE_TRANSACTIONS,
             REGISTERED,
             IMAGE_REVISION,

@@ -161,7 +161,7 @@ fn a_leader_change_ends_the_connection_of_a_pipelining_client() {
 }
 
 #[test]
-fn only_batches_with_sequence_numbers_are_passed_on_to_a_new_leader() {
+fn after_an_acknowledgement_only_numbered_batches_are_passed_on_to_a_new_leader() {
     for (position, expected) in [(None, Some(FAILED)), (at(0), None)] {
         let mut client = Connection::new();
         client.answer(client.send(position, leader(1, 3)), ErrorCode::None);

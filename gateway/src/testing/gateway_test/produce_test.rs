@@ -230,6 +230,19 @@ async fn a_producer_without_idempotence_learns_of_a_new_leader() {
 }
 
 #[tokio::test]
+async fn records_with_acks_0_are_passed_on_to_a_new_leader() {
+    let cluster = Cluster::start(1).await;
+    let mut client = cluster.client(0).await;
+    for broker in &cluster.brokers[..2] {
+        client.send(&produce("t", 0, 0, 10_000), 7).await;
+        // It waits for the earlier request, whose failure would end the connection.
+        client.call(&all_topics(), 1).await;
+        broker.state.wait_for_produced(1).await;
+        cluster.replace_leader().await;
+    }
+}
+
+#[tokio::test]
 async fn no_request_overtakes_a_refused_one_whose_answer_has_to_wait() {
     let cluster = Cluster::start(1).await;
     let refuse = ProduceMode::Refuse(PartitionError::NotEnoughReplicas, None);
