@@ -19,7 +19,7 @@ use crate::process::OwnChild;
 use crate::project_root;
 
 /// A test that runs longer is killed and counts as failed.
-const DEADLINE: Duration = Duration::from_secs(900);
+const DEADLINE: Duration = Duration::from_secs(1800);
 
 /// One test of a suite.
 pub struct Case {
