@@ -39,7 +39,7 @@ use plan::Sabotage;
 use trace::LogLines;
 
 /// Seeds of `make test`. `make test-all` runs more.
-const SEEDS: Range<u64> = 0..16;
+const SEEDS: Range<u64> = 0..6;
 /// Processes that run at the same time.
 const PARALLEL: usize = 2;
 /// Longer than a run takes on any machine. A run that exceeds it is in an endless loop.
