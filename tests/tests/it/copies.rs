@@ -129,7 +129,8 @@ impl HalfCopied {
         let mut next = 1024;
         // Raft trims its log with a delay, so on a busy machine the first round may not need a copy.
         for _ in 0..4 {
-            cluster.kill_9(away);
+            // After kill -9, it would not know that the end of its files is committed, and would copy that too.
+            cluster.stop_service(away);
             let own = log_files::content(&cluster, away).len() as u64;
             write_many(&cluster, TOPIC, next);
             next += RECORDS;
