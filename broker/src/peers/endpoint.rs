@@ -46,6 +46,8 @@ pub trait RaftEndpoint: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<TransferLeaderResponse<TypeConfig>, Stopped>>;
     /// Whether the replica has all entries up to this one, after which the leader's log begins.
     fn has_entry(&self, last_log_id: &LogId) -> bool;
+    /// Whether a fetch waits for records at this replica.
+    fn has_readers(&self) -> bool;
     /// The replica's current vote.
     fn current_vote(&self) -> Vote;
     /// Whether that replica is a voter of the group. Also true if this replica cannot tell without opening Raft.
@@ -133,6 +135,10 @@ impl RaftEndpoint for Replica {
 
     fn has_entry(&self, last_log_id: &LogId) -> bool {
         Replica::has_entry(self, last_log_id)
+    }
+
+    fn has_readers(&self) -> bool {
+        self.watermark().has_waiters()
     }
 
     fn current_vote(&self) -> Vote {

@@ -96,6 +96,7 @@ fn frame(random: &mut Random) -> Vec<u8> {
             outcome: Some(v1::AppendOutcome {
                 outcome: Some(outcome),
             }),
+            has_readers: true,
         }),
     ];
     let messages = messages.map(|message| v1::PeerMessage {

@@ -44,7 +44,7 @@ pub enum LinkError {
 /// What a session receives.
 #[derive(Debug)]
 pub enum SessionEvent {
-    Answer(Option<v1::AppendOutcome>),
+    Answer(v1::AppendAnswer),
     Error(LinkError),
 }
 
@@ -264,8 +264,7 @@ impl Link {
         for message in frame.messages {
             match message.message {
                 Some(Message::AppendAnswer(answer)) => {
-                    let event = SessionEvent::Answer(answer.outcome);
-                    deliver(connection, answer.session_id, event);
+                    deliver(connection, answer.session_id, SessionEvent::Answer(answer));
                 }
                 Some(Message::SessionError(error)) => {
                     let event = SessionEvent::Error(self.error(error.error));

@@ -11,6 +11,7 @@ mod endpoint;
 mod leader_contacts;
 mod link;
 mod network;
+mod notices;
 mod queue;
 mod server;
 mod state;

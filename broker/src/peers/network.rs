@@ -35,6 +35,7 @@ use super::codec::{self, Route};
 use super::link::{
     Link, LinkError, ReplicationSession, SESSION_APPENDS_MAX, SESSION_BYTES_MAX, SessionEvent,
 };
+use super::notices::Notices;
 use crate::replica::raft_config::{EntryData, TypeConfig, Vote};
 use crate::throttle::Ticket;
 
@@ -127,6 +128,7 @@ impl NetStreamAppend<TypeConfig> for ReplicaClient {
                 window: VecDeque::new(),
                 window_bytes: 0,
                 blocked: None,
+                notices: Notices::default(),
                 filled: &mut self.filled,
             };
             Box::pin(unfold(Some(replication), |state| async move {
@@ -175,6 +177,8 @@ struct Replication<'s, S> {
     window_bytes: usize,
     /// An append that waits for the window or for the link's budget.
     blocked: Option<Blocked>,
+    /// Holds no notice while an append is blocked.
+    notices: Notices,
     filled: &'s mut Ticket,
 }
 
@@ -233,18 +237,21 @@ where
                 false => None,
             };
             may_read &= fill_wait.is_none();
-            tokio::select! {
+            let request = tokio::select! {
                 biased;
                 event = receive(&mut self.session) => return Some(self.answered(event)),
-                () = sleep(fill_wait.unwrap_or_default()), if fill_wait.is_some() => {}
+                () = sleep(fill_wait.unwrap_or_default()), if fill_wait.is_some() => None,
                 request = self.input.next(), if may_read => match request {
-                    None => self.input_open = false,
-                    Some(request) => {
-                        if let Err(error) = self.accept(request) {
-                            return Some(Err(unreachable(&error)));
-                        }
+                    Some(request) => self.notices.pass(request),
+                    None => {
+                        self.input_open = false;
+                        self.notices.take()
                     }
                 },
+                notice = self.notices.due() => Some(notice),
+            };
+            if let Some(Err(error)) = request.map(|request| self.accept(request)) {
+                return Some(Err(unreachable(&error)));
             }
         }
     }
@@ -295,12 +302,14 @@ where
     fn answered(&mut self, event: SessionEvent) -> AppendResult {
         match event {
             SessionEvent::Error(error) => Err(unreachable(&error)),
-            SessionEvent::Answer(outcome) => {
+            SessionEvent::Answer(answer) => {
+                self.notices.set_has_readers(answer.has_readers);
                 let Some(answered) = self.window.pop_front() else {
                     return Err(invalid(&codec::InvalidPeerMessage::Missing("append")));
                 };
                 self.window_bytes -= answered.size;
-                let outcome = codec::outcome_from_wire(outcome).map_err(|error| invalid(&error))?;
+                let outcome =
+                    codec::outcome_from_wire(answer.outcome).map_err(|error| invalid(&error))?;
                 if let (Some(since), Ok(_)) = (answered.since, &outcome) {
                     let took = since.elapsed();
                     let seconds = self.peers.replication_seconds();

@@ -312,6 +312,7 @@ impl Answers {
             let answer = Message::AppendAnswer(v1::AppendAnswer {
                 session_id,
                 outcome,
+                has_readers: self.endpoint.has_readers(),
             });
             if self.queue.push_bulk(answer, 0).is_err() || result.is_err() {
                 return;

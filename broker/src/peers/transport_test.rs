@@ -156,6 +156,10 @@ impl RaftEndpoint for FakeReplica {
         Box::pin(async {})
     }
 
+    fn has_readers(&self) -> bool {
+        false
+    }
+
     fn current_vote(&self) -> Vote {
         self.vote
     }

@@ -89,10 +89,14 @@ impl Watermark {
         self.wake(|_| true);
     }
 
+    pub fn has_waiters(&self) -> bool {
+        self.waiter_count.load(Ordering::SeqCst) > 0
+    }
+
     fn wake(&self, is_wanted: impl Fn(Isolation) -> bool) {
         // No wake-up is lost: a waiter first raises the count and then reads the ends, while `advance` first stores
         // the ends and then reads the count. At least one of them sees the other's change.
-        if self.waiter_count.load(Ordering::SeqCst) > 0 {
+        if self.has_waiters() {
             for (isolation, waiter) in self.waiters().values() {
                 if is_wanted(*isolation) {
                     waiter.notify_one();
