@@ -17,6 +17,7 @@ use crate::entry::{LogEntry, Payload};
 use crate::error::StorageError;
 use crate::segment::Segment;
 use crate::segment::lookup::SegmentView;
+use crate::segment::reader::LARGE_BYTES;
 
 /// Collects batches up to a number of bytes, and at least one.
 struct Collector {
@@ -50,6 +51,18 @@ impl Collector {
         self.size = size;
         self.batches.push(bytes);
         ControlFlow::Continue(())
+    }
+
+    /// Like `take`, but stops after a large batch if another of its size would not fit. To find out whether the next
+    /// one fits, it would have to be read from the disk.
+    fn take_sparingly(&mut self, header: &BatchHeader, bytes: Bytes) -> ControlFlow<()> {
+        let size = bytes.len();
+        self.take(header, bytes)?;
+        let is_full = !self.batches.is_empty() && self.size.saturating_add(size) > self.max_bytes;
+        match size >= LARGE_BYTES && is_full {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        }
     }
 }
 
@@ -256,7 +269,7 @@ impl Log {
     ) -> Result<Vec<Bytes>, StorageError> {
         let mut collector = Collector::new(from, limit, max_bytes);
         let visited = self.visit(from, max_bytes, &mut |header, bytes| {
-            collector.take(header, bytes)
+            collector.take_sparingly(header, bytes)
         });
         match visited {
             // The log start has moved past the position of the read: return what was read so far.

@@ -17,6 +17,8 @@ use crate::error::StorageError;
 
 const CHUNK_MIN_BYTES: usize = 16 << 10;
 const CHUNK_MAX_BYTES: usize = 1 << 20;
+/// From this size on, a read of its own costs less than bytes that are read in vain.
+pub const LARGE_BYTES: usize = 128 << 10;
 const SLOTS_PER_READ: u64 = 128;
 
 /// Reads the segment's log in large chunks.
@@ -28,8 +30,8 @@ pub struct LogBuffer<'a> {
 }
 
 impl LogBuffer<'_> {
-    /// `length` bytes of the log, which must lie in the segment.
-    fn get(&mut self, position: u64, length: usize) -> Result<Bytes, StorageError> {
+    /// `length` bytes of the log, which must lie in the segment. They belong to the entry of `slot`.
+    fn get(&mut self, position: u64, length: usize, slot: &Slot) -> Result<Bytes, StorageError> {
         let end = position.saturating_add(length as u64);
         if end > self.view.segment.log_bytes {
             return Err(self.view.corrupt(
@@ -41,7 +43,13 @@ impl LogBuffer<'_> {
         let buffered_end = self.position + self.bytes.len() as u64;
         if position < self.position || end > buffered_end {
             let left = self.view.segment.log_bytes - position;
-            let size = (self.chunk.max(length) as u64).min(left) as usize;
+            let in_entry =
+                (slot.position + u64::from(slot.length)).saturating_sub(position) as usize;
+            let chunk = match in_entry {
+                LARGE_BYTES.. => self.chunk.min(in_entry),
+                _ => self.chunk,
+            };
+            let size = (chunk.max(length) as u64).min(left) as usize;
             self.bytes = self.view.read_exact(FileKind::Log, size, position)?.into();
             self.position = position;
         }
@@ -58,14 +66,14 @@ impl LogBuffer<'_> {
     ) -> Result<(BatchHeader, Bytes), StorageError> {
         let corrupt =
             |view: &SegmentView<'_>, why: &str| Err(view.corrupt(FileKind::Log, position, why));
-        let head = self.get(position, HEADER_SIZE)?;
+        let head = self.get(position, HEADER_SIZE, slot)?;
         let length = i32::from_be_bytes([head[8], head[9], head[10], head[11]]);
         let end = slot.position + u64::from(slot.length);
         let size = usize::try_from(length).unwrap_or(0) + LENGTH_PREFIX_SIZE;
         if position + size as u64 > end || size < HEADER_SIZE {
             return corrupt(&self.view, "the batch's length is wrong");
         }
-        let bytes = self.get(position, size)?;
+        let bytes = self.get(position, size, slot)?;
         let header = match BatchHeader::parse(&bytes) {
             Ok(header) => header,
             Err(error) => return corrupt(&self.view, &error.to_string()),
@@ -237,7 +245,7 @@ impl<'a> SegmentView<'a> {
         slot: &Slot,
         base_offset: Offset,
     ) -> Result<Payload, StorageError> {
-        let bytes = log.get(slot.position, slot.length as usize)?;
+        let bytes = log.get(slot.position, slot.length as usize, slot)?;
         let (mut at, mut offset) = (0, base_offset);
         while at < bytes.len() {
             let (header, batch) = log.batch(slot.position + at as u64, offset, slot)?;
