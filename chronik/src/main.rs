@@ -4,6 +4,7 @@
 //! Invariant: exit code 0 means success, 1 that the command failed or its result could not be written, 64 a usage
 //! error. Results go to standard output, everything else to standard error.
 
+mod allocator;
 mod arguments;
 
 mod commands;
@@ -21,9 +22,6 @@ use clap::Parser as _;
 
 use crate::arguments::{Arguments, Command, Role};
 
-#[global_allocator]
-static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 const EXIT_FAILED: u8 = 1;
 const EXIT_USAGE: u8 = 64;
 
@@ -31,6 +29,7 @@ const EXIT_USAGE: u8 = 64;
 type Task = Pin<Box<dyn Future<Output = anyhow::Result<()>>>>;
 
 fn main() -> ExitCode {
+    allocator::configure();
     if let Some(exit_code) = run_as_named() {
         return exit_code;
     }

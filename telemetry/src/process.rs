@@ -106,7 +106,7 @@ impl<C: ServiceConfig> Program<C> {
             Err(why) => return self.refuse(&[why]),
         };
         abort_on_panic();
-        disable_huge_pages();
+        limit_huge_pages();
         raise_open_files_limit();
         for variable in config::ignored_variables(self.env_prefix) {
             debug!(
@@ -221,13 +221,21 @@ fn build_runtime(worker_threads: usize) -> std::io::Result<Runtime> {
     builder.enable_all().build()
 }
 
-/// Every Raft group has a few large queues that are hardly used. With huge pages, the first access
-/// to each takes 2 MiB (measured: 300 idle replicas took 670 MiB with huge pages, 90 MiB without).
-fn disable_huge_pages() {
-    #[cfg(target_os = "linux")]
-    // SAFETY: PR_SET_THP_DISABLE takes plain numbers and only changes how this process's later
-    // page faults are served.
-    if unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) } != 0 {
+/// Allows huge pages only for memory that asks for them, like the WAL's buffer. Every Raft group has a few large queues
+/// that are hardly used. With huge pages, the first access to each takes 2 MiB (measured: 300 idle replicas took
+/// 670 MiB with huge pages, 90 MiB without).
+fn limit_huge_pages() {
+    /// PR_THP_DISABLE_EXCEPT_ADVISED, since Linux 6.18. Older kernels can only disable all.
+    const EXCEPT_ADVISED: libc::c_ulong = 2;
+    let mode = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
+    if mode.is_ok_and(|mode| !mode.contains("[always]")) {
+        return;
+    }
+    let [zero, one]: [libc::c_ulong; 2] = [0, 1];
+    // SAFETY: PR_SET_THP_DISABLE takes plain numbers and only changes how this process's later page faults are served.
+    let disable =
+        |flags: libc::c_ulong| unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, one, flags, zero, zero) } == 0;
+    if !disable(EXCEPT_ADVISED) && !disable(zero) {
         info!("cannot disable huge pages: idle partitions will take more memory");
     }
 }

@@ -11,12 +11,13 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use super::DiskFile;
+use super::huge_page::{HUGE_PAGE_BYTES, HugePage};
 use crate::sync::lock;
 
 /// Position, length and address of a direct write are multiples of this.
 const BLOCK_BYTES: usize = 4096;
-/// A longer write is split. This is a huge page, which the disk gets as one piece.
-const BUFFER_BYTES: usize = 2 << 20;
+/// A longer write is split.
+const BUFFER_BYTES: usize = HUGE_PAGE_BYTES;
 
 pub struct DirectFile {
     /// The same file through the page cache, for everything but writes.
@@ -27,8 +28,8 @@ pub struct DirectFile {
 
 struct Writer {
     file: File,
-    /// Has `BUFFER_BYTES` at an address that is a multiple of them. They begin with the block that `end` is in.
-    memory: Vec<u8>,
+    /// Begins with the block that `end` is in.
+    buffer: HugePage,
     end: u64,
 }
 
@@ -39,32 +40,22 @@ impl DirectFile {
         let file = options.write(true).custom_flags(libc::O_DIRECT).open(path);
         DirectFile {
             cached,
-            direct: Mutex::new(file.ok().map(Writer::new)),
+            direct: Mutex::new(file.and_then(Writer::new).ok()),
         }
     }
 }
 
 impl Writer {
-    fn new(file: File) -> Self {
-        let mut memory = vec![0; 2 * BUFFER_BYTES];
-        let buffer = aligned(&mut memory);
-        // SAFETY: the range is ours, and the advice changes none of its bytes. If it is refused, pages stay small.
-        unsafe {
-            libc::madvise(
-                buffer.as_mut_ptr().cast(),
-                BUFFER_BYTES,
-                libc::MADV_HUGEPAGE,
-            )
-        };
-        Writer {
+    fn new(file: File) -> io::Result<Self> {
+        Ok(Writer {
             file,
-            memory,
+            buffer: HugePage::new()?,
             end: 0,
-        }
+        })
     }
 
     fn append(&mut self, parts: &[IoSlice<'_>]) -> io::Result<()> {
-        let buffer = aligned(&mut self.memory);
+        let buffer = &mut *self.buffer;
         let mut used = (self.end % BLOCK_BYTES as u64) as usize;
         let mut start = self.end - used as u64;
         for part in parts {
@@ -86,11 +77,6 @@ impl Writer {
         self.end = start + used as u64;
         Ok(())
     }
-}
-
-fn aligned(memory: &mut [u8]) -> &mut [u8] {
-    let address = memory.as_ptr().addr();
-    &mut memory[address.next_multiple_of(BUFFER_BYTES) - address..][..BUFFER_BYTES]
 }
 
 impl DiskFile for DirectFile {

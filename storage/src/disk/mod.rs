@@ -5,6 +5,7 @@
 
 mod direct;
 pub mod faulty;
+mod huge_page;
 mod real;
 
 use std::io::{self, IoSlice};
