@@ -27,6 +27,9 @@ settings! {
     pub struct StorageSettings {
         /// Size of one WAL file.
         wal_file_size_bytes: u64 = 64 * 1024 * 1024, at_least 1024 * 1024;
+        /// An append of at least this size goes straight into its segment, and is not written to the WAL first. That
+        /// halves the bytes, but takes an fsync of its own: lower it for disks with a capped rate and a fast fsync.
+        prewrite_from_bytes: usize = 128 * 1024, at_least 1;
         /// Memory for the newest batches of all partitions together.
         memory_max_bytes: usize = 256 * 1024 * 1024, at_least 1024 * 1024;
         /// Records are rejected while the disk has less free space than this. By default a twentieth of the disk,

@@ -21,11 +21,13 @@ use crate::segment::{FileKind, SegmentId};
 use crate::space::SpaceWatch;
 use crate::sync::lock;
 use crate::transfer::Unfinished;
-use crate::wal::{Done, Record, WalQueue};
+use crate::wal::{Done, Prewriter, Record, WalQueue};
 
 pub struct Core {
     pub files: OpenFiles,
     pub wal: Arc<WalQueue>,
+    pub prewriter: Arc<Prewriter>,
+    pub prewrite_from_bytes: usize,
     pub memory: Memory,
     pub signals: Signals,
     pub poison: Arc<Poison>,

@@ -31,6 +31,8 @@ pub struct StorageStats {
     pub reserve_bytes: u64,
     pub is_full: bool,
     pub wal_files: u64,
+    /// Bytes of batches that went straight to their segments.
+    pub prewritten_bytes: u64,
     /// How often the flusher retried because the disk had been full.
     pub flush_retries: u64,
     pub segments_deleted: u64,

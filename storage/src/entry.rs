@@ -30,6 +30,16 @@ pub enum Payload {
     },
 }
 
+impl LogEntry {
+    /// Its record batches, if it has any.
+    pub(crate) fn batches(&self) -> Option<&Bytes> {
+        match &self.payload {
+            Payload::Batches { bytes, .. } => Some(bytes),
+            _ => None,
+        }
+    }
+}
+
 impl Payload {
     /// Bytes of the payload in memory.
     pub fn size_bytes(&self) -> usize {

@@ -1,8 +1,8 @@
 //! Recovers the storage after a restart from the checkpoint, the segments and the rest of the WAL.
 //!
 //! Invariant: segments are truncated to the sizes in the checkpoint, because only those are known
-//! to be fsynced; everything later is still in the WAL. Files that no log refers to are removed,
-//! except one unfinished copy for each Raft group.
+//! to be fsynced; everything later is still in the WAL, or prewritten, and then it stays. Files that no log refers to are
+//! removed, except one unfinished copy for each Raft group.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -119,12 +119,14 @@ pub fn recover(
     let mut logs = HashMap::with_capacity(replays.len());
     let mut has_leftovers = false;
     for (group, replay) in replays {
-        let (state, gone) = replay.finish().map_err(|why| OpenError::Corrupt {
+        let replayed = replay.finish().map_err(|why| OpenError::Corrupt {
             file: files.dir().to_owned(),
             position: 0,
             why: format!("Raft group {group}: {why}"),
         })?;
-        has_leftovers |= !gone.is_empty();
+        has_leftovers |= replayed.has_leftovers;
+        let mut state = replayed.state;
+        state.load_prewritten(&**disk, &dir_of(partitions, group), &replayed.references)?;
         logs.insert(group, state);
     }
     let mut unfinished = HashMap::new();
@@ -210,7 +212,7 @@ fn clean_up(
         let left = find_left(disk, &dir, &mut names, first_generation)
             .map_err(|e| io_error("cannot look for an unfinished copy in", &dir, e))?;
         match state {
-            Some(state) => cut_back(disk, &dir, names, &state.segments)?,
+            Some(state) => cut_back(disk, &dir, names, state)?,
             None => remove_received(disk, &dir, names, left.is_none())
                 .map_err(|e| io_error("cannot clean up", &dir, e))?,
         }
@@ -253,8 +255,14 @@ fn find_missing(
                 let position = size.unwrap_or(0);
                 let error = StorageError::corrupt(&path, position, why);
                 state.note_damage(*group, segment.id(), &error);
-                // Seal the last segment: nothing may be written behind a hole.
-                if let Some(last) = state.segments.last_mut().filter(|last| last.log_bytes > 0) {
+                // Seal the last segment: nothing may be written behind a hole. With prewritten entries, its log file was
+                // long enough for them, and they have to stay in it.
+                let may_seal = !state.has_prewritten();
+                if let Some(last) = state
+                    .segments
+                    .last_mut()
+                    .filter(|last| last.log_bytes > 0 && may_seal)
+                {
                     last.is_sealed = true;
                 }
             }
@@ -301,11 +309,18 @@ fn cut_back(
     disk: &dyn Disk,
     dir: &Path,
     names: Vec<String>,
-    segments: &[Segment],
+    state: &LogState,
 ) -> Result<(), OpenError> {
+    let (segments, prewritten) = (&state.segments, state.prewritten_end());
     for name in names {
         let path = dir.join(&name);
         let expected = match parse_file_name(&name) {
+            Some((id, FileKind::Log))
+                if let Some((active, end)) = prewritten
+                    && id == active =>
+            {
+                end
+            }
             Some((id, kind)) => {
                 let at = segments.binary_search_by_key(&id, Segment::id).ok();
                 let segment = at.and_then(|at| segments.get(at));

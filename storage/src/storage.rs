@@ -29,7 +29,7 @@ use crate::stalled::Stalled;
 use crate::sync::lock;
 use crate::transfer::Unfinished;
 use crate::wal::writer::WalWriter;
-use crate::wal::{WalFiles, WalProgress, WalQueue};
+use crate::wal::{Prewriter, WalFiles, WalProgress, WalQueue};
 
 /// Settings of the storage.
 #[derive(Debug, Clone)]
@@ -40,6 +40,9 @@ pub struct StorageConfig {
     pub wal_file_size_bytes: u64,
     /// With more WAL files in use than this, the oldest ones are flushed and recycled.
     pub wal_files_max: usize,
+    /// An append of at least this size is written once, to its segment, instead of to the WAL first. That takes an fsync
+    /// of its own.
+    pub prewrite_from_bytes: usize,
     /// Memory budget for log entries, over all partitions. Appends of records beyond it fail with `Overloaded`.
     pub memory_max_bytes: usize,
     /// A segment is sealed at this size. At most 2 GiB.
@@ -61,6 +64,7 @@ impl Default for StorageConfig {
             dir: PathBuf::from("data"),
             wal_file_size_bytes: 64 << 20,
             wal_files_max: 4,
+            prewrite_from_bytes: 128 << 10,
             memory_max_bytes: 256 << 20,
             segment_bytes: 1 << 30,
             open_files_max: 1024,
@@ -224,6 +228,7 @@ impl Storage {
             reserve_bytes: space.reserve_bytes,
             is_full: space.is_full,
             wal_files: self.owner.wal_files.live_count() as u64,
+            prewritten_bytes: core.prewriter.written_bytes(),
             damaged_logs: self.damaged().len() as u64,
             ..StorageStats::of(&core.counters)
         }
@@ -290,7 +295,10 @@ impl Owner {
 
         let first_generation = recovered.first_generation();
         let poison = Arc::new(Poison::default());
+        let prewriter = Prewriter::new(disk.clone(), partitions.clone(), poison.clone());
         let core = Arc::new(Core {
+            prewriter: Arc::new(prewriter),
+            prewrite_from_bytes: config.prewrite_from_bytes,
             files: OpenFiles::new(disk.clone(), partitions, config.open_files_max),
             wal: Arc::new(WalQueue::new(poison.clone())),
             memory: Memory::new(config.memory_max_bytes),
@@ -319,10 +327,11 @@ impl Owner {
         let mut writer = WalWriter::new(
             wal_files.clone(),
             core.wal.clone(),
+            core.prewriter.clone(),
             poison,
             storage_id,
             recovered.position,
-            when_new_file(&core, &wal_files, config.wal_files_max),
+            when_wal_grows(&core, &wal_files, config.wal_files_max),
         );
         writer.open_first()?;
         let logs = Arc::new(Logs::new(logs, recovered.deleted_at));
@@ -421,8 +430,8 @@ fn take_folder(disk: &dyn Disk, dir: &Path, subs: &[&Path]) -> Result<LockGuard,
     Ok(guard)
 }
 
-/// Called by the WAL thread when it starts a new file: requests recycling or a spare file.
-fn when_new_file(core: &Arc<Core>, files: &Arc<WalFiles>, max: usize) -> Box<dyn Fn() + Send> {
+/// Called by the WAL thread: requests recycling or a spare file.
+fn when_wal_grows(core: &Arc<Core>, files: &Arc<WalFiles>, max: usize) -> Box<dyn Fn() + Send> {
     let (core, files) = (core.clone(), files.clone());
     Box::new(move || {
         if files.live_count() > max {

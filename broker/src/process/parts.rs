@@ -349,6 +349,7 @@ async fn open_storage(config: &Config, disk: Arc<dyn Disk>) -> anyhow::Result<St
     let storage = StorageConfig {
         dir: folder.join("storage"),
         wal_file_size_bytes: config.storage.wal_file_size_bytes,
+        prewrite_from_bytes: config.storage.prewrite_from_bytes,
         memory_max_bytes: config.storage.memory_max_bytes,
         reserve_bytes: config.storage.reserve_bytes,
         scrub_bytes_per_second: config.storage.scrub_bytes_per_second,

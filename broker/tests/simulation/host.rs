@@ -115,6 +115,8 @@ impl Host {
             dir: PathBuf::from("/data"),
             wal_file_size_bytes: cluster.plan.wal_file_size_bytes,
             wal_files_max: 2,
+            // So that short runs have appends of both kinds.
+            prewrite_from_bytes: 300,
             memory_max_bytes: cluster.plan.memory_max_bytes,
             segment_bytes: cluster.plan.segment_bytes,
             open_files_max: 16,

@@ -12,9 +12,9 @@ use chronik_types::id::RaftGroupId;
 
 use super::Flusher;
 use crate::clock::now_ms;
-use crate::entry::LogEntry;
 use crate::error::{CANNOT_SYNC, StorageError};
 use crate::memory::size_of;
+use crate::partition_log::state::{LogState, TailEntry};
 use crate::partition_log::{FLUSH_FROM_BYTES, Log};
 use crate::segment::appender::Appender;
 use crate::segment::{FileKind, Segment, SegmentId, dir_of, parse_file_name};
@@ -55,7 +55,7 @@ impl Flusher {
     /// Returns whether there was anything to flush.
     fn flush_some(&self, log: &Arc<Log>) -> Result<bool, StorageError> {
         let now_ms = now_ms();
-        let (mut appender, next, active_at) = {
+        let (mut appender, entries, next, active_at) = {
             let mut state = log.lock();
             if state.is_deleted || state.flushed_next >= state.ready_next {
                 return Ok(false);
@@ -83,17 +83,22 @@ impl Flusher {
                 &self.core.files,
                 log.group,
                 state.segment_bytes,
+                state.prewritten_next,
                 segment,
                 state.generation,
                 now_ms,
             );
-            (appender, state.flushed_next, active_at)
+            (
+                appender,
+                ready_entries(&state),
+                state.flushed_next,
+                active_at,
+            )
         };
         self.announce_files()?;
-        let entries = entries_from(log, next);
         let appended = entries
             .iter()
-            .try_for_each(|entry| appender.append(entry))
+            .try_for_each(|entry| appender.append(&entry.entry, entry.is_prewritten))
             .and_then(|()| appender.finish());
         let segments = match appended {
             Ok(segments) => segments,
@@ -137,8 +142,7 @@ impl Flusher {
         let StorageError::Io { file, source, .. } = error else {
             return Ok(false);
         };
-        let mut state = log.lock();
-        let active = state.segments.last().copied();
+        let active = log.lock().segments.last().copied();
         let Some(active) = active.filter(|last| !last.is_sealed) else {
             return Ok(false);
         };
@@ -147,6 +151,8 @@ impl Flusher {
         let Some(kind) = kind.filter(|_| source.kind() == ErrorKind::NotFound) else {
             return Ok(false);
         };
+        self.end_prewrites(log)?;
+        let mut state = log.lock();
         if let Some(last) = state.segments.last_mut() {
             last.is_sealed = active.log_bytes > 0;
         }
@@ -241,6 +247,7 @@ impl Flusher {
                 .sync_dir(dir)
                 .map_err(|e| StorageError::io(CANNOT_SYNC, dir, e))
         })?;
+        self.core.prewriter.check()?;
         for log in dirty {
             let mut state = log.lock();
             state.dirty_from = None;
@@ -288,18 +295,17 @@ impl Flusher {
     }
 }
 
-/// Ready entries from `next` on, as many as one write takes.
-fn entries_from(log: &Log, next: u64) -> Vec<LogEntry> {
-    let state = log.lock();
+/// The first ready entries, as many as one write takes.
+fn ready_entries(state: &LogState) -> Vec<TailEntry> {
     let mut entries = Vec::new();
     let mut size = 0;
-    for index in next..state.ready_next {
+    for index in state.flushed_next..state.ready_next {
         let Some(entry) = state.get(index) else { break };
         size += size_of(&entry.entry);
         if !entries.is_empty() && size > FLUSH_MAX_BYTES {
             break;
         }
-        entries.push(entry.entry.clone());
+        entries.push(entry.clone());
     }
     entries
 }

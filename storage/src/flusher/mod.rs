@@ -6,6 +6,7 @@
 
 mod flush;
 mod install;
+mod prewrite;
 mod recycle;
 mod replace;
 mod trim;

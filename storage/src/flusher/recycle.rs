@@ -27,7 +27,8 @@ use crate::entry::LogEntry;
 use crate::error::StorageError;
 use crate::memory::size_of;
 use crate::partition_log::Log;
-use crate::segment::dir_of;
+use crate::partition_log::state::LogState;
+use crate::segment::{Segment, dir_of};
 use crate::sync::lock;
 use crate::transfer::forget_left;
 use crate::wal::queue::Item;
@@ -70,6 +71,13 @@ impl Flusher {
     /// Flushes everything, and leaves an almost empty WAL.
     pub fn close(&mut self) -> Result<(), StorageError> {
         self.core.poison.check()?;
+        // So that log files have nothing but their segment's batches.
+        for log in self.logs.all() {
+            if log.lock().has_prewritten() {
+                self.flush(&log)?;
+            }
+            self.end_prewrites(&log)?;
+        }
         let mark = self.push(Record::mark(), true);
         let sequence = self.wait_for(mark)?.file_sequence;
         let live = self.wal_files.live();
@@ -145,6 +153,14 @@ impl Flusher {
             return;
         }
         state.was_cut = false;
+        self.relocated_bytes += state.pinned_bytes();
+        let answers = self.append_again(log.group, &state);
+        drop(state);
+        relocated.push(Relocated { log, answers });
+    }
+
+    /// Queues a second copy of the entries that are in no segment: at least one record.
+    pub(super) fn append_again(&self, group: RaftGroupId, state: &LogState) -> Vec<Answer> {
         let from = (state.flushed_next - state.tail_first) as usize;
         let mut parts: Vec<Vec<&LogEntry>> = vec![Vec::new()];
         let mut size = 0;
@@ -154,21 +170,17 @@ impl Flusher {
                 size = 0;
             }
             size += size_of(&entry.entry);
-            self.relocated_bytes += size_of(&entry.entry);
             if let Some(part) = parts.last_mut() {
                 part.push(&entry.entry);
             }
         }
-        let answers = parts.into_iter().map(|part| {
-            let entries = part.into_iter();
-            self.push(
-                Record::entries(log.group, true, state.committed_next, entries),
-                false,
-            )
-        });
-        let answers = answers.collect();
-        drop(state);
-        relocated.push(Relocated { log, answers });
+        let record = |part: Vec<&LogEntry>| {
+            Record::entries(group, true, state.committed_next, part.into_iter())
+        };
+        parts
+            .into_iter()
+            .map(|part| self.push(record(part), false))
+            .collect()
     }
 
     pub(super) fn push(&self, record: Record, in_new_file: bool) -> Answer {
@@ -178,6 +190,7 @@ impl Flusher {
         });
         self.core.wal.push_unbounded(Item {
             record,
+            prewrite: None,
             done,
             in_new_file,
         });
@@ -227,7 +240,10 @@ impl Flusher {
         };
         checkpoint.write(&*self.disk, &self.dir)?;
         for (next, log) in recorded {
-            log.lock().recorded_next = next;
+            let mut state = log.lock();
+            state.recorded_next = next;
+            let has_file = |last: &&Segment| !last.is_sealed && last.log_bytes > 0;
+            state.prewrite_segment = state.segments.last().filter(has_file).map(Segment::id);
         }
         Ok(())
     }

@@ -23,7 +23,7 @@ impl Flusher {
         mut replacement: Replacement,
     ) -> Result<(), StorageError> {
         self.core.poison.check()?;
-        let (incarnation, is_recorded) = {
+        let (incarnation, is_recorded, has_last) = {
             let state = log.lock();
             log.check_usable(&state)?;
             if replacement.origin == Origin::Compaction && state.is_compaction_outdated {
@@ -46,12 +46,16 @@ impl Flusher {
                     .cleaned_with(&place, &replacement)
                     .ok_or(StorageError::Superseded)?;
             }
+            let has_last = place.end == state.segments.len();
             let last = state.segments[place].last();
             let is_recorded = last.is_none_or(|last| last.next_index <= state.recorded_next);
-            (state.incarnation, is_recorded)
+            (state.incarnation, is_recorded, has_last)
         };
         if !is_recorded {
             self.checkpoint_now()?;
+        }
+        if has_last {
+            self.end_prewrites(log)?;
         }
         let record = Record::replace(log.group, &replacement.encode());
         // Only this thread changes the list of segments, so it stays the same while the WAL is written.

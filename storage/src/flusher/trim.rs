@@ -52,6 +52,7 @@ impl Flusher {
     pub(super) fn roll(&self, log: &Arc<Log>) -> Result<(), StorageError> {
         self.core.poison.check()?;
         self.flush(log)?;
+        self.end_prewrites(log)?;
         let mut state = log.lock();
         // An empty segment stays active: its successor would have the same name.
         if let Some(last) = state.segments.last_mut().filter(|last| last.log_bytes > 0) {

@@ -5,6 +5,7 @@
 
 pub mod damage;
 mod pins;
+mod prewrite;
 mod read;
 mod replacement;
 pub mod replay;
@@ -30,7 +31,7 @@ use chronik_types::offset::Offset;
 
 use self::state::{LogState, ReplicaState};
 use crate::core::Core;
-use crate::entry::{LogEntry, Payload, Purged, TermStart};
+use crate::entry::{LogEntry, Purged, TermStart};
 use crate::error::{Damage, StorageError};
 use crate::sync::lock;
 
@@ -263,11 +264,8 @@ impl PartitionLog {
         let batches = state
             .tail
             .range(from..)
-            .filter_map(|entry| match &entry.entry.payload {
-                Payload::Batches { bytes, .. } => Some(bytes.len() as u64),
-                _ => None,
-            });
-        flushed + batches.sum::<u64>()
+            .filter_map(|entry| entry.entry.batches());
+        flushed + batches.map(|bytes| bytes.len() as u64).sum::<u64>()
     }
 
     /// `Full`: the disk has no room for this many bytes of new records. Refuse them before they get
@@ -305,7 +303,11 @@ impl PartitionLog {
 
     /// From now on, segments of this log are sealed at this size.
     pub fn set_segment_bytes(&self, segment_bytes: u64) {
-        self.log.lock().segment_bytes = segment_bytes;
+        let mut state = self.log.lock();
+        if std::mem::replace(&mut state.segment_bytes, segment_bytes) != segment_bytes {
+            // A flush that is under way may seal the segment by the old size.
+            state.prewrite_segment = None;
+        }
     }
 
     /// Entries of `range`, at least one if there is any, then up to `max_bytes`. May read the disk.

@@ -3,6 +3,8 @@
 //! Invariant: replay gives exactly the state that the same operations gave before the crash.
 //! Entries that are already in segments are skipped, so replaying twice changes nothing.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use chronik_types::offset::Offset;
 
@@ -13,8 +15,7 @@ use crate::checkpoint::GroupCheckpoint;
 use crate::clock::now_ms;
 use crate::entry::{LogEntry, Payload, Purged};
 use crate::memory::Memory;
-use crate::segment::Segment;
-use crate::wal::Action;
+use crate::wal::{Action, Reference};
 
 /// A log while the WAL is being read.
 #[derive(Debug)]
@@ -24,7 +25,18 @@ pub struct Replay {
     /// the WAL may still have the last records of a deleted log, but not its first ones.
     damage: Option<String>,
     misfit: Option<Misfit>,
+    /// Prewritten entries by index. In `state`, they have no bytes yet.
+    references: BTreeMap<u64, Reference>,
     now_ms: i64,
+}
+
+/// A log after its last record.
+pub struct Replayed {
+    pub state: LogState,
+    /// For `LogState::load_prewritten`.
+    pub references: BTreeMap<u64, Reference>,
+    /// Some segments are no longer needed, and their files may still exist.
+    pub has_leftovers: bool,
 }
 
 /// The first entry that does not continue the log. It and later ones are left out. That is no error if they were
@@ -42,6 +54,7 @@ impl Replay {
             state,
             damage: None,
             misfit: None,
+            references: BTreeMap::new(),
             now_ms: now_ms(),
         }
     }
@@ -64,12 +77,12 @@ impl Replay {
                 committed_next,
                 entries,
             } => {
-                for entry in entries {
+                for (entry, reference) in entries {
                     if self.misfit.is_some() {
                         break;
                     }
                     let index = entry.index.min(self.state.next_index());
-                    let applied = self.entry(relocated, file_sequence, entry);
+                    let applied = self.entry(relocated, file_sequence, entry, reference);
                     self.misfit = applied.err().map(|why| Misfit { index, why });
                 }
                 self.state.committed_next = self.state.committed_next.max(committed_next);
@@ -81,6 +94,7 @@ impl Replay {
                     .max(self.state.flushed_next)
                     .max(self.state.first_index);
                 self.state.cut(next);
+                self.references.split_off(&next);
             }
             Action::Purge {
                 purged,
@@ -108,6 +122,7 @@ impl Replay {
             return;
         };
         (self.damage, self.misfit) = (None, None);
+        self.references.clear();
         let new = content.into_state(self.state.segment_bytes);
         self.state.replace_content(new);
         // A later checkpoint may have this content while the WAL still has the records before it: skip them.
@@ -132,7 +147,13 @@ impl Replay {
         }
     }
 
-    fn entry(&mut self, relocated: bool, file: u64, entry: LogEntry) -> Result<(), String> {
+    fn entry(
+        &mut self,
+        relocated: bool,
+        file: u64,
+        entry: LogEntry,
+        reference: Option<Reference>,
+    ) -> Result<(), String> {
         let state = &mut self.state;
         let (index, next_index) = (entry.index, state.next_index());
         if index < state.flushed_next {
@@ -146,7 +167,7 @@ impl Replay {
             return Err(format!("found entry {index} instead of entry {next_index}"));
         } else if index < next_index {
             if relocated && state.stored_term_at(index) == entry.term {
-                return Ok(());
+                return self.resolve(&entry);
             }
             return Err(format!("entry {index} appears twice"));
         }
@@ -166,7 +187,10 @@ impl Replay {
                         "entry {index} has offset {base_offset}, not {next_offset}"
                     ));
                 }
-                check_batches(&bytes, base_offset, next)?;
+                match reference {
+                    Some(reference) => drop(self.references.insert(index, reference)),
+                    None => check_batches(&bytes, base_offset, next)?,
+                }
                 next_offset = next;
                 let bytes = Bytes::copy_from_slice(&bytes);
                 Payload::Batches {
@@ -181,13 +205,36 @@ impl Replay {
             term: entry.term,
             payload,
         };
-        state.push(TailEntry { entry, next_offset }, self.now_ms);
+        let entry = TailEntry {
+            entry,
+            next_offset,
+            is_prewritten: false,
+        };
+        state.push(entry, self.now_ms);
         state.made_durable(index, index + 1, file);
         Ok(())
     }
 
-    /// Call this after the last record. Also returns the segments that are no longer needed.
-    pub fn finish(self) -> Result<(LogState, Vec<Segment>), String> {
+    /// Takes the batches of a prewritten entry from its second copy in the WAL. The segment may have lost them since.
+    fn resolve(&mut self, copy: &LogEntry) -> Result<(), String> {
+        if self.references.remove(&copy.index).is_none() {
+            return Ok(());
+        }
+        let entry = &mut self.state.tail[(copy.index - self.state.tail_first) as usize].entry;
+        if let Payload::Batches {
+            bytes,
+            base_offset,
+            next_offset,
+        } = &mut entry.payload
+        {
+            *bytes = Bytes::copy_from_slice(copy.batches().map_or(&[], |bytes| &bytes[..]));
+            check_batches(bytes, *base_offset, *next_offset)?;
+        }
+        Ok(())
+    }
+
+    /// Call this after the last record.
+    pub fn finish(self) -> Result<Replayed, String> {
         if let Some(why) = self.damage.or(self.misfit.map(|misfit| misfit.why)) {
             return Err(why);
         }
@@ -220,8 +267,14 @@ impl Replay {
             .map(|segment| segment.generation)
             .fold(state.generation, u32::max)
             .saturating_add(1);
+        let references = self.references;
+        state.prewritten_next = references.keys().next_back().map_or(0, |last| last + 1);
         // Memory is accounted for when all logs are recovered.
-        let gone = state.trim(&Memory::default());
-        Ok((state, gone))
+        let has_leftovers = !state.trim(&Memory::default()).is_empty();
+        Ok(Replayed {
+            state,
+            references,
+            has_leftovers,
+        })
     }
 }

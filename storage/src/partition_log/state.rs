@@ -20,7 +20,7 @@ use super::damage::DamagedSegment;
 use super::pins::Pins;
 use crate::entry::{LogEntry, Purged, TermStart};
 use crate::memory::size_of;
-use crate::segment::Segment;
+use crate::segment::{Segment, SegmentId};
 
 /// An entry in memory.
 #[derive(Debug, Clone)]
@@ -28,6 +28,8 @@ pub struct TailEntry {
     pub entry: LogEntry,
     /// Log end offset after it.
     pub next_offset: Offset,
+    /// Once it is durable, its batches are in the active segment's file.
+    pub is_prewritten: bool,
 }
 
 /// The opaque state of a replica after applying the entries up to `index`.
@@ -46,6 +48,10 @@ pub struct LogState {
     pub recorded_next: u64,
     /// File names were created or removed, and the directory is not fsynced yet.
     pub has_new_files: bool,
+    /// The segment that takes prewrites, as long as it is the last one.
+    pub prewrite_segment: Option<SegmentId>,
+    /// Index after the last prewritten entry that a crash could bring back; 0 if none was prewritten.
+    pub prewritten_next: u64,
     pub tail: VecDeque<TailEntry>,
     pub tail_first: u64,
     /// Log end offset before the first entry of the tail.

@@ -39,7 +39,11 @@ impl LogState {
 
     fn may_go(&self, segment: &Segment) -> bool {
         let purged_next = self.durable_purged.map_or(0, |purged| purged.index + 1);
-        segment.next_offset <= self.durable_log_start && segment.next_index <= purged_next
+        let is_last = || self.segments.last().map(Segment::id) == Some(segment.id());
+        let has_prewritten = || is_last() && self.prewritten_next > self.droppable_next();
+        segment.next_offset <= self.durable_log_start
+            && segment.next_index <= purged_next
+            && !has_prewritten()
     }
 
     /// Entries below this index that are in no segment need never be written to one.

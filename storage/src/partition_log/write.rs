@@ -3,6 +3,8 @@
 //! Invariant: all checks come before the first change. The change in memory and its place in the
 //! WAL's queue are one step under the log's lock.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::batches;
@@ -13,7 +15,7 @@ use crate::clock::now_ms;
 use crate::entry::{LogEntry, OnDurable, Payload, Purged};
 use crate::error::StorageError;
 use crate::memory::size_of;
-use crate::wal::{Done, Record};
+use crate::wal::{Done, Prewrite, Record};
 
 const VOTE_MAX_BYTES: usize = 128;
 const ENTRY_MAX_BYTES: usize = 128 << 20;
@@ -73,6 +75,14 @@ impl PartitionLog {
         }
         let entries = prepared.iter().map(|prepared| &prepared.entry);
         let record = Record::entries(self.log.group, false, state.committed_next, entries);
+        let place = state.prewrite_place(&prepared, core.prewrite_from_bytes);
+        let prewrite = place.map(|(segment, position)| Prewrite {
+            group: self.log.group,
+            segment,
+            position,
+            committed_next: state.committed_next,
+            entries: prepared.iter().map(|one| one.entry.clone()).collect(),
+        });
         let first = state.next_index();
         let mut next_offset = state.log_end_offset();
         let now_ms = now_ms();
@@ -81,12 +91,21 @@ impl PartitionLog {
                 Payload::Batches { .. } => next_offset = entry.next_offset,
                 _ => entry.next_offset = next_offset,
             }
+            if prewrite.is_some() && entry.entry.batches().is_some() {
+                entry.is_prewritten = true;
+                state.prewritten_next = entry.entry.index + 1;
+            }
             state.push(entry, now_ms);
         }
         let next = state.next_index();
         core.memory.add(bytes);
-        let done = self.when_durable(state.incarnation, first, next, on_durable);
-        reservation.push(record, done);
+        let done = self.when_durable(
+            state.incarnation,
+            first..next,
+            prewrite.is_some(),
+            on_durable,
+        );
+        reservation.push_append(record, prewrite, done);
         drop(state);
         core.evict();
         if core.memory.excess() > 0 {
@@ -95,13 +114,22 @@ impl PartitionLog {
         Ok(())
     }
 
-    fn when_durable(&self, incarnation: u64, first: u64, next: u64, on_durable: OnDurable) -> Done {
+    fn when_durable(
+        &self,
+        incarnation: u64,
+        entries: Range<u64>,
+        is_prewrite: bool,
+        on_durable: OnDurable,
+    ) -> Done {
         let log = self.log.clone();
         Box::new(move |written| {
             let written = written.map(|written| {
                 let mut state = log.lock();
                 if !state.is_deleted && state.incarnation == incarnation {
-                    state.made_durable(first, next, written.file_sequence);
+                    if is_prewrite && !written.is_prewritten {
+                        state.forget_prewritten(entries.start);
+                    }
+                    state.made_durable(entries.start, entries.end, written.file_sequence);
                     log.advance_ready(state);
                 }
             });
@@ -153,6 +181,7 @@ impl PartitionLog {
             prepared.push(TailEntry {
                 entry,
                 next_offset: next,
+                is_prewritten: false,
             });
         }
         // The offset of the first batch is checked once the log is locked.
@@ -226,6 +255,9 @@ impl PartitionLog {
             let mut state = log.lock();
             if state.incarnation == incarnation {
                 state.pending_truncations.pop_front();
+                if written.is_ok() {
+                    state.prewritten_next = state.prewritten_next.min(next);
+                }
             }
             drop(state);
             on_durable(written.map(drop));

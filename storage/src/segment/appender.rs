@@ -26,6 +26,8 @@ pub struct Appender<'a> {
     files: &'a OpenFiles,
     group: RaftGroupId,
     segment_bytes: u64,
+    /// Entries below this index stay in the first segment, whatever its size.
+    prewritten_next: u64,
     generation: u32,
     now_ms: i64,
     /// The segment that is being written, including what is buffered.
@@ -34,7 +36,10 @@ pub struct Appender<'a> {
     written: Segment,
     is_new: bool,
     done: Vec<Segment>,
-    log: Vec<Bytes>,
+    /// Runs of batches that are not prewritten, with their positions.
+    log: Vec<(u64, Vec<Bytes>)>,
+    /// The last batches were buffered, so the next ones continue their run.
+    is_in_run: bool,
     sidecar: Vec<u8>,
     indexer: Indexer,
 }
@@ -45,6 +50,7 @@ impl<'a> Appender<'a> {
         files: &'a OpenFiles,
         group: RaftGroupId,
         segment_bytes: u64,
+        prewritten_next: u64,
         segment: Segment,
         generation: u32,
         now_ms: i64,
@@ -52,8 +58,8 @@ impl<'a> Appender<'a> {
         Appender {
             files,
             group,
-            // Positions in the offset index have 32 bits.
-            segment_bytes: segment_bytes.min(1 << 31),
+            segment_bytes,
+            prewritten_next,
             generation,
             now_ms,
             segment,
@@ -61,18 +67,19 @@ impl<'a> Appender<'a> {
             is_new: segment.slots == 0,
             done: Vec::new(),
             log: Vec::new(),
+            is_in_run: false,
             sidecar: Vec::new(),
             indexer: Indexer::default(),
         }
     }
 
-    pub fn append(&mut self, entry: &LogEntry) -> Result<(), StorageError> {
-        let size = match &entry.payload {
-            Payload::Batches { bytes, .. } => bytes.len() as u64,
-            _ => 0,
-        };
+    /// With `is_prewritten`, the entry's batches are in the file already.
+    pub fn append(&mut self, entry: &LogEntry, is_prewritten: bool) -> Result<(), StorageError> {
+        let size = entry.batches().map_or(0, |bytes| bytes.len() as u64);
         if self.must_roll(size, entry) {
             self.write()?;
+            let cut = self.files.cut(self.group, &self.segment);
+            cut.map_err(|e| self.failed(FileKind::Log, e))?;
             let id = SegmentId {
                 base_offset: self.segment.next_offset,
                 generation: self.generation,
@@ -92,7 +99,12 @@ impl<'a> Appender<'a> {
             (max_timestamp, leader_epoch) = self.index_batches(bytes);
             self.segment.log_bytes += size;
             self.segment.next_offset = *next_offset;
-            self.log.push(bytes.clone());
+            match self.log.last_mut() {
+                _ if is_prewritten => {}
+                Some((_, run)) if self.is_in_run => run.push(bytes.clone()),
+                _ => self.log.push((position, vec![bytes.clone()])),
+            }
+            self.is_in_run = !is_prewritten;
         }
         let next_offset = self.segment.next_offset;
         let place = Place {
@@ -119,11 +131,11 @@ impl<'a> Appender<'a> {
         let Payload::Batches { next_offset, .. } = &entry.payload else {
             return false;
         };
-        let is_full = self.segment.log_bytes + size > self.segment_bytes;
-        // Offsets in the indexes are 32 bits from the base offset.
-        let is_wide =
-            next_offset.0.saturating_sub(self.segment.base_offset.0) > i64::from(i32::MAX);
-        self.segment.log_bytes > 0 && (is_full || is_wide)
+        let log_bytes = self.segment.log_bytes + size;
+        let fits = self
+            .segment
+            .may_grow_to(log_bytes, *next_offset, self.segment_bytes);
+        self.segment.log_bytes > 0 && entry.index >= self.prewritten_next && !fits
     }
 
     /// Adds the batches of an entry to the indexes, and returns their largest timestamp and leader epoch.
@@ -152,12 +164,14 @@ impl<'a> Appender<'a> {
                 .create_dir_all(&dir)
                 .map_err(|e| StorageError::io("cannot create", &dir, e))?;
         }
-        let log: Vec<IoSlice<'_>> = self.log.iter().map(|bytes| IoSlice::new(bytes)).collect();
-        self.write_file(FileKind::Log, &log)?;
-        for (kind, entries) in self.indexer.files() {
-            self.write_file(kind, &[IoSlice::new(entries)])?;
+        for (position, run) in &self.log {
+            let parts: Vec<IoSlice<'_>> = run.iter().map(|bytes| IoSlice::new(bytes)).collect();
+            self.write_file(FileKind::Log, &parts, *position)?;
         }
-        self.write_file(FileKind::Sidecar, &[IoSlice::new(&self.sidecar)])?;
+        let sidecar = (FileKind::Sidecar, &self.sidecar[..]);
+        for (kind, bytes) in self.indexer.files().into_iter().chain([sidecar]) {
+            self.write_file(kind, &[IoSlice::new(bytes)], self.written.file_bytes(kind))?;
+        }
         self.log.clear();
         self.indexer.clear();
         self.sidecar.clear();
@@ -167,12 +181,17 @@ impl<'a> Appender<'a> {
     }
 
     /// Creates the file with its first byte: an idle partition has few bytes and few files.
-    fn write_file(&self, kind: FileKind, parts: &[IoSlice<'_>]) -> Result<(), StorageError> {
-        if parts.iter().all(|part| part.is_empty()) {
+    fn write_file(
+        &self,
+        kind: FileKind,
+        parts: &[IoSlice<'_>],
+        position: u64,
+    ) -> Result<(), StorageError> {
+        let size: u64 = parts.iter().map(|part| part.len() as u64).sum();
+        if size == 0 {
             return Ok(());
         }
         let id = self.segment.id();
-        let position = self.written.file_bytes(kind);
         let write = || -> io::Result<()> {
             let file = self.files.open(self.group, id, kind, position == 0)?;
             if position == 0 && file.size()? > 0 {
@@ -180,15 +199,18 @@ impl<'a> Appender<'a> {
                 file.set_size(0)?;
             }
             file.write_at(parts, position)?;
-            let ends = [position, self.segment.file_bytes(kind)];
+            let ends = [position, position + size];
             let [from, to] = ends.map(|end| end - end % WRITE_BACK_BYTES);
             if from < to {
                 file.start_write_back(from..to);
             }
             Ok(())
         };
-        write().map_err(|e| {
-            StorageError::io("cannot write", &self.files.path(self.group, id, kind), e)
-        })
+        write().map_err(|e| self.failed(kind, e))
+    }
+
+    fn failed(&self, kind: FileKind, error: io::Error) -> StorageError {
+        let path = self.files.path(self.group, self.segment.id(), kind);
+        StorageError::io("cannot write", &path, error)
     }
 }

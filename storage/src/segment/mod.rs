@@ -10,7 +10,8 @@
 //!                    4.copy                          describes the files of an unfinished copy
 //! ```
 //!
-//! Invariant: segments hold committed entries only, so they are written once and never truncated.
+//! Invariant: segments hold committed entries only, so they are written once and never truncated. Behind the
+//! end of the active segment, its log file may have prewritten entries (`partition_log::prewrite`).
 //! The log and the sidecar are authoritative; the indexes are hints that are checked, and lookups
 //! work without them. No two segments of a log have the same base offset and generation.
 
@@ -173,6 +174,13 @@ impl Segment {
     /// Whether a tombstone or marker may be removed now.
     pub fn has_passed_horizon(&self, now_ms: i64) -> bool {
         self.delete_horizon_ms != i64::MAX && self.delete_horizon_ms <= now_ms
+    }
+
+    /// Whether the segment may get this size and end offset.
+    pub fn may_grow_to(&self, log_bytes: u64, next_offset: Offset, segment_bytes: u64) -> bool {
+        // In the indexes, positions have 32 bits, and so do offsets from the base offset.
+        let width = next_offset.0.saturating_sub(self.base_offset.0);
+        log_bytes <= segment_bytes.min(1 << 31) && width <= i64::from(i32::MAX)
     }
 
     pub fn id(&self) -> SegmentId {

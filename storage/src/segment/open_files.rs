@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use chronik_types::id::RaftGroupId;
 
-use super::{FileKind, SegmentId, dir_of, file_name};
+use super::{FileKind, Segment, SegmentId, dir_of, file_name};
 use crate::disk::{Disk, DiskFile};
 use crate::sync::lock;
 
@@ -80,6 +80,15 @@ impl OpenFiles {
             inner.order.push_back(key);
         }
         Ok(file)
+    }
+
+    /// Removes what the log file has behind the segment's end: prewritten entries that went elsewhere or were truncated.
+    pub fn cut(&self, group: RaftGroupId, segment: &Segment) -> io::Result<()> {
+        let file = self.open(group, segment.id(), FileKind::Log, false)?;
+        match file.size()? > segment.log_bytes {
+            true => file.set_size(segment.log_bytes),
+            false => Ok(()),
+        }
     }
 
     /// Drops the files of a deleted log from the cache.

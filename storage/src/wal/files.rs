@@ -16,7 +16,11 @@ use crate::sync::lock;
 /// Size of a file that was not prepared ahead. It is small, so that a new broker starts at once.
 const UNPREPARED_FILE_MAX_BYTES: u64 = 4 << 20;
 const SPARES_MAX: usize = 4;
-static ZEROES: [u8; 1 << 16] = [0; 1 << 16];
+/// A spare is written in pieces of this size. Commits wait for one piece at most.
+const SPARE_PIECE_BYTES: u64 = 256 << 10;
+/// Name of the spare that is being written.
+pub const PREPARING: &str = "preparing";
+static ZEROES: [u8; SPARE_PIECE_BYTES as usize] = [0; SPARE_PIECE_BYTES as usize];
 
 /// A WAL file in use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +35,8 @@ pub struct WalFiles {
     dir: PathBuf,
     file_size_bytes: u64,
     inner: Mutex<Inner>,
+    /// The spare that is being written, and its size so far.
+    preparing: Mutex<Option<(Arc<dyn DiskFile>, u64)>>,
     /// Number of the next frame and of the next record; all before them are confirmed.
     confirmed_frames: AtomicU64,
     confirmed_records: AtomicU64,
@@ -41,6 +47,8 @@ struct Inner {
     live: VecDeque<WalFile>,
     spares: Vec<PathBuf>,
     spares_made: u64,
+    /// How much of the next spare should be written by now. None: it failed, so wait for the next file.
+    spare_due: Option<u64>,
 }
 
 impl WalFiles {
@@ -50,6 +58,7 @@ impl WalFiles {
             dir,
             file_size_bytes,
             inner: Mutex::default(),
+            preparing: Mutex::default(),
             confirmed_frames: AtomicU64::new(0),
             confirmed_records: AtomicU64::new(0),
         }
@@ -92,6 +101,18 @@ impl WalFiles {
         lock(&self.inner).spares.is_empty()
     }
 
+    /// Reports how much of the current file is used. A spare grows twice as fast, so that it is ready in time and yet
+    /// never comes as a burst. Returns whether another piece of it is due.
+    pub fn pace_spare(&self, used_bytes: u64) -> bool {
+        let due = (2 * used_bytes + 1).next_multiple_of(SPARE_PIECE_BYTES);
+        let mut inner = lock(&self.inner);
+        let is_due = inner.spares.is_empty() && inner.spare_due.is_some_and(|before| before < due);
+        if is_due {
+            inner.spare_due = Some(due);
+        }
+        is_due
+    }
+
     /// Creates the next file of the log, large enough for a frame of `frame_size`, and returns it
     /// with its capacity. Its name is durable when this returns.
     pub fn open_next(
@@ -105,7 +126,13 @@ impl WalFiles {
         self.disk
             .sync_dir(&self.dir)
             .map_err(|e| StorageError::io(CANNOT_SYNC, &self.dir, e))?;
-        lock(&self.inner).live.push_back(file);
+        let mut inner = lock(&self.inner);
+        inner.live.push_back(file);
+        // A file that was not prepared is small, so its successor is needed at once.
+        inner.spare_due = Some(match opened.1 < self.file_size_bytes {
+            true => self.file_size_bytes,
+            false => SPARE_PIECE_BYTES,
+        });
         Ok(opened)
     }
 
@@ -188,39 +215,46 @@ impl WalFiles {
         paths.iter().try_for_each(|path| self.recycle(path))
     }
 
-    /// Writes a new spare. A failure costs only speed, and no disk space: the file gets its final
-    /// name only when it is complete. It reaches the disk a MiB at a time, so that commits get in between.
+    /// Writes what is due of a new spare. A failure costs only speed, and no disk space: the file gets its final name
+    /// only when it is complete.
     pub fn prepare_spare(&self) -> io::Result<()> {
-        let temporary = self.dir.join("preparing");
+        let temporary = self.dir.join(PREPARING);
         let prepared = self.write_spare(&temporary);
         if prepared.is_err() {
+            lock(&self.inner).spare_due = None;
             let _ = self.disk.remove_file(&temporary);
         }
         prepared
     }
 
     fn write_spare(&self, temporary: &Path) -> io::Result<()> {
+        let Some(due) = lock(&self.inner).spare_due else {
+            return Ok(());
+        };
+        let mut preparing = lock(&self.preparing);
+        let (file, mut position) = match preparing.take() {
+            Some(begun) => begun,
+            None => {
+                self.disk.open(temporary, true)?.set_size(0)?;
+                (self.disk.open_for_appends(temporary, false)?, 0)
+            }
+        };
+        while position < due.min(self.file_size_bytes) {
+            let size = (self.file_size_bytes - position).min(SPARE_PIECE_BYTES);
+            file.write_at(&[IoSlice::new(&ZEROES[..size as usize])], position)?;
+            position += size;
+        }
+        if position < self.file_size_bytes {
+            *preparing = Some((file, position));
+            return Ok(());
+        }
+        file.set_size(self.file_size_bytes)?;
+        file.sync_data()?;
         let number = {
             let mut inner = lock(&self.inner);
             inner.spares_made += 1;
             inner.spares_made
         };
-        self.disk.open(temporary, true)?.set_size(0)?;
-        let file = self.disk.open_for_appends(temporary, false)?;
-        let mut position = 0;
-        while position < self.file_size_bytes {
-            let left = self.file_size_bytes - position;
-            let parts: Vec<IoSlice<'_>> = (0..left.div_ceil(ZEROES.len() as u64).min(16))
-                .map(|i| {
-                    let left = left - i * ZEROES.len() as u64;
-                    IoSlice::new(&ZEROES[..left.min(ZEROES.len() as u64) as usize])
-                })
-                .collect();
-            file.write_at(&parts, position)?;
-            position += parts.iter().map(|part| part.len() as u64).sum::<u64>();
-        }
-        file.set_size(self.file_size_bytes)?;
-        file.sync_data()?;
         let spare = self.dir.join(format!("spare-{number}"));
         self.disk.rename(temporary, &spare)?;
         lock(&self.inner).spares.push(spare);

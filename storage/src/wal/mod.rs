@@ -10,11 +10,13 @@
 
 pub mod files;
 pub mod frame;
+pub mod prewrite;
 pub mod queue;
 pub mod record;
 pub mod recovery;
 pub mod writer;
 
 pub use files::{WalFile, WalFiles};
+pub use prewrite::{Prewrite, Prewriter};
 pub use queue::{Done, WalProgress, WalQueue, Written};
-pub use record::{Action, Decoded, Record};
+pub use record::{Action, Decoded, Record, Reference};

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
+use super::prewrite::Prewrite;
 use super::record::Record;
 use crate::error::StorageError;
 use crate::poison::Poison;
@@ -21,6 +22,8 @@ const QUEUED_RECORDS_MAX: usize = 64 << 10;
 pub struct Written {
     pub file_sequence: u64,
     pub record_number: u64,
+    /// The record only refers to its batches.
+    pub is_prewritten: bool,
 }
 
 /// Shows whether the WAL thread makes progress.
@@ -37,6 +40,8 @@ pub type Done = Box<dyn FnOnce(Result<Written, StorageError>) + Send>;
 
 pub struct Item {
     pub record: Record,
+    /// If this succeeds, the WAL gets references instead of `record`.
+    pub prewrite: Option<Prewrite>,
     pub done: Done,
     /// The record must start a new WAL file.
     pub in_new_file: bool,
@@ -238,12 +243,17 @@ impl WalQueue {
 }
 
 impl Reservation<'_> {
-    pub fn push(mut self, record: Record, done: Done) {
+    pub fn push(self, record: Record, done: Done) {
+        self.push_append(record, None, done);
+    }
+
+    pub fn push_append(mut self, record: Record, prewrite: Option<Prewrite>, done: Done) {
         let mut state = lock(&self.queue.state);
         // The record is slightly larger than its reservation, which covered only the payload.
         state.bytes = state.bytes - self.bytes + record.size_bytes();
         state.items.push_back(Item {
             record,
+            prewrite,
             done,
             in_new_file: false,
         });

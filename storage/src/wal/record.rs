@@ -6,9 +6,12 @@
 use bytes::Bytes;
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
+use chronik_types::record_batch::crc32c;
 
+use super::prewrite::Prewrite;
 use crate::codec::Reader;
 use crate::entry::{LogEntry, Payload, Purged};
+use crate::segment::SegmentId;
 
 const KIND_APPEND: u8 = 1;
 const KIND_RELOCATED: u8 = 2;
@@ -25,6 +28,7 @@ const PAYLOAD_BLANK: u8 = 0;
 const PAYLOAD_MEMBERSHIP: u8 = 1;
 const PAYLOAD_BATCHES: u8 = 2;
 const PAYLOAD_CONTROL: u8 = 3;
+const PAYLOAD_PREWRITTEN: u8 = 4;
 
 /// Smaller payloads are copied next to their header, which costs less than another part in the write.
 const COPY_BELOW_BYTES: usize = 1024;
@@ -47,14 +51,24 @@ pub struct Decoded {
     pub action: Action,
 }
 
+/// Where the batches of a prewritten entry are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Reference {
+    pub segment: SegmentId,
+    pub position: u64,
+    pub length: u32,
+    pub crc: u32,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// `committed_next`: entries below it were known to be committed when this was written.
-    /// `relocated`: a second copy of entries whose WAL file is about to be recycled.
+    /// `relocated`: a second copy of entries whose WAL file is about to be recycled, or whose segment gives them
+    /// up. An entry with a reference has no bytes.
     Entries {
         relocated: bool,
         committed_next: u64,
-        entries: Vec<LogEntry>,
+        entries: Vec<(LogEntry, Option<Reference>)>,
     },
     Vote(Bytes),
     /// Entries from `next` on are removed.
@@ -89,14 +103,38 @@ impl Record {
         } else {
             KIND_APPEND
         };
-        let mut record = Record::start(kind, group);
-        record.head.extend_from_slice(&committed_next.to_le_bytes());
-        // It fits: an append is at most 1 GiB, and an entry takes more than one byte.
-        record
-            .head
-            .extend_from_slice(&(entries.len() as u32).to_le_bytes());
+        let mut record = Record::start_entries(kind, group, committed_next, entries.len());
         for entry in entries {
             record.push_entry(entry);
+        }
+        record.finish()
+    }
+
+    /// An append with references in place of its batches.
+    pub fn prewritten(prewrite: &Prewrite) -> Record {
+        let Prewrite {
+            group,
+            segment,
+            mut position,
+            committed_next,
+            ref entries,
+        } = *prewrite;
+        let mut record = Record::start_entries(KIND_APPEND, group, committed_next, entries.len());
+        for entry in entries {
+            let Some(bytes) = entry.batches() else {
+                record.push_entry(entry);
+                continue;
+            };
+            record.push_entry_header(PAYLOAD_PREWRITTEN, entry);
+            record
+                .head
+                .extend_from_slice(&segment.base_offset.0.to_le_bytes());
+            record
+                .head
+                .extend_from_slice(&segment.generation.to_le_bytes());
+            record.head.extend_from_slice(&position.to_le_bytes());
+            record.head.extend_from_slice(&crc32c(bytes).to_le_bytes());
+            position += bytes.len() as u64;
         }
         record.finish()
     }
@@ -197,6 +235,14 @@ impl Record {
         }
     }
 
+    fn start_entries(kind: u8, group: RaftGroupId, committed_next: u64, count: usize) -> Record {
+        let mut record = Record::start(kind, group);
+        record.head.extend_from_slice(&committed_next.to_le_bytes());
+        // It fits: an append is at most 1 GiB, and an entry takes more than one byte.
+        record.head.extend_from_slice(&(count as u32).to_le_bytes());
+        record
+    }
+
     fn finish(mut self) -> Record {
         let payloads: usize = self.payloads.iter().map(|(_, bytes)| bytes.len()).sum();
         self.size_bytes = self.head.len() + payloads;
@@ -225,10 +271,17 @@ impl Record {
             Payload::Membership(bytes) => (PAYLOAD_MEMBERSHIP, Some(bytes)),
             Payload::Batches { bytes, .. } => (PAYLOAD_BATCHES, Some(bytes)),
         };
+        self.push_entry_header(kind, entry);
+        if let Some(bytes) = bytes {
+            self.push_bytes(bytes);
+        }
+    }
+
+    fn push_entry_header(&mut self, kind: u8, entry: &LogEntry) {
         self.head.push(kind);
         self.head.extend_from_slice(&entry.index.to_le_bytes());
         self.head.extend_from_slice(&entry.term.to_le_bytes());
-        let length = bytes.map_or(0, Bytes::len) as u32;
+        let length = entry.payload.size_bytes() as u32;
         self.head.extend_from_slice(&length.to_le_bytes());
         if let Payload::Batches {
             base_offset,
@@ -238,9 +291,6 @@ impl Record {
         {
             self.head.extend_from_slice(&base_offset.0.to_le_bytes());
             self.head.extend_from_slice(&next_offset.0.to_le_bytes());
-        }
-        if let Some(bytes) = bytes {
-            self.push_bytes(bytes);
         }
     }
 }
@@ -307,32 +357,59 @@ fn decode_sized(reader: &mut Reader<'_>, body: &Bytes) -> Option<Bytes> {
     Some(body.slice_ref(reader.take(length)?))
 }
 
-fn decode_entry(reader: &mut Reader<'_>, body: &Bytes) -> Result<LogEntry, &'static str> {
+fn decode_entry(
+    reader: &mut Reader<'_>,
+    body: &Bytes,
+) -> Result<(LogEntry, Option<Reference>), &'static str> {
     const SHORT: &str = "entry is cut short";
     let kind = reader.u8().ok_or(SHORT)?;
     let index = reader.u64().ok_or(SHORT)?;
     let term = reader.u64().ok_or(SHORT)?;
-    let length = reader.u32().ok_or(SHORT)? as usize;
+    let length = reader.u32().ok_or(SHORT)?;
     let offsets = match kind {
-        PAYLOAD_BATCHES => Some((reader.i64().ok_or(SHORT)?, reader.i64().ok_or(SHORT)?)),
+        PAYLOAD_BATCHES | PAYLOAD_PREWRITTEN => {
+            Some((reader.i64().ok_or(SHORT)?, reader.i64().ok_or(SHORT)?))
+        }
         _ => None,
     };
-    let bytes = body.slice_ref(reader.take(length).ok_or(SHORT)?);
+    let (bytes, reference) = match kind {
+        PAYLOAD_PREWRITTEN => (
+            Bytes::new(),
+            Some(decode_reference(reader, length).ok_or(SHORT)?),
+        ),
+        _ => (
+            body.slice_ref(reader.take(length as usize).ok_or(SHORT)?),
+            None,
+        ),
+    };
     let payload = match (kind, offsets) {
         (PAYLOAD_BLANK, _) => Payload::Blank,
         (PAYLOAD_MEMBERSHIP, _) => Payload::Membership(bytes),
         (PAYLOAD_CONTROL, _) => Payload::Control(bytes),
-        (PAYLOAD_BATCHES, Some((base, next))) => Payload::Batches {
+        (_, Some((base, next))) => Payload::Batches {
             bytes,
             base_offset: Offset(base),
             next_offset: Offset(next),
         },
         _ => return Err("entry is of an unknown kind"),
     };
-    Ok(LogEntry {
+    let entry = LogEntry {
         index,
         term,
         payload,
+    };
+    Ok((entry, reference))
+}
+
+fn decode_reference(reader: &mut Reader<'_>, length: u32) -> Option<Reference> {
+    Some(Reference {
+        segment: SegmentId {
+            base_offset: Offset(reader.i64()?),
+            generation: reader.u32()?,
+        },
+        position: reader.u64()?,
+        length,
+        crc: reader.u32()?,
     })
 }
 

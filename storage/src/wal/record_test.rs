@@ -54,8 +54,9 @@ proptest! {
         }
         let decoded = decode(&Bytes::from(body)).unwrap();
         let actions: Vec<_> = decoded.into_iter().map(|d| d.action).collect();
+        let whole = entries.into_iter().map(|entry| (entry, None));
         prop_assert_eq!(actions, vec![
-            Action::Entries { relocated, committed_next, entries },
+            Action::Entries { relocated, committed_next, entries: whole.collect() },
             Action::Vote(vote.clone().into()),
             Action::Truncate { next: committed_next },
             Action::Delete,

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::files::{WalFile, WalFiles, path_of, sequence_of};
+use super::files::{PREPARING, WalFile, WalFiles, path_of, sequence_of};
 use super::frame::{FrameHeader, HEADER_SIZE, MAGIC, checksum};
 use super::record::{self, Decoded};
 use super::writer::WalPosition;
@@ -154,7 +154,9 @@ fn check_names(dir: &Path, start: WalStart, live: &[u64]) -> Result<(), OpenErro
 /// Recycles the files that the checkpoint no longer needs, and the spares of the last run.
 fn recycle_leftovers(files: &WalFiles, names: &[String], start: u64) -> Result<(), OpenError> {
     let is_leftover = |name: &String| {
-        name.starts_with("spare-") || sequence_of(name).is_some_and(|sequence| sequence < start)
+        name.starts_with("spare-")
+            || name == PREPARING
+            || sequence_of(name).is_some_and(|sequence| sequence < start)
     };
     let paths: Vec<PathBuf> = names
         .iter()

@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use super::files::{WalFile, WalFiles, path_of};
 use super::frame::{FrameHeader, HEADER_SIZE};
+use super::prewrite::Prewriter;
 use super::queue::{Item, WalQueue, Written};
 use crate::disk::DiskFile;
 use crate::error::StorageError;
@@ -33,11 +34,12 @@ pub struct WalPosition {
 pub struct WalWriter {
     files: Arc<WalFiles>,
     queue: Arc<WalQueue>,
+    prewriter: Arc<Prewriter>,
     poison: Arc<Poison>,
     storage_id: Uuid,
     next: WalPosition,
     open: Option<OpenFile>,
-    on_new_file: Box<dyn Fn() + Send>,
+    on_growth: Box<dyn Fn() + Send>,
     /// The writer has its own thread, which may wait for disk space.
     waits_for_room: bool,
 }
@@ -55,28 +57,32 @@ struct OpenFile {
     file: Arc<dyn DiskFile>,
     sequence: u64,
     position: u64,
+    /// Includes the prewritten bytes that its frames refer to, so that recovery reads no more than without them.
+    used: u64,
     capacity: u64,
 }
 
 impl WalWriter {
-    /// `on_new_file` is called each time the log continues in another file.
+    /// `on_growth` is called each time the log continues in another file, or more of a spare is due.
     pub fn new(
         files: Arc<WalFiles>,
         queue: Arc<WalQueue>,
+        prewriter: Arc<Prewriter>,
         poison: Arc<Poison>,
         storage_id: Uuid,
         next: WalPosition,
-        on_new_file: Box<dyn Fn() + Send>,
+        on_growth: Box<dyn Fn() + Send>,
     ) -> Self {
         files.set_confirmed(next.next_frame, next.next_record);
         WalWriter {
             files,
             queue,
+            prewriter,
             poison,
             storage_id,
             next,
             open: None,
-            on_new_file,
+            on_growth,
             waits_for_room: false,
         }
     }
@@ -116,12 +122,13 @@ impl WalWriter {
     }
 
     /// Writes and syncs a group, and reports the result to every callback.
-    fn commit(&mut self, group: Vec<Item>) {
-        let written = self.poison.check().and_then(|()| self.write(&group));
+    fn commit(&mut self, mut group: Vec<Item>) {
+        let written = self.poison.check().and_then(|()| self.write(&mut group));
         self.queue.group_ended();
         match written {
             Ok(mut written) => {
                 for item in group {
+                    written.is_prewritten = item.prewrite.is_some();
                     (item.done)(Ok(written));
                     written.record_number += 1;
                 }
@@ -138,12 +145,13 @@ impl WalWriter {
         }
     }
 
-    fn write(&mut self, group: &[Item]) -> Result<Written, StorageError> {
+    fn write(&mut self, group: &mut [Item]) -> Result<Written, StorageError> {
+        let prewritten = self.prewriter.write(group)?;
         let body_size: usize = group.iter().map(|item| item.record.size_bytes()).sum();
         let frame_size = (HEADER_SIZE + body_size) as u64;
         let wants_new_file = group.first().is_some_and(|item| item.in_new_file);
         match &self.open {
-            Some(open) if !wants_new_file && open.position + frame_size <= open.capacity => {}
+            Some(open) if !wants_new_file && open.used + frame_size <= open.capacity => {}
             Some(open) if wants_new_file && open.position == 0 => {}
             _ => self.open_next_when_there_is_room(frame_size)?,
         }
@@ -169,12 +177,18 @@ impl WalWriter {
         let written = Written {
             file_sequence: open.sequence,
             record_number: self.next.next_record,
+            is_prewritten: false,
         };
         open.position += frame_size;
+        open.used += frame_size + prewritten;
+        let is_spare_due = self.files.pace_spare(open.used);
         self.next.next_frame += 1;
         self.next.next_record += group.len() as u64;
         self.files
             .set_confirmed(self.next.next_frame, self.next.next_record);
+        if is_spare_due {
+            (self.on_growth)();
+        }
         Ok(written)
     }
 
@@ -214,9 +228,10 @@ impl WalWriter {
             file,
             sequence: next.sequence,
             position: 0,
+            used: 0,
             capacity,
         });
-        (self.on_new_file)();
+        (self.on_growth)();
         Ok(())
     }
 }

@@ -35,6 +35,7 @@ pub fn small_config() -> StorageConfig {
         dir: PathBuf::from(DIR),
         wal_file_size_bytes: 4096,
         wal_files_max: 2,
+        prewrite_from_bytes: 400,
         memory_max_bytes: 1 << 20,
         segment_bytes: 4000,
         open_files_max: 8,

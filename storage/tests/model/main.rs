@@ -35,6 +35,8 @@ enum Op {
     /// This many offsets before the end of what is committed.
     LogStart(u64, u8),
     Roll(u64),
+    /// Sets the size of segments. Larger ones take more prewrites.
+    SegmentBytes(u64, u8),
     /// Replaces the second log's content by that of the first, up to this many entries before the
     /// last committed one.
     Copy(u64, u64, u8),
@@ -138,6 +140,7 @@ fn op() -> impl Strategy<Value = Op> {
         2 => (group.clone(), any::<u8>()).prop_map(|(group, back)| Op::Purge(group, back)),
         2 => (group.clone(), any::<u8>()).prop_map(|(group, back)| Op::LogStart(group, back)),
         1 => group.clone().prop_map(Op::Roll),
+        2 => (group.clone(), any::<u8>()).prop_map(|(group, size)| Op::SegmentBytes(group, size)),
         2 => (group.clone(), group.clone(), any::<u8>())
             .prop_map(|(from, to, back)| Op::Copy(from, to, back)),
         1 => group.prop_map(Op::Delete),
@@ -198,7 +201,7 @@ proptest! {
 /// A fixed sequence that appends, truncates, votes, commits, flushes, rolls, recycles, deletes and closes.
 fn script(seed: u64) -> Vec<Op> {
     let mut random = Random(seed * 77 + 13);
-    let mut ops = Vec::new();
+    let mut ops = vec![Op::SegmentBytes(1, 2)];
     for step in 0..60 {
         let group = 1 + random.next() % 2;
         let kinds = (0..1 + random.next() % 3).map(|_| {

@@ -65,6 +65,11 @@ impl World {
                     let _ = log.roll();
                 }
             }
+            Op::SegmentBytes(group, size) => {
+                if let Some(log) = self.log(*group) {
+                    log.set_segment_bytes([1_500, 4_000, 50_000, 50_000][usize::from(size % 4)]);
+                }
+            }
             Op::Copy(from, to, back) => self.copy(*from, *to, *back),
             Op::Delete(group_id) => {
                 let Some(storage) = &self.storage else { return };

@@ -35,18 +35,30 @@ struct Checked {
     disk: FaultyDisk,
     storage: Storage,
     log: PartitionLog,
+    was_damaged: bool,
 }
 
 impl Checked {
     fn new(segment_bytes: u64) -> Checked {
         let (disk, storage, log) = replica(0, segment_bytes);
-        Checked { disk, storage, log }
+        Checked {
+            disk,
+            storage,
+            log,
+            was_damaged: false,
+        }
     }
 
     /// Restarts after a clean shutdown, or after a power failure.
     fn restart(&mut self, in_order: bool) {
         let segment_bytes = 2500;
-        if in_order {
+        // Damage to prewritten entries counts as damage to the WAL: after a power failure, the start is refused.
+        let refusal = try_open(&self.disk.crash_copy()).err();
+        if let Some(refusal) = &refusal {
+            let is_of_prewritten = refusal.to_string().contains("missing or damaged");
+            assert!(self.was_damaged && is_of_prewritten, "{refusal}");
+        }
+        if in_order || refusal.is_some() {
             self.storage.close().unwrap();
         }
         self.disk = self.disk.crash(&mut || false);
@@ -140,7 +152,7 @@ proptest! {
                     if !files.is_empty() {
                         let path = files[file % files.len()].clone();
                         // The file may have been deleted meanwhile.
-                        let _ = damage(&own.disk, &path, how);
+                        own.was_damaged |= damage(&own.disk, &path, how);
                     }
                 }
                 Step::Rebuild(all) => {

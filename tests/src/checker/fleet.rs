@@ -38,6 +38,8 @@ share-record-lock-duration-ms = 5000
 share-delivery-count-limit = 25
 ";
 
+/// Checkpoints are frequent, and appends of both kinds are: through the WAL, and prewritten.
+const STORAGE: &str = "wal-file-size-bytes = 1048576\nprewrite-from-bytes = 400\n";
 /// Records are uploaded within a second, and orphans are deleted while other uploads run.
 const TIER: &str = "check-interval-ms = 200\nupload-after-ms = 500\n";
 const BUCKET: &str = "[bucket]\nrequest-timeout-ms = 3000\norphan-age-ms = 2000\n";
@@ -492,7 +494,7 @@ impl Layout {
                 "broker-id = {id}\nrpc-listen = \"{rpc}\"\nrpc-advertised = \"{advertised}\"\n\
                  http-listen = \"{http}\"\n{known}\
                  [log]\nraft-keep-bytes = {RAFT_KEEP_BYTES}\nretention-check-interval-ms = 500\n\
-                 [consumer-groups]\n{GROUPS}[tier]\n{TIER}{BUCKET}"
+                 [storage]\n{STORAGE}[consumer-groups]\n{GROUPS}[tier]\n{TIER}{BUCKET}"
             );
             self.add("broker", id, &http, &config);
         }

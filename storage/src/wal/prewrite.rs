@@ -1,0 +1,124 @@
+//! Writes large appends straight to their place in the active segment, so that the WAL only has to refer to them.
+//! `partition_log::prewrite` decides which appends these are.
+//!
+//! Invariant: the batches are fsynced before the frame that refers to them is written. So a valid frame never refers
+//! to bytes that did not reach the disk.
+
+use std::io::IoSlice;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use chronik_types::id::RaftGroupId;
+
+use super::queue::Item;
+use super::record::Record;
+use crate::disk::{Disk, DiskFile};
+use crate::entry::LogEntry;
+use crate::error::{CANNOT_SYNC, StorageError};
+use crate::poison::Poison;
+use crate::segment::{FileKind, SegmentId, dir_of, file_name};
+use crate::sync::lock;
+
+/// An append whose batches go to `segment`, from `position` on.
+pub struct Prewrite {
+    pub group: RaftGroupId,
+    pub segment: SegmentId,
+    pub position: u64,
+    pub committed_next: u64,
+    pub entries: Vec<LogEntry>,
+}
+
+pub struct Prewriter {
+    disk: Arc<dyn Disk>,
+    partitions: PathBuf,
+    poison: Arc<Poison>,
+    /// Held from an fsync until its failure has poisoned the storage.
+    syncing: Mutex<()>,
+    written_bytes: AtomicU64,
+}
+
+impl Prewriter {
+    pub fn new(disk: Arc<dyn Disk>, partitions: PathBuf, poison: Arc<Poison>) -> Self {
+        Prewriter {
+            disk,
+            partitions,
+            poison,
+            syncing: Mutex::default(),
+            written_bytes: AtomicU64::new(0),
+        }
+    }
+
+    /// Since the storage was opened.
+    pub fn written_bytes(&self) -> u64 {
+        self.written_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Makes the prewrites of a group commit durable, and replaces their records by references. An item that cannot be
+    /// prewritten keeps its whole record, and loses its `prewrite`. Returns the bytes that were written.
+    pub fn write(&self, group: &mut [Item]) -> Result<u64, StorageError> {
+        let mut files = Vec::new();
+        let mut bytes = 0;
+        for item in group {
+            let Some(prewrite) = &item.prewrite else {
+                continue;
+            };
+            let name = file_name(prewrite.segment, FileKind::Log);
+            let path = dir_of(&self.partitions, prewrite.group).join(name);
+            // Computes the checksums, which also brings the batches into the processor's cache.
+            let record = Record::prewritten(prewrite);
+            match self.write_one(prewrite, path, &mut files)? {
+                Some(size) => (item.record, bytes) = (record, bytes + size),
+                None => item.prewrite = None,
+            }
+        }
+        let _syncing = (!files.is_empty()).then(|| lock(&self.syncing));
+        for (path, file) in files {
+            let failed = |e| StorageError::io(CANNOT_SYNC, &path, e).to_string();
+            file.sync_data().map_err(|e| self.poison.set(&failed(e)))?;
+        }
+        self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Ok(bytes)
+    }
+
+    /// Returns `None` if the file cannot be opened, or has no room to grow.
+    fn write_one(
+        &self,
+        prewrite: &Prewrite,
+        path: PathBuf,
+        files: &mut Vec<(PathBuf, Arc<dyn DiskFile>)>,
+    ) -> Result<Option<u64>, StorageError> {
+        let open = files.iter().position(|(open, _)| *open == path);
+        let file = match open {
+            Some(at) => files[at].1.clone(),
+            // Not the flusher's handle: a handle reports a failed write-back only once, and both have to learn of it.
+            None => match self.disk.open(&path, false) {
+                Ok(file) => file,
+                Err(_) => return Ok(None),
+            },
+        };
+        let batches = prewrite.entries.iter().filter_map(LogEntry::batches);
+        let parts: Vec<IoSlice<'_>> = batches.map(|bytes| IoSlice::new(bytes)).collect();
+        let size: u64 = parts.iter().map(|part| part.len() as u64).sum();
+        if let Err(error) = file.write_at(&parts, prewrite.position) {
+            let error = StorageError::io("cannot write", &path, error);
+            return match error.is_out_of_room() {
+                true => Ok(None),
+                false => Err(error),
+            };
+        }
+        // The files of a group reach the disk together, although they are synced one after the other.
+        file.start_write_back(prewrite.position..prewrite.position + size);
+        if open.is_none() {
+            files.push((path, file));
+        }
+        Ok(Some(size))
+    }
+
+    /// Call this after an fsync of segments. A failed write-back that a prewrite has seen is not reported to a handle
+    /// that was opened later.
+    pub fn check(&self) -> Result<(), StorageError> {
+        let _syncing = lock(&self.syncing);
+        self.poison.check()
+    }
+}
