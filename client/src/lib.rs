@@ -7,6 +7,7 @@ mod admin;
 mod controllers;
 mod image_file;
 mod image_watch;
+mod message_starts;
 pub mod rpc;
 mod session;
 

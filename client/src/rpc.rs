@@ -25,10 +25,16 @@ use chronik_proto::{
     HTTP2_CONNECTION_WINDOW, HTTP2_FRAME_SIZE, HTTP2_STREAM_WINDOW, MESSAGE_SIZE_MAX,
 };
 use chronik_telemetry::rpc::{Carry, carrying};
+use http::{Request, Response};
 use tokio::net::TcpListener;
+use tonic::body::Body;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Endpoint, Error, Server};
+use tower::layer::util::{Identity, Stack};
+use tower::util::{MapRequestLayer, MapResponse};
+
+use crate::message_starts::split;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -38,7 +44,10 @@ const SERVER_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const SERVER_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A channel whose calls carry the current trace.
-pub type TracedChannel = InterceptedService<Channel, Carry>;
+pub type TracedChannel = InterceptedService<MapResponse<Channel, Split<Response<Body>>>, Carry>;
+
+/// Applies `message_starts` to a request or response.
+type Split<T> = fn(T) -> T;
 
 /// An address that is not valid.
 #[derive(Debug, thiserror::Error)]
@@ -92,13 +101,15 @@ impl Channels {
 }
 
 /// A server for such connections.
-pub fn server() -> Server {
+pub fn server() -> Server<Stack<MapRequestLayer<Split<Request<Body>>>, Identity>> {
+    let split: Split<Request<Body>> = |request| request.map(split);
     Server::builder()
         .initial_stream_window_size(HTTP2_STREAM_WINDOW)
         .initial_connection_window_size(HTTP2_CONNECTION_WINDOW)
         .max_frame_size(HTTP2_FRAME_SIZE)
         .http2_keepalive_interval(Some(SERVER_KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(SERVER_KEEP_ALIVE_TIMEOUT))
+        .layer(MapRequestLayer::new(split))
 }
 
 /// The connections that such a server accepts.
@@ -106,10 +117,14 @@ pub fn incoming(listener: TcpListener) -> TcpIncoming {
     TcpIncoming::from(listener).with_nodelay(Some(true))
 }
 
+fn traced(channel: Channel) -> TracedChannel {
+    carrying(MapResponse::new(channel, |response| response.map(split)))
+}
+
 macro_rules! clients {
     ($($name:ident: $client:ident),* $(,)?) => {$(
         pub fn $name(channel: Channel) -> $client<TracedChannel> {
-            $client::new(carrying(channel))
+            $client::new(traced(channel))
                 .max_decoding_message_size(MESSAGE_SIZE_MAX)
                 .max_encoding_message_size(MESSAGE_SIZE_MAX)
         }
