@@ -94,12 +94,12 @@ pub async fn create_partitions(
 /// Checks and places topics that have to be created together. The error is that of the first one that cannot.
 pub fn plan_topics(
     controller: &Controller,
+    image: &ClusterImage,
     topics: &[v1::NewTopic],
 ) -> Result<Vec<TopicPlan>, Refused> {
-    let image = controller.image();
     let mut planner = Planner {
         budget: usize::MAX,
-        ..Planner::new(controller.config(), &image)
+        ..Planner::new(controller.config(), image)
     };
     topics
         .iter()

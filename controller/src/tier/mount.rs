@@ -7,8 +7,8 @@
 //!  3. create the topics           their leaders go on where the manifests end
 //! ```
 //!
-//! Invariant: nothing in the bucket changes until all topics are validated and placed. Only the configs of brokers are
-//! restored before that. Each step is idempotent, and a topic that already exists is skipped.
+//! Invariant: nothing in the bucket or the cluster changes until all topics are validated and placed. Each step is
+//! idempotent, and a topic that already exists is skipped.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -142,7 +142,7 @@ async fn mount(
         replication_factor: request.replication_factor,
         configs,
     };
-    let plans = plan(controller, bucket, vec![topic]).await?;
+    let plans = plan(controller, bucket, &controller.image(), vec![topic]).await?;
     take_over(controller, bucket, &plans).await?;
     Ok(v1::TopicsFromBucket {
         topics: create(controller, plans).await?,
@@ -150,7 +150,19 @@ async fn mount(
     })
 }
 
-/// Restores the configs of brokers. They come first, because the configs of topics are checked against them.
+/// The image as it will be after `restore_defaults`. The configs of topics are checked against it.
+fn with_defaults(image: &ClusterImage, backup: &Backup) -> Result<ClusterImage, Refused> {
+    check_defaults(image, backup)?;
+    let mut image = image.clone();
+    for resource in &backup.resources {
+        if resource.kind == ResourceKind::Broker {
+            image.resource_configs.set(resource.clone());
+        }
+    }
+    Ok(image)
+}
+
+/// Restores the configs of brokers, which are the defaults of topics.
 async fn restore_defaults(controller: &Controller, backup: &Backup) -> Result<(), Failure> {
     let _no_other_change = controller.settings().await;
     check_defaults(&controller.image(), backup)?;
@@ -211,7 +223,7 @@ async fn restore(
     let is_present = |topic: &SavedTopic| image.topic(topic.topic_id).is_some();
     let internal =
         |topic: &SavedTopic| [CONSUMER_OFFSETS, TRANSACTION_STATE].contains(&topic.name.as_str());
-    restore_defaults(controller, &backup).await?;
+    let planned = with_defaults(&image, &backup)?;
     let is_needed = |topic: &&SavedTopic| match topic.name.as_str() {
         CONSUMER_OFFSETS => image.topic_by_name(CONSUMER_OFFSETS).is_none(),
         _ => !internal(topic) && !is_present(topic),
@@ -230,7 +242,8 @@ async fn restore(
                 .insert(MOUNT.to_owned(), Mount::ReadOnly.name().to_owned());
         }
     }
-    let plans = plan(controller, bucket, needed).await?;
+    let plans = plan(controller, bucket, &planned, needed).await?;
+    restore_defaults(controller, &backup).await?;
     let (offsets_topic, plans): (Vec<TopicPlan>, _) = plans
         .into_iter()
         .partition(|plan| plan.name == CONSUMER_OFFSETS);
@@ -315,9 +328,10 @@ async fn choose(bucket: &Bucket, own_id: &str, asked_id: &str) -> Result<Backup,
 async fn plan(
     controller: &Controller,
     bucket: &Bucket,
+    image: &ClusterImage,
     mut topics: Vec<SavedTopic>,
 ) -> Result<Vec<TopicPlan>, Refused> {
-    let (mut new_topics, image) = (Vec::new(), controller.image());
+    let mut new_topics = Vec::new();
     let mut mounts = Vec::new();
     for topic in &mut topics {
         if !image
@@ -351,7 +365,7 @@ async fn plan(
             assignments: Vec::new(),
         });
     }
-    let mut plans = plan_topics(controller, &new_topics)?;
+    let mut plans = plan_topics(controller, image, &new_topics)?;
     for ((plan, topic), mount) in plans.iter_mut().zip(topics).zip(mounts) {
         plan.topic_id = topic.topic_id;
         plan.configs

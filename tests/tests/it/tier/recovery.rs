@@ -1,6 +1,6 @@
 //! Replicas, topics and whole clusters restored from the bucket.
 
-use chronik_tests::kafka_tools::{CONSUMER_GROUPS, KafkaTools};
+use chronik_tests::kafka_tools::{CONFIGS, CONSUMER_GROUPS, KafkaTools};
 use chronik_tests::ledger::produce;
 use chronik_tests::tools::run_franz_go;
 
@@ -71,6 +71,10 @@ fn a_cluster_whose_disks_are_all_lost_comes_back_from_the_bucket() {
         let status = rest.get("/v1/tier?topic=orders")?;
         holds(status["topics"][0]["waiting_bytes"] == 0, status)
     });
+    const DEFAULT: &str = "log.retention.ms=999999999";
+    let of_brokers = ["--entity-type", "brokers", "--entity-default"];
+    let set_default = [&of_brokers[..], &["--alter", "--add-config", DEFAULT]].concat();
+    KafkaTools::start(&tiered.cluster).ok(CONFIGS, &set_default);
     // A group has read records that never reach the bucket.
     tiered
         .relay
@@ -96,6 +100,12 @@ fn a_cluster_whose_disks_are_all_lost_comes_back_from_the_bucket() {
     tiered.relay.heal();
     tiered.cluster.launch();
     let (operator, tools) = (tiered.operator(), KafkaTools::start(&tiered.cluster));
+    let defaults = || tools.ok(CONFIGS, &[&of_brokers[..], &["--describe"]].concat());
+    operator.assert_fails("tier restore --replication-factor 9", "replication");
+    assert!(
+        !defaults().contains(DEFAULT),
+        "a refused restore has left it"
+    );
     assert_eq!(
         outcomes(operator.chronik("tier restore")),
         ["cut taken-over", "orders taken-over", "plain empty"]
@@ -105,6 +115,7 @@ fn a_cluster_whose_disks_are_all_lost_comes_back_from_the_bucket() {
         ["cut present", "orders present", "plain present"]
     );
 
+    assert!(defaults().contains(DEFAULT));
     produced.verify(&tiered.cluster);
     let configs = tools.ok(chronik_tests::kafka_tools::TOPICS, &["--describe"]);
     assert!(
