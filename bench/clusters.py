@@ -18,6 +18,7 @@ ROOT = Path(__file__).resolve().parent.parent
 CACHE = Path(os.environ.get("CHRONIK_TEST_CACHE", Path.home() / ".cache" / "chronik-tests"))
 BIN = Path(os.environ.get("CHRONIK_BIN_DIR", ROOT / "target" / "release"))
 QUIET_DEADLINE_SECONDS = 300
+BUSY_MS_FIELD = 9
 
 
 @dataclass(frozen=True)
@@ -71,6 +72,18 @@ class Cluster:
             if self.compiler_seconds() - before < 0.05:
                 return
         raise SystemExit(f"the JVMs still compile after {QUIET_DEADLINE_SECONDS} s without load")
+
+    def wait_for_disk(self) -> None:
+        """Otherwise a run shares the disk with the writes that earlier ones have left, and with their discards."""
+        os.sync()
+        device = self.folder.stat().st_dev
+        stat = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+        # Some file systems have no single device.
+        for _ in range(QUIET_DEADLINE_SECONDS if stat.exists() else 0):
+            before = int(stat.read_text().split()[BUSY_MS_FIELD])
+            time.sleep(1)
+            if int(stat.read_text().split()[BUSY_MS_FIELD]) - before < 50:
+                return
 
     def memory_mib(self) -> float:
         """Resident memory. Pages that processes share, such as those of the program, count once."""

@@ -1,6 +1,5 @@
 """Producers without transactions, and their consumers. Each round has a new cluster, and only one runs at a time."""
 
-import os
 from argparse import Namespace
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple
@@ -136,8 +135,7 @@ def run_all(cluster: Cluster, loads: dict[str, Load]) -> driver.Run:
     for topic, load in loads.items():
         driver.create_topic(cluster, topic, load.partitions)
     cluster.wait_until_quiet()
-    # Otherwise the kernel writes during this run what the one before has left in the page cache.
-    os.sync()
+    cluster.wait_for_disk()
     with ThreadPoolExecutor() as threads:
         runs = list(threads.map(lambda topic: driver.run(cluster, "records", topic, **loads[topic]._asdict()), loads))
     for topic in loads:
