@@ -10,8 +10,7 @@ use std::sync::Arc;
 
 use chronik_storage::disk::FaultyDisk;
 use chronik_storage::disk::faulty::Operation;
-use chronik_storage::{LogEntry, PartitionLog, Storage, StorageConfig, StorageError};
-use chronik_types::offset::Offset;
+use chronik_storage::{LogEntry, PartitionLog, Payload, Storage, StorageConfig, StorageError};
 use common::*;
 
 const LARGE: usize = 1_500;
@@ -115,7 +114,7 @@ impl Bench {
 
 fn bytes_of(entries: &[LogEntry]) -> Vec<u8> {
     let batches = entries.iter().filter_map(|entry| match &entry.payload {
-        chronik_storage::Payload::Batches { bytes, .. } => Some(bytes.to_vec()),
+        Payload::Batches { bytes, .. } => Some(bytes.to_vec()),
         _ => None,
     });
     batches.flatten().collect()
@@ -219,7 +218,7 @@ fn uncommitted_entries_outlive_the_seal_of_their_segment() {
 }
 
 #[test]
-fn retention_keeps_a_segment_for_its_uncommitted_entries() {
+fn uncommitted_entries_outlive_the_deletion_of_their_segment() {
     let mut bench = Bench::new();
     let (last, end) = (next_index(&bench.log) - 1, bench.log.log_end_offset());
     bench.written.clear();
@@ -227,7 +226,10 @@ fn retention_keeps_a_segment_for_its_uncommitted_entries() {
     bench.log.save_replica_state(last, "state".into());
     purge(&bench.log, last).unwrap();
     set_log_start(&bench.log, end).unwrap();
-    assert!(end > Offset::ZERO);
+    bench.assert_survives();
+    eventually("the segment is deleted", || {
+        log_files(&bench.disk, 1).is_empty()
+    });
     bench.assert_survives();
     bench.flush();
     bench.assert_survives();

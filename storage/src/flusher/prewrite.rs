@@ -1,4 +1,4 @@
-//! Frees the active segment from its prewritten entries, before it is sealed or replaced out of turn.
+//! Frees the active segment from its prewritten entries, before it is sealed early, replaced or deleted.
 //!
 //! ```text
 //!                                                     after a crash

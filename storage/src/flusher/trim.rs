@@ -11,9 +11,19 @@ impl Flusher {
     /// Deletes segments and entries that are durably below the log start and purged.
     pub(super) fn trim(&self, log: &Arc<Log>) -> Result<(), StorageError> {
         self.core.poison.check()?;
-        let gone = {
+        let takes_last = {
             let mut state = log.lock();
             state.is_trim_queued = false;
+            state
+                .segments
+                .last()
+                .is_some_and(|last| state.is_below_start(last))
+        };
+        if takes_last {
+            self.end_prewrites(log)?;
+        }
+        let gone = {
+            let mut state = log.lock();
             if !state.has_to_trim() {
                 return Ok(());
             }

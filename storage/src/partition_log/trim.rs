@@ -9,11 +9,11 @@ use crate::memory::{Memory, size_of};
 use crate::segment::Segment;
 
 impl LogState {
-    /// Whether `trim` would remove anything.
+    /// Whether anything should be removed.
     pub fn has_to_trim(&self) -> bool {
         !self.is_deleted
             && match self.segments.first() {
-                Some(segment) => self.may_go(segment),
+                Some(segment) => self.is_below_start(segment),
                 None => self.droppable_next() > self.flushed_next,
             }
     }
@@ -37,13 +37,16 @@ impl LogState {
         gone
     }
 
+    /// The active segment stays as long as the WAL refers to entries behind its end.
     fn may_go(&self, segment: &Segment) -> bool {
+        let is_last = self.segments.last().map(Segment::id) == Some(segment.id());
+        self.is_below_start(segment) && !(is_last && self.prewritten_next > self.droppable_next())
+    }
+
+    /// Whether all of the segment is durably below the log start and purged.
+    pub fn is_below_start(&self, segment: &Segment) -> bool {
         let purged_next = self.durable_purged.map_or(0, |purged| purged.index + 1);
-        let is_last = || self.segments.last().map(Segment::id) == Some(segment.id());
-        let has_prewritten = || is_last() && self.prewritten_next > self.droppable_next();
-        segment.next_offset <= self.durable_log_start
-            && segment.next_index <= purged_next
-            && !has_prewritten()
+        segment.next_offset <= self.durable_log_start && segment.next_index <= purged_next
     }
 
     /// Entries below this index that are in no segment need never be written to one.
