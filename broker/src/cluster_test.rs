@@ -6,6 +6,7 @@ mod harness;
 mod links;
 
 mod bad_disk_test;
+mod budget_test;
 mod cut_off_test;
 mod life_test;
 mod rebuild_test;

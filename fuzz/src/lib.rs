@@ -3,6 +3,7 @@
 //!
 //! Invariant: a seed always gives the same input, so a failing seed is a test case.
 
+mod budget;
 mod memory;
 mod random;
 
@@ -14,7 +15,8 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-pub use memory::Counted;
+pub use budget::{Budget, assert_within_budgets};
+pub use memory::{Counted, allocations};
 pub use random::{Random, damaged};
 
 /// Seeds to run instead of those of an ordinary test run, as from..to.

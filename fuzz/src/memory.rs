@@ -1,4 +1,4 @@
-//! Counts the memory that a decoder takes. Memory of C libraries is not counted.
+//! Counts the memory that a decoder takes, and allocations. Memory of C libraries is not counted.
 //!
 //! Invariant: counting allocates nothing, and counts are per thread.
 
@@ -16,12 +16,14 @@ thread_local! {
     /// Bytes that the thread has taken, less what it has given back. Negative if it frees what others have taken.
     static HELD: Cell<isize> = const { Cell::new(0) };
     static HELD_MAX: Cell<isize> = const { Cell::new(0) };
+    static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
     /// The decoder that runs, and its seed.
     static RUNNING: Cell<Option<(&'static str, u64)>> = const { Cell::new(None) };
 }
 
 /// Counts bytes before they are taken. Returns false if they are too many.
 fn take(size: usize) -> bool {
+    ALLOCATIONS.set(ALLOCATIONS.get().wrapping_add(1));
     let held = HELD.get().wrapping_add_unsigned(size);
     HELD.set(held);
     HELD_MAX.set(HELD_MAX.get().max(held));
@@ -70,6 +72,11 @@ unsafe impl GlobalAlloc for Counted {
             false => std::ptr::null_mut(),
         }
     }
+}
+
+/// How often this thread has allocated memory, or changed its size.
+pub fn allocations() -> u64 {
+    ALLOCATIONS.get()
 }
 
 /// Whether this process uses `Counted`.

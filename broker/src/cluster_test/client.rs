@@ -20,7 +20,7 @@ fn left_open<T>(request: T) -> impl Stream<Item = T> {
 const PRODUCE_LIMIT: Duration = Duration::from_secs(2);
 
 impl Cluster {
-    async fn client(&self, id: i32) -> DataClient<Channel> {
+    pub async fn client(&self, id: i32) -> DataClient<Channel> {
         let address = format!("http://{}", self.brokers[&id].rpc_address);
         DataClient::connect(address).await.unwrap()
     }

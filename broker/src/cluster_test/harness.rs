@@ -33,6 +33,7 @@ pub struct TestBroker {
     pub rpc_address: SocketAddr,
     pub replicas: WeakReplicas,
     pub peers: Peers,
+    pub runtime: tokio::runtime::Handle,
     kill: oneshot::Sender<()>,
     stop: CancellationToken,
     thread: JoinHandle<anyhow::Result<()>>,
@@ -54,7 +55,12 @@ impl TestBroker {
                 let replicas = running.replicas().downgrade();
                 let peers = running.peers().clone();
                 started
-                    .send((running.rpc_address, replicas, peers))
+                    .send((
+                        running.rpc_address,
+                        replicas,
+                        peers,
+                        tokio::runtime::Handle::current(),
+                    ))
                     .unwrap();
                 tokio::select! {
                     ended = running.run_until(token) => ended,
@@ -66,7 +72,7 @@ impl TestBroker {
             runtime.shutdown_timeout(LIMIT);
             outcome
         });
-        let (rpc_address, replicas, peers) = match addresses.recv_timeout(LIMIT) {
+        let (rpc_address, replicas, peers, runtime) = match addresses.recv_timeout(LIMIT) {
             Ok(started) => started,
             Err(_) => panic!("the broker does not start: {:?}", thread.join()),
         };
@@ -74,6 +80,7 @@ impl TestBroker {
             rpc_address,
             replicas,
             peers,
+            runtime,
             kill,
             stop,
             thread,

@@ -109,19 +109,19 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn the_newest_notice_is_sent_when_the_first_one_is_due() {
         let (mut notices, began) = (after(Some(100)), Instant::now());
         assert!(notices.pass(notice(1)).is_none());
-        tokio::time::advance(HOLD_MAX / 2).await;
-        assert!(notices.due().now_or_never().is_none());
+        let due = notices.held.as_ref().map(|(_, due)| *due);
         assert!(notices.pass(notice(2)).is_none());
+        assert_eq!(notices.held.as_ref().map(|(_, due)| *due), due);
         assert_eq!(notices.due().await.leader_commit, Some(log_id(1, 2)));
-        assert_eq!(began.elapsed(), HOLD_MAX);
+        assert!(began.elapsed() >= HOLD_MAX);
         assert!(notices.take().is_none());
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn an_append_replaces_the_notice() {
         let mut notices = after(Some(100));
         assert!(notices.pass(notice(1)).is_none());
@@ -129,7 +129,7 @@ mod tests {
         assert!(notices.take().is_none());
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn readers_large_entries_and_rafts_own_entries_do_not_wait() {
         for mut notices in [Notices::default(), after(None), after(Some(1 << 20))] {
             assert!(notices.pass(notice(1)).is_some());

@@ -5,6 +5,7 @@
 
 mod admin_test;
 mod authentication_test;
+mod budget_test;
 mod client_metrics_test;
 mod configs_test;
 mod fetch_test;

@@ -70,10 +70,20 @@ pub fn batch(values: &[&str], timestamp: i64, sequence: Sequence) -> Vec<u8> {
 
 /// Appends a batch with acks=all. Returns the offset of its first record.
 pub fn produce(address: &str, topic: &str, partition: i32, batch: &[u8]) -> Result<i64, Refused> {
+    produce_on(&mut RawConnection::open(address), topic, partition, batch)
+}
+
+/// Like `produce`, on a connection that stays open.
+pub fn produce_on(
+    connection: &mut RawConnection,
+    topic: &str,
+    partition: i32,
+    batch: &[u8],
+) -> Result<i64, Refused> {
     let size = i32::try_from(batch.len()).expect("a small batch");
     let body = Fields::default().i16(-1).i16(-1).i32(TIMEOUT_MS);
     let body = body.partition(topic, partition).i32(size).raw(batch);
-    let mut answer = ask(address, 0, 3, body);
+    let mut answer = ask_on(connection, 0, 3, body);
     answer.expect_partition(topic, partition);
     answer.error()?;
     Ok(answer.i64())
@@ -159,10 +169,13 @@ pub fn api_versions(address: &str) -> Result<Vec<(i16, i16, i16)>, Refused> {
 }
 
 fn ask(address: &str, api_key: i16, version: i16, body: Fields) -> Response {
+    ask_on(&mut RawConnection::open(address), api_key, version, body)
+}
+
+fn ask_on(connection: &mut RawConnection, api_key: i16, version: i16, body: Fields) -> Response {
     let request = format!("API {api_key}, version {version}");
     let mut payload = request_header(api_key, version, 1, false);
     payload.extend_from_slice(&body.0);
-    let mut connection = RawConnection::open(address);
     assert!(
         connection.send_frame(&payload),
         "{request}: the connection is closed"

@@ -23,6 +23,7 @@ mod share_groups;
 mod tier;
 mod transactions;
 
+mod budgets;
 mod checker;
 mod controller_disk;
 mod controllers_down;

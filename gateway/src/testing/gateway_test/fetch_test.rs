@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::*;
 use crate::testing::{batch, hint};
 
-fn fetch(topic: &str, partitions: &[i32], max_wait_ms: i32, max_bytes: i32) -> k::FetchRequest {
+pub fn fetch(topic: &str, partitions: &[i32], max_wait_ms: i32, max_bytes: i32) -> k::FetchRequest {
     let mut wanted = k::fetch_request::FetchTopic::default();
     wanted.topic = topic.into();
     for index in partitions {
