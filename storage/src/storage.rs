@@ -452,4 +452,6 @@ fn account(core: &Arc<Core>, log: &Arc<Log>) {
         state.is_flush_queued = true;
         core.signals.flush(log.clone());
     }
+    // Recovery keeps a segment with prewritten entries, even below the log start.
+    log.trim_if_due(state);
 }

@@ -236,6 +236,19 @@ fn uncommitted_entries_outlive_the_deletion_of_their_segment() {
 }
 
 #[test]
+fn on_a_full_disk_the_flusher_does_not_wait_for_the_wal() {
+    let mut bench = Bench::new();
+    bench.append(1, LARGE).unwrap();
+    bench.disk.set_capacity(Some(bench.disk.used_bytes()));
+    eventually("the storage notices", || bench.storage.is_full());
+    let refused = bench.log.roll().unwrap_err();
+    assert!(matches!(refused, StorageError::Full { .. }), "{refused}");
+    bench.disk.set_capacity(None);
+    eventually("the segment is sealed", || bench.log.roll().is_ok());
+    bench.assert_survives();
+}
+
+#[test]
 fn without_room_in_the_segment_the_wal_takes_the_append() {
     let mut bench = Bench::new();
     inject(

@@ -328,7 +328,8 @@ impl Flusher {
             self.flush_due(&log)?;
         }
         self.free_memory()?;
-        self.recycle_if_due()
+        self.recycle_if_due()?;
+        self.logs.all().iter().try_for_each(|log| self.trim(log))
     }
 
     fn prepare_spare(&self) -> Result<(), StorageError> {

@@ -26,9 +26,11 @@ impl Flusher {
             let Some(active) = state.segments.last().copied().filter(|_| is_used) else {
                 return Ok(());
             };
-            match state.has_prewritten() {
-                true => (active, self.append_again(log.group, &state)),
-                false => (active, Vec::new()),
+            if !state.has_prewritten() {
+                (active, Vec::new())
+            } else {
+                self.check_room_in_wal(state.pinned_bytes())?;
+                (active, self.append_again(log.group, &state))
             }
         };
         for answer in answers {
@@ -46,6 +48,19 @@ impl Flusher {
             }
             // A missing file is reported when it is read or written.
             _ => Ok(()),
+        }
+    }
+
+    /// The WAL would wait for room, and only this thread can make some.
+    fn check_room_in_wal(&self, bytes: usize) -> Result<(), StorageError> {
+        let available_bytes = self.core.space.found().available_bytes;
+        let reserve_bytes = bytes as u64 + self.wal_files.unprepared_size_bytes();
+        match available_bytes < reserve_bytes {
+            true => Err(StorageError::Full {
+                available_bytes,
+                reserve_bytes,
+            }),
+            false => Ok(()),
         }
     }
 }

@@ -11,21 +11,28 @@ impl Flusher {
     /// Deletes segments and entries that are durably below the log start and purged.
     pub(super) fn trim(&self, log: &Arc<Log>) -> Result<(), StorageError> {
         self.core.poison.check()?;
-        let takes_last = {
-            let mut state = log.lock();
-            state.is_trim_queued = false;
+        self.delete_below_start(log);
+        // Only now, since this takes room in the WAL.
+        let is_last_left = {
+            let state = log.lock();
             state
                 .segments
                 .last()
                 .is_some_and(|last| state.is_below_start(last))
         };
-        if takes_last {
+        if is_last_left {
             self.end_prewrites(log)?;
+            self.delete_below_start(log);
         }
+        Ok(())
+    }
+
+    fn delete_below_start(&self, log: &Log) {
         let gone = {
             let mut state = log.lock();
+            state.is_trim_queued = false;
             if !state.has_to_trim() {
-                return Ok(());
+                return;
             }
             let mut gone = state.trim(&self.core.memory);
             let bytes = gone.iter().map(|segment| segment.log_bytes).sum();
@@ -42,7 +49,6 @@ impl Flusher {
         for segment in gone {
             self.core.files.remove(log.group, segment.id());
         }
-        Ok(())
     }
 
     /// Deletes everything that is due, pinned files included: a start after a clean shutdown does

@@ -86,7 +86,9 @@ impl OpenFiles {
     pub fn cut(&self, group: RaftGroupId, segment: &Segment) -> io::Result<()> {
         let file = self.open(group, segment.id(), FileKind::Log, false)?;
         match file.size()? > segment.log_bytes {
-            true => file.set_size(segment.log_bytes),
+            true => file
+                .set_size(segment.log_bytes)
+                .and_then(|()| file.sync_data()),
             false => Ok(()),
         }
     }

@@ -79,6 +79,11 @@ impl WalFiles {
         self.file_size_bytes
     }
 
+    /// Size of the next file if there is no spare.
+    pub fn unprepared_size_bytes(&self) -> u64 {
+        self.file_size_bytes.min(UNPREPARED_FILE_MAX_BYTES)
+    }
+
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -156,7 +161,7 @@ impl WalFiles {
         let capacity = if size >= self.file_size_bytes {
             size
         } else {
-            self.file_size_bytes.min(UNPREPARED_FILE_MAX_BYTES)
+            self.unprepared_size_bytes()
         };
         let capacity = capacity.max(frame_size);
         if size < capacity {
