@@ -1,8 +1,8 @@
 //! Recovers the storage after a restart from the checkpoint, the segments and the rest of the WAL.
 //!
 //! Invariant: segments are truncated to the sizes in the checkpoint, because only those are known
-//! to be fsynced; everything later is still in the WAL, or prewritten, and then it stays. Files that no log refers to are
-//! removed, except one unfinished copy for each Raft group.
+//! to be fsynced; everything later is still in the WAL, or prewritten, and then it stays. Files that no log refers to
+//! are removed, except one unfinished copy for each Raft group.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -255,8 +255,8 @@ fn find_missing(
                 let position = size.unwrap_or(0);
                 let error = StorageError::corrupt(&path, position, why);
                 state.note_damage(*group, segment.id(), &error);
-                // Seal the last segment: nothing may be written behind a hole. With prewritten entries, its log file was
-                // long enough for them, and they have to stay in it.
+                // Seal the last segment: nothing may be written behind a hole. With prewritten entries, its log file
+                // was long enough for them, and they have to stay in it.
                 let may_seal = !state.has_prewritten();
                 if let Some(last) = state
                     .segments

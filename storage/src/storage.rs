@@ -40,8 +40,8 @@ pub struct StorageConfig {
     pub wal_file_size_bytes: u64,
     /// With more WAL files in use than this, the oldest ones are flushed and recycled.
     pub wal_files_max: usize,
-    /// An append of at least this size is written once, to its segment, instead of to the WAL first. That takes an fsync
-    /// of its own.
+    /// An append of at least this size is written once, to its segment, instead of to the WAL first. That takes an
+    /// fsync of its own.
     pub prewrite_from_bytes: usize,
     /// Memory budget for log entries, over all partitions. Appends of records beyond it fail with `Overloaded`.
     pub memory_max_bytes: usize,

@@ -423,3 +423,29 @@ fn the_recovered_replica_state_is_never_ahead_of_the_log() {
     let (_again, log) = open_with_log(&disk.crash(&mut || false));
     assert_eq!(log.replica_state(), Some((3, Bytes::from_static(b"three"))));
 }
+
+#[test]
+fn a_consumer_of_large_batches_reads_each_byte_from_the_disk_once() {
+    const COUNT: u64 = 6;
+    let disk = FaultyDisk::new();
+    let large = |config: &mut chronik_storage::StorageConfig| {
+        (config.segment_bytes, config.memory_max_bytes) = (1 << 30, 1 << 30);
+    };
+    let storage = open_with(&disk, large);
+    let log = storage.open_log(group(1)).unwrap();
+    for index in 0..COUNT {
+        append(&log, vec![data(index, 1, index as i64, &vec![7; 600_000])]).unwrap();
+        log.set_committed(index);
+    }
+    storage.close().unwrap();
+    let disk = disk.crash_copy();
+    let storage = open_with(&disk, large);
+    let log = storage.open_log(group(1)).unwrap();
+    let before = disk.read_bytes();
+    for offset in 0..COUNT as i64 {
+        let read = log.read(Offset(offset), log.log_end_offset(), 1 << 20);
+        assert_eq!(read.unwrap().len(), 1);
+    }
+    let read_bytes = disk.read_bytes() - before;
+    assert!(read_bytes < COUNT * 610_000, "{read_bytes}");
+}

@@ -172,3 +172,26 @@ fn segments_of_a_failed_flush_use_no_space() {
     let log = open(&disk).open_log(group(1)).unwrap();
     assert_eq!(log.log_end_offset(), Offset(9));
 }
+
+#[test]
+fn a_spare_wal_file_grows_with_the_use_of_the_current_one() {
+    const FILE_BYTES: usize = 2 << 20;
+    let disk = FaultyDisk::new();
+    let config = StorageConfig {
+        wal_file_size_bytes: FILE_BYTES as u64,
+        memory_max_bytes: 1 << 30,
+        ..small_config()
+    };
+    let (storage, mut driver) = Storage::open_driven(config, Arc::new(disk.clone())).unwrap();
+    let log = storage.open_log(group(1)).unwrap();
+    let mut used = 0;
+    while paths_with(&disk, "wal/spare-").is_empty() {
+        assert!(used <= FILE_BYTES / 2, "no spare after {used} bytes");
+        append_in_memory(&log, 50_000);
+        used += 50_000;
+        while driver.step_wal() || driver.step_flusher() {}
+        let written = disk.content(&in_dir("wal/preparing")).unwrap_or_default();
+        assert!(written.len() <= 2 * used + 300_000, "{}", written.len());
+    }
+    assert!(used > FILE_BYTES / 4, "a whole spare after {used} bytes");
+}

@@ -82,7 +82,7 @@ impl OpenFiles {
         Ok(file)
     }
 
-    /// Removes what the log file has behind the segment's end: prewritten entries that went elsewhere or were truncated.
+    /// Cuts the log file at the segment's end. Behind it are prewritten entries that went elsewhere or were truncated.
     pub fn cut(&self, group: RaftGroupId, segment: &Segment) -> io::Result<()> {
         let file = self.open(group, segment.id(), FileKind::Log, false)?;
         match file.size()? > segment.log_bytes {
