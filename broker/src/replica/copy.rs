@@ -183,7 +183,11 @@ impl Replica {
     /// wait until entries in memory are written to segments.
     pub async fn offer_copy(&self) -> Result<Arc<Offer>, CopyError> {
         let _one = self.state.copies.making.lock().await;
-        if let Some(offer) = self.state.copies.current() {
+        // An offer falls behind the purge point when this replica installs a later copy itself. A receiver could not
+        // continue from its end, and would keep it alive by asking again.
+        let purged = log_store::purged(self.log());
+        let is_usable = |offer: &Arc<Offer>| Some(offer.last_log_id) >= purged;
+        if let Some(offer) = self.state.copies.current().filter(is_usable) {
             offer.touch();
             return Ok(offer);
         }

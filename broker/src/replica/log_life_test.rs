@@ -249,6 +249,23 @@ async fn a_copy_of_entries_that_the_replica_already_has_does_no_harm() {
 }
 
 #[tokio::test]
+async fn a_replica_that_has_installed_a_copy_no_longer_offers_an_earlier_one() {
+    let mut cluster = with_a_follower_left_behind().await;
+    let follower = cluster.replica(2).clone();
+    let earlier = follower.offer_copy().await.unwrap().last_log_id;
+    copy_to_follower(&cluster).await.unwrap();
+    let last = last_log_id(cluster.replica(0));
+    assert!(Some(earlier) < last);
+    until("the copy is installed", || {
+        follower.high_watermark() == Offset(31)
+    })
+    .await;
+    assert_eq!(Some(follower.offer_copy().await.unwrap().last_log_id), last);
+    drop(follower);
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
 async fn power_may_fail_at_any_moment_of_a_copy() {
     // Count the disk changes of a copy, then let the power fail after each of them.
     let mut cluster = with_a_follower_left_behind().await;
