@@ -1,7 +1,7 @@
 //! Holds back commit notices, so that the next append carries the commit instead.
 //!
 //! openraft sends every follower an append without entries whenever the commit index moves. After a small append, such
-//! a notice costs both brokers nearly as much as the append did. No producer waits for it.
+//! a notice doubles the messages between the two brokers. No producer waits for it.
 //!
 //! Invariant: a notice is sent within `HOLD_MAX`, unless a later request replaces it. That one has the same commit
 //! index or a higher one.

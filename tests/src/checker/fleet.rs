@@ -38,7 +38,7 @@ share-record-lock-duration-ms = 5000
 share-delivery-count-limit = 25
 ";
 
-/// Checkpoints are frequent, and appends of both kinds are: through the WAL, and prewritten.
+/// Checkpoints are frequent, and even small appends are prewritten.
 const STORAGE: &str = "wal-file-size-bytes = 1048576\nprewrite-from-bytes = 400\n";
 /// Records are uploaded within a second, and orphans are deleted while other uploads run.
 const TIER: &str = "check-interval-ms = 200\nupload-after-ms = 500\n";

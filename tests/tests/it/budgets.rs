@@ -1,4 +1,4 @@
-//! What a request may cost the real program, in counts that do not depend on the machine's speed. The allocations are
+//! What a request may cost the real program, in counts that hardly depend on the machine's speed. The allocations are
 //! counted by the `budget_test` modules of broker and gateway.
 
 use std::sync::atomic::Ordering;
