@@ -10,12 +10,11 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use chronik_proto::MESSAGE_PREFIX_SIZE;
 use http_body::Frame;
 use tonic::Status;
 use tonic::body::Body;
 
-/// A flag for compression, and the length.
-const PREFIX_SIZE: usize = 5;
 /// For smaller messages, another frame costs more than the copy.
 const LARGE_BYTES: usize = 16 * 1024;
 
@@ -37,7 +36,7 @@ struct Split {
 /// Where the stream is within a message.
 #[derive(Default)]
 struct Position {
-    prefix: [u8; PREFIX_SIZE],
+    prefix: [u8; MESSAGE_PREFIX_SIZE],
     prefix_bytes: usize,
     left_bytes: usize,
     is_large: bool,
@@ -54,7 +53,7 @@ impl Position {
                 at += count;
             } else {
                 self.prefix[self.prefix_bytes] = bytes[at];
-                self.prefix_bytes = (self.prefix_bytes + 1) % PREFIX_SIZE;
+                self.prefix_bytes = (self.prefix_bytes + 1) % MESSAGE_PREFIX_SIZE;
                 at += 1;
                 if self.prefix_bytes > 0 {
                     continue;

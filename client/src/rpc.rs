@@ -22,7 +22,7 @@ use chronik_proto::v1::tier_client::TierClient;
 use chronik_proto::v1::transactions_client::TransactionsClient;
 use chronik_proto::v1::watch_client::WatchClient;
 use chronik_proto::{
-    HTTP2_CONNECTION_WINDOW, HTTP2_FRAME_SIZE, HTTP2_STREAM_WINDOW, MESSAGE_SIZE_MAX,
+    HTTP2_CONNECTION_WINDOW, HTTP2_FRAME_SIZE, HTTP2_STREAM_WINDOW, MESSAGE_SIZE_MAX, splice,
 };
 use chronik_telemetry::rpc::{Carry, carrying};
 use http::{Request, Response};
@@ -32,7 +32,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Endpoint, Error, Server};
 use tower::layer::util::{Identity, Stack};
-use tower::util::{MapRequestLayer, MapResponse};
+use tower::util::{MapRequest, MapRequestLayer, MapResponse, MapResponseLayer};
 
 use crate::message_starts::split;
 
@@ -44,10 +44,14 @@ const SERVER_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const SERVER_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A channel whose calls carry the current trace.
-pub type TracedChannel = InterceptedService<MapResponse<Channel, Split<Response<Body>>>, Carry>;
+pub type TracedChannel =
+    InterceptedService<MapResponse<MapRequest<Channel, OnRequest>, OnResponse>, Carry>;
+type ServerLayers =
+    Stack<MapResponseLayer<OnResponse>, Stack<MapRequestLayer<OnRequest>, Identity>>;
 
-/// Applies `message_starts` to a request or response.
-type Split<T> = fn(T) -> T;
+/// To save copies, outgoing bodies pass through `splice`, and incoming ones through `split`.
+type OnRequest = fn(Request<Body>) -> Request<Body>;
+type OnResponse = fn(Response<Body>) -> Response<Body>;
 
 /// An address that is not valid.
 #[derive(Debug, thiserror::Error)]
@@ -101,15 +105,17 @@ impl Channels {
 }
 
 /// A server for such connections.
-pub fn server() -> Server<Stack<MapRequestLayer<Split<Request<Body>>>, Identity>> {
-    let split: Split<Request<Body>> = |request| request.map(split);
+pub fn server() -> Server<ServerLayers> {
+    let incoming: OnRequest = |request| request.map(split);
+    let outgoing: OnResponse = |response| response.map(splice);
     Server::builder()
         .initial_stream_window_size(HTTP2_STREAM_WINDOW)
         .initial_connection_window_size(HTTP2_CONNECTION_WINDOW)
         .max_frame_size(HTTP2_FRAME_SIZE)
         .http2_keepalive_interval(Some(SERVER_KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(SERVER_KEEP_ALIVE_TIMEOUT))
-        .layer(MapRequestLayer::new(split))
+        .layer(MapRequestLayer::new(incoming))
+        .layer(MapResponseLayer::new(outgoing))
 }
 
 /// The connections that such a server accepts.
@@ -118,7 +124,12 @@ pub fn incoming(listener: TcpListener) -> TcpIncoming {
 }
 
 fn traced(channel: Channel) -> TracedChannel {
-    carrying(MapResponse::new(channel, |response| response.map(split)))
+    let outgoing: OnRequest = |request| request.map(splice);
+    let incoming: OnResponse = |response| response.map(split);
+    carrying(MapResponse::new(
+        MapRequest::new(channel, outgoing),
+        incoming,
+    ))
 }
 
 macro_rules! clients {
@@ -146,3 +157,6 @@ clients! {
     transactions: TransactionsClient,
     watch: WatchClient,
 }
+
+#[cfg(test)]
+mod rpc_test;

@@ -1,12 +1,18 @@
-//! The codec of all gRPC calls: prost's, but it reserves a message's size before it encodes it. A buffer that grows as
-//! it fills would copy the records once more.
+//! The codec of all gRPC calls: prost's, but it leaves large messages to `splice`, and reserves the size of others
+//! before it encodes them. A buffer that grows as it fills would copy the records once more.
 
 use std::marker::PhantomData;
 
+use bytes::BufMut;
 use prost::Message;
 use tonic::Status;
-use tonic::codec::{self, EncodeBuf};
+use tonic::codec::{self, BufferSettings, EncodeBuf};
 use tonic_prost::ProstDecoder;
+
+use crate::splice;
+
+/// The first size of a call's buffer; tonic's default.
+const BUFFER_BYTES: usize = 8 * 1024;
 
 pub struct Codec<T, U>(PhantomData<(T, U)>);
 
@@ -38,9 +44,18 @@ impl<T: Message> codec::Encoder for Encoder<T> {
     type Error = Status;
 
     fn encode(&mut self, message: T, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        buffer.reserve(message.encoded_len());
+        let size = message.encoded_len();
+        if splice::hold(&message, size) {
+            buffer.put_slice(&splice::PLACEHOLDER);
+            return Ok(());
+        }
+        buffer.reserve(size);
         // `encode` would compute the size again.
         message.encode_raw(buffer);
         Ok(())
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        BufferSettings::new(BUFFER_BYTES, splice::YIELD_BYTES)
     }
 }

@@ -7,16 +7,20 @@ pub mod v1 {
     tonic::include_proto!("chronik.v1");
 }
 
-mod codec;
+pub mod codec;
 mod convert;
 pub mod otlp;
 pub mod settings;
+mod splice;
 
 #[cfg(test)]
 mod fuzz_test;
 
 pub use convert::{InvalidMessage, resource_kind, uuid, uuid_bytes};
+pub use splice::splice;
 
+/// Before each gRPC message: a flag for compression, and the length.
+pub const MESSAGE_PREFIX_SIZE: usize = 5;
 /// Largest gRPC message that is accepted, in bytes: a produce request with Kafka's default
 /// `socket.request.max.bytes` (100 MiB), plus framing.
 pub const MESSAGE_SIZE_MAX: usize = 104 * 1024 * 1024;

@@ -1,0 +1,238 @@
+//! Sends the large byte fields of a gRPC message from where they are, without a copy.
+//!
+//! tonic has each message encoded into one buffer. For a large message, the codec writes only a placeholder there, and
+//! leaves the message's parts with the body that is being polled. That body replaces the placeholder with them.
+//!
+//! Invariant: the peer receives the same bytes as without this module. Outside such a body, nothing is held back.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::buf::UninitSlice;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use http_body::Frame;
+use prost::Message;
+use tonic::Status;
+use tonic::body::Body;
+
+use crate::{MESSAGE_PREFIX_SIZE, MESSAGE_SIZE_MAX};
+
+/// For smaller fields, another write to the socket costs more than the copy.
+const LARGE_BYTES: usize = 64 * 1024;
+/// tonic takes no further message once its buffer has so many bytes. This is its default.
+pub(crate) const YIELD_BYTES: usize = 32 * 1024;
+/// So large that it is the last message of its frame, and back-pressure works as if the message were there. It is not
+/// valid protobuf.
+pub(crate) static PLACEHOLDER: [u8; YIELD_BYTES] = [0; YIELD_BYTES];
+
+tokio::task_local! {
+    /// The parts of the message that was held back during this poll, with its prefix.
+    static HELD: RefCell<Vec<Bytes>>;
+}
+
+/// Wraps the body of an outgoing request or response.
+pub fn splice(body: Body) -> Body {
+    Body::new(Splice {
+        body,
+        parts: VecDeque::new(),
+    })
+}
+
+/// Holds a message of `size` bytes back if that pays. The caller then writes [`PLACEHOLDER`] instead of it.
+pub(crate) fn hold(message: &impl Message, size: usize) -> bool {
+    // tonic has to see a message that is too large, to reject it.
+    if !(LARGE_BYTES..=MESSAGE_SIZE_MAX).contains(&size) {
+        return false;
+    }
+    let held = HELD.try_with(|held| held.replace(Parts::of(message, size)));
+    held.inspect(|earlier| assert!(earlier.is_empty(), "a placeholder ends the poll"))
+        .is_ok()
+}
+
+struct Splice {
+    body: Body,
+    /// What is left of the last frame.
+    parts: VecDeque<Bytes>,
+}
+
+impl Splice {
+    /// Replaces the placeholder at the end of `data`.
+    fn replace(&mut self, mut data: Bytes, held: Vec<Bytes>) {
+        let at = data
+            .len()
+            .checked_sub(MESSAGE_PREFIX_SIZE + PLACEHOLDER.len());
+        data.truncate(at.expect("messages are not compressed"));
+        self.parts.push_back(data);
+        self.parts.extend(held);
+        self.parts.retain(|part| !part.is_empty());
+    }
+}
+
+impl http_body::Body for Splice {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let this = self.get_mut();
+        if this.parts.is_empty() {
+            // tonic returns all that it has encoded from the same poll, unless the call fails.
+            let (polled, held) = HELD.sync_scope(RefCell::default(), || {
+                let polled = Pin::new(&mut this.body).poll_frame(context);
+                (polled, HELD.with(RefCell::take))
+            });
+            match ready!(polled?).map(Frame::into_data) {
+                Some(Ok(data)) if !held.is_empty() => this.replace(data, held),
+                Some(Ok(data)) => return Poll::Ready(Some(Ok(Frame::data(data)))),
+                Some(Err(trailers)) => return Poll::Ready(Some(Ok(trailers))),
+                None => return Poll::Ready(None),
+            }
+        }
+        Poll::Ready(this.parts.pop_front().map(Frame::data).map(Ok))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.parts.is_empty() && self.body.is_end_stream()
+    }
+}
+
+/// A buffer that shares large fields, and copies the rest.
+struct Parts {
+    done: Vec<Bytes>,
+    copied: BytesMut,
+}
+
+impl Parts {
+    fn of(message: &impl Message, size: usize) -> Vec<Bytes> {
+        let mut parts = Parts {
+            done: Vec::new(),
+            // All fields may be small. Otherwise most of it is never touched.
+            copied: BytesMut::with_capacity(MESSAGE_PREFIX_SIZE + size),
+        };
+        // Not compressed.
+        parts.put_u8(0);
+        parts.put_u32(size as u32);
+        message.encode_raw(&mut parts);
+        parts.done.push(parts.copied.freeze());
+        parts.done
+    }
+}
+
+// SAFETY: all that concerns uninitialised memory is left to `copied`.
+unsafe impl BufMut for Parts {
+    fn remaining_mut(&self) -> usize {
+        self.copied.remaining_mut()
+    }
+
+    unsafe fn advance_mut(&mut self, count: usize) {
+        // SAFETY: the caller has written so many bytes to `chunk_mut`.
+        unsafe { self.copied.advance_mut(count) }
+    }
+
+    fn chunk_mut(&mut self) -> &mut UninitSlice {
+        self.copied.chunk_mut()
+    }
+
+    fn put_slice(&mut self, bytes: &[u8]) {
+        self.copied.put_slice(bytes);
+    }
+
+    fn put<T: Buf>(&mut self, mut field: T) {
+        if field.remaining() < LARGE_BYTES {
+            return self.copied.put(field);
+        }
+        self.done.push(self.copied.split().freeze());
+        self.done.push(field.copy_to_bytes(field.remaining()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::task::Waker;
+
+    use http_body::Body as _;
+    use tonic::codec::{Codec as _, EncodeBody};
+
+    use super::*;
+    use crate::codec::Codec;
+    use crate::v1::PartitionFetchResult;
+
+    fn message(sizes: &[usize]) -> PartitionFetchResult {
+        let field = |size: &usize| (0..*size).map(|at| (at % 251) as u8).collect();
+        PartitionFetchResult {
+            records: sizes.iter().map(field).collect(),
+            ..Default::default()
+        }
+    }
+
+    fn body(
+        messages: impl IntoIterator<Item = PartitionFetchResult, IntoIter: Send + 'static>,
+    ) -> Body {
+        let encoder = Codec::<PartitionFetchResult, ()>::default().encoder();
+        let source = tonic::codegen::tokio_stream::iter(messages.into_iter().map(Ok));
+        let size_max = Some(MESSAGE_SIZE_MAX);
+        Body::new(EncodeBody::new_client(encoder, source, None, size_max))
+    }
+
+    fn frames(mut body: Body) -> Result<Vec<Bytes>, Status> {
+        let (mut frames, mut context) = (Vec::new(), Context::from_waker(Waker::noop()));
+        loop {
+            match Pin::new(&mut body).poll_frame(&mut context)? {
+                Poll::Ready(Some(frame)) => frames.push(frame.into_data().unwrap()),
+                Poll::Ready(None) => return Ok(frames),
+                Poll::Pending => {}
+            }
+        }
+    }
+
+    #[test]
+    fn the_bytes_stay_the_same_and_large_fields_are_shared() {
+        let kinds = [
+            message(&[]),
+            message(&[0]),
+            message(&[40_000]),
+            message(&[LARGE_BYTES - 1, 1, LARGE_BYTES - 1]),
+            message(&[LARGE_BYTES]),
+            message(&[3, LARGE_BYTES, LARGE_BYTES + 1, 7]),
+        ];
+        let count = kinds.len();
+        for number in 0..count.pow(3) {
+            let messages =
+                [1, count, count * count].map(|step| kinds[number / step % count].clone());
+            let spliced = frames(splice(body(messages.clone()))).unwrap();
+            assert!(spliced.concat() == frames(body(messages.clone())).unwrap().concat());
+            assert!(spliced.iter().all(|frame| !frame.is_empty()));
+            for field in messages.iter().flat_map(|message| &message.records) {
+                let is_shared = spliced.iter().any(|frame| frame.as_ptr() == field.as_ptr());
+                assert_eq!(is_shared, field.len() >= LARGE_BYTES, "{number}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_next_message_is_not_taken_before_a_large_one_is_sent() {
+        let taken = Arc::new(AtomicUsize::new(0));
+        let counter = taken.clone();
+        let messages = std::iter::repeat_n(message(&[LARGE_BYTES]), 3).inspect(move |_| {
+            counter.fetch_add(1, Ordering::Relaxed);
+        });
+        let mut body = splice(body(messages));
+        let polled = Pin::new(&mut body).poll_frame(&mut Context::from_waker(Waker::noop()));
+        assert!(polled.is_ready());
+        assert_eq!(taken.load(Ordering::Relaxed), 1);
+    }
+
+    #[test]
+    fn a_message_that_is_too_large_is_still_rejected() {
+        let mut large = message(&[1 << 20]);
+        large.records = vec![large.records[0].clone(); MESSAGE_SIZE_MAX >> 20];
+        let error = frames(splice(body([large]))).unwrap_err();
+        assert_eq!(error.code(), tonic::Code::OutOfRange);
+    }
+}
