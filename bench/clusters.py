@@ -9,7 +9,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,16 +19,20 @@ CACHE = Path(os.environ.get("CHRONIK_TEST_CACHE", Path.home() / ".cache" / "chro
 BIN = Path(os.environ.get("CHRONIK_BIN_DIR", ROOT / "target" / "release"))
 QUIET_DEADLINE_SECONDS = 300
 BUSY_MS_FIELD = 9
+# A disk is steady once no fsync has stalled for this long.
+STEADY_SECONDS = 2.5
+STALL_SECONDS = 0.02
+STEADY_DEADLINE_SECONDS = 60
 
 
 @dataclass(frozen=True)
 class Setup:
     """What all clusters of a report have in common."""
 
-    kafka_libs: Path
-    kafka_heap: str
-    kafka_settings: list[str]
-    keep: bool
+    kafka_libs: Path = CACHE / "kafka" / "libs"
+    kafka_heap: str = "1G"
+    kafka_settings: Sequence[str] = ()
+    keep: bool = False
 
     def java(self, *options: str) -> list[str]:
         """The start of a command line that runs a class of Apache Kafka."""
@@ -79,11 +83,28 @@ class Cluster:
         device = self.folder.stat().st_dev
         stat = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
         # Some file systems have no single device.
-        for _ in range(QUIET_DEADLINE_SECONDS if stat.exists() else 0):
+        if not stat.exists():
+            return
+        for _ in range(QUIET_DEADLINE_SECONDS):
             before = int(stat.read_text().split()[BUSY_MS_FIELD])
             time.sleep(1)
             if int(stat.read_text().split()[BUSY_MS_FIELD]) - before < 50:
                 return
+        print(f"warning: the disk is still busy after {QUIET_DEADLINE_SECONDS} s without load", file=sys.stderr)
+
+    def wait_for_steady_disk(self) -> None:
+        """An idle disk may still stall. Some virtual machines stop it while they return freed memory to their host."""
+        started = last_stall = time.monotonic()
+        with (self.folder / "probe").open("wb", buffering=0) as probe:
+            while (before := time.monotonic()) < last_stall + STEADY_SECONDS:
+                if before > started + STEADY_DEADLINE_SECONDS:
+                    print("warning: the idle disk keeps stalling, which adds to the latencies", file=sys.stderr)
+                    return
+                os.pwrite(probe.fileno(), bytes(4096), 0)
+                os.fdatasync(probe.fileno())
+                if time.monotonic() > before + STALL_SECONDS:
+                    last_stall = time.monotonic()
+                time.sleep(STALL_SECONDS / 4)
 
     def memory_mib(self) -> float:
         """Resident memory. Pages that processes share, such as those of the program, count once."""
@@ -92,6 +113,10 @@ class Cluster:
     def written_bytes(self) -> int:
         """What the processes have written to files. The kernel may still have to write some of it to the disk."""
         return self.total("io", "write_bytes:")
+
+    def read_bytes(self) -> int:
+        """What the processes have read from the disk, and not from the page cache."""
+        return self.total("io", "read_bytes:")
 
     def total(self, file: str, label: str) -> int:
         lines = (line for pid in self.pids for line in Path(f"/proc/{pid}/{file}").read_text().splitlines())

@@ -24,7 +24,7 @@ import page
 import records
 import report
 import transactions
-from clusters import BIN, CACHE, ROOT, SYSTEMS, Setup
+from clusters import BIN, ROOT, SYSTEMS, Setup
 
 Measure = Callable[[list[str], Setup, argparse.Namespace], list[report.Table]]
 FAMILIES: list[tuple[Collection[str], Measure]] = [
@@ -55,15 +55,15 @@ def arguments() -> argparse.Namespace:
     add("--long", action="store_true", help="all scenarios, with three rounds and three times the records")
     add("--scenarios", type=some_of(scenarios), default=records.SHORT_FORM, help=", ".join(scenarios))
     add("--systems", type=some_of(SYSTEMS), default=",".join(SYSTEMS), help="in this order")
-    add("--rounds", type=int, default=2, help="runs of each scenario on each system")
+    add("--rounds", type=int, default=1, help="runs of each scenario on each system")
     add("--scale", type=float, default=1.0, help="multiplies the records of each scenario")
     add("--partitions", type=int, default=6, help="partitions that transactions write to")
     add("--transactions", type=int, default=500, help="transactions per run")
     add("--warm-up", type=int, default=16_000, help="transactions before the first run")
     add("--groups", type=int, default=1_000, help="consumer groups")
     add("--steady-seconds", type=int, default=30, help="how long heartbeats warm up, and are then measured")
-    add("--kafka-libs", type=Path, default=CACHE / "kafka" / "libs", help="folder of Apache Kafka's jars")
-    add("--kafka-heap", default="1G", help="heap of each broker")
+    add("--kafka-libs", type=Path, default=Setup.kafka_libs, help="folder of Apache Kafka's jars")
+    add("--kafka-heap", default=Setup.kafka_heap, help="heap of each broker")
     add("--kafka-setting", action="append", default=[], metavar="NAME=VALUE", help="for its brokers; may be repeated")
     add("--keep", action="store_true", help="keep data and logs")
     add("--output", type=Path, default=ROOT / "target" / "bench", help="folder of the report")

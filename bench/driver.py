@@ -31,11 +31,12 @@ def run(cluster: Cluster, command: str, topic: str, **flags: object) -> Run:
     """Runs a command of the program, and adds the cluster's CPU time, writes and memory to its figures.
 
     CPU time and writes are those between the events `begin` and `end`, or of the whole run if the command prints none.
+    Reads are those after `end`.
     """
     named = [f"-{name.replace('_', '-')}={value}" for name, value in flags.items()]
 
-    def used() -> tuple[float, float, float]:
-        return cluster.cpu_seconds(), cluster.compiler_seconds(), cluster.written_bytes()
+    def used() -> tuple[float, float, float, float]:
+        return cluster.cpu_seconds(), cluster.compiler_seconds(), cluster.written_bytes(), cluster.read_bytes()
 
     used_at = {"begin": used()}
     figures: dict[str, float] = {}
@@ -50,8 +51,9 @@ def run(cluster: Cluster, command: str, topic: str, **flags: object) -> Run:
                 figures = printed
     if load.returncode not in (0, UNSOUND) or not figures:
         raise SystemExit(f"the load against {topic} failed with exit code {load.returncode}")
-    spans = zip(used_at["begin"], used_at.get("end", used()), strict=True)
-    cpu, compiler, written = (end - begin for begin, end in spans)
+    at_end = used_at.get("end", used())
+    cpu, compiler, written, _ = (end - begin for begin, end in zip(used_at["begin"], at_end, strict=True))
+    figures["cluster_read_bytes"] = cluster.read_bytes() - at_end[-1]
     figures["cluster_written_bytes"] = written
     figures["cluster_cpu_seconds"] = cpu
     figures["compiler_percent"] = 100 * compiler / cpu if cpu else 0

@@ -38,7 +38,8 @@ ACK_P99 = Column("ack p99 ms", "ack_p99_ms", 1, is_plotted=True)
 TAIL_P99 = Column("read p99 ms", "tail_p99_ms", 1, is_plotted=True)
 CPU_PER_MB = Column("CPU ms/MB", "cpu_ms_per_mb", 1, is_plotted=True)
 CPU_PER_RECORD = Column("CPU µs/record", "cpu_us_per_record", is_plotted=True)
-MEMORY = Column("memory MiB", "cluster_memory_mib")
+MEMORY = Column("memory MiB", "cluster_memory_mib", is_plotted=True)
+JIT = Column("JIT %", "compiler_percent")
 
 BULK = Family(
     "Bulk",
@@ -48,6 +49,7 @@ BULK = Family(
         CPU_PER_MB,
         Column("disk bytes per byte and replica", "disk_factor", 2),
         Column("read MB/s", "read_mb_per_second", is_plotted=True),
+        Column("disk reads per byte", "read_factor", 2),
         MEMORY,
     ],
     {
@@ -66,7 +68,7 @@ LATENCY = Family(
         "One producer without linger at 1,000 or 3,000 records/s. Latencies count from the time a record was due.",
         "`beside-bulk` has a second producer with 40 MB/s, whose CPU time is included.",
     ],
-    [ACK_P50, ACK_P99, CPU_PER_RECORD],
+    [ACK_P50, ACK_P99, CPU_PER_RECORD, JIT],
     {
         "latency": Load(10_000, rate=1_000, linger="0s"),
         "latency-3000": Load(30_000, rate=3_000, linger="0s"),
@@ -76,7 +78,7 @@ LATENCY = Family(
 SMALL = Family(
     "Small producers",
     ["Each producer has one record of 256 bytes in flight."],
-    [Column("records/s", "records_per_second", is_plotted=True), ACK_P50, ACK_P99, CPU_PER_RECORD],
+    [Column("records/s", "records_per_second", is_plotted=True), ACK_P50, ACK_P99, CPU_PER_RECORD, JIT],
     {f"{count}-producers": Load(20_000, size=256, producers=count, linger="0s", in_flight=1) for count in (32, 100)},
 )
 TAIL = Family(
@@ -85,23 +87,24 @@ TAIL = Family(
     [Column("read p50 ms", "tail_p50_ms", 1), TAIL_P99, CPU_PER_MB],
     {"tail": Load(80_000, rate=10_000, groups=1), "10-groups": Load(80_000, rate=10_000, groups=10)},
 )
-GROWTH = Family(
-    "As work grows",
-    ["Always 2,000 records/s of 1 KiB; 12 partitions, one producer and one consumer group unless the name differs."],
-    [ACK_P99, TAIL_P99, CPU_PER_RECORD, MEMORY],
-    {
-        f"grow-{count}-{what}": Load(20_000, rate=2_000, groups=1)._replace(**{what: count})  # type: ignore[arg-type]
-        for what, counts in {
-            "partitions": (10, 100, 1_000, 10_000),
-            "producers": (10, 100, 1_000),
-            "groups": (10, 50),
-        }.items()
-        for count in counts
-    },
-)
-FAMILIES = [BULK, LATENCY, SMALL, TAIL, GROWTH]
+STEADY = Load(20_000, rate=2_000, groups=1)
+GROWTH = [
+    Family(
+        f"More {what}",
+        ["Always 2,000 records/s of 1 KiB; 12 partitions, one producer and one group unless the name differs."],
+        [ACK_P99, TAIL_P99, CPU_PER_RECORD, MEMORY],
+        {f"grow-{count}-{what}": STEADY._replace(**{what: count}) for count in counts},  # type: ignore[arg-type]
+    )
+    for what, counts in {
+        "groups": (1, 10, 50),
+        "producers": (1, 10, 100, 1_000),
+        "partitions": (10, 100, 1_000, 10_000),
+    }.items()
+]
+# Memory and files that a load leaves behind disturb the next ones, so the largest come last.
+FAMILIES = [SMALL, LATENCY, TAIL, BULK, *GROWTH]
 SCENARIOS = {name: load for family in FAMILIES for name, load in family.loads.items()}
-SHORT_FORM = [name for name in SCENARIOS if name not in GROWTH.loads]
+SHORT_FORM = [name for name in SCENARIOS if not name.startswith("grow-")]
 
 BESIDE = {"beside-bulk": Load(400_000, rate=40_000)}
 # For the JVMs' compilers, with large and with small requests; not measured.
@@ -122,7 +125,8 @@ def measure(scenarios: list[str], setup: Setup, args: Namespace) -> list[Table]:
                     if scenario in BESIDE:
                         loads[f"{scenario}-other"] = BESIDE[scenario]
                     scaled = {topic: scale(load, args.scale) for topic, load in loads.items()}
-                    table_of[scenario].add(Row(scenario, round_number, system, run_all(cluster, scaled)))
+                    run = run_all(cluster, scaled, measures_latency=scenario not in BULK.loads)
+                    table_of[scenario].add(Row(scenario, round_number, system, run))
     return [table for _, table in tables if table.rows]
 
 
@@ -130,12 +134,14 @@ def scale(load: Load, factor: float) -> Load:
     return load._replace(records=max(load.producers, round(load.records * factor)))
 
 
-def run_all(cluster: Cluster, loads: dict[str, Load]) -> driver.Run:
+def run_all(cluster: Cluster, loads: dict[str, Load], measures_latency: bool = False) -> driver.Run:
     """Runs loads at the same time, each on a new topic. Returns the figures of the first."""
     for topic, load in loads.items():
         driver.create_topic(cluster, topic, load.partitions)
     cluster.wait_until_quiet()
     cluster.wait_for_disk()
+    if measures_latency:
+        cluster.wait_for_steady_disk()
     with ThreadPoolExecutor() as threads:
         runs = list(threads.map(lambda topic: driver.run(cluster, "records", topic, **loads[topic]._asdict()), loads))
     for topic in loads:
@@ -144,4 +150,5 @@ def run_all(cluster: Cluster, loads: dict[str, Load]) -> driver.Run:
     figures["cpu_ms_per_mb"] = 1e3 * figures["cluster_cpu_seconds"] / figures["mb"]
     figures["cpu_us_per_record"] = 1e6 * figures["cluster_cpu_seconds"] / figures["records"]
     figures["disk_factor"] = figures["cluster_written_bytes"] / (3e6 * figures["mb"])
+    figures["read_factor"] = figures["cluster_read_bytes"] / (1e6 * figures["mb"])
     return driver.Run(figures, all(run.is_sound for run in runs))
