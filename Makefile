@@ -2,8 +2,6 @@
 # Flags of the local cluster: make run ARGS="--brokers 1 --controllers 1"
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
-# What `make bench` measures: the build of the packages.
-PROFILE := $(or $(CHRONIK_PROFILE),dist)
 
 .PHONY: help run test test-all figures check-consistency compare-kafka test-librdkafka test-franz-go
 .PHONY: check bench packages fix
@@ -48,9 +46,8 @@ check: ## format and lints, without changing anything
 	cargo clippy --release --workspace --test it --test long -- -D warnings
 
 bench: ## load against Chronik and Apache Kafka, side by side, every record read back; ARGS="--help" lists the scenarios
-	cargo build --profile $(PROFILE) --locked -p chronik
 	scripts/install-test-tools.sh
-	CHRONIK_BIN_DIR=$(abspath $(TARGET))/$(PROFILE) python3 bench/compare.py $(ARGS)
+	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/compare.py $(ARGS)
 
 packages: ## tarball, Debian package and container images, into target/packages
 	scripts/packages.sh

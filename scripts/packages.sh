@@ -11,13 +11,12 @@
 # newer one; the images contain their own.
 #
 #   CHRONIK_IMAGE_TAG   tag of the images; default: the version
-#   CHRONIK_PROFILE     cargo's profile; default: dist. `release` builds sooner, and the program needs more CPU time
+#   CHRONIK_PROFILE     how the program is built: pgo, dist or release; see build.sh
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 out=$target/packages
-profile=${CHRONIK_PROFILE:-dist}
 services="controller broker gateway"
 machine=$(uname -m)
 case $machine in
@@ -133,15 +132,14 @@ CONFIG
     echo "$file"
 }
 
-# Without this variable, because cargo compiles all C code again if it changes.
-env -u SOURCE_DATE_EPOCH cargo build --profile "$profile" --locked -p chronik
-# The same tree gives the same files.
+built=$(scripts/build.sh)
+# The same program gives the same files.
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
 export SOURCE_DATE_EPOCH
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir -p "$out"
-strip --strip-debug -o "$work/chronik" "$target/$profile/chronik"
+strip --strip-debug -o "$work/chronik" "$built/chronik"
 version=$("$work/chronik" --version)
 version=${version#chronik }
 tag=${CHRONIK_IMAGE_TAG:-$version}

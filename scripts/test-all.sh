@@ -36,7 +36,7 @@ stage "more seeds of the simulation" cargo_tests env CHRONIK_SIMULATION_SEEDS=6.
 stage "Kafka Streams and Kafka Connect" check scripts/install-test-tools.sh apps
 stage "Jaeger" check scripts/install-test-tools.sh jaeger
 stage "container engine" check scripts/install-test-tools.sh containers
-stage "build for packages" check cargo build --profile dist --locked "${product[@]}"
+stage "build for packages" check scripts/build.sh
 # The broken broker is a separate binary; nothing of it is in the product.
 stage "broken broker" check cargo build --release --locked "${product[@]}" -p chronik-broker --features chronik-broker/sabotage \
     --bin chronik-broker-sabotaged

@@ -59,7 +59,7 @@ func measureRecords() (figures, error) {
 	flag.IntVar(&o.size, "size", 1024, "bytes per record value, at least 16")
 	flag.IntVar(&o.rate, "rate", 0, "total records per second; 0: as fast as acks arrive")
 	flag.DurationVar(&o.linger, "linger", 5*time.Millisecond, "how long a batch waits to fill")
-	flag.StringVar(&o.compression, "compression", "none", "none or lz4")
+	flag.StringVar(&o.compression, "compression", "none", "none, gzip, snappy, lz4 or zstd")
 	flag.IntVar(&o.inFlight, "in-flight", 20000, "records waiting for their ack, per producer")
 	flag.DurationVar(&o.timeout, "timeout", 10*time.Minute, "time limit for producing, and again for reading back")
 	flag.Parse()
@@ -67,7 +67,7 @@ func measureRecords() (figures, error) {
 		return nil, errors.New("-size must be at least 16, the other counts at least 1")
 	}
 	if _, isKnown := codecs[o.compression]; !isKnown {
-		return nil, errors.New("-compression must be none or lz4")
+		return nil, errors.New("-compression must be none, gzip, snappy, lz4 or zstd")
 	}
 	r := &result{Records: o.records, MB: float64(o.records) * float64(o.size) / 1e6}
 	if err := produce(o, r); err != nil {
