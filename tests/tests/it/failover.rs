@@ -12,8 +12,7 @@ use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
 const ROUNDS: usize = 20;
-/// The README promises less than a second.
-const GOAL: Duration = Duration::from_secs(1);
+const GOAL: Duration = Duration::from_millis(500);
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Waits until all replicas are in sync and two checks in a row show the same leader.

@@ -10,7 +10,7 @@ use chronik_tests::wait::measure_over;
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(120);
-const START_GOAL: Duration = Duration::from_secs(2);
+const START_GOAL: Duration = Duration::from_secs(1);
 const IDLE_WINDOW: Duration = Duration::from_secs(10);
 /// CPU time while idle, as a share of one core.
 const IDLE_CPU_GOAL: f64 = 0.05;
