@@ -16,7 +16,7 @@ use std::thread;
 use std::time::Duration;
 
 pub use budget::{Budget, assert_within_budgets};
-pub use memory::{Counted, allocations};
+pub use memory::{Counted, allocations, held_bytes};
 pub use random::{Random, damaged};
 
 /// Seeds to run instead of those of an ordinary test run, as from..to.

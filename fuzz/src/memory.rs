@@ -79,6 +79,11 @@ pub fn allocations() -> u64 {
     ALLOCATIONS.get()
 }
 
+/// Bytes that this thread has taken, less those that it has freed.
+pub fn held_bytes() -> isize {
+    HELD.get()
+}
+
 /// Whether this process uses `Counted`.
 pub fn is_counted() -> bool {
     let before = HELD.get();

@@ -1,7 +1,7 @@
-//! Allocations per unbatched request, on the thread that runs a broker's tasks. `tests/tests/it/budgets.rs` counts
-//! system calls and wakes.
+//! Allocations per unbatched request and memory per replica, on the thread that runs a broker's tasks.
+//! `tests/tests/it/budgets.rs` counts system calls and wakes.
 
-use chronik_fuzz::{Budget, allocations, assert_within_budgets};
+use chronik_fuzz::{Budget, allocations, assert_within_budgets, held_bytes};
 use chronik_proto::v1;
 use futures::StreamExt;
 use tokio::sync::mpsc;
@@ -17,6 +17,8 @@ use crate::test_wait::until;
 const REQUESTS: u64 = 50;
 const LEADER_BUDGET: f64 = 86.0;
 const FOLLOWER_BUDGET: f64 = 19.0;
+const PARTITIONS: u64 = 30;
+const REPLICA_BUDGET_KIB: f64 = 145.0;
 
 async fn allocations_of(cluster: &Cluster, id: i32) -> u64 {
     let runtime = &cluster.brokers[&id].runtime;
@@ -66,5 +68,26 @@ async fn a_record_with_acks_all_stays_within_its_allocations() {
         Budget::new("allocations of a follower", FOLLOWER_BUDGET, followers),
     ];
     assert_within_budgets(REQUESTS, &budgets);
+    cluster.end();
+}
+
+async fn held_by(cluster: &Cluster, id: i32) -> isize {
+    let runtime = &cluster.brokers[&id].runtime;
+    runtime.spawn(async { held_bytes() }).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_in_use_stays_within_its_memory() {
+    let (cluster, controller) = Cluster::on_faulty_disks().await;
+    all_registered(&controller).await;
+    let before = held_by(&cluster, BROKERS[0]).await;
+    create_topic(&controller, PARTITIONS as usize).await;
+    preferred_leaders(&controller).await;
+    for group in 1..=PARTITIONS {
+        cluster.produce(group, "first").await;
+    }
+    let kib = held_by(&cluster, BROKERS[0]).await.abs_diff(before) as u64 / 1024;
+    let budget = Budget::new("KiB of a replica", REPLICA_BUDGET_KIB, vec![kib]);
+    assert_within_budgets(PARTITIONS, &[budget]);
     cluster.end();
 }
