@@ -30,7 +30,7 @@ settings! {
         /// An append of at least this size goes straight into its segment, and is not written to the WAL first. That
         /// halves the bytes, but takes an fsync of its own: lower it for disks with a capped rate and a fast fsync.
         prewrite_from_bytes: usize = 128 * 1024, at_least 1;
-        /// Memory for the newest batches of all partitions together.
+        /// Memory for the newest batches of all partitions together. Those that are already in segments get a quarter.
         memory_max_bytes: usize = 256 * 1024 * 1024, at_least 1024 * 1024;
         /// Records are rejected while the disk has less free space than this. By default a twentieth of the disk,
         /// between 1 and 4 GiB, but at most a tenth of it.

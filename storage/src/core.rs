@@ -121,7 +121,7 @@ impl Core {
     /// while the flusher is busy.
     pub fn evict(&self) {
         loop {
-            let wanted = self.memory.excess();
+            let wanted = self.memory.to_evict();
             if wanted == 0 {
                 return;
             }

@@ -18,6 +18,10 @@ const EXCESS_MAX_BYTES: usize = 256 << 20;
 /// An entry gets at most this part of the budget. With the default budget, that is 1 MiB.
 const ENTRY_SHARE: usize = 256;
 
+/// Copies get at most this part of the budget. They serve followers and consumers that are slightly behind. The others
+/// read from the page cache, which holds the same bytes.
+const COPIES_SHARE: usize = 4;
+
 pub fn size_of(entry: &LogEntry) -> usize {
     ENTRY_OVERHEAD_BYTES + entry.payload.size_bytes()
 }
@@ -95,6 +99,13 @@ impl Memory {
     pub fn excess(&self) -> usize {
         self.total()
             .saturating_sub(self.max_bytes - self.max_bytes / 8)
+    }
+
+    /// Bytes of copies that have to go: the excess, or what is above their share of the budget.
+    pub fn to_evict(&self) -> usize {
+        let copies = self.total().saturating_sub(self.pinned());
+        let above_share = copies.saturating_sub(self.max_bytes / COPIES_SHARE);
+        self.excess().max(above_share)
     }
 
     /// Returns how many bytes may stay pinned when the flusher makes room, and whether an append

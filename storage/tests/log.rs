@@ -342,6 +342,18 @@ fn the_wal_stays_small_and_small_idle_logs_have_no_files() {
 }
 
 #[test]
+fn flushed_entries_keep_a_quarter_of_the_memory_budget() {
+    let (_, storage, log) = new_log();
+    for index in 0..40 {
+        append(&log, vec![data(index, 1, index as i64, &[1; 20_000])]).unwrap();
+    }
+    log.set_committed(39);
+    log.roll().unwrap();
+    assert!((200_000..=1 << 18).contains(&storage.memory_bytes()));
+    assert_eq!(entries(&log).len(), 40);
+}
+
+#[test]
 fn memory_stays_within_its_budget_and_excess_uncommitted_data_is_rejected() {
     let (_, storage, log) = new_log();
     for index in 0..300 {
