@@ -243,11 +243,11 @@ async fn restore(
         }
     }
     let plans = plan(controller, bucket, &planned, needed).await?;
-    restore_defaults(controller, &backup).await?;
     let (offsets_topic, plans): (Vec<TopicPlan>, _) = plans
         .into_iter()
         .partition(|plan| plan.name == CONSUMER_OFFSETS);
     let ends = take_over(controller, bucket, &plans).await?;
+    restore_defaults(controller, &backup).await?;
     let floor = backup.next_producer_id.saturating_add(PRODUCER_ID_GAP);
     propose(controller, Command::RaiseProducerIds { floor }).await?;
     if !plans.is_empty() {

@@ -2,6 +2,7 @@
 
 use chronik_tests::kafka_tools::{CONFIGS, CONSUMER_GROUPS, KafkaTools};
 use chronik_tests::ledger::produce;
+use chronik_tests::s3::relay::error;
 use chronik_tests::tools::run_franz_go;
 
 use super::*;
@@ -97,15 +98,22 @@ fn a_cluster_whose_disks_are_all_lost_comes_back_from_the_bucket() {
 
     tiered.cluster.kill_9_everything();
     std::fs::remove_dir_all(tiered.cluster.data_dir()).expect("the folder can be removed");
-    tiered.relay.heal();
+    tiered
+        .relay
+        .set(|request| match request.is("PUT", "/topics/") {
+            true => error(403, "AccessDenied", ""),
+            false => request.forward(),
+        });
     tiered.cluster.launch();
     let (operator, tools) = (tiered.operator(), KafkaTools::start(&tiered.cluster));
     let defaults = || tools.ok(CONFIGS, &[&of_brokers[..], &["--describe"]].concat());
     operator.assert_fails("tier restore --replication-factor 9", "replication");
+    operator.assert_fails("tier restore", "AccessDenied");
     assert!(
         !defaults().contains(DEFAULT),
-        "a refused restore has left it"
+        "a failed restore has left it"
     );
+    tiered.relay.heal();
     assert_eq!(
         outcomes(operator.chronik("tier restore")),
         ["cut taken-over", "orders taken-over", "plain empty"]
