@@ -33,8 +33,8 @@ use crate::sync::lock;
 /// Largest replica state that an install accepts.
 const STATE_MAX_BYTES: usize = 256 << 20;
 
-/// Received data is fsynced after this many bytes. One large fsync at the end would delay those of the WAL.
-const SYNC_BYTES: usize = 1 << 20;
+/// Received data is fsynced after this many bytes. An fsync of the WAL may have to wait for one of these.
+const SYNC_BYTES: usize = 256 << 10;
 
 /// Segment files that are being copied into a log. Nothing in the log changes before `commit`.
 pub struct Installer {
