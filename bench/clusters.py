@@ -77,18 +77,19 @@ class Cluster:
                 return
         raise SystemExit(f"the JVMs still compile after {QUIET_DEADLINE_SECONDS} s without load")
 
+    def disk_busy_seconds(self) -> float:
+        """How long the disk has had requests, from any process. Always 0 on a file system without a single device."""
+        device = self.folder.stat().st_dev
+        stat = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+        return int(stat.read_text().split()[BUSY_MS_FIELD]) / 1e3 if stat.exists() else 0
+
     def wait_for_disk(self) -> None:
         """Otherwise a run shares the disk with the writes that earlier ones have left, and with their discards."""
         os.sync()
-        device = self.folder.stat().st_dev
-        stat = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
-        # Some file systems have no single device.
-        if not stat.exists():
-            return
         for _ in range(QUIET_DEADLINE_SECONDS):
-            before = int(stat.read_text().split()[BUSY_MS_FIELD])
+            before = self.disk_busy_seconds()
             time.sleep(1)
-            if int(stat.read_text().split()[BUSY_MS_FIELD]) - before < 50:
+            if self.disk_busy_seconds() - before < 0.05:
                 return
         print(f"warning: the disk is still busy after {QUIET_DEADLINE_SECONDS} s without load", file=sys.stderr)
 

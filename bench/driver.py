@@ -1,8 +1,12 @@
 """Builds and runs the program in bench/load, and measures the cluster meanwhile."""
 
 import json
+import os
 import subprocess
+import time
 from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
 
 from clusters import CACHE, ROOT, Cluster
 
@@ -16,6 +20,35 @@ class Run:
     figures: dict[str, float]
     # False if the cluster has broken a promise, which voids the figures.
     is_sound: bool
+
+
+class Used(NamedTuple):
+    """Counters of the cluster and of the whole machine. Times are in seconds."""
+
+    elapsed: float
+    cpu: float
+    compiler: float
+    written_bytes: float
+    read_bytes: float
+    idle: float
+    disk_busy: float
+
+    @classmethod
+    def so_far(cls, cluster: Cluster) -> "Used":
+        of_cluster = cluster.cpu_seconds(), cluster.compiler_seconds(), cluster.written_bytes(), cluster.read_bytes()
+        return cls(time.monotonic(), *of_cluster, idle_seconds(), cluster.disk_busy_seconds())
+
+    def since(self, before: "Used") -> "Used":
+        return Used(*(now - then for now, then in zip(self, before, strict=True)))
+
+    def percent(self, seconds: float) -> float:
+        return 100 * seconds / self.elapsed
+
+
+def idle_seconds() -> float:
+    """How long the average core has been idle, or has waited for the disk."""
+    idle, waiting = map(int, Path("/proc/stat").read_text().split()[4:6])
+    return (idle + waiting) / os.sysconf("SC_CLK_TCK") / (os.cpu_count() or 1)
 
 
 def build() -> None:
@@ -34,11 +67,7 @@ def run(cluster: Cluster, command: str, topic: str, **flags: object) -> Run:
     Reads are those after `end`.
     """
     named = [f"-{name.replace('_', '-')}={value}" for name, value in flags.items()]
-
-    def used() -> tuple[float, float, float, float]:
-        return cluster.cpu_seconds(), cluster.compiler_seconds(), cluster.written_bytes(), cluster.read_bytes()
-
-    used_at = {"begin": used()}
+    used_at = {"begin": Used.so_far(cluster)}
     figures: dict[str, float] = {}
     with subprocess.Popen(
         [PROGRAM, command, "-brokers", cluster.bootstrap, "-topic", topic, *named], stdout=subprocess.PIPE
@@ -46,16 +75,19 @@ def run(cluster: Cluster, command: str, topic: str, **flags: object) -> Run:
         for line in load.stdout or []:
             printed = json.loads(line)
             if "event" in printed:
-                used_at[printed["event"]] = used()
+                used_at[printed["event"]] = Used.so_far(cluster)
             else:
                 figures = printed
     if load.returncode not in (0, UNSOUND) or not figures:
         raise SystemExit(f"the load against {topic} failed with exit code {load.returncode}")
-    at_end = used_at.get("end", used())
-    cpu, compiler, written, _ = (end - begin for begin, end in zip(used_at["begin"], at_end, strict=True))
-    figures["cluster_read_bytes"] = cluster.read_bytes() - at_end[-1]
-    figures["cluster_written_bytes"] = written
-    figures["cluster_cpu_seconds"] = cpu
-    figures["compiler_percent"] = 100 * compiler / cpu if cpu else 0
+    at_end = used_at.get("end") or Used.so_far(cluster)
+    during, after = at_end.since(used_at["begin"]), Used.so_far(cluster).since(at_end)
+    figures["cluster_read_bytes"] = after.read_bytes
+    figures["read_idle_percent"] = after.percent(after.idle)
+    figures["cluster_written_bytes"] = during.written_bytes
+    figures["cluster_cpu_seconds"] = during.cpu
+    figures["compiler_percent"] = 100 * during.compiler / during.cpu if during.cpu else 0
+    figures["idle_percent"] = during.percent(during.idle)
+    figures["disk_busy_percent"] = during.percent(during.disk_busy)
     figures["cluster_memory_mib"] = cluster.memory_mib()
     return Run(figures, load.returncode == 0)

@@ -40,6 +40,8 @@ CPU_PER_MB = Column("CPU ms/MB", "cpu_ms_per_mb", 1, is_plotted=True)
 CPU_PER_RECORD = Column("CPU µs/record", "cpu_us_per_record", is_plotted=True)
 MEMORY = Column("memory MiB", "cluster_memory_mib", is_plotted=True)
 JIT = Column("JIT %", "compiler_percent")
+# What limits a load: the cores or the disk.
+MACHINE = [Column("cores idle %", "idle_percent"), Column("disk busy %", "disk_busy_percent")]
 
 BULK = Family(
     "Bulk",
@@ -48,8 +50,10 @@ BULK = Family(
         MB_PER_SECOND,
         CPU_PER_MB,
         Column("disk bytes per byte and replica", "disk_factor", 2),
+        *MACHINE,
         Column("read MB/s", "read_mb_per_second", is_plotted=True),
         Column("disk reads per byte", "read_factor", 2),
+        Column("cores idle % while reading", "read_idle_percent"),
         MEMORY,
     ],
     {
@@ -68,7 +72,7 @@ LATENCY = Family(
         "One producer without linger at 1,000 or 3,000 records/s. Latencies count from the time a record was due.",
         "`beside-bulk` has a second producer with 40 MB/s, whose CPU time is included.",
     ],
-    [ACK_P50, ACK_P99, CPU_PER_RECORD, JIT],
+    [ACK_P50, ACK_P99, CPU_PER_RECORD, JIT, *MACHINE],
     {
         "latency": Load(10_000, rate=1_000, linger="0s"),
         "latency-3000": Load(30_000, rate=3_000, linger="0s"),
@@ -78,7 +82,7 @@ LATENCY = Family(
 SMALL = Family(
     "Small producers",
     ["Each producer has one record of 256 bytes in flight."],
-    [Column("records/s", "records_per_second", is_plotted=True), ACK_P50, ACK_P99, CPU_PER_RECORD, JIT],
+    [Column("records/s", "records_per_second", is_plotted=True), ACK_P50, ACK_P99, CPU_PER_RECORD, JIT, *MACHINE],
     {f"{count}-producers": Load(20_000, size=256, producers=count, linger="0s", in_flight=1) for count in (32, 100)},
 )
 TAIL = Family(
