@@ -18,7 +18,7 @@ const DEADLINE: Duration = Duration::from_secs(120);
 const REQUESTS: u64 = 20;
 /// For each process: wakes, and other system calls.
 const BUDGETS: [(&str, [f64; 2]); 3] = [
-    ("gateway", [3.0, 6.0]),
+    ("gateway", [2.0, 6.0]),
     ("leader", [5.0, 11.0]),
     ("follower", [3.0, 6.0]),
 ];
