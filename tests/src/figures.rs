@@ -124,6 +124,11 @@ fn read_proc(pid: u32, file: &str) -> String {
         .unwrap_or_else(|error| panic!("process {pid} is gone: {error}"))
 }
 
+pub fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

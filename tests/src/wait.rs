@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 
 /// Time between two checks of a condition.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+/// The same during a measurement. A REST request every 10 ms takes a tenth of a core.
+const QUIET_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Calls `look` until it returns a value. At the deadline, panics with its last error.
 pub fn wait_for<T, E: Display>(
@@ -12,19 +14,40 @@ pub fn wait_for<T, E: Display>(
     deadline: Duration,
     look: impl FnMut() -> Result<T, E>,
 ) -> T {
+    expect(what, || within(deadline, look))
+}
+
+/// Like `wait_for`, but looks so seldom that it does not disturb a measurement.
+pub fn wait_quietly_for<T, E: Display>(
+    what: &str,
+    deadline: Duration,
+    look: impl FnMut() -> Result<T, E>,
+) -> T {
+    expect(what, || poll(QUIET_INTERVAL, deadline, look))
+}
+
+fn expect<T, E: Display>(what: &str, wait: impl FnOnce() -> Result<T, E>) -> T {
     let started = Instant::now();
-    within(deadline, look).unwrap_or_else(|seen| {
+    wait().unwrap_or_else(|seen| {
         let waited = started.elapsed().as_secs_f64();
         panic!("waited {waited:.1} s for {what}: {seen}")
     })
 }
 
 /// Calls `look` until it returns a value. At the deadline, returns its last error.
-pub fn within<T, E>(deadline: Duration, mut look: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+pub fn within<T, E>(deadline: Duration, look: impl FnMut() -> Result<T, E>) -> Result<T, E> {
+    poll(LOOK_INTERVAL, deadline, look)
+}
+
+fn poll<T, E>(
+    interval: Duration,
+    deadline: Duration,
+    mut look: impl FnMut() -> Result<T, E>,
+) -> Result<T, E> {
     let started = Instant::now();
     loop {
         match look() {
-            Err(_) if started.elapsed() < deadline => std::thread::sleep(LOOK_INTERVAL),
+            Err(_) if started.elapsed() < deadline => std::thread::sleep(interval),
             seen => return seen,
         }
     }

@@ -3,19 +3,27 @@
 use std::time::{Duration, Instant};
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::figures::{Allowance, report};
-use chronik_tests::ledger::produce;
+use chronik_tests::figures::{Allowance, median, report};
+use chronik_tests::ledger::{Produced, produce};
 use chronik_tests::probe::{self, latencies, now, p99};
-use chronik_tests::wait::measure_over;
+use chronik_tests::wait::{holds, measure_over, wait_quietly_for};
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(300);
 const BASELINE: Duration = Duration::from_secs(15);
+const ROUNDS: usize = 3;
+const PARTITIONS: u32 = 4;
 const MISSED_BYTES: u64 = 1 << 30;
 /// Seconds per gigabyte, so that lower is better; this is 100 MB/s.
 const RATE_GOAL: f64 = 10.0;
 /// Limit of the p99 latency of other writes meanwhile, as a multiple of its value before.
 const P99_GOAL: f64 = 2.0;
+
+struct Round {
+    missed: Produced,
+    seconds_per_gigabyte: f64,
+    p99_ratio: f64,
+}
 
 #[test]
 fn a_replica_that_missed_a_gibibyte_catches_up_while_clients_write() {
@@ -25,19 +33,45 @@ fn a_replica_that_missed_a_gibibyte_catches_up_while_clients_write() {
     };
     let mut cluster = Cluster::start_with("catch-up", options);
     let rest = cluster.rest();
-    rest.create_topic("bulk", 4, 3, json!({"min.insync.replicas": "2"}));
     rest.create_topic("front", 2, 3, json!({"min.insync.replicas": "2"}));
-    rest.wait_until_healthy("bulk", DEADLINE);
+    let topics = (0..ROUNDS).map(|round| format!("bulk-{round}"));
+    let rounds: Vec<Round> = topics.map(|topic| catch_up(&mut cluster, &topic)).collect();
+    // The replica must have everything that was acknowledged: it and one other serve it all.
+    rest.wait_until_healthy("front", DEADLINE);
+    cluster.kill_9("broker-1");
+    for round in &rounds {
+        round.missed.verify(&cluster);
+    }
+    let median_of = |figure: fn(&Round) -> f64| median(rounds.iter().map(figure).collect());
+    Allowance::of_this_run().hold(
+        "catch-up: seconds per gigabyte",
+        median_of(|round| round.seconds_per_gigabyte),
+        RATE_GOAL,
+    );
+    // A ratio within one run needs no allowance for a slow machine.
+    Allowance::NONE.hold(
+        "catch-up: p99 of other writes, relative to before",
+        median_of(|round| round.p99_ratio),
+        P99_GOAL,
+    );
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+/// Broker 3 misses the records of a new topic, and catches up.
+fn catch_up(cluster: &mut Cluster, topic: &str) -> Round {
+    let rest = cluster.rest();
+    rest.create_topic(topic, PARTITIONS, 3, json!({"min.insync.replicas": "2"}));
+    rest.wait_until_healthy(topic, DEADLINE);
     rest.wait_until_healthy("front", DEADLINE);
     cluster.kill_9("broker-3");
-    let records = (MISSED_BYTES / 1024).to_string();
-    let arguments = ["-partitions", "4", "-size", "1024", "-timeout", "290s"];
-    let mut arguments = arguments.to_vec();
-    arguments.extend(["-records", &records]);
-    let missed = produce(&cluster, "bulk", &arguments, DEADLINE);
-    missed.assert_all_acked(MISSED_BYTES / 1024);
+    let records = MISSED_BYTES / 1024;
+    let arguments = format!("-partitions {PARTITIONS} -size 1024 -records {records} -timeout 290s");
+    let arguments = Vec::from_iter(arguments.split(' '));
+    let missed = produce(cluster, topic, &arguments, DEADLINE);
+    missed.assert_all_acked(records);
 
-    let probe = probe::start(&cluster, "front", 2);
+    let probe = probe::start(cluster, "front", 2);
     let quiet = now();
     measure_over(BASELINE);
     let began_at = now();
@@ -45,7 +79,11 @@ fn a_replica_that_missed_a_gibibyte_catches_up_while_clients_write() {
     cluster.start_service("broker-3");
     cluster.wait_until_ready("broker-3", DEADLINE);
     let ready = began.elapsed();
-    rest.wait_until_healthy("bulk", DEADLINE);
+    wait_quietly_for("the replicas to be in sync", DEADLINE, || {
+        let partitions = rest.partitions(topic)?;
+        let healthy = partitions.iter().filter(|p| p.is_healthy()).count();
+        holds(healthy == PARTITIONS as usize, format!("{partitions:?}"))
+    });
     let took = began.elapsed();
     let ended_at = now();
     let lines = probe.finish(DEADLINE);
@@ -59,18 +97,9 @@ fn a_replica_that_missed_a_gibibyte_catches_up_while_clients_write() {
         ready.as_secs_f64(),
         rate / 1e6
     ));
-    // The replica must have everything that was acknowledged: it and one other serve it all.
-    rest.wait_until_healthy("front", DEADLINE);
-    cluster.kill_9("broker-1");
-    missed.verify(&cluster);
-    let allowance = Allowance::of_this_run();
-    allowance.hold("catch-up: seconds per gigabyte", 1e9 / rate, RATE_GOAL);
-    // A ratio within one run does not depend on the machine.
-    Allowance::NONE.hold(
-        "catch-up: p99 of other writes, relative to before",
-        meanwhile / before,
-        P99_GOAL,
-    );
-    cluster.assert_no_panic();
-    cluster.stop();
+    Round {
+        missed,
+        seconds_per_gigabyte: 1e9 / rate,
+        p99_ratio: meanwhile / before,
+    }
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::figures::{cpu_time, report, watch};
+use chronik_tests::figures::{cpu_time, median, report, watch};
 use chronik_tests::ledger::{Produced, produce};
 use chronik_tests::operator::Operator;
 use chronik_tests::probe::{self, latencies, now, p99};
@@ -55,11 +55,6 @@ fn the_tier_is_measured() {
     bench.latency();
     bench.cluster.assert_no_panic();
     bench.cluster.stop();
-}
-
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
 }
 
 /// The medians of both, measured in turns.
