@@ -17,7 +17,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("tier", &["types", "telemetry"]),
     (
         "controller",
-        &["client", "proto", "tier", "types", "telemetry"],
+        &["client", "openraft", "proto", "tier", "types", "telemetry"],
     ),
     (
         "gateway",
@@ -25,10 +25,19 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     (
         "broker",
-        &["storage", "client", "proto", "tier", "types", "telemetry"],
+        &[
+            "storage",
+            "client",
+            "openraft",
+            "proto",
+            "tier",
+            "types",
+            "telemetry",
+        ],
     ),
     ("chronik", &["controller", "broker", "gateway"]),
     ("fuzz", &[]),
+    ("openraft", &[]),
 ];
 
 const MAY_USE_ANYTHING: &[&str] = &["tests"];
@@ -36,7 +45,7 @@ const MAY_USE_ANYTHING: &[&str] = &["tests"];
 /// Dependencies that only some crates may use.
 const RESERVED: &[(&str, &[&str])] = &[
     ("sqlx", &["controller"]),
-    ("openraft", &["controller", "broker"]),
+    ("openraft", &["openraft"]),
     ("aws-sdk-s3", &["tier"]),
     ("kafka-wire", &["gateway"]),
     ("axum", &["controller", "telemetry"]),
