@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import time
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
@@ -61,6 +62,13 @@ def create_topic(cluster: Cluster, name: str, partitions: int) -> None:
 
 
 def run(cluster: Cluster, command: str, topic: str, **flags: object) -> Run:
+    """Like `run_with_events`, for a caller that needs none."""
+    return run_with_events(cluster, command, topic, flags, lambda _: None)
+
+
+def run_with_events(
+    cluster: Cluster, command: str, topic: str, flags: Mapping[str, object], on_event: Callable[[str], None]
+) -> Run:
     """Runs a command of the program, and adds the cluster's CPU time, writes and memory to its figures.
 
     CPU time and writes are those between the events `begin` and `end`, or of the whole run if the command prints none.
@@ -76,6 +84,7 @@ def run(cluster: Cluster, command: str, topic: str, **flags: object) -> Run:
             printed = json.loads(line)
             if "event" in printed:
                 used_at[printed["event"]] = Used.so_far(cluster)
+                on_event(printed["event"])
             else:
                 figures = printed
     if load.returncode not in (0, UNSOUND) or not figures:

@@ -2,6 +2,7 @@
 
 from argparse import Namespace
 from concurrent.futures import ThreadPoolExecutor
+from threading import Event
 from typing import NamedTuple
 
 import driver
@@ -71,12 +72,14 @@ LATENCY = Family(
     [
         "One producer without linger at 1,000 or 3,000 records/s. Latencies count from the time a record was due.",
         "`beside-bulk` has a second producer with 40 MB/s, whose CPU time is included.",
+        "`beside-reader` has a consumer that reads 2.5 GB of another topic as fast as it can. That is included, too.",
     ],
     [ACK_P50, ACK_P99, CPU_PER_RECORD, JIT, *MACHINE],
     {
         "latency": Load(10_000, rate=1_000, linger="0s"),
         "latency-3000": Load(30_000, rate=3_000, linger="0s"),
         "beside-bulk": Load(10_000, rate=1_000, linger="0s"),
+        "beside-reader": Load(2_000, rate=1_000, linger="0s"),
     },
 )
 SMALL = Family(
@@ -108,9 +111,11 @@ GROWTH = [
 # Memory and files that a load leaves behind disturb the next ones, so the largest come last.
 FAMILIES = [SMALL, LATENCY, TAIL, BULK, *GROWTH]
 SCENARIOS = {name: load for family in FAMILIES for name, load in family.loads.items()}
-SHORT_FORM = [name for name in SCENARIOS if not name.startswith("grow-")]
+SHORT_FORM = [name for name in SCENARIOS if not name.startswith("grow-") and name != "beside-reader"]
 
-BESIDE = {"beside-bulk": Load(400_000, rate=40_000)}
+BESIDE = {"beside-bulk": Load(400_000, rate=40_000), "beside-reader": BULK.loads["throughput"]}
+# These start once the other load has been written, and is read back.
+BESIDE_READING = {"beside-reader"}
 # For the JVMs' compilers, with large and with small requests; not measured.
 WARM_UP = [Load(300_000, groups=1), Load(30_000, size=256, producers=32, linger="0s", in_flight=1)]
 
@@ -146,8 +151,22 @@ def run_all(cluster: Cluster, loads: dict[str, Load], measures_latency: bool = F
     cluster.wait_for_disk()
     if measures_latency:
         cluster.wait_for_steady_disk()
+    is_reading = Event()
+
+    def run(topic: str) -> driver.Run:
+        if topic in BESIDE_READING:
+            is_reading.wait()
+        try:
+            return driver.run_with_events(cluster, "records", topic, loads[topic]._asdict(), note)
+        finally:
+            is_reading.set()
+
+    def note(event: str) -> None:
+        if event == "end":
+            is_reading.set()
+
     with ThreadPoolExecutor() as threads:
-        runs = list(threads.map(lambda topic: driver.run(cluster, "records", topic, **loads[topic]._asdict()), loads))
+        runs = list(threads.map(run, loads))
     for topic in loads:
         driver.run(cluster, "delete", topic)
     figures = runs[0].figures

@@ -342,15 +342,22 @@ fn the_wal_stays_small_and_small_idle_logs_have_no_files() {
 }
 
 #[test]
-fn flushed_entries_keep_a_quarter_of_the_memory_budget() {
+fn the_newest_flushed_entries_keep_a_quarter_of_the_memory_budget() {
     let (_, storage, log) = new_log();
     for index in 0..40 {
         append(&log, vec![data(index, 1, index as i64, &[1; 20_000])]).unwrap();
     }
     log.set_committed(39);
     log.roll().unwrap();
-    assert!((200_000..=1 << 18).contains(&storage.memory_bytes()));
-    assert_eq!(entries(&log).len(), 40);
+    let kept = storage.memory_bytes();
+    assert!((200_000..=1 << 18).contains(&kept), "{kept}");
+
+    // A consumer that catches up does not replace them.
+    let end = log.log_end_offset();
+    assert_eq!(log.read(Offset(0), end, usize::MAX).unwrap().len(), 40);
+    assert_eq!(storage.memory_bytes(), kept);
+    assert!(log.read_cached(Offset(0), end, 1).is_none());
+    assert!(log.read_cached(Offset(30), end, 1).is_some());
 }
 
 #[test]
