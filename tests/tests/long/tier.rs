@@ -51,6 +51,7 @@ fn the_tier_is_measured() {
     };
     bench.reading();
     bench.new_replica();
+    bench.drain_and_new_disk();
     bench.throughput();
     bench.latency();
     bench.cluster.assert_no_panic();
@@ -165,7 +166,7 @@ impl Bench {
         self.delete("read");
     }
 
-    /// A replica moves to a broker that has nothing of it.
+    /// A replica moves to a broker that has nothing of it. Leaves the topic `moved`, on brokers 1, 2 and 4.
     fn new_replica(&self) {
         let [(without, all), (with, some)] = [false, true].map(|is_tiered| {
             self.create("moved", is_tiered);
@@ -176,11 +177,7 @@ impl Bench {
                     .chronik("topic alter-config moved --set remote.log.copy.disable=true");
             }
             self.write("moved", RECORDS / 10, 0);
-            let copied = || {
-                self.cluster
-                    .metric("broker-4", "chronik_broker_copied_bytes_total")
-                    .expect("a metric")
-            };
+            let copied = || self.copied_bytes("broker-4");
             let (rest, before, began) = (self.cluster.rest(), copied(), Instant::now());
             let wanted =
                 json!({"partitions": [{"topic": "moved", "partition": 0, "replicas": [1, 2, 4]}]});
@@ -193,7 +190,9 @@ impl Bench {
                 holds(rest.partition("moved", 0)?.isr.contains(&4), "it is not")
             });
             let found = (began.elapsed().as_secs_f64(), (copied() - before) / 1e6);
-            self.delete("moved");
+            if !is_tiered {
+                self.delete("moved");
+            }
             found
         });
         report(&format!(
@@ -206,6 +205,40 @@ impl Bench {
             with / without,
             1.0 / 3.0,
         );
+    }
+
+    /// Broker 4 is drained, so `moved` goes to broker 3. Then that broker loses its disk.
+    fn drain_and_new_disk(&mut self) {
+        let (operator, before) = (Operator::of(&self.cluster), self.copied_bytes("broker-3"));
+        operator.chronik("broker drain 4 --decommission");
+        wait_for("the drain to be done", DEADLINE, || {
+            let status = operator.chronik("broker drain-status 4");
+            holds(status["done"] == true, status)
+        });
+        let drained = (self.copied_bytes("broker-3") - before) / 1e6;
+        self.cluster.kill_9("broker-3");
+        std::fs::remove_dir_all(self.cluster.data_dir().join("broker-3"))
+            .expect("the folder can be removed");
+        self.cluster.start_service("broker-3");
+        self.cluster.wait_until_ready("broker-3", DEADLINE);
+        wait_for("the copy to begin", DEADLINE, || {
+            holds(self.copied_bytes("broker-3") > 0.0, "it has not")
+        });
+        self.cluster.rest().wait_until_healthy("moved", DEADLINE);
+        let replaced = self.copied_bytes("broker-3") / 1e6;
+        report(&format!(
+            "tier: of {MEGABYTES:.0} MB with 90 % in the bucket, a drain copies {drained:.0} MB, \
+             and a new disk {replaced:.0} MB"
+        ));
+        for copied in [drained, replaced] {
+            assert!((0.09..0.12).contains(&(copied / MEGABYTES)), "{copied} MB");
+        }
+        self.delete("moved");
+    }
+
+    fn copied_bytes(&self, broker: &str) -> f64 {
+        let metric = "chronik_broker_copied_bytes_total";
+        self.cluster.metric(broker, metric).expect("a metric")
     }
 
     /// One partition on brokers 1 to 3.
