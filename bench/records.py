@@ -41,8 +41,11 @@ CPU_PER_MB = Column("CPU ms/MB", "cpu_ms_per_mb", 1, is_plotted=True)
 CPU_PER_RECORD = Column("CPU µs/record", "cpu_us_per_record", is_plotted=True)
 MEMORY = Column("memory MiB", "cluster_memory_mib", is_plotted=True)
 JIT = Column("JIT %", "compiler_percent")
-# What limits a load: the cores or the disk.
-MACHINE = [Column("cores idle %", "idle_percent"), Column("disk busy %", "disk_busy_percent")]
+# What limits a load. The kernel samples both at its ticks, so they can be far off for a load at a fixed rate.
+MACHINE = [
+    Column("cores idle %", "idle_percent", has_ratio=False),
+    Column("disk busy %", "disk_busy_percent", has_ratio=False),
+]
 
 BULK = Family(
     "Bulk",
@@ -54,7 +57,7 @@ BULK = Family(
         *MACHINE,
         Column("read MB/s", "read_mb_per_second", is_plotted=True),
         Column("disk reads per byte", "read_factor", 2),
-        Column("cores idle % while reading", "read_idle_percent"),
+        Column("cores idle % while reading", "read_idle_percent", has_ratio=False),
         MEMORY,
     ],
     {
@@ -74,7 +77,7 @@ LATENCY = Family(
         "`beside-bulk` has a second producer with 40 MB/s, whose CPU time is included.",
         "`beside-reader` has a consumer that reads 2.5 GB of another topic as fast as it can. That is included, too.",
     ],
-    [ACK_P50, ACK_P99, CPU_PER_RECORD, JIT, *MACHINE],
+    [ACK_P50, ACK_P99, CPU_PER_RECORD, JIT],
     {
         "latency": Load(10_000, rate=1_000, linger="0s"),
         "latency-3000": Load(30_000, rate=3_000, linger="0s"),

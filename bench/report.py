@@ -15,6 +15,7 @@ class Column(NamedTuple):
     figure: str
     decimals: int = 0
     is_plotted: bool = False
+    has_ratio: bool = True
 
     def format(self, value: float) -> str:
         return f"{value:,.{self.decimals}f}"
@@ -52,7 +53,8 @@ class Table:
 
     def cell(self, scenario: str, column: Column) -> str:
         medians = [median(values) for values in self.values(scenario, column).values()]
-        ratio = f" = {medians[0] / medians[1]:.2f}x" if len(medians) == 2 and all(medians) else ""
+        has_ratio = column.has_ratio and len(medians) == 2 and all(medians)
+        ratio = f" = {medians[0] / medians[1]:.2f}x" if has_ratio else ""
         return " / ".join(column.format(value) for value in medians) + ratio
 
     def grid(self) -> list[list[str]]:
