@@ -11,7 +11,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 const PATCH: &str = "changes.patch";
 /// In the patch, this starts the changes of one file.
-const FILE_START: &str = "\n--- a/";
+const FILE_START: &str = "--- a/";
 
 fn main() -> Result<()> {
     println!("cargo::rerun-if-changed={PATCH}");
@@ -20,7 +20,7 @@ fn main() -> Result<()> {
     copy_dir(&published_source()?, &copy.join("src"))?;
     for changes in fs::read_to_string(PATCH)?.split(FILE_START).skip(1) {
         let name = changes.lines().next().unwrap_or_default();
-        let changes = format!("{FILE_START}{}\n", changes.trim_end_matches('\n'));
+        let changes = format!("{FILE_START}{changes}");
         let patch = diffy::Patch::from_str(&changes)?;
         let file = copy.join(name);
         let changed = diffy::apply(&fs::read_to_string(&file)?, &patch);

@@ -15,7 +15,7 @@ use crate::rpc::data_test::produce;
 use crate::test_wait::until;
 
 const REQUESTS: u64 = 50;
-const LEADER_BUDGET: f64 = 86.0;
+const LEADER_BUDGET: f64 = 65.0;
 const FOLLOWER_BUDGET: f64 = 19.0;
 const PARTITIONS: u64 = 30;
 const REPLICA_BUDGET_KIB: f64 = 145.0;
