@@ -1,4 +1,4 @@
-//! Runs the work of the WAL thread and the flusher step by step on the calling thread, so that a
+//! Runs the work of the WAL's threads and the flusher step by step on the calling thread, so that a
 //! simulation decides when a write is durable and when segments are written.
 //!
 //! Invariant: a step runs the same code as one round of the thread that it replaces.
@@ -10,7 +10,8 @@ use chronik_types::id::RaftGroupId;
 use crate::error::StorageError;
 use crate::flusher::{Clear, Flusher};
 use crate::sync::lock;
-use crate::wal::writer::{Abandon, WalWriter};
+use crate::wal::queue::Abandon;
+use crate::wal::writer::WalWriter;
 
 /// Drives a storage that was opened with `Storage::open_driven`. Dropping the driver leaves the
 /// storage as a crash would.

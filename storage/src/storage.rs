@@ -116,7 +116,7 @@ struct Owner {
     storage_id: Uuid,
     stop_scrub: Arc<Stop>,
     stalled: Mutex<Stalled>,
-    /// In start order: the scrub (if enabled), the WAL thread, the flusher.
+    /// In start order: the scrub (if enabled), the prewrite thread, the WAL thread, the flusher.
     threads: Mutex<Vec<JoinHandle<()>>>,
     /// Released when all threads have ended.
     lock: Mutex<Option<Arc<LockGuard>>>,
@@ -137,6 +137,8 @@ impl Storage {
             };
             owner.start("scrub", move || scrub.run())?;
         }
+        let (prewriter, queue) = (owner.core.prewriter.clone(), owner.core.wal.clone());
+        owner.start("prewrite", move || prewriter.run(queue))?;
         owner.start("wal", move || writer.run())?;
         owner.start("flusher", move || flusher.run())?;
         Ok(Storage {
@@ -371,6 +373,8 @@ impl Owner {
             drop(guard);
         };
         let thread = thread::Builder::new().name(name.to_owned()).spawn(run);
+        // `stop` expects the flusher to be the last thread, and would otherwise wait for the WAL's threads forever.
+        let thread = thread.inspect_err(|_| self.core.wal.finish());
         let thread = thread.map_err(|source| OpenError::Io {
             operation: "cannot start the thread",
             file: name.into(),

@@ -10,6 +10,7 @@
 
 pub mod files;
 pub mod frame;
+mod lanes;
 pub mod prewrite;
 pub mod queue;
 pub mod record;

@@ -1,5 +1,5 @@
-//! Writes large appends straight to their place in the active segment, so that the WAL only has to refer to them.
-//! `partition_log::prewrite` decides which appends these are.
+//! The prewrite thread: writes large appends straight to their place in the active segment, so that the WAL only has to
+//! refer to them. `partition_log::prewrite` decides which appends these are.
 //!
 //! Invariant: the batches are fsynced before the frame that refers to them is written. So a valid frame never refers
 //! to bytes that did not reach the disk.
@@ -11,11 +11,13 @@ use std::sync::{Arc, Mutex};
 
 use chronik_types::id::RaftGroupId;
 
-use super::queue::Item;
+use super::lanes::Lane;
+use super::queue::{Abandon, Item, WalQueue};
 use super::record::Record;
 use crate::disk::{Disk, DiskFile};
 use crate::entry::LogEntry;
 use crate::error::{CANNOT_SYNC, StorageError};
+use crate::pace::{Priority, set_priority};
 use crate::poison::Poison;
 use crate::segment::{FileKind, SegmentId, dir_of, file_name};
 use crate::sync::lock;
@@ -27,6 +29,13 @@ pub struct Prewrite {
     pub position: u64,
     pub committed_next: u64,
     pub entries: Vec<LogEntry>,
+}
+
+impl Prewrite {
+    pub fn size_bytes(&self) -> u64 {
+        let batches = self.entries.iter().filter_map(LogEntry::batches);
+        batches.map(|bytes| bytes.len() as u64).sum()
+    }
 }
 
 pub struct Prewriter {
@@ -54,9 +63,38 @@ impl Prewriter {
         self.written_bytes.load(Ordering::Relaxed)
     }
 
-    /// Makes the prewrites of a group commit durable, and replaces their records by references. An item that cannot be
-    /// prewritten keeps its whole record, and loses its `prewrite`. Returns the bytes that were written.
-    pub fn write(&self, group: &mut [Item]) -> Result<u64, StorageError> {
+    /// Runs until the queue is finished.
+    pub fn run(&self, queue: Arc<WalQueue>) {
+        let _abandon = Abandon(queue.clone());
+        // Like the WAL thread, it mostly waits for the disk, and appends wait for it.
+        set_priority(Priority::First);
+        loop {
+            let group = queue.take_group(Lane::Prewrite);
+            if group.is_empty() {
+                return;
+            }
+            self.pass_on(group, &queue);
+        }
+    }
+
+    /// One round of `run` without waiting.
+    pub fn step(&self, queue: &WalQueue) {
+        self.pass_on(queue.try_take_group(Lane::Prewrite), queue);
+    }
+
+    /// After a failure, the storage is poisoned: the WAL thread then writes no reference, and reports the error.
+    fn pass_on(&self, mut group: Vec<Item>, queue: &WalQueue) {
+        if self.poison.check().is_ok()
+            && let Err(error) = self.write(&mut group)
+        {
+            self.poison.set(&error.to_string());
+        }
+        queue.prewrite_ended(group);
+    }
+
+    /// Makes prewrites durable, and replaces their records by references. An item that cannot be prewritten keeps its
+    /// whole record, and loses its `prewrite`.
+    fn write(&self, group: &mut [Item]) -> Result<(), StorageError> {
         let mut files = Vec::new();
         let mut bytes = 0;
         for item in group {
@@ -78,7 +116,7 @@ impl Prewriter {
             file.sync_data().map_err(|e| self.poison.set(&failed(e)))?;
         }
         self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
-        Ok(bytes)
+        Ok(())
     }
 
     /// Returns `None` if the file cannot be opened, or has no room to grow.
@@ -99,7 +137,7 @@ impl Prewriter {
         };
         let batches = prewrite.entries.iter().filter_map(LogEntry::batches);
         let parts: Vec<IoSlice<'_>> = batches.map(|bytes| IoSlice::new(bytes)).collect();
-        let size: u64 = parts.iter().map(|part| part.len() as u64).sum();
+        let size = prewrite.size_bytes();
         if let Err(error) = file.write_at(&parts, prewrite.position) {
             let error = StorageError::io("cannot write", &path, error);
             return match error.is_out_of_room() {

@@ -1,13 +1,13 @@
-//! The bounded queue between appends and the WAL thread.
+//! The bounded queue between appends and the threads that write them.
 //!
 //! Invariant: callers never wait for room. Records with data are refused beyond the bound, and their callers retry.
 //! Raft's own records always fit: each Raft group has few of them in flight, and they are small. Only a purge record
 //! may be large, because it contains the replica's state, which is in memory anyway.
 
-use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
+use super::lanes::{Lane, Lanes};
 use super::prewrite::Prewrite;
 use super::record::Record;
 use crate::error::StorageError;
@@ -26,11 +26,11 @@ pub struct Written {
     pub is_prewritten: bool,
 }
 
-/// Shows whether the WAL thread makes progress.
+/// Shows whether the WAL makes progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WalProgress {
-    /// Group commits that ended since the storage was opened.
-    pub groups: u64,
+    /// Number of the oldest group commit or prewrite that has not ended. It stays the same while one of them hangs.
+    pub oldest_write: u64,
     /// Records are being written or queued, and the WAL does not wait for disk space.
     pub has_work: bool,
 }
@@ -47,25 +47,44 @@ pub struct Item {
     pub in_new_file: bool,
 }
 
+impl Item {
+    /// Prewritten batches still count, since a start after a crash has to read them.
+    pub fn size_bytes(&self) -> usize {
+        let prewritten = self.prewrite.as_ref().map_or(0, Prewrite::size_bytes);
+        self.record.size_bytes().max(prewritten as usize)
+    }
+}
+
 pub struct WalQueue {
     state: Mutex<State>,
-    work: Condvar,
+    /// By lane.
+    work: [Condvar; 2],
     poison: Arc<Poison>,
 }
 
 #[derive(Default)]
 struct State {
-    items: VecDeque<Item>,
-    /// Bytes and records in `items`, plus reservations.
+    lanes: Lanes,
+    /// Bytes in the lanes, plus reservations.
     bytes: usize,
+    /// Records that the WAL thread has not taken yet, plus reservations.
     records: usize,
-    /// A group commit is in progress.
-    is_writing: bool,
+    /// By lane, the number of the write that is in progress.
+    writing: [Option<u64>; 2],
+    next_write: u64,
     waits_for_room: bool,
-    groups: u64,
     is_closed: bool,
     is_finished: bool,
     is_abandoned: bool,
+}
+
+/// Abandons the queue when it is dropped, so that no caller waits for a thread that is gone.
+pub struct Abandon(pub Arc<WalQueue>);
+
+impl Drop for Abandon {
+    fn drop(&mut self) {
+        self.0.abandon();
+    }
 }
 
 /// Room for one record; returned on drop if it was not used.
@@ -79,7 +98,7 @@ impl WalQueue {
     pub fn new(poison: Arc<Poison>) -> Self {
         WalQueue {
             state: Mutex::default(),
-            work: Condvar::new(),
+            work: Default::default(),
             poison,
         }
     }
@@ -132,7 +151,7 @@ impl WalQueue {
     }
 
     /// Queues a record of the storage itself, beyond the bound and even while closing: the storage
-    /// writes few of them and waits for each.
+    /// writes few of them and waits for each. It follows all records that are queued.
     pub fn push_unbounded(&self, item: Item) {
         let mut state = lock(&self.state);
         if state.is_abandoned {
@@ -141,16 +160,27 @@ impl WalQueue {
         }
         state.bytes += item.record.size_bytes();
         state.records += 1;
-        state.items.push_back(item);
+        let idle = state.lanes.push_last(item);
         drop(state);
-        self.work.notify_one();
+        self.wake(idle);
+    }
+
+    /// Passes the records that the prewrite thread took on to the WAL thread.
+    pub fn prewrite_ended(&self, group: Vec<Item>) {
+        let mut state = lock(&self.state);
+        state.writing[Lane::Prewrite as usize] = None;
+        if state.is_abandoned {
+            return;
+        }
+        state.bytes += size_bytes(&group);
+        state.lanes.prewritten(group);
+        drop(state);
+        self.wake(Some(Lane::Commit));
     }
 
     /// The last group commit has ended, successfully or not.
-    pub fn group_ended(&self) {
-        let mut state = lock(&self.state);
-        state.is_writing = false;
-        state.groups += 1;
+    pub fn commit_ended(&self) {
+        lock(&self.state).writing[Lane::Commit as usize] = None;
     }
 
     pub fn set_waits_for_room(&self, waits: bool) {
@@ -159,16 +189,17 @@ impl WalQueue {
 
     pub fn progress(&self) -> WalProgress {
         let state = lock(&self.state);
+        let oldest = state.writing.into_iter().flatten().min();
         WalProgress {
-            groups: state.groups,
-            has_work: !state.waits_for_room && (state.is_writing || !state.items.is_empty()),
+            oldest_write: oldest.unwrap_or(state.next_write),
+            has_work: !state.waits_for_room && (oldest.is_some() || !state.lanes.is_empty()),
         }
     }
 
     /// Refuses new records from callers; queued ones are still written.
     pub fn close(&self) {
         lock(&self.state).is_closed = true;
-        self.work.notify_all();
+        self.wake_all();
     }
 
     /// Waits for `time`. Returns false if the queue is closed.
@@ -177,69 +208,81 @@ impl WalQueue {
         if state.is_closed {
             return false;
         }
-        let (state, _) = wait_at_most(&self.work, state, time);
+        let (state, _) = wait_at_most(&self.work[Lane::Commit as usize], state, time);
         !state.is_closed
     }
 
-    /// Lets the WAL thread end once everything in the queue is written.
+    /// Lets the threads end once everything in the queue is written.
     pub fn finish(&self) {
         let mut state = lock(&self.state);
         state.is_closed = true;
         state.is_finished = true;
         drop(state);
-        self.work.notify_all();
+        self.wake_all();
     }
 
-    /// Drops everything in the queue, because the WAL thread has ended.
-    pub fn abandon(&self) {
+    /// Drops everything in the queue, because one of its threads has ended.
+    fn abandon(&self) {
         let mut state = lock(&self.state);
         state.is_closed = true;
         state.is_finished = true;
         state.is_abandoned = true;
-        let items = std::mem::take(&mut state.items);
+        let lanes = std::mem::take(&mut state.lanes);
         drop(state);
-        drop(items);
+        self.wake_all();
+        drop(lanes);
     }
 
-    /// Waits for records and takes the next ones in order: at least one, up to `max_bytes`. Returns
-    /// nothing when the queue is finished and empty.
-    pub fn take_group(&self, max_bytes: usize) -> Vec<Item> {
+    /// Waits for records in a lane, and takes the next ones. Returns nothing once the queue is finished and empty.
+    pub fn take_group(&self, lane: Lane) -> Vec<Item> {
         let mut state = lock(&self.state);
-        while state.items.is_empty() {
-            // A reservation will be used in a moment, and its record must still be written.
-            if state.is_finished && state.records == 0 {
+        while !state.lanes.has_work(lane) {
+            // A record that is reserved, or in the other lane, must still be written.
+            if state.is_abandoned || state.is_finished && state.records == 0 {
                 return Vec::new();
             }
-            state = wait(&self.work, state);
+            state = wait(&self.work[lane as usize], state);
         }
-        self.pop_group(state, max_bytes)
+        state.take(lane)
     }
 
     /// Like `take_group`, but returns nothing instead of waiting.
-    pub fn try_take_group(&self, max_bytes: usize) -> Vec<Item> {
-        self.pop_group(lock(&self.state), max_bytes)
+    pub fn try_take_group(&self, lane: Lane) -> Vec<Item> {
+        lock(&self.state).take(lane)
     }
 
     pub fn is_empty(&self) -> bool {
-        lock(&self.state).items.is_empty()
+        lock(&self.state).lanes.is_empty()
     }
 
-    fn pop_group(&self, mut state: MutexGuard<'_, State>, max_bytes: usize) -> Vec<Item> {
-        let mut group = Vec::new();
-        let mut size = 0;
-        while let Some(item) = state.items.front() {
-            let bytes = item.record.size_bytes();
-            if !group.is_empty() && (size + bytes > max_bytes || item.in_new_file) {
-                break;
-            }
-            size += bytes;
-            state.bytes -= bytes;
-            state.records -= 1;
-            group.extend(state.items.pop_front());
+    fn wake(&self, lane: Option<Lane>) {
+        if let Some(lane) = lane {
+            self.work[lane as usize].notify_one();
         }
-        state.is_writing = !group.is_empty();
+    }
+
+    fn wake_all(&self) {
+        self.work.iter().for_each(Condvar::notify_all);
+    }
+}
+
+impl State {
+    fn take(&mut self, lane: Lane) -> Vec<Item> {
+        let group = self.lanes.take(lane);
+        self.bytes -= size_bytes(&group);
+        if lane == Lane::Commit {
+            self.records -= group.len();
+        }
+        if !group.is_empty() {
+            self.writing[lane as usize] = Some(self.next_write);
+            self.next_write += 1;
+        }
         group
     }
+}
+
+fn size_bytes(group: &[Item]) -> usize {
+    group.iter().map(Item::size_bytes).sum()
 }
 
 impl Reservation<'_> {
@@ -251,18 +294,15 @@ impl Reservation<'_> {
         let mut state = lock(&self.queue.state);
         // The record is slightly larger than its reservation, which covered only the payload.
         state.bytes = state.bytes - self.bytes + record.size_bytes();
-        state.items.push_back(Item {
+        let idle = state.lanes.push(Item {
             record,
             prewrite,
             done,
             in_new_file: false,
         });
         self.is_used = true;
-        let was_empty = state.items.len() == 1;
         drop(state);
-        if was_empty {
-            self.queue.work.notify_one();
-        }
+        self.queue.wake(idle);
     }
 }
 
@@ -272,8 +312,89 @@ impl Drop for Reservation<'_> {
             let mut state = lock(&self.queue.state);
             state.bytes -= self.bytes;
             state.records -= 1;
-            drop(state);
-            self.queue.work.notify_all();
+            if state.is_finished {
+                self.queue.wake_all();
+            }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::id::RaftGroupId;
+    use chronik_types::offset::Offset;
+
+    use super::*;
+    use crate::segment::SegmentId;
+
+    fn push(queue: &WalQueue, group: u64, is_large: bool) {
+        let group = RaftGroupId(group);
+        let prewrite = is_large.then(|| Prewrite {
+            group,
+            segment: SegmentId {
+                base_offset: Offset::ZERO,
+                generation: 0,
+            },
+            position: 0,
+            committed_next: 0,
+            entries: Vec::new(),
+        });
+        let record = Record::entries(group, false, 0, [].iter());
+        queue
+            .reserve(0)
+            .unwrap()
+            .push_append(record, prewrite, Box::new(drop));
+    }
+
+    /// Returns the log of each record, and whether it is large.
+    fn commit(queue: &WalQueue) -> Vec<(u64, bool)> {
+        let group = queue.try_take_group(Lane::Commit);
+        queue.commit_ended();
+        let describe = |item: &Item| (item.record.group().0, item.prewrite.is_some());
+        group.iter().map(describe).collect()
+    }
+
+    #[test]
+    fn only_records_of_other_logs_overtake_a_prewrite() {
+        let queue = WalQueue::new(Arc::default());
+        push(&queue, 1, false);
+        push(&queue, 1, true);
+        push(&queue, 2, false);
+        let under_way = queue.try_take_group(Lane::Prewrite);
+        push(&queue, 1, false);
+        queue.push_unbounded(Item {
+            record: Record::delete(RaftGroupId(3)),
+            prewrite: None,
+            done: Box::new(drop),
+            in_new_file: false,
+        });
+        push(&queue, 3, false);
+        push(&queue, 2, false);
+        assert_eq!(commit(&queue), [(1, false), (2, false), (2, false)]);
+
+        queue.prewrite_ended(under_way);
+        assert_eq!(commit(&queue), [(1, true)]);
+        queue.prewrite_ended(queue.try_take_group(Lane::Prewrite));
+        push(&queue, 1, false);
+        assert_eq!(
+            commit(&queue),
+            [(1, false), (3, false), (3, false), (1, false)]
+        );
+        assert!(queue.is_empty());
+        let state = lock(&queue.state);
+        assert_eq!((state.bytes, state.records), (0, 0));
+    }
+
+    #[test]
+    fn commits_beside_a_hanging_prewrite_are_no_progress() {
+        let queue = WalQueue::new(Arc::default());
+        push(&queue, 1, true);
+        let hanging = queue.try_take_group(Lane::Prewrite);
+        let before = queue.progress();
+        push(&queue, 2, false);
+        assert_eq!(commit(&queue), [(2, false)]);
+        assert!(before.has_work && queue.progress() == before);
+        queue.prewrite_ended(hanging);
+        assert_ne!(queue.progress(), before);
     }
 }

@@ -38,6 +38,7 @@ const ENTRY_HEADER_BYTES: usize = 21;
 /// A record ready to be written. Large payloads are shared, not copied.
 #[derive(Debug)]
 pub struct Record {
+    group: RaftGroupId,
     head: Vec<u8>,
     /// Large payloads, each with the position in `head` before which it belongs.
     payloads: Vec<(usize, Bytes)>,
@@ -192,6 +193,10 @@ impl Record {
         Record::start(KIND_MARK, RaftGroupId(0)).finish()
     }
 
+    pub fn group(&self) -> RaftGroupId {
+        self.group
+    }
+
     pub fn size_bytes(&self) -> usize {
         self.size_bytes
     }
@@ -229,6 +234,7 @@ impl Record {
         head.push(kind);
         head.extend_from_slice(&group.0.to_le_bytes());
         Record {
+            group,
             head,
             payloads: Vec::new(),
             size_bytes: 0,

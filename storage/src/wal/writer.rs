@@ -11,15 +11,13 @@ use uuid::Uuid;
 
 use super::files::{WalFile, WalFiles, path_of};
 use super::frame::{FrameHeader, HEADER_SIZE};
-use super::prewrite::Prewriter;
-use super::queue::{Item, WalQueue, Written};
+use super::lanes::Lane;
+use super::prewrite::{Prewrite, Prewriter};
+use super::queue::{Abandon, Item, WalQueue, Written};
 use crate::disk::DiskFile;
 use crate::error::StorageError;
 use crate::pace::{Priority, set_priority};
 use crate::poison::Poison;
-
-/// Most bytes of one group commit, unless a single record is larger.
-const GROUP_BYTES_MAX: usize = 4 << 20;
 
 const ROOM_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -42,15 +40,6 @@ pub struct WalWriter {
     on_growth: Box<dyn Fn() + Send>,
     /// The writer has its own thread, which may wait for disk space.
     waits_for_room: bool,
-}
-
-/// Abandons the queue when it is dropped, so that no caller waits for a writer that is gone.
-pub struct Abandon(pub Arc<WalQueue>);
-
-impl Drop for Abandon {
-    fn drop(&mut self) {
-        self.0.abandon();
-    }
 }
 
 struct OpenFile {
@@ -103,7 +92,7 @@ impl WalWriter {
         }
         self.waits_for_room = true;
         loop {
-            let group = self.queue.take_group(GROUP_BYTES_MAX);
+            let group = self.queue.take_group(Lane::Commit);
             if group.is_empty() {
                 return;
             }
@@ -111,9 +100,14 @@ impl WalWriter {
         }
     }
 
-    /// One round of `run` without waiting. Returns false if there was nothing to write.
+    /// One round of `run` and one of the prewrite thread, without waiting. Returns false if there was nothing to write.
     pub fn step(&mut self) -> bool {
-        let group = self.queue.try_take_group(GROUP_BYTES_MAX);
+        // Taken first, so that these records overtake the prewrites, as they do with threads.
+        let mut group = self.queue.try_take_group(Lane::Commit);
+        self.prewriter.step(&self.queue);
+        if group.is_empty() {
+            group = self.queue.try_take_group(Lane::Commit);
+        }
         let has_work = !group.is_empty();
         if has_work {
             self.commit(group);
@@ -122,9 +116,9 @@ impl WalWriter {
     }
 
     /// Writes and syncs a group, and reports the result to every callback.
-    fn commit(&mut self, mut group: Vec<Item>) {
-        let written = self.poison.check().and_then(|()| self.write(&mut group));
-        self.queue.group_ended();
+    fn commit(&mut self, group: Vec<Item>) {
+        let written = self.poison.check().and_then(|()| self.write(&group));
+        self.queue.commit_ended();
         match written {
             Ok(mut written) => {
                 for item in group {
@@ -145,8 +139,9 @@ impl WalWriter {
         }
     }
 
-    fn write(&mut self, group: &mut [Item]) -> Result<Written, StorageError> {
-        let prewritten = self.prewriter.write(group)?;
+    fn write(&mut self, group: &[Item]) -> Result<Written, StorageError> {
+        let prewrites = group.iter().filter_map(|item| item.prewrite.as_ref());
+        let prewritten: u64 = prewrites.map(Prewrite::size_bytes).sum();
         let body_size: usize = group.iter().map(|item| item.record.size_bytes()).sum();
         let frame_size = (HEADER_SIZE + body_size) as u64;
         let wants_new_file = group.first().is_some_and(|item| item.in_new_file);
