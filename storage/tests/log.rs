@@ -444,27 +444,58 @@ fn the_recovered_replica_state_is_never_ahead_of_the_log() {
 }
 
 #[test]
-fn a_consumer_of_large_batches_reads_each_byte_from_the_disk_once() {
-    const COUNT: u64 = 6;
-    let disk = FaultyDisk::new();
+fn consumers_and_followers_read_little_more_from_the_disk_than_they_get() {
     let large = |config: &mut chronik_storage::StorageConfig| {
         (config.segment_bytes, config.memory_max_bytes) = (1 << 30, 1 << 30);
     };
-    let storage = open_with(&disk, large);
-    let log = storage.open_log(group(1)).unwrap();
-    for index in 0..COUNT {
-        append(&log, vec![data(index, 1, index as i64, &vec![7; 600_000])]).unwrap();
-        log.set_committed(index);
+    // Sizes of batches, and how many of them an entry has.
+    for (sizes, per_entry) in [
+        (&[600_000][..], 1),
+        (&[20_000], 1),
+        (&[20_000], 70),
+        (&[300_000, 900_000], 1),
+        (&[700_000, 200_000, 500_000], 4),
+    ] {
+        let disk = FaultyDisk::new();
+        let storage = open_with(&disk, large);
+        let log = storage.open_log(group(1)).unwrap();
+        let bodies: Vec<Vec<u8>> = sizes.iter().map(|size| vec![7; *size]).collect();
+        let mut parts = bodies.iter().cycle().map(|body| (1, 0, &body[..]));
+        let count = 6_000_000 * sizes.len() / sizes.iter().sum::<usize>() / per_entry;
+        for index in 0..count as u64 {
+            let parts: Vec<_> = parts.by_ref().take(per_entry).collect();
+            let entry = batches(index, 1, log.log_end_offset().0, &parts);
+            append(&log, vec![entry]).unwrap();
+            log.set_committed(index);
+        }
+        storage.close().unwrap();
+        let storage = open_with(&disk, large);
+        let log = storage.open_log(group(1)).unwrap();
+        let before = disk.read_bytes();
+        let (mut from, mut got) = (Offset::ZERO, 0);
+        while from < log.log_end_offset() {
+            let read = log.read(from, log.log_end_offset(), 1 << 20).unwrap();
+            from = Offset(base_offset_of(read.last().unwrap()) + 1);
+            got += read.iter().map(|batch| batch.len() as u64).sum::<u64>();
+        }
+        let read = disk.read_bytes() - before;
+        assert!(
+            read < got + got / 10,
+            "{read} for {got} with {sizes:?}, {per_entry}"
+        );
+
+        // A follower that catches up.
+        let before = disk.read_bytes();
+        for index in 0..count as u64 {
+            assert_eq!(
+                log.read_entries(index..index + 1, 1 << 20).unwrap().len(),
+                1
+            );
+        }
+        let read = disk.read_bytes() - before;
+        assert!(
+            read < got + got / 10,
+            "{read} for {got} in entries with {sizes:?}, {per_entry}"
+        );
     }
-    storage.close().unwrap();
-    let disk = disk.crash_copy();
-    let storage = open_with(&disk, large);
-    let log = storage.open_log(group(1)).unwrap();
-    let before = disk.read_bytes();
-    for offset in 0..COUNT as i64 {
-        let read = log.read(Offset(offset), log.log_end_offset(), 1 << 20);
-        assert_eq!(read.unwrap().len(), 1);
-    }
-    let read_bytes = disk.read_bytes() - before;
-    assert!(read_bytes < COUNT * 610_000, "{read_bytes}");
 }

@@ -77,6 +77,10 @@ pub trait DiskFile: Send + Sync {
             false => Err(io::ErrorKind::UnexpectedEof.into()),
         }
     }
+    /// Like `read_exact_at`, but what is not in the page cache does not stay there.
+    fn read_uncached_at(&self, size: usize, position: u64) -> io::Result<Vec<u8>> {
+        self.read_exact_at(size, position)
+    }
     /// Writes all parts, one after the other.
     fn write_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<()>;
     fn sync_data(&self) -> io::Result<()>;

@@ -109,23 +109,21 @@ impl Disk for RealDisk {
     }
 }
 
-impl DiskFile for RealFile {
-    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        self.0.read_at(buffer, position)
-    }
-
+impl RealFile {
     /// Does not clear the buffer first, which would take as long as reading from the page cache.
-    fn read_exact_at(&self, size: usize, position: u64) -> io::Result<Vec<u8>> {
+    fn read_with(&self, flags: libc::c_int, size: usize, position: u64) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(size);
         while bytes.len() < size {
             let done = bytes.len();
             let at = libc::off_t::try_from(position.saturating_add(done as u64));
             let at = at.map_err(io::Error::other)?;
             let room = &mut bytes.spare_capacity_mut()[..size - done];
-            // SAFETY: the kernel writes at most `room.len()` bytes, into `room`.
-            let count = unsafe {
-                libc::pread(self.0.as_raw_fd(), room.as_mut_ptr().cast(), room.len(), at)
+            let room = libc::iovec {
+                iov_base: room.as_mut_ptr().cast(),
+                iov_len: room.len(),
             };
+            // SAFETY: the kernel writes at most the bytes that `room` describes.
+            let count = unsafe { libc::preadv2(self.0.as_raw_fd(), &room, 1, at, flags) };
             match usize::try_from(count).map_err(|_| io::Error::last_os_error()) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 // SAFETY: the kernel has written so many bytes.
@@ -135,6 +133,26 @@ impl DiskFile for RealFile {
             }
         }
         Ok(bytes)
+    }
+}
+
+impl DiskFile for RealFile {
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.0.read_at(buffer, position)
+    }
+
+    fn read_exact_at(&self, size: usize, position: u64) -> io::Result<Vec<u8>> {
+        self.read_with(0, size, position)
+    }
+
+    fn read_uncached_at(&self, size: usize, position: u64) -> io::Result<Vec<u8>> {
+        match self.read_with(libc::RWF_DONTCACHE, size, position) {
+            // Older kernels and some file systems do not have the flag.
+            Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => {
+                self.read_exact_at(size, position)
+            }
+            read => read,
+        }
     }
 
     fn write_at(&self, parts: &[IoSlice<'_>], mut position: u64) -> io::Result<()> {

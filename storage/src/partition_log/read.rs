@@ -17,7 +17,7 @@ use crate::entry::{LogEntry, Payload};
 use crate::error::StorageError;
 use crate::segment::Segment;
 use crate::segment::lookup::SegmentView;
-use crate::segment::reader::LARGE_BYTES;
+use crate::segment::reader::Extent;
 
 /// Collects batches up to a number of bytes, and at least one.
 struct Collector {
@@ -51,18 +51,6 @@ impl Collector {
         self.size = size;
         self.batches.push(bytes);
         ControlFlow::Continue(())
-    }
-
-    /// Like `take`, but stops after a large batch if another of its size would not fit. To find out whether the next
-    /// one fits, it would have to be read from the disk.
-    fn take_sparingly(&mut self, header: &BatchHeader, bytes: Bytes) -> ControlFlow<()> {
-        let size = bytes.len();
-        self.take(header, bytes)?;
-        let is_full = !self.batches.is_empty() && self.size.saturating_add(size) > self.max_bytes;
-        match size >= LARGE_BYTES && is_full {
-            true => ControlFlow::Break(()),
-            false => ControlFlow::Continue(()),
-        }
     }
 }
 
@@ -268,8 +256,8 @@ impl Log {
         max_bytes: usize,
     ) -> Result<Vec<Bytes>, StorageError> {
         let mut collector = Collector::new(from, limit, max_bytes);
-        let visited = self.visit(from, max_bytes, &mut |header, bytes| {
-            collector.take_sparingly(header, bytes)
+        let visited = self.visit(from, Extent::UpTo(max_bytes), &mut |header, bytes| {
+            collector.take(header, bytes)
         });
         match visited {
             // The log start has moved past the position of the read: return what was read so far.
@@ -300,7 +288,7 @@ impl Log {
     pub(super) fn visit(
         &self,
         from: Offset,
-        wanted_bytes: usize,
+        extent: Extent,
         visit: &mut dyn FnMut(&BatchHeader, Bytes) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
         let mut cursor = from;
@@ -326,12 +314,12 @@ impl Log {
                     .expect("batches below the tail are in segments")
             };
             let from = cursor;
-            let visited =
-                self.view(segment)
-                    .visit_batches(from, wanted_bytes, &mut |header, bytes| {
-                        cursor = header.next_offset();
-                        visit(header, bytes)
-                    });
+            let visited = self
+                .view(segment)
+                .visit_batches(from, extent, &mut |header, bytes| {
+                    cursor = header.next_offset();
+                    visit(header, bytes)
+                });
             match self.explain(&segment, visited)? {
                 Some(ControlFlow::Break(())) => return Ok(()),
                 Some(ControlFlow::Continue(())) => cursor = segment.next_offset,

@@ -13,6 +13,7 @@ use super::Log;
 use crate::error::StorageError;
 use crate::records;
 use crate::segment::Segment;
+use crate::segment::reader::Extent;
 
 /// Bytes of batches without a timestamp that are collected before their records are read.
 const UNTIMED_MAX_BYTES: usize = 1 << 20;
@@ -68,7 +69,7 @@ impl Log {
             let mut next = None;
             let mut untimed: Vec<(BatchHeader, Bytes)> = Vec::new();
             let mut untimed_bytes = 0;
-            self.visit(from, 0, &mut |header, bytes| {
+            self.visit(from, Extent::Few, &mut |header, bytes| {
                 if header.next_offset() > end {
                     return ControlFlow::Break(());
                 }

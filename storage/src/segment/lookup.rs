@@ -11,6 +11,7 @@ use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 
 use super::open_files::OpenFiles;
+use super::reader::LARGE_BYTES;
 use super::sidecar::{self, SLOT_SIZE, Slot};
 use super::{FileKind, Segment, offset_index, time_index};
 use crate::disk::read_full_at;
@@ -47,17 +48,22 @@ impl SegmentView<'_> {
                 ErrorKind::NotFound => self.corrupt(kind, position, "the file is missing"),
                 _ => StorageError::io("cannot open", &self.path(kind), e),
             })?;
-        file.read_exact_at(size, position)
-            .map_err(|e| match e.kind() {
-                ErrorKind::UnexpectedEof => {
-                    self.corrupt(kind, position, "the file is shorter than it was")
-                }
-                // The device cannot return what was written to it.
-                _ if e.raw_os_error() == Some(libc::EIO) => {
-                    self.corrupt(kind, position, "the disk cannot read it")
-                }
-                _ => StorageError::io("cannot read", &self.path(kind), e),
-            })
+        // Consumers that catch up, and copies, must not push the newest records out of the page cache. Small reads
+        // stay there, since the next one is likely to need the same pages.
+        let read = match size {
+            LARGE_BYTES.. => file.read_uncached_at(size, position),
+            _ => file.read_exact_at(size, position),
+        };
+        read.map_err(|e| match e.kind() {
+            ErrorKind::UnexpectedEof => {
+                self.corrupt(kind, position, "the file is shorter than it was")
+            }
+            // The device cannot return what was written to it.
+            _ if e.raw_os_error() == Some(libc::EIO) => {
+                self.corrupt(kind, position, "the disk cannot read it")
+            }
+            _ => StorageError::io("cannot read", &self.path(kind), e),
+        })
     }
 
     /// Slots `from..from + count` as stored on disk; fewer at the segment's end.

@@ -12,6 +12,7 @@ use chronik_types::record_batch::crc32c;
 
 use super::FileKind;
 use super::lookup::SegmentView;
+use super::reader::Extent;
 use crate::codec::Reader;
 use crate::disk::read_full_at;
 use crate::error::StorageError;
@@ -19,8 +20,6 @@ use crate::records::marker::{TransactionEnd, transaction_end};
 
 pub const ENTRY_SIZE: usize = 24;
 const ENTRIES_PER_READ: u64 = 512;
-/// Bytes read at a time if the index cannot be used.
-const CHUNK_BYTES: usize = 1 << 20;
 
 pub fn encode(out: &mut Vec<u8>, end: TransactionEnd) {
     let mut entry = [0; ENTRY_SIZE];
@@ -61,7 +60,7 @@ impl SegmentView<'_> {
         if let Some(flow) = indexed {
             return Ok(flow);
         }
-        self.visit_batches(next, CHUNK_BYTES, &mut |header, batch| {
+        self.visit_batches(next, Extent::All, &mut |header, batch| {
             transaction_end(header, &batch).map_or(ControlFlow::Continue(()), &mut *visit)
         })
     }

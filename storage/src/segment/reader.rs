@@ -21,10 +21,22 @@ const CHUNK_MAX_BYTES: usize = 1 << 20;
 pub const LARGE_BYTES: usize = 128 << 10;
 const SLOTS_PER_READ: u64 = 128;
 
+/// How far a caller is going to read.
+#[derive(Debug, Clone, Copy)]
+pub enum Extent {
+    /// Probably a few batches.
+    Few,
+    /// The batches that fit into so many bytes, and at least one.
+    UpTo(usize),
+    All,
+}
+
 /// Reads the segment's log in large chunks.
 pub struct LogBuffer<'a> {
     view: SegmentView<'a>,
-    chunk: usize,
+    extent: Extent,
+    /// Bytes of the extent that the caller has so far.
+    taken: usize,
     bytes: Bytes,
     position: u64,
 }
@@ -43,18 +55,51 @@ impl LogBuffer<'_> {
         let buffered_end = self.position + self.bytes.len() as u64;
         if position < self.position || end > buffered_end {
             let left = self.view.segment.log_bytes - position;
-            let in_entry =
-                (slot.position + u64::from(slot.length)).saturating_sub(position) as usize;
-            let chunk = match in_entry {
-                LARGE_BYTES.. => self.chunk.min(in_entry),
-                _ => self.chunk,
-            };
-            let size = (chunk.max(length) as u64).min(left) as usize;
+            let in_entry = (slot.position + u64::from(slot.length)).saturating_sub(position);
+            let size = (self.read_size(length, in_entry as usize) as u64).min(left) as usize;
             self.bytes = self.view.read_exact(FileKind::Log, size, position)?.into();
             self.position = position;
         }
         let at = (position - self.position) as usize;
         Ok(self.bytes.slice(at..at + length))
+    }
+
+    /// How much to read for `length` bytes, so that little is read in vain. Their entry ends after `in_entry` bytes.
+    fn read_size(&self, length: usize, in_entry: usize) -> usize {
+        let wanted = match self.extent {
+            Extent::Few => 0,
+            Extent::UpTo(max_bytes) => max_bytes.saturating_sub(self.taken),
+            Extent::All => usize::MAX,
+        };
+        let chunk = wanted.clamp(CHUNK_MIN_BYTES, CHUNK_MAX_BYTES);
+        match (length, in_entry) {
+            // With the next header.
+            (LARGE_BYTES.., _) => length + HEADER_SIZE,
+            // A large batch may begin here.
+            (HEADER_SIZE, LARGE_BYTES..) if in_entry > chunk => CHUNK_MIN_BYTES,
+            (_, LARGE_BYTES..) => chunk.min(in_entry).max(length),
+            _ => chunk.max(length),
+        }
+    }
+
+    fn has_room_for(&self, size: usize) -> bool {
+        match self.extent {
+            Extent::UpTo(max_bytes) => self.taken == 0 || self.taken + size <= max_bytes,
+            Extent::Few | Extent::All => true,
+        }
+    }
+
+    /// The size of the batch at `position`, if it ends within its entry.
+    fn batch_size(&mut self, position: u64, slot: &Slot) -> Result<usize, StorageError> {
+        let head = self.get(position, HEADER_SIZE, slot)?;
+        let length = i32::from_be_bytes([head[8], head[9], head[10], head[11]]);
+        let end = slot.position + u64::from(slot.length);
+        let size = usize::try_from(length).unwrap_or(0) + LENGTH_PREFIX_SIZE;
+        if position + size as u64 > end || size < HEADER_SIZE {
+            let why = "the batch's length is wrong";
+            return Err(self.view.corrupt(FileKind::Log, position, why));
+        }
+        Ok(size)
     }
 
     /// The batch at `position`, checked against its checksum and its slot.
@@ -66,13 +111,7 @@ impl LogBuffer<'_> {
     ) -> Result<(BatchHeader, Bytes), StorageError> {
         let corrupt =
             |view: &SegmentView<'_>, why: &str| Err(view.corrupt(FileKind::Log, position, why));
-        let head = self.get(position, HEADER_SIZE, slot)?;
-        let length = i32::from_be_bytes([head[8], head[9], head[10], head[11]]);
-        let end = slot.position + u64::from(slot.length);
-        let size = usize::try_from(length).unwrap_or(0) + LENGTH_PREFIX_SIZE;
-        if position + size as u64 > end || size < HEADER_SIZE {
-            return corrupt(&self.view, "the batch's length is wrong");
-        }
+        let size = self.batch_size(position, slot)?;
         let bytes = self.get(position, size, slot)?;
         let header = match BatchHeader::parse(&bytes) {
             Ok(header) => header,
@@ -92,11 +131,11 @@ impl LogBuffer<'_> {
 }
 
 impl<'a> SegmentView<'a> {
-    pub fn log(&self, wanted_bytes: usize) -> LogBuffer<'a> {
-        let chunk = wanted_bytes.clamp(CHUNK_MIN_BYTES, CHUNK_MAX_BYTES);
+    pub fn log(&self, extent: Extent) -> LogBuffer<'a> {
         LogBuffer {
             view: *self,
-            chunk,
+            extent,
+            taken: 0,
             bytes: Bytes::new(),
             position: 0,
         }
@@ -106,16 +145,16 @@ impl<'a> SegmentView<'a> {
     pub fn visit_batches(
         &self,
         from: Offset,
-        wanted_bytes: usize,
+        extent: Extent,
         visit: &mut dyn FnMut(&BatchHeader, Bytes) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, StorageError> {
         if from >= self.segment.next_offset {
             return Ok(ControlFlow::Continue(()));
         }
         if self.segment.is_compacted {
-            return self.visit_compacted(from, wanted_bytes, visit);
+            return self.visit_compacted(from, extent, visit);
         }
-        let mut log = self.log(wanted_bytes);
+        let mut log = self.log(extent);
         let (mut number, mut slot) = self.slot_of_offset(from)?;
         let mut base_offset = match number {
             0 => self.segment.base_offset,
@@ -138,11 +177,18 @@ impl<'a> SegmentView<'a> {
                 _ => position,
             };
             while position < end {
+                let size = log.batch_size(position, &slot)?;
+                if !log.has_room_for(size) {
+                    return Ok(ControlFlow::Break(()));
+                }
                 let (header, bytes) = log.batch(position, base_offset, &slot)?;
                 position += bytes.len() as u64;
                 base_offset = header.next_offset();
-                if base_offset > from && visit(&header, bytes).is_break() {
-                    return Ok(ControlFlow::Break(()));
+                if base_offset > from {
+                    log.taken += size;
+                    if visit(&header, bytes).is_break() {
+                        return Ok(ControlFlow::Break(()));
+                    }
                 }
             }
             if base_offset != slot.next_offset {
@@ -163,13 +209,13 @@ impl<'a> SegmentView<'a> {
     fn visit_compacted(
         &self,
         from: Offset,
-        wanted_bytes: usize,
+        extent: Extent,
         visit: &mut dyn FnMut(&BatchHeader, Bytes) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, StorageError> {
         if self.segment.slots == 0 {
             return Ok(ControlFlow::Continue(()));
         }
-        let mut log = self.log(wanted_bytes);
+        let mut log = self.log(extent);
         let (first, _) = self.slot_of_offset(from)?;
         let mut slots = Slots::new(*self, first);
         while let Some((number, slot, _)) = slots.next()? {
@@ -178,10 +224,16 @@ impl<'a> SegmentView<'a> {
                 let why = "the slot belongs to another kind of segment";
                 return Err(self.corrupt(FileKind::Sidecar, position, why));
             }
+            if !log.has_room_for(slot.length as usize) {
+                return Ok(ControlFlow::Break(()));
+            }
             let (header, bytes) = log.batch(slot.position, slot.compacted_base(), &slot)?;
             // The last batch may end before `from`.
-            if header.next_offset() > from && visit(&header, bytes).is_break() {
-                return Ok(ControlFlow::Break(()));
+            if header.next_offset() > from {
+                log.taken += bytes.len();
+                if visit(&header, bytes).is_break() {
+                    return Ok(ControlFlow::Break(()));
+                }
             }
         }
         Ok(ControlFlow::Continue(()))
@@ -196,8 +248,13 @@ impl<'a> SegmentView<'a> {
         size: &mut usize,
         out: &mut Vec<LogEntry>,
     ) -> Result<(), StorageError> {
-        let mut log = self.log(max_bytes.saturating_sub(*size));
-        let (number, _) = self.slot_of_index(index)?;
+        let (number, first) = self.slot_of_index(index)?;
+        let end_position = match end < self.segment.next_index {
+            true => self.slot_of_index(end)?.1.position,
+            false => self.segment.log_bytes,
+        };
+        let in_range = end_position.saturating_sub(first.position) as usize;
+        let mut log = self.log(Extent::UpTo(in_range.min(max_bytes.saturating_sub(*size))));
         let mut base_offset = match number {
             0 => self.segment.base_offset,
             _ => self.slot(number - 1)?.next_offset,
@@ -234,6 +291,7 @@ impl<'a> SegmentView<'a> {
                 payload,
             });
             *size = next_size;
+            log.taken += slot.length as usize;
             expected += 1;
         }
         Ok(())
@@ -276,7 +334,7 @@ impl<'a> SegmentView<'a> {
         }
         let mut largest = i64::MIN;
         let from = from.max(base_offset);
-        let _ = self.visit_batches(from, CHUNK_MAX_BYTES, &mut |header, _| {
+        let _ = self.visit_batches(from, Extent::All, &mut |header, _| {
             if header.next_offset() > limit {
                 return ControlFlow::Break(());
             }

@@ -10,12 +10,12 @@ use chronik_types::record_batch::BatchHeader;
 
 use super::FileKind;
 use super::lookup::SegmentView;
-use super::reader::{LogBuffer, Slots};
+use super::reader::{Extent, LogBuffer, Slots};
 use super::sidecar::{SLOT_SIZE, Slot, SlotKind};
 use crate::error::StorageError;
 
-/// Bytes read at a time.
-const CHUNK_BYTES: usize = 256 << 10;
+/// Bytes between two calls that pace the check.
+const PACE_BYTES: usize = 256 << 10;
 
 /// Called with the bytes that were read or written since the last call. It may sleep to limit the
 /// rate; `Break` ends the work early.
@@ -38,7 +38,7 @@ impl SegmentView<'_> {
         visit: &mut Visit<'_>,
         pace: &mut Pace<'_>,
     ) -> Result<ControlFlow<()>, StorageError> {
-        let mut log = self.log(CHUNK_BYTES);
+        let mut log = self.log(Extent::All);
         let mut slots = Slots::new(*self, 0);
         let mut expected = Expected {
             index: self.segment.first_index,
@@ -76,7 +76,7 @@ impl SegmentView<'_> {
             // Several batches of a compacted segment may come from one entry.
             expected.index = slot.index + u64::from(!self.segment.is_compacted);
             unpaced += SLOT_SIZE as u64;
-            if unpaced >= CHUNK_BYTES as u64 {
+            if unpaced >= PACE_BYTES as u64 {
                 if pace(unpaced).is_break() {
                     return Ok(ControlFlow::Break(()));
                 }
