@@ -74,14 +74,17 @@ LATENCY = Family(
     "Latency",
     [
         "One producer without linger at 1,000 or 3,000 records/s. Latencies count from the time a record was due.",
-        "`beside-bulk` has a second producer with 40 MB/s, whose CPU time is included.",
-        "`beside-reader` has a consumer that reads 2.5 GB of another topic as fast as it can. That is included, too.",
+        "`beside-bulk` has a second producer at half of the rate that the cluster reached with 1 GB just before.",
+        "`beside-large` has 200 records/s, and a second producer with 40 MB/s in batches of about 700 KB.",
+        "`beside-reader` has a consumer that reads 2.5 GB of another topic as fast as it can.",
+        "The CPU time includes that of the other load.",
     ],
-    [ACK_P50, ACK_P99, CPU_PER_RECORD, JIT],
+    [ACK_P50, ACK_P99, CPU_PER_RECORD, JIT, Column("other load MB/s", "other_mb_per_second", has_ratio=False)],
     {
         "latency": Load(10_000, rate=1_000, linger="0s"),
         "latency-3000": Load(30_000, rate=3_000, linger="0s"),
         "beside-bulk": Load(10_000, rate=1_000, linger="0s"),
+        "beside-large": Load(2_000, rate=200, linger="0s"),
         "beside-reader": Load(2_000, rate=1_000, linger="0s"),
     },
 )
@@ -114,9 +117,9 @@ GROWTH = [
 # Memory and files that a load leaves behind disturb the next ones, so the largest come last.
 FAMILIES = [SMALL, LATENCY, TAIL, BULK, *GROWTH]
 SCENARIOS = {name: load for family in FAMILIES for name, load in family.loads.items()}
-SHORT_FORM = [name for name in SCENARIOS if not name.startswith("grow-") and name != "beside-reader"]
+SHORT_FORM = [name for name in SCENARIOS if not name.startswith(("grow-", "beside-large", "beside-reader"))]
 
-BESIDE = {"beside-bulk": Load(400_000, rate=40_000), "beside-reader": BULK.loads["throughput"]}
+PEAK = Load(1_000_000)
 # These start once the other load has been written, and is read back.
 BESIDE_READING = {"beside-reader"}
 # For the JVMs' compilers, with large and with small requests; not measured.
@@ -134,12 +137,26 @@ def measure(scenarios: list[str], setup: Setup, args: Namespace) -> list[Table]:
                         raise SystemExit(f"{system} has lost, duplicated, reordered or changed records of the warm-up")
                 for scenario in scenarios:
                     loads = {scenario: SCENARIOS[scenario]}
-                    if scenario in BESIDE:
-                        loads[f"{scenario}-other"] = BESIDE[scenario]
+                    if other := other_load(scenario, cluster, args.scale):
+                        loads[f"{scenario}-other"] = other
                     scaled = {topic: scale(load, args.scale) for topic, load in loads.items()}
                     run = run_all(cluster, scaled, measures_latency=scenario not in BULK.loads)
                     table_of[scenario].add(Row(scenario, round_number, system, run))
     return [table for _, table in tables if table.rows]
+
+
+def other_load(scenario: str, cluster: Cluster, factor: float) -> Load | None:
+    """The load beside which a scenario is measured."""
+    if scenario == "beside-bulk":
+        peak = run_all(cluster, {"peak": scale(PEAK, min(factor, 1))})
+        if not peak.is_sound:
+            raise SystemExit("records of the load that measures the peak rate were lost, duplicated or changed")
+        rate, small = round(peak.figures["records_per_second"] / 2), SCENARIOS[scenario]
+        return Load(rate * small.records // small.rate, rate=rate)
+    return {
+        "beside-large": Load(40_000, size=10_240, rate=4_000, linger="200ms", in_flight=2_000),
+        "beside-reader": BULK.loads["throughput"],
+    }.get(scenario)
 
 
 def scale(load: Load, factor: float) -> Load:
@@ -173,6 +190,8 @@ def run_all(cluster: Cluster, loads: dict[str, Load], measures_latency: bool = F
     for topic in loads:
         driver.run(cluster, "delete", topic)
     figures = runs[0].figures
+    other_rate = "read_mb_per_second" if next(iter(loads)) in BESIDE_READING else "mb_per_second"
+    figures["other_mb_per_second"] = sum(run.figures[other_rate] for run in runs[1:])
     figures["cpu_ms_per_mb"] = 1e3 * figures["cluster_cpu_seconds"] / figures["mb"]
     figures["cpu_us_per_record"] = 1e6 * figures["cluster_cpu_seconds"] / figures["records"]
     figures["disk_factor"] = figures["cluster_written_bytes"] / (3e6 * figures["mb"])
