@@ -165,7 +165,10 @@ fn with_defaults(image: &ClusterImage, backup: &Backup) -> Result<ClusterImage, 
 /// Restores the configs of brokers, which are the defaults of topics.
 async fn restore_defaults(controller: &Controller, backup: &Backup) -> Result<(), Failure> {
     let _no_other_change = controller.settings().await;
-    check_defaults(&controller.image(), backup)?;
+    // The usual advice would be wrong by now: another cluster would get the topics read-only.
+    let why = "topics or defaults of topic configs were changed during the restore, and now conflict with the \
+               backup's defaults: undo that, and restore into this cluster again";
+    check_defaults(&controller.image(), backup).map_err(|_| invalid(why))?;
     for resource in &backup.resources {
         if resource.kind == ResourceKind::Broker {
             propose(controller, Command::SetResourceConfigs(resource.clone())).await?;
