@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use chronik_types::id::ReplicaId;
+use chronik_types::id::{BrokerId, ReplicaId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use openraft::{ChangeMembers, RaftMetrics, ServerState};
@@ -47,6 +47,8 @@ pub enum MembershipError {
 pub struct Members {
     /// One set, or two during a joint change.
     pub voters: Vec<BTreeSet<ReplicaId>>,
+    /// The voters after the last change that is complete: committed, and no longer joint.
+    established: BTreeSet<ReplicaId>,
     /// Voters and learners.
     pub nodes: BTreeSet<ReplicaId>,
     /// This membership is committed, and applied here.
@@ -58,7 +60,8 @@ impl Members {
     pub fn of(replica: &Replica) -> Option<Members> {
         let Some(raft) = replica.raft() else {
             let (membership, is_applied) = replica.engine().membership_at_rest()?;
-            return Some(Members::new(&membership, is_applied));
+            let committed = is_applied.then_some(&membership);
+            return Some(Members::new(&membership, committed, is_applied));
         };
         let applied = {
             let metrics = raft.data_metrics();
@@ -70,11 +73,19 @@ impl Members {
         let stored = &metrics.membership_config;
         let index = stored.log_id().as_ref().map(|log_id| log_id.index);
         let is_applied = index.is_some() && index <= applied;
-        Some(Members::new(stored.membership(), is_applied))
+        let committed = metrics.committed_membership_config.membership();
+        Some(Members::new(
+            stored.membership(),
+            Some(committed),
+            is_applied,
+        ))
     }
 
-    fn new(membership: &Membership, is_applied: bool) -> Members {
+    fn new(membership: &Membership, committed: Option<&Membership>, is_applied: bool) -> Members {
+        // The first set of a joint membership is the old one.
+        let established = committed.and_then(|committed| committed.get_joint_config().first());
         Members {
+            established: established.cloned().unwrap_or_default(),
             voters: membership.get_joint_config().clone(),
             nodes: membership.nodes().map(|(id, ())| *id).collect(),
             is_applied,
@@ -89,6 +100,15 @@ impl Members {
     /// All current voters, from both sets during a joint change.
     pub fn all_voters(&self) -> BTreeSet<ReplicaId> {
         self.voters.iter().flatten().copied().collect()
+    }
+
+    /// The replicas that may be in the ISR. Until the change that adds a voter is complete, the group needs a majority
+    /// of the old ones, so that voter does not count. One that is in `isr` already stays: a new leader may not know yet
+    /// that its change is complete.
+    pub fn eligible_for(&self, isr: &[BrokerId]) -> BTreeSet<ReplicaId> {
+        let voters = self.voters.iter().flatten();
+        let staying = voters.filter(|voter| isr.contains(&voter.broker_id));
+        staying.chain(&self.established).copied().collect()
     }
 
     fn have_voters(&self, wanted: &BTreeSet<ReplicaId>) -> bool {
@@ -295,11 +315,11 @@ fn lagging(
 
 #[cfg(test)]
 mod tests {
-    use chronik_types::id::BrokerId;
     use tokio::time::timeout;
 
     use super::*;
     use crate::replica::test_cluster::Cluster;
+    use crate::test_wait::wait_for;
 
     /// Otherwise the driver would start the next change at once, again and again.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -325,6 +345,53 @@ mod tests {
             assert!(!matches!(changed, Ok(Ok(()))), "{changed:?}");
         }
         cluster.router.heal();
+        cluster.stop_all().await;
+    }
+
+    /// Otherwise an operator might replace the next disk while the group still needs it.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_new_voter_may_enter_the_isr_only_when_its_change_is_complete() {
+        let mut cluster = Cluster::start(3, 2).await;
+        let leader = cluster.replica(0).clone();
+        let ids: Vec<ReplicaId> = cluster.nodes.iter().map(|node| node.id).collect();
+        let [old, new] = [2, 3].map(|count| BTreeSet::from_iter(ids[..count].iter().copied()));
+        let raft = leader.raft().unwrap();
+        raft.change_membership(old.clone(), true).await.unwrap();
+        let has_members = async |what, holds: &(dyn Fn(Members) -> bool + Sync)| {
+            wait_for(what, async || holds(Members::of(&leader)?).then_some(())).await;
+        };
+        has_members("the third replica is a learner", &|members| {
+            members.eligible_for(&[]) == old
+        })
+        .await;
+
+        cluster.router.cut(ids[1]);
+        let proposed = has_members("the change is proposed", &|members| {
+            members.all_voters() == new
+        });
+        let change = Change::Voters(new.clone());
+        tokio::select! {
+            changed = carry_out(&leader, &change) => panic!("{changed:?}"),
+            () = proposed => {}
+        }
+        assert_eq!(Members::of(&leader).unwrap().eligible_for(&[]), old);
+        let with_third = Members::of(&leader)
+            .unwrap()
+            .eligible_for(&[ids[2].broker_id]);
+        assert_eq!(with_third, new, "it was in the ISR already");
+
+        cluster.router.heal();
+        has_members("the joint membership is committed", &|members| {
+            members.is_applied
+        })
+        .await;
+        assert_eq!(Members::of(&leader).unwrap().eligible_for(&[]), old);
+        carry_out(&leader, &change).await.unwrap();
+        has_members("the change is complete", &|members| {
+            members.eligible_for(&[]) == new
+        })
+        .await;
+        drop(raft);
         cluster.stop_all().await;
     }
 

@@ -226,9 +226,9 @@ impl LedTable {
         };
         let mut states = followers.observe(&progress, |broker| reach(&self.links, broker), now);
         let is_settled = followers.is_settled() && progress.last_index == end;
-        let voters = Members::of(&led.replica).map(|members| members.all_voters());
+        let members = Members::of(&led.replica);
+        let voters = members.map(|members| members.eligible_for(&partition.isr));
         let voters = voters.unwrap_or_default();
-        // A learner is not in sync yet.
         let mut all_vote = true;
         for replica in partition.replicas.iter().filter(|id| !voters.contains(id)) {
             all_vote = false;
