@@ -50,6 +50,7 @@ def profile(cluster: Cluster, rows: dict[str, str], *loads: Load) -> None:
     for topic, load in topics.items():
         driver.create_topic(cluster, topic, load.partitions)
     cluster.wait_for_disk()
+    cluster.wait_for_steady_disk()
     recorders: list[subprocess.Popen[bytes]] = []
     stopped: list[subprocess.Popen[bytes]] = []
 
