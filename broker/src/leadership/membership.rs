@@ -366,13 +366,11 @@ mod tests {
         .await;
 
         cluster.router.cut(ids[1]);
-        let proposed = has_members("the change is proposed", &|members| {
-            members.all_voters() == new
-        });
+        let is_proposed = |members: Members| members.all_voters() == new;
         let change = Change::Voters(new.clone());
         tokio::select! {
             changed = carry_out(&leader, &change) => panic!("{changed:?}"),
-            () = proposed => {}
+            () = has_members("the change is proposed", &is_proposed) => {}
         }
         assert_eq!(Members::of(&leader).unwrap().eligible_for(&[]), old);
         let with_third = Members::of(&leader)
