@@ -1,5 +1,7 @@
 """Producers without transactions, and their consumers. Each round has a new cluster, and only one runs at a time."""
 
+import shutil
+import tempfile
 from argparse import Namespace
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
@@ -122,11 +124,14 @@ SHORT_FORM = [name for name in SCENARIOS if not name.startswith(("grow-", "besid
 PEAK = Load(1_000_000)
 # These start once the other load has been written, and is read back.
 BESIDE_READING = {"beside-reader"}
+# For the WAL, indexes and metadata.
+SPARE_BYTES_PER_BROKER = 1.5e9
 # For the JVMs' compilers, with large and with small requests; not measured.
 WARM_UP = [Load(300_000, groups=1), Load(30_000, size=256, producers=32, linger="0s", in_flight=1)]
 
 
 def measure(scenarios: list[str], setup: Setup, args: Namespace) -> list[Table]:
+    check_disk_space(scenarios, args.scale)
     tables = [(family, Table(family.title, family.notes, family.columns)) for family in FAMILIES]
     table_of = {name: table for family, table in tables for name in family.loads}
     for round_number in range(1, args.rounds + 1):
@@ -143,6 +148,19 @@ def measure(scenarios: list[str], setup: Setup, args: Namespace) -> list[Table]:
                     run = run_all(cluster, scaled, measures_latency=scenario not in BULK.loads)
                     table_of[scenario].add(Row(scenario, round_number, system, run))
     return [table for _, table in tables if table.rows]
+
+
+def check_disk_space(scenarios: list[str], factor: float) -> None:
+    """Otherwise a long run would fail at its largest load, and leave no report."""
+    loads = [SCENARIOS["throughput" if name in BESIDE_READING else name] for name in scenarios]
+    largest = max(load.size * load.records * factor for load in loads)
+    needed = 3 * (largest + SPARE_BYTES_PER_BROKER)
+    folder = tempfile.gettempdir()
+    if (free := shutil.disk_usage(folder).free) < needed:
+        raise SystemExit(
+            f"these loads need {needed / 1e9:.0f} GB, and {folder} has {free / 1e9:.0f} GB free: "
+            "set TMPDIR to another disk, or lower --scale"
+        )
 
 
 def other_load(scenario: str, cluster: Cluster, factor: float) -> Load | None:
