@@ -232,6 +232,7 @@ fn forgotten_votes_are_detected() {
 #[test]
 fn acks_before_the_commit_are_detected() {
     let found = [
+        "an acknowledged batch is lost",
         "two batches were acknowledged at offset",
         "but another batch was committed there",
         // A producer goes on behind a batch that is lost, and is out of order for ever.
