@@ -58,7 +58,7 @@ BULK = Family(
         Column("disk bytes per byte and replica", "disk_factor", 2),
         *MACHINE,
         Column("read MB/s", "read_mb_per_second", is_plotted=True),
-        Column("disk reads per byte", "read_factor", 2),
+        Column("disk reads per byte", "read_factor", 2, has_ratio=False),
         Column("cores idle % while reading", "read_idle_percent", has_ratio=False),
         MEMORY,
     ],
