@@ -78,7 +78,7 @@ LATENCY = Family(
         "One producer without linger at 1,000 or 3,000 records/s. Latencies count from the time a record was due.",
         "`beside-bulk` has a second producer at half of the rate that the cluster reached with 1 GB just before.",
         "`beside-large` has 200 records/s, and a second producer with 40 MB/s in batches of about 700 KB.",
-        "`beside-reader` has a consumer that reads 2.5 GB of another topic as fast as it can.",
+        "`beside-reader` has a consumer that reads as much as `throughput` writes, as fast as it can.",
         "The CPU time includes that of the other load.",
     ],
     [ACK_P50, ACK_P99, CPU_PER_RECORD, JIT, Column("other load MB/s", "other_mb_per_second", has_ratio=False)],
