@@ -24,6 +24,7 @@ import page
 import records
 import report
 import transactions
+import warm_up
 from clusters import BIN, ROOT, SYSTEMS, Setup
 
 Measure = Callable[[list[str], Setup, argparse.Namespace], list[report.Table]]
@@ -52,23 +53,26 @@ def arguments() -> argparse.Namespace:
         description=__doc__.split("\n")[0], formatter_class=argparse.ArgumentDefaultsHelpFormatter
     )
     add = parser.add_argument
-    add("--long", action="store_true", help="all scenarios, with three rounds and three times the records")
+    add("--long", action="store_true", help="all scenarios, with --rounds 3 --scale 3 --bulk-gb 3")
     add("--scenarios", type=some_of(scenarios), default=records.SHORT_FORM, help=", ".join(scenarios))
     add("--systems", type=some_of(SYSTEMS), default=",".join(SYSTEMS), help="in this order")
     add("--rounds", type=int, default=1, help="runs of each scenario on each system")
     add("--scale", type=float, default=1.0, help="multiplies the records of each scenario")
+    add("--bulk-gb", type=float, default=0.0, help="the least that each bulk load writes")
+    add("--max-jit", type=float, default=10.0, help="repeat a run if compiling took more %% of Kafka's CPU time")
+    add("--attempts", type=int, default=10, help="the last attempt counts, even above --max-jit")
     add("--partitions", type=int, default=6, help="partitions that transactions write to")
     add("--transactions", type=int, default=500, help="transactions per run")
     add("--warm-up", type=int, default=16_000, help="transactions before the first run")
     add("--groups", type=int, default=1_000, help="consumer groups")
-    add("--steady-seconds", type=int, default=30, help="how long heartbeats warm up, and are then measured")
+    add("--steady-seconds", type=int, default=60, help="how long heartbeats warm up, and are then measured")
     add("--kafka-libs", type=Path, default=Setup.kafka_libs, help="folder of Apache Kafka's jars")
     add("--kafka-heap", default=Setup.kafka_heap, help="heap of each broker")
     add("--kafka-setting", action="append", default=[], metavar="NAME=VALUE", help="for its brokers; may be repeated")
     add("--keep", action="store_true", help="keep data and logs")
     add("--output", type=Path, default=ROOT / "target" / "bench", help="folder of the report")
     if parser.parse_args().long:
-        parser.set_defaults(scenarios=scenarios, rounds=3, scale=3.0)
+        parser.set_defaults(scenarios=scenarios, rounds=3, scale=3.0, bulk_gb=3.0)
     return parser.parse_args()
 
 
@@ -89,6 +93,7 @@ def method(args: argparse.Namespace) -> list[str]:
         f"{first_line(BIN / 'chronik', '--version')}; Apache Kafka {kafka} on {first_line('java', '--version')}",
         "three brokers each, replication factor 3, acks=all, min.insync.replicas=2",
         "before an ack, a majority of Chronik's replicas has fsynced; Kafka's have the record in the page cache",
+        warm_up.describe(args),
     ]
 
 

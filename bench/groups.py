@@ -6,6 +6,7 @@ from argparse import Namespace
 import driver
 from clusters import Setup, running
 from report import Column, Row, Table
+from warm_up import JIT
 
 # The flags of `load groups`.
 SCENARIOS: dict[str, dict[str, object]] = {
@@ -22,7 +23,7 @@ OTHER_FILES = 2_000
 
 COLUMNS = [
     Column("CPU µs/heartbeat", "cpu_us_per_heartbeat", is_plotted=True),
-    Column("JIT %", "compiler_percent"),
+    JIT,
     Column("heartbeat p99 ms", "heartbeat_p99_ms", 1),
     Column("join ms", "join_p50_ms"),
     Column("leave ms", "leave_p50_ms"),
@@ -35,7 +36,7 @@ COLUMNS = [
 def measure(scenarios: list[str], setup: Setup, args: Namespace) -> list[Table]:
     notes = [
         f"{args.groups:,} groups of {MEMBERS} members with a connection each, one topic of {PARTITIONS} partitions.",
-        "CPU time is all of the cluster's in the steady state; JIT is the share of the JVMs' compilers.",
+        f"CPU time is all of the cluster's, after {args.steady_seconds} s of warm-up. These runs are never repeated.",
         "Join and leave: the median until the group is stable again. Prompt members send a heartbeat every 5 ms.",
     ]
     table = Table("Consumer groups", notes, COLUMNS)

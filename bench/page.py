@@ -8,7 +8,7 @@ from report import LEGEND, Column, Table
 STYLE = """
 body { font: 15px/1.4 system-ui, sans-serif; max-width: 96rem; margin: 2rem auto; padding: 0 1rem; color: #1f2328 }
 table { border-collapse: collapse; font-variant-numeric: tabular-nums }
-th, td { padding: .2rem .8rem; border-bottom: 1px solid #d0d7de; text-align: right }
+th, td { padding: .2rem .5rem; border-bottom: 1px solid #d0d7de; text-align: right }
 td, b { white-space: nowrap }
 .plots { display: flex; flex-wrap: wrap; gap: 1.5rem; margin-top: 1rem }
 figure { margin: 0 } figcaption { font-weight: 600 }

@@ -87,8 +87,7 @@ def main() -> None:
         raise SystemExit("this needs perf; on Debian, install linux-perf")
     driver.build()
     with running("chronik", Setup()) as cluster:
-        half_peak = records.other_load("beside-bulk", cluster, 1)
-        assert half_peak
+        half_peak = records.half_of(records.run_all(cluster, [records.PEAK], "peak"))
         heading = ["Load", *OF_CORES, *OF_CLUSTER]
         line(heading)
         line(["---"] * len(heading))

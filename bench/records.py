@@ -4,12 +4,14 @@ import shutil
 import tempfile
 from argparse import Namespace
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from threading import Event
 from typing import NamedTuple
 
 import driver
 from clusters import Cluster, Setup, running
 from report import Column, Row, Table
+from warm_up import JIT, until_warm
 
 
 class Load(NamedTuple):
@@ -42,7 +44,6 @@ TAIL_P99 = Column("read p99 ms", "tail_p99_ms", 1, is_plotted=True)
 CPU_PER_MB = Column("CPU ms/MB", "cpu_ms_per_mb", 1, is_plotted=True)
 CPU_PER_RECORD = Column("CPU µs/record", "cpu_us_per_record", is_plotted=True)
 MEMORY = Column("memory MiB", "cluster_memory_mib", is_plotted=True)
-JIT = Column("JIT %", "compiler_percent")
 # What limits a load. The kernel samples both at its ticks, so they can be far off for a load at a fixed rate.
 MACHINE = [
     Column("cores idle %", "idle_percent", has_ratio=False),
@@ -81,7 +82,7 @@ LATENCY = Family(
         "`beside-reader` has a consumer that reads as much as `throughput` writes, as fast as it can.",
         "The CPU time includes that of the other load.",
     ],
-    [ACK_P50, ACK_P99, CPU_PER_RECORD, JIT, Column("other load MB/s", "other_mb_per_second", has_ratio=False)],
+    [ACK_P50, ACK_P99, CPU_PER_RECORD, Column("other load MB/s", "other_mb_per_second", has_ratio=False)],
     {
         "latency": Load(10_000, rate=1_000, linger="0s"),
         "latency-3000": Load(30_000, rate=3_000, linger="0s"),
@@ -93,7 +94,7 @@ LATENCY = Family(
 SMALL = Family(
     "Small producers",
     ["Each producer has one record of 256 bytes in flight."],
-    [Column("records/s", "records_per_second", is_plotted=True), ACK_P50, ACK_P99, CPU_PER_RECORD, JIT, *MACHINE],
+    [Column("records/s", "records_per_second", is_plotted=True), ACK_P50, ACK_P99, CPU_PER_RECORD, *MACHINE],
     {f"{count}-producers": Load(20_000, size=256, producers=count, linger="0s", in_flight=1) for count in (32, 100)},
 )
 TAIL = Family(
@@ -122,68 +123,86 @@ SCENARIOS = {name: load for family in FAMILIES for name, load in family.loads.it
 SHORT_FORM = [name for name in SCENARIOS if not name.startswith(("grow-", "beside-large", "beside-reader"))]
 
 PEAK = Load(1_000_000)
-# These start once the other load has been written, and is read back.
-BESIDE_READING = {"beside-reader"}
+LARGE_BATCHES = Load(40_000, size=10_240, rate=4_000, linger="200ms", in_flight=2_000)
+BESIDE_READER = "beside-reader"
 # For the WAL, indexes and metadata.
 SPARE_BYTES_PER_BROKER = 1.5e9
-# For the JVMs' compilers, with large and with small requests; not measured.
+# Not measured: a new cluster's first large and small requests.
 WARM_UP = [Load(300_000, groups=1), Load(30_000, size=256, producers=32, linger="0s", in_flight=1)]
 
 
 def measure(scenarios: list[str], setup: Setup, args: Namespace) -> list[Table]:
-    check_disk_space(scenarios, args.scale)
-    tables = [(family, Table(family.title, family.notes, family.columns)) for family in FAMILIES]
+    check_disk_space(scenarios, args)
+    tables = [(family, Table(family.title, family.notes, [*family.columns, JIT])) for family in FAMILIES]
     table_of = {name: table for family, table in tables for name in family.loads}
     for round_number in range(1, args.rounds + 1):
         for system in args.systems:
             with running(system, setup) as cluster:
                 for number, load in enumerate(WARM_UP):
-                    if not run_all(cluster, {f"warm-up-{number}": load}).is_sound:
+                    if not run_all(cluster, [scale(load, min(args.scale, 1))], f"warm-up-{number}").is_sound:
                         raise SystemExit(f"{system} has lost, duplicated, reordered or changed records of the warm-up")
                 for scenario in scenarios:
-                    loads = {scenario: SCENARIOS[scenario]}
-                    if other := other_load(scenario, cluster, args.scale):
-                        loads[f"{scenario}-other"] = other
-                    scaled = {topic: scale(load, args.scale) for topic, load in loads.items()}
-                    run = run_all(cluster, scaled, measures_latency=scenario not in BULK.loads)
-                    table_of[scenario].add(Row(scenario, round_number, system, run))
+                    table_of[scenario].add(Row(scenario, round_number, system, run_scenario(scenario, cluster, args)))
     return [table for _, table in tables if table.rows]
 
 
-def check_disk_space(scenarios: list[str], factor: float) -> None:
+def run_scenario(scenario: str, cluster: Cluster, args: Namespace) -> driver.Run:
+    loads = [sized(scenario, args)]
+    if scenario == "beside-bulk":
+        peak = until_warm("peak", partial(run_all, cluster, [scale(PEAK, min(args.scale, 1))]), args)
+        loads.append(scale(half_of(peak), args.scale))
+    elif scenario == "beside-large":
+        loads.append(scale(LARGE_BATCHES, args.scale))
+    elif scenario == BESIDE_READER:
+        loads.append(sized("throughput", args))
+    run_on = partial(
+        run_all, cluster, loads, measures_latency=scenario not in BULK.loads, beside_reader=scenario == BESIDE_READER
+    )
+    return until_warm(scenario, run_on, args)
+
+
+def check_disk_space(scenarios: list[str], args: Namespace) -> None:
     """Otherwise a long run would fail at its largest load, and leave no report."""
-    loads = [SCENARIOS["throughput" if name in BESIDE_READING else name] for name in scenarios]
-    largest = max(load.size * load.records * factor for load in loads)
-    needed = 3 * (largest + SPARE_BYTES_PER_BROKER)
+    loads = [sized("throughput" if name == BESIDE_READER else name, args) for name in scenarios]
+    largest = max(load.size * load.records for load in loads)
+    needed = 3 * (largest + SPARE_BYTES_PER_BROKER * (args.rounds if args.keep else 1))
     folder = tempfile.gettempdir()
     if (free := shutil.disk_usage(folder).free) < needed:
         raise SystemExit(
             f"these loads need {needed / 1e9:.0f} GB, and {folder} has {free / 1e9:.0f} GB free: "
-            "set TMPDIR to another disk, or lower --scale"
+            "set TMPDIR to another disk, or lower --scale and --bulk-gb"
         )
 
 
-def other_load(scenario: str, cluster: Cluster, factor: float) -> Load | None:
-    """The load beside which a scenario is measured."""
-    if scenario == "beside-bulk":
-        peak = run_all(cluster, {"peak": scale(PEAK, min(factor, 1))})
-        if not peak.is_sound:
-            raise SystemExit("records of the load that measures the peak rate were lost, duplicated or changed")
-        rate, small = round(peak.figures["records_per_second"] / 2), SCENARIOS[scenario]
-        return Load(rate * small.records // small.rate, rate=rate)
-    return {
-        "beside-large": Load(40_000, size=10_240, rate=4_000, linger="200ms", in_flight=2_000),
-        "beside-reader": BULK.loads["throughput"],
-    }.get(scenario)
+def half_of(peak: driver.Run) -> Load:
+    """A load at half the rate of this run, which lasts as long as `beside-bulk`."""
+    if not peak.is_sound:
+        raise SystemExit("records of the load that measures the peak rate were lost, duplicated or changed")
+    rate, small = round(peak.figures["records_per_second"] / 2), SCENARIOS["beside-bulk"]
+    return Load(rate * small.records // small.rate, rate=rate)
+
+
+def sized(scenario: str, args: Namespace) -> Load:
+    """The load of a scenario, with as many records as the flags ask for."""
+    load = scale(SCENARIOS[scenario], args.scale)
+    if scenario in BULK.loads:
+        return load._replace(records=max(load.records, round(args.bulk_gb * 1e9 / load.size)))
+    return load
 
 
 def scale(load: Load, factor: float) -> Load:
     return load._replace(records=max(load.producers, round(load.records * factor)))
 
 
-def run_all(cluster: Cluster, loads: dict[str, Load], measures_latency: bool = False) -> driver.Run:
-    """Runs loads at the same time, each on a new topic. Returns the figures of the first."""
-    for topic, load in loads.items():
+def run_all(
+    cluster: Cluster, loads: list[Load], name: str, measures_latency: bool = False, beside_reader: bool = False
+) -> driver.Run:
+    """Runs loads at the same time, each on a new topic. Returns the figures of the first.
+
+    With `beside_reader`, the first starts once the other one has been written, and is read back.
+    """
+    topics = [f"{name}-{number}" for number in range(len(loads))]
+    for topic, load in zip(topics, loads, strict=True):
         driver.create_topic(cluster, topic, load.partitions)
     cluster.wait_until_quiet()
     cluster.wait_for_disk()
@@ -191,11 +210,11 @@ def run_all(cluster: Cluster, loads: dict[str, Load], measures_latency: bool = F
         cluster.wait_for_steady_disk()
     is_reading = Event()
 
-    def run(topic: str) -> driver.Run:
-        if topic in BESIDE_READING:
+    def run(topic: str, load: Load) -> driver.Run:
+        if beside_reader and topic == topics[0]:
             is_reading.wait()
         try:
-            return driver.run_with_events(cluster, "records", topic, loads[topic]._asdict(), note)
+            return driver.run_with_events(cluster, "records", topic, load._asdict(), note)
         finally:
             is_reading.set()
 
@@ -204,11 +223,11 @@ def run_all(cluster: Cluster, loads: dict[str, Load], measures_latency: bool = F
             is_reading.set()
 
     with ThreadPoolExecutor() as threads:
-        runs = list(threads.map(run, loads))
-    for topic in loads:
+        runs = list(threads.map(run, topics, loads))
+    for topic in topics:
         driver.run(cluster, "delete", topic)
     figures = runs[0].figures
-    other_rate = "read_mb_per_second" if next(iter(loads)) in BESIDE_READING else "mb_per_second"
+    other_rate = "read_mb_per_second" if beside_reader else "mb_per_second"
     figures["other_mb_per_second"] = sum(run.figures[other_rate] for run in runs[1:])
     figures["cpu_ms_per_mb"] = 1e3 * figures["cluster_cpu_seconds"] / figures["mb"]
     figures["cpu_us_per_record"] = 1e6 * figures["cluster_cpu_seconds"] / figures["records"]

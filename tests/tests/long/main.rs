@@ -2,6 +2,7 @@
 //! and long measurements.
 
 mod applications;
+mod benchmark;
 mod broken_build;
 mod catch_up;
 mod compaction;
