@@ -15,7 +15,7 @@ from warm_up import JIT, until_warm
 
 
 class Load(NamedTuple):
-    """The flags of `load records`. The short form sends `records`."""
+    """The flags of `load records`. `--scale` and `--bulk-gb` change `records`."""
 
     records: int
     size: int = 1024
@@ -120,7 +120,8 @@ GROWTH = [
 # Memory and files that a load leaves behind disturb the next ones, so the largest come last.
 FAMILIES = [SMALL, LATENCY, TAIL, BULK, *GROWTH]
 SCENARIOS = {name: load for family in FAMILIES for name, load in family.loads.items()}
-SHORT_FORM = [name for name in SCENARIOS if not name.startswith(("grow-", "beside-large", "beside-reader"))]
+# Without --bulk-gb, the other bulk loads would stay in Kafka's page cache.
+SHORT_FORM = [*SMALL.loads, "latency", "beside-bulk", *TAIL.loads, "throughput"]
 
 PEAK = Load(1_000_000)
 LARGE_BATCHES = Load(40_000, size=10_240, rate=4_000, linger="200ms", in_flight=2_000)
