@@ -227,6 +227,8 @@ def run_all(
         runs = list(threads.map(run, topics, loads))
     for topic in topics:
         driver.run(cluster, "delete", topic)
+    # Chronik's brokers open no new replica while they delete logs.
+    cluster.wait_for_disk()
     figures = runs[0].figures
     other_rate = "read_mb_per_second" if beside_reader else "mb_per_second"
     figures["other_mb_per_second"] = sum(run.figures[other_rate] for run in runs[1:])

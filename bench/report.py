@@ -36,6 +36,8 @@ class Table:
     rows: list[Row] = field(default_factory=list)
 
     def add(self, row: Row) -> None:
+        if not row.run.is_sound:
+            raise SystemExit(f"{row.system} has failed the check of {row.scenario}, so there is no report")
         self.rows.append(row)
         figures = ", ".join(f"{one.format(row.run.figures[one.figure])} {one.title}" for one in self.columns)
         print(f"round {row.round_number}: {row.system} {row.scenario}: {figures}", file=sys.stderr)
