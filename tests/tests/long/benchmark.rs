@@ -19,7 +19,7 @@ fn compare(flags: &str, output: &Path) -> Finished {
 }
 
 #[test]
-fn a_run_on_cold_jvms_is_repeated_and_the_last_attempt_is_reported_with_a_warning() {
+fn a_run_on_cold_jvms_is_repeated_up_to_the_limit_and_gives_one_row_and_a_warning() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let flags = "--scenarios 32-producers --scale 0.1 --max-jit 0 --attempts 3";
     let finished = compare(flags, folder.path());
