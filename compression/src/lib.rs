@@ -3,6 +3,8 @@
 //! Invariant: decompression takes memory for one block or window at a time. Input is refused if its declared size
 //! exceeds the caller's limit or what it could expand to.
 
+mod lz4;
+
 use std::io::{self, Read, Write};
 
 use chronik_types::record_batch::Compression;
@@ -31,7 +33,7 @@ pub fn reader(
         Compression::None => Box::new(body),
         Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(body)),
         Compression::Snappy => Box::new(SnappyReader::new(body)),
-        Compression::Lz4 => Box::new(lz4_flex::frame::FrameDecoder::new(body)),
+        Compression::Lz4 => lz4::reader(body),
         Compression::Zstd => {
             let mut decoder = zstd::stream::read::Decoder::with_buffer(body)?;
             decoder.window_log_max(window_log)?;

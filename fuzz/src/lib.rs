@@ -16,7 +16,7 @@ use std::thread;
 use std::time::Duration;
 
 pub use budget::{Budget, assert_within_budgets};
-pub use memory::{Counted, allocations, held_bytes};
+pub use memory::{Counted, allocations, held_bytes, taken_by};
 pub use random::{Random, damaged};
 
 /// Seeds to run instead of those of an ordinary test run, as from..to.
@@ -141,7 +141,7 @@ impl Subject {
     }
 
     fn run(&self, seed: u64, input: &[u8]) {
-        let taken = memory::taken_by(self.name, seed, || (self.decode)(input));
+        let taken = taken_by(self.name, seed, || (self.decode)(input));
         let allowed = MEMORY_MAX + MEMORY_PER_BYTE * input.len();
         assert!(
             taken <= allowed,
