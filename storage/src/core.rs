@@ -1,11 +1,11 @@
 //! State that all logs of one storage share, and the map from Raft group to log.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::mpsc::sync_channel;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use chronik_types::id::RaftGroupId;
 
@@ -170,6 +170,7 @@ impl Evictable {
 #[derive(Default)]
 pub struct Logs {
     inner: Mutex<Inner>,
+    removal: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -177,6 +178,8 @@ struct Inner {
     by_group: HashMap<RaftGroupId, Arc<Log>>,
     /// Deleted Raft groups. A new log of the same group begins after this WAL record.
     deleted_at: HashMap<RaftGroupId, u64>,
+    /// Deleted logs whose files are not removed yet, with the same record.
+    leftovers: BTreeMap<RaftGroupId, u64>,
 }
 
 impl Logs {
@@ -188,7 +191,9 @@ impl Logs {
             inner: Mutex::new(Inner {
                 by_group: logs,
                 deleted_at,
+                leftovers: BTreeMap::new(),
             }),
+            removal: Mutex::default(),
         }
     }
 
@@ -206,20 +211,42 @@ impl Logs {
         lock(&self.inner).by_group.get(&group).cloned()
     }
 
-    pub fn get_or_make(&self, group: RaftGroupId, core: &Arc<Core>) -> Arc<Log> {
+    /// Fails while the directory of the group still belongs to a deleted log.
+    pub fn get_or_make(
+        &self,
+        group: RaftGroupId,
+        core: &Arc<Core>,
+    ) -> Result<Arc<Log>, StorageError> {
         let mut inner = lock(&self.inner);
+        if inner.leftovers.contains_key(&group) {
+            return Err(StorageError::Deleted(group));
+        }
         let replay_from_record = inner.deleted_at.get(&group).map_or(0, |record| record + 1);
-        inner
-            .by_group
-            .entry(group)
-            .or_insert_with(|| Arc::new(Log::new(core.clone(), group, replay_from_record)))
-            .clone()
+        let new = || Arc::new(Log::new(core.clone(), group, replay_from_record));
+        Ok(inner.by_group.entry(group).or_insert_with(new).clone())
     }
 
     pub fn remove(&self, group: RaftGroupId, record_number: u64) {
         let mut inner = lock(&self.inner);
         inner.by_group.remove(&group);
         inner.deleted_at.insert(group, record_number);
+        inner.leftovers.insert(group, record_number);
+    }
+
+    /// Whether a log that was deleted before this WAL record still has files.
+    pub fn has_leftovers_before(&self, record_number: u64) -> bool {
+        let leftovers = &lock(&self.inner).leftovers;
+        leftovers.values().any(|record| *record < record_number)
+    }
+
+    /// The deleted logs that still have files. Only the holder of the guard may remove those.
+    pub fn lock_leftovers(&self) -> (MutexGuard<'_, ()>, Vec<RaftGroupId>) {
+        let guard = lock(&self.removal);
+        (guard, lock(&self.inner).leftovers.keys().copied().collect())
+    }
+
+    pub fn forget_leftovers(&self, group: RaftGroupId) {
+        lock(&self.inner).leftovers.remove(&group);
     }
 
     /// Forgets deletions whose records are no longer in the WAL.

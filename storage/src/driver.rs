@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use chronik_types::id::RaftGroupId;
 
 use crate::error::StorageError;
-use crate::flusher::{Clear, Flusher};
+use crate::flusher::{Clear, Flusher, finish_deletions};
 use crate::sync::lock;
 use crate::wal::queue::Abandon;
 use crate::wal::writer::WalWriter;
@@ -51,9 +51,10 @@ impl Driver {
         self.flusher.step()
     }
 
-    /// Like `Storage::delete_log`.
-    pub fn delete_log(&mut self, group: RaftGroupId) -> Result<(), StorageError> {
-        self.flusher.delete(group)
+    /// Like `Storage::delete_logs`.
+    pub fn delete_logs(&mut self, groups: &[RaftGroupId]) -> Result<(), StorageError> {
+        self.flusher.delete(groups)?;
+        finish_deletions(&self.flusher.core, &self.flusher.logs)
     }
 
     /// Like `Storage::close`: flushes everything; later calls fail with `Closed`.

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use crate::checkpoint::Checkpoint;
 use crate::disk::Disk;
 use crate::error::{OpenError, StorageError};
-use crate::flusher::remove_files;
+use crate::flusher::remove_dirs;
 use crate::partition_log::replay::Replay;
 use crate::partition_log::state::LogState;
 use crate::segment::{FileKind, Segment, dir_of, file_name, parse_file_name};
@@ -191,10 +191,9 @@ fn clean_up(
     logs: &HashMap<RaftGroupId, LogState>,
     deleted_at: &HashMap<RaftGroupId, u64>,
 ) -> Result<HashMap<RaftGroupId, BegunCopy>, OpenError> {
-    for group in deleted_at.keys().filter(|group| !logs.contains_key(group)) {
-        remove_files(disk, partitions, *group)
-            .map_err(|e| io_error("cannot delete", &dir_of(partitions, *group), e))?;
-    }
+    let deleted = deleted_at.keys().filter(|group| !logs.contains_key(group));
+    remove_dirs(disk, partitions, &deleted.copied().collect::<Vec<_>>())
+        .map_err(|(dir, e)| io_error("cannot delete", &dir, e))?;
     let names = disk
         .list(partitions)
         .map_err(|e| io_error("cannot list", partitions, e))?;

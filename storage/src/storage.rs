@@ -17,7 +17,7 @@ use crate::counters::{Counters, StorageStats};
 use crate::disk::{Disk, LockGuard};
 use crate::driver::Driver;
 use crate::error::{Damage, OpenError, StorageError};
-use crate::flusher::{Flusher, Signals};
+use crate::flusher::{Flusher, Signals, finish_deletions};
 use crate::memory::{Memory, size_of};
 use crate::partition_log::{DamageChanges, FLUSH_FROM_BYTES, Log, PartitionLog};
 use crate::poison::{Failed, Poison};
@@ -147,7 +147,7 @@ impl Storage {
     }
 
     /// Like `open`, but without threads: the returned driver does their work step by step, for
-    /// simulations. Nothing becomes durable without it. Use the driver's `close` and `delete_log`;
+    /// simulations. Nothing becomes durable without it. Use the driver's `close` and `delete_logs`;
     /// those of `Storage` would block forever.
     pub fn open_driven(
         config: StorageConfig,
@@ -177,18 +177,22 @@ impl Storage {
     /// Returns the log of a Raft group, and creates it if needed. All callers share one log.
     pub fn open_log(&self, group: RaftGroupId) -> Result<PartitionLog, StorageError> {
         self.owner.core.poison.check()?;
-        let log = self.owner.logs.get_or_make(group, &self.owner.core);
+        let log = self.owner.logs.get_or_make(group, &self.owner.core)?;
         if log.lock().is_deleted {
             return Err(StorageError::Deleted(group));
         }
         Ok(PartitionLog::new(log))
     }
 
-    /// Deletes a log; it stays deleted after a restart. Blocks on the disk. Opening the log of the
-    /// same Raft group later creates a new one.
-    pub fn delete_log(&self, group: RaftGroupId) -> Result<(), StorageError> {
-        self.owner.core.poison.check()?;
-        self.owner.core.signals.delete(group)
+    /// Deletes logs; they stay deleted after a restart. Blocks on the disk, with two fsyncs for all of them.
+    /// Opening the log of the same Raft group later creates a new one.
+    pub fn delete_logs(&self, groups: &[RaftGroupId]) -> Result<(), StorageError> {
+        let Owner { core, logs, .. } = &*self.owner;
+        core.poison.check()?;
+        // The directory stays locked while this thread removes files.
+        let _guard = lock(&self.owner.lock).clone();
+        core.signals.delete(groups.to_vec())?;
+        finish_deletions(core, logs)
     }
 
     /// Resolves after a failed write or fsync: the process must stop.

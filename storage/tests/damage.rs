@@ -199,7 +199,7 @@ fn a_failed_write_or_fsync_poisons_the_storage_permanently() {
         assert!(poisoned(vote(&log, b"v")));
         assert!(poisoned(truncate(&log, Some(0))));
         assert!(poisoned(storage.open_log(group(2)).map(drop)));
-        assert!(poisoned(storage.delete_log(group(1))));
+        assert!(poisoned(storage.delete_logs(&[group(1)])));
         assert!(poisoned(storage.close()));
         assert_eq!(log.durable_index(), Some(0));
         drop((storage, log));

@@ -123,7 +123,7 @@ fn the_driver_flushes_recycles_closes_and_deletes() {
         (1..=4).contains(&wal_files),
         "{wal_files} WAL files are left"
     );
-    driver.delete_log(RaftGroupId(2)).unwrap();
+    driver.delete_logs(&[RaftGroupId(2)]).unwrap();
     driver.close().unwrap();
     let refused = log.append(vec![data(200, 1, 200, b"x")], Box::new(|_| {}));
     assert!(matches!(refused, Err(StorageError::Closed)), "{refused:?}");

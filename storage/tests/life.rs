@@ -306,7 +306,7 @@ fn a_deleted_log_frees_its_files_and_its_share_of_the_wal() {
         fill(&log, 0..200);
         log.roll().unwrap();
         assert!(bytes_of(&disk, &format!("/{group_id}/")) > 30_000);
-        storage.delete_log(group(group_id)).unwrap();
+        storage.delete_logs(&[group(group_id)]).unwrap();
         assert_eq!(bytes_of(&disk, &format!("/{group_id}/")), 0);
         assert!(matches!(log.roll(), Err(StorageError::Deleted(_))));
         // The WAL may need a write from another log before it starts a new file.

@@ -270,8 +270,8 @@ fn a_deleted_log_never_returns_and_its_group_id_can_be_reused() {
     let log = storage.open_log(group(3)).unwrap();
     fill(&log, 40);
     vote(&log, b"old").unwrap();
-    storage.delete_log(group(3)).unwrap();
-    storage.delete_log(group(4)).unwrap();
+    storage.delete_logs(&[group(3)]).unwrap();
+    storage.delete_logs(&[group(4)]).unwrap();
     assert!(matches!(
         append(&log, vec![blank(40, 9)]),
         Err(StorageError::Deleted(_))

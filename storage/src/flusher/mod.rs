@@ -4,6 +4,7 @@
 //!
 //! Invariant: it works only on request; an idle storage has no timer and no polling.
 
+mod delete;
 mod flush;
 mod install;
 mod prewrite;
@@ -11,7 +12,7 @@ mod recycle;
 mod replace;
 mod trim;
 
-pub use recycle::remove_files;
+pub use delete::{finish_deletions, remove_dirs};
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -47,7 +48,7 @@ pub struct Signals {
 #[derive(Default)]
 struct Pending {
     to_flush: VecDeque<Arc<Log>>,
-    to_delete: VecDeque<(RaftGroupId, Reply)>,
+    to_delete: VecDeque<(Vec<RaftGroupId>, Reply)>,
     to_trim: VecDeque<Arc<Log>>,
     to_roll: VecDeque<(Arc<Log>, Reply)>,
     to_flush_now: VecDeque<(Arc<Log>, Reply)>,
@@ -63,7 +64,7 @@ struct Pending {
 }
 
 enum Work {
-    Delete(RaftGroupId, Reply),
+    Delete(Vec<RaftGroupId>, Reply),
     Trim(Arc<Log>),
     Roll(Arc<Log>, Reply),
     FlushNow(Arc<Log>, Reply),
@@ -84,8 +85,8 @@ impl Pending {
         if self.stop {
             return Some(Work::Stop);
         }
-        if let Some((group, reply)) = self.to_delete.pop_front() {
-            return Some(Work::Delete(group, reply));
+        if let Some((groups, reply)) = self.to_delete.pop_front() {
+            return Some(Work::Delete(groups, reply));
         }
         if let Some(log) = self.to_trim.pop_front() {
             return Some(Work::Trim(log));
@@ -179,9 +180,9 @@ impl Signals {
         self.call(|pending, reply| pending.to_replace.push_back((log, replacement, reply)))
     }
 
-    /// Waits until the log is deleted.
-    pub fn delete(&self, group: RaftGroupId) -> Result<(), StorageError> {
-        self.call(|pending, reply| pending.to_delete.push_back((group, reply)))
+    /// Waits until the deletion of the logs is durable. Their files are left to [`finish_deletions`].
+    pub fn delete(&self, groups: Vec<RaftGroupId>) -> Result<(), StorageError> {
+        self.call(|pending, reply| pending.to_delete.push_back((groups, reply)))
     }
 
     /// Waits until everything is flushed and checkpointed.
@@ -287,7 +288,7 @@ impl Flusher {
 
     fn work(&mut self, work: Work) {
         let (result, reply) = match work {
-            Work::Delete(group, reply) => (self.delete(group), Some(reply)),
+            Work::Delete(groups, reply) => (self.delete(&groups), Some(reply)),
             Work::Close(reply) => (self.close(), Some(reply)),
             Work::Trim(log) => (self.trim(&log), None),
             Work::Roll(log, reply) => (self.roll(&log), Some(reply)),

@@ -1,4 +1,4 @@
-//! Recycles old WAL files, writes checkpoints, and deletes logs.
+//! Recycles old WAL files, and writes checkpoints.
 //!
 //! Recycling takes these steps; a crash after any of them loses nothing:
 //!
@@ -14,23 +14,20 @@
 //! 5. turn the old files into spares                leftovers are recycled at the next start
 //! ```
 
-use std::io::ErrorKind;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, sync_channel};
 
 use chronik_types::id::RaftGroupId;
 
-use super::Flusher;
+use super::{Flusher, finish_deletions};
 use crate::checkpoint::{Checkpoint, GroupCheckpoint};
 use crate::entry::LogEntry;
 use crate::error::StorageError;
 use crate::memory::size_of;
 use crate::partition_log::Log;
 use crate::partition_log::state::LogState;
-use crate::segment::{Segment, dir_of};
+use crate::segment::Segment;
 use crate::sync::lock;
-use crate::transfer::forget_left;
 use crate::wal::queue::Item;
 use crate::wal::recovery::WalStart;
 use crate::wal::{Done, Record, WalFile, Written};
@@ -130,6 +127,10 @@ impl Flusher {
                 log.lock()
                     .relocated(first.record_number, first.file_sequence);
             }
+        }
+        // Without its record, recovery would not know that the files of a deleted log may be removed.
+        if self.logs.has_leftovers_before(first_kept.first_record) {
+            finish_deletions(&self.core, &self.logs)?;
         }
         self.sync_all(is_close)?;
         self.write_checkpoint(first_kept, is_close)?;
@@ -246,66 +247,5 @@ impl Flusher {
             state.prewrite_segment = state.segments.last().filter(has_file).map(Segment::id);
         }
         Ok(())
-    }
-
-    /// Deletes a log: its WAL record becomes durable first, then its files are removed. An unfinished
-    /// copy that an earlier process left is removed at once, whether there is a log or not.
-    pub fn delete(&mut self, group: RaftGroupId) -> Result<(), StorageError> {
-        self.core.poison.check()?;
-        forget_left(&self.core, group);
-        let Some(log) = self.logs.get(group) else {
-            return Ok(());
-        };
-        let answer = {
-            let mut state = log.lock();
-            state.is_deleted = true;
-            let unused = state.next_generation;
-            self.core
-                .first_generation
-                .fetch_max(unused, Ordering::AcqRel);
-            self.release_memory(&mut state);
-            self.push(Record::delete(group), false)
-        };
-        let written = self.wait_for(answer)?;
-        self.core.files.forget(group);
-        remove_files(&*self.disk, self.core.files.partitions(), group)
-            .map_err(|e| StorageError::io("cannot delete", &self.dir, e))?;
-        // A reader may have opened a file again.
-        self.core.files.forget(group);
-        self.logs.remove(group, written.record_number);
-        Ok(())
-    }
-}
-
-/// How often a directory is emptied again because new files appeared meanwhile.
-const REMOVE_ROUNDS: usize = 100;
-
-/// Removes the directory of a log; durable when this returns. A compaction or a copy beside the log
-/// notices the deletion only at its next step, and may create and remove files until then.
-pub fn remove_files(
-    disk: &dyn crate::disk::Disk,
-    partitions: &std::path::Path,
-    group: RaftGroupId,
-) -> std::io::Result<()> {
-    let dir = dir_of(partitions, group);
-    let mut round = 1;
-    loop {
-        for name in disk.list(&dir)? {
-            unless_gone(disk.remove_file(&dir.join(name)))?;
-        }
-        match unless_gone(disk.remove_dir(&dir)) {
-            Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty && round < REMOVE_ROUNDS => {
-                round += 1;
-            }
-            removed => break removed?,
-        }
-    }
-    disk.sync_dir(partitions)
-}
-
-fn unless_gone(removed: std::io::Result<()>) -> std::io::Result<()> {
-    match removed {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        other => other,
     }
 }

@@ -299,7 +299,7 @@ fn a_log_can_be_deleted_at_every_step_of_a_compaction() {
         let mut calls = 0;
         let compacted = log.compact(&request, &mut |_| {
             if calls == step {
-                storage.delete_log(group(1)).unwrap();
+                storage.delete_logs(&[group(1)]).unwrap();
             }
             calls += 1;
             ControlFlow::Continue(())
@@ -314,7 +314,7 @@ fn a_log_can_be_deleted_at_every_step_of_a_compaction() {
         }
         if is_whole {
             assert!(step > 2, "{step} steps");
-            storage.delete_log(group(1)).unwrap();
+            storage.delete_logs(&[group(1)]).unwrap();
         }
         step += 1;
     }

@@ -73,7 +73,7 @@ impl World {
             Op::Copy(from, to, back) => self.copy(*from, *to, *back),
             Op::Delete(group_id) => {
                 let Some(storage) = &self.storage else { return };
-                let result = storage.delete_log(group(*group_id));
+                let result = storage.delete_logs(&[group(*group_id)]);
                 self.wait();
                 let model = self.models.entry(*group_id).or_default();
                 let number = model.push(State::default());

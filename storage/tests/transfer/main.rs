@@ -245,7 +245,7 @@ fn exported_segments_stay_readable_after_their_deletion() {
     assert!(paths_with(&disk, "/1/").is_empty());
     fill_mixed(&copy, 60..64);
     let export = copy.export(63).unwrap();
-    storage.delete_log(group(2)).unwrap();
+    storage.delete_logs(&[group(2)]).unwrap();
     assert!(matches!(
         export.read_chunk(0, SegmentFile::Log, 0, 10),
         Err(StorageError::Deleted(_))
@@ -338,7 +338,7 @@ fn leftovers_of_a_deleted_log_do_not_affect_later_ones() {
     let storage = open(&disk);
     let left = send(&export, &storage, 5);
     let names = paths_with(&disk, "/5/");
-    storage.delete_log(group(5)).unwrap();
+    storage.delete_logs(&[group(5)]).unwrap();
     assert!(paths_with(&disk, "/5/").is_empty());
     send(&export, &storage, 5).commit(Bytes::new()).unwrap();
     // The names that an old copy uses do not exist in the later log.
@@ -367,7 +367,7 @@ fn successive_logs_of_a_group_never_share_file_names() {
         assert!(!files.is_empty());
         assert!(files.iter().all(|file| !seen.contains(file)), "{files:?}");
         seen.extend(files);
-        storage.delete_log(group(1)).unwrap();
+        storage.delete_logs(&[group(1)]).unwrap();
     }
 }
 
@@ -391,7 +391,7 @@ fn a_log_is_deleted_while_other_files_come_and_go() {
                 }
             });
             begun.wait();
-            storage.delete_log(group(5)).unwrap();
+            storage.delete_logs(&[group(5)]).unwrap();
             copy.join().unwrap();
         });
         assert!(!folder.path().join("partitions/5").exists());

@@ -310,7 +310,7 @@ fn the_unfinished_copy_of_a_deleted_group_never_returns() {
         let disk = killed.copy();
         let storage = open(&disk);
         disk.fail_power_after(step);
-        let deleted = storage.delete_log(group(GROUP)).is_ok();
+        let deleted = storage.delete_logs(&[group(GROUP)]).is_ok();
         drop(storage);
         let disk = disk.crash(&mut || true);
         let storage = open(&disk);
@@ -329,7 +329,7 @@ fn the_unfinished_copy_of_a_deleted_group_never_returns() {
     drop((installer, storage));
     let storage = open(&killed);
     assert!(is_left(&storage) && storage.group_ids().is_empty());
-    storage.delete_log(group(GROUP)).unwrap();
+    storage.delete_logs(&[group(GROUP)]).unwrap();
     assert!(!is_left(&storage) && files(&killed).is_empty());
 }
 

@@ -10,7 +10,7 @@ use super::{
     FaultyDisk, FaultyFile, Inode, NameChange, Operation, SECTOR_SIZE, os_error, power, put,
 };
 use crate::disk::{Disk, DiskFile, DiskSpace, LockGuard};
-use crate::sync::lock;
+use crate::sync::{lock, wait};
 
 impl Disk for FaultyDisk {
     fn open(&self, path: &Path, create: bool) -> io::Result<Arc<dyn DiskFile>> {
@@ -57,6 +57,11 @@ impl Disk for FaultyDisk {
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
         let mut inner = lock(&self.inner);
+        inner.stalled_removals += 1;
+        while inner.stalls_removals {
+            inner = wait(&self.resumed, inner);
+        }
+        inner.stalled_removals -= 1;
         inner.enter(Operation::Other, path, false)?;
         match inner.names.keys().any(|name| name.starts_with(path)) {
             true => Err(io::ErrorKind::DirectoryNotEmpty.into()),

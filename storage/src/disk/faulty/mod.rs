@@ -9,7 +9,7 @@ mod calls;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Condvar, Mutex};
 
 use crate::sync::lock;
 
@@ -43,6 +43,7 @@ pub struct Fault {
 #[derive(Clone, Default)]
 pub struct FaultyDisk {
     inner: Arc<Mutex<Inner>>,
+    resumed: Arc<Condvar>,
 }
 
 #[derive(Default)]
@@ -59,6 +60,8 @@ struct Inner {
     fuse: Option<usize>,
     has_power_failed: bool,
     is_locked: bool,
+    stalls_removals: bool,
+    stalled_removals: usize,
     changing_calls: usize,
     syncs: usize,
     read_bytes: u64,
@@ -99,6 +102,17 @@ impl FaultyDisk {
 
     pub fn clear_faults(&self) {
         lock(&self.inner).faults.clear();
+    }
+
+    /// While this is on, the removal of a directory blocks.
+    pub fn stall_removals(&self, is_on: bool) {
+        lock(&self.inner).stalls_removals = is_on;
+        self.resumed.notify_all();
+    }
+
+    /// Number of calls that block because of `stall_removals`.
+    pub fn stalled_removals(&self) -> usize {
+        lock(&self.inner).stalled_removals
     }
 
     /// Limits the bytes that the disk holds; `None`: no limit.
@@ -164,6 +178,7 @@ impl FaultyDisk {
         };
         FaultyDisk {
             inner: Arc::new(Mutex::new(crashed)),
+            resumed: Arc::default(),
         }
     }
 
@@ -212,6 +227,7 @@ impl FaultyDisk {
         };
         FaultyDisk {
             inner: Arc::new(Mutex::new(copy)),
+            resumed: Arc::default(),
         }
     }
 }

@@ -1,0 +1,110 @@
+//! Deletes logs. The flusher makes the deletion durable in the WAL, and the caller then removes the files: that can
+//! take seconds, in which other logs have to be flushed.
+//!
+//! Invariant: until the files of a deleted log are gone, its record stays in the WAL, and its Raft group gets no new log.
+
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+
+use chronik_types::id::RaftGroupId;
+
+use super::Flusher;
+use crate::core::{Core, Logs};
+use crate::disk::Disk;
+use crate::error::StorageError;
+use crate::segment::dir_of;
+use crate::transfer::forget_left;
+use crate::wal::Record;
+
+/// How often a directory is emptied again because new files appeared meanwhile.
+const REMOVE_ROUNDS: usize = 100;
+
+impl Flusher {
+    /// Writes the WAL records that delete the logs. An unfinished copy that an earlier process left is removed at
+    /// once, whether there is a log or not.
+    pub fn delete(&mut self, groups: &[RaftGroupId]) -> Result<(), StorageError> {
+        self.core.poison.check()?;
+        let mut answers = Vec::with_capacity(groups.len());
+        for group in groups.iter().collect::<BTreeSet<_>>() {
+            forget_left(&self.core, *group);
+            let Some(log) = self.logs.get(*group) else {
+                continue;
+            };
+            let mut state = log.lock();
+            state.is_deleted = true;
+            let unused = state.next_generation;
+            self.core
+                .first_generation
+                .fetch_max(unused, Ordering::AcqRel);
+            self.release_memory(&mut state);
+            answers.push((*group, self.push(Record::delete(*group), false)));
+        }
+        for (group, answer) in answers {
+            let written = self.wait_for(answer)?;
+            self.logs.remove(group, written.record_number);
+        }
+        Ok(())
+    }
+}
+
+/// Removes the files of all deleted logs. Only a full disk leaves the storage usable after a failure.
+pub fn finish_deletions(core: &Core, logs: &Logs) -> Result<(), StorageError> {
+    let (_guard, groups) = logs.lock_leftovers();
+    core.poison.check()?;
+    groups.iter().for_each(|group| core.files.forget(*group));
+    if let Err((dir, error)) = remove_dirs(&**core.files.disk(), core.files.partitions(), &groups) {
+        let error = StorageError::io("cannot delete", &dir, error);
+        return Err(match error.is_out_of_room() {
+            true => error,
+            false => core.poison.set(&error.to_string()),
+        });
+    }
+    for group in groups {
+        // A reader may have opened a file again.
+        core.files.forget(group);
+        logs.forget_leftovers(group);
+    }
+    Ok(())
+}
+
+/// Removes the directories of logs; durable when this returns. An error comes with its directory.
+pub fn remove_dirs(
+    disk: &dyn Disk,
+    partitions: &Path,
+    groups: &[RaftGroupId],
+) -> Result<(), (PathBuf, io::Error)> {
+    if groups.is_empty() {
+        return Ok(());
+    }
+    for dir in groups.iter().map(|group| dir_of(partitions, *group)) {
+        remove_dir(disk, &dir).map_err(|error| (dir, error))?;
+    }
+    let synced = disk.sync_dir(partitions);
+    synced.map_err(|error| (partitions.to_owned(), error))
+}
+
+/// A compaction or a copy beside the log notices the deletion only at its next step, and may create and remove files
+/// until then.
+fn remove_dir(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+    let mut round = 1;
+    loop {
+        for name in disk.list(dir)? {
+            unless_gone(disk.remove_file(&dir.join(name)))?;
+        }
+        match unless_gone(disk.remove_dir(dir)) {
+            Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty && round < REMOVE_ROUNDS => {
+                round += 1;
+            }
+            removed => return removed,
+        }
+    }
+}
+
+fn unless_gone(removed: io::Result<()>) -> io::Result<()> {
+    match removed {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        other => other,
+    }
+}
