@@ -120,7 +120,7 @@ impl ControllerClient {
         self.session.current()
     }
 
-    /// Records that the broker has applied everything that this revision assigns to it.
+    /// Records that the broker runs exactly the replicas that this revision assigns to it.
     pub fn acted_on(&self, revision: u64) {
         let acted = &self.broker.acted_revision;
         acted.store(revision, Ordering::Relaxed);

@@ -94,11 +94,9 @@ impl FakeController {
     /// Creates a topic with a replica of every partition on each of `brokers`. Preferred leaders rotate.
     pub fn create_topic(&self, name: &str, partitions: usize, brokers: &[i32]) {
         self.change(|image| {
-            let first_group = 1 + image
-                .topics
-                .values()
-                .map(|t| t.partitions.len())
-                .sum::<usize>();
+            let partitions_so_far = image.topics.values().flat_map(|topic| &topic.partitions);
+            let last_group = partitions_so_far.map(|p| p.raft_group_id.0 as usize).max();
+            let first_group = 1 + last_group.unwrap_or(0);
             let revision = image.revision;
             let partitions = (0..partitions).map(|index| {
                 let mut replicas: Vec<ReplicaId> = brokers

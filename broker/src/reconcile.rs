@@ -6,6 +6,7 @@
 //! track of in a restore from a backup are never deleted.
 
 mod assignment;
+mod deletions;
 mod open;
 mod plan;
 
@@ -22,7 +23,8 @@ use tracing::{error, info, warn};
 use uuid::Uuid;
 
 use self::assignment::Assignment;
-use self::open::{close_one, open_logs, open_one, remove_one};
+use self::deletions::Deletions;
+use self::open::{close_one, open_logs, open_one};
 use self::plan::{Plan, Trust, plan, trust};
 use crate::controller_client::{ClusterView, ControllerClient};
 use crate::leadership::{Assigned, GroupEvent};
@@ -63,9 +65,9 @@ struct RunningReplica {
 pub struct Reconciler {
     options: ReconcileOptions,
     running: HashMap<RaftGroupId, RunningReplica>,
+    /// Groups with a log, except for those in `deletions`.
     on_disk: BTreeSet<RaftGroupId>,
-    /// Groups whose log is not deleted yet. A new replica of such a group is opened only afterwards.
-    to_delete: BTreeSet<RaftGroupId>,
+    deletions: Deletions,
     assignment: Assignment,
     /// How far the image was trusted in the last pass; `None` if that pass left something undone.
     done: Option<Trust>,
@@ -78,10 +80,10 @@ impl Reconciler {
         let on_disk = options.storage.group_ids().into_iter().collect();
         Self {
             assignment: Assignment::new(options.broker_id),
+            deletions: Deletions::new(options.storage.clone()),
             options,
             running: HashMap::new(),
             on_disk,
-            to_delete: BTreeSet::new(),
             done: None,
             warned_about: BTreeSet::new(),
         }
@@ -105,6 +107,7 @@ impl Reconciler {
                     return;
                 },
                 () = retry => {}
+                never = self.deletions.run() => match never {},
             }
         }
     }
@@ -132,8 +135,8 @@ impl Reconciler {
         let plan = plan(&view.image, wanted, &running, &self.on_disk, trust);
         self.warn_after_restore(&plan);
         self.close(&plan).await;
-        let mut complete = self.remove(&plan).await;
-        complete &= self.open(&plan).await;
+        self.remove(&plan).await;
+        let complete = self.open(&plan).await;
         let missing = self.assignment.wanted().keys();
         let missing =
             missing.filter(|group| !self.running.contains_key(group) && !plan.lost.contains(group));
@@ -208,24 +211,16 @@ impl Reconciler {
         }
     }
 
-    async fn remove(&mut self, plan: &Plan) -> bool {
-        for group in &plan.remove {
-            self.running.remove(group);
-        }
-        self.to_delete
-            .extend(plan.remove.iter().chain(&plan.delete));
-        let options = &self.options;
-        let deleted: Vec<RaftGroupId> = futures::stream::iter(self.to_delete.clone())
-            .map(|group| remove_one(options, group))
-            .buffer_unordered(PARALLEL_MAX)
-            .filter_map(std::future::ready)
-            .collect()
+    /// Stops replicas, and then queues their logs for deletion.
+    async fn remove(&mut self, plan: &Plan) {
+        futures::stream::iter(&plan.remove)
+            .for_each_concurrent(PARALLEL_MAX, |group| close_one(&self.options, *group))
             .await;
-        for group in &deleted {
-            self.to_delete.remove(group);
+        for group in plan.remove.iter().chain(&plan.delete) {
+            self.running.remove(group);
             self.on_disk.remove(group);
+            self.deletions.add(*group);
         }
-        self.to_delete.is_empty()
     }
 
     async fn open(&mut self, plan: &Plan) -> bool {
@@ -245,11 +240,7 @@ impl Reconciler {
 
     /// Returns how many were opened.
     async fn open_chunk(&mut self, groups: &[RaftGroupId]) -> usize {
-        let groups: Vec<RaftGroupId> = groups
-            .iter()
-            .copied()
-            .filter(|group| !self.to_delete.contains(group))
-            .collect();
+        let groups = self.deletions.clear_for_reuse(groups).await;
         let logs = open_logs(&self.options.storage, groups).await;
         let mut to_open = Vec::with_capacity(logs.len());
         for (group, log) in logs {

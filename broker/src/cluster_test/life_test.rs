@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::harness::{
     BROKERS, Cluster, all_in_sync, all_registered, create_topic, first_leader, preferred_leaders,
-    until_others_lead,
+    roll, until_others_lead,
 };
 use crate::test_wait::{until, wait_for};
 
@@ -118,6 +118,38 @@ async fn logs_of_a_deleted_topic_are_deleted() {
     cluster.kill(leader);
     cluster.start_broker(leader, None);
     wait_until_gone(&cluster, leader).await;
+    cluster.end();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_topics_do_not_wait_for_a_deletion() {
+    let (cluster, controller) = Cluster::on_faulty_disks().await;
+    // More than one batch of deletions. The last group keeps the ids from being reused.
+    create_topic(&controller, 70).await;
+    controller.create_topic("kept", 1, &BROKERS);
+    cluster.produce(71, "kept").await;
+    let last_leader = cluster.produce(70, "old").await;
+    roll(&cluster.replica_of(last_leader, 70)).await;
+    let has_files = || {
+        let paths = cluster.disks[&last_leader].paths();
+        let mut dirs = paths.iter().filter_map(|path| path.parent());
+        dirs.any(|dir| dir.ends_with("partitions/70"))
+    };
+    let disks = || cluster.disks.values();
+    disks().for_each(|disk| disk.stall_removals(true));
+    controller.delete_topic("t");
+    until("every broker removes files", || {
+        disks().all(|disk| disk.stalled_removals() == 1)
+    })
+    .await;
+
+    create_topic(&controller, 1).await;
+    let leader = cluster.produce(72, "new").await;
+    assert_eq!(cluster.read(leader, 72, 1).await, ["new"]);
+
+    assert!(has_files());
+    disks().for_each(|disk| disk.stall_removals(false));
+    until("the last log is deleted", || !has_files()).await;
     cluster.end();
 }
 

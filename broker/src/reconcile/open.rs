@@ -1,12 +1,11 @@
-//! Opens, closes and removes one replica, and notifies the leadership driver.
+//! Opens and closes one replica, and notifies the leadership driver.
 //!
-//! Invariant: a replica is in the registry only while it runs, and its log is deleted only after it has stopped. A
-//! group is initialized with its first voters only if the log is empty and all replicas were assigned together.
+//! Invariant: a replica is in the registry only while it runs. A group is initialized with its first voters only if
+//! the log is empty and all replicas were assigned together.
 
 use chronik_storage::{PartitionLog, Storage, StorageError};
 use chronik_types::id::RaftGroupId;
 use tokio::sync::watch;
-use tracing::{info, warn};
 
 use super::ReconcileOptions;
 use super::assignment::Wanted;
@@ -21,30 +20,6 @@ pub(super) async fn close_one(options: &ReconcileOptions, group: RaftGroupId) {
         replica.shutdown().await;
     }
     options.peers.leader_contacts().forget(group);
-}
-
-/// Stops the replica, if it runs, and deletes its log. Returns the group if that succeeds.
-pub(super) async fn remove_one(
-    options: &ReconcileOptions,
-    group: RaftGroupId,
-) -> Option<RaftGroupId> {
-    close_one(options, group).await;
-    let storage = options.storage.clone();
-    let deleted = tokio::task::spawn_blocking(move || storage.delete_log(group)).await;
-    match deleted {
-        Ok(Ok(())) => {
-            info!(
-                raft_group_id = group.0,
-                "replica log deleted: no longer assigned to this broker"
-            );
-            Some(group)
-        }
-        Ok(Err(error)) => {
-            warn!(raft_group_id = group.0, %error, "replica log cannot be deleted, will retry");
-            None
-        }
-        Err(_) => None,
-    }
 }
 
 pub(super) type OpenedLog = Result<PartitionLog, StorageError>;

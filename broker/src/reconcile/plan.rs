@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::assignment::Wanted;
 use crate::controller_client::ClusterView;
 
-/// What to do in one pass. Closing and deleting come first.
+/// What to do in one pass. Replicas are stopped first.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// Running replicas to stop, together with the deletion of their logs.
