@@ -19,7 +19,7 @@ from clusters import Cluster, Setup, running
 from records import SCENARIOS, Load
 
 SAMPLE = re.compile(r"\s*(?P<thread>.*?)\s+(?P<pid>\d+)\s+(?P<address>[0-9a-f]+) (?P<symbol>.*)")
-COPYING = re.compile(r"memmove|memcpy|copy_(to|from|folio)|init_pages|post_alloc|clear_page")
+COPYING = re.compile(r"memmove|memcpy|memset|copy_(to|from|folio)|init_pages|post_alloc|clear_page")
 LIBRARIES = re.compile(r"openraft|tokio|futures|mio|h2::|hyper|tonic|prost")
 OF_CORES = ["Cluster", "Client", "Idle"]
 OF_CLUSTER = ["Copying, clearing pages", "Other kernel code", "openraft, tokio, gRPC"]
@@ -95,6 +95,8 @@ def main() -> None:
         profile(cluster, {"begin": "latency"}, SCENARIOS["latency"])
         profile(cluster, {"begin": "half-of-the-peak"}, half_peak)
         profile(cluster, {"begin": "beside-bulk"}, SCENARIOS["beside-bulk"], half_peak)
+        profile(cluster, {"begin": "lz4"}, records.scale(SCENARIOS["lz4"], 4))
+        profile(cluster, {"begin": "100-partitions"}, records.scale(SCENARIOS["100-partitions"], 4))
         profile(cluster, {"begin": "throughput", "end": "reading-it-back"}, SCENARIOS["throughput"])
 
 

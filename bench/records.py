@@ -2,6 +2,7 @@
 
 import shutil
 import tempfile
+import time
 from argparse import Namespace
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -52,7 +53,10 @@ MACHINE = [
 
 BULK = Family(
     "Bulk",
-    ["One batching producer; 1 KiB records and 12 partitions unless the name differs. Then one consumer catches up."],
+    [
+        "One batching producer; 1 KiB records and 12 partitions unless the name differs. Then one consumer catches up.",
+        "`next topic` is the time until a new topic has leaders, right after this one was deleted.",
+    ],
     [
         MB_PER_SECOND,
         CPU_PER_MB,
@@ -62,6 +66,7 @@ BULK = Family(
         Column("disk reads per byte", "read_factor", 2, has_ratio=False),
         Column("cores idle % while reading", "read_idle_percent", has_ratio=False),
         MEMORY,
+        Column("next topic ms", "next_topic_ms"),
     ],
     {
         "throughput": Load(2_500_000),
@@ -227,9 +232,8 @@ def run_all(
         runs = list(threads.map(run, topics, loads))
     for topic in topics:
         driver.run(cluster, "delete", topic)
-    # Chronik's brokers open no new replica while they delete logs.
-    cluster.wait_for_disk()
     figures = runs[0].figures
+    figures["next_topic_ms"] = 1e3 * seconds_to_create(cluster, f"{name}-next")
     other_rate = "read_mb_per_second" if beside_reader else "mb_per_second"
     figures["other_mb_per_second"] = sum(run.figures[other_rate] for run in runs[1:])
     figures["cpu_ms_per_mb"] = 1e3 * figures["cluster_cpu_seconds"] / figures["mb"]
@@ -237,3 +241,11 @@ def run_all(
     figures["disk_factor"] = figures["cluster_written_bytes"] / (3e6 * figures["mb"])
     figures["read_factor"] = figures["cluster_read_bytes"] / (1e6 * figures["mb"])
     return driver.Run(figures, all(run.is_sound for run in runs))
+
+
+def seconds_to_create(cluster: Cluster, topic: str) -> float:
+    started = time.monotonic()
+    driver.create_topic(cluster, topic, partitions=12)
+    seconds = time.monotonic() - started
+    driver.run(cluster, "delete", topic)
+    return seconds
