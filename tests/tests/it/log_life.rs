@@ -101,9 +101,12 @@ fn retention_by_size_and_age_frees_the_disks_of_all_replicas() {
         holds(start > 10 * 1024, start)
     });
     wait_for_sizes(&cluster, "delete", |bytes| bytes < 6 * MIB);
-    let start = earliest(&cluster, "kept");
-    let all: Vec<u64> = (start as u64..16 * 1024).collect();
-    assert_eq!(read(&cluster, "kept"), all);
+    let (start, records) = wait_for("a read during which nothing is deleted", DEADLINE, || {
+        let start = earliest(&cluster, "kept");
+        let records = read(&cluster, "kept");
+        holds(earliest(&cluster, "kept") == start, start).map(|()| (start, records))
+    });
+    assert_eq!(records, (start as u64..16 * 1024).collect::<Vec<_>>());
     crash(&mut cluster, "kept");
     assert!(earliest(&cluster, "kept") >= start);
     // By age, with a config that takes effect without a restart.
