@@ -7,6 +7,7 @@ use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use chronik_storage::disk::FaultyDisk;
 use chronik_storage::{PartitionLog, RealDisk, Storage, StorageConfig};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;
@@ -253,6 +254,33 @@ async fn entries_from_a_leader_must_continue_the_offsets() {
         .await
         .unwrap();
     assert_eq!(log.log_end_offset(), Offset(4));
+}
+
+#[tokio::test]
+async fn applied_entries_can_be_purged_after_a_crash_that_lost_their_commit() {
+    let open = |disk: &FaultyDisk| {
+        let storage = Storage::open(StorageConfig::default(), Arc::new(disk.clone())).unwrap();
+        let log = storage.open_log(RaftGroupId(1)).unwrap();
+        (storage, log)
+    };
+    let disk = FaultyDisk::new();
+    let (_storage, log) = open(&disk);
+    let mut store = store_of(&log);
+    let entries = (0..5).map(|index| blank(1, index));
+    store.blocking_append(entries).await.unwrap();
+    log.set_committed(4);
+    let state = ReplicaState::load(log.clone(), Upkeep::default()).unwrap();
+    let entries = log.read_entries(0..5, usize::MAX).unwrap();
+    state.apply_at_rest(entries).unwrap();
+    // Makes the state durable, but not the commit of the last two entries.
+    store.purge(codec::log_id(1, 2)).await.unwrap();
+
+    let (_storage, log) = open(&disk.crash_copy());
+    assert_eq!(log.committed(), Some(2));
+    let state = ReplicaState::load(log.clone(), Upkeep::default()).unwrap();
+    assert_eq!(state.applied_index(), Some(4));
+    store_of(&log).purge(codec::log_id(1, 4)).await.unwrap();
+    assert_eq!(log.first_index(), 5);
 }
 
 #[tokio::test]

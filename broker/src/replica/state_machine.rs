@@ -74,6 +74,13 @@ impl ReplicaState {
             Some((_, bytes)) => Applied::decode(&bytes)?,
             None => Applied::default(),
         };
+        // After a crash, the log may know of fewer commits than the state has applied. openraft then takes the state's
+        // word without reporting it, and the log would refuse to purge those entries.
+        if let Some(last) = &applied.log_id
+            && log.term_at(last.index)? == Some(codec::term(last))
+        {
+            log.set_committed(last.index);
+        }
         let state = ReplicaState {
             applied_term: AtomicU64::new(applied.log_id.as_ref().map_or(0, codec::term)),
             watermark: Arc::default(),
