@@ -1,7 +1,7 @@
 //! Deletes logs. The flusher makes the deletion durable in the WAL, and the caller then removes the files: that can
 //! take seconds, in which other logs have to be flushed.
 //!
-//! Invariant: until the files of a deleted log are gone, its record stays in the WAL, and its Raft group gets no new log.
+//! Invariant: until the files of a deleted log are gone, its record stays in the WAL, and its group gets no new log.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
