@@ -1,7 +1,7 @@
 //! Reads LZ4 frames with independent blocks, as all Kafka clients write them.
 //!
-//! `lz4_flex`'s frame decoder clears a buffer of the block size that a frame declares. Clients in Go declare 4 MiB for
-//! every batch, however small it is.
+//! `lz4_flex`'s frame decoder clears a buffer of the block size that a frame declares. That can be 4 MiB,
+//! however small the batch is.
 //!
 //! Invariant: the buffer grows with what a block contains, up to the declared block size.
 

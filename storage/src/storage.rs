@@ -184,7 +184,7 @@ impl Storage {
         Ok(PartitionLog::new(log))
     }
 
-    /// Deletes logs; they stay deleted after a restart. Blocks on the disk, with two fsyncs for all of them.
+    /// Deletes logs; they stay deleted after a restart. Blocks on the disk; the logs share their fsyncs.
     /// Opening the log of the same Raft group later creates a new one.
     pub fn delete_logs(&self, groups: &[RaftGroupId]) -> Result<(), StorageError> {
         let Owner { core, logs, .. } = &*self.owner;

@@ -99,7 +99,7 @@ fn after_a_crash_each_log_is_whole_or_gone_with_its_files() {
     let groups = logs_with_files(&storage, 1..5);
     let whole = entries(&storage.open_log(groups[0]).unwrap());
     storage.close().unwrap();
-    for calls in 0.. {
+    for calls in 0..1000 {
         let mut is_confirmed = false;
         for seed in 0..4 {
             let disk = start.copy();
@@ -120,7 +120,8 @@ fn after_a_crash_each_log_is_whole_or_gone_with_its_files() {
         }
         if is_confirmed {
             assert!(calls > 10, "the deletion took only {calls} calls");
-            break;
+            return;
         }
     }
+    panic!("the deletion never succeeds");
 }

@@ -12,10 +12,11 @@ use tracing::{info, warn};
 
 use super::RETRY_DELAY;
 
-/// Logs that share their fsyncs. A shutdown waits for this many at most.
+/// Logs that share their fsyncs in the background. A shutdown waits for the running batch.
 const BATCH_MAX: usize = 64;
 
-/// The logs that are still to be deleted. After a restart, the reconciler finds them again on the disk.
+/// The logs that are still to be deleted. After a restart, the reconciler finds them again on the disk. It keeps them
+/// if the controllers were ever restored from a backup.
 pub(super) struct Deletions {
     storage: Storage,
     /// Includes the running batch.

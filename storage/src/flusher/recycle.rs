@@ -9,7 +9,8 @@
 //!                                                  Recycling stops here if the disk is full
 //! 2. append the rest, and small logs, to the WAL   replayed twice, the second time without
 //!    again; wait until that is durable             effect
-//! 3. fsync the segments                            as in 2
+//! 3. remove the files of logs that the old files   as in 2
+//!    delete; fsync the segments
 //! 4. replace the checkpoint                        the old files are no longer needed
 //! 5. turn the old files into spares                leftovers are recycled at the next start
 //! ```
