@@ -22,6 +22,7 @@ use crate::error::{CallError, ErrorCode, admin_call_error, admin_error};
 use crate::fetch_memory::FetchMemory;
 use crate::fetch_sessions::FetchSessions;
 use crate::first_leaders::FirstLeaders;
+use crate::handlers::produce::Misdirected;
 use crate::leader_router::LeaderRouter;
 use crate::log_limit::LogLimit;
 use crate::metadata_cache::{MetadataCache, Snapshot};
@@ -55,6 +56,7 @@ pub struct Services {
     pub share_session_ids: AtomicU64,
     pub fetch_memory: Arc<FetchMemory>,
     pub first_leaders: FirstLeaders,
+    pub misdirected: Misdirected,
     pub sampler: Sampler,
     pub metrics: Arc<Metrics>,
     pub client_metrics: Exporter,
@@ -114,6 +116,7 @@ impl Services {
             share_session_ids: AtomicU64::new(0),
             fetch_memory,
             first_leaders: FirstLeaders::new(FIRST_LEADERS_WAIT),
+            misdirected: Misdirected::default(),
             sampler,
             metrics,
             client_metrics,

@@ -9,6 +9,7 @@ mod added;
 mod answer;
 mod delivery;
 mod lanes;
+mod misdirected;
 mod transaction;
 
 use std::sync::Arc;
@@ -24,6 +25,8 @@ use tokio_util::sync::CancellationToken;
 use self::added::AddedPartitions;
 use self::delivery::Delivery;
 use self::lanes::Lanes;
+use self::misdirected::MeantFor;
+pub use self::misdirected::Misdirected;
 use crate::dispatch::Reply;
 use crate::error::ErrorCode;
 use crate::protocol::Api;
@@ -41,6 +44,7 @@ const LEADERS_FROM: i16 = 10;
 pub struct Producing {
     lanes: Lanes,
     added: AddedPartitions,
+    meant_for: MeantFor,
 }
 
 impl Producing {

@@ -13,6 +13,7 @@ mod fuzz_test;
 mod groups_test;
 mod life_test;
 mod metadata_test;
+mod misdirected_test;
 mod produce_test;
 mod protocol_test;
 mod quotas_test;

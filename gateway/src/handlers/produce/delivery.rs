@@ -63,6 +63,8 @@ pub struct Routed {
     place: Place,
     leader_epoch: Option<i32>,
     records: Bytes,
+    /// The client must move to another endpoint first (`misdirected`).
+    is_misdirected: bool,
     is_transactional: bool,
     confirmation: Option<v1::TransactionConfirmation>,
 }

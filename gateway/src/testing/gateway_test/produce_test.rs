@@ -162,7 +162,7 @@ async fn acks_0_has_no_answer() {
 }
 
 /// A produce request for partition 0 of "t" with one batch of an idempotent producer.
-fn numbered(sequence: i32) -> k::ProduceRequest {
+pub(super) fn numbered(sequence: i32) -> k::ProduceRequest {
     let mut request = produce("t", 0, -1, 10_000);
     let records = crate::testing::numbered_batch(7, sequence);
     request.topic_data[0].partition_data[0].records = Some(records);
@@ -171,7 +171,7 @@ fn numbered(sequence: i32) -> k::ProduceRequest {
 
 impl Cluster {
     /// Makes broker 2 the leader of partition 0 of "t".
-    async fn replace_leader(&self) {
+    pub(super) async fn replace_leader(&self) {
         self.controller.image.send_modify(|image| {
             let mut topic = (**image.topic_by_name("t").unwrap()).clone();
             topic.partitions[0].leader = Some(BrokerId(2));

@@ -10,6 +10,7 @@ use chronik_types::record_batch::{BatchHeader, InvalidBatch};
 use super::{ByBroker, Delivery, Routed, Slot, Topic};
 use crate::error::ErrorCode;
 use crate::handlers::produce::answer::unanswered;
+use crate::handlers::produce::lanes::Position;
 use crate::handlers::produce::refuse_acks;
 use crate::handlers::produce::transaction::{Transaction, producer_of};
 use crate::handlers::resolve;
@@ -66,20 +67,23 @@ impl Delivery {
                     self.fail(place, ErrorCode::InvalidRequest);
                     continue;
                 }
-                let (raft_group_id, route) = match known.and_then(|known| self.route_one(known)) {
+                let (known, route) = match known.and_then(|known| self.route_one(known)) {
                     Ok(found) => found,
                     Err(code) => {
                         self.enter(place, &records, Err(code));
                         continue;
                     }
                 };
-                self.topics[topic_at].slots[at].raft_group_id = raft_group_id;
+                let is_misdirected =
+                    request.acks != 0 && self.is_misdirected(known, &route, &records);
+                self.topics[topic_at].slots[at].raft_group_id = known.raft_group_id.0;
                 let to_broker = by_broker
                     .entry(route.link.broker_id)
                     .or_insert_with(|| (route.link, Vec::new()));
                 to_broker.1.push(Routed {
                     place,
                     leader_epoch: route.leader_epoch,
+                    is_misdirected,
                     is_transactional: self.transaction.is_some() && producer_of(&records).is_some(),
                     records,
                     confirmation: None,
@@ -99,10 +103,18 @@ impl Delivery {
         }
     }
 
-    fn route_one(&self, known: &Partition) -> Result<(u64, Route), ErrorCode> {
+    fn route_one<'a>(&self, known: &'a Partition) -> Result<(&'a Partition, Route), ErrorCode> {
         let router = &self.context.services.router;
         let route = router.route(known).ok_or(ErrorCode::LeaderNotAvailable)?;
-        Ok((known.raft_group_id.0, route))
+        Ok((known, route))
+    }
+
+    /// Batches with sequence numbers keep their order over any connection.
+    fn is_misdirected(&self, known: &Partition, route: &Route, records: &[u8]) -> bool {
+        let (endpoints, target) = (&self.snapshot.endpoints, route.link.broker_id);
+        let meant_for = &self.producing.meant_for;
+        Position::of(records).is_none()
+            && meant_for.refuses(&self.context, endpoints, known, target)
     }
 }
 

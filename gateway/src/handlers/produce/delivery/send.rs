@@ -20,6 +20,9 @@ use crate::leader_router::{BrokerLink, OnArrival, ProduceTraffic, Room, Session}
 
 /// Least time in which brokers may answer records with acks=0 or acks=1.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
+/// No broker leads in this epoch. A misdirected batch is refused by a broker, because the answer names the leader, and
+/// the gateway's own knowledge may be older than the client's.
+const NO_EPOCH: i32 = -1;
 
 impl Delivery {
     /// Sends the partitions of one broker. Waits while the broker is behind.
@@ -42,6 +45,7 @@ impl Delivery {
             place,
             leader_epoch,
             records,
+            is_misdirected,
             is_transactional,
             confirmation,
         } in routed
@@ -50,7 +54,8 @@ impl Delivery {
                 Ok(session) => Ok(lanes::Route {
                     broker_id: link.broker_id,
                     stream: session.number(),
-                    leader_epoch,
+                    // Without an epoch, no later request is sent before this one has its answer.
+                    leader_epoch: leader_epoch.filter(|_| !is_misdirected),
                 }),
                 Err(error) => Err(produce_call_error(error)),
             };
@@ -69,7 +74,7 @@ impl Delivery {
             let partition = v1::PartitionProduce {
                 raft_group_id: slot.raft_group_id,
                 records,
-                leader_epoch: pass.leader_epoch,
+                leader_epoch: is_misdirected.then_some(NO_EPOCH).or(pass.leader_epoch),
                 confirmation,
             };
             passed.push((place, partition));

@@ -21,7 +21,9 @@ impl BrokerService {
         if is_confirmed && *mode == ProduceMode::Unconfirmed {
             *mode = ProduceMode::Answer;
         }
+        let mut epochs = request.partitions.iter().filter_map(|p| p.leader_epoch);
         let (error, leader) = match &*mode {
+            _ if epochs.any(|epoch| epoch < 0) => (PartitionError::NotLeader, None),
             ProduceMode::Refuse(error, leader) => (*error, *leader),
             ProduceMode::Unconfirmed => (PartitionError::TransactionUnconfirmed, None),
             _ => (PartitionError::None, None),
