@@ -1,13 +1,15 @@
-//! Records of one producer keep their order: under more load than a broker can take at once, without idempotence, and
-//! with as many requests in flight as librdkafka allows by default.
+//! Records of one producer keep their order, without idempotence, and with as many requests in flight as librdkafka
+//! allows by default: under more load than a broker can take at once, and with outdated metadata.
 
+use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use chronik_tests::cluster::Cluster;
+use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::process::OwnChild;
-use chronik_tests::tools::kcat;
+use chronik_tests::tools::{kcat, python};
+use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(240);
@@ -33,6 +35,38 @@ fn records_of_a_producer_keep_their_order_under_load() {
     );
     assert_eq!(found.len(), RECORDS);
     cluster.assert_sound();
+    cluster.stop();
+}
+
+/// Without a refusal, the producer would move at some later refresh of its metadata, with requests in flight.
+#[test]
+fn a_producer_with_outdated_metadata_moves_before_it_writes() {
+    const REFUSALS: &str = "chronik_gateway_produce_partition_errors_total{error=\"6\"}";
+    let mut cluster = Cluster::start_with("outdated", Options::one_controller());
+    let rest = cluster.rest();
+    rest.create_topic("outdated", 2, 3, json!({}));
+    rest.wait_until_healthy("outdated", DEADLINE);
+    let mut script = python("outdated.py", &[&cluster.bootstrap(), "outdated"]);
+    let mut producer = OwnChild::spawn(script.stdin(Stdio::piped()).stdout(Stdio::piped()));
+    let output = producer.0.stdout.take().expect("stdout is piped");
+    let line = BufReader::new(output).lines().next().and_then(Result::ok);
+    assert_eq!(line.as_deref(), Some("has metadata"));
+
+    let former = rest.wait_for_leader("outdated", 1);
+    cluster.stop_service(&format!("broker-{former}"));
+    wait_for("another leader", DEADLINE, || {
+        let leader = rest.wait_for_leader("outdated", 1);
+        holds(leader != former, leader)
+    });
+    drop(producer.0.stdin.take());
+    let status = producer.wait("the producer", DEADLINE);
+    assert!(status.success(), "the producer ended with {status}");
+    let refusals = cluster.metric("gateway-1", REFUSALS);
+    assert!(
+        refusals.as_ref().is_ok_and(|count| *count > 0.0),
+        "{refusals:?}"
+    );
+    cluster.assert_no_panic();
     cluster.stop();
 }
 
