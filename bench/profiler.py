@@ -10,7 +10,7 @@ import shutil
 import signal
 import subprocess
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
 import driver
@@ -45,25 +45,32 @@ def shares(profile: Path, cluster: Cluster) -> list[str]:
 
 
 def profile(cluster: Cluster, rows: dict[str, str], *loads: Load) -> None:
-    """Samples the first load while the others run. `rows` has a title for each event at which a profile starts."""
-    topics = {f"{rows['begin']}-{number}": load for number, load in enumerate(loads)}
+    """Samples the first load. `rows` has a title for each event at which a profile starts.
+
+    The other loads start with the first profile.
+    """
+    first_event, name = next(iter(rows.items()))
+    topics = {f"{name}-{number}": load for number, load in enumerate(loads)}
+    first, *others = topics
     for topic, load in topics.items():
         driver.create_topic(cluster, topic, load.partitions)
     cluster.wait_for_disk()
     cluster.wait_for_steady_disk()
     recorders: list[subprocess.Popen[bytes]] = []
     stopped: list[subprocess.Popen[bytes]] = []
+    beside: list[Future[driver.Run]] = []
 
     def switch(event: str | None) -> None:
         while recorders:
             stopped.append(recorders.pop())
             stopped[-1].send_signal(signal.SIGINT)
+        if event == first_event:
+            for topic in others:
+                beside.append(threads.submit(driver.run, cluster, "records", topic, **topics[topic]._asdict()))
         if event in rows:
             recorders.append(subprocess.Popen(["perf", "record", "-qa", "-F997", "-o", cluster.folder / event]))
 
-    first, *others = topics
     with ThreadPoolExecutor() as threads:
-        beside = [threads.submit(driver.run, cluster, "records", topic, **topics[topic]._asdict()) for topic in others]
         try:
             run = driver.run_with_events(cluster, "records", first, topics[first]._asdict(), switch)
         finally:
@@ -98,6 +105,8 @@ def main() -> None:
         profile(cluster, {"begin": "lz4"}, records.scale(SCENARIOS["lz4"], 4))
         profile(cluster, {"begin": "100-partitions"}, records.scale(SCENARIOS["100-partitions"], 4))
         profile(cluster, {"begin": "throughput", "end": "reading-it-back"}, SCENARIOS["throughput"])
+        single_records = records.scale(SCENARIOS["beside-reader"], 3)
+        profile(cluster, {"end": "beside-reader"}, SCENARIOS["throughput"], single_records)
 
 
 if __name__ == "__main__":
