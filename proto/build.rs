@@ -10,6 +10,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         "chronik/broker",
         "chronik/broker_raft",
         "chronik/image",
+        "chronik/recovery",
         "chronik/settings",
         "chronik/tier",
         "chronik/transactions",

@@ -10,6 +10,7 @@ use std::time::Duration;
 use chronik_client::{CALL_TIMEOUT, Joins, Member, Registered, Session, Sessions, rpc};
 use chronik_proto::v1;
 use chronik_types::cluster_image::{ClusterImage, TRANSACTION_VERSION};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::BrokerEpoch;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use tokio::sync::watch;
@@ -203,6 +204,7 @@ impl Member for Broker {
             held_replicas: self.held_replicas(),
             names_held_replicas: true,
             transaction_version: TRANSACTION_VERSION,
+            level_max: ClusterLevel::TOP.0,
         };
         let answer = controller.register_broker(request).await?.into_inner();
         let (broker_id, broker_epoch) = (broker.broker_id.0, answer.broker_epoch);
@@ -226,6 +228,7 @@ impl Member for Broker {
             revision: self.acted_revision.load(Ordering::Relaxed),
             shutting_down: leaves,
             transaction_version: TRANSACTION_VERSION,
+            level_max: ClusterLevel::TOP.0,
         };
         let answer = controller.broker_heartbeat(request).await;
         answer.map(Response::into_inner).map(|beat| !beat.fenced)

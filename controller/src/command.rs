@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use chronik_types::cluster_image::{
     ClusterSettings, Controller, Drain, Gateway, ReassignmentCause,
 };
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
 use chronik_types::id::{BrokerId, ControllerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
 use chronik_types::resource_configs::Resource;
@@ -88,6 +89,16 @@ pub struct BecomeLeader {
     pub cluster_id: String,
     /// All controllers, from the leader's configuration.
     pub controllers: Vec<Controller>,
+    /// Counts only if the cluster has no id yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub founding: Option<Founding>,
+}
+
+/// How a new cluster starts.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub struct Founding {
+    pub founding_id: Uuid,
+    pub level: ClusterLevel,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

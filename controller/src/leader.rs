@@ -69,6 +69,7 @@ async fn lead(controller: &Controller, term: Option<u64>) {
         controller_id: ControllerId(config.controller_id),
         cluster_id,
         controllers,
+        founding: crate::upgrade::founding(controller).await,
     });
     while let Err(error) = controller.propose(command.clone()).await {
         tracing::debug!(%error, term, "cannot take over as leader yet");

@@ -28,6 +28,7 @@ pub mod metrics;
 pub mod rest;
 pub mod rpc;
 pub mod tier;
+mod upgrade;
 
 mod program;
 #[cfg(test)]

@@ -19,8 +19,8 @@ use crate::command::Command;
 use crate::controller::Controller;
 use crate::raft;
 
-/// The rules of this release. Controllers report this number to each other.
-pub const RULES: u32 = 1;
+/// The number that controllers with these rules report at least. Later rules go by the cluster level.
+const RULES: u32 = 1;
 /// Pause between two questions to the controllers that may not know the rules.
 const ASK_INTERVAL: Duration = Duration::from_millis(200);
 

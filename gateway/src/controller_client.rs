@@ -7,6 +7,7 @@ use std::sync::Arc;
 use chronik_client::{ClusterView, Member, Registered, Sessions};
 use chronik_proto::v1;
 use chronik_types::cluster_image::Gateway;
+use chronik_types::cluster_level::ClusterLevel;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Response, Status};
@@ -36,6 +37,7 @@ impl Member for GatewayMember {
             rack: own.rack.clone(),
             endpoints: own.endpoints.iter().map(Into::into).collect(),
             transaction_version: own.transaction_version,
+            level_max: ClusterLevel::TOP.0,
         };
         let answer = controller.register_gateway(request).await?.into_inner();
         let (gateway_id, registered_as) = (&own.gateway_id, &answer.registered_as);
@@ -66,6 +68,7 @@ impl Member for GatewayMember {
             incarnation_id: chronik_proto::uuid_bytes(self.0.incarnation_id),
             leaving: leaves,
             transaction_version: self.0.transaction_version,
+            level_max: ClusterLevel::TOP.0,
         };
         let answer = controller.gateway_heartbeat(request).await;
         answer.map(Response::into_inner).map(|beat| !beat.expired)

@@ -1,11 +1,16 @@
-//! Configs stored by resource name: for brokers, groups, client metrics subscriptions, and deleted topics.
+//! Configs stored by resource name: for brokers, groups and client metrics subscriptions. The controllers record
+//! their own decisions in the same form.
 //!
 //! Invariant: a resource is stored as long as it has a config.
 
 use std::collections::BTreeMap;
+use std::str::FromStr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+
+/// The only config of a resource that is a single value.
+const VALUE: &str = "value";
 
 /// Values by Kafka's names.
 pub type Configs = BTreeMap<String, String>;
@@ -21,6 +26,19 @@ pub enum ResourceKind {
     DeletedTopic,
     /// See `broker_config`.
     Broker,
+    /// Single values; see `cluster_level` and `forgotten`. This kind and the next two need `ClusterLevel::V0_2`.
+    Cluster,
+    /// See `deleted_groups`.
+    DeletedGroups,
+    /// A partition's `recovery`, and its replicas in former data folders. Its name is the Raft group id.
+    Partition,
+}
+
+impl ResourceKind {
+    /// Whether users set these configs, so that they also make sense in another cluster.
+    pub fn is_portable(self) -> bool {
+        matches!(self, Self::ClientMetrics | Self::Group | Self::Broker)
+    }
 }
 
 /// All configs of one resource. In a change, none means that the resource is gone.
@@ -29,6 +47,25 @@ pub struct Resource {
     pub kind: ResourceKind,
     pub name: String,
     pub configs: Configs,
+}
+
+impl Resource {
+    pub fn with_value(kind: ResourceKind, name: impl Into<String>, value: impl ToString) -> Self {
+        let configs = [(VALUE.to_owned(), value.to_string())].into();
+        Self {
+            kind,
+            name: name.into(),
+            configs,
+        }
+    }
+
+    pub fn removed(kind: ResourceKind, name: String) -> Self {
+        Self {
+            kind,
+            name,
+            configs: Configs::new(),
+        }
+    }
 }
 
 /// Part of the cluster image. Cheap to clone.
@@ -46,6 +83,21 @@ impl ResourceConfigs {
     pub fn get(&self, kind: ResourceKind, name: &str) -> &Configs {
         static NONE: Configs = BTreeMap::new();
         self.of(kind).get(name).unwrap_or(&NONE)
+    }
+
+    /// A copy to change and set again.
+    pub fn resource(&self, kind: ResourceKind, name: String) -> Resource {
+        let configs = self.get(kind, &name).clone();
+        Resource {
+            kind,
+            name,
+            configs,
+        }
+    }
+
+    /// Reads what `Resource::with_value` has stored.
+    pub fn value<T: FromStr>(&self, kind: ResourceKind, name: &str) -> Option<T> {
+        self.get(kind, name).get(VALUE)?.parse().ok()
     }
 
     pub fn all(&self) -> Vec<Resource> {

@@ -98,8 +98,13 @@ pub async fn alter_resource_configs(
         ResourceKind::ClientMetrics => &CLIENT_METRICS,
         ResourceKind::Group if controller.config().wide_group_configs => &WIDE_GROUPS,
         ResourceKind::Group => &GROUPS,
-        ResourceKind::DeletedTopic => {
-            return Err(Status::invalid_argument("a deleted topic has no configs"));
+        ResourceKind::DeletedTopic
+        | ResourceKind::Cluster
+        | ResourceKind::DeletedGroups
+        | ResourceKind::Partition => {
+            return Err(Status::invalid_argument(
+                "this kind of resource has no configs",
+            ));
         }
     };
     let refuse = |refused: Refused| {

@@ -19,6 +19,7 @@ mod tests;
 use std::sync::Arc;
 
 use chronik_types::cluster_image::ImageChange;
+use chronik_types::cluster_level::founding_resource;
 
 use crate::command::{BecomeLeader, Command, GatewaySession, Outcome};
 use crate::state::State;
@@ -91,6 +92,12 @@ fn become_leader(state: &mut State, command: BecomeLeader, change: &mut ImageCha
     let image = Arc::make_mut(&mut state.image);
     if image.cluster_id.is_empty() {
         image.cluster_id = command.cluster_id;
+        if let Some(founding) = command.founding {
+            change.resources = vec![
+                founding.level.resource(),
+                founding_resource(founding.founding_id),
+            ];
+        }
     }
     change.controller_leader = Some(Some(command.controller_id));
     change.controllers = command

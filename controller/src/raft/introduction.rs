@@ -6,6 +6,7 @@ use std::time::Duration;
 use chronik_client::rpc;
 use chronik_proto::v1::controller_join_response::Outcome;
 use chronik_proto::{InvalidMessage, uuid, uuid_bytes, v1};
+use chronik_types::cluster_level::ClusterLevel;
 use futures::future::join_all;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -14,7 +15,6 @@ use super::membership::Admission;
 use super::node::RaftNode;
 use crate::peers::Peers;
 use crate::raft::founding::{Founder, Identity, NodeId, Standing};
-use crate::rules::RULES;
 
 /// Longest wait for a peer's identity.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -109,7 +109,7 @@ pub fn to_wire(node: &RaftNode) -> v1::ControllerDescription {
         base: standing.base,
         group: standing.group.into_iter().collect(),
         takes_part: node.member().is_some(),
-        rules: RULES,
+        rules: ClusterLevel::TOP.0,
     }
 }
 

@@ -65,6 +65,7 @@ fn commands() -> Vec<Command> {
         Command::BecomeLeader(BecomeLeader {
             controller_id: ControllerId(1),
             cluster_id: "cluster".to_owned(),
+            founding: None,
             controllers: vec![Controller {
                 controller_id: ControllerId(1),
                 rpc_address: "a:1".to_owned(),

@@ -11,7 +11,7 @@ use chronik_tier::{Bucket, TierError};
 use chronik_types::broker_config::ALL_BROKERS;
 use chronik_types::cluster_image::ClusterSettings;
 use chronik_types::id::TopicId;
-use chronik_types::resource_configs::{Configs, Resource, ResourceConfigs, ResourceKind};
+use chronik_types::resource_configs::{Configs, Resource, ResourceConfigs};
 use chronik_types::topic_config::{self, CLEANUP_POLICY, RETENTION_BYTES, RETENTION_MS};
 use serde::{Deserialize, Serialize};
 
@@ -124,7 +124,7 @@ async fn write_if_changed(
         resources: dump
             .resources
             .into_iter()
-            .filter(|one| one.kind != ResourceKind::DeletedTopic)
+            .filter(|one| one.kind.is_portable())
             .collect(),
     };
     if backup == *last {
@@ -186,6 +186,8 @@ fn now_ms() -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use chronik_types::resource_configs::ResourceKind;
+
     use super::*;
     use crate::testing::{configs, topic_id};
 

@@ -371,6 +371,8 @@ pub fn report(
     }
 }
 
+pub const LEVEL_MAX: u32 = chronik_types::cluster_level::ClusterLevel::TOP.0;
+
 pub fn registration(
     broker_id: i32,
     incarnation_id: Uuid,
@@ -381,6 +383,7 @@ pub fn registration(
         incarnation_id: uuid_bytes(incarnation_id),
         rpc_address: format!("broker{broker_id}:1"),
         storage_id: uuid_bytes(storage_id),
+        level_max: LEVEL_MAX,
         ..Default::default()
     }
 }
@@ -403,6 +406,7 @@ pub fn heartbeat(
         broker_id,
         broker_epoch,
         transaction_version,
+        level_max: LEVEL_MAX,
         ..Default::default()
     }
 }

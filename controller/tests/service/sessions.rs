@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::common::{
-    FakeBroker, Group, create, heartbeat, new_topic, registration, registration_with, report, until,
+    FakeBroker, Group, LEVEL_MAX, create, heartbeat, new_topic, registration, registration_with,
+    report, until,
 };
 use chronik_proto::v1::sessions_client::SessionsClient;
 use chronik_proto::{uuid_bytes, v1};
@@ -138,6 +139,7 @@ async fn registrations_are_checked() {
             port: 9092,
         }],
         transaction_version: 0,
+        level_max: LEVEL_MAX,
     };
     sessions.register_gateway(gateway).await.unwrap();
     assert!(!FakeGateway::new(&group, 1).is_expired(false).await);
@@ -168,6 +170,7 @@ impl FakeGateway {
             rack: None,
             endpoints: Vec::new(),
             transaction_version: 0,
+            level_max: LEVEL_MAX,
         };
         let registered = self.sessions.register_gateway(request).await;
         registered.unwrap().into_inner().registered_as
@@ -180,6 +183,7 @@ impl FakeGateway {
             incarnation_id: uuid_bytes(Uuid::from_u128(self.incarnation)),
             leaving,
             transaction_version: 0,
+            level_max: LEVEL_MAX,
         };
         let answer = self.sessions.gateway_heartbeat(request).await;
         answer.unwrap().into_inner().expired

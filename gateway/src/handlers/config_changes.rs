@@ -131,7 +131,10 @@ async fn alter_other(
             ResourceKind::Broker => broker_config::canonical(name, value).ok(),
             ResourceKind::ClientMetrics => client_metrics::canonical(name, value).ok(),
             ResourceKind::Group => group_config::canonical(name, value, Ranges::Wide).ok(),
-            ResourceKind::DeletedTopic => None,
+            ResourceKind::DeletedTopic
+            | ResourceKind::Cluster
+            | ResourceKind::DeletedGroups
+            | ResourceKind::Partition => None,
         };
         let is_shown = |s: &Snapshot| {
             are_shown(

@@ -2,9 +2,11 @@
 
 mod crashes;
 mod faults;
+mod keeping;
 mod reading;
 mod recovery;
 mod retention;
+mod runbooks;
 
 use std::time::Duration;
 

@@ -158,9 +158,7 @@ impl v1::admin_server::Admin for ControllerService {
             ResourceKind::Group => {
                 group_config::canonical(name, value, group_config::Ranges::Kafka)
             }
-            ResourceKind::ClientMetrics | ResourceKind::DeletedTopic => {
-                client_metrics::canonical(name, value).map_err(|error| error.to_string())
-            }
+            _ => client_metrics::canonical(name, value).map_err(|error| error.to_string()),
         };
         for change in request.changes {
             match change.operation() {

@@ -1,0 +1,1 @@
+//! Damaged blocks and full disks of single brokers.

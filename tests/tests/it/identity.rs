@@ -1,0 +1,1 @@
+//! Services of two clusters do not mix.

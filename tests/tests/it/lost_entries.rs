@@ -1,0 +1,1 @@
+//! Replicas that have lost entries which they had confirmed.

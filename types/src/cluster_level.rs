@@ -1,0 +1,84 @@
+//! The cluster level: which commands and stored formats the services may use.
+//!
+//! Invariant: below a level, nothing is stored or sent that the release before that level cannot read. The base level
+//! is not stored, so an upgraded cluster has the same image as before until the upgrade is finalized.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::cluster_image::ClusterImage;
+use crate::resource_configs::{Resource, ResourceKind};
+
+const LEVEL: &str = "level";
+const FOUNDING: &str = "founding";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ClusterLevel(pub u32);
+
+impl ClusterLevel {
+    /// The level of clusters that an earlier release founded.
+    pub const V0_1: Self = Self(1);
+    pub const V0_2: Self = Self(2);
+    /// The highest level that this program supports.
+    pub const TOP: Self = Self::V0_2;
+
+    /// The highest level that a member supports. Releases without levels report 0.
+    pub fn reported(number: u32) -> Self {
+        Self(number).max(Self::V0_1)
+    }
+
+    pub fn resource(self) -> Resource {
+        Resource::with_value(ResourceKind::Cluster, LEVEL, self)
+    }
+}
+
+impl fmt::Display for ClusterLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// A feature was used before the upgrade that brings it was finalized.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{feature} needs cluster level {needed}: upgrade all services, then run `chronik cluster upgrade finalize`"
+)]
+pub struct LevelTooLow {
+    pub feature: &'static str,
+    pub needed: ClusterLevel,
+}
+
+pub fn founding_resource(founding_id: Uuid) -> Resource {
+    Resource::with_value(ResourceKind::Cluster, FOUNDING, founding_id)
+}
+
+impl ClusterImage {
+    pub fn level(&self) -> ClusterLevel {
+        let stored = self.resource_configs.value(ResourceKind::Cluster, LEVEL);
+        stored.map_or(ClusterLevel::V0_1, ClusterLevel)
+    }
+
+    pub fn require_level(
+        &self,
+        needed: ClusterLevel,
+        feature: &'static str,
+    ) -> Result<(), LevelTooLow> {
+        if self.level() < needed {
+            return Err(LevelTooLow { feature, needed });
+        }
+        Ok(())
+    }
+
+    /// For images that tests make up.
+    pub fn set_level(&mut self, level: ClusterLevel) {
+        self.resource_configs.set(level.resource());
+    }
+
+    /// Distinguishes clusters that were founded under the same id. `None`: a release before 0.2 founded this one.
+    pub fn founding_id(&self) -> Option<Uuid> {
+        self.resource_configs.value(ResourceKind::Cluster, FOUNDING)
+    }
+}

@@ -1,0 +1,83 @@
+//! What restored controllers have forgotten of a topic, found by comparison with a broker's image from before the
+//! restore.
+//!
+//! Invariant: once an operator has decided about a topic, no image from before that decision counts for it.
+
+use std::collections::BTreeSet;
+
+use crate::cluster_image::{ClusterImage, Partition, Topic};
+use crate::id::{BrokerId, PartitionIndex, TopicId};
+use crate::resource_configs::{Configs, Resource, ResourceKind};
+use crate::topic_config::effective;
+
+/// The changes of one topic between a backup and its restore.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Forgotten {
+    /// Partitions that the controllers do not have; all of them if the topic is missing.
+    pub missing: Vec<PartitionIndex>,
+    /// Partitions that had other replicas, and have no leader now.
+    pub moved: Vec<PartitionIndex>,
+    /// The values that were in force, where others are in force now.
+    pub configs: Configs,
+}
+
+/// Records that an operator has decided about the topic at this revision.
+pub fn decision_resource(topic_id: TopicId, revision: u64) -> Resource {
+    Resource::with_value(ResourceKind::Cluster, decision_name(topic_id), revision)
+}
+
+fn decision_name(topic_id: TopicId) -> String {
+    format!("decided/{topic_id}")
+}
+
+impl ClusterImage {
+    /// What this image lacks of `topic`, which is from the image `before`. With `broker`, that broker's defaults count.
+    pub fn forgotten(
+        &self,
+        before: &ClusterImage,
+        topic: &Topic,
+        broker: Option<BrokerId>,
+    ) -> Option<Forgotten> {
+        let decided_at = self
+            .resource_configs
+            .value(ResourceKind::Cluster, &decision_name(topic.topic_id));
+        let is_deleted = |partition: &Partition| self.is_deleted(partition.raft_group_id);
+        if decided_at > Some(before.revision) || topic.partitions.iter().any(is_deleted) {
+            return None;
+        }
+        let present = self.topic(topic.topic_id);
+        let mut forgotten = Forgotten::default();
+        for partition in &topic.partitions {
+            match present.and_then(|present| present.partition(partition.partition)) {
+                None => forgotten.missing.push(partition.partition),
+                Some(now) if self.has_forgotten_move(partition, now) => {
+                    forgotten.moved.push(partition.partition)
+                }
+                Some(_) => {}
+            }
+        }
+        let then = before.configs_of(topic, broker);
+        let now = self.configs_of(present.map_or(topic, |present| present), broker);
+        for name in then.keys().chain(now.keys()) {
+            if effective(&then, name) != effective(&now, name) {
+                forgotten
+                    .configs
+                    .insert(name.clone(), effective(&then, name).to_owned());
+            }
+        }
+        (forgotten != Forgotten::default()).then_some(forgotten)
+    }
+
+    fn has_forgotten_move(&self, then: &Partition, now: &Partition) -> bool {
+        let place = |partition: &Partition| {
+            (
+                partition.raft_group_id,
+                partition.brokers().collect::<BTreeSet<_>>(),
+            )
+        };
+        let was_recovered_since = self
+            .recovery(now.raft_group_id)
+            .is_some_and(|recovery| recovery.first_voter.incarnation >= self.restored_at());
+        now.leader.is_none() && place(then) != place(now) && !was_recovered_since
+    }
+}
