@@ -51,6 +51,7 @@ pub async fn produce(
         });
     }
     let request = ProduceRequest::decode(body, version)?;
+    expansion::check_produce(&request)?;
     if version < VERSION_MIN {
         let code = ErrorCode::UnsupportedVersion.code();
         let reply = match request.acks {

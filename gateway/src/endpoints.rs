@@ -13,6 +13,8 @@ use chronik_types::id::BrokerId;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EndpointMap {
     by_broker: BTreeMap<BrokerId, Endpoint>,
+    /// The endpoints that have more than one broker.
+    shared: HashSet<Endpoint>,
 }
 
 impl EndpointMap {
@@ -42,11 +44,22 @@ impl EndpointMap {
                 .collect();
             one_round(&waiting, &endpoints, &mut by_broker);
         }
-        EndpointMap { by_broker }
+        let mut seen = HashSet::new();
+        let shared = by_broker
+            .values()
+            .filter(|endpoint| !seen.insert(*endpoint));
+        let shared = shared.cloned().collect();
+        EndpointMap { by_broker, shared }
     }
 
     pub fn of(&self, broker_id: BrokerId) -> Option<&Endpoint> {
         self.by_broker.get(&broker_id)
+    }
+
+    /// Whether another broker has the same endpoint.
+    pub fn is_shared(&self, broker_id: BrokerId) -> bool {
+        self.of(broker_id)
+            .is_some_and(|endpoint| self.shared.contains(endpoint))
     }
 
     /// The brokers that clients reach through an endpoint.

@@ -1,5 +1,5 @@
 //! Refuses small requests that would take gigabytes to answer: those that name one thing again and again, and those
-//! with many partitions under a very long topic name, which is copied for each of them. No client sends them.
+//! with many partitions under a very long topic name, which is copied or looked up for each. No client sends them.
 //!
 //! Invariant: what these APIs describe is at most `REPEATS_MAX` times the size of the cluster's state.
 
@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use crate::handlers::describe_configs::TOPIC;
 use crate::protocol::messages::{self as m, StrBytes, decode};
+use crate::protocol::produce::{ProduceRequest, TopicKey};
 use crate::protocol::{Api, Malformed};
 
 /// How often a request may name the same group, transaction, partition or resource.
@@ -18,6 +19,8 @@ const REPEATS_MAX: usize = 8;
 const OTHER_RESOURCES_MAX: usize = 10_000;
 /// Enough for 250,000 partitions of topics with the longest valid name.
 const NAMES_MAX_BYTES: usize = 64 << 20;
+/// A smaller request cannot reach `NAMES_MAX_BYTES` or `OTHER_RESOURCES_MAX`, and is not decoded twice.
+const LARGE_FROM_BYTES: usize = 30_000;
 
 pub fn check(api: Api, body: Bytes, version: i16) -> Result<(), Malformed> {
     match api {
@@ -44,6 +47,74 @@ pub fn check(api: Api, body: Bytes, version: i16) -> Result<(), Malformed> {
             }))
         }
         Api::DescribeConfigs => resources(&decode(body, version)?),
+        _ if body.len() < LARGE_FROM_BYTES => Ok(()),
+        _ => check_large(api, body, version),
+    }
+}
+
+pub fn check_produce(request: &ProduceRequest) -> Result<(), Malformed> {
+    names(request.topics.iter().filter_map(|t| match &t.topic {
+        TopicKey::Name(name) => Some((name, t.partitions.len())),
+        TopicKey::Id(_) => None,
+    }))
+}
+
+fn check_large(api: Api, body: Bytes, version: i16) -> Result<(), Malformed> {
+    match api {
+        Api::Fetch => {
+            let request = decode::<m::FetchRequest>(body, version)?;
+            names(
+                request
+                    .topics
+                    .iter()
+                    .map(|t| (&t.topic, t.partitions.len())),
+            )?;
+            let forgotten = request.forgotten_topics_data.iter();
+            names(forgotten.map(|t| (&t.topic, t.partitions.len())))
+        }
+        Api::ListOffsets => {
+            let topics = decode::<m::ListOffsetsRequest>(body, version)?.topics;
+            names(topics.iter().map(|t| (&t.name, t.partitions.len())))
+        }
+        Api::OffsetForLeaderEpoch => {
+            let topics = decode::<m::OffsetForLeaderEpochRequest>(body, version)?.topics;
+            names(topics.iter().map(|t| (&t.topic, t.partitions.len())))
+        }
+        Api::DeleteRecords => {
+            let topics = decode::<m::DeleteRecordsRequest>(body, version)?.topics;
+            names(topics.iter().map(|t| (&t.name, t.partitions.len())))
+        }
+        Api::OffsetCommit => {
+            let topics = decode::<m::OffsetCommitRequest>(body, version)?.topics;
+            names(topics.iter().map(|t| (&t.name, t.partitions.len())))
+        }
+        Api::TxnOffsetCommit => {
+            let topics = decode::<m::TxnOffsetCommitRequest>(body, version)?.topics;
+            names(topics.iter().map(|t| (&t.name, t.partitions.len())))
+        }
+        Api::OffsetDelete => {
+            let topics = decode::<m::OffsetDeleteRequest>(body, version)?.topics;
+            names(topics.iter().map(|t| (&t.name, t.partitions.len())))
+        }
+        Api::AddPartitionsToTxn => {
+            let request = decode::<m::AddPartitionsToTxnRequest>(body, version)?;
+            let topics = request.transactions.iter().flat_map(|one| &one.topics);
+            let topics = topics.chain(&request.v3_and_below_topics);
+            names(topics.map(|t| (&t.name, t.partitions.len())))
+        }
+        Api::WriteTxnMarkers => {
+            let markers = decode::<m::WriteTxnMarkersRequest>(body, version)?.markers;
+            let topics = markers.iter().flat_map(|marker| &marker.topics);
+            names(topics.map(|t| (&t.name, t.partition_indexes.len())))
+        }
+        Api::AlterConfigs => {
+            let resources = decode::<m::AlterConfigsRequest>(body, version)?.resources;
+            other_resources(resources.iter().map(|r| r.resource_type))
+        }
+        Api::IncrementalAlterConfigs => {
+            let resources = decode::<m::IncrementalAlterConfigsRequest>(body, version)?.resources;
+            other_resources(resources.iter().map(|r| r.resource_type))
+        }
         Api::ElectLeaders => {
             let topics = decode::<m::ElectLeadersRequest>(body, version)?.topic_partitions;
             let topics = topics.iter().flatten();
@@ -74,10 +145,13 @@ fn repeats<K: Hash + Eq>(keys: impl IntoIterator<Item = K>) -> Result<(), Malfor
 
 fn resources(request: &m::DescribeConfigsRequest) -> Result<(), Malformed> {
     let all = request.resources.iter();
-    let others = all.clone().filter(|r| r.resource_type != TOPIC);
-    let what = "resources other than topics";
-    at_most(others.count(), OTHER_RESOURCES_MAX, what)?;
+    other_resources(all.clone().map(|r| r.resource_type))?;
     repeats(all.map(|r| (r.resource_type, &r.resource_name)))
+}
+
+fn other_resources(types: impl Iterator<Item = i8>) -> Result<(), Malformed> {
+    let count = types.filter(|one| *one != TOPIC).count();
+    at_most(count, OTHER_RESOURCES_MAX, "resources other than topics")
 }
 
 /// `topics`: each name with its number of partitions.

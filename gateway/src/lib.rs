@@ -14,12 +14,14 @@ mod error;
 mod expansion;
 mod log_limit;
 
+mod client_library;
 mod endpoints;
 mod metadata_cache;
 
 mod broker_clock;
 mod client_metrics;
 mod controller_client;
+mod controller_presence;
 mod fetch_memory;
 mod fetch_sessions;
 mod first_leaders;
@@ -50,6 +52,7 @@ use anyhow::{Context as _, anyhow};
 use chronik_client::{ClientOptions, Joins, Session};
 use chronik_telemetry::http::{Health, serve_http};
 use chronik_types::cluster_image::{Endpoint, Gateway, TRANSACTION_VERSION};
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
@@ -63,6 +66,7 @@ use uuid::Uuid;
 use client_metrics::exporter::Exporter;
 use config::{Config, parse_endpoint};
 use controller_client::{ControllerClient, GatewayMember, follow_image, store_image};
+use controller_presence::Observed;
 use leader_router::LeaderRouter;
 use listener::{Connections, Listener};
 use metadata_cache::MetadataCache;
@@ -135,7 +139,14 @@ async fn start_parts(config: Config) -> anyhow::Result<Running> {
     let health = Health::new();
     let mut tasks = JoinSet::new();
     let session = Session::default();
-    controllers.start(GatewayMember(own), &session);
+    let presence = services.presence.clone();
+    controllers.start(Observed(GatewayMember(own), presence.clone()), &session);
+    tasks.spawn(presence.follow_images(cache.subscribe(), stop.clone()));
+    let refill = services
+        .producer_ids
+        .clone()
+        .refill(controllers.clone(), cache.clone());
+    tasks.spawn(stop.clone().run_until_cancelled_owned(refill).map(drop));
     tasks.spawn(follow_image(view, cache.clone(), metrics, stop.clone()));
     tasks.spawn(router.follow_cache(cache.clone(), stop.clone()));
     tasks.spawn(report_health(cache, health.clone(), drain.clone()));

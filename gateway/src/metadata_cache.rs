@@ -2,10 +2,13 @@
 //!
 //! Invariant: `load` never waits, not even while a new image is stored.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use chronik_types::cluster_image::{ClusterImage, Gateway};
+use chronik_types::id::BrokerId;
 use chronik_types::resource_configs::ResourceKind;
 use tokio::sync::watch;
 
@@ -17,6 +20,8 @@ use crate::endpoints::EndpointMap;
 pub struct Snapshot {
     pub image: Arc<ClusterImage>,
     pub endpoints: EndpointMap,
+    /// Since when this gateway has seen each fenced broker as fenced.
+    pub fenced_since: BTreeMap<BrokerId, Instant>,
     pub subscriptions: Arc<Subscriptions>,
 }
 
@@ -74,10 +79,20 @@ impl MetadataCache {
             true => before.subscriptions.clone(),
             false => Arc::new(Subscriptions::new(subscribed)),
         };
+        let since = |id| {
+            before
+                .fenced_since
+                .get(id)
+                .copied()
+                .unwrap_or_else(Instant::now)
+        };
+        let fenced = image.brokers.iter().filter(|(_, broker)| broker.fenced);
+        let fenced_since = fenced.map(|(id, _)| (*id, since(id))).collect();
         let revision = image.revision;
         self.current.store(Arc::new(Snapshot {
             image,
             endpoints,
+            fenced_since,
             subscriptions,
         }));
         self.changed.send_replace(revision);

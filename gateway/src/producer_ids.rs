@@ -1,41 +1,77 @@
-//! Producer ids for idempotent producers, in blocks from the controllers.
+//! Producer ids for idempotent producers, in blocks from the controllers. Blocks are fetched ahead, so that producers
+//! can start while the controllers are down.
 //!
 //! Invariant: an id is given out only once. Ids that are left of a block when the gateway stops are never used.
 
-use std::ops::Range;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_proto::v1::AllocateProducerIdsRequest;
-use tokio::sync::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+use tracing::debug;
 
 use crate::controller_client::ControllerClient;
-use crate::error::CallError;
+use crate::controller_presence::ControllerPresence;
+use crate::metadata_cache::MetadataCache;
 
-/// Size of a block, as in Kafka's brokers.
+/// Size of a block, as in Kafka's brokers. The next one is fetched when half of that is left.
 const BLOCK: u32 = 1000;
+/// Longest wait of a producer for the next block.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-#[derive(Debug)]
+/// Cheap to clone; all clones share the ids.
+#[derive(Debug, Clone, Default)]
 pub struct ProducerIds {
-    left: Mutex<Range<i64>>,
+    left: Arc<watch::Sender<VecDeque<i64>>>,
+    wanted: Arc<Notify>,
 }
 
 impl ProducerIds {
-    pub fn new() -> Self {
-        Self {
-            left: Mutex::new(0..0),
+    /// Returns `None` if no id is left, and the controllers send none.
+    pub async fn next(&self, presence: &ControllerPresence) -> Option<i64> {
+        let mut left = self.left.subscribe();
+        loop {
+            let mut id = None;
+            self.left.send_if_modified(|left| {
+                id = left.pop_front();
+                id.is_some()
+            });
+            if id.is_some() {
+                return id;
+            }
+            self.wanted.notify_one();
+            let refilled = async { drop(left.wait_for(|left| !left.is_empty()).await) };
+            presence
+                .unless_absent(timeout(WAIT_MAX, refilled))
+                .await?
+                .ok()?;
         }
     }
 
-    pub async fn next(&self, controllers: &ControllerClient) -> Result<i64, CallError> {
-        // Held while a block is fetched, so that producers that start together use one block.
-        let mut left = self.left.lock().await;
-        if let Some(id) = left.next() {
-            return Ok(id);
+    /// Fetches blocks until dropped.
+    pub async fn refill(self, controllers: ControllerClient, cache: Arc<MetadataCache>) {
+        // An empty cluster may be restored from a bucket next. Ids from before that may belong to the old producers.
+        tokio::select! {
+            _ = cache.wait_until(|snapshot| !snapshot.image.topics.is_empty()) => {}
+            () = self.wanted.notified() => {}
         }
-        let request = AllocateProducerIdsRequest { count: BLOCK };
-        let block = controllers.allocate_producer_ids(request).await?;
-        let end = block.first.checked_add(i64::from(block.count));
-        *left = block.first..end.unwrap_or(block.first);
-        left.next()
-            .ok_or_else(|| CallError::Refused("an empty block of producer ids".to_owned()))
+        let mut left = self.left.subscribe();
+        loop {
+            drop(left.wait_for(|left| left.len() <= BLOCK as usize / 2).await);
+            let request = AllocateProducerIdsRequest { count: BLOCK };
+            match controllers.allocate_producer_ids(request).await {
+                Ok(block) => {
+                    let end = block.first.saturating_add(block.count.min(BLOCK).into());
+                    self.left.send_modify(|left| left.extend(block.first..end));
+                }
+                Err(error) => {
+                    debug!(%error, "cannot get producer ids");
+                    sleep(RETRY_DELAY).await;
+                }
+            }
+        }
     }
 }

@@ -13,11 +13,13 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tracing::{debug, info};
 
+use crate::client_library::ClientLibrary;
 use crate::client_metrics::exporter::Exporter;
 use crate::client_metrics::instance::Instance;
 use crate::config::Config;
 use crate::connection::UNIT;
 use crate::controller_client::ControllerClient;
+use crate::controller_presence::ControllerPresence;
 use crate::error::{CallError, ErrorCode, admin_call_error, admin_error};
 use crate::fetch_memory::FetchMemory;
 use crate::fetch_sessions::FetchSessions;
@@ -38,7 +40,7 @@ pub const TRANSACTIONS_MIN_ISR: &str = "2";
 /// Most topics that are created for clients at the same time.
 const CREATIONS_MAX: usize = 16;
 /// Longest wait of a client for a topic that is created automatically.
-const CREATION_WAIT: Duration = Duration::from_secs(5);
+pub const CREATION_WAIT: Duration = Duration::from_secs(5);
 /// Longest wait for the first leaders of a new topic. Elections take some milliseconds.
 const FIRST_LEADERS_WAIT: Duration = Duration::from_secs(2);
 /// Longest wait until the image shows what a controller has answered. That takes some milliseconds.
@@ -50,6 +52,7 @@ pub struct Services {
     pub cache: Arc<MetadataCache>,
     pub router: Arc<LeaderRouter>,
     pub controllers: Arc<ControllerClient>,
+    pub presence: ControllerPresence,
     pub producer_ids: ProducerIds,
     pub fetch_sessions: FetchSessions,
     /// Numbers the share sessions of all connections.
@@ -94,6 +97,15 @@ pub struct Context {
     pub correlation_id: i32,
 }
 
+impl Origin {
+    pub fn library(&self) -> ClientLibrary {
+        let software = self.software.get();
+        software.map_or(ClientLibrary::Other, |(name, version)| {
+            ClientLibrary::of(name, version)
+        })
+    }
+}
+
 impl Services {
     pub fn new(
         config: Config,
@@ -111,7 +123,8 @@ impl Services {
             cache,
             router,
             controllers,
-            producer_ids: ProducerIds::new(),
+            presence: ControllerPresence::default(),
+            producer_ids: ProducerIds::default(),
             fetch_sessions: FetchSessions::default(),
             share_session_ids: AtomicU64::new(0),
             fetch_memory,
@@ -206,8 +219,10 @@ impl Services {
             drop(turn);
             Ok(self.cache.wait_until(is_led).await)
         };
-        timeout(CREATION_WAIT, work)
-            .await
+        let created = timeout(CREATION_WAIT, self.presence.unless_absent(work)).await;
+        created
+            .ok()
+            .flatten()
             .unwrap_or(Err(ErrorCode::LeaderNotAvailable))
     }
 

@@ -54,8 +54,14 @@ impl Subscriptions {
         }
         let metrics: Vec<String> = metrics.into_iter().map(str::to_owned).collect();
         let content = format!("{metrics:?}{interval_ms}");
+        // With any other id, librdkafka prints a line about telemetry although it pushes nothing.
+        let subscription_id = if metrics.is_empty() && interval_ms == INTERVAL_MS_DEFAULT {
+            0
+        } else {
+            (crc32c(content.as_bytes()) ^ folded(instance_id)).cast_signed()
+        };
         Requested {
-            subscription_id: (crc32c(content.as_bytes()) ^ folded(instance_id)).cast_signed(),
+            subscription_id,
             metrics,
             interval_ms,
         }
@@ -124,6 +130,7 @@ mod tests {
             let requested = subscriptions(all).requested(&client("c"), Uuid::from_u128(instance));
             requested.subscription_id
         };
+        assert_eq!(id(&[], 1), 0);
         let first = id(&[("a", "100", "")], 1);
         assert_eq!(
             first,

@@ -10,7 +10,7 @@ use chronik_types::resource_configs::ResourceKind;
 use chronik_types::{broker_config, client_metrics, topic_config};
 
 use super::describe_configs::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
-use super::topic_results::{Outcome, by_name, call_outcome, named_twice, outcome};
+use super::topic_results::{Outcome, by_name, call_outcome, named_twice, outcome, shortened};
 use crate::error::{CallError, ErrorCode};
 use crate::metadata_cache::Snapshot;
 use crate::protocol::messages::StrBytes;
@@ -91,11 +91,15 @@ async fn alter_topics(
         validate_only,
     };
     let answer = services.controllers.alter_topic_configs(request).await?;
-    let is_changed = |topic: &&v1::TopicConfigChanges| {
-        let mut results = answer.topics.iter();
-        let is_done = |result: &v1::TopicResult| result.error() == v1::AdminError::None;
-        !validate_only && results.any(|result| result.name == topic.name && is_done(result))
-    };
+    let is_done =
+        |result: &&v1::TopicResult| !validate_only && result.error() == v1::AdminError::None;
+    let done: HashSet<&String> = answer
+        .topics
+        .iter()
+        .filter(is_done)
+        .map(|result| &result.name)
+        .collect();
+    let is_changed = |topic: &&v1::TopicConfigChanges| done.contains(&topic.name);
     let changed: Vec<_> = topics.iter().filter(is_changed).collect();
     let canonical = |name: &str, value: &str| topic_config::canonical(name, value).ok();
     services
@@ -233,5 +237,5 @@ fn change(config: &Config) -> Result<v1::ConfigChange, Outcome> {
 }
 
 fn refused(why: String) -> Outcome {
-    (ErrorCode::InvalidRequest, Some(why.into()))
+    (ErrorCode::InvalidRequest, Some(shortened(&why)))
 }

@@ -9,7 +9,7 @@ use chronik_types::id::TopicId;
 use super::describe_configs::configs_of_topic;
 use super::describe_quorum;
 use super::topic_results::{
-    Outcome, call_outcome, named_twice, outcome, split_repeated, timeout_ms, unanswered,
+    Outcome, call_outcome, named_twice, outcome, shortened, split_repeated, timeout_ms, unanswered,
 };
 use crate::error::ErrorCode;
 use crate::metadata_cache::Snapshot;
@@ -110,7 +110,7 @@ fn new_topic(topic: &m::create_topics_request::CreatableTopic) -> Result<v1::New
     for config in &topic.configs {
         let Some(value) = &config.value else {
             let why = format!("config {} has no value", &*config.name);
-            return Err((ErrorCode::InvalidConfig, Some(why.into())));
+            return Err((ErrorCode::InvalidConfig, Some(shortened(&why))));
         };
         configs.insert(config.name.to_string(), value.to_string());
     }

@@ -1,9 +1,11 @@
 //! DeleteTopics, versions 1 to 6: by name, and in version 6 also by id.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use chronik_proto::v1;
 use chronik_types::cluster_image::Topic;
+use uuid::Uuid;
 
 use super::resolve;
 use super::topic_results::{
@@ -62,9 +64,7 @@ pub async fn handle(context: Context, request: m::DeleteTopicsRequest) -> m::Del
     } else {
         services.controllers.delete_topics(wire).await
     };
-    let mut results = answer
-        .map(|answer| answer.topics)
-        .map_err(|error| call_outcome(&error));
+    let results = answer.as_ref().map(by_key).map_err(call_outcome);
     let mut gone = Vec::new();
     let repeated = repeated
         .into_iter()
@@ -72,8 +72,8 @@ pub async fn handle(context: Context, request: m::DeleteTopicsRequest) -> m::Del
     let responses = keys
         .into_iter()
         .map(|key| {
-            let outcome = match &mut results {
-                Ok(results) => take(results, &key),
+            let outcome = match &results {
+                Ok(results) => outcome_of(results, &key),
                 Err(outcome) => outcome.clone(),
             };
             let known = resolve::topic(&snapshot, &key).ok();
@@ -122,12 +122,23 @@ fn result(
     })
 }
 
-fn take(results: &mut Vec<v1::TopicResult>, key: &TopicKey) -> Outcome {
-    let at = results.iter().position(|result| match key {
-        TopicKey::Name(name) => result.name == **name,
-        TopicKey::Id(id) => result.topic_id == id.as_bytes()[..],
-    });
-    let Some(result) = at.map(|at| results.swap_remove(at)) else {
+/// Each result under its topic's name and id.
+fn by_key(answer: &v1::TopicResults) -> HashMap<TopicKey, &v1::TopicResult> {
+    let mut results = HashMap::new();
+    for result in &answer.topics {
+        let id = Uuid::from_slice(&result.topic_id).map(TopicKey::Id);
+        for key in id
+            .into_iter()
+            .chain([TopicKey::Name(result.name.as_str().into())])
+        {
+            results.entry(key).or_insert(result);
+        }
+    }
+    results
+}
+
+fn outcome_of(results: &HashMap<TopicKey, &v1::TopicResult>, key: &TopicKey) -> Outcome {
+    let Some(result) = results.get(key) else {
         return unanswered();
     };
     let (code, message) = outcome(result.error(), &result.error_message);

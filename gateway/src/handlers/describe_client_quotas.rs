@@ -2,6 +2,7 @@
 //!
 //! Invariant: an invalid filter gets the error that Apache Kafka returns for it.
 
+use super::topic_results::shortened;
 use crate::error::ErrorCode;
 use crate::protocol::messages as m;
 use crate::protocol::messages::describe_client_quotas_request::ComponentData;
@@ -24,7 +25,7 @@ pub async fn handle(
         Ok(()) => m::DescribeClientQuotasResponse::default(),
         Err((code, why)) => message!(m::DescribeClientQuotasResponse {
             error_code: code.code(),
-            error_message: Some(why.into()),
+            error_message: Some(shortened(&why)),
             entries: None,
         }),
     }

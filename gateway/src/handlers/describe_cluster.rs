@@ -28,13 +28,14 @@ pub async fn handle(
             endpoint_type: BROKERS,
         });
     }
+    let node = |id| resolve::node(&snapshot, context.origin.library(), id);
     let with_fenced = version >= 2 && request.include_fenced_brokers;
     let brokers = snapshot
         .image
         .brokers
         .values()
         .filter(|broker| with_fenced || !broker.fenced)
-        .filter_map(|broker| Some((resolve::node(&snapshot, broker.broker_id)?, broker.fenced)))
+        .filter_map(|broker| Some((node(broker.broker_id)?, broker.fenced)))
         .map(|(node, fenced)| {
             message!(DescribeClusterBroker {
                 broker_id: node.broker_id,

@@ -50,11 +50,12 @@ pub async fn handle(
             topics.map(|topic| topic.topic_id).collect()
         }
     };
-    services.first_leaders.wait(&services.cache, wanted).await;
+    let led = services.first_leaders.wait(&services.cache, wanted);
+    services.presence.unless_absent(led).await;
 
     let snapshot = services.cache.load();
     let image = &snapshot.image;
-    let alive = metadata::alive(image);
+    let alive = metadata::alive(services, image);
     let names = match are_all {
         true => image
             .topic_ids

@@ -3,7 +3,7 @@
 
 use chronik_proto::v1;
 
-use super::topic_results::{call_outcome, outcome, timeout_ms};
+use super::topic_results::{Outcome, by_topic, call_outcome, outcome, timeout_ms};
 use crate::error::ErrorCode;
 use crate::protocol::messages as m;
 use crate::protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
@@ -34,42 +34,33 @@ pub async fn handle(context: Context, request: m::ElectLeadersRequest) -> m::Ele
         response.error_code = ErrorCode::InvalidRequest.code();
     }
     let answer = context.services.controllers.elect_leaders(wire).await;
-    let results = match answer {
-        Ok(answer) => answer.partitions,
+    let topics = match answer {
+        Ok(answer) => by_topic(answer.partitions.into_iter().map(|one| {
+            let outcome = outcome(one.error(), &one.error_message);
+            (one.topic, result(one.partition, outcome))
+        })),
         Err(error) => {
             // Version 0 has no error code for the whole response, so each partition gets the error.
-            let (code, message) = call_outcome(&error);
-            response.error_code = code.code();
-            for named in partitions {
-                let result = message!(PartitionResult {
-                    partition_id: named.partition,
-                    error_code: code.code(),
-                    error_message: message.clone(),
-                });
-                add(&mut response, &named.topic, result);
-            }
-            return response;
+            let outcome = call_outcome(&error);
+            response.error_code = outcome.0.code();
+            let named = partitions.into_iter();
+            by_topic(named.map(|one| (one.topic, result(one.partition, outcome.clone()))))
         }
     };
-    for result in results {
-        let (code, message) = outcome(result.error(), &result.error_message);
-        let partition = message!(PartitionResult {
-            partition_id: result.partition,
-            error_code: code.code(),
-            error_message: message,
-        });
-        add(&mut response, &result.topic, partition);
-    }
+    let topics = topics.into_iter().map(|(topic, partitions)| {
+        message!(ReplicaElectionResult {
+            topic: topic,
+            partition_result: partitions
+        })
+    });
+    response.replica_election_results = topics.collect();
     response
 }
 
-fn add(response: &mut m::ElectLeadersResponse, topic: &str, partition: PartitionResult) {
-    let results = &mut response.replica_election_results;
-    match results.iter_mut().find(|result| *result.topic == *topic) {
-        Some(result) => result.partition_result.push(partition),
-        None => results.push(message!(ReplicaElectionResult {
-            topic: topic.into(),
-            partition_result: vec![partition],
-        })),
-    }
+fn result(partition: i32, (code, message): Outcome) -> PartitionResult {
+    message!(PartitionResult {
+        partition_id: partition,
+        error_code: code.code(),
+        error_message: message
+    })
 }

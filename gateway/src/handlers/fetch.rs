@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use chronik_telemetry::trace::Span;
+use chronik_types::topic_name;
 
 use self::retrieval::{Reading, Retrieval};
 use crate::fetch_memory::FetchShare;
@@ -22,8 +23,6 @@ use crate::services::Context;
 
 /// First version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
-/// First version in which clients support zstd (KIP-110).
-const ZSTD_FROM: i16 = 10;
 const READ_COMMITTED: i8 = 1;
 
 /// Returns the answer, and what it uses of the memory for fetched records.
@@ -47,7 +46,7 @@ pub async fn handle(context: Context, mut request: m::FetchRequest) -> (FetchRes
     retrieval.run().await;
     let last = &context.origin.last_fetched_bytes;
     last.store(retrieval.largest_answer_bytes(), Ordering::Relaxed);
-    let (mut response, memory) = retrieval.response();
+    let (mut response, memory) = retrieval.response(context.origin.library());
     let sessions = &services.fetch_sessions;
     sessions.finish(fetch, &mut response, Instant::now());
     (response, memory)
@@ -68,12 +67,16 @@ fn reading(context: &Context, request: &m::FetchRequest) -> Reading {
         last_bytes: context.origin.last_fetched_bytes.load(Ordering::Relaxed),
         read_committed: request.isolation_level == READ_COMMITTED,
         rack: rack.map(str::to_owned),
-        takes_zstd: context.version >= ZSTD_FROM,
     }
 }
 
 fn session_request(request: &mut m::FetchRequest, version: i16) -> SessionRequest {
     let uses_topic_ids = version >= TOPIC_IDS_FROM;
+    // Sessions are bounded by their number of partitions, so they must not keep names of any length.
+    let mut topics = request.topics.iter();
+    if !uses_topic_ids && topics.any(|topic| topic_name::check(&topic.topic).is_err()) {
+        request.session_epoch = FINAL_EPOCH;
+    }
     let may_be_kept = request.session_epoch != FINAL_EPOCH;
     let key = |name: StrBytes, id: WireUuid| match (uses_topic_ids, may_be_kept) {
         (true, _) => TopicKey::Id(m::uuid(id)),

@@ -1,7 +1,11 @@
 //! FindCoordinator, versions 0 to 6. The first request of each kind creates `__consumer_offsets` or
 //! `__transaction_state`.
 
-use super::{coordinator, resolve, transaction_coordinator};
+use std::collections::BTreeSet;
+
+use chronik_types::id::BrokerId;
+
+use super::{coordinator, metadata, resolve, transaction_coordinator};
 use crate::error::ErrorCode;
 use crate::metadata_cache::Snapshot;
 use crate::protocol::fetch::NodeEndpoint;
@@ -22,13 +26,14 @@ pub async fn handle(
 ) -> m::FindCoordinatorResponse {
     let ensured = ensure_topic(&context, request.key_type).await;
     let snapshot = context.services.cache.load();
+    let alive = metadata::alive(&context.services, &snapshot.image);
     let find = |key: &StrBytes| {
         ensured.map_err(|code| match code {
             ErrorCode::UnsupportedVersion | ErrorCode::InvalidRequest => code,
             // Whatever prevents the creation of the topic, the client should try again.
             _ => ErrorCode::CoordinatorNotAvailable,
         })?;
-        node_of(&context, &snapshot, request.key_type, key)
+        node_of(&context, &snapshot, &alive, request.key_type, key)
     };
     if context.version < BATCHES_FROM {
         return answer_one(find(&request.key), context.version);
@@ -60,6 +65,7 @@ async fn ensure_topic(context: &Context, key_type: i8) -> Result<(), ErrorCode> 
 fn node_of(
     context: &Context,
     snapshot: &Snapshot,
+    alive: &BTreeSet<BrokerId>,
     key_type: i8,
     key: &StrBytes,
 ) -> Result<NodeEndpoint, ErrorCode> {
@@ -69,8 +75,8 @@ fn node_of(
     };
     let leader = context.services.router.leader(&partition);
     leader
-        .filter(|leader| snapshot.image.is_live(leader.broker_id))
-        .and_then(|leader| resolve::node(snapshot, leader.broker_id))
+        .filter(|leader| alive.contains(&leader.broker_id))
+        .and_then(|leader| resolve::node(snapshot, context.origin.library(), leader.broker_id))
         .ok_or(ErrorCode::CoordinatorNotAvailable)
 }
 

@@ -5,7 +5,7 @@ use chronik_proto::v1;
 
 use super::coordinator::partition_of_transactional_id;
 use super::transaction_coordinator::{ask, check_support, fenced_before};
-use crate::error::{CallError, ErrorCode};
+use crate::error::ErrorCode;
 use crate::protocol::messages as m;
 use crate::services::Context;
 
@@ -46,20 +46,10 @@ pub async fn handle(
 /// An unused producer id.
 pub async fn new_producer_id(context: &Context) -> Result<i64, ErrorCode> {
     let services = &context.services;
-    let next = services.producer_ids.next(&services.controllers).await;
-    next.map_err(|error| no_producer_id(&error))
-}
-
-fn no_producer_id(error: &CallError) -> ErrorCode {
-    match error {
-        // Of the retriable codes, the one that Apache Kafka uses here. On any other,
-        // Java's producer looks for a coordinator, which an idempotent producer does not
-        // have. If a controller has given out ids, they are merely lost.
-        CallError::Unreachable(_) | CallError::UnknownOutcome(_) => {
-            ErrorCode::CoordinatorLoadInProgress
-        }
-        CallError::Refused(_) => ErrorCode::UnknownServerError,
-    }
+    let next = services.producer_ids.next(&services.presence).await;
+    // Of the retriable codes, the one that Apache Kafka uses here. On any other, Java's producer looks for a
+    // coordinator, which an idempotent producer does not have.
+    next.ok_or(ErrorCode::CoordinatorLoadInProgress)
 }
 
 async fn init_transactional(
@@ -103,19 +93,4 @@ fn failed(code: ErrorCode) -> m::InitProducerIdResponse {
         producer_id: NO_ID,
         producer_epoch: NO_EPOCH,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_producer_waits_for_controllers_that_are_unreachable() {
-        for error in [
-            CallError::Unreachable("no controller"),
-            CallError::UnknownOutcome(String::new()),
-        ] {
-            assert_eq!(no_producer_id(&error), ErrorCode::CoordinatorLoadInProgress);
-        }
-    }
 }

@@ -2,7 +2,7 @@
 
 use chronik_proto::v1;
 
-use super::topic_results::call_outcome;
+use super::topic_results::{by_topic, call_outcome};
 use crate::protocol::messages as m;
 use crate::protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
@@ -41,24 +41,21 @@ pub async fn handle(
             return response;
         }
     };
-    for state in listed {
+    let topics = by_topic(listed.into_iter().map(|state| {
         let partition = message!(OngoingPartitionReassignment {
             partition_index: state.partition,
             replicas: state.replicas,
             adding_replicas: state.adding,
             removing_replicas: state.removing,
         });
-        let topic = response
-            .topics
-            .iter_mut()
-            .find(|topic| *topic.name == *state.topic);
-        match topic {
-            Some(topic) => topic.partitions.push(partition),
-            None => response.topics.push(message!(OngoingTopicReassignment {
-                name: state.topic.into(),
-                partitions: vec![partition],
-            })),
-        }
-    }
+        (state.topic, partition)
+    }));
+    let topics = topics.into_iter().map(|(name, partitions)| {
+        message!(OngoingTopicReassignment {
+            name: name,
+            partitions: partitions
+        })
+    });
+    response.topics = topics.collect();
     response
 }

@@ -1,8 +1,9 @@
 //! Metadata, versions 0 to 13: brokers with their real ids and the gateways' endpoints, and
 //! topics as the image has them.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
 use chronik_types::id::{BrokerId, TopicId};
@@ -10,6 +11,7 @@ use chronik_types::topic_name;
 use chronik_types::topic_name::CONSUMER_OFFSETS;
 
 use super::resolve;
+use crate::client_library::ClientLibrary;
 use crate::error::ErrorCode;
 use crate::metadata_cache::Snapshot;
 use crate::protocol::messages::metadata_request::MetadataRequestTopic;
@@ -18,7 +20,7 @@ use crate::protocol::messages::metadata_response::{
 };
 use crate::protocol::messages::{self as m, StrBytes};
 use crate::protocol::produce::TopicKey;
-use crate::services::{Context, Services};
+use crate::services::{CREATION_WAIT, Context, Services};
 
 /// READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS: without ACLs
 /// everyone may do everything.
@@ -27,6 +29,8 @@ pub const TOPIC_OPERATIONS: i32 = 0x0df8;
 pub const CLUSTER_OPERATIONS: i32 = 0x1fa0;
 /// First version that may name topics by id. The two before it have the field, but no way to answer for an unknown id.
 const TOPIC_IDS_FROM: i16 = 12;
+/// librdkafka forgets a coordinator that it has not used for 15 minutes (`metadata.max.age.ms`).
+const FENCED_LISTED_FOR: Duration = Duration::from_secs(16 * 60);
 
 pub async fn handle(context: Context, request: m::MetadataRequest) -> m::MetadataResponse {
     let services = &context.services;
@@ -40,13 +44,13 @@ pub async fn handle(context: Context, request: m::MetadataRequest) -> m::Metadat
         .await;
     let wanted = wanted_topics(&request, version);
     let may_create = request.allow_auto_topic_creation || version < 4;
-    let mut failed = Vec::new();
+    let mut failed = HashMap::new();
     if may_create && let Some(keys) = &wanted {
         create_missing(services, keys, &mut failed).await;
     }
     await_leaders(services, wanted.as_deref()).await;
     let snapshot = services.cache.load();
-    let alive = alive(&snapshot.image);
+    let alive = alive(services, &snapshot.image);
     let answer = |topic: &Arc<Topic>| describe(services, &alive, topic, version);
     let mut topics: Vec<MetadataResponseTopic> = match wanted {
         None => all_topics(&snapshot)
@@ -58,8 +62,7 @@ pub async fn handle(context: Context, request: m::MetadataRequest) -> m::Metadat
             .map(|key| match resolve::topic(&snapshot, key) {
                 Ok(topic) => answer(topic),
                 Err(missing) => {
-                    let failure = failed.iter().find(|(k, _)| k == key);
-                    let code = failure.map(|(_, code)| *code);
+                    let code = failed.get(key).copied();
                     unknown(key, code.or_else(|| invalid_name(key)).unwrap_or(missing))
                 }
             })
@@ -71,7 +74,7 @@ pub async fn handle(context: Context, request: m::MetadataRequest) -> m::Metadat
         }
     }
     let mut response = message!(m::MetadataResponse {
-        brokers: broker_nodes(&snapshot, &alive),
+        brokers: broker_nodes(&context, &snapshot, &alive),
         cluster_id: snapshot
             .is_known()
             .then(|| snapshot.image.cluster_id.as_str().into()),
@@ -84,9 +87,13 @@ pub async fn handle(context: Context, request: m::MetadataRequest) -> m::Metadat
     response
 }
 
-/// Brokers that can serve.
-pub fn alive(image: &ClusterImage) -> BTreeSet<BrokerId> {
-    let brokers = image.brokers.values().filter(|broker| !broker.fenced);
+/// Brokers that can serve. While the controllers are absent, a broker that has come back stays fenced, but may lead.
+pub fn alive(services: &Services, image: &ClusterImage) -> BTreeSet<BrokerId> {
+    let is_back = |id| services.presence.is_absent() && services.router.is_hinted(id);
+    let brokers = image
+        .brokers
+        .values()
+        .filter(|broker| !broker.fenced || is_back(broker.broker_id));
     brokers.map(|broker| broker.broker_id).collect()
 }
 
@@ -129,7 +136,8 @@ async fn await_leaders(services: &Services, keys: Option<&[TopicKey]>) {
         None => image.topics.keys().copied().collect(),
         Some(keys) => keys.iter().filter_map(|key| id_of(image, key)).collect(),
     };
-    services.first_leaders.wait(&services.cache, wanted).await;
+    let led = services.first_leaders.wait(&services.cache, wanted);
+    services.presence.unless_absent(led).await;
 }
 
 fn id_of(image: &ClusterImage, key: &TopicKey) -> Option<TopicId> {
@@ -152,8 +160,9 @@ fn invalid_name(key: &TopicKey) -> Option<ErrorCode> {
 async fn create_missing(
     services: &Services,
     keys: &[TopicKey],
-    failed: &mut Vec<(TopicKey, ErrorCode)>,
+    failed: &mut HashMap<TopicKey, ErrorCode>,
 ) {
+    let began = Instant::now();
     for key in keys {
         let TopicKey::Name(name) = key else { continue };
         if invalid_name(key).is_some() {
@@ -166,13 +175,16 @@ async fn create_missing(
             services.ensure_offsets_topic().await
         } else if &**name == topic_name::TRANSACTION_STATE {
             services.ensure_transactions_topic().await
-        } else if services.config.auto_create_topics_enable {
+        } else if !services.config.auto_create_topics_enable {
+            continue;
+        } else if began.elapsed() < CREATION_WAIT {
             services.auto_create(name).await
         } else {
-            continue;
+            // The client's next request creates the rest.
+            Err(ErrorCode::LeaderNotAvailable)
         };
         if let Err(code) = created {
-            failed.push((key.clone(), code));
+            failed.insert(key.clone(), code);
         }
     }
 }
@@ -185,13 +197,20 @@ fn all_topics(snapshot: &Snapshot) -> Vec<&Arc<Topic>> {
 
 /// The live brokers or, if there are none, all brokers. Their addresses are those of gateways, so they still work.
 /// After an answer that names topics but no broker, librdkafka may have no address left, and never asks again.
-fn broker_nodes(snapshot: &Snapshot, alive: &BTreeSet<BrokerId>) -> Vec<MetadataResponseBroker> {
+fn broker_nodes(
+    context: &Context,
+    snapshot: &Snapshot,
+    alive: &BTreeSet<BrokerId>,
+) -> Vec<MetadataResponseBroker> {
+    let library = context.origin.library();
+    let is_kept =
+        |id| library == ClientLibrary::Librdkafka && may_be_cached(snapshot, id, context.arrived);
     snapshot
         .image
         .brokers
         .keys()
-        .filter(|id| alive.is_empty() || alive.contains(*id))
-        .filter_map(|id| resolve::node(snapshot, *id))
+        .filter(|id| alive.is_empty() || alive.contains(*id) || is_kept(**id))
+        .filter_map(|id| resolve::node(snapshot, library, *id))
         .map(|node| {
             message!(MetadataResponseBroker {
                 node_id: node.broker_id,
@@ -201,6 +220,15 @@ fn broker_nodes(snapshot: &Snapshot, alive: &BTreeSet<BrokerId>) -> Vec<Metadata
             })
         })
         .collect()
+}
+
+/// Whether a transactional producer of librdkafka may still have a fenced broker as its group's coordinator. It would
+/// hang if Metadata dropped that broker. At a shared endpoint its requests succeed, so it never looks for another.
+fn may_be_cached(snapshot: &Snapshot, broker_id: BrokerId, now: Instant) -> bool {
+    let since = snapshot.fenced_since.get(&broker_id);
+    let is_recent = since.is_some_and(|since| now < *since + FENCED_LISTED_FOR);
+    let transactions = snapshot.image.topic_by_name(topic_name::TRANSACTION_STATE);
+    transactions.is_some() && (is_recent || snapshot.endpoints.is_shared(broker_id))
 }
 
 fn unknown(key: &TopicKey, code: ErrorCode) -> MetadataResponseTopic {

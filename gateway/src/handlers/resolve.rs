@@ -5,6 +5,7 @@ use std::sync::Arc;
 use chronik_types::cluster_image::{Partition, Topic};
 use chronik_types::id::{BrokerId, TopicId};
 
+use crate::client_library::ClientLibrary;
 use crate::error::ErrorCode;
 use crate::metadata_cache::Snapshot;
 use crate::protocol::fetch::NodeEndpoint;
@@ -36,12 +37,23 @@ pub fn has_partition(snapshot: &Snapshot, name: &str, index: i32) -> bool {
 }
 
 /// The endpoint at which clients reach a broker.
-pub fn node(snapshot: &Snapshot, broker_id: BrokerId) -> Option<NodeEndpoint> {
+pub fn node(
+    snapshot: &Snapshot,
+    library: ClientLibrary,
+    broker_id: BrokerId,
+) -> Option<NodeEndpoint> {
     let endpoint = snapshot.endpoints.of(broker_id)?;
     let broker = snapshot.image.brokers.get(&broker_id)?;
+    let host = if library == ClientLibrary::OldLibrdkafka && snapshot.endpoints.is_shared(broker_id)
+    {
+        // The library compares addresses as text, and connects to what is in the brackets.
+        format!("[{}]broker-{}", endpoint.host, broker_id.0)
+    } else {
+        endpoint.host.clone()
+    };
     Some(NodeEndpoint {
         broker_id: broker_id.0,
-        host: endpoint.host.clone(),
+        host,
         port: endpoint.port,
         rack: broker.rack.clone(),
     })
@@ -69,11 +81,15 @@ pub fn controller_id(snapshot: &Snapshot) -> i32 {
 }
 
 /// Endpoints of brokers, for answers that name new leaders.
-pub fn nodes(snapshot: &Snapshot, broker_ids: impl Iterator<Item = i32>) -> Vec<NodeEndpoint> {
+pub fn nodes(
+    snapshot: &Snapshot,
+    library: ClientLibrary,
+    broker_ids: impl Iterator<Item = i32>,
+) -> Vec<NodeEndpoint> {
     let mut ids: Vec<i32> = broker_ids.collect();
     ids.sort_unstable();
     ids.dedup();
     ids.into_iter()
-        .filter_map(|id| node(snapshot, BrokerId(id)))
+        .filter_map(|id| node(snapshot, library, BrokerId(id)))
         .collect()
 }

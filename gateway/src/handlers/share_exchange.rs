@@ -353,7 +353,11 @@ fn name_leaders(context: &Context, session: &mut ShareSession, response: &mut Re
         .partitions
         .values()
         .filter_map(|outcome| outcome.leader);
-    response.endpoints = resolve::nodes(&snapshot, leaders.map(|leader| leader.broker_id.0));
+    response.endpoints = resolve::nodes(
+        &snapshot,
+        context.origin.library(),
+        leaders.map(|leader| leader.broker_id.0),
+    );
 }
 
 impl Outcome {

@@ -8,21 +8,41 @@ use chronik_proto::v1;
 use crate::error::{CallError, ErrorCode, admin_call_error, admin_error};
 use crate::protocol::messages::StrBytes;
 
+/// Longest error message. Messages repeat parts of the request, and old versions cannot encode long strings.
+const MESSAGE_MAX_CHARS: usize = 1000;
+
 pub type Outcome = (ErrorCode, Option<StrBytes>);
 
 /// The outcome for one topic of a request.
 pub fn outcome(error: v1::AdminError, message: &str) -> Outcome {
     let code = admin_error(error);
-    let message = (code.is_error() && !message.is_empty()).then(|| StrBytes::from(message));
+    let message = (code.is_error() && !message.is_empty()).then(|| shortened(message));
     (code, message)
+}
+
+pub fn shortened(message: &str) -> StrBytes {
+    match message.char_indices().nth(MESSAGE_MAX_CHARS) {
+        Some((end, _)) => format!("{}...", &message[..end]).into(),
+        None => message.into(),
+    }
+}
+
+/// Groups partitions by topic, in the order in which the topics first occur.
+pub fn by_topic<T>(partitions: impl Iterator<Item = (String, T)>) -> Vec<(StrBytes, Vec<T>)> {
+    let (mut places, mut topics) = (HashMap::new(), Vec::new());
+    for (topic, partition) in partitions {
+        let place = *places.entry(topic).or_insert_with_key(|topic| {
+            topics.push((topic.as_str().into(), Vec::new()));
+            topics.len() - 1
+        });
+        topics[place].1.push(partition);
+    }
+    topics
 }
 
 /// The outcome for every topic of a request that got no answer.
 pub fn call_outcome(error: &CallError) -> Outcome {
-    (
-        admin_call_error(error),
-        Some(StrBytes::from(error.to_string())),
-    )
+    (admin_call_error(error), Some(shortened(&error.to_string())))
 }
 
 /// The outcome for a topic that is missing in the controllers' answer.

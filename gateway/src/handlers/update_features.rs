@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use chronik_types::cluster_image::ClusterImage;
 
 use super::api_versions::{Feature, features};
+use super::topic_results::shortened;
 use crate::error::ErrorCode;
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
@@ -27,7 +28,7 @@ pub async fn handle(
     if let Some(why) = updates.find_map(|update| refuse(&snapshot.image, update)) {
         return message!(m::UpdateFeaturesResponse {
             error_code: ErrorCode::InvalidUpdateVersion.code(),
-            error_message: Some(why.into()),
+            error_message: Some(shortened(&why)),
         });
     }
     let done = |update: FeatureUpdateKey| {

@@ -5,6 +5,8 @@
 
 mod admin_test;
 mod authentication_test;
+mod bounds_test;
+mod broker_list_test;
 mod budget_test;
 mod client_metrics_test;
 mod configs_test;

@@ -135,7 +135,7 @@ func (s *session) normalScalar(api, name string, value reflect.Value) any {
 		return strings.ReplaceAll(value.String(), s.own(""), "")
 	case what == "" && value.CanInt():
 		return value.Int()
-	case what == "subscription" && !value.IsZero():
+	case what == "subscription":
 		return "<subscription>"
 	case what == "" || plain == "" || plain == unknownMember || value.CanInt() && value.Int() < 0:
 		return plain

@@ -19,8 +19,6 @@ use chronik_proto::v1;
 use chronik_telemetry::trace::Span;
 use chronik_types::cluster_image::{Partition, Topic};
 use chronik_types::id::BrokerId;
-use chronik_types::record_batch::Compression;
-use chronik_types::topic_config;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
@@ -56,8 +54,6 @@ pub struct Reading {
     pub read_committed: bool,
     /// The rack to read in, if it has an in-sync replica.
     pub rack: Option<String>,
-    /// Old clients cannot decompress zstd.
-    pub takes_zstd: bool,
 }
 
 /// A partition that can be requested from a broker.
@@ -154,13 +150,6 @@ impl<'a> Retrieval<'a> {
         place: (usize, usize),
     ) -> Result<Wanted, ErrorCode> {
         let found = resolve::partition(topic, partition.index)?;
-        let compression =
-            || topic_config::compression(&self.snapshot.image.configs_of(topic, found.leader));
-        if !self.reading.takes_zstd
-            && compression().is_some_and(|to| to.compression == Compression::Zstd)
-        {
-            return Err(ErrorCode::UnsupportedCompressionType);
-        }
         let raft_group_id = found.raft_group_id.0;
         if self.by_group.contains_key(&raft_group_id) {
             return Err(ErrorCode::InvalidRequest);
@@ -254,10 +243,14 @@ impl<'a> Retrieval<'a> {
             wait
         };
         let deadline = Instant::now() + wait + GRACE;
-        let max_bytes = self.reserve(by_broker.len().max(1));
+        let broker_count = by_broker.len().max(1);
+        let max_bytes = self.reserve(broker_count);
+        // If the brokers have enough together, at least one has its share.
+        let min_bytes = self.reading.min_bytes.div_ceil(broker_count);
         let mut pending = Vec::with_capacity(by_broker.len());
         for (link, places) in by_broker.into_values() {
-            match timeout_at(deadline, self.begin(&link, &places, wait, max_bytes)).await {
+            let begun = self.begin(&link, &places, wait, min_bytes, max_bytes);
+            match timeout_at(deadline, begun).await {
                 Ok(Ok(answer)) => pending.push((link, places, answer)),
                 Ok(Err(_)) | Err(_) => self.fail(&places),
             }
@@ -281,6 +274,7 @@ impl<'a> Retrieval<'a> {
         link: &BrokerLink,
         places: &[usize],
         wait: Duration,
+        min_bytes: usize,
         max_bytes: usize,
     ) -> Result<Answer<FetchTraffic>, CallError> {
         let in_32_bits = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
@@ -288,7 +282,7 @@ impl<'a> Retrieval<'a> {
             max_wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
             // The broker must not wait for more than it may send. It sends whole batches, so it may stop below the
             // limit.
-            min_bytes: in_32_bits(self.reading.min_bytes.min(max_bytes.div_ceil(2))),
+            min_bytes: in_32_bits(min_bytes.min(max_bytes.div_ceil(2))),
             max_bytes: in_32_bits(max_bytes),
             read_committed: self.reading.read_committed,
             partitions: places.iter().map(|at| self.wanted[*at].ask).collect(),

@@ -3,6 +3,7 @@
 use chronik_proto::v1;
 
 use super::LEADERS_FROM;
+use crate::client_library::ClientLibrary;
 use crate::error::{ErrorCode, produce_error};
 use crate::handlers::resolve;
 use crate::metadata_cache::Snapshot;
@@ -59,8 +60,12 @@ pub fn answered(
     response
 }
 
-pub fn node_endpoints(snapshot: &Snapshot, leaders: Vec<i32>) -> Vec<NodeEndpoint> {
-    resolve::nodes(snapshot, leaders.into_iter().filter(|id| *id >= 0))
+pub fn node_endpoints(
+    snapshot: &Snapshot,
+    library: ClientLibrary,
+    leaders: Vec<i32>,
+) -> Vec<NodeEndpoint> {
+    resolve::nodes(snapshot, library, leaders.into_iter().filter(|id| *id >= 0))
         .into_iter()
         .map(|node| {
             message!(NodeEndpoint {

@@ -216,7 +216,7 @@ async fn fetch_sessions_and_topics_return_kafkas_errors() {
 }
 
 #[tokio::test]
-async fn clients_too_old_for_zstd_get_an_error() {
+async fn old_versions_read_a_topic_with_zstd() {
     let cluster = Cluster::start(1).await;
     cluster.controller.change_image(|image| {
         for topic in image.topics.values_mut() {
@@ -225,15 +225,28 @@ async fn clients_too_old_for_zstd_get_an_error() {
         }
     });
     let mut client = cluster.client(0).await;
-    let mut error = async |version| {
-        let response = client.call(&fetch("t", &[0], 0, 1 << 20), version).await;
-        response.responses[0].partitions[0].error_code
-    };
+    cluster.controller.add_topic("later", 90, &[Some(1)]);
     until("the gateway gets the topic's config", async || {
-        error(9).await == ErrorCode::UnsupportedCompressionType.code()
+        client.call(&all_topics(), 1).await.topics.len() == 2
     })
     .await;
-    assert_eq!(error(10).await, 0);
+    let records = batch_with_headers(&[]);
+    cluster.brokers[0].set_records(10, records.clone());
+    for version in [4, 9, 10] {
+        let response = client.call(&fetch("t", &[0], 0, 1 << 20), version).await;
+        assert_eq!(sizes(&response), [(0, 0, records.len())], "{version}");
+    }
+}
+
+#[tokio::test]
+async fn each_broker_waits_only_for_its_share_of_the_minimum() {
+    let cluster = Cluster::start(1).await;
+    let mut request = fetch("t", &[0, 1, 2], 0, 1 << 20);
+    request.min_bytes = 3000;
+    cluster.client(0).await.call(&request, 11).await;
+    for broker in &cluster.brokers {
+        assert_eq!(broker.state.fetches.lock().unwrap()[0].min_bytes, 1000);
+    }
 }
 
 /// Broker 1, which is in rack a, leads partition 0.

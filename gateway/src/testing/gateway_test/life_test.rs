@@ -18,6 +18,27 @@ async fn a_gateway_starts_and_serves_while_all_controllers_are_down() {
     let mut client = KafkaClient::connect(gateway.kafka_addresses[0]).await;
     let metadata = client.call(&all_topics(), 1).await;
     assert_eq!(metadata.brokers.len(), 3);
+    // If each of these waited for the controllers, the deadline would pass.
+    let missing = message!(k::MetadataRequest {
+        topics: Some(vec![message!(k::metadata_request::MetadataRequestTopic {
+            name: Some("missing".into())
+        })]),
+    });
+    let group = message!(k::FindCoordinatorRequest { key: "g".into() });
+    let producer = message!(k::InitProducerIdRequest {
+        transactional_id: None
+    });
+    let rounds = async {
+        for _ in 0..20 {
+            let code = client.call(&missing, 1).await.topics[0].error_code;
+            assert_eq!(code, ErrorCode::LeaderNotAvailable.code());
+            let code = client.call(&group, 1).await.error_code;
+            assert_eq!(code, ErrorCode::CoordinatorNotAvailable.code());
+            let code = client.call(&producer, 1).await.error_code;
+            assert_eq!(code, ErrorCode::CoordinatorLoadInProgress.code());
+        }
+    };
+    timeout(Duration::from_secs(30), rounds).await.unwrap();
     assert_eq!(produce_code(&mut client, "t", 0, 5000).await, 0);
     gateway.shut_down().await;
 }

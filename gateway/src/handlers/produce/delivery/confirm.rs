@@ -194,7 +194,8 @@ impl Delivery {
                 let mut errors = HashMap::new();
                 for topic in absent {
                     let partitions = by_name.get(&topic.topic).into_iter().flatten();
-                    let absent = partitions.filter(|(at, _)| topic.partitions.contains(at));
+                    let indexes: HashSet<i32> = topic.partitions.into_iter().collect();
+                    let absent = partitions.filter(|(at, _)| indexes.contains(at));
                     errors.extend(absent.map(|(_, place)| (*place, missing)));
                 }
                 errors

@@ -158,8 +158,8 @@ impl Delivery {
         let mut response = message!(m::ProduceResponse {
             responses: responses
         });
-        if version >= LEADERS_FROM {
-            response.node_endpoints = node_endpoints(&snapshot, leaders);
+        if version >= LEADERS_FROM && failed > 0 {
+            response.node_endpoints = node_endpoints(&snapshot, context.origin.library(), leaders);
         }
         if failed > 0
             && let Some(span) = &mut span
