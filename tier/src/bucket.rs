@@ -3,6 +3,8 @@
 //! Invariant: every request has a time limit, and runs on the bucket's own thread, so that neither TLS nor checksums
 //! delay the caller's other tasks. Only `Missing` means that an object does not exist.
 
+mod attempts;
+mod conditions;
 mod folder;
 mod s3;
 
@@ -12,22 +14,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::sync::OnceCell;
-use tokio::time::{sleep, timeout};
+use tokio::sync::{Notify, OnceCell};
+use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
+use self::attempts::{delay_after, transfer_time, unless_stalled};
+use self::conditions::EtagForm;
 use crate::TierError;
 use crate::config::{BucketConfig, Location};
 
-/// Attempts of a request while the bucket is unavailable. The SDK makes one: its retries have a quota that runs out,
-/// and do not cover the body of an answer.
-const ATTEMPTS: u32 = 3;
-/// Longest delay before the second attempt; doubles.
-const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Most keys in one request for deletion (S3's limit).
 const DELETED_MAX: usize = 1_000;
 
@@ -56,7 +55,8 @@ struct Shared {
     server: Arc<dyn Server>,
     config: BucketConfig,
     requests: Requests,
-    honours_conditions: OnceCell<()>,
+    /// Known after the trial of conditions.
+    etag_form: OnceCell<EtagForm>,
     handle: Handle,
     runtime: Option<Runtime>,
 }
@@ -102,7 +102,13 @@ type Answer<'a, T> = BoxFuture<'a, Result<T>>;
 
 /// One attempt of each request.
 trait Server: Send + Sync {
-    fn get(&self, key: String, range: Option<Range<u64>>) -> Answer<'_, Object>;
+    /// Notifies `progress` while the bytes arrive.
+    fn get(
+        &self,
+        key: String,
+        range: Option<Range<u64>>,
+        progress: Arc<Notify>,
+    ) -> Answer<'_, Object>;
     /// Returns the ETag.
     fn put(&self, key: String, bytes: Bytes, condition: Condition) -> Answer<'_, String>;
     fn list(&self, prefix: String, token: Option<String>) -> Answer<'_, Page>;
@@ -125,7 +131,7 @@ trait Server: Send + Sync {
 /// Makes `Bucket::request`'s closure, which clones the arguments for each attempt.
 macro_rules! call {
     ($method:ident($($argument:ident),*)) => {
-        move |server| server.$method($($argument.clone()),*)
+        move |server, _| server.$method($($argument.clone()),*)
     };
 }
 
@@ -148,7 +154,7 @@ impl Bucket {
             server,
             config: config.clone(),
             requests,
-            honours_conditions: OnceCell::new(),
+            etag_form: OnceCell::new(),
             handle: runtime.handle().clone(),
             runtime: Some(runtime),
         }))))
@@ -168,17 +174,12 @@ impl Bucket {
     }
 
     pub async fn get(&self, key: &str) -> Result<Object> {
-        let (key, range) = (key.to_owned(), None);
-        self.request("get", 0, call!(get(key, range))).await
+        self.download(key, None, 0).await
     }
 
     pub async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes> {
         let size = range.end.saturating_sub(range.start);
-        let (named, range) = (key.to_owned(), Some(range));
-        let bytes = self
-            .request("get", size, call!(get(named, range)))
-            .await?
-            .bytes;
+        let bytes = self.download(key, Some(range), size).await?.bytes;
         match bytes.len() as u64 == size {
             true => Ok(bytes),
             false => Err(TierError::damaged(
@@ -191,54 +192,6 @@ impl Bucket {
     /// For keys that never get other bytes.
     pub async fn put(&self, key: &str, bytes: Bytes) -> Result<()> {
         self.try_put(key, bytes, Condition::None).await.map(drop)
-    }
-
-    /// Returns the new ETag. The bytes must differ from all that the key ever had.
-    pub async fn put_if(&self, key: &str, bytes: Bytes, condition: Condition) -> Result<String> {
-        self.check_conditions().await?;
-        match self.try_put(key, bytes.clone(), condition).await {
-            // The other writer may be an earlier attempt whose answer was lost.
-            Err(TierError::Replaced(_)) => match self.get(key).await? {
-                found if found.bytes == bytes => Ok(found.etag),
-                _ => Err(TierError::Replaced(key.to_owned())),
-            },
-            outcome => outcome,
-        }
-    }
-
-    /// A server that ignores conditions reports success, so nothing but a trial finds it out.
-    pub async fn check_conditions(&self) -> Result<()> {
-        let trial = async || {
-            let key = crate::layout::probe();
-            let put = |text: String, condition| self.try_put(&key, text.into(), condition);
-            let mut outcomes =
-                join_all((0..4).map(|n| put(n.to_string(), Condition::Absent))).await;
-            outcomes.push(
-                put(
-                    "wrong".to_owned(),
-                    Condition::Matches(format!("\"{:032}\"", 0)),
-                )
-                .await,
-            );
-            let deleted = self.delete(vec![key.clone()]).await;
-            let is_ignored =
-                outcomes.iter().flatten().count() > 1 || outcomes.last().is_some_and(Result::is_ok);
-            if is_ignored {
-                return Err(TierError::Refused(
-                    "the server ignores If-Match or If-None-Match, which the tier needs".to_owned(),
-                ));
-            }
-            outcomes
-                .into_iter()
-                .filter_map(Result::err)
-                .find(TierError::is_of_bucket)
-                .map_or(deleted, Err)
-        };
-        self.0
-            .honours_conditions
-            .get_or_try_init(trial)
-            .await
-            .copied()
     }
 
     /// The objects under a prefix, in the order of their keys. Stops after a page whose last key is above `until`.
@@ -341,6 +294,19 @@ impl Bucket {
         Ok(())
     }
 
+    async fn download(
+        &self,
+        key: &str,
+        range: Option<Range<u64>>,
+        size_bytes: u64,
+    ) -> Result<Object> {
+        let key = key.to_owned();
+        self.request("get", size_bytes, move |server, progress| {
+            server.get(key.clone(), range.clone(), progress)
+        })
+        .await
+    }
+
     async fn try_put(&self, key: &str, bytes: Bytes, condition: Condition) -> Result<String> {
         let key = key.to_owned();
         self.request("put", bytes.len() as u64, call!(put(key, bytes, condition)))
@@ -351,18 +317,18 @@ impl Bucket {
         &self,
         kind: &'static str,
         size_bytes: u64,
-        call: impl Fn(&dyn Server) -> Answer<'_, T> + Send + 'static,
+        call: impl Fn(&dyn Server, Arc<Notify>) -> Answer<'_, T> + Send + 'static,
     ) -> Result<T> {
-        let limit = Duration::from_millis(self.0.config.request_timeout_ms)
-            + Duration::from_micros(size_bytes);
+        let limit = Duration::from_millis(self.0.config.request_timeout_ms);
         let (server, requests) = (self.0.server.clone(), self.0.requests.clone());
         let attempts = async move {
             let mut attempt = 1;
             loop {
-                let late = |_| {
-                    TierError::Unavailable(format!("no answer within {:.1} s", limit.as_secs_f64()))
-                };
-                let outcome = timeout(limit, call(&*server)).await.map_err(late).flatten();
+                let progress = Arc::new(Notify::new());
+                let limit =
+                    limit + transfer_time(size_bytes, if kind == "put" { attempt } else { 1 });
+                let answer = call(&*server, progress.clone());
+                let outcome = unless_stalled(answer, &progress, limit).await;
                 let has_failed = outcome.as_ref().is_err_and(TierError::is_of_bucket);
                 requests
                     .get_or_create(&[
@@ -370,10 +336,14 @@ impl Bucket {
                         ("outcome", if has_failed { "failed" } else { "ok" }),
                     ])
                     .inc();
-                if attempt == ATTEMPTS || !matches!(outcome, Err(TierError::Unavailable(_))) {
+                let Some(delay) = outcome
+                    .as_ref()
+                    .err()
+                    .and_then(|error| delay_after(attempt, error))
+                else {
                     return outcome;
-                }
-                sleep((RETRY_DELAY * (1 << (attempt - 1))).mul_f64(rand::random())).await;
+                };
+                sleep(delay).await;
                 attempt += 1;
             }
         };

@@ -1,7 +1,8 @@
 //! Cache of downloaded objects. All readers of an object share one download, which continues if they stop waiting.
 //!
-//! Invariant: the entries, including running downloads, stay within the limit; only a single entry may exceed it. An
-//! entry that a reader still needs is not evicted: with too many readers, some wait, which avoids thrashing.
+//! Invariant: a download starts only if the entries, including running downloads, stay within the limit, or if it is
+//! the only entry. An entry that a reader still needs is not evicted: with too many readers, some wait, which avoids
+//! thrashing. Downloads take turns, so that the first ones finish soon on a slow link.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout};
 
 use crate::Bucket;
@@ -19,8 +20,11 @@ use crate::bucket::Result;
 const NEEDED_FOR: Duration = Duration::from_secs(5);
 /// How long a failure is the answer before the download is tried again.
 const FAILURE_KEPT: Duration = Duration::from_secs(1);
-/// The least that an entry counts, which bounds their number.
-const ENTRY_MIN_BYTES: usize = 32 * 1024;
+/// An entry counts at least as this part of the cache, which bounds their number, and as `ENTRY_MIN_BYTES`.
+const ENTRIES_MAX: usize = 8192;
+const ENTRY_MIN_BYTES: usize = 1024;
+/// Each running download takes a slot for each MiB that it has begun.
+const DOWNLOAD_SLOTS: usize = 32;
 
 type Download<T> = Shared<BoxFuture<'static, Result<Arc<T>>>>;
 
@@ -29,6 +33,9 @@ pub struct Cache<T> {
     max_bytes: usize,
     entries: Arc<Mutex<Entries<T>>>,
     has_room: Notify,
+    slots: Arc<Semaphore>,
+    /// The memory of a value. It replaces the size that was expected before the download.
+    size_of: fn(&T) -> usize,
 }
 
 struct Entries<T> {
@@ -46,7 +53,7 @@ struct Entry<T> {
 }
 
 impl<T: Send + Sync + 'static> Cache<T> {
-    pub fn new(bucket: Bucket, max_bytes: usize) -> Cache<T> {
+    pub fn new(bucket: Bucket, max_bytes: usize, size_of: fn(&T) -> usize) -> Cache<T> {
         let entries = Arc::new(Mutex::new(Entries {
             by_key: HashMap::new(),
             size_bytes: 0,
@@ -56,6 +63,8 @@ impl<T: Send + Sync + 'static> Cache<T> {
             max_bytes,
             entries,
             has_room: Notify::new(),
+            slots: Arc::new(Semaphore::new(DOWNLOAD_SLOTS)),
+            size_of,
         }
     }
 
@@ -82,14 +91,16 @@ impl<T: Send + Sync + 'static> Cache<T> {
         }
     }
 
-    /// Starts a download unless half of the memory is needed: readers that wait come first. Returns whether the entry
-    /// is there or on its way.
+    /// Starts a download unless half of the memory is needed or all slots are taken: readers that wait come first.
+    /// Returns false if it was put off.
     pub fn prefetch<F>(&self, key: &str, size_bytes: usize, download: impl Fn() -> F) -> bool
     where
         F: Future<Output = Result<T>> + Send + 'static,
     {
-        self.begin(key, size_bytes, self.max_bytes / 2, &download)
-            .is_some()
+        self.slots.available_permits() > 0
+            && self
+                .begin(key, size_bytes, self.max_bytes / 2, &download)
+                .is_some()
     }
 
     /// The entry stays for other readers until its room is needed.
@@ -123,7 +134,8 @@ impl<T: Send + Sync + 'static> Cache<T> {
     where
         F: Future<Output = Result<T>> + Send + 'static,
     {
-        let (now, size_bytes) = (Instant::now(), size_bytes.max(ENTRY_MIN_BYTES));
+        let min_bytes = ENTRY_MIN_BYTES.max(self.max_bytes / ENTRIES_MAX);
+        let (now, size_bytes) = (Instant::now(), size_bytes.max(min_bytes));
         let mut entries = lock(&self.entries);
         match entries.by_key.get_mut(key) {
             Some(entry) if entry.has_failed && now > entry.used + FAILURE_KEPT => {
@@ -138,12 +150,17 @@ impl<T: Send + Sync + 'static> Cache<T> {
         }
         entries.make_room(size_bytes, needed_max, self.max_bytes, now)?;
         let (all, own, download) = (Arc::downgrade(&self.entries), key.to_owned(), download());
+        let slot_count = size_bytes.div_ceil(1 << 20).min(DOWNLOAD_SLOTS) as u32;
+        let slots = self.slots.clone().acquire_many_owned(slot_count);
+        let (size_of, max_bytes) = (self.size_of, self.max_bytes);
         let download = async move {
+            let _slots = slots.await;
             let outcome = download.await.map(Arc::new);
-            if let Some(all) = all.upgrade()
-                && let Some(entry) = lock(&all).by_key.get_mut(&own)
-            {
-                (entry.used, entry.has_failed) = (Instant::now(), outcome.is_err());
+            if let Some(all) = all.upgrade() {
+                let size_bytes = outcome.as_deref().map_or(0, size_of).max(min_bytes);
+                let mut all = lock(&all);
+                all.finish(&own, size_bytes, outcome.is_err());
+                all.make_room(0, max_bytes, max_bytes, Instant::now());
             }
             outcome
         };
@@ -166,6 +183,14 @@ impl<T: Send + Sync + 'static> Cache<T> {
 }
 
 impl<T> Entries<T> {
+    fn finish(&mut self, key: &str, size_bytes: usize, has_failed: bool) {
+        if let Some(entry) = self.by_key.get_mut(key) {
+            self.size_bytes = self.size_bytes - entry.size_bytes + size_bytes;
+            (entry.size_bytes, entry.used, entry.has_failed) =
+                (size_bytes, Instant::now(), has_failed);
+        }
+    }
+
     fn remove(&mut self, key: &str) {
         self.size_bytes -= self.by_key.remove(key).map_or(0, |entry| entry.size_bytes);
     }
@@ -216,4 +241,70 @@ impl<T> Entries<T> {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
+    use futures::future::{join_all, ready};
+
+    use super::*;
+    use crate::BucketConfig;
+
+    /// Each value is its own size. The bucket only lends its thread.
+    fn cache(max_bytes: usize) -> Cache<usize> {
+        let config = BucketConfig {
+            url: Some("file:///unused".to_owned()),
+            ..BucketConfig::default()
+        };
+        let bucket = Bucket::open(&config, Default::default()).unwrap().unwrap();
+        Cache::new(bucket, max_bytes, |size| *size)
+    }
+
+    #[tokio::test]
+    async fn entries_count_with_their_real_sizes() {
+        for (size, expected) in [(500, 300), (100_000, 900)] {
+            let (cache, downloads) = (cache(1 << 20), AtomicUsize::new(0));
+            for key in (0..900).map(|number| (number % 300).to_string()) {
+                let download = || {
+                    downloads.fetch_add(1, SeqCst);
+                    ready(Ok(size))
+                };
+                cache.get(&key, 0, download).await.unwrap();
+                cache.release(&key);
+                assert!(cache.size_bytes() <= 1 << 20);
+            }
+            assert_eq!(downloads.into_inner(), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn downloads_take_turns() {
+        let (cache, running) = (cache(1 << 30), Arc::new(AtomicUsize::new(0)));
+        let gate = Arc::new(Semaphore::new(0));
+        let download = || {
+            let (running, gate) = (running.clone(), gate.clone());
+            async move {
+                let at_once = running.fetch_add(1, SeqCst) + 1;
+                drop(gate.acquire().await);
+                running.fetch_sub(1, SeqCst);
+                Ok(at_once)
+            }
+        };
+        let keys: Vec<String> = (0..24).map(|number| number.to_string()).collect();
+        let open = async {
+            while running.load(SeqCst) < 8 {
+                tokio::task::yield_now().await;
+            }
+            assert!(!cache.prefetch("ahead", 1, download));
+            gate.close();
+        };
+        let reads = join_all(keys.iter().map(|key| cache.get(key, 4 << 20, download)));
+        let (read, ()) = tokio::join!(reads, open);
+        assert_eq!(
+            read.into_iter().map(|at_once| *at_once.unwrap()).max(),
+            Some(8)
+        );
+    }
 }

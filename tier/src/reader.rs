@@ -21,8 +21,6 @@ use crate::{Bucket, TierError};
 /// How far a consumer that reads on is ahead in the cache, and in how many chunks at most.
 const AHEAD_BYTES: u64 = 24 << 20;
 const AHEAD_CHUNKS: usize = 8;
-/// What a manifest, a page or an index counts in its cache.
-const LIST_BYTES: usize = 64 * 1024;
 
 /// One per broker.
 pub struct Reader {
@@ -76,10 +74,18 @@ impl Reader {
     pub fn new(bucket: Bucket, max_bytes: usize) -> Arc<Reader> {
         let lists = max_bytes / 24;
         Arc::new(Reader {
-            manifests: Cache::new(bucket.clone(), lists),
-            pages: Cache::new(bucket.clone(), lists),
-            indexes: Cache::new(bucket.clone(), lists),
-            chunks: Cache::new(bucket.clone(), max_bytes - 3 * lists),
+            manifests: Cache::new(bucket.clone(), lists, |manifest| {
+                manifest.parts().map(size_of_segment).sum()
+            }),
+            pages: Cache::new(bucket.clone(), lists, |page| {
+                page.iter().map(size_of_segment).sum()
+            }),
+            indexes: Cache::new(bucket.clone(), lists, |index| {
+                index.iter().map(size_of_chunk).sum()
+            }),
+            chunks: Cache::new(bucket.clone(), max_bytes - 3 * lists, |loaded| {
+                loaded.bytes.len()
+            }),
             bucket,
         })
     }
@@ -284,7 +290,15 @@ impl Reader {
     }
 }
 
-/// Lists are used at once, so they may be evicted from then on.
+fn size_of_segment(segment: &Segment) -> usize {
+    size_of::<Segment>() + segment.name.len()
+}
+
+fn size_of_chunk(chunk: &Chunk) -> usize {
+    size_of::<Chunk>() + size_of_val(&chunk.aborted[..])
+}
+
+/// Lists are used at once, so they may be evicted from then on. Their sizes are unknown until they have arrived.
 async fn listed<T: Send + Sync + 'static, F>(
     cache: &Cache<T>,
     key: &str,
@@ -294,7 +308,7 @@ where
     F: Future<Output = Result<T>> + Send + 'static,
 {
     cache
-        .get(key, LIST_BYTES, download)
+        .get(key, 0, download)
         .await
         .inspect(|_| cache.release(key))
 }

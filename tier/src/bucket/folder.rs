@@ -7,10 +7,12 @@ use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
 use chronik_types::record_batch::crc32c;
+use tokio::sync::Notify;
 
 use super::{Answer, Condition, Listed, Multipart, Object, Page, Part, Server};
 use crate::TierError;
@@ -54,7 +56,7 @@ impl Folder {
 }
 
 impl Server for Folder {
-    fn get(&self, key: String, range: Option<Range<u64>>) -> Answer<'_, Object> {
+    fn get(&self, key: String, range: Option<Range<u64>>, _: Arc<Notify>) -> Answer<'_, Object> {
         self.run(&key.clone(), move |root| {
             let Some(range) = range else {
                 let bytes = fs::read(root.join(key))?;

@@ -5,8 +5,12 @@
 
 use std::error::Error;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
+use aws_config::environment::EnvironmentVariableRegionProvider;
+use aws_config::meta::region::RegionProviderChain;
+use aws_config::profile::ProfileFileRegionProvider;
 use aws_config::{BehaviorVersion, Region};
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::retry::RetryConfig;
@@ -23,7 +27,7 @@ use aws_smithy_http_client::proxy::ProxyConfig;
 use aws_smithy_http_client::tls::{Provider, rustls_provider::CryptoMode};
 use bytes::{Bytes, BytesMut};
 use chronik_types::record_batch::crc32c;
-use tokio::sync::OnceCell;
+use tokio::sync::{Notify, OnceCell};
 
 use super::{Answer, Condition, Listed, Multipart, Object, Page, Part, Server};
 use crate::{BucketConfig, TierError};
@@ -32,6 +36,8 @@ use crate::{BucketConfig, TierError};
 const IDLE_MAX: Duration = Duration::from_secs(20);
 /// No object of the tier that is read at once is nearly as large.
 const BODY_MAX_BYTES: usize = 1 << 30;
+/// The least that counts as progress of a download.
+const PROGRESS_BYTES: usize = 16 * 1024;
 
 pub struct S3 {
     config: BucketConfig,
@@ -81,13 +87,14 @@ async fn connect(config: &BucketConfig) -> Client {
         });
     // By name, so that an update of the SDK changes no default.
     let mut loader = aws_config::defaults(BehaviorVersion::v2026_12_14()).http_client(http);
-    // Otherwise the SDK asks the metadata service of EC2, which other machines do not have.
-    let any_region = config
-        .endpoint
-        .as_ref()
-        .map(|_| std::env::var("AWS_REGION").unwrap_or("us-east-1".to_owned()));
-    if let Some(region) = config.region.clone().or(any_region) {
+    if let Some(region) = config.region.clone() {
         loader = loader.region(Region::new(region));
+    } else if config.endpoint.is_some() {
+        // The SDK's own chain ends with the metadata service of EC2, which other machines do not have.
+        let chain = RegionProviderChain::first_try(EnvironmentVariableRegionProvider::new())
+            .or_else(ProfileFileRegionProvider::new())
+            .or_else(Region::new("us-east-1"));
+        loader = loader.region(chain);
     }
     let mut builder = aws_sdk_s3::config::Builder::from(&loader.load().await)
         .force_path_style(config.path_style.unwrap_or(config.endpoint.is_some()))
@@ -102,7 +109,12 @@ async fn connect(config: &BucketConfig) -> Client {
 }
 
 impl Server for S3 {
-    fn get(&self, key: String, range: Option<Range<u64>>) -> Answer<'_, Object> {
+    fn get(
+        &self,
+        key: String,
+        range: Option<Range<u64>>,
+        progress: Arc<Notify>,
+    ) -> Answer<'_, Object> {
         Box::pin(async move {
             let request = self
                 .client()
@@ -122,9 +134,13 @@ impl Server for S3 {
                 .unwrap_or(0);
             let mut bytes = BytesMut::with_capacity(size.min(BODY_MAX_BYTES));
             while let Some(piece) = answer.body.next().await {
+                let steps = bytes.len() / PROGRESS_BYTES;
                 bytes.extend_from_slice(
                     &piece.map_err(|error| TierError::Unavailable(causes(&error)))?,
                 );
+                if bytes.len() / PROGRESS_BYTES > steps {
+                    progress.notify_one();
+                }
                 if size.max(bytes.len()) > BODY_MAX_BYTES {
                     return Err(TierError::damaged(&key, "it is too large"));
                 }
@@ -397,7 +413,10 @@ fn failure<E: ProvideErrorMetadata + Error + 'static>(key: &str, error: &SdkErro
     let SdkError::ServiceError(service) = error else {
         return match error {
             SdkError::ConstructionFailure(_) => TierError::Refused(causes(error)),
-            SdkError::DispatchFailure(failure) if failure.is_other() => {
+            // Such as missing credentials. A connection that was closed unanswered has a kind: transient.
+            SdkError::DispatchFailure(failure)
+                if failure.is_other() && failure.as_other().is_none() =>
+            {
                 TierError::Refused(causes(error))
             }
             _ => TierError::Unavailable(causes(error)),

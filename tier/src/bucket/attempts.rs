@@ -1,0 +1,58 @@
+//! When an attempt of a request is given up, and when the next one follows. The SDK makes one attempt: its retries have
+//! a quota that runs out, and do not cover the body of an answer.
+//!
+//! Invariant: a download that makes progress is not given up, however slow the link is.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+use super::Result;
+use crate::TierError;
+
+/// Attempts of a request while the bucket is unavailable.
+const ATTEMPTS: u32 = 3;
+/// Longest delay before the second attempt; doubles.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The message of a server's error begins with its status.
+const TOO_MANY_REQUESTS: &str = "429 ";
+/// R2 takes one write to a key each second, and the trial of conditions sends several at once.
+const THROTTLED_ATTEMPTS: u32 = 8;
+const THROTTLED_DELAY_MIN: Duration = Duration::from_secs(1);
+
+/// Waits for an answer until nothing has notified `progress` for `limit`.
+pub async fn unless_stalled<T>(
+    answer: impl Future<Output = Result<T>>,
+    progress: &Notify,
+    limit: Duration,
+) -> Result<T> {
+    let mut answer = pin!(answer);
+    let late = |_| TierError::Unavailable(format!("no answer within {:.1} s", limit.as_secs_f64()));
+    loop {
+        tokio::select! {
+            biased;
+            outcome = &mut answer => return outcome,
+            advanced = timeout(limit, progress.notified()) => advanced.map_err(late)?,
+        }
+    }
+}
+
+/// The time for the bytes of a request. It grows with the attempts, because the progress of an upload is not visible.
+pub fn transfer_time(size_bytes: u64, attempt: u32) -> Duration {
+    Duration::from_micros(size_bytes) * (1 << (attempt.min(ATTEMPTS) - 1))
+}
+
+/// The delay after a failed attempt, or `None` if it was the last. Attempts are numbered from 1.
+pub fn delay_after(attempt: u32, error: &TierError) -> Option<Duration> {
+    let TierError::Unavailable(why) = error else {
+        return None;
+    };
+    let jitter: f64 = rand::random();
+    if why.starts_with(TOO_MANY_REQUESTS) {
+        (attempt < THROTTLED_ATTEMPTS).then(|| THROTTLED_DELAY_MIN.mul_f64(1.0 + jitter))
+    } else {
+        (attempt < ATTEMPTS).then(|| (RETRY_DELAY * (1 << (attempt - 1))).mul_f64(jitter))
+    }
+}

@@ -1,0 +1,102 @@
+//! Conditional writes, and the trial that finds out whether and how a server supports them.
+//!
+//! Invariant: no conditional write is sent before the server has accepted a right condition and refused wrong ones.
+
+use bytes::Bytes;
+use futures::future::join_all;
+
+use super::{Bucket, Condition, Result};
+use crate::TierError;
+
+/// Writers that try to create the same object at once.
+const RIVALS: usize = 4;
+
+/// How a server wants the ETag in `If-Match`.
+#[derive(Debug, Clone, Copy)]
+pub enum EtagForm {
+    AsReceived,
+    /// Some versions of Ceph send quotes, but refuse them.
+    Unquoted,
+}
+
+impl EtagForm {
+    fn matches(self, etag: &str) -> Condition {
+        Condition::Matches(match self {
+            EtagForm::AsReceived => etag.to_owned(),
+            EtagForm::Unquoted => etag.trim_matches('"').to_owned(),
+        })
+    }
+}
+
+impl Bucket {
+    /// Returns the new ETag. The bytes must differ from all that the key ever had.
+    pub async fn put_if(&self, key: &str, bytes: Bytes, condition: Condition) -> Result<String> {
+        let form = self.etag_form().await?;
+        let condition = match condition {
+            Condition::Matches(etag) => form.matches(&etag),
+            other => other,
+        };
+        self.put_once(key, bytes, condition).await
+    }
+
+    /// A server that ignores conditions reports success, so nothing but a trial finds it out.
+    pub async fn check_conditions(&self) -> Result<()> {
+        self.etag_form().await.map(drop)
+    }
+
+    async fn etag_form(&self) -> Result<EtagForm> {
+        let trial = async || {
+            let key = crate::layout::probe();
+            let form = self.try_conditions(&key).await;
+            let deleted = self.delete(vec![key]).await;
+            form.and_then(|form| deleted.map(|()| form))
+        };
+        self.0.etag_form.get_or_try_init(trial).await.copied()
+    }
+
+    async fn try_conditions(&self, key: &str) -> Result<EtagForm> {
+        let unfit = |what| TierError::Refused(format!("the server {what}, which the tier needs"));
+        let ignored = || unfit("ignores If-Match or If-None-Match");
+        let create = |rival: usize| self.try_put(key, rival.to_string().into(), Condition::Absent);
+        let mut created = 0;
+        for outcome in join_all((0..RIVALS).map(create)).await {
+            created += usize::from(is_written(outcome)?);
+        }
+        if created > 1 {
+            return Err(ignored());
+        }
+        let etag = self.get(key).await?.etag;
+        for form in [EtagForm::AsReceived, EtagForm::Unquoted] {
+            if is_written(
+                self.put_once(key, "right".into(), form.matches(&etag))
+                    .await,
+            )? {
+                // The same ETag is outdated now.
+                if is_written(self.try_put(key, "wrong".into(), form.matches(&etag)).await)? {
+                    return Err(ignored());
+                }
+                return Ok(form);
+            }
+        }
+        Err(unfit("refuses If-Match with an object's own ETag"))
+    }
+
+    async fn put_once(&self, key: &str, bytes: Bytes, condition: Condition) -> Result<String> {
+        match self.try_put(key, bytes.clone(), condition).await {
+            // The other writer may be an earlier attempt whose answer was lost.
+            Err(TierError::Replaced(_)) => match self.get(key).await? {
+                found if found.bytes == bytes => Ok(found.etag),
+                _ => Err(TierError::Replaced(key.to_owned())),
+            },
+            outcome => outcome,
+        }
+    }
+}
+
+fn is_written(outcome: Result<String>) -> Result<bool> {
+    match outcome {
+        Ok(_) => Ok(true),
+        Err(TierError::Replaced(_)) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
