@@ -57,6 +57,8 @@ async fn only_old_librdkafka_at_a_shared_endpoint_gets_labelled_hosts() {
     cluster.brokers[0].set_not_leader(10, hint(2, 9));
     cluster.brokers[1].set_not_leader(10, hint(3, 10));
     cluster.brokers[2].set_not_leader(10, hint(1, 11));
+    let refusal = ProduceMode::Refuse(PartitionError::NotLeader, Some(hint(2, 5)));
+    cluster.brokers[0].set_mode(refusal);
     let moved = old
         .call(&produce("t", 0, -1, 1000), 10)
         .await
