@@ -132,15 +132,6 @@ impl S3Server {
         self.ok(&format!("/{key}"), &[])
     }
 
-    /// Reads an object, and keeps nothing of it.
-    pub fn download(&self, key: &str) {
-        run_ok(
-            &mut self.command(&format!("/{key}"), &["--output", "/dev/null"]),
-            "",
-            DEADLINE,
-        );
-    }
-
     /// A key with a range such as `[001-900]` stands for many.
     pub fn put(&self, key: &str, bytes: &[u8]) {
         let body =

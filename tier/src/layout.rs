@@ -5,12 +5,13 @@
 //!                           OFFSET-RANDOM.log            a segment: record batches as Kafka stores them
 //!                           OFFSET-RANDOM.index.json     its chunks, unless it is small
 //!                           OFFSET-RANDOM.page.json      older segments that the manifest has no room for
-//! backups/CLUSTER-ID/REVISION-TIME.json                  the controllers' backups
+//! backups/CLUSTER-ID.FOUNDING-ID/REVISION-TIME.json      the controllers' backups
+//! heartbeats/CLUSTER-ID.FOUNDING-ID                      shows that a cluster runs
 //! probes/RANDOM                                          temporary, to test conditional writes
 //! ```
 //!
-//! Invariant: only a manifest's key is used more than once. Keys have the topic's id and not its name, so a new topic
-//! never sees an old topic's objects.
+//! Invariant: only the keys of manifests and heartbeats are used more than once. Keys have the topic's id and not its
+//! name, so a new topic never sees an old topic's objects.
 
 use chronik_types::id::{PartitionIndex, TopicId};
 
@@ -43,12 +44,15 @@ impl Place {
 
     /// The first offset in the name of a segment, index or page. None: the key is something else.
     pub fn offset_of(self, key: &str) -> Option<i64> {
+        offset_in(self.name_of(key)?)
+    }
+
+    /// The key of a segment, index or page without its prefix and ending.
+    pub fn name_of(self, key: &str) -> Option<&str> {
         let file = key.strip_prefix(&self.prefix())?;
-        offset_in(
-            [SEGMENT, INDEX, PAGE]
-                .iter()
-                .find_map(|ending| file.strip_suffix(ending))?,
-        )
+        [SEGMENT, INDEX, PAGE]
+            .iter()
+            .find_map(|ending| file.strip_suffix(ending))
     }
 }
 
@@ -58,7 +62,16 @@ pub fn topic_prefix(topic_id: TopicId) -> String {
 
 /// Names sort by their offset.
 pub fn new_name(offset: i64) -> String {
-    format!("{offset:020}-{:016x}", rand::random::<u64>())
+    tagged_name(offset, rand::random())
+}
+
+/// A new name whose random part begins with the writer's tag.
+pub(crate) fn tagged_name(offset: i64, tag: u32) -> String {
+    format!("{offset:020}-{tag:08x}{:08x}", rand::random::<u32>())
+}
+
+pub(crate) fn has_tag(name: &str, tag: u32) -> bool {
+    name.contains(&format!("-{tag:08x}"))
 }
 
 /// The offset in a name. None: `new_name` has not made it.

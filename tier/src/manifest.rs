@@ -4,6 +4,7 @@
 //! Invariant: `decode` accepts only contiguous offset ranges, and object names within the partition's prefix.
 
 use bytes::Bytes;
+use chronik_types::cluster_image::ClusterImage;
 use chronik_types::record_batch::crc32c;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -18,9 +19,18 @@ const FORMAT: u32 = 1;
 pub struct Manifest {
     /// The cluster that writes the partition.
     pub cluster_id: String,
+    /// None if the cluster, or the last writer, is of a release before 0.2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub founding_id: Option<String>,
     pub topic: String,
     /// Chosen by the partition's Raft group. One that has lost all its replicas starts another log.
     pub log_id: u64,
+    /// The last writer's Raft group.
+    #[serde(default)]
+    pub raft_group_id: u64,
+    /// The leader epoch of that group's last recovery, which may have dropped records; 0 if there was none.
+    #[serde(default)]
+    pub recovery_epoch: i32,
     /// Of the last writer. A leader with an older one does not write.
     pub leader_epoch: i32,
     /// Rises with each write, so that no ETag comes back.
@@ -35,6 +45,22 @@ pub struct Manifest {
     /// The topic was deleted, and its objects are being removed. No cluster can take it over.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_deleted: bool,
+    /// This is the backup of a compacted topic. Its segments are replaced from time to time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_compacted: bool,
+    /// Retention or a user has given up the objects that begin below this offset.
+    #[serde(default)]
+    pub given_up_below: i64,
+    /// Names of other objects that were replaced or given up, and may not be deleted yet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub given_up: Vec<String>,
+}
+
+/// A cluster that writes to the bucket.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Owner {
+    pub cluster_id: String,
+    pub founding_id: Option<String>,
 }
 
 /// A range of the log in one object, or the sum of a page's segments.
@@ -76,6 +102,25 @@ struct Envelope<'a> {
     content: &'a RawValue,
 }
 
+impl Owner {
+    pub fn of(image: &ClusterImage) -> Owner {
+        Owner {
+            cluster_id: image.cluster_id.clone(),
+            founding_id: image.founding_id().map(|id| id.to_string()),
+        }
+    }
+}
+
+/// A cluster without a founding id.
+impl<Id: AsRef<str> + ?Sized> From<&Id> for Owner {
+    fn from(cluster_id: &Id) -> Owner {
+        Owner {
+            cluster_id: cluster_id.as_ref().to_owned(),
+            founding_id: None,
+        }
+    }
+}
+
 impl Manifest {
     pub fn decode(key: &str, bytes: &[u8]) -> Result<Manifest, TierError> {
         let manifest: Manifest = decode(key, bytes)?;
@@ -86,6 +131,29 @@ impl Manifest {
         let is_valid = are_adjacent(manifest.parts(), start, manifest.end_offset)
             && (start.max(0)..=manifest.end_offset).contains(&manifest.start_offset);
         checked(key, manifest, is_valid)
+    }
+
+    pub fn owner(&self) -> Owner {
+        Owner {
+            cluster_id: self.cluster_id.clone(),
+            founding_id: self.founding_id.clone(),
+        }
+    }
+
+    /// Founding ids are compared only if both have one.
+    pub fn belongs_to(&self, owner: &Owner) -> bool {
+        let foundings = self.founding_id.as_ref().zip(owner.founding_id.as_ref());
+        self.cluster_id == owner.cluster_id && foundings.is_none_or(|(one, other)| one == other)
+    }
+
+    /// Marks the names of the objects that this writer's Raft group has uploaded since its last recovery.
+    pub(crate) fn tag(&self) -> u32 {
+        let founding_id = self.founding_id.as_deref().unwrap_or_default();
+        let writer = format!(
+            "{} {founding_id} {} {} {}",
+            self.cluster_id, self.log_id, self.raft_group_id, self.recovery_epoch
+        );
+        crc32c(writer.as_bytes())
     }
 
     /// Pages, then segments.
@@ -163,6 +231,11 @@ pub fn decode<T: DeserializeOwned>(key: &str, bytes: &[u8]) -> Result<T, TierErr
         return Err(TierError::damaged(key, "its checksum is wrong"));
     }
     serde_json::from_str(envelope.content.get()).map_err(|error| TierError::damaged(key, error))
+}
+
+/// Whether a later release wrote this. It is not damaged then, though it cannot be decoded.
+pub(crate) fn is_of_later_format(bytes: &[u8]) -> bool {
+    serde_json::from_slice::<Envelope<'_>>(bytes).is_ok_and(|envelope| envelope.format > FORMAT)
 }
 
 fn are_adjacent<'a>(mut parts: impl Iterator<Item = &'a Segment>, start: i64, end: i64) -> bool {

@@ -227,7 +227,7 @@ async fn an_upload_that_a_replaced_leader_cleans_away_is_never_named() {
 }
 
 #[tokio::test]
-async fn a_manifest_that_is_lost_old_or_foreign_stops_the_writer_and_the_purge() {
+async fn a_manifest_that_is_lost_or_foreign_stops_the_writer_and_the_purge() {
     let scene = Scene::new();
     assert!(matches!(
         scene.open(|own| own.end_offset = 2).await,
@@ -235,10 +235,7 @@ async fn a_manifest_that_is_lost_old_or_foreign_stops_the_writer_and_the_purge()
     ));
     let mut writer = scene.writer().await;
     append(&mut writer, 1).await;
-    assert!(
-        scene.open(|own| own.end_offset = 4).await.is_err()
-            && scene.open(|own| own.log_id = 2).await.is_err()
-    );
+    assert!(scene.open(|own| own.log_id = 2).await.is_err());
     let taken = Writer::take_over(scene.bucket.clone(), scene.place, "theirs", "t")
         .await
         .unwrap();

@@ -1,22 +1,31 @@
-//! Writes one partition: uploads segments, replaces the manifest, and deletes unreferenced objects.
+//! Writes one partition: uploads segments, replaces the manifest, and deletes leftovers.
 //!
 //! ```text
 //!  uploader:  read manifest (ETag E) --> put objects --> replace manifest if it is still E
-//!  cleaner:   list objects --> replace manifest --> delete the listed, unreferenced objects
+//!  cleaner:   list objects --> replace manifest --> delete the listed leftovers
 //! ```
 //!
 //! Invariant: no referenced object is deleted. An uploader reads the ETag before it puts an object, and a cleaner
 //! replaces the manifest after listing it, so one of the two conditional writes fails. This holds for any number of
 //! leaders and for late requests. A writer that has failed must be dropped.
+//!
+//! An object is not a leftover just because the manifest does not name it: the manifest may be old or rebuilt. Either
+//! the manifest records that it was given up, or this Raft group uploaded it and the manifest has all that the group
+//! relies on.
+
+mod open;
+mod upload;
+#[cfg(test)]
+mod writer_test;
 
 use std::collections::HashSet;
+use std::ops::Range;
 
-use bytes::{Bytes, BytesMut};
-use chronik_types::record_batch::crc32c;
+pub use upload::{Batches, Upload};
 
-use crate::bucket::{Condition, Multipart, Part, Result};
-use crate::layout::{INDEX, PAGE, Place, SEGMENT, new_name};
-use crate::manifest::{Chunk, Manifest, Segment, encode};
+use crate::bucket::{Condition, Result};
+use crate::layout::{INDEX, PAGE, Place, SEGMENT, has_tag, offset_in, tagged_name};
+use crate::manifest::{Manifest, Segment, encode};
 use crate::{Bucket, TierError};
 
 /// The size that chunks should have.
@@ -32,25 +41,8 @@ pub struct Writer {
     place: Place,
     manifest: Manifest,
     condition: Condition,
-}
-
-/// Consecutive batches, of about `CHUNK_BYTES`. All their transactions have ended.
-pub struct Batches {
-    pub batches: Vec<Bytes>,
-    pub end_offset: i64,
-    pub max_timestamp: i64,
-    /// As in `Chunk`.
-    pub aborted: Vec<(i64, i64)>,
-}
-
-/// A segment that is being uploaded. It holds at most a part and a chunk in memory.
-pub struct Upload {
-    bucket: Bucket,
-    place: Place,
-    segment: Segment,
-    chunks: Vec<Chunk>,
-    unsent: BytesMut,
-    multipart: Option<(Multipart, Vec<Part>)>,
+    /// The offsets that the Raft group expects the bucket to have.
+    needed: Range<i64>,
 }
 
 /// The manifest, and the condition under which it is still the same. None: there is none.
@@ -76,177 +68,84 @@ pub(crate) async fn read_page(
 }
 
 impl Writer {
-    /// Continues the partition's manifest, or begins with `own`. `own` says who writes, and how far the manifest has
-    /// to reach at least.
-    pub async fn open(bucket: Bucket, place: Place, own: Manifest) -> Result<Writer> {
-        let foreign = |why: String| {
-            Err(TierError::Foreign {
-                key: place.manifest(),
-                why,
-            })
-        };
-        let (manifest, condition) = match read_manifest(&bucket, place).await? {
-            None if own.start_offset < own.end_offset => {
-                return Err(TierError::Missing(place.manifest()));
-            }
-            None => (own, Condition::Absent),
-            Some((found, _)) if found.cluster_id != own.cluster_id => {
-                return foreign(format!("belongs to cluster {}", found.cluster_id));
-            }
-            Some((found, _)) if found.log_id != own.log_id => {
-                return foreign(
-                    "belongs to an earlier log of the partition, whose replicas were all lost"
-                        .to_owned(),
-                );
-            }
-            Some((found, _)) if found.leader_epoch > own.leader_epoch => {
-                return foreign(format!(
-                    "was written by a later leader, in epoch {}",
-                    found.leader_epoch
-                ));
-            }
-            Some((found, _))
-                if found.end_offset < own.end_offset && own.start_offset < own.end_offset =>
-            {
-                return foreign(format!(
-                    "ends at offset {}, but it had reached {}",
-                    found.end_offset, own.end_offset
-                ));
-            }
-            Some((found, condition)) => (
-                Manifest {
-                    leader_epoch: own.leader_epoch,
-                    topic: own.topic,
-                    ..found
-                },
-                condition,
-            ),
-        };
-        Ok(Writer {
-            bucket,
-            place,
-            manifest,
-            condition,
-        })
-    }
-
-    /// Makes the partition that of another cluster, whatever is there. The cluster before can no longer write it.
-    pub async fn take_over(
-        bucket: Bucket,
-        place: Place,
-        cluster_id: &str,
-        topic: &str,
-    ) -> Result<Manifest> {
-        loop {
-            let new = || {
-                (
-                    Manifest {
-                        log_id: rand::random(),
-                        ..Manifest::default()
-                    },
-                    Condition::Absent,
-                )
-            };
-            let (found, condition) = read_manifest(&bucket, place).await?.unwrap_or_else(new);
-            if found.is_deleted {
-                return Err(TierError::Foreign {
-                    key: place.manifest(),
-                    why: format!(
-                        "is of a topic that cluster {} has deleted",
-                        found.cluster_id
-                    ),
-                });
-            }
-            let manifest = Manifest {
-                cluster_id: cluster_id.to_owned(),
-                topic: topic.to_owned(),
-                leader_epoch: 0,
-                ..found
-            };
-            let mut writer = Writer {
-                bucket: bucket.clone(),
-                place,
-                manifest,
-                condition,
-            };
-            match writer.write().await {
-                Err(TierError::Replaced(_)) => {}
-                written => return written.map(|()| writer.manifest),
-            }
-        }
-    }
-
-    /// Marks the manifest of a deleted topic, so that no other cluster takes it over while its objects are removed.
-    /// Returns false if one has done so before.
-    pub(crate) async fn mark_deleted(
-        bucket: &Bucket,
-        place: Place,
-        cluster_id: &str,
-    ) -> Result<bool> {
-        match read_manifest(bucket, place).await? {
-            Some((found, _)) if found.cluster_id != cluster_id => Ok(false),
-            Some((found, condition)) if !found.is_deleted => {
-                let manifest = Manifest {
-                    is_deleted: true,
-                    ..found
-                };
-                let mut writer = Writer {
-                    bucket: bucket.clone(),
-                    place,
-                    manifest,
-                    condition,
-                };
-                writer.write().await.map(|()| true)
-            }
-            _ => Ok(true),
-        }
-    }
-
     pub fn manifest(&self) -> &Manifest {
         &self.manifest
     }
 
-    /// Begins the segment at the manifest's end.
-    pub fn upload(&self) -> Upload {
-        let start_offset = self.manifest.end_offset;
-        let segment = Segment {
-            name: new_name(start_offset),
-            start_offset,
-            end_offset: start_offset,
-            max_timestamp: -1,
-            ..Segment::default()
-        };
-        let (bucket, place) = (self.bucket.clone(), self.place);
-        Upload {
-            bucket,
-            place,
-            segment,
-            chunks: Vec::new(),
-            unsent: BytesMut::new(),
-            multipart: None,
-        }
+    /// Takes effect with the next write.
+    pub fn set_compacted(&mut self, is_compacted: bool) {
+        self.manifest.is_compacted = is_compacted;
     }
 
     /// Adds what the last `upload` has finished.
     pub async fn append(&mut self, segment: Segment) -> Result<()> {
+        self.add(segment).await?;
+        self.write().await
+    }
+
+    /// Like `append`, but the manifest in the bucket stays as it is until the next write.
+    pub async fn add(&mut self, segment: Segment) -> Result<()> {
         assert_eq!(segment.start_offset, self.manifest.end_offset);
         self.manifest.end_offset = segment.end_offset;
         self.manifest.segments.push(segment);
         if self.manifest.segments.len() >= 2 * PAGE_SEGMENTS {
             let segments: Vec<Segment> = self.manifest.segments.drain(..PAGE_SEGMENTS).collect();
-            let page = sum(&segments);
+            let page = sum(&segments, self.manifest.tag());
             self.bucket
                 .put(&self.place.key(&page.name, PAGE), encode(&segments))
                 .await?;
             self.manifest.pages.push(page);
         }
-        self.write().await
+        Ok(())
+    }
+
+    /// Begins to replace all segments. Add the new ones before the next write, which gives up the old ones.
+    pub async fn start_again(&mut self, start_offset: i64) -> Result<()> {
+        self.give_up_from(i64::MIN).await?;
+        (self.manifest.start_offset, self.manifest.end_offset) = (start_offset, start_offset);
+        Ok(())
+    }
+
+    /// With the next write, gives up the pages and segments that have no record below `end_offset`.
+    pub async fn lower_end(&mut self, end_offset: i64) -> Result<()> {
+        let start_offset = self.manifest.start_offset;
+        let from = if end_offset > start_offset {
+            end_offset
+        } else {
+            i64::MIN
+        };
+        self.give_up_from(from).await?;
+        let last = self.manifest.parts().last();
+        self.manifest.end_offset = last.map_or(start_offset, |last| last.end_offset);
+        self.needed.end = self.needed.end.min(end_offset);
+        Ok(())
+    }
+
+    async fn give_up_from(&mut self, offset: i64) -> Result<()> {
+        let (tag, manifest) = (self.manifest.tag(), &mut self.manifest);
+        let goes = |part: &mut Segment| part.start_offset >= offset;
+        let pages: Vec<Segment> = manifest.pages.extract_if(.., goes).collect();
+        let mut gone: Vec<Segment> = manifest.segments.extract_if(.., goes).collect();
+        for page in pages {
+            match read_page(&self.bucket, self.place, &page).await {
+                Err(error) if error.is_of_bucket() => return Err(error),
+                // A lost page must not prevent its own replacement.
+                segments => gone.extend(segments.unwrap_or_default()),
+            }
+            gone.push(page);
+        }
+        let names = gone.into_iter().map(|part| part.name);
+        manifest
+            .given_up
+            .extend(names.filter(|name| !has_tag(name, tag)));
+        Ok(())
     }
 
     /// Raises the start offset, and deletes the segments below it. It may lie above the end: those records were
     /// deleted before their upload.
     pub async fn raise_start(&mut self, start_offset: i64) -> Result<()> {
-        let manifest = &mut self.manifest;
+        self.needed.start = start_offset;
+        let (tag, manifest) = (self.manifest.tag(), &mut self.manifest);
         (manifest.start_offset, manifest.end_offset) =
             (start_offset, manifest.end_offset.max(start_offset));
         manifest.pages.retain(|page| page.end_offset > start_offset);
@@ -261,19 +160,20 @@ impl Writer {
             let mut segments = read_page(&self.bucket, self.place, page).await?;
             segments.retain(|segment| segment.end_offset > start_offset);
             if segments[0].start_offset > page.start_offset {
-                *page = sum(&segments);
+                *page = sum(&segments, tag);
                 self.bucket
                     .put(&self.place.key(&page.name, PAGE), encode(&segments))
                     .await?;
             }
         }
-        self.write().await?;
         // No manifest will ever name an object that begins below the first one of this manifest.
         let first = self
             .manifest
             .parts()
             .next()
             .map_or(start_offset, |first| first.start_offset);
+        self.manifest.given_up_below = first;
+        self.write().await?;
         let until = self.place.key(&format!("{first:020}"), "");
         let keys = self
             .bucket
@@ -299,7 +199,7 @@ impl Writer {
         Ok(all)
     }
 
-    /// Deletes the objects that were written before this time and are not named. Returns their number.
+    /// Deletes the objects that were given up, and leftovers that were written before this time. Returns their number.
     pub async fn clean(&mut self, before_ms: i64) -> Result<usize> {
         let listed = self.bucket.list(&self.place.prefix(), None).await?;
         let named: HashSet<String> = named(&self.bucket, self.place, &self.manifest)
@@ -307,17 +207,35 @@ impl Writer {
             .into_iter()
             .map(|(key, _)| key)
             .collect();
-        let old = listed
+        let (manifest, needed, tag) = (&self.manifest, &self.needed, self.manifest.tag());
+        let is_complete = needed.is_empty()
+            || manifest.start_offset <= needed.start && needed.end <= manifest.end_offset;
+        let given_up: HashSet<&str> = manifest.given_up.iter().map(String::as_str).collect();
+        let may_go = |name: &str, modified_ms: i64| {
+            offset_in(name).is_some_and(|offset| {
+                offset < manifest.given_up_below
+                    || given_up.contains(name)
+                    || is_complete && has_tag(name, tag) && modified_ms < before_ms
+            })
+        };
+        let keys: Vec<String> = listed
             .into_iter()
-            .filter(|listed| listed.modified_ms < before_ms)
-            .map(|listed| listed.key);
-        let orphans: Vec<String> = old
-            .filter(|key| self.place.offset_of(key).is_some() && !named.contains(key))
+            .filter(|one| !named.contains(&one.key))
+            .filter(|one| {
+                self.place
+                    .name_of(&one.key)
+                    .is_some_and(|name| may_go(name, one.modified_ms))
+            })
+            .map(|one| one.key)
             .collect();
-        let count = orphans.len();
+        let count = keys.len();
         if count > 0 {
             self.write().await?;
-            self.bucket.delete(orphans).await?;
+            self.bucket.delete(keys).await?;
+        }
+        if !self.manifest.given_up.is_empty() {
+            self.manifest.given_up.clear();
+            self.write().await?;
         }
         self.bucket
             .abort_older(&self.place.prefix(), before_ms)
@@ -325,7 +243,8 @@ impl Writer {
         Ok(count)
     }
 
-    async fn write(&mut self) -> Result<()> {
+    /// Replaces the manifest, which fences all writers that read it before.
+    pub async fn write(&mut self) -> Result<()> {
         self.manifest.sequence += 1;
         let (key, bytes) = (self.place.manifest(), encode(&self.manifest));
         self.condition = Condition::Matches(
@@ -334,115 +253,6 @@ impl Writer {
                 .await?,
         );
         Ok(())
-    }
-}
-
-impl Upload {
-    pub fn end_offset(&self) -> i64 {
-        self.segment.end_offset
-    }
-
-    pub fn size_bytes(&self) -> u64 {
-        self.segment.size_bytes
-    }
-
-    /// Copies and checksums the batches. Call it on a thread that may block, then `send`.
-    pub fn add(&mut self, batches: Batches) {
-        let from = self.unsent.len();
-        self.unsent
-            .reserve(batches.batches.iter().map(Bytes::len).sum());
-        batches
-            .batches
-            .iter()
-            .for_each(|batch| self.unsent.extend_from_slice(batch));
-        let bytes = &self.unsent[from..];
-        self.chunks.push(Chunk {
-            end_offset: batches.end_offset,
-            position: self.segment.size_bytes,
-            size_bytes: u32::try_from(bytes.len()).expect("a batch is smaller than 2 GiB"),
-            max_timestamp: batches.max_timestamp,
-            crc32c: crc32c(bytes),
-            aborted: batches.aborted,
-        });
-        self.segment.size_bytes += bytes.len() as u64;
-        self.segment.end_offset = batches.end_offset;
-        self.segment.max_timestamp = self.segment.max_timestamp.max(batches.max_timestamp);
-    }
-
-    /// Sends the parts that are full.
-    pub async fn send(&mut self) -> Result<()> {
-        while self.unsent.len() > PART_BYTES {
-            self.send_part(PART_BYTES).await?;
-        }
-        Ok(())
-    }
-
-    /// Makes the objects of a segment with at least one chunk.
-    pub async fn finish(&mut self, now_ms: i64) -> Result<Segment> {
-        if self.multipart.is_some() {
-            self.send_part(self.unsent.len()).await?;
-        }
-        match &self.multipart {
-            Some((upload, parts)) => {
-                self.bucket
-                    .complete(upload, parts.clone(), self.segment.size_bytes)
-                    .await?
-            }
-            None => {
-                self.bucket
-                    .put(
-                        &self.place.key(&self.segment.name, SEGMENT),
-                        self.unsent.split().freeze(),
-                    )
-                    .await?
-            }
-        }
-        self.multipart = None;
-        match &self.chunks[..] {
-            [only] if only.aborted.is_empty() => self.segment.crc32c = Some(only.crc32c),
-            chunks => {
-                self.bucket
-                    .put(&self.place.key(&self.segment.name, INDEX), encode(&chunks))
-                    .await?
-            }
-        }
-        let newest_ms = Some(self.segment.max_timestamp)
-            .filter(|newest| *newest >= 0)
-            .unwrap_or(now_ms);
-        Ok(Segment {
-            newest_ms,
-            ..self.segment.clone()
-        })
-    }
-
-    async fn send_part(&mut self, size: usize) -> Result<()> {
-        let (upload, parts) = match &mut self.multipart {
-            Some(begun) => begun,
-            none => none.insert((
-                self.bucket
-                    .begin(&self.place.key(&self.segment.name, SEGMENT))
-                    .await?,
-                Vec::new(),
-            )),
-        };
-        let bytes = self.unsent.split_to(size).freeze();
-        parts.push(
-            self.bucket
-                .put_part(upload, parts.len() as i32 + 1, bytes)
-                .await?,
-        );
-        Ok(())
-    }
-}
-
-impl Drop for Upload {
-    fn drop(&mut self) {
-        if let Some((upload, _)) = self.multipart.take() {
-            let bucket = self.bucket.clone();
-            // If this fails, `clean` aborts it later.
-            self.bucket
-                .spawn(async move { drop(bucket.abort(upload).await) });
-        }
     }
 }
 
@@ -470,10 +280,10 @@ pub(crate) async fn named(
 }
 
 /// A new page for these segments.
-fn sum(segments: &[Segment]) -> Segment {
+fn sum(segments: &[Segment], tag: u32) -> Segment {
     let largest = |of: fn(&Segment) -> i64| segments.iter().map(of).max().unwrap_or(-1);
     Segment {
-        name: new_name(segments[0].start_offset),
+        name: tagged_name(segments[0].start_offset, tag),
         start_offset: segments[0].start_offset,
         end_offset: largest(|segment| segment.end_offset),
         size_bytes: segments.iter().map(|segment| segment.size_bytes).sum(),

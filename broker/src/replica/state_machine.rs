@@ -65,6 +65,7 @@ pub struct ReplicaState {
     /// A copy of the applied one, which reads get without waiting for `applied`.
     tier: Mutex<Option<TierState>>,
     pub tier_reads: Option<Arc<TierReads>>,
+    pub compaction_turn: tokio::sync::Mutex<()>,
 }
 
 impl ReplicaState {
@@ -88,6 +89,7 @@ impl ReplicaState {
             traces: Arc::default(),
             tier: Mutex::new(applied.tier),
             tier_reads: upkeep.tier_reads.clone(),
+            compaction_turn: tokio::sync::Mutex::default(),
             marks: PurgeMarks::new(log.group_id(), upkeep),
             copies: Copies::default(),
             rebuilding: Rebuilding::default(),

@@ -8,6 +8,9 @@ use chronik_types::offset::Offset;
 
 use super::codec::{DecodeError, Reader};
 
+/// Stored in place of `is_closed`.
+const BACKUP: u8 = 2;
+
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TierState {
     /// Ties the manifest to this Raft group's log. 0: a read-only partition has no manifest yet.
@@ -24,6 +27,9 @@ pub struct TierState {
     pub oldest_ms: i64,
     /// The tier was turned off, and the log start was raised for that.
     pub is_closed: bool,
+    /// The bucket has a backup of a compacted log, and the replicas have all its records. Implies `is_closed`. Releases
+    /// before 0.2 cannot read it.
+    pub is_backup: bool,
     /// Revision of the image by which the tier was last turned on or off.
     pub revision: u64,
 }
@@ -34,12 +40,18 @@ impl TierState {
         self.start_offset < self.end_offset
     }
 
+    /// Whether a replica may lack records that the bucket has.
+    pub fn relies_on_bucket(&self) -> bool {
+        self.has_records() && !self.is_backup
+    }
+
     /// The state by an image of this revision. None: the image is older than the last change and contradicts it, as the
     /// saved one of a broker may that cannot reach the controllers.
     pub fn turned(self, is_enabled: bool, revision: u64) -> Option<TierState> {
         match self.is_closed == is_enabled {
             true => (revision >= self.revision).then_some(TierState {
                 is_closed: !is_enabled,
+                is_backup: false,
                 revision,
                 ..self
             }),
@@ -74,7 +86,11 @@ impl TierState {
         }
         out.put_u64(self.size_bytes);
         out.put_i64(self.oldest_ms);
-        out.put_u8(self.is_closed.into());
+        out.put_u8(if self.is_backup {
+            BACKUP
+        } else {
+            self.is_closed.into()
+        });
         out.put_u64(self.revision);
     }
 
@@ -83,7 +99,7 @@ impl TierState {
             ..0 => Err(reader.invalid()),
             offset => Ok(Offset(offset)),
         };
-        Ok(TierState {
+        let state = TierState {
             log_id: reader.u64()?,
             start_offset: offset(reader)?,
             kept_offset: offset(reader)?,
@@ -91,11 +107,17 @@ impl TierState {
             foreign_end_offset: offset(reader)?,
             size_bytes: reader.u64()?,
             oldest_ms: reader.i64()?,
-            is_closed: match reader.u8()? {
-                flag @ (0 | 1) => flag == 1,
-                _ => return Err(reader.invalid()),
-            },
+            ..TierState::default()
+        };
+        let mode = reader.u8()?;
+        if mode > BACKUP {
+            return Err(reader.invalid());
+        }
+        Ok(TierState {
+            is_closed: mode > 0,
+            is_backup: mode == BACKUP,
             revision: reader.u64()?,
+            ..state
         })
     }
 }
@@ -103,6 +125,21 @@ impl TierState {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replica::codec::{decode_control, encode_control};
+    use crate::replica::raft_config::Control;
+
+    #[test]
+    fn each_mode_is_read_back() {
+        for (is_closed, is_backup) in [(false, false), (true, false), (true, true)] {
+            let entry = Control::Tier(TierState {
+                is_closed,
+                is_backup,
+                revision: 7,
+                ..TierState::default()
+            });
+            assert_eq!(decode_control(&encode_control(entry)).unwrap(), entry);
+        }
+    }
 
     #[test]
     fn an_old_image_turns_the_tier_neither_off_nor_on() {

@@ -11,13 +11,12 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use chronik_storage::{AbortedTransaction, StorageError};
 use chronik_tier::TierError;
 use chronik_tier::reader::{Reader, Source};
 use chronik_types::id::{ProducerId, RaftGroupId};
 use chronik_types::offset::Offset;
-use chronik_types::record_batch::{self, HEADER_SIZE, LENGTH_PREFIX_SIZE, crc32c};
 use prometheus_client::metrics::counter::Counter;
 use tokio::time::Instant;
 
@@ -50,7 +49,8 @@ impl TierReads {
         failures.get(&group).map(|(_, error)| error.clone())
     }
 
-    fn noted<T>(&self, group: RaftGroupId, outcome: Result<T, TierError>) -> Result<T, ReadError> {
+    fn noted<T>(&self, replica: &Replica, outcome: Result<T, TierError>) -> Result<T, ReadError> {
+        let group = replica.group_id();
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         let known = failures
             .get_mut(&group)
@@ -60,7 +60,7 @@ impl TierReads {
             (Ok(_), Some(error)) if error.is_of_bucket() => _ = failures.remove(&group),
             (Err(error), Some(known)) => *known = error.clone(),
             (Err(error), None) => {
-                tracing::error!(raft_group_id = %group, %error, "records cannot be read from the bucket");
+                tracing::error!(partition = %replica.log.group_id(), %error, "records cannot be read from the bucket");
                 failures.insert(group, (Instant::now(), error.clone()));
             }
             _ => {}
@@ -130,27 +130,43 @@ impl Replica {
         Ok(self.tier_state().unwrap_or(tier))
     }
 
-    /// Fills the log with empty batches up to where a mounted partition's own records begin. Nothing else may append.
-    pub async fn skip_to(
+    /// Appends batches that have their offsets and continue the log. For mounts: nothing else may append.
+    pub async fn append_mounted(
         &self,
         leadership: &Leadership,
-        end: Offset,
+        batches: Bytes,
         deadline: Instant,
     ) -> Result<(), AppendError> {
-        let (mut offset, mut bytes) = (self.log.log_end_offset(), BytesMut::new());
-        while offset < end {
-            let count = i32::try_from(end.0 - offset.0).unwrap_or(i32::MAX);
-            let mut batch = empty_batch(count);
-            record_batch::stamp(&mut batch, offset, leadership.leader_epoch);
-            bytes.extend_from_slice(&batch);
-            offset = offset.plus(count.into());
-        }
-        let bytes = bytes.freeze();
-        if bytes.is_empty() {
+        if batches.is_empty() {
             return Ok(());
         }
-        let entry = || EntryData::Batches(Batches::stamped(bytes.clone(), None));
+        let entry = || EntryData::Batches(Batches::stamped(batches.clone(), None));
         self.propose(entry, leadership, deadline).await
+    }
+
+    /// Raises the log start of a mounted partition to that of its manifest, also if the partition is read-only.
+    pub async fn follow_mounted_start(
+        &self,
+        leadership: &Leadership,
+        offset: Offset,
+        deadline: Instant,
+    ) -> Result<(), AppendError> {
+        if offset <= self.log.log_start_offset() {
+            return Ok(());
+        }
+        let entry = || EntryData::Control(Control::LogStart(offset));
+        self.propose(entry, leadership, deadline).await
+    }
+
+    /// Compactions and backups of the log take turns. Otherwise a backup could miss a key altogether: its old record is
+    /// removed before it is read, and its new one lies past the backup's end.
+    pub async fn compaction_turn(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.state.compaction_turn.lock().await
+    }
+
+    /// Whether another replica may be copying this log, without the records that the bucket has.
+    pub fn offers_copy(&self) -> bool {
+        self.state.copies.offered().is_some()
     }
 
     /// Completes a read that `is_cold`. Ready at once if the records are in the cache; if the future is dropped, their
@@ -166,7 +182,7 @@ impl Replica {
             .read(source, request.offset.0, request.max_bytes)
             .await;
         let read = reads
-            .noted(self.group_id(), read)?
+            .noted(self, read)?
             .ok_or_else(|| self.out_of_range(request.offset))?;
         reads
             .read_bytes
@@ -190,14 +206,14 @@ impl Replica {
     ) -> Result<Option<Vec<Bytes>>, ReadError> {
         let (reads, source) = self.tier_source()?;
         reads.noted(
-            self.group_id(),
+            self,
             reads.reader.find_time(source, from.0, timestamp).await,
         )
     }
 
     pub(super) async fn cold_max_timestamp(&self) -> Result<i64, ReadError> {
         let (reads, source) = self.tier_source()?;
-        reads.noted(self.group_id(), reads.reader.max_timestamp(source).await)
+        reads.noted(self, reads.reader.max_timestamp(source).await)
     }
 
     /// Whether an offset below the local start is in the bucket.
@@ -209,7 +225,9 @@ impl Replica {
 
     /// After a restart, the local start may be ahead of the entries that say what the bucket has.
     pub(super) fn knows_log_start(&self) -> bool {
-        self.state.leadership.borrow().ready || !self.partition.borrow().log.tier.may_have_objects()
+        let is_tiered = self.tier_state().is_some_and(|tier| !tier.is_backup)
+            || self.partition.borrow().log.tier.may_have_objects();
+        !is_tiered || self.state.leadership.borrow().ready
     }
 
     fn tier_source(&self) -> Result<(&TierReads, Source), ReadError> {
@@ -225,18 +243,4 @@ impl Replica {
         };
         Ok((reads, source))
     }
-}
-
-/// A batch that takes `count` offsets and has no record, like one that compaction has emptied.
-fn empty_batch(count: i32) -> Vec<u8> {
-    // No timestamps, no producer.
-    let mut batch = vec![0xff; HEADER_SIZE];
-    batch[8..12].copy_from_slice(&((HEADER_SIZE - LENGTH_PREFIX_SIZE) as i32).to_be_bytes());
-    batch[16] = 2;
-    batch[21..23].fill(0);
-    batch[23..27].copy_from_slice(&(count - 1).to_be_bytes());
-    batch[57..61].fill(0);
-    let crc = crc32c(&batch[21..]);
-    batch[17..21].copy_from_slice(&crc.to_be_bytes());
-    batch
 }

@@ -1,4 +1,4 @@
-//! The service `Tier`, through which the controllers ask what the partitions led here have in the bucket.
+//! The service `Tier`, through which controllers and leaders ask what the partitions here have in the bucket.
 
 use std::sync::Arc;
 
@@ -6,6 +6,7 @@ use chronik_proto::v1;
 use chronik_types::id::RaftGroupId;
 use tonic::{Request, Response, Status};
 
+use crate::replica::Replica;
 use crate::replicas::Replicas;
 use crate::upkeep::tier::{Tier, describe};
 
@@ -21,15 +22,32 @@ impl v1::tier_server::Tier for TierService {
         &self,
         request: Request<v1::DescribeTierRequest>,
     ) -> Result<Response<v1::DescribeTierResponse>, Status> {
-        let replicas = request
-            .get_ref()
+        Ok(self.describe(request.get_ref(), |replica| {
+            replica.leadership().borrow().ready
+        }))
+    }
+
+    async fn describe_tier_replicas(
+        &self,
+        request: Request<v1::DescribeTierRequest>,
+    ) -> Result<Response<v1::DescribeTierResponse>, Status> {
+        Ok(self.describe(request.get_ref(), |_| true))
+    }
+}
+
+impl TierService {
+    fn describe(
+        &self,
+        request: &v1::DescribeTierRequest,
+        is_wanted: fn(&Replica) -> bool,
+    ) -> Response<v1::DescribeTierResponse> {
+        let partitions = request
             .raft_group_ids
             .iter()
-            .filter_map(|id| self.replicas.get(RaftGroupId(*id)));
-        let led = replicas.filter(|replica| replica.leadership().borrow().ready);
-        let partitions = led
+            .filter_map(|id| self.replicas.get(RaftGroupId(*id)))
+            .filter(|replica| is_wanted(replica))
             .map(|replica| describe(self.tier.as_deref(), &replica))
             .collect();
-        Ok(Response::new(v1::DescribeTierResponse { partitions }))
+        Response::new(v1::DescribeTierResponse { partitions })
     }
 }

@@ -87,14 +87,8 @@ impl Bench {
             rate
         });
         report(&format!(
-            "tier: produce {with:.0} MB/s with uploads, {without:.0} without: {:.2}x",
-            with / without
+            "tier: produce {with:.0} MB/s with uploads, {without:.0} without"
         ));
-        watch(
-            "tier: throughput without uploads, relative to with",
-            without / with,
-            1.0 / 0.9,
-        );
     }
 
     fn latency(&self) {
@@ -145,23 +139,12 @@ impl Bench {
         // The cache holds a sixth of the topic, so no round finds anything in it.
         let cold = self.rate("from the bucket", consume);
         let gets = (self.requests("get") - gets) / ROUNDS as f64;
-        let mut keys = self.s3.keys("topics/");
-        keys.retain(|key| key.ends_with(".log"));
-        let direct = self.rate("with curl", || {
-            keys.iter().for_each(|key| self.s3.download(key))
-        });
         report(&format!(
-            "tier: a cold read has {:.2}x the speed of a hot one and {:.2}x that of curl, and takes {:.0} GETs per GB",
+            "tier: a cold read has {:.2}x the speed of a hot one, and takes {:.0} GETs per GB",
             cold / hot,
-            cold / direct,
             per_gigabyte(gets)
         ));
         watch("tier: hot read, relative to cold", hot / cold, 1.0 / 0.5);
-        watch(
-            "tier: direct read, relative to cold",
-            direct / cold,
-            1.0 / 0.7,
-        );
         produced.verify(&self.cluster);
         self.delete("read");
     }

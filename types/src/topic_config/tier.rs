@@ -7,6 +7,8 @@ use super::{
     REMOTE_LOG_DELETE_ON_DISABLE, REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS, effective,
     effective_number, has_cleanup,
 };
+use crate::cluster_image::{ClusterImage, Topic};
+use crate::cluster_level::ClusterLevel;
 
 /// Stored with the configs of a topic that came from the bucket. It is no known config, so no request can set it.
 pub const MOUNT: &str = "chronik.mount";
@@ -73,6 +75,18 @@ impl TierConfig {
     }
 }
 
+/// Whether a topic with these configs, defaults included, is compacted. Its replicas then keep all its records.
+pub fn is_compacted(configs: &BTreeMap<String, String>) -> bool {
+    has_cleanup(configs, "compact") && effective(configs, REMOTE_STORAGE_ENABLE) != "true"
+}
+
+/// Whether the topic has a backup in the bucket, if the cluster has one. `remote.log.copy.disable` pauses it.
+pub fn is_backed_up(image: &ClusterImage, topic: &Topic) -> bool {
+    !topic.is_internal()
+        && is_compacted(&image.configs_of(topic, None))
+        && image.level() >= ClusterLevel::V0_2
+}
+
 pub(super) fn check_together(configs: &BTreeMap<String, String>) -> Result<(), InvalidConfig> {
     let tier = TierConfig::new(configs);
     if !tier.is_enabled {
@@ -80,7 +94,8 @@ pub(super) fn check_together(configs: &BTreeMap<String, String>) -> Result<(), I
     }
     if has_cleanup(configs, "compact") {
         return Err(InvalidConfig::Tier(
-            "remote.storage.enable cannot be used with cleanup.policy=compact".to_owned(),
+            "remote.storage.enable cannot be used with cleanup.policy=compact: compacted topics are backed up to the \
+             bucket without it".to_owned(),
         ));
     }
     let pairs = [

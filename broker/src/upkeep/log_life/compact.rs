@@ -17,6 +17,9 @@ use super::{CompactionLimits, Shared};
 use crate::replica::state_machine::now_ms;
 use crate::replica::{LogConfig, Replica};
 
+/// How long a compaction waits for an upload of the log's backup. After that, it is left to the next check.
+const BACKUP_WAIT: Duration = Duration::from_secs(10);
+
 fn settings(config: &LogConfig) -> CompactionSettings {
     CompactionSettings {
         delete_retention_ms: config.delete_retention_ms,
@@ -28,6 +31,10 @@ fn settings(config: &LogConfig) -> CompactionSettings {
 
 /// Whether there is enough to compact.
 pub fn is_due(replica: &Replica, config: &LogConfig) -> bool {
+    // The configs contradict the log, as after a restore of the controllers.
+    if replica.tier_state().is_some_and(|tier| !tier.is_closed) {
+        return false;
+    }
     let limit = replica.ends().last_stable_offset;
     let settings = settings(config);
     let due = replica.log().compaction_due(&settings, limit, now_ms());
@@ -36,12 +43,15 @@ pub fn is_due(replica: &Replica, config: &LogConfig) -> bool {
 
 /// Compacts the log if that is still due.
 pub async fn run(shared: &Arc<Shared>, replica: &Arc<Replica>) {
+    let Ok(_turn) = timeout(BACKUP_WAIT, replica.compaction_turn()).await else {
+        return;
+    };
     let config = replica.log_config();
     // The config or the log may have changed while this waited for its turn.
     if !config.compacts || !is_due(replica, &config) {
         return;
     }
-    let raft_group_id = replica.group_id();
+    let partition = replica.log().group_id();
     let request = CompactionRequest {
         settings: settings(&config),
         now_ms: now_ms(),
@@ -59,19 +69,19 @@ pub async fn run(shared: &Arc<Shared>, replica: &Arc<Replica>) {
             let removed = report.records_removed;
             let (before, after) = (report.segments_before, report.segments_after);
             let seconds = began.elapsed().as_secs_f64();
-            info!(%raft_group_id, removed, before, after, seconds, "replica log compacted");
+            info!(%partition, removed, before, after, seconds, "replica log compacted");
             let batches = report.unreadable_batches;
             if batches > 0 {
-                warn!(%raft_group_id, batches, "replica log compaction kept batches that are too large or cannot be read");
+                warn!(%partition, batches, "replica log compaction kept batches that are too large or cannot be read");
             }
         }
         Some(Err(StorageError::Deleted(_))) => {
-            debug!(%raft_group_id, "replica log deleted during compaction");
+            debug!(%partition, "replica log deleted during compaction");
         }
         Some(Err(error)) => {
-            warn!(%raft_group_id, %error, "replica log compaction failed, will retry");
+            warn!(%partition, %error, "replica log compaction failed, will retry");
         }
-        None => debug!(%raft_group_id, "replica log compaction cancelled"),
+        None => debug!(%partition, "replica log compaction cancelled"),
     }
 }
 

@@ -222,8 +222,8 @@ async fn look_after(shared: &Shared, replica: &Arc<Replica>) -> bool {
         match tokio::task::spawn_blocking(move || rolling.roll()).await {
             Ok(Ok(())) | Err(_) => {}
             Ok(Err(error)) => {
-                let raft_group_id = replica.group_id();
-                warn!(%raft_group_id, %error, "replica log segment cannot be sealed, will retry");
+                let partition = replica.log().group_id();
+                warn!(%partition, %error, "replica log segment cannot be sealed, will retry");
             }
         }
     }
@@ -237,8 +237,8 @@ async fn look_after(shared: &Shared, replica: &Arc<Replica>) -> bool {
         None => Ok(()),
     };
     if let Err(error) = purged {
-        let raft_group_id = replica.group_id();
-        debug!(%raft_group_id, %error, "replica log not purged, will retry");
+        let partition = replica.log().group_id();
+        debug!(%partition, %error, "replica log not purged, will retry");
     }
     config.compacts && compact::is_due(replica, &config)
 }
@@ -246,7 +246,9 @@ async fn look_after(shared: &Shared, replica: &Arc<Replica>) -> bool {
 /// Applies retention by time and size if this replica leads.
 async fn retain(shared: &Shared, replica: &Arc<Replica>) {
     if !replica.leadership().borrow().ready
-        || replica.tier_state().is_some_and(|tier| tier.has_records())
+        || replica
+            .tier_state()
+            .is_some_and(|tier| tier.relies_on_bucket())
     {
         return;
     }
@@ -258,16 +260,16 @@ async fn retain(shared: &Shared, replica: &Arc<Replica>) {
         replica.high_watermark(),
     );
     let Some(target) = target else { return };
-    let raft_group_id = replica.group_id();
+    let partition = replica.log().group_id();
     let deadline = Instant::now() + PROPOSE_TIMEOUT;
     match replica.raise_log_start(Some(target), deadline).await {
         Ok(log_start_offset) => {
             shared.metrics.retention_runs.inc();
-            info!(%raft_group_id, %log_start_offset, "partition retention deleted old records");
+            info!(%partition, %log_start_offset, "partition retention deleted old records");
         }
         // The new leader takes care of it, or the next check here does.
         Err(error @ (LogStartError::NotProposed(_) | LogStartError::OutOfRange { .. })) => {
-            debug!(%raft_group_id, %error, "partition retention postponed");
+            debug!(%partition, %error, "partition retention postponed");
         }
     }
 }

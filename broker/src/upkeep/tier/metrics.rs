@@ -44,6 +44,7 @@ pub struct TierMetrics {
     pub(super) uploaded_bytes: Counter,
     pub(super) read_bytes: Counter,
     pub(super) retention_runs: Counter,
+    pub(super) replaced_backups: Counter,
     cached_bytes: Gauge,
     by_topic: [ByTopic; 5],
 }
@@ -74,6 +75,11 @@ impl TierMetrics {
             "chronik_broker_tier_cached_bytes",
             "Memory for records from the bucket",
             m.cached_bytes.clone(),
+        );
+        registry.register(
+            "chronik_broker_tier_replaced_backups",
+            "Backups of compacted partitions that were uploaded again as a whole",
+            m.replaced_backups.clone(),
         );
         for ((name, help), family) in BY_TOPIC.into_iter().zip(&m.by_topic) {
             registry.register(name, help, family.clone());

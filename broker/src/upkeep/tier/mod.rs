@@ -1,13 +1,18 @@
 //! The broker's part of the S3 tier: every replica deletes the local records that it no longer needs, and leaders
-//! update the bucket, in one pass per partition.
+//! update the bucket, in one pass per partition. Compacted topics use the same passes for their backups.
 //!
 //! Invariant: a partition has one pass at a time, which ends with its leader epoch. A check that finds nothing to do
 //! sends no request and opens no Raft instance. While the bucket is failing, only one pass runs at once.
 
+mod arrivals;
+mod backup;
+mod load;
 mod metrics;
 mod mount;
 mod pass;
+mod repair;
 mod rules;
+mod switch;
 mod upload;
 
 use std::collections::{HashMap, VecDeque};
@@ -16,6 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use chronik_client::rpc::Channels;
 use chronik_proto::v1;
 use chronik_telemetry::settings;
 use chronik_tier::Bucket;
@@ -23,6 +29,7 @@ use chronik_tier::reader::Reader;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;
+use chronik_types::topic_config::tier::is_backed_up;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -31,6 +38,7 @@ use tracing::{debug, info, warn};
 
 pub use metrics::TierMetrics;
 
+use self::arrivals::Arrivals;
 use self::pass::{Pass, PassError, Work};
 use crate::blocking::Background;
 use crate::config::Config;
@@ -59,6 +67,8 @@ settings! {
         object_bytes: u64 = 128 * 1024 * 1024, at_least 1024;
         /// Longest time that records wait for their upload. If all disks are lost, so are the records of this time.
         upload_after_ms: u64 = 3_600_000;
+        /// The same for compacted topics, if it is shorter. Other records are of little use without schemas and state.
+        backup_after_ms: u64 = 60_000;
         /// Uploads at the same time. Each needs up to 40 MiB of memory.
         uploads_max: usize = 4, at_least 1;
         /// Limit for all uploads together, in bytes per second; 0: no limit.
@@ -76,6 +86,7 @@ pub struct Tier {
     retention_interval: Duration,
     replicas: Replicas,
     image: Arc<ArcSwap<ClusterImage>>,
+    brokers: Channels,
     uploads: Semaphore,
     /// Reads the logs for uploads.
     reading: Background,
@@ -89,8 +100,8 @@ struct Led {
     leader_epoch: LeaderEpoch,
     /// Queued, or in a pass.
     is_busy: bool,
-    /// Since when there are records that no upload has begun with.
-    waiting_since: Option<Instant>,
+    arrivals: Arrivals,
+    next_release: Instant,
     next_retention: Instant,
     next_cleaning: Instant,
     /// After a failure, or the last look at a read-only partition's manifest.
@@ -124,6 +135,7 @@ impl Tier {
             retention_interval: Duration::from_millis(config.log.retention_check_interval_ms),
             replicas,
             image,
+            brokers: Channels::default(),
             uploads: Semaphore::new(settings.uploads_max.min(PARALLEL_MAX)),
             reading: Background::new("upload", settings.uploads_max.min(PARALLEL_MAX))?,
             throttle: Throttle::of(NonZeroU64::new(settings.upload_bytes_per_second)),
@@ -141,7 +153,7 @@ impl Tier {
         loop {
             tokio::select! {
                 () = stop.cancelled() => break,
-                _ = checks.tick() => queue.extend(self.check_all()),
+                _ = checks.tick() => queue.extend(self.check_all().await),
                 Some(ended) = running.join_next() => {
                     // These tasks are never aborted, so an error is a panic.
                     let (pass, outcome) = ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
@@ -169,23 +181,29 @@ impl Tier {
 
     /// Why the partition's last pass or a recent read has failed, and for how long records have waited.
     fn trouble(&self, group: RaftGroupId) -> (Option<String>, Duration) {
-        let of = |led: &Led| (led.failure.clone(), led.waiting_since);
-        let (failure, since) = self.lock().get(&group).map(of).unwrap_or_default();
-        let waiting = since.map(|since| since.elapsed()).unwrap_or_default();
+        let of = |led: &Led| {
+            (
+                led.failure.clone(),
+                led.arrivals.waited(Instant::now()).unwrap_or_default(),
+            )
+        };
+        let (failure, waiting) = self.lock().get(&group).map(of).unwrap_or_default();
         let failure = failure.or_else(|| Some(self.reads.failure(group)?.to_string()));
         (failure, waiting)
     }
 
     /// Applies local retention, and returns the passes that are due.
-    fn check_all(&self) -> Vec<Pass> {
+    async fn check_all(&self) -> Vec<Pass> {
         let (mut due, mut described) = (Vec::new(), Vec::new());
         let mut tiered = self.replicas.all();
         tiered.retain(|(_, replica)| {
-            replica.log_config().tier.may_have_objects() || replica.tier_state().is_some()
+            replica.log_config().tier.may_have_objects()
+                || replica.tier_state().is_some()
+                || self.backs_up(replica)
         });
-        for (raft_group_id, replica) in &tiered {
+        for (_, replica) in &tiered {
             if let Err(error) = replica.trim_local(rules::local_start(replica, now_ms())) {
-                debug!(%raft_group_id, %error, "local retention postponed");
+                debug!(partition = %replica.log().group_id(), %error, "local retention postponed");
             }
         }
         tiered.retain(|(_, replica)| replica.leadership().borrow().ready);
@@ -195,7 +213,11 @@ impl Tier {
         self.lock().retain(|group, led| {
             led.is_busy || epoch_of(group).is_some_and(|now| now.leader_epoch == led.leader_epoch)
         });
-        for (_, replica) in tiered {
+        for (group, replica) in tiered {
+            if !self.lock().contains_key(&group) {
+                let led = self.begin_to_lead(&replica).await;
+                self.lock().insert(group, led);
+            }
             due.extend(self.pass_if_due(&replica));
             described.push((
                 replica.log_config().place.topic_id,
@@ -210,39 +232,77 @@ impl Tier {
         due
     }
 
-    fn pass_if_due(&self, replica: &Arc<Replica>) -> Option<Pass> {
-        let (leadership, now) = (*replica.leadership().borrow(), Instant::now());
-        let mut all = self.lock();
-        let led = all.entry(replica.group_id()).or_insert_with(|| Led {
-            leader_epoch: leadership.leader_epoch,
+    /// Whether the partition is compacted, and has a backup in place of a tier.
+    fn backs_up(&self, replica: &Replica) -> bool {
+        let (config, image) = (replica.log_config(), self.image.load());
+        config.compacts
+            && image
+                .topic(config.place.topic_id)
+                .is_some_and(|topic| is_backed_up(&image, topic))
+    }
+
+    fn wait_max(&self, is_backed_up: bool) -> Duration {
+        let own_ms = if is_backed_up {
+            self.settings.backup_after_ms
+        } else {
+            u64::MAX
+        };
+        Duration::from_millis(self.settings.upload_after_ms.min(own_ms))
+    }
+
+    async fn begin_to_lead(&self, replica: &Replica) -> Led {
+        let age = arrivals::age(replica, rules::uploaded_end(replica)).await;
+        let now = Instant::now();
+        Led {
+            leader_epoch: replica.leadership().borrow().leader_epoch,
             is_busy: false,
-            waiting_since: None,
+            // Records of unknown age are due.
+            arrivals: Arrivals::new(age.unwrap_or(self.wait_max(self.backs_up(replica)))),
+            next_release: now,
             next_retention: now,
             next_cleaning: now + self.orphan_age().min(FIRST_CLEANING_MAX),
             pause: Pause::none(),
             failure: None,
-        });
-        let waiting = rules::Waiting::of(replica);
-        led.waiting_since = (waiting.size_bytes > 0).then(|| led.waiting_since.unwrap_or(now));
+        }
+    }
+
+    fn pass_if_due(&self, replica: &Arc<Replica>) -> Option<Pass> {
+        let (leadership, now) = (*replica.leadership().borrow(), Instant::now());
+        let (state, is_backed_up) = (
+            replica.tier_state().unwrap_or_default(),
+            self.backs_up(replica),
+        );
+        let mut all = self.lock();
+        let led = all.get_mut(&replica.group_id())?;
+        let uploads = rules::uploads(replica, is_backed_up);
+        if uploads {
+            led.arrivals
+                .note(rules::uploaded_end(replica), replica.high_watermark(), now);
+        } else {
+            led.arrivals = Arrivals::default();
+        }
         if led.is_busy || !led.pause.is_over() || !leadership.ready {
             return None;
         }
-        let is_late = led.waiting_since.is_some_and(|since| {
-            now - since >= Duration::from_millis(self.settings.upload_after_ms)
-        });
+        let waiting = rules::Waiting::of(replica, is_backed_up);
+        let is_late = led.arrivals.waited(now) >= Some(self.wait_max(is_backed_up));
         let work = Work {
             upload_until: waiting.upload_until(self.settings.object_bytes, is_late),
             retains: led.next_retention <= now
                 && rules::may_expire(replica, waiting.size_bytes, now_ms()),
             cleans: led.next_cleaning <= now && replica.tier_state().is_some(),
+            releases: led.next_release <= now && state.is_closed && state.relies_on_bucket(),
+            shrinks: uploads
+                && is_backed_up
+                && backup::is_bloated(&state, &replica.log().segments()),
         };
-        led.is_busy = work != Work::default() || rules::is_out_of_date(replica);
+        led.is_busy = work != Work::default() || rules::is_out_of_date(replica, &self.image.load());
         led.failure.take_if(|_| !led.is_busy);
         led.is_busy.then(|| Pass {
             replica: replica.clone(),
             leadership,
             work,
-            planned: now,
+            is_retry: !led.pause.delay.is_zero(),
         })
     }
 
@@ -253,14 +313,14 @@ impl Tier {
         outcome: Result<bool, PassError>,
         bucket: &mut Pause,
     ) -> Option<Pass> {
-        let (raft_group_id, now) = (pass.replica.group_id(), Instant::now());
+        let (partition, now) = (pass.replica.log().group_id(), Instant::now());
         let mut all = self.lock();
-        let led = all.get_mut(&raft_group_id)?;
+        let led = all.get_mut(&pass.replica.group_id())?;
         led.is_busy = false;
         let error = match outcome {
             Ok(has_uploaded) => {
                 if led.failure.take().is_some() {
-                    info!(%raft_group_id, "partition's tier works again");
+                    info!(%partition, "partition's tier works again");
                 }
                 (led.pause, *bucket) = (Pause::none(), Pause::none());
                 if pass.replica.log_config().tier.is_read_only() {
@@ -272,13 +332,8 @@ impl Tier {
                 if pass.work.cleans {
                     led.next_cleaning = now + self.orphan_age();
                 }
-                let reached = pass.replica.tier_state().map(|tier| tier.end_offset);
-                if pass
-                    .work
-                    .upload_until
-                    .is_some_and(|until| Some(until) <= reached)
-                {
-                    led.waiting_since = Some(pass.planned);
+                if pass.work.releases {
+                    led.next_release = now + self.retention_interval;
                 }
                 drop(all);
                 return has_uploaded.then(|| self.pass_if_due(&pass.replica))?;
@@ -289,10 +344,10 @@ impl Tier {
         match &error {
             // The next leader takes over, or the next check here does.
             PassError::NotLeading(_) => {
-                debug!(%raft_group_id, %error, "partition's tier postponed")
+                debug!(%partition, %error, "partition's tier postponed")
             }
             _ if led.failure.replace(error.to_string()).is_none() => {
-                warn!(%raft_group_id, %error, "partition's tier fails, will retry")
+                warn!(%partition, %error, "partition's tier fails, will retry")
             }
             _ => {}
         }
@@ -347,6 +402,8 @@ pub fn describe(tier: Option<&Tier>, replica: &Replica) -> v1::TierPartition {
         ),
     };
     let state = replica.tier_state().unwrap_or_default();
+    let is_backed_up = tier.is_some_and(|tier| tier.backs_up(replica));
+    let failure = failure.or_else(|| rules::defect(replica, is_backed_up));
     let start = replica.log_start_offset();
     let leader_epoch = replica.leadership().borrow().leader_epoch.0;
     v1::TierPartition {
@@ -358,9 +415,11 @@ pub fn describe(tier: Option<&Tier>, replica: &Replica) -> v1::TierPartition {
         high_watermark: replica.high_watermark().0,
         local_bytes: replica.log().size_bytes(),
         bucket_bytes: state.size_bytes,
-        waiting_bytes: rules::Waiting::of(replica).size_bytes,
+        waiting_bytes: rules::Waiting::of(replica, is_backed_up).size_bytes,
         waiting_ms: waiting.as_millis().try_into().unwrap_or(u64::MAX),
         failure: failure.unwrap_or_default(),
         is_mounting: replica.is_mounting(),
+        log_id: state.log_id,
+        is_closed: state.is_closed,
     }
 }

@@ -1,56 +1,85 @@
-//! Mounts a partition that another cluster has uploaded. Nothing is downloaded: the manifest's offsets go into the Raft
-//! log, then empty batches pad the log to its end.
+//! Mounts a partition from its manifest. For a tiered topic nothing is downloaded: the manifest's offsets go into the
+//! Raft log, then empty batches pad the log to its end. Any other topic is loaded (`load`).
 //!
-//! Invariant: the tier's state is committed before the high watermark rises, so no consumer gets an empty batch.
+//! Invariant: clients are served only once the log reaches the manifest's end. A tier's state is committed before the
+//! padding, so no consumer gets that in place of records. A backup's state is committed after its last record.
 
-use std::time::Duration;
-
-use chronik_tier::writer::read_manifest;
-use chronik_tier::{Bucket, TierError};
+use chronik_tier::TierError;
+use chronik_tier::manifest::{Manifest, Owner};
+use chronik_tier::writer::{Writer, read_manifest};
+use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::offset::Offset;
-use tokio::time::Instant;
 
 use super::pass::{Pass, PassError, with_manifest};
+use super::{Tier, load};
 use crate::replica::TierState;
 
-/// In place of no limit: the batches have their offsets, so they must not be proposed twice in one leader epoch.
-const SKIP_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
-
 /// Once for a partition that was taken over, and again and again for a read-only one.
-pub async fn follow(pass: &Pass, bucket: &Bucket) -> Result<(), PassError> {
-    let config = pass.replica.log_config();
-    let known = pass.replica.tier_state().unwrap_or_default();
-    let key = config.place.manifest();
-    let state = match read_manifest(bucket, config.place).await? {
-        None if known.end_offset > Offset::ZERO => return Err(TierError::Missing(key).into()),
-        None if config.tier.is_read_only() => known,
-        // The partition was added later.
-        None => TierState {
-            log_id: rand::random::<u64>().max(1),
-            ..known
-        },
-        Some((found, _))
-            if known.log_id != 0
-                && (found.log_id != known.log_id || found.end_offset < known.end_offset.0) =>
-        {
-            return Err(TierError::Foreign {
-                key,
-                why: "is not a continuation of the one that was mounted".to_owned(),
-            }
-            .into());
+pub async fn follow(
+    pass: &Pass,
+    tier: &Tier,
+    image: &ClusterImage,
+    topic: &Topic,
+) -> Result<(), PassError> {
+    let (replica, config) = (&pass.replica, pass.replica.log_config());
+    let known = replica.tier_state().unwrap_or_else(|| {
+        // A load that has begun is finished, whatever the configs say by now.
+        let loads = !config.tier.is_enabled || replica.high_watermark() > Offset::ZERO;
+        let is_backup = loads && image.level() >= ClusterLevel::V0_2;
+        TierState {
+            is_closed: is_backup,
+            is_backup,
+            ..TierState::default()
         }
-        Some((found, _)) => {
-            let state = TierState {
-                log_id: found.log_id,
-                start_offset: Offset(found.start_offset),
-                foreign_end_offset: Offset(found.end_offset),
-                ..known
-            };
-            with_manifest(state, &found)
-        }
+    });
+    let (key, reached) = (
+        config.place.manifest(),
+        known.end_offset.max(replica.high_watermark()),
+    );
+    let open = |log_id| {
+        let own = pass.own_manifest(image, topic, TierState { log_id, ..known });
+        Writer::open(tier.bucket.clone(), config.place, own)
     };
-    let end = pass.publish(state).await?.foreign_end_offset;
-    let deadline = Instant::now() + SKIP_TIMEOUT;
-    let skipped = pass.replica.skip_to(&pass.leadership, end, deadline);
-    Ok(skipped.await?)
+    let found = match read_manifest(&tier.bucket, config.place).await? {
+        None if reached > Offset::ZERO => return Err(TierError::Missing(key).into()),
+        None if config.tier.is_read_only() => Manifest {
+            log_id: known.log_id,
+            ..Manifest::default()
+        },
+        // The partition was added later.
+        None => open(rand::random::<u64>().max(1)).await?.manifest().clone(),
+        // There was no take-over, so a leader from before the partition's recovery has yet to be fenced.
+        Some((found, _))
+            if found.leader_epoch > 0
+                && !config.tier.is_read_only()
+                && found.belongs_to(&Owner::of(image)) =>
+        {
+            let mut writer = open(found.log_id).await?;
+            writer.write().await?;
+            writer.manifest().clone()
+        }
+        Some((found, _)) => found,
+    };
+    if known.log_id != 0 && found.log_id != known.log_id || found.end_offset < reached.0 {
+        let why = "is not a continuation of the one that was mounted".to_owned();
+        return Err(TierError::Foreign { key, why }.into());
+    }
+    let mut state = TierState {
+        // An empty manifest may still get another id.
+        log_id: if found.end_offset == 0 && config.tier.is_read_only() {
+            known.log_id
+        } else {
+            found.log_id
+        },
+        start_offset: Offset(found.start_offset),
+        ..with_manifest(known, &found)
+    };
+    if state.is_backup {
+        load::run(pass, tier, &found).await?;
+        pass.publish(state).await?;
+        return Ok(());
+    }
+    state.foreign_end_offset = state.end_offset;
+    load::pad(pass, pass.publish(state).await?.foreign_end_offset).await
 }

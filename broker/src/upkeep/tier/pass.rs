@@ -8,21 +8,23 @@
 //!  3. commit the tier's new state        replicas may delete their local records
 //! ```
 //!
-//! Invariant: objects are deleted only below a committed log start. A pass keeps nothing for the next one.
+//! Invariant: objects are deleted only below a committed log start, or if other objects or all replicas have their
+//! records. A pass keeps nothing for the next one.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_storage::StorageError;
 use chronik_tier::TierError;
-use chronik_tier::manifest::Manifest;
+use chronik_tier::manifest::{Manifest, Owner};
 use chronik_tier::writer::Writer;
+use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::offset::Offset;
 use chronik_types::topic_config::tier::TierConfig;
 use tokio::time::Instant;
 use tracing::info;
 
-use super::{Tier, mount, rules, upload};
+use super::{Tier, backup, mount, repair, rules, switch, upload};
 use crate::replica::state_machine::now_ms;
 use crate::replica::{AppendError, Leadership, LogStartError, Replica, TierState};
 
@@ -33,7 +35,8 @@ pub struct Pass {
     pub replica: Arc<Replica>,
     pub leadership: Leadership,
     pub work: Work,
-    pub planned: Instant,
+    /// The last pass has failed.
+    pub is_retry: bool,
 }
 
 /// What is due besides following changes.
@@ -42,6 +45,10 @@ pub struct Work {
     pub upload_until: Option<Offset>,
     pub retains: bool,
     pub cleans: bool,
+    /// The tier is off, and the bucket still has records.
+    pub releases: bool,
+    /// Compaction has removed most of the backup's records.
+    pub shrinks: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -54,6 +61,21 @@ pub enum PassError {
         "the leader's metadata is older than the topic's configs: it cannot reach the controllers"
     )]
     OldImage,
+    #[error(
+        "the bucket has records, but remote.storage.enable is off, as after a restore of the controllers: all records \
+         are kept and served; check the topic's retention, then set remote.storage.enable=true"
+    )]
+    NoConsent,
+    #[error(
+        "{cause}: run `chronik tier rebuild {topic}`, or delete the records below offset {local_start}"
+    )]
+    BeyondRepair {
+        cause: TierError,
+        topic: String,
+        local_start: i64,
+    },
+    #[error("the backup cannot be loaded: {0}")]
+    Load(String),
     #[error(transparent)]
     NotLeading(#[from] LogStartError),
 }
@@ -100,85 +122,129 @@ impl Pass {
         }
     }
 
+    /// Commits what the writer's manifest has.
+    pub async fn publish_manifest(&self, writer: &Writer) -> Result<TierState, AppendError> {
+        let before = self.replica.tier_state().unwrap_or_default();
+        self.publish(with_manifest(before, writer.manifest())).await
+    }
+
+    /// Describes this leader, and what its Raft log claims, for `Writer::open`.
+    pub fn own_manifest(&self, image: &ClusterImage, topic: &Topic, state: TierState) -> Manifest {
+        let Owner {
+            cluster_id,
+            founding_id,
+        } = Owner::of(image);
+        Manifest {
+            cluster_id,
+            founding_id,
+            topic: topic.name.to_string(),
+            log_id: state.log_id,
+            raft_group_id: self.replica.group_id().0,
+            recovery_epoch: image
+                .recovery(self.replica.group_id())
+                .map_or(0, |recovery| recovery.leader_epoch.0),
+            leader_epoch: self.leadership.leader_epoch.0,
+            start_offset: state.start_offset.0,
+            end_offset: state.end_offset.max(state.start_offset).0,
+            is_compacted: state.is_backup,
+            ..Manifest::default()
+        }
+    }
+
     async fn work(&self, tier: &Tier) -> Result<bool, PassError> {
         let (replica, config) = (&self.replica, self.replica.log_config());
-        if config.tier.is_read_only() || replica.is_mounting() {
-            return mount::follow(self, &tier.bucket).await.map(|()| false);
-        }
         let image = tier.image.load_full();
         let topic = image
             .topic(config.place.topic_id)
             .ok_or(AppendError::NotLeader { leader: None })?;
-        let is_enabled = TierConfig::new(&topic.configs).is_enabled;
-        let state = self.open_or_close(is_enabled, image.revision).await?;
-        let own = Manifest {
-            cluster_id: image.cluster_id.clone(),
-            topic: topic.name.to_string(),
-            log_id: state.log_id,
-            leader_epoch: self.leadership.leader_epoch.0,
-            start_offset: state.start_offset.0,
-            end_offset: state.end_offset.max(state.start_offset).0,
-            ..Manifest::default()
-        };
-        // Before the manifest is read, so that it is not out of date by the time of the upload.
-        let _turn = match self.work.upload_until {
-            Some(_) => tier.uploads.acquire().await.ok(),
-            None => None,
-        };
-        let open = || Writer::open(tier.bucket.clone(), config.place, own.clone());
-        let mut writer = open().await?;
+        if config.tier.is_read_only() || replica.is_mounting() {
+            return mount::follow(self, tier, &image, topic)
+                .await
+                .map(|()| false);
+        }
+        let mut state = switch::follow_configs(self, &image, topic).await?;
+        let _no_compaction = replica.compaction_turn().await;
+        let open = |state| repair::open(self, tier, self.own_manifest(&image, topic, state));
+        let (mut writer, is_repaired) = open(state).await?;
+        if is_repaired {
+            state = self.publish_manifest(&writer).await?;
+        } else if self.is_retry && (self.work.upload_until.is_some() || self.work.shrinks) {
+            // If the manifest cannot be written, each attempt would leave one more segment.
+            writer.write().await?;
+        }
+        if state.is_backup {
+            let wanted = switch::wanted(state, &TierConfig::new(&topic.configs), &image)?;
+            state = self.renew_backup(tier, &mut writer, wanted).await?;
+        }
         let trimmed = self.trim(&mut writer, tier).await;
         match trimmed {
             Ok(()) => {}
             // A page that cannot be read must not stop the uploads.
             Err(PassError::Bucket(TierError::Missing(_) | TierError::Damaged { .. })) => {
-                writer = open().await?
+                (writer, _) = open(state).await?
             }
             Err(error) => return Err(error),
         }
-        let has_uploaded = match self.work.upload_until {
-            Some(until) => upload::run(tier, replica, &mut writer, until).await?,
-            None => false,
-        };
-        let before = replica.tier_state().unwrap_or(state);
-        self.publish(with_manifest(before, writer.manifest()))
-            .await?;
+        let has_uploaded = self.upload(tier, &mut writer).await?;
+        state = self.publish_manifest(&writer).await?;
+        if self.work.releases && state.is_closed && state.relies_on_bucket() {
+            switch::release(self, tier, &mut writer).await?;
+        }
         if self.work.cleans {
             let count = writer
                 .clean(now_ms().saturating_sub_unsigned(tier.bucket.config().orphan_age_ms))
                 .await?;
             if count > 0 {
-                info!(raft_group_id = %replica.group_id(), count, "deleted objects that no manifest names");
+                info!(partition = %replica.log().group_id(), count, "deleted leftovers of uploads");
             }
         }
         trimmed.map(|()| has_uploaded)
     }
 
-    /// Follows `remote.storage.enable`. When it goes off, the log starts where this replica's local log does. The
-    /// objects above that stay until retention deletes them, because other replicas may have no local copy.
-    async fn open_or_close(&self, is_enabled: bool, revision: u64) -> Result<TierState, PassError> {
-        let first = TierState {
-            log_id: rand::random::<u64>().max(1),
-            is_closed: !is_enabled,
-            revision,
-            ..TierState::default()
+    async fn upload(&self, tier: &Tier, writer: &mut Writer) -> Result<bool, PassError> {
+        let Some(until) = self.work.upload_until else {
+            return Ok(false);
         };
-        let turned = || {
-            let state = self.replica.tier_state().unwrap_or(first);
-            state
-                .turned(is_enabled, revision)
-                .ok_or(PassError::OldImage)
-        };
-        if turned()?.is_closed
-            && self
-                .replica
-                .tier_state()
-                .is_some_and(|state| !state.is_closed)
-        {
-            self.raise_log_start(self.replica.local_start_offset())
-                .await?;
+        let _turn = tier.uploads.acquire().await;
+        let has_uploaded = upload::next(tier, &self.replica, writer, until).await?;
+        if has_uploaded {
+            writer.write().await?;
         }
-        Ok(self.publish(turned()?).await?)
+        Ok(has_uploaded)
+    }
+
+    /// Replaces a backup with the local log if that is due, or if `wanted` makes it a tier.
+    async fn renew_backup(
+        &self,
+        tier: &Tier,
+        writer: &mut Writer,
+        wanted: TierState,
+    ) -> Result<TierState, PassError> {
+        let (replica, local) = (&self.replica, self.replica.log().segments());
+        let is_active =
+            self.work.upload_until.is_some() || rules::uploads(replica, tier.backs_up(replica));
+        let is_due = is_active
+            && backup::needs_replacing(&wanted, writer.manifest(), &local, self.work.cleans);
+        if wanted.is_backup && !is_due {
+            return Ok(wanted);
+        }
+        let _turn = tier.uploads.acquire().await;
+        if self.is_retry {
+            // The last attempt may have left most of a copy. A lost page does not matter: it is replaced now.
+            match writer.clean(i64::MAX).await {
+                Ok(_) | Err(TierError::Missing(_) | TierError::Damaged { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        writer.set_compacted(wanted.is_backup);
+        writer.start_again(replica.log_start_offset().0).await?;
+        upload::all(tier, replica, writer, replica.ends().last_stable_offset).await?;
+        let state = self
+            .publish(with_manifest(wanted, writer.manifest()))
+            .await?;
+        tier.metrics.replaced_backups.inc();
+        writer.clean(i64::MAX).await?;
+        Ok(state)
     }
 
     /// Deletes the objects below the log start: before retention too, which cannot get past a page that is lost.
@@ -205,12 +271,12 @@ impl Pass {
         if let Some(target) = rules::retention_target(&self.replica, &segments, now_ms()) {
             let log_start_offset = self.raise_log_start(target).await?;
             tier.metrics.retention_runs.inc();
-            info!(raft_group_id = %self.replica.group_id(), %log_start_offset, "partition retention deleted old records");
+            info!(partition = %self.replica.log().group_id(), %log_start_offset, "partition retention deleted old records");
         }
         Ok(())
     }
 
-    async fn raise_log_start(&self, offset: Offset) -> Result<Offset, LogStartError> {
+    pub async fn raise_log_start(&self, offset: Offset) -> Result<Offset, LogStartError> {
         self.replica
             .raise_log_start(Some(offset), Instant::now() + PROPOSE_TIMEOUT)
             .await

@@ -4,39 +4,40 @@
 
 use chronik_storage::{SegmentInfo, SegmentState};
 use chronik_tier::manifest::Segment;
+use chronik_types::cluster_image::ClusterImage;
 use chronik_types::offset::Offset;
 
-use crate::replica::Replica;
+use crate::replica::{Ends, Replica};
 use crate::upkeep::retention::{Extent, Retention};
 
-/// The records that could be uploaded.
+/// The committed records that the bucket lacks.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Waiting {
     pub size_bytes: u64,
+    /// Without those behind an open transaction.
+    stable_bytes: u64,
     /// The last stable offset.
     end: Offset,
-    /// The end of the last sealed segment among them.
+    /// The end of the last sealed segment below it.
     sealed_end: Option<Offset>,
 }
 
 impl Waiting {
-    pub fn of(replica: &Replica) -> Waiting {
-        let config = replica.log_config().tier;
-        if !config.is_enabled
-            || config.is_copy_disabled
-            || config.is_read_only()
-            || replica.is_mounting()
-        {
+    pub fn of(replica: &Replica, is_backed_up: bool) -> Waiting {
+        if !uploads(replica, is_backed_up) {
             return Waiting::default();
         }
-        Waiting::within(
-            &replica.log().segments(),
-            uploaded_end(replica),
-            replica.ends().last_stable_offset,
-        )
+        let ends = replica.ends();
+        Waiting::within(&replica.log().segments(), uploaded_end(replica), ends)
     }
 
-    fn within(segments: &[SegmentInfo], from: Offset, end: Offset) -> Waiting {
+    fn within(segments: &[SegmentInfo], from: Offset, ends: Ends) -> Waiting {
+        let end = ends.last_stable_offset;
+        let size_below = |end| {
+            extents(segments, from, end)
+                .map(|extent| extent.size_bytes)
+                .sum()
+        };
         let sealed = segments
             .iter()
             .filter(|segment| segment.state == SegmentState::Sealed);
@@ -44,9 +45,8 @@ impl Waiting {
             .map(|segment| segment.next_offset)
             .rfind(|next| from < *next && *next <= end);
         Waiting {
-            size_bytes: extents(segments, from, end)
-                .map(|extent| extent.size_bytes)
-                .sum(),
+            size_bytes: size_below(ends.high_watermark),
+            stable_bytes: size_below(end),
             end,
             sealed_end,
         }
@@ -54,15 +54,28 @@ impl Waiting {
 
     /// How far to upload now. `is_late`: the records have waited long enough.
     pub fn upload_until(&self, object_bytes: u64, is_late: bool) -> Option<Offset> {
-        match is_late || self.size_bytes >= object_bytes {
-            true => Some(self.end),
-            false => self.sealed_end,
+        if is_late && self.stable_bytes > 0 || self.stable_bytes >= object_bytes {
+            Some(self.end)
+        } else {
+            self.sealed_end
         }
     }
 }
 
+/// Whether new records go to the bucket.
+pub fn uploads(replica: &Replica, is_backed_up: bool) -> bool {
+    let config = replica.log_config().tier;
+    let was_tiered = replica
+        .tier_state()
+        .is_some_and(|state| state.relies_on_bucket());
+    (config.is_enabled || is_backed_up && !was_tiered)
+        && !config.is_copy_disabled
+        && !config.is_read_only()
+        && !replica.is_mounting()
+}
+
 /// Where the next upload begins.
-fn uploaded_end(replica: &Replica) -> Offset {
+pub fn uploaded_end(replica: &Replica) -> Offset {
     replica
         .tier_state()
         .map(|tier| tier.end_offset)
@@ -93,7 +106,7 @@ pub fn local_start(replica: &Replica, now_ms: i64) -> Offset {
         return Offset::ZERO;
     };
     let (config, log) = (replica.log_config().tier, replica.log());
-    if !config.is_enabled {
+    if !config.is_enabled || state.is_closed {
         return state.foreign_end_offset;
     }
     if log.is_damaged() || log.check_room(0).is_err() {
@@ -118,7 +131,7 @@ pub fn may_expire(replica: &Replica, waiting_bytes: u64, now_ms: i64) -> bool {
     let retention = Retention::of(&replica.log_config());
     replica
         .tier_state()
-        .filter(|state| state.has_records())
+        .filter(|state| state.relies_on_bucket())
         .is_some_and(|state| {
             let waiting_bytes = if waiting_bytes > 0 {
                 waiting_bytes
@@ -154,13 +167,31 @@ pub fn retention_target(replica: &Replica, in_bucket: &[Segment], now_ms: i64) -
 }
 
 /// Whether the bucket or the Raft log has to follow a change, whatever waits for its upload.
-pub fn is_out_of_date(replica: &Replica) -> bool {
+pub fn is_out_of_date(replica: &Replica, image: &ClusterImage) -> bool {
     let config = replica.log_config().tier;
     let lags = replica.tier_state().is_some_and(|state| {
         state.is_closed == config.is_enabled
+            || config.is_enabled && image.is_forgotten(state.revision)
             || state.kept_offset < state.start_offset.min(state.end_offset)
     });
     lags || config.is_read_only() || replica.is_mounting()
+}
+
+/// What an operator has to know although no pass fails.
+pub fn defect(replica: &Replica, is_backed_up: bool) -> Option<String> {
+    let state = replica
+        .tier_state()
+        .filter(|state| state.relies_on_bucket())?;
+    if state.start_offset < state.kept_offset {
+        return Some(format!(
+            "the manifest lacks the records below offset {}: put their segments back and run `chronik tier rebuild`, \
+             or delete those records",
+            state.kept_offset
+        ));
+    }
+    (is_backed_up && state.is_closed).then(|| {
+        format!("no backup is made while a replica may read the records below offset {} from the bucket", state.end_offset)
+    })
 }
 
 #[cfg(test)]
@@ -175,8 +206,16 @@ mod tests {
             (SegmentState::Sealed, 1_000, 0),
             (SegmentState::Active, 1_000, 0),
         ]);
+        let waiting = |from, stable| {
+            let ends = Ends {
+                high_watermark: Offset(300),
+                last_stable_offset: Offset(stable),
+            };
+            Waiting::within(&log, Offset(from), ends)
+        };
+        assert_eq!(waiting(250, 250).size_bytes, 500);
         let until = |from, stable, object_bytes, is_late| {
-            Waiting::within(&log, Offset(from), Offset(stable))
+            waiting(from, stable)
                 .upload_until(object_bytes, is_late)
                 .map(|offset| offset.0)
         };
@@ -186,5 +225,6 @@ mod tests {
         assert_eq!(until(250, 300, 501, false), None);
         assert_eq!(until(250, 300, 500, false), Some(300));
         assert_eq!(until(250, 260, 9_000, true), Some(260));
+        assert_eq!(until(250, 250, 1, true), None);
     }
 }

@@ -13,8 +13,9 @@ use super::pass::PassError;
 use crate::replica::Replica;
 use crate::replica::state_machine::now_ms;
 
-/// `until` is at most the last stable offset. Returns whether there was anything to upload.
-pub async fn run(
+/// Uploads one segment and adds it to the writer, whose manifest the caller has to write. `until` is at most the last
+/// stable offset. Returns whether there was anything to upload.
+pub async fn next(
     tier: &Tier,
     replica: &Replica,
     writer: &mut Writer,
@@ -42,9 +43,26 @@ pub async fn run(
     if upload.size_bytes() == 0 {
         return Ok(false);
     }
-    writer.append(upload.finish(now_ms()).await?).await?;
+    writer.add(upload.finish(now_ms()).await?).await?;
     tier.metrics.uploaded_bytes.inc_by(upload.size_bytes());
     Ok(true)
+}
+
+/// Uploads all records below `until`, and only then writes the manifest.
+pub async fn all(
+    tier: &Tier,
+    replica: &Replica,
+    writer: &mut Writer,
+    until: Offset,
+) -> Result<(), PassError> {
+    while next(tier, replica, writer, until).await? {}
+    let end = writer.manifest().end_offset;
+    if end < until.0 {
+        return Err(PassError::Log(format!(
+            "it has no batch between offsets {end} and {until}"
+        )));
+    }
+    Ok(writer.write().await?)
 }
 
 fn add_chunk(

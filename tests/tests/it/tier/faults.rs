@@ -132,10 +132,13 @@ fn clocks_differ(tiered: &Tiered, end: &mut u64) {
 }
 
 fn orphans_fill_several_pages(tiered: &Tiered) {
+    // The random part of a name begins with the tag of its writer.
+    let segment = tiered.segments(TOPIC).remove(0);
+    let tag = &segment.rsplit_once('-').expect("a name").1[..8];
     // No cleaning until all are there.
     tiered.relay.set(|_| error(503, "SlowDown", ""));
     tiered.s3.put(
-        &format!("{}{:020}-{:012}[1000-2100].log", tiered.prefix(TOPIC), 7, 0),
+        &format!("{}{:020}-{tag}0000[1000-2100].log", tiered.prefix(TOPIC), 7),
         b"orphan",
     );
     let paged = Arc::new(AtomicBool::new(false));

@@ -1,0 +1,72 @@
+//! Opens a partition's manifest, and uploads again from the disk what a lost, old or rebuilt one lacks.
+//!
+//! Invariant: the manifest is replaced only once it reaches as far as the Raft log claims. If the disk lacks records
+//! for that, nothing in the bucket changes, since segments that the manifest does not name may have them.
+
+use chronik_tier::TierError;
+use chronik_tier::manifest::Manifest;
+use chronik_tier::writer::Writer;
+use chronik_types::offset::Offset;
+use tracing::warn;
+
+use super::pass::{Pass, PassError};
+use super::{Tier, upload};
+
+/// Returns the writer, and whether the manifest was repaired. A backup's compaction turn must be held.
+pub async fn open(pass: &Pass, tier: &Tier, own: Manifest) -> Result<(Writer, bool), PassError> {
+    let (replica, place) = (&pass.replica, pass.replica.log_config().place);
+    let (log_start, local_start) = (replica.log_start_offset().0, replica.local_start_offset().0);
+    let has_all = local_start <= log_start;
+    let beyond_repair = |cause| PassError::BeyondRepair {
+        cause,
+        topic: own.topic.clone(),
+        local_start,
+    };
+    let foreign = |why| TierError::Foreign {
+        key: place.manifest(),
+        why,
+    };
+    let (mut writer, is_lost) = match Writer::open(tier.bucket.clone(), place, own.clone()).await {
+        Err(cause @ (TierError::Missing(_) | TierError::Damaged { .. })) => {
+            if !has_all {
+                return Err(beyond_repair(cause));
+            }
+            (
+                Writer::replace_lost(tier.bucket.clone(), place, own.clone()).await?,
+                true,
+            )
+        }
+        opened => (opened?, false),
+    };
+    let (start, end) = (writer.manifest().start_offset, writer.manifest().end_offset);
+    let high_watermark = replica.high_watermark();
+    if end > high_watermark.0 {
+        return Err(foreign(format!(
+            "ends at offset {end}, past the log's end at {high_watermark}"
+        ))
+        .into());
+    }
+    let is_short = end.max(log_start) < own.end_offset;
+    if is_short && end < local_start && !has_all {
+        let why = format!(
+            "ends at offset {end}, but it had reached {}",
+            own.end_offset
+        );
+        return Err(beyond_repair(foreign(why)));
+    }
+    if !is_lost && !is_short && start <= local_start {
+        return Ok((writer, false));
+    }
+    if own.is_compacted || !(start..=end).contains(&local_start) {
+        writer.start_again(local_start).await?;
+    }
+    let until = if own.is_compacted {
+        replica.ends().last_stable_offset
+    } else {
+        Offset(own.end_offset)
+    };
+    let _turn = tier.uploads.acquire().await;
+    upload::all(tier, replica, &mut writer, until).await?;
+    warn!(partition = %replica.log().group_id(), "manifest was lost or incomplete, and is repaired from the disk");
+    Ok((writer, true))
+}

@@ -1,0 +1,196 @@
+//! Decides which cluster and leader may write a partition's manifest, and when a new one may be started.
+//!
+//! Invariant: no manifest is started over segments that nothing accounts for. The first manifest is written before the
+//! first segment, so segments without one mean that it was lost.
+
+use super::{Writer, read_manifest};
+use crate::bucket::{Condition, Result};
+use crate::layout::{Place, SEGMENT, has_tag, offset_in};
+use crate::manifest::{Manifest, Owner, is_of_later_format};
+use crate::{Bucket, TierError};
+
+/// An attempt fails if the previous owner writes at the same moment.
+const TAKE_OVER_ATTEMPTS: usize = 8;
+
+impl Writer {
+    /// Continues the partition's manifest, or begins with `own`. `own` names the writer, and the offsets that its Raft
+    /// group expects in the bucket. The manifest may have fewer, if it is an old version or was rebuilt.
+    pub async fn open(bucket: Bucket, place: Place, own: Manifest) -> Result<Writer> {
+        let needed = own.start_offset..own.end_offset;
+        let Some((found, condition)) = read_manifest(&bucket, place).await? else {
+            if !needed.is_empty() {
+                return Err(TierError::Missing(place.manifest()));
+            }
+            check_accounted_for(&bucket, place, &own).await?;
+            let mut writer = Writer::new(bucket, place, own, Condition::Absent);
+            return writer.write().await.map(|()| writer);
+        };
+        if let Some(why) = refusal(&found, &own) {
+            return Err(foreign(place, why));
+        }
+        let manifest = Manifest {
+            founding_id: own.founding_id,
+            log_id: own.log_id,
+            raft_group_id: own.raft_group_id,
+            recovery_epoch: own.recovery_epoch,
+            leader_epoch: own.leader_epoch,
+            topic: own.topic,
+            is_compacted: own.is_compacted,
+            ..found
+        };
+        Ok(Writer {
+            needed,
+            ..Writer::new(bucket, place, manifest, condition)
+        })
+    }
+
+    /// Begins to replace a manifest that is missing or damaged. Add all records of `own` before the first write.
+    pub async fn replace_lost(bucket: Bucket, place: Place, own: Manifest) -> Result<Writer> {
+        let key = place.manifest();
+        let condition = match bucket.get(&key).await {
+            Ok(object) => match Manifest::decode(&key, &object.bytes) {
+                Ok(_) => return Err(TierError::Replaced(key)),
+                Err(error) if is_of_later_format(&object.bytes) => return Err(error),
+                Err(_) => Condition::Matches(object.etag),
+            },
+            Err(TierError::Missing(_)) => Condition::Absent,
+            Err(error) => return Err(error),
+        };
+        check_accounted_for(&bucket, place, &own).await?;
+        let mut writer = Writer::new(bucket, place, own, condition);
+        writer.manifest.end_offset = writer.manifest.start_offset;
+        writer.manifest.given_up_below = writer.manifest.start_offset;
+        // The lost sequence is unknown, and its versions must not come back.
+        writer.manifest.sequence = rand::random::<u32>().into();
+        Ok(writer)
+    }
+
+    /// Makes the partition that of another cluster. The cluster before can no longer write it.
+    pub async fn take_over(
+        bucket: Bucket,
+        place: Place,
+        owner: impl Into<Owner>,
+        topic: &str,
+    ) -> Result<Manifest> {
+        let owner = owner.into();
+        let taken = |found| Manifest {
+            cluster_id: owner.cluster_id.clone(),
+            founding_id: owner.founding_id.clone(),
+            topic: topic.to_owned(),
+            leader_epoch: 0,
+            ..found
+        };
+        for _ in 0..TAKE_OVER_ATTEMPTS {
+            let (manifest, condition) = match read_manifest(&bucket, place).await? {
+                Some((found, _)) if found.is_deleted => {
+                    let why = format!(
+                        "is of a topic that cluster {} has deleted",
+                        found.cluster_id
+                    );
+                    return Err(foreign(place, why));
+                }
+                Some((found, condition)) => (taken(found), condition),
+                None => {
+                    let new = taken(Manifest {
+                        log_id: rand::random::<u64>().max(1),
+                        ..Manifest::default()
+                    });
+                    check_accounted_for(&bucket, place, &new).await?;
+                    (new, Condition::Absent)
+                }
+            };
+            let mut writer = Writer::new(bucket.clone(), place, manifest, condition);
+            match writer.write().await {
+                Err(TierError::Replaced(_)) => {}
+                written => return written.map(|()| writer.manifest),
+            }
+        }
+        let why = format!(
+            "was not taken over in {TAKE_OVER_ATTEMPTS} attempts: its cluster keeps writing it, or the server refuses \
+             a matching ETag"
+        );
+        Err(foreign(place, why))
+    }
+
+    /// Marks the manifest of a deleted topic, so that no other cluster takes it over while its objects are removed.
+    /// Returns false if one has done so before.
+    pub(crate) async fn mark_deleted(
+        bucket: &Bucket,
+        place: Place,
+        owner: impl Into<Owner>,
+    ) -> Result<bool> {
+        let owner = owner.into();
+        match read_manifest(bucket, place).await? {
+            Some((found, _)) if !found.belongs_to(&owner) => Ok(false),
+            Some((found, condition)) if !found.is_deleted => {
+                let manifest = Manifest {
+                    is_deleted: true,
+                    ..found
+                };
+                let mut writer = Writer::new(bucket.clone(), place, manifest, condition);
+                writer.write().await.map(|()| true)
+            }
+            _ => Ok(true),
+        }
+    }
+
+    fn new(bucket: Bucket, place: Place, manifest: Manifest, condition: Condition) -> Writer {
+        Writer {
+            bucket,
+            place,
+            needed: manifest.start_offset..manifest.end_offset,
+            manifest,
+            condition,
+        }
+    }
+}
+
+/// Why the writer of `own` may not continue this manifest.
+fn refusal(found: &Manifest, own: &Manifest) -> Option<String> {
+    if !found.belongs_to(&own.owner()) {
+        let founding = if found.cluster_id == own.cluster_id {
+            " of another founding"
+        } else {
+            ""
+        };
+        Some(format!(
+            "belongs to cluster {}{founding}: to undo a take-over, run `chronik tier take-back {}`",
+            found.cluster_id, own.topic
+        ))
+    } else if found.log_id != own.log_id && found.end_offset > 0 {
+        Some("belongs to an earlier log of the partition, whose replicas were all lost".to_owned())
+    } else if found.leader_epoch > own.leader_epoch {
+        Some(format!(
+            "was written by a later leader, in epoch {}",
+            found.leader_epoch
+        ))
+    } else {
+        None
+    }
+}
+
+/// Refuses if another writer has uploaded segments past the end of `own`. They may be the last copy of their records.
+async fn check_accounted_for(bucket: &Bucket, place: Place, own: &Manifest) -> Result<()> {
+    let (listed, tag) = (bucket.list(&place.prefix(), None).await?, own.tag());
+    let count = listed
+        .iter()
+        .filter(|one| one.key.ends_with(SEGMENT))
+        .filter_map(|one| place.name_of(&one.key))
+        .filter(|name| offset_in(name) >= Some(own.end_offset) && !has_tag(name, tag))
+        .count();
+    if count > 0 {
+        let why = format!(
+            "is missing or damaged, but the partition has {count} segments: run `chronik tier rebuild {}`",
+            own.topic
+        );
+        return Err(foreign(place, why));
+    }
+    Ok(())
+}
+
+fn foreign(place: Place, why: String) -> TierError {
+    TierError::Foreign {
+        key: place.manifest(),
+        why,
+    }
+}

@@ -1,0 +1,170 @@
+//! Tests of what a writer keeps when manifests are lost, old or replaced.
+
+use super::*;
+use crate::BucketConfig;
+use crate::manifest::Owner;
+
+struct Scene {
+    _folder: tempfile::TempDir,
+    bucket: Bucket,
+    place: Place,
+}
+
+fn own(raft_group_id: u64, end_offset: i64) -> Manifest {
+    Manifest {
+        cluster_id: "ours".to_owned(),
+        founding_id: Some("first".to_owned()),
+        log_id: 1,
+        raft_group_id,
+        end_offset,
+        ..Manifest::default()
+    }
+}
+
+/// Adds segments of ten offsets each.
+async fn add(writer: &mut Writer, count: usize) {
+    for _ in 0..count {
+        let mut upload = writer.upload();
+        upload.add(Batches {
+            batches: vec!["records".into()],
+            end_offset: upload.end_offset() + 10,
+            max_timestamp: 0,
+            aborted: Vec::new(),
+        });
+        writer.add(upload.finish(0).await.unwrap()).await.unwrap();
+    }
+}
+
+impl Scene {
+    /// Raft group 1 has uploaded so many segments.
+    async fn new(count: usize) -> Scene {
+        let folder = tempfile::tempdir().unwrap();
+        let config = BucketConfig {
+            url: Some(format!("file://{}", folder.path().display())),
+            ..BucketConfig::default()
+        };
+        let scene = Scene {
+            bucket: Bucket::open(&config, Default::default()).unwrap().unwrap(),
+            _folder: folder,
+            place: Place::default(),
+        };
+        let mut writer = scene.open(own(1, 0)).await.unwrap();
+        assert_eq!(scene.stored().await.end_offset, 0);
+        add(&mut writer, count).await;
+        writer.write().await.unwrap();
+        scene
+    }
+
+    async fn open(&self, own: Manifest) -> Result<Writer> {
+        Writer::open(self.bucket.clone(), self.place, own).await
+    }
+
+    async fn stored(&self) -> Manifest {
+        read_manifest(&self.bucket, self.place)
+            .await
+            .unwrap()
+            .unwrap()
+            .0
+    }
+
+    async fn segment_count(&self) -> usize {
+        let listed = self.bucket.list(&self.place.prefix(), None).await.unwrap();
+        listed
+            .iter()
+            .filter(|one| one.key.ends_with(SEGMENT))
+            .count()
+    }
+}
+
+#[tokio::test]
+async fn no_manifest_is_started_over_segments() {
+    let scene = Scene::new(3).await;
+    let (bucket, place) = (&scene.bucket, scene.place);
+    bucket.delete(vec![place.manifest()]).await.unwrap();
+    for error in [
+        Writer::take_over(bucket.clone(), place, "theirs", "t")
+            .await
+            .err(),
+        scene.open(own(2, 0)).await.err(),
+        Writer::replace_lost(bucket.clone(), place, own(2, 10))
+            .await
+            .err(),
+    ] {
+        assert!(error.unwrap().to_string().contains("chronik tier rebuild"));
+    }
+    assert_eq!(read_manifest(bucket, place).await, Ok(None));
+}
+
+#[tokio::test]
+async fn segments_that_an_old_manifest_lacks_stay_until_they_are_replaced() {
+    let scene = Scene::new(3).await;
+    let mut old = scene.stored().await;
+    old.segments.truncate(1);
+    old.end_offset = 10;
+    scene
+        .bucket
+        .put(&scene.place.manifest(), encode(&old))
+        .await
+        .unwrap();
+    // Another Raft group has never had these records.
+    let mut other = scene.open(own(2, 10)).await.unwrap();
+    assert_eq!(other.clean(i64::MAX).await, Ok(0));
+    let mut writer = scene.open(own(1, 30)).await.unwrap();
+    assert_eq!(writer.clean(i64::MAX).await, Ok(0));
+    add(&mut writer, 2).await;
+    assert_eq!(writer.clean(i64::MAX).await, Ok(2));
+    assert_eq!(scene.stored().await.end_offset, 30);
+}
+
+#[tokio::test]
+async fn a_replacement_takes_effect_at_once_and_a_later_writer_finishes_its_deletions() {
+    let scene = Scene::new(9).await;
+    let before = scene.stored().await;
+    let mut writer = scene.open(own(2, 90)).await.unwrap();
+    writer.start_again(0).await.unwrap();
+    add(&mut writer, 9).await;
+    assert_eq!(scene.stored().await, before);
+    writer.write().await.unwrap();
+    let mut next = scene.open(own(2, 90)).await.unwrap();
+    assert_eq!(next.clean(0).await, Ok(9 + 1), "segments and their page");
+    assert!(scene.stored().await.given_up.is_empty());
+    for (end_offset, count) in [(61, 7), (0, 0)] {
+        next.lower_end(end_offset).await.unwrap();
+        next.clean(i64::MAX).await.unwrap();
+        assert_eq!(scene.segment_count().await, count);
+        assert_eq!(scene.stored().await.end_offset, 10 * count as i64);
+    }
+}
+
+#[tokio::test]
+async fn only_a_damaged_manifest_is_replaced() {
+    let scene = Scene::new(1).await;
+    let replace = || Writer::replace_lost(scene.bucket.clone(), scene.place, own(1, 10));
+    assert!(replace().await.is_err());
+    for (text, is_replaced) in [
+        (r#"{"format":2,"crc32c":0,"content":{}}"#, false),
+        ("{", true),
+    ] {
+        scene
+            .bucket
+            .put(&scene.place.manifest(), text.into())
+            .await
+            .unwrap();
+        assert_eq!(replace().await.is_ok(), is_replaced, "{text}");
+    }
+}
+
+#[tokio::test]
+async fn another_founding_with_the_same_cluster_id_neither_writes_nor_deletes() {
+    let scene = Scene::new(1).await;
+    let second = Manifest {
+        founding_id: Some("second".to_owned()),
+        ..own(1, 10)
+    };
+    let owner: Owner = second.owner();
+    assert!(scene.open(second).await.is_err());
+    assert_eq!(
+        Writer::mark_deleted(&scene.bucket, scene.place, owner).await,
+        Ok(false)
+    );
+}
