@@ -1,7 +1,8 @@
 //! Waits until clients can use the local cluster.
 //!
 //! Invariant: the cluster counts as ready only if a controller answers, all brokers are registered and not fenced, all
-//! gateways are registered, and `/readyz` of every service succeeds.
+//! gateways are registered, and `/readyz` of every service succeeds. Existing partitions then get a limited time to
+//! elect their leaders.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -10,9 +11,18 @@ use serde_json::Value;
 
 use super::process::Role;
 use super::service_config::Service;
+use crate::output;
 
 const ASK_INTERVAL: Duration = Duration::from_millis(20);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longest wait for leaders. A cluster with a partition that cannot get one must still start, so it can be repaired.
+const LEADERS_WAIT_MAX: Duration = Duration::from_secs(15);
+/// Problems of `cluster health` that show that the leaders are not known yet.
+const LEADERS_UNKNOWN: [&str; 3] = [
+    "no-controller-leader",
+    "brokers-unreachable",
+    "partitions-offline",
+];
 
 /// Waits until the cluster is ready. After each failed check, `waiting` gets a list of what is missing.
 pub async fn wait_until_ready(services: &[Service], mut waiting: impl FnMut(&[String])) {
@@ -23,10 +33,57 @@ pub async fn wait_until_ready(services: &[Service], mut waiting: impl FnMut(&[St
         interval.tick().await;
         let missing = missing(&http, services).await;
         if missing.is_empty() {
-            return;
+            break;
         }
         waiting(&missing);
     }
+    let leaders = async {
+        while has_leaders(&http, services).await != Some(true) {
+            waiting(&["partitions to get leaders".to_owned()]);
+            interval.tick().await;
+        }
+    };
+    if tokio::time::timeout(LEADERS_WAIT_MAX, leaders)
+        .await
+        .is_err()
+    {
+        output::note("warning: some partitions take no writes yet; see `chronik cluster health`");
+    }
+}
+
+/// Whether all partitions have leaders, and the gateways have that metadata. `None`: a service did not answer.
+async fn has_leaders(http: &reqwest::Client, services: &[Service]) -> Option<bool> {
+    let with_role = |role| services.iter().filter(move |service| service.role == role);
+    let controller = &with_role(Role::Controller).next()?.http_address;
+    let health = http.get(format!("http://{controller}/v1/cluster/health"));
+    let health = health.send().await.ok()?;
+    if health.status() == reqwest::StatusCode::NOT_FOUND {
+        // A controller of the first release, from --program-dir.
+        return Some(true);
+    }
+    let health: Value = health.json().await.ok()?;
+    let mut problems = health["problems"].as_array()?.iter();
+    if problems.any(|problem| LEADERS_UNKNOWN.iter().any(|kind| problem["kind"] == *kind)) {
+        return Some(false);
+    }
+    let revision = get(http, controller, "/v1/cluster").await?["revision"].as_u64()?;
+    for gateway in with_role(Role::Gateway) {
+        if image_revision(http, &gateway.http_address).await? < revision {
+            return Some(false);
+        }
+    }
+    Some(true)
+}
+
+async fn image_revision(http: &reqwest::Client, gateway: &str) -> Option<u64> {
+    let answer = http.get(format!("http://{gateway}/metrics")).send().await;
+    let metrics = answer.ok()?.text().await.ok()?;
+    let mut lines = metrics.lines();
+    lines.find_map(|line| {
+        line.strip_prefix("chronik_gateway_image_revision ")?
+            .parse()
+            .ok()
+    })
 }
 
 pub fn client() -> reqwest::Client {
