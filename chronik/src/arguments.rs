@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::commands::tier::TierCommand;
+use crate::confirm::Consent;
 use crate::dev::DevArguments;
 
 /// An invalid command line that the parser accepts, such as a contradiction.
@@ -104,7 +105,8 @@ pub enum ClusterCommand {
     /// Check whether the cluster is healthy, for scripts and alerts.
     ///
     /// Healthy means: all controllers are up and have a leader; all registered brokers are up; at least one gateway is
-    /// registered; every partition has a leader, and all its replicas are in sync.
+    /// registered; every partition takes writes, and all its replicas are in sync; no disk is full, stuck or damaged;
+    /// brokers reach each other; uploads to the bucket succeed. Warnings do not change the exit code.
     ///
     /// Exit codes: 0 healthy; 1 not healthy (the problems are printed), or no controller answered; 64 usage error.
     Health {
@@ -115,7 +117,7 @@ pub enum ClusterCommand {
     Backup {
         #[command(flatten)]
         access: Access,
-        /// The file to create. An existing file is never overwritten.
+        /// The file to create, or - for standard output. An existing file is never overwritten.
         #[arg(long, value_name = "FILE")]
         to: PathBuf,
     },
@@ -162,7 +164,7 @@ pub enum PartitionState {
     UnderMinIsr,
     /// Exactly min.insync.replicas in-sync replicas: losing one more makes acks=all fail.
     AtMinIsr,
-    /// No live leader.
+    /// No leader that can take writes.
     Offline,
     /// A move of replicas was requested and is not complete.
     Reassigning,
@@ -202,6 +204,8 @@ pub enum PartitionCommand {
         access: Access,
         #[arg(required = true, value_name = "TOPIC:PARTITION=BROKER,BROKER,..")]
         moves: Vec<String>,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Show unfinished moves of replicas and their progress.
     Reassignments {
@@ -232,7 +236,7 @@ pub enum PartitionCommand {
 
 #[derive(Subcommand)]
 pub enum ControllerCommand {
-    /// List the controllers and show which one leads.
+    /// List the controllers and show which are up and which one leads.
     List {
         #[command(flatten)]
         access: Access,
@@ -246,7 +250,7 @@ pub enum BrokerCommand {
         #[command(flatten)]
         access: Access,
     },
-    /// Show one broker.
+    /// Show one broker, with its version, its disk and its problems.
     Describe {
         #[command(flatten)]
         access: Access,
@@ -338,7 +342,7 @@ pub enum TopicCommand {
         /// Exactly as many in-sync replicas as min.insync.replicas.
         #[arg(long, group = "state")]
         at_min_isr_partitions: bool,
-        /// No live leader.
+        /// No leader that can take writes.
         #[arg(long, group = "state")]
         unavailable_partitions: bool,
     },
@@ -359,6 +363,8 @@ pub enum TopicCommand {
         /// Replicas per partition. Default: unchanged.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
         replication_factor: Option<u16>,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Change configs of a topic.
     #[command(group = clap::ArgGroup::new("changes").required(true).multiple(true))]

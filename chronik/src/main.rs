@@ -6,15 +6,16 @@
 
 mod allocator;
 mod arguments;
+mod service_name;
 
 mod commands;
 mod dev;
 
+mod confirm;
 mod output;
 mod rest;
 
 use std::io::Write as _;
-use std::path::Path;
 use std::pin::Pin;
 use std::process::ExitCode;
 
@@ -30,7 +31,7 @@ type Task = Pin<Box<dyn Future<Output = anyhow::Result<()>>>>;
 
 fn main() -> ExitCode {
     allocator::configure();
-    if let Some(exit_code) = run_as_named() {
+    if let Some(exit_code) = run_implied_service() {
         return exit_code;
     }
     let arguments = match Arguments::try_parse() {
@@ -78,16 +79,15 @@ fn main() -> ExitCode {
     exit_code(runtime.block_on(task))
 }
 
-/// Runs the service whose name this program was started under, through a link. `None` if there is no such service.
-fn run_as_named() -> Option<ExitCode> {
-    let program = std::env::args_os().next()?;
-    let name = Path::new(&program).file_name()?.to_str()?;
-    match name {
-        "chronik-controller" => Some(chronik_controller::run(
+/// `None` unless the program's name or a configuration file implies a service.
+fn run_implied_service() -> Option<ExitCode> {
+    let arguments: Vec<_> = std::env::args_os().collect();
+    match service_name::implied_by(&arguments)? {
+        "controller" => Some(chronik_controller::run(
             chronik_controller::config::Args::parse(),
         )),
-        "chronik-broker" => Some(chronik_broker::run(chronik_broker::config::Args::parse())),
-        "chronik-gateway" => Some(chronik_gateway::run(chronik_gateway::config::Args::parse())),
+        "broker" => Some(chronik_broker::run(chronik_broker::config::Args::parse())),
+        "gateway" => Some(chronik_gateway::run(chronik_gateway::config::Args::parse())),
         _ => None,
     }
 }

@@ -1,7 +1,7 @@
 //! Prints the results of commands, as tables or JSON, and notes on standard error.
 //!
 //! Invariant: a command fails if its result cannot be written. A closed pipe (`chronik topic list | head -1`) is no
-//! failure, and a note that cannot be written is dropped.
+//! failure, and a note that cannot be written is dropped. Control characters in tables and notes are escaped.
 
 use std::io::{ErrorKind, Write as _};
 
@@ -32,7 +32,26 @@ pub fn print_json(value: &serde_json::Value) -> anyhow::Result<()> {
 
 /// Writes a line to standard error. `eprintln!` would panic if the terminal is closed or the disk is full.
 pub fn note(line: &str) {
-    let _ = writeln!(std::io::stderr(), "{line}");
+    let lines: Vec<String> = line.lines().map(escaped).collect();
+    let _ = writeln!(std::io::stderr(), "{}", lines.join("\n"));
+}
+
+/// Replaces characters that would command a terminal, begin a line or reorder text by escapes such as `\n`.
+pub fn escaped(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for c in text.chars() {
+        if c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+            shown.extend(c.escape_default());
+        } else {
+            shown.push(c);
+        }
+    }
+    shown
+}
+
+/// "1 partition", "2 partitions".
+pub fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// A table with a header. Each column is as wide as its widest cell.
@@ -48,7 +67,8 @@ impl Table {
     }
 
     pub fn row(&mut self, cells: Vec<String>) {
-        self.rows.push(cells);
+        self.rows
+            .push(cells.iter().map(|cell| escaped(cell)).collect());
     }
 
     pub fn render(&self) -> String {
@@ -63,7 +83,9 @@ impl Table {
         for row in &self.rows {
             let mut line = String::new();
             for (width, cell) in widths.iter().zip(row) {
-                line.push_str(&format!("{cell:<width$}  "));
+                // Not `{cell:width$}`, which panics above 65,535.
+                line.push_str(cell);
+                line.push_str(&" ".repeat(width + 2 - cell.chars().count()));
             }
             text.push_str(line.trim_end());
             text.push('\n');
@@ -85,5 +107,22 @@ mod tests {
             table.render(),
             "ID     ADDRESS      RACK\n1      127.0.0.1:9  a\n12345  x\n"
         );
+    }
+
+    #[test]
+    fn a_cell_cannot_forge_a_row_or_command_the_terminal() {
+        let mut table = Table::new(&["RACK"]);
+        table.row(vec!["zürich\n2\u{1b}[2J\u{9b}\u{202e}".into()]);
+        assert_eq!(
+            table.render(),
+            "RACK\nzürich\\n2\\u{1b}[2J\\u{9b}\\u{202e}\n"
+        );
+    }
+
+    #[test]
+    fn a_very_wide_cell_is_shown() {
+        let mut table = Table::new(&["RACK"]);
+        table.row(vec!["r".repeat(70_000)]);
+        assert_eq!(table.render().len(), 70_006);
     }
 }

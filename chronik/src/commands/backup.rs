@@ -1,9 +1,9 @@
-//! `chronik cluster backup`: downloads a backup of the metadata into a file.
+//! `chronik cluster backup`: downloads a backup of the metadata into a file, or to standard output.
 //!
 //! Invariant: the file gets its name only once the backup is complete and synced. An existing file is never replaced.
 
 use std::fs::{File, Permissions};
-use std::io::{ErrorKind, Write as _};
+use std::io::{ErrorKind, IsTerminal as _, Write};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
@@ -11,9 +11,13 @@ use anyhow::{Context as _, anyhow, bail};
 use serde_json::json;
 
 use super::{cell, client, show};
-use crate::arguments::Access;
+use crate::arguments::{Access, UsageError};
+use crate::output;
 
 pub async fn run(access: &Access, to: &Path) -> anyhow::Result<()> {
+    if ["-", "/dev/stdout"].map(Path::new).contains(&to) {
+        return to_standard_output(access).await;
+    }
     let Some(name) = to.file_name() else {
         bail!("{} is not the name of a file", to.display());
     };
@@ -59,13 +63,29 @@ pub async fn run(access: &Access, to: &Path) -> anyhow::Result<()> {
     })
 }
 
+/// A closed pipe is an error here, unlike for other results: the backup would be incomplete.
+async fn to_standard_output(access: &Access) -> anyhow::Result<()> {
+    let mut out = std::io::stdout();
+    if out.is_terminal() {
+        let why = "a backup is binary: redirect standard output, or name a file";
+        return Err(UsageError(why.to_owned()).into());
+    }
+    let label = download(access, &mut out).await?;
+    out.flush().context("cannot write the backup")?;
+    output::note(&format!(
+        "the metadata at revision {}, {} bytes",
+        label.revision, label.size_bytes
+    ));
+    Ok(())
+}
+
 struct Label {
     revision: u64,
     backup_id: String,
     size_bytes: u64,
 }
 
-async fn download(access: &Access, file: &mut File) -> anyhow::Result<Label> {
+async fn download(access: &Access, file: &mut impl Write) -> anyhow::Result<Label> {
     let mut answer = client(access)?
         .download("/v1/cluster/backup")
         .await

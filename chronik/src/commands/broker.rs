@@ -77,14 +77,32 @@ async fn describe(access: &Access, broker_id: i32) -> anyhow::Result<()> {
         .get(&format!("/v1/brokers/{broker_id}"))
         .await
         .with_context(|| format!("cannot describe broker {broker_id}"))?;
-    show(access, &broker, |broker| {
-        render(std::slice::from_ref(broker))
-    })
+    show(access, &broker, render_details)
+}
+
+fn render_details(broker: &Value) -> String {
+    let mut text = render(std::slice::from_ref(broker)) + "\n";
+    let mut line = |label: &str, value: String| text += &format!("{label:<15}{value}\n");
+    line("process", cell(&broker["incarnation_id"]));
+    let sizes = [
+        ("disk size", "total_bytes"),
+        ("  free", "available_bytes"),
+        ("  reserve", "reserve_bytes"),
+    ];
+    for (label, field) in sizes {
+        if let Some(bytes) = broker["disk"][field].as_u64() {
+            line(label, format!("{} MiB", bytes >> 20));
+        }
+    }
+    for problem in items(broker, "problems") {
+        line("problem", cell(&problem["detail"]));
+    }
+    text
 }
 
 fn render(brokers: &[Value]) -> String {
     let mut table = Table::new(&[
-        "BROKER", "STATE", "DRAIN", "LEADERS", "REPLICAS", "EPOCH", "RACK", "RPC",
+        "BROKER", "STATE", "DRAIN", "LEADERS", "REPLICAS", "EPOCH", "RACK", "RPC", "VERSION",
     ]);
     for broker in brokers {
         let state = match broker["fenced"].as_bool() {
@@ -101,6 +119,7 @@ fn render(brokers: &[Value]) -> String {
             cell(&broker["broker_epoch"]),
             cell(&broker["rack"]),
             cell(&broker["rpc_address"]),
+            cell(&broker["version"]),
         ]);
     }
     table.render()

@@ -57,13 +57,16 @@ async fn health(access: &Access) -> anyhow::Result<()> {
 }
 
 fn render_health(health: &Value) -> String {
+    let mut text = String::new();
     if health["healthy"] == true {
-        return "healthy\n".to_owned();
+        text += "healthy\n";
     }
-    let problems = items(health, "problems").iter();
-    problems
-        .map(|problem| format!("{}\n", cell(&problem["detail"])))
-        .collect()
+    for (list, prefix) in [("problems", ""), ("warnings", "warning: ")] {
+        for one in items(health, list) {
+            text += &format!("{prefix}{}\n", cell(&one["detail"]));
+        }
+    }
+    text
 }
 
 async fn rebalance(access: &Access, dry_run: bool) -> anyhow::Result<()> {

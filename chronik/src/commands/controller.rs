@@ -17,6 +17,14 @@ fn render(answer: &Value) -> String {
         ("LEADER", "is_leader", cell),
         ("REST", "rest_address", cell),
         ("RPC", "rpc_address", cell),
+        ("STATE", "is_up", state),
     ];
     table(columns, items(answer, "controllers"))
+}
+
+fn state(is_up: &Value) -> String {
+    let state = is_up
+        .as_bool()
+        .map(|is_up| if is_up { "up" } else { "down" });
+    state.unwrap_or("-").to_owned()
 }

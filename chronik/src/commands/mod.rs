@@ -59,13 +59,13 @@ fn cell(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::String(text) if text.is_empty() => "-".to_owned(),
-        Value::String(text) => text.clone(),
+        Value::String(text) => output::escaped(text),
         Value::Array(items) if items.is_empty() => "-".to_owned(),
         Value::Array(items) => items.iter().map(cell).collect::<Vec<_>>().join(","),
         Value::Object(fields) => {
             let fields = fields
                 .iter()
-                .map(|(name, value)| format!("{name}={}", cell(value)));
+                .map(|(name, value)| format!("{}={}", output::escaped(name), cell(value)));
             fields.collect::<Vec<_>>().join(",")
         }
         Value::Bool(_) | Value::Number(_) => value.to_string(),

@@ -1,16 +1,21 @@
 //! `chronik partition` commands, and the partition requests that `chronik topic` also uses.
 
+use std::collections::BTreeMap;
+
 use anyhow::Context as _;
-use reqwest::Method;
+use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::{Column, cell, client, items, show, table};
 use crate::arguments::{Access, PartitionCommand, UsageError};
-use crate::output::Table;
-use crate::rest::path_segment;
+use crate::confirm::Consent;
+use crate::output::{self, Table, counted};
+use crate::rest::{RestClient, RestError, path_segment};
 
 /// Partitions named as TOPIC or TOPIC:PARTITION. Empty with `--all`.
 type Named = Vec<(String, Option<i32>)>;
+/// A topic, a partition, and the brokers that will hold it.
+type Move = (String, i32, Vec<i32>);
 
 pub async fn run(command: PartitionCommand) -> anyhow::Result<()> {
     match command {
@@ -19,10 +24,14 @@ pub async fn run(command: PartitionCommand) -> anyhow::Result<()> {
             topic,
             state,
         } => list(&access, topic.as_deref(), state.map(|state| state.name())).await,
-        PartitionCommand::Reassign { access, moves } => {
+        PartitionCommand::Reassign {
+            access,
+            moves,
+            consent,
+        } => {
             let moves = moves.iter().map(|text| assignment(text));
             let partitions = moves.collect::<Result<Vec<_>, _>>()?;
-            reassign(&access, partitions).await
+            reassign(&access, partitions, consent).await
         }
         PartitionCommand::Reassignments { access } => reassignments(&access).await,
         PartitionCommand::Cancel {
@@ -54,11 +63,23 @@ pub async fn list(access: &Access, topic: Option<&str>, state: Option<&str>) -> 
     show(access, &answer, render_partitions)
 }
 
-/// Requests moves of replicas: each of a topic, a partition, and the brokers that will hold it.
+/// Requests moves of replicas. Warns first, and asks on a terminal, if a partition would have fewer replicas.
 pub async fn reassign(
     access: &Access,
-    partitions: Vec<(String, i32, Vec<i32>)>,
+    partitions: Vec<Move>,
+    consent: Consent,
 ) -> anyhow::Result<()> {
+    let client = client(access)?;
+    let warnings = replica_losses(&client, &partitions)
+        .await
+        .context("cannot move replicas")?;
+    for warning in &warnings {
+        output::note(&format!("warning: {warning}"));
+    }
+    if !warnings.is_empty() {
+        let shrinking = counted(warnings.len(), "partition");
+        consent.ask_on_terminal(&format!("Remove replicas of {shrinking}?"))?;
+    }
     let partitions: Vec<Value> = partitions
         .into_iter()
         .map(|(topic, partition, replicas)| {
@@ -66,11 +87,55 @@ pub async fn reassign(
         })
         .collect();
     let body = json!({ "partitions": partitions });
-    let answer = client(access)?
+    let answer = client
         .request(Method::POST, "/v1/reassignments", Some(&body))
         .await
         .context("cannot move replicas")?;
     show_results(access, &answer, "move requested")
+}
+
+/// One warning for each move that lowers the number of replicas.
+async fn replica_losses(client: &RestClient, moves: &[Move]) -> Result<Vec<String>, RestError> {
+    let mut topics = BTreeMap::new();
+    let mut warnings = Vec::new();
+    for (topic, partition, target) in moves {
+        if !topics.contains_key(topic) {
+            let path = format!("/v1/partitions?topic={}", path_segment(topic));
+            let answer = match client.get(&path).await {
+                // The request for the moves reports an unknown topic.
+                Err(RestError::Refused { status, .. }) if status == StatusCode::NOT_FOUND => {
+                    Value::Null
+                }
+                answer => answer?,
+            };
+            topics.insert(topic, answer);
+        }
+        let listed = items(&topics[topic], "partitions");
+        let present = usize::try_from(*partition)
+            .ok()
+            .and_then(|index| listed.get(index));
+        warnings.extend(present.and_then(|present| replica_loss(present, target.len())));
+    }
+    Ok(warnings)
+}
+
+fn replica_loss(partition: &Value, wanted: usize) -> Option<String> {
+    let adding = items(partition, "adding");
+    let replicas = items(partition, "replicas").iter();
+    let present = replicas.filter(|broker| !adding.contains(broker)).count();
+    if wanted >= present {
+        return None;
+    }
+    let (topic, index) = (cell(&partition["topic"]), cell(&partition["partition"]));
+    let mut warning = format!("{topic}-{index} goes from {present} replicas to {wanted}");
+    if let Some(min) = partition["min_insync_replicas"].as_u64()
+        && (wanted as u64) < min
+    {
+        let disks = counted(wanted, "disk");
+        warning +=
+            &format!(", fewer than min.insync.replicas={min}: acks=all will wait for only {disks}");
+    }
+    Some(warning)
 }
 
 async fn reassignments(access: &Access) -> anyhow::Result<()> {
@@ -147,6 +212,7 @@ fn render_partitions(answer: &Value) -> String {
         ("MIN ISR", "min_insync_replicas", cell),
         ("ADDING", "adding", cell),
         ("REMOVING", "removing", cell),
+        ("RAFT GROUP", "raft_group_id", cell),
     ];
     table(columns, items(answer, "partitions"))
 }
@@ -159,7 +225,7 @@ fn render_reassignments(answer: &Value) -> String {
         "FROM",
         "TO",
         "CAUSE",
-        "ENTRIES LEFT",
+        "PROGRESS",
     ]);
     for one in items(answer, "reassignments") {
         let state = match one["active"].as_bool() {
@@ -169,15 +235,15 @@ fn render_reassignments(answer: &Value) -> String {
         let log_entries = cell(&one["progress"]["log_entries"]);
         let left = items(&one["progress"], "replicas").iter().map(|replica| {
             let lag = match &replica["lag_entries"] {
-                Value::Null => "all".to_owned(),
-                lag => cell(lag),
+                Value::Null => "has confirmed no entries yet".to_owned(),
+                lag => format!("lacks {lag} of {log_entries} entries"),
             };
             let copy = match copied_percent(&replica["copy"]) {
                 Some(percent) => format!(" (copy: {percent} %)"),
                 None => String::new(),
             };
             let broker = cell(&replica["broker_id"]);
-            format!("{broker}: {lag} of {log_entries}{copy}")
+            format!("broker {broker} {lag}{copy}")
         });
         let left = left.collect::<Vec<_>>().join(", ");
         table.row(vec![
@@ -226,7 +292,11 @@ fn check_accepted(answer: &Value) -> anyhow::Result<()> {
         .iter()
         .filter(|one| !one["problem"].is_null())
         .count();
-    anyhow::ensure!(rejected == 0, "{rejected} partitions were rejected");
+    anyhow::ensure!(
+        rejected == 0,
+        "the controllers rejected {}",
+        counted(rejected, "partition")
+    );
     Ok(())
 }
 
@@ -255,7 +325,7 @@ fn partition_name(text: &str) -> Result<(String, Option<i32>), UsageError> {
 }
 
 /// Parses TOPIC:PARTITION=BROKER,BROKER,..
-fn assignment(text: &str) -> Result<(String, i32, Vec<i32>), UsageError> {
+fn assignment(text: &str) -> Result<Move, UsageError> {
     let wrong = || UsageError(format!("'{text}' is not TOPIC:PARTITION=BROKER,BROKER,.."));
     let (name, brokers) = text.split_once('=').ok_or_else(wrong)?;
     let (topic, partition) = partition_name(name)?;
@@ -301,7 +371,9 @@ mod tests {
         let shown = render_reassignments(&answer);
         assert!(shown.contains("moving"), "{shown}");
         assert!(
-            shown.contains("3: 4 of 10, 4: all of 10 (copy: 41 %)"),
+            shown.contains(
+                "broker 3 lacks 4 of 10 entries, broker 4 has confirmed no entries yet (copy: 41 %)"
+            ),
             "{shown}"
         );
     }
@@ -312,7 +384,26 @@ mod tests {
         let rejected = json!({"topic": "t", "partition": 1, "problem": {"detail": "t-1: no"}});
         assert!(check_accepted(&json!({"partitions": [accepted]})).is_ok());
         let answer = json!({"partitions": [accepted, rejected]});
-        assert!(check_accepted(&answer).is_err());
+        assert_eq!(
+            check_accepted(&answer).unwrap_err().to_string(),
+            "the controllers rejected 1 partition"
+        );
         assert!(render_results(&answer, "done").contains("t-1: no"));
+    }
+
+    #[test]
+    fn fewer_replicas_get_a_warning() {
+        let moving = json!({
+            "topic": "t", "partition": 0, "replicas": [1, 2, 4, 3], "adding": [4], "min_insync_replicas": 2,
+        });
+        assert_eq!(replica_loss(&moving, 3), None);
+        assert_eq!(
+            replica_loss(&moving, 2).unwrap(),
+            "t-0 goes from 3 replicas to 2"
+        );
+        assert_eq!(
+            replica_loss(&moving, 1).unwrap(),
+            "t-0 goes from 3 replicas to 1, fewer than min.insync.replicas=2: acks=all will wait for only 1 disk"
+        );
     }
 }

@@ -6,7 +6,8 @@ use serde_json::{Map, Value, json};
 
 use super::{Column, cell, client, items, partition, show, table};
 use crate::arguments::{Access, OutputFormat, TopicCommand, UsageError};
-use crate::output;
+use crate::confirm::Consent;
+use crate::output::{self, counted};
 use crate::rest::path_segment;
 
 pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
@@ -55,7 +56,8 @@ pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
             name,
             brokers,
             replication_factor,
-        } => reassign(&access, &name, &brokers, replication_factor).await,
+            consent,
+        } => reassign(&access, &name, &brokers, replication_factor, consent).await,
         TopicCommand::AlterConfig {
             access,
             name,
@@ -95,10 +97,11 @@ async fn create(access: &Access, name: &str, topic: &Value) -> anyhow::Result<()
         .request(Method::POST, "/v1/topics", Some(topic))
         .await
         .with_context(|| format!("cannot create topic '{name}'"))?;
+    note_configs_without_effect(topic, &answer);
     show(access, &answer, |answer| {
         format!(
-            "created topic '{name}': {} partitions, replication factor {}\n",
-            cell(&answer["partition_count"]),
+            "created topic '{name}': {}, replication factor {}\n",
+            counted(items(answer, "partitions").len(), "partition"),
             cell(&answer["replication_factor"])
         )
     })
@@ -118,6 +121,7 @@ async fn reassign(
     name: &str,
     brokers: &[i32],
     replication_factor: Option<u16>,
+    consent: Consent,
 ) -> anyhow::Result<()> {
     let topic = client(access)?
         .get(&topic_path(name)?)
@@ -127,9 +131,9 @@ async fn reassign(
     let wanted = replication_factor.map_or(present, u64::from);
     let wanted = usize::try_from(wanted)?;
     if wanted > brokers.len() {
-        let count = brokers.len();
+        let brokers = counted(brokers.len(), "broker");
         return Err(UsageError(format!(
-            "{wanted} replicas per partition do not fit on {count} brokers"
+            "{wanted} replicas per partition do not fit on {brokers}"
         ))
         .into());
     }
@@ -139,7 +143,7 @@ async fn reassign(
         let partition = i32::try_from(index).unwrap_or(i32::MAX);
         (name.to_owned(), partition, replicas.collect())
     });
-    partition::reassign(access, moves.collect()).await
+    partition::reassign(access, moves.collect(), consent).await
 }
 
 fn render_topic(topic: &Value) -> String {
@@ -168,11 +172,26 @@ async fn alter_config(access: &Access, name: &str, changes: &Value) -> anyhow::R
         )
         .await
         .with_context(|| format!("cannot change configs of topic '{name}'"))?;
+    note_configs_without_effect(changes, &answer);
     done(
         access,
         &answer,
         &format!("changed configs of topic '{name}'"),
     )
+}
+
+/// Names the configs that `request` has set and that the cluster only stores.
+fn note_configs_without_effect(request: &Value, topic: &Value) {
+    for name in items(topic, "configs_without_effect")
+        .iter()
+        .filter_map(Value::as_str)
+    {
+        if request["configs"][name].is_string() || request["append"][name].is_string() {
+            output::note(&format!(
+                "warning: {name} is stored, but has no effect in Chronik"
+            ));
+        }
+    }
 }
 
 async fn add_partitions(access: &Access, name: &str, total: i32) -> anyhow::Result<()> {

@@ -127,11 +127,7 @@ fn summary(services: &[Service], data_dir: &Path, took: Duration) -> String {
             .iter()
             .filter(|service| service.role == role)
             .count();
-        format!(
-            "{count} {}{}",
-            role.name(),
-            if count == 1 { "" } else { "s" }
-        )
+        output::counted(count, role.name())
     };
     let kafka = kafka(services);
     let rest = rest(services);

@@ -1,0 +1,72 @@
+//! Asks the operator before a command does something that can lose records or replicas.
+//!
+//! Invariant: only `--yes`, or "y" or "yes" typed on a terminal, counts as a yes. Piped input is never read.
+
+use std::io::{BufRead, IsTerminal as _, Write as _};
+
+use anyhow::{Context as _, ensure};
+use clap::Args;
+
+/// Longest answer that is read.
+const ANSWER_BYTES_MAX: u64 = 1024;
+
+/// The flag of every command that asks a question. The command first prints what would be lost.
+#[derive(Args, Clone, Copy)]
+pub struct Consent {
+    /// Do not ask for confirmation.
+    #[arg(long, short = 'y')]
+    pub yes: bool,
+}
+
+impl Consent {
+    /// Fails unless the operator agrees. A script must give `--yes`.
+    pub fn require(self, question: &str) -> anyhow::Result<()> {
+        if self.yes {
+            return Ok(());
+        }
+        ensure!(
+            is_on_terminal(),
+            "nothing was changed: there is no terminal to ask on; confirm with --yes"
+        );
+        write!(std::io::stderr(), "{question} [y/N] ").context("cannot ask for confirmation")?;
+        let agreed = is_yes(std::io::stdin().lock()).context("cannot read the answer")?;
+        ensure!(agreed, "nothing was changed");
+        Ok(())
+    }
+
+    /// Like `require`, but scripts continue without `--yes`. For commands that earlier releases ran without a question.
+    pub fn ask_on_terminal(self, question: &str) -> anyhow::Result<()> {
+        if is_on_terminal() {
+            self.require(question)?;
+        }
+        Ok(())
+    }
+}
+
+fn is_on_terminal() -> bool {
+    std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
+}
+
+fn is_yes(input: impl BufRead) -> std::io::Result<bool> {
+    let mut answer = Vec::new();
+    input
+        .take(ANSWER_BYTES_MAX)
+        .read_until(b'\n', &mut answer)?;
+    answer.make_ascii_lowercase();
+    Ok(matches!(answer.trim_ascii(), b"y" | b"yes"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_clear_yes_confirms() {
+        for answer in ["y\n", "Y\r\n", " yes \n"] {
+            assert!(is_yes(answer.as_bytes()).unwrap(), "{answer:?}");
+        }
+        for answer in ["", "\n", "n\n", "yesterday\n", "\ny\n"] {
+            assert!(!is_yes(answer.as_bytes()).unwrap(), "{answer:?}");
+        }
+    }
+}
