@@ -85,9 +85,14 @@ impl ReplicationSettings {
     }
 
     pub fn raft_timing(&self) -> RaftTiming {
+        // The Raft library needs a minimum between the other two times.
+        let min_ms = self
+            .election_timeout_min_ms
+            .min(self.election_timeout_max_ms.saturating_sub(1));
+        let min_ms = min_ms.max(self.heartbeat_interval_ms.saturating_mul(2));
         RaftTiming {
             heartbeat_interval: Duration::from_millis(self.heartbeat_interval_ms),
-            election_timeout_min: Duration::from_millis(self.election_timeout_min_ms),
+            election_timeout_min: Duration::from_millis(min_ms),
             election_timeout_max: Duration::from_millis(self.election_timeout_max_ms),
         }
     }
@@ -129,9 +134,9 @@ settings! {
         /// Id of this broker, 0 or more, as Kafka clients see it.
         broker_id: i32 = -1, required;
         /// Rack of this broker. Replicas of a partition are spread over racks.
-        rack: Option<String> = None;
+        rack: Option<String> = None, name;
         /// Folder for all data of this broker. Only one process can use it at a time.
-        data_dir: PathBuf = PathBuf::from("data/broker");
+        data_dir: PathBuf = PathBuf::from("data/broker"), folder;
         /// Address to listen on for gRPC from gateways and other brokers.
         rpc_listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 7101));
         /// Advertised address (`host:port`) for gateways and other brokers. Default: `rpc-listen`.
@@ -141,7 +146,7 @@ settings! {
         /// Address to listen on for `/metrics`, `/healthz` and `/readyz`.
         http_listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 9645));
         /// Worker threads, besides those of the storage. 1 needs the least CPU time; 0: one per core.
-        worker_threads: usize = 1;
+        worker_threads: usize = 1, at_most 1024;
     }
     tables {
         storage: StorageSettings = StorageSettings::default();

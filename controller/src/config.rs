@@ -67,7 +67,7 @@ settings! {
         /// Id of this controller, 1 or more. It must be one of `controllers`.
         controller_id: u64 = 1;
         /// Folder for the database. Only one process can use it at a time.
-        data_dir: PathBuf = PathBuf::from("data/controller");
+        data_dir: PathBuf = PathBuf::from("data/controller"), folder;
         /// Address to listen on for gRPC from brokers, gateways and other controllers.
         rpc_listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 7001));
         /// Address to listen on for the REST API, `/metrics`, `/healthz` and `/readyz`.
@@ -98,7 +98,7 @@ settings! {
         /// Number of metadata changes kept for brokers and gateways that reconnect.
         watch_history_max: usize = 10_000, at_least 1;
         /// Worker threads. 1 needs the least CPU time; 0: one per core.
-        worker_threads: usize = 1;
+        worker_threads: usize = 1, at_most 1024;
     }
     tables {
         topic_defaults: TopicDefaults = TopicDefaults::default();

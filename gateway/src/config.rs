@@ -19,7 +19,7 @@ settings! {
     /// Configuration of a gateway.
     pub struct Config {
         /// Id of this gateway, unique in the cluster.
-        gateway_id: String = "gateway-1".to_owned();
+        gateway_id: String = "gateway-1".to_owned(), name;
         /// Addresses to listen on for Kafka clients, one per endpoint. If the cluster has as many endpoints as brokers,
         /// each broker gets its own.
         listeners: Vec<String> = vec!["127.0.0.1:9092".to_owned()];
@@ -27,16 +27,16 @@ settings! {
         advertised_listeners: Vec<String> = Vec::new();
         /// Rack of this gateway. Brokers of the same rack get its endpoints first, and fetches read from replicas
         /// there.
-        rack: Option<String> = None;
+        rack: Option<String> = None, name;
         /// `host:port` of the controllers' gRPC services.
         controllers: Vec<String> = Vec::new(), required;
         /// Folder for the last cluster image, the only file that a gateway writes. It lets the gateway start while no
         /// controller answers.
-        data_dir: PathBuf = PathBuf::from("data/gateway-1");
+        data_dir: PathBuf = PathBuf::from("data/gateway-1"), folder;
         /// Address to listen on for `/metrics`, `/healthz` and `/readyz`.
         http_listen: String = "127.0.0.1:9644".to_owned();
         /// Worker threads. 1 needs the least CPU time per request; 0: one per core.
-        worker_threads: usize = 1;
+        worker_threads: usize = 1, at_most 1024;
         /// Create missing topics when clients request them: `auto.create.topics.enable` of Apache Kafka.
         auto_create_topics_enable: bool = true;
         /// Honour the `traceparent` header of a producer's first record even if `telemetry.trace-sample-ratio` is 0.

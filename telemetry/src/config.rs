@@ -5,6 +5,7 @@
 mod environment;
 mod file;
 mod layer;
+mod nesting;
 
 mod help;
 mod log_filter;
@@ -24,7 +25,7 @@ use tracing_subscriber::EnvFilter;
 
 pub use help::settings_help;
 pub use table::{Rule, Setting, Settings, Table, check_limits, tables};
-pub use wording::number_range;
+pub use wording::{number_range, shortened};
 
 use address::Address;
 use environment::Variable;
@@ -221,7 +222,8 @@ mod tests {
                 "[telemetry]\nlevel = 1",
                 "there is no setting 'telemetry.level'",
             ),
-            ("broker-id = \"3\"", "broker-id must be a whole number from"),
+            ("broker-id = \"3\"", "not the text '3'; remove the quotes"),
+            ("broker-id = 3.0", "2147483647, not 3.0"),
             (
                 "[telemetry]\nlog-format = \"xml\"",
                 "must be one of text, json",

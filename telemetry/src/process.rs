@@ -83,8 +83,12 @@ impl<C: ServiceConfig> Program<C> {
     }
 
     fn refuse(&self, findings: &[String]) -> ExitCode {
+        const FINDING_BYTES_MAX: usize = 1_000;
         let mut err = std::io::stderr().lock();
         for finding in findings.iter().flat_map(|finding| finding.lines()) {
+            // A finding may quote any part of the file.
+            let finding = config::shortened(finding, FINDING_BYTES_MAX);
+            let finding = finding.replace(|c: char| c.is_control() && c != '\t', "\u{fffd}");
             // If this fails, the exit code still shows the error.
             let _ = writeln!(err, "{}: {finding}", self.name);
         }

@@ -92,17 +92,11 @@ impl ReplicationSettings {
                 "replication.peer-silence-ms must be at least twice ping-interval-ms".to_owned(),
             );
         }
-        if self.election_timeout_min_ms < self.heartbeat_interval_ms.saturating_mul(2) {
+        if self.election_timeout_max_ms <= self.heartbeat_interval_ms.saturating_mul(2) {
             return Err(
-                "replication.election-timeout-min-ms must be at least twice \
-                        heartbeat-interval-ms"
+                "replication.election-timeout-max-ms must be more than twice heartbeat-interval-ms"
                     .to_owned(),
             );
-        }
-        if self.election_timeout_max_ms <= self.election_timeout_min_ms {
-            return Err("replication.election-timeout-max-ms must be above \
-                        election-timeout-min-ms"
-                .to_owned());
         }
         Ok(())
     }

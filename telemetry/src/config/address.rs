@@ -75,6 +75,12 @@ impl<'a> Address<'a> {
 
 /// Refuses settings that would make a process listen on the same port twice.
 pub fn check_ports(listened: &[(&str, Address)]) -> Result<(), String> {
+    const LISTENERS_MAX: usize = 4096;
+    if let Some((setting, _)) = listened.get(LISTENERS_MAX) {
+        return Err(format!(
+            "{setting}: a process can listen on at most {LISTENERS_MAX} ports"
+        ));
+    }
     for (at, (setting, address)) in listened.iter().enumerate() {
         let before = &listened[..at];
         if let Some((other, _)) = before.iter().find(|(_, other)| address.clashes_with(other)) {

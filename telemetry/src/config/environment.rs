@@ -13,8 +13,8 @@ use figment::value::{Dict, Empty, Tag, Value};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::ConfigError;
 use super::layer::Layer;
+use super::{ConfigError, nesting};
 
 /// A variable's name and its value.
 pub(super) type Variable = (String, String);
@@ -23,11 +23,14 @@ pub(super) type Variable = (String, String);
 pub(super) fn variables(prefix: &str) -> Result<Vec<Variable>, ConfigError> {
     let all = std::env::vars_os().map(|(name, value)| (name.to_string_lossy().into_owned(), value));
     let ours = all.filter(|(name, _)| without_prefix(name, prefix).is_some());
-    let as_text = |(name, value): (String, OsString)| match value.into_string() {
-        Ok(value) => Ok((name, value)),
-        Err(_) => Err(ConfigError::Invalid(format!(
-            "environment variable {name}: its value is not UTF-8"
-        ))),
+    let as_text = |(name, value): (String, OsString)| {
+        let invalid =
+            |why: &str| ConfigError::Invalid(format!("environment variable {name}: {why}"));
+        let value = value
+            .into_string()
+            .map_err(|_| invalid("its value is not UTF-8"))?;
+        nesting::check_variable(&name, &value).map_err(|why| invalid(&why))?;
+        Ok((name, value))
     };
     ours.map(as_text).collect()
 }
@@ -96,7 +99,7 @@ fn readings(text: &str) -> Readings {
         Err(never) => match never {},
     };
     let otherwise = match parsed {
-        Value::Array(..) | Value::Dict(..) => parsed.clone(),
+        Value::Array(..) | Value::Dict(..) | Value::Num(..) => parsed.clone(),
         _ => Value::from(text),
     };
     let mut wanted = match parsed {

@@ -1,25 +1,38 @@
 //! Reads a configuration file, as editors on any system save it.
 //!
 //! Invariant: nothing is guessed. A file that is not UTF-8 is refused, and the message names its
-//! encoding or the line.
+//! encoding or the line. Size and nesting are limited.
 
+use std::fs::File;
+use std::io::Read as _;
 use std::path::Path;
 
 use figment::providers::{Format, Toml};
 
-use super::ConfigError;
 use super::layer::Layer;
+use super::{ConfigError, nesting};
+
+const FILE_BYTES_MAX: usize = 1 << 20;
 
 /// The settings of a TOML file.
 pub(super) fn read(path: &Path) -> Result<Layer, ConfigError> {
     let place = path.display().to_string();
-    let bytes = std::fs::read(path).map_err(|source| ConfigError::Unreadable {
+    let mut bytes = Vec::new();
+    let read = File::open(path)
+        .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+    read.map_err(|source| ConfigError::Unreadable {
         path: path.to_owned(),
         source,
     })?;
-    let text = decode(&bytes).map_err(|why| ConfigError::Invalid(format!("{place}: {why}")))?;
-    let settings = Toml::from_str(text)
-        .map_err(|error| ConfigError::Invalid(format!("{place}: {}", error.to_string().trim())))?;
+    let invalid = |why: String| ConfigError::Invalid(format!("{place}: {}", why.trim()));
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(invalid(
+            "the file is larger than 1 MiB; check --config".to_owned(),
+        ));
+    }
+    let text = decode(&bytes).map_err(invalid)?;
+    nesting::check_file(text).map_err(invalid)?;
+    let settings = Toml::from_str(text).map_err(|error| invalid(error.to_string()))?;
     Ok(Layer { place, settings })
 }
 

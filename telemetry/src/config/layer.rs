@@ -32,6 +32,12 @@ pub(super) fn describe(error: &Error) -> String {
             known.join(", ")
         ),
         Kind::MissingField(name) => format!("{setting} needs '{name}'"),
+        Kind::InvalidType(Actual::Str(text), needed) if fits_without_quotes(text, needed) => {
+            format!(
+                "{setting} must be {}, not the text '{text}'; remove the quotes",
+                needs(needed)
+            )
+        }
         Kind::InvalidType(found, needed) | Kind::InvalidValue(found, needed) => {
             format!("{setting} must be {}, not {}", needs(needed), shown(found))
         }
@@ -49,6 +55,14 @@ pub(super) fn describe(error: &Error) -> String {
     match &error.metadata {
         Some(metadata) => format!("{}: {what}", metadata.name),
         None => what,
+    }
+}
+
+fn fits_without_quotes(text: &str, expected: &str) -> bool {
+    match expected {
+        "a boolean" => text.parse::<bool>().is_ok(),
+        "f32" | "f64" => text.parse::<f64>().is_ok(),
+        _ => number_range(expected).is_some() && text.parse::<i64>().is_ok(),
     }
 }
 
@@ -71,7 +85,7 @@ fn shown(found: &Actual) -> String {
         Actual::Bool(value) => value.to_string(),
         Actual::Unsigned(value) => value.to_string(),
         Actual::Signed(value) => value.to_string(),
-        Actual::Float(value) => value.to_string(),
+        Actual::Float(value) => format!("{value:?}"),
         Actual::Str(text) => format!("'{text}'"),
         Actual::Seq => "a list".to_owned(),
         Actual::Map => "a table".to_owned(),

@@ -4,6 +4,11 @@
 use figment::value::{Dict, Num, Value};
 use serde::Serialize;
 
+/// Controllers register no longer name.
+const NAME_BYTES_MAX: usize = 255;
+/// Linux opens no longer path.
+const PATH_BYTES_MAX: usize = 4095;
+
 /// Declares a struct of settings with their defaults, and describes it. A setting ends with its rule, if it has one:
 ///
 /// ```text
@@ -60,6 +65,9 @@ macro_rules! settings {
     (@rule) => { $crate::config::Rule::None };
     (@rule required) => { $crate::config::Rule::Required };
     (@rule at_least $limit:expr) => { $crate::config::Rule::AtLeast($limit) };
+    (@rule at_most $limit:expr) => { $crate::config::Rule::AtMost($limit) };
+    (@rule name) => { $crate::config::Rule::Name };
+    (@rule folder) => { $crate::config::Rule::Folder };
 }
 
 /// A struct that `settings!` declared.
@@ -83,6 +91,11 @@ pub enum Rule {
     /// The default cannot work.
     Required,
     AtLeast(i128),
+    AtMost(i128),
+    /// A short text without control characters, which other services and commands show.
+    Name,
+    /// A path that is not empty.
+    Folder,
 }
 
 /// A table of a configuration file. The one without a name has the settings in front of all others.
@@ -90,6 +103,34 @@ pub enum Rule {
 pub struct Table {
     field: &'static str,
     pub settings: &'static [Setting],
+}
+
+impl Rule {
+    /// How `value` breaks the rule, as the rest of a sentence about the setting.
+    fn broken_by(self, value: &Value) -> Option<String> {
+        let number = value.to_num().and_then(whole_number);
+        let too_long = |text: &str, max| {
+            (text.len() > max)
+                .then(|| format!("has {} bytes; it may have at most {max}", text.len()))
+        };
+        match (self, number, value.as_str()) {
+            (Rule::AtLeast(least), Some(number), _) if number < least => {
+                Some(format!("is {number}; it must be at least {least}"))
+            }
+            (Rule::AtMost(most), Some(number), _) if number > most => {
+                Some(format!("is {number}; it must be at most {most}"))
+            }
+            (Rule::Name, _, Some(text)) => too_long(text, NAME_BYTES_MAX).or_else(|| {
+                let found = text.chars().find(|c| c.is_control())?;
+                Some(format!("has the control character {found:?}; remove it"))
+            }),
+            (Rule::Folder, _, Some("")) => {
+                Some("is empty; name a folder, or \".\" for the current one".to_owned())
+            }
+            (Rule::Folder, _, Some(text)) => too_long(text, PATH_BYTES_MAX),
+            _ => None,
+        }
+    }
 }
 
 impl Setting {
@@ -148,16 +189,12 @@ pub fn check_limits<C: Settings>(config: &C) -> Result<(), String> {
         let values = values(config, &table);
         for setting in table.settings {
             let name = setting.name();
-            if let Rule::AtLeast(least) = setting.rule
-                && let Some(Value::Num(_, number)) = values.get(&name)
-                && let Some(number) = whole_number(*number)
-                && number < least
+            if let Some(how) = values
+                .get(&name)
+                .and_then(|value| setting.rule.broken_by(value))
             {
                 let dot = if table.field.is_empty() { "" } else { "." };
-                let setting = format!("{}{dot}{name}", table.name());
-                wrong.push(format!(
-                    "{setting} is {number}; it must be at least {least}"
-                ));
+                wrong.push(format!("{}{dot}{name} {how}", table.name()));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Describes number types in plain words, for people who write settings or JSON.
+//! Describes number types in plain words and shortens quoted input, for people who write settings or JSON.
 
 /// The numbers that a type accepts, given serde's name for the type; `None` if it is not a number type.
 pub fn number_range(expected: &str) -> Option<&'static str> {
@@ -12,4 +12,24 @@ pub fn number_range(expected: &str) -> Option<&'static str> {
         "f32" | "f64" => "a number",
         _ => return None,
     })
+}
+
+/// `text` in at most `bytes_max` bytes, of 40 or more. The middle is left out, because messages end with what to do.
+pub fn shortened(text: &str, bytes_max: usize) -> String {
+    /// Room for the mark in the middle.
+    const MARK_BYTES: usize = 40;
+    if text.len() <= bytes_max {
+        return text.to_owned();
+    }
+    let kept = (bytes_max - MARK_BYTES) / 2;
+    let (from, to) = (
+        text.floor_char_boundary(kept),
+        text.ceil_char_boundary(text.len() - kept),
+    );
+    format!(
+        "{}[{} bytes left out]{}",
+        &text[..from],
+        to - from,
+        &text[to..]
+    )
 }

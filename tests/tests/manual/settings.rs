@@ -49,6 +49,7 @@ fn describe_setting(setting: &Setting, default: &Value) -> String {
     };
     let limit = match setting.rule {
         Rule::AtLeast(least) if least > 1 => format!(", at least `{least}`"),
+        Rule::AtMost(most) => format!(", at most `{most}`"),
         _ => String::new(),
     };
     item(&format!(
