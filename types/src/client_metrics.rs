@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 
 use regex::{Regex, RegexBuilder};
 
+use crate::topic_config::VALUE_BYTES_MAX;
+
 /// Prefixes of the names of metrics.
 pub const METRICS: &str = "metrics";
 /// Milliseconds between two pushes of a client.
@@ -38,8 +40,8 @@ pub const INTERVAL_MS_DEFAULT: i32 = 300_000;
 
 const INTERVAL_MS_MIN: i32 = 100;
 const INTERVAL_MS_MAX: i32 = 3_600_000;
-/// Longest value, as in Apache Kafka.
-const VALUE_BYTES_MAX: usize = i16::MAX as usize;
+/// Most patterns of a subscription. Each can take milliseconds to compile, and one for each label is enough.
+const PATTERNS_MAX: usize = 16;
 /// Memory for one compiled pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
@@ -75,6 +77,8 @@ pub enum InvalidConfig {
     InvalidPattern(String),
     #[error("the value of '{0}' is longer than {max} bytes", max = VALUE_BYTES_MAX)]
     TooLong(String),
+    #[error("match has more than {max} patterns", max = PATTERNS_MAX)]
+    TooManyPatterns,
 }
 
 /// Checks a value, and returns it in the form that is stored and described.
@@ -85,6 +89,7 @@ pub fn canonical(name: &str, value: &str) -> Result<String, InvalidConfig> {
     match name {
         METRICS => Ok(words(value).join(",")),
         INTERVAL_MS => interval(value).map(|interval| interval.to_string()),
+        MATCH if words(value).len() > PATTERNS_MAX => Err(InvalidConfig::TooManyPatterns),
         MATCH => {
             for word in words(value) {
                 pattern(word)?;
@@ -241,5 +246,12 @@ mod tests {
         for (name, default, _) in CONFIGS {
             assert_eq!(canonical(name, default).as_deref(), Ok(default));
         }
+    }
+
+    #[test]
+    fn the_number_of_patterns_is_limited() {
+        let patterns = |count| canonical(MATCH, &vec!["client_id=a"; count].join(","));
+        assert!(patterns(16).is_ok());
+        assert_eq!(patterns(17), Err(InvalidConfig::TooManyPatterns));
     }
 }

@@ -37,7 +37,7 @@ pub enum ConfigKind {
         max_thousandths: i64,
     },
     Boolean,
-    /// A comma-separated list of the given words, each at most once.
+    /// A comma-separated list of the given words. Repetitions are dropped.
     List(&'static [&'static str]),
     /// A comma-separated list of `partition:broker`, or `*`.
     Replicas,
@@ -91,12 +91,8 @@ pub const RETENTION_MS: &str = "retention.ms";
 pub const SEGMENT_BYTES: &str = "segment.bytes";
 pub const SEGMENT_MS: &str = "segment.ms";
 
-/// Configs that accept only their default, and why: any other value would promise a feature that
-/// does not exist here.
-const DEFAULT_ONLY: &[(&str, &str)] = &[
-    (LEADER_THROTTLED_REPLICAS, THROTTLE),
-    (FOLLOWER_THROTTLED_REPLICAS, THROTTLE),
-];
+/// Longest value of any config, as in Apache Kafka.
+pub const VALUE_BYTES_MAX: usize = i16::MAX as usize;
 /// What to use instead of a throttle for single replicas.
 pub const THROTTLE: &str = "moves are throttled for the whole cluster, by `chronik cluster set \
                         --reassignment-bytes-per-second`";
@@ -111,12 +107,6 @@ pub enum InvalidConfig {
         name: &'static str,
         value: String,
         expected: String,
-    },
-    #[error("'{name}' cannot be '{value}': {reason}")]
-    Unsupported {
-        name: &'static str,
-        value: String,
-        reason: &'static str,
     },
     #[error("min.compaction.lag.ms ({min}) is above max.compaction.lag.ms ({max})")]
     CompactionLags { min: i64, max: i64 },
@@ -134,20 +124,11 @@ pub fn key(name: &str) -> Option<&'static ConfigKey> {
 /// zeros and the like.
 pub fn canonical(name: &str, value: &str) -> Result<String, InvalidConfig> {
     let key = key(name).ok_or_else(|| InvalidConfig::UnknownKey(name.to_owned()))?;
-    let canonical =
-        parse(key.kind, value.trim()).map_err(|expected| InvalidConfig::InvalidValue {
-            name: key.name,
-            value: value.to_owned(),
-            expected,
-        })?;
-    match DEFAULT_ONLY.iter().find(|(name, _)| *name == key.name) {
-        Some((name, reason)) if canonical != key.default => Err(InvalidConfig::Unsupported {
-            name,
-            value: canonical,
-            reason,
-        }),
-        _ => Ok(canonical),
-    }
+    parse(key.kind, value.trim()).map_err(|expected| InvalidConfig::InvalidValue {
+        name: key.name,
+        value: value.to_owned(),
+        expected,
+    })
 }
 
 /// Checks rules that involve several configs of a topic.
@@ -162,6 +143,9 @@ pub fn check_together(configs: &BTreeMap<String, String>) -> Result<(), InvalidC
 
 /// Returns the canonical form of a trimmed value, or a description of valid values.
 pub(crate) fn parse(kind: ConfigKind, value: &str) -> Result<String, String> {
+    if value.len() > VALUE_BYTES_MAX {
+        return Err(format!("at most {VALUE_BYTES_MAX} bytes"));
+    }
     let number = |min: i64, max: i64| match value.parse::<i64>() {
         Ok(number) if (min..=max).contains(&number) => Ok(number.to_string()),
         _ => Err(match max {
@@ -192,19 +176,16 @@ pub(crate) fn parse(kind: ConfigKind, value: &str) -> Result<String, String> {
             _ => Err("true or false".to_owned()),
         },
         ConfigKind::List(known) => {
-            let words = words(value);
-            let is_once = |word: &&str| words.iter().filter(|other| *other == word).count() == 1;
-            if words
-                .iter()
-                .all(|word| known.contains(word) && is_once(word))
-            {
-                Ok(words.join(","))
-            } else {
-                Err(format!(
-                    "a comma-separated list of {}, each at most once",
-                    known.join(", ")
-                ))
+            let mut distinct = Vec::new();
+            for word in words(value) {
+                if !known.contains(&word) {
+                    return Err(format!("a comma-separated list of {}", known.join(", ")));
+                }
+                if !distinct.contains(&word) {
+                    distinct.push(word);
+                }
             }
+            Ok(distinct.join(","))
         }
         ConfigKind::Replicas => {
             let words = words(value);

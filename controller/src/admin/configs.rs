@@ -7,10 +7,11 @@ use chronik_proto::v1;
 use chronik_types::broker_config::ALL_BROKERS;
 use chronik_types::id::TopicId;
 use chronik_types::resource_configs::{Configs, ResourceConfigs};
-use chronik_types::topic_config;
 use chronik_types::topic_config::tier::MOUNT;
+use chronik_types::topic_config::{self, VALUE_BYTES_MAX};
 use tonic::Status;
 
+use super::limits::{CHANGES_MAX, TOPICS_MAX, check_count};
 use super::{Refused, propose_topics, topic_named_twice, topic_result};
 use crate::command::{Command, SetTopicConfigs, TopicRefusal};
 use crate::controller::Controller;
@@ -40,9 +41,12 @@ pub async fn alter_topic_configs(
     controller: &Controller,
     request: v1::AlterTopicConfigsRequest,
 ) -> Result<v1::TopicResults, Status> {
+    check_count("topics", request.topics.len(), TOPICS_MAX)?;
     let mut seen = HashSet::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
+        // A topic that needs no proposal does not yield otherwise.
+        tokio::task::yield_now().await;
         let result = if seen.insert(topic.name.clone()) {
             alter(controller, &topic, request.validate_only).await?
         } else {
@@ -129,12 +133,23 @@ pub fn changed(
     changes: &[v1::ConfigChange],
 ) -> Result<Configs, Refused> {
     use v1::config_change::Operation;
+    if changes.len() > CHANGES_MAX {
+        return Err(invalid(format!(
+            "one request can change at most {CHANGES_MAX} configs of a resource"
+        )));
+    }
+    let named: HashSet<&str> = changes.iter().map(|change| change.name.as_str()).collect();
     let mut configs = present.clone();
     let mut seen = HashSet::new();
     for change in changes {
         let name = change.name.as_str();
         if !seen.insert(name) {
             return Err(invalid(format!("the request names config '{name}' twice")));
+        }
+        if change.value.len() > VALUE_BYTES_MAX {
+            return Err(invalid(format!(
+                "the value of '{name}' is longer than {VALUE_BYTES_MAX} bytes"
+            )));
         }
         let operation = Operation::try_from(change.operation)
             .map_err(|_| invalid(format!("unknown operation on config '{name}'")))?;
@@ -147,7 +162,7 @@ pub fn changed(
                 continue;
             }
             Operation::ResetOthers => {
-                configs.retain(|name, _| changes.iter().any(|change| change.name == *name));
+                configs.retain(|name, _| named.contains(name.as_str()));
                 continue;
             }
             Operation::Append | Operation::Subtract => {
@@ -164,20 +179,18 @@ pub fn changed(
 }
 
 fn combined(present: &str, words: &str, append: bool) -> String {
-    let split = |list: &str| -> Vec<String> {
-        let words = list
-            .split(',')
+    fn split(list: &str) -> impl Iterator<Item = &str> {
+        list.split(',')
             .map(str::trim)
-            .filter(|word| !word.is_empty());
-        words.map(str::to_owned).collect()
-    };
-    let mut list = split(present);
-    for word in split(words) {
-        if append && !list.contains(&word) {
-            list.push(word);
-        } else if !append {
-            list.retain(|other| *other != word);
-        }
+            .filter(|word| !word.is_empty())
+    }
+    let mut list: Vec<&str> = split(present).collect();
+    if append {
+        let mut seen: HashSet<&str> = split(present).collect();
+        list.extend(split(words).filter(|word| seen.insert(word)));
+    } else {
+        let removed: HashSet<&str> = split(words).collect();
+        list.retain(|word| !removed.contains(word));
     }
     list.join(",")
 }

@@ -10,8 +10,9 @@ use chronik_types::topic_name::{self, CONSUMER_OFFSETS, TRANSACTION_STATE};
 use tonic::Status;
 use uuid::Uuid;
 
+use super::limits::{TOPICS_MAX, check_count, off_thread};
 use super::{Refused, await_leaders, propose_topics, topic_named_twice, topic_result};
-use crate::apply::collision_key;
+use crate::apply::TopicNames;
 use crate::command::{Command, PartitionsPlan, TopicPlan, TopicRefusal};
 use crate::config::Config;
 use crate::controller::Controller;
@@ -26,23 +27,10 @@ pub async fn create_topics(
     controller: &Controller,
     request: v1::CreateTopicsRequest,
 ) -> Result<v1::CreateTopicsResponse, Status> {
-    let image = controller.image();
-    let mut counts: HashMap<&str, usize> = HashMap::new();
-    for topic in &request.topics {
-        *counts.entry(&topic.name).or_default() += 1;
-    }
-    let mut planner = Planner::new(controller.config(), &image);
-    let mut results: Vec<(String, Result<TopicPlan, Refused>)> = Vec::new();
-    for topic in &request.topics {
-        if counts
-            .remove(topic.name.as_str())
-            .is_some_and(|count| count == 1)
-        {
-            results.push((topic.name.clone(), planner.topic(topic)));
-        } else if !results.iter().any(|(name, _)| *name == topic.name) {
-            results.push((topic.name.clone(), Err(topic_named_twice())));
-        }
-    }
+    check_count("topics", request.topics.len(), TOPICS_MAX)?;
+    let (config, image) = (controller.config().clone(), controller.image());
+    let mut results =
+        off_thread(move || Planner::new(&config, &image).all_topics(&request.topics)).await?;
     let mut leaderless = HashSet::new();
     if !request.validate_only {
         let command = |topics| Command::CreateTopics { topics };
@@ -60,18 +48,10 @@ pub async fn create_partitions(
     controller: &Controller,
     request: v1::CreatePartitionsRequest,
 ) -> Result<v1::TopicResults, Status> {
-    let image = controller.image();
-    let mut seen = HashSet::new();
-    let mut planner = Planner::new(controller.config(), &image);
-    let mut results: Vec<(String, Result<PartitionsPlan, Refused>)> = Vec::new();
-    for topic in &request.topics {
-        let result = if seen.insert(topic.name.as_str()) {
-            planner.partitions(topic)
-        } else {
-            Err(topic_named_twice())
-        };
-        results.push((topic.name.clone(), result));
-    }
+    check_count("topics", request.topics.len(), TOPICS_MAX)?;
+    let (config, image) = (controller.config().clone(), controller.image());
+    let mut results =
+        off_thread(move || Planner::new(&config, &image).all_partitions(&request.topics)).await?;
     let mut leaderless = HashSet::new();
     if !request.validate_only {
         let command = |topics| Command::CreatePartitions { topics };
@@ -202,6 +182,7 @@ struct Planner<'a> {
     config: &'a Config,
     image: &'a ClusterImage,
     candidates: Vec<Candidate>,
+    names: TopicNames,
     /// Partitions that this request may still create.
     budget: usize,
 }
@@ -213,22 +194,47 @@ impl<'a> Planner<'a> {
             config,
             image,
             candidates: candidates(image),
+            names: TopicNames::default(),
             budget,
         }
     }
 
+    /// One result for each name.
+    fn all_topics(&mut self, topics: &[v1::NewTopic]) -> Vec<(String, Result<TopicPlan, Refused>)> {
+        let mut counts: HashMap<&str, usize> = HashMap::new();
+        for topic in topics {
+            *counts.entry(&topic.name).or_default() += 1;
+        }
+        let plan = |topic: &v1::NewTopic| {
+            let result = match counts.remove(topic.name.as_str())? {
+                1 => self.topic(topic),
+                _ => Err(topic_named_twice()),
+            };
+            Some((topic.name.clone(), result))
+        };
+        topics.iter().filter_map(plan).collect()
+    }
+
+    fn all_partitions(
+        &mut self,
+        topics: &[v1::NewPartitions],
+    ) -> Vec<(String, Result<PartitionsPlan, Refused>)> {
+        let mut seen = HashSet::new();
+        let mut results = Vec::with_capacity(topics.len());
+        for topic in topics {
+            let result = if seen.insert(topic.name.as_str()) {
+                self.partitions(topic)
+            } else {
+                Err(topic_named_twice())
+            };
+            results.push((topic.name.clone(), result));
+        }
+        results
+    }
+
     fn topic(&mut self, topic: &v1::NewTopic) -> Result<TopicPlan, Refused> {
         topic_name::check(&topic.name).map_err(|why| Refused::new(E::InvalidTopicName, why))?;
-        if self.image.topic_by_name(&topic.name).is_some() {
-            return Err(TopicRefusal::NameExists.into());
-        }
-        if topic.name.contains(['.', '_']) {
-            let key = collision_key(&topic.name);
-            let mut names = self.image.topic_ids.keys();
-            if let Some(other) = names.find(|other| collision_key(other) == key) {
-                return Err(TopicRefusal::NameCollides(other.to_string()).into());
-            }
-        }
+        self.names.check(self.image, &topic.name)?;
         let invalid = |error: InvalidConfig| Refused::new(E::InvalidConfig, error.to_string());
         let mut configs: BTreeMap<String, String> = BTreeMap::new();
         for (name, value) in &topic.configs {

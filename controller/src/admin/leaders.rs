@@ -8,6 +8,7 @@ use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::{BrokerId, PartitionIndex, TopicId};
 use tonic::Status;
 
+use super::limits::{PARTITIONS_MAX, check_count};
 use super::reassignments::{find, partition_result};
 use super::{Refused, WAIT_MAX};
 use crate::command::{Command, WantedLeader};
@@ -41,6 +42,7 @@ pub async fn elect_leaders(
     controller: &Controller,
     request: v1::ElectLeadersRequest,
 ) -> Result<v1::PartitionResults, Status> {
+    check_count("partitions", request.partitions.len(), PARTITIONS_MAX)?;
     let image = controller.image();
     let mut asked = if request.all {
         without_preferred_leader(&image)
@@ -52,7 +54,7 @@ pub async fn elect_leaders(
             one.result = Err(Refused::new(
                 E::UncleanElectionUnsupported,
                 "a leader without a majority of the replicas could lose acknowledged records; \
-                 bring a majority back, or restore the topic",
+                 bring a majority back, or see `chronik partition recover`",
             ));
         }
     }

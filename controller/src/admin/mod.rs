@@ -7,6 +7,7 @@ mod brokers;
 mod configs;
 mod create;
 mod leaders;
+pub mod limits;
 pub mod quorum;
 mod reassignments;
 mod resource_configs;
@@ -15,6 +16,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use chronik_proto::{uuid, uuid_bytes, v1};
+use chronik_telemetry::config::shortened;
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::id::TopicId;
 use tonic::Status;
@@ -45,7 +47,7 @@ impl Refused {
     pub fn new(error: v1::AdminError, message: impl Into<String>) -> Self {
         Self {
             error,
-            message: message.into(),
+            message: shortened(&message.into(), limits::MESSAGE_BYTES_MAX),
         }
     }
 }
@@ -80,6 +82,7 @@ pub async fn delete_topics(
     controller: &Controller,
     request: v1::DeleteTopicsRequest,
 ) -> Result<v1::TopicResults, Status> {
+    limits::check_count("topics", request.topics.len(), limits::DELETIONS_MAX)?;
     let image = controller.image();
     let mut seen = HashSet::new();
     let mut found = Vec::new();
@@ -98,16 +101,11 @@ pub async fn delete_topics(
         results.push((name, topic.topic_id, result));
     }
     if !found.is_empty() {
-        let command = Command::DeleteTopics {
-            topic_ids: found.clone(),
-        };
+        let command = Command::DeleteTopics { topic_ids: found };
         let outcomes = propose_topics(controller, command).await?;
-        for (topic_id, outcome) in found.iter().zip(outcomes) {
-            let Err(refusal) = outcome else { continue };
-            let entry = results
-                .iter_mut()
-                .find(|(_, _, result)| result.as_ref() == Ok(topic_id));
-            if let Some((_, _, result)) = entry {
+        let proposed = results.iter_mut().filter(|(_, _, result)| result.is_ok());
+        for ((_, _, result), outcome) in proposed.zip(outcomes) {
+            if let Err(refusal) = outcome {
                 *result = Err(refusal.into());
             }
         }

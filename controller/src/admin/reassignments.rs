@@ -8,6 +8,7 @@ use chronik_types::id::{BrokerId, PartitionIndex};
 use tonic::Status;
 
 use super::Refused;
+use super::limits::{PARTITIONS_MAX, check_count};
 use crate::apply::check_reassignment;
 use crate::command::{Command, Outcome, ReassignmentChange, ReassignmentRefusal};
 use crate::controller::{Controller, now};
@@ -38,6 +39,7 @@ pub async fn alter_reassignments(
     controller: &Controller,
     request: v1::AlterReassignmentsRequest,
 ) -> Result<v1::PartitionResults, Status> {
+    check_count("partitions", request.changes.len(), PARTITIONS_MAX)?;
     let image = controller.image();
     let mut seen = HashSet::new();
     let mut planned: Vec<Result<ReassignmentChange, Refused>> = Vec::new();
@@ -67,6 +69,7 @@ pub async fn list_reassignments(
     controller: &Controller,
     request: v1::ListReassignmentsRequest,
 ) -> Result<v1::ListReassignmentsResponse, Status> {
+    check_count("partitions", request.partitions.len(), PARTITIONS_MAX)?;
     let image = controller.image();
     let mut reassignments = Vec::new();
     if request.partitions.is_empty() {

@@ -16,6 +16,7 @@ use tonic::Status;
 
 use super::Refused;
 use super::configs::{Schema, changed, invalid};
+use super::limits::off_thread;
 use crate::command::Command;
 use crate::controller::Controller;
 use crate::rpc::error;
@@ -116,7 +117,10 @@ pub async fn alter_resource_configs(
     let _no_other_change = controller.settings().await;
     let (image, name) = (controller.image(), request.name);
     let resources = &image.resource_configs;
-    let configs = altered(rules, resources.of(kind), &name, &request.changes);
+    // Checking a subscription compiles its patterns.
+    let (all, own_name) = (resources.clone(), name.clone());
+    let configs =
+        off_thread(move || altered(rules, all.of(kind), &own_name, &request.changes)).await?;
     let checked = configs.and_then(|configs| match kind {
         ResourceKind::Broker => check_broker(&image, &name, &configs).map(|()| configs),
         _ => Ok(configs),
@@ -219,6 +223,7 @@ fn canonical(name: &str, value: &str) -> Result<String, Refused> {
             }
             InvalidConfig::NoNumber(_)
             | InvalidConfig::InvalidPattern(_)
+            | InvalidConfig::TooManyPatterns
             | InvalidConfig::TooLong(_) => E::InvalidConfig,
         };
         Refused::new(error, invalid.to_string())

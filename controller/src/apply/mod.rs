@@ -7,11 +7,12 @@ mod brokers;
 mod reassignment;
 mod reports;
 mod restore;
+mod topic_names;
 mod topics;
 
 pub use brokers::can_spare;
 pub use reassignment::check as check_reassignment;
-pub use topics::collision_key;
+pub use topic_names::TopicNames;
 
 #[cfg(test)]
 mod tests;

@@ -12,17 +12,20 @@ use chronik_types::resource_configs::{Resource, ResourceKind};
 use chronik_types::topic_config::tier::TierConfig;
 use chronik_types::topic_name::TRANSACTION_STATE;
 
+use super::TopicNames;
 use crate::command::{Outcome, PartitionsPlan, SetTopicConfigs, TopicPlan, TopicRefusal};
 use crate::rules;
 use crate::state::State;
 
 pub fn create(state: &mut State, plans: Vec<TopicPlan>, change: &mut ImageChange) -> Outcome {
     let mut results = Vec::with_capacity(plans.len());
+    let mut names = TopicNames::default();
     for plan in plans {
-        if let Some(refusal) = refusal(&state.image, &change.topics, &plan) {
+        if let Some(refusal) = refusal(&state.image, &names, &plan) {
             results.push(Err(refusal));
             continue;
         }
+        names.add(&plan.name);
         let partitions = plan
             .assignments
             .iter()
@@ -77,22 +80,21 @@ pub fn create_partitions(
     change: &mut ImageChange,
 ) -> Outcome {
     let mut results = Vec::with_capacity(plans.len());
+    let mut grown_ids = BTreeSet::new();
     for plan in plans {
         let result = match state.image.topic(plan.topic_id).cloned() {
             None => Err(TopicRefusal::Unknown),
             Some(topic)
                 if topic.partitions.len() != plan.present_count
                     || has_other_factor(&state.image, &topic, &plan)
-                    || change
-                        .topics
-                        .iter()
-                        .any(|other| other.topic_id == topic.topic_id) =>
+                    || grown_ids.contains(&topic.topic_id) =>
             {
                 Err(TopicRefusal::Changed)
             }
             Some(topic) => match unknown_broker(&state.image, &plan.assignments) {
                 Some(broker_id) => Err(TopicRefusal::UnknownBroker(broker_id)),
                 None => {
+                    grown_ids.insert(topic.topic_id);
                     change
                         .topics
                         .push(Arc::new(grown(state, &topic, &plan, change.revision)));
@@ -123,12 +125,6 @@ pub fn set_configs(state: &State, command: SetTopicConfigs, change: &mut ImageCh
     Outcome::Topics(vec![result])
 }
 
-/// Equal for names that differ only in '.' and '_'. Kafka refuses such names, because their
-/// metrics would have the same names.
-pub fn collision_key(name: &str) -> String {
-    name.replace('.', "_")
-}
-
 /// Whether the topic's number of replicas was changed after the new partitions were planned.
 fn has_other_factor(image: &ClusterImage, topic: &Topic, plan: &PartitionsPlan) -> bool {
     let first = topic.partitions.first();
@@ -138,20 +134,10 @@ fn has_other_factor(image: &ClusterImage, topic: &Topic, plan: &PartitionsPlan) 
         && rules::are_in_force(image)
 }
 
-fn refusal(image: &ClusterImage, created: &[Arc<Topic>], plan: &TopicPlan) -> Option<TopicRefusal> {
+fn refusal(image: &ClusterImage, names: &TopicNames, plan: &TopicPlan) -> Option<TopicRefusal> {
     let name = plan.name.as_str();
-    if image.topic_by_name(name).is_some() || created.iter().any(|topic| &*topic.name == name) {
-        return Some(TopicRefusal::NameExists);
-    }
-    if name.contains(['.', '_']) {
-        let key = collision_key(name);
-        let collides = |other: &&Arc<str>| {
-            other.len() == key.len() && other.contains(['.', '_']) && collision_key(other) == key
-        };
-        let created = created.iter().map(|topic| &topic.name).find(collides);
-        if let Some(other) = created.or_else(|| image.topic_ids.keys().find(collides)) {
-            return Some(TopicRefusal::NameCollides(other.to_string()));
-        }
+    if let Err(refusal) = names.check(image, name) {
+        return Some(refusal);
     }
     if image.topic(plan.topic_id).is_some() {
         return Some(TopicRefusal::Changed);

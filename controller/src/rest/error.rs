@@ -12,13 +12,14 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use chronik_proto::v1;
-use chronik_telemetry::config::number_range;
+use chronik_telemetry::config::{number_range, shortened};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tonic::Code;
 use utoipa::ToSchema;
 
 use super::json;
+use crate::admin::limits::MESSAGE_BYTES_MAX;
 
 const CONTENT_TYPE: &str = "application/problem+json";
 const TYPE_BASE: &str = "https://chronik.dev/problems/";
@@ -45,7 +46,7 @@ impl Problem {
             kind: format!("{TYPE_BASE}{kind}"),
             title: title.to_owned(),
             status: status.as_u16(),
-            detail: detail.into(),
+            detail: shortened(&detail.into(), MESSAGE_BYTES_MAX),
             instance: String::new(),
         }
     }
@@ -218,7 +219,7 @@ impl IntoResponse for Problem {
 
 /// Adds the request's path to problem documents.
 pub async fn name_instance(request: Request, next: Next) -> Response {
-    let path = request.uri().path().to_owned();
+    let path = shortened(request.uri().path(), MESSAGE_BYTES_MAX);
     let mut response = next.run(request).await;
     let Some(mut problem) = response.extensions_mut().remove::<Problem>() else {
         return response;

@@ -1,12 +1,12 @@
 //! Reads JSON request bodies into the types that handlers take. Errors name JSON types, not Rust types.
 //!
 //! Invariants: only an object is accepted where an object is expected, although serde would
-//! also accept an array. No name appears twice in an object.
+//! also accept an array. No name appears twice in an object. The number of values, and so the memory, is bounded.
 
-use std::collections::BTreeMap;
+use std::cell::Cell;
 use std::fmt::{self, Display};
 
-use chronik_telemetry::config::number_range;
+use chronik_telemetry::config::{number_range, shortened};
 use serde::de::value::StrDeserializer;
 use serde::de::{
     self, DeserializeOwned, DeserializeSeed, Deserializer, Expected, IntoDeserializer, MapAccess,
@@ -14,7 +14,12 @@ use serde::de::{
 };
 use serde::{Deserialize, forward_to_deserialize_any};
 
-/// Any JSON value.
+/// Most values in a body. The largest body of moves, with three replicas each, has about 650,000.
+const VALUES_MAX: usize = 750_000;
+/// Longest name or string that an error quotes.
+const QUOTED_BYTES_MAX: usize = 120;
+
+/// Any JSON value, without spare capacity.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Json {
     Null,
@@ -22,9 +27,10 @@ pub enum Json {
     Unsigned(u64),
     Signed(i64),
     Float(f64),
-    String(String),
-    Array(Vec<Json>),
-    Object(BTreeMap<String, Json>),
+    String(Box<str>),
+    Array(Box<[Json]>),
+    /// Sorted by name.
+    Object(Box<[(Box<str>, Json)]>),
 }
 
 /// Why a JSON value does not fit the type that a handler takes.
@@ -54,7 +60,7 @@ impl Mismatch {
             true => "",
             false => ".",
         };
-        self.path = format!("{step}{dot}{}", self.path);
+        self.path = format!("{}{dot}{}", shortened(step, QUOTED_BYTES_MAX), self.path);
         self
     }
 }
@@ -93,15 +99,17 @@ impl de::Error for Mismatch {
 
     fn unknown_variant(found: &str, known: &'static [&'static str]) -> Self {
         Self::new(format!(
-            "must be one of {}, not {found:?}",
-            known.join(", ")
+            "must be one of {}, not {}",
+            known.join(", "),
+            quoted(found)
         ))
     }
 
     fn unknown_field(found: &str, known: &'static [&'static str]) -> Self {
         let known = known.join(", ");
         Self::new(format!(
-            "has an unknown field {found:?}; known fields are {known}"
+            "has an unknown field {}; known fields are {known}",
+            quoted(found)
         ))
     }
 
@@ -110,13 +118,17 @@ impl de::Error for Mismatch {
     }
 }
 
+fn quoted(text: &str) -> String {
+    format!("{:?}", shortened(text, QUOTED_BYTES_MAX))
+}
+
 fn shown(found: Unexpected) -> String {
     match found {
         Unexpected::Bool(value) => value.to_string(),
         Unexpected::Unsigned(value) => value.to_string(),
         Unexpected::Signed(value) => value.to_string(),
-        Unexpected::Float(value) => value.to_string(),
-        Unexpected::Str(text) => format!("{text:?}"),
+        Unexpected::Float(value) => format!("{value:?}"),
+        Unexpected::Str(text) => quoted(text),
         Unexpected::Unit | Unexpected::Option => "null".to_owned(),
         Unexpected::Seq => "an array".to_owned(),
         Unexpected::Map => "an object".to_owned(),
@@ -206,7 +218,7 @@ impl<'de> SeqAccess<'de> for Items<'de> {
 }
 
 struct Fields<'de> {
-    fields: std::collections::btree_map::Iter<'de, String, Json>,
+    fields: std::slice::Iter<'de, (Box<str>, Json)>,
     next: Option<(&'de str, &'de Json)>,
 }
 
@@ -221,7 +233,7 @@ impl<'de> MapAccess<'de> for Fields<'de> {
             return Ok(None);
         };
         self.next = Some((name, value));
-        let name: StrDeserializer<'_, Mismatch> = name.as_str().into_deserializer();
+        let name: StrDeserializer<'_, Mismatch> = (&**name).into_deserializer();
         seed.deserialize(name).map(Some)
     }
 
@@ -233,13 +245,32 @@ impl<'de> MapAccess<'de> for Fields<'de> {
 
 impl<'de> Deserialize<'de> for Json {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(JsonVisitor)
+        JsonVisitor {
+            count: &Cell::new(0),
+        }
+        .deserialize(deserializer)
     }
 }
 
-struct JsonVisitor;
+#[derive(Clone, Copy)]
+struct JsonVisitor<'a> {
+    /// Values read so far.
+    count: &'a Cell<usize>,
+}
 
-impl<'de> Visitor<'de> for JsonVisitor {
+impl<'de> DeserializeSeed<'de> for JsonVisitor<'_> {
+    type Value = Json;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Json, D::Error> {
+        self.count.set(self.count.get() + 1);
+        if self.count.get() > VALUES_MAX {
+            return Err(de::Error::custom(format!("more than {VALUES_MAX} values")));
+        }
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for JsonVisitor<'_> {
     type Value = Json;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -267,30 +298,30 @@ impl<'de> Visitor<'de> for JsonVisitor {
     }
 
     fn visit_str<E>(self, text: &str) -> Result<Json, E> {
-        Ok(Json::String(text.to_owned()))
-    }
-
-    fn visit_string<E>(self, text: String) -> Result<Json, E> {
-        Ok(Json::String(text))
+        Ok(Json::String(text.into()))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Json, A::Error> {
         let mut array = Vec::new();
-        while let Some(item) = items.next_element()? {
+        while let Some(item) = items.next_element_seed(self)? {
             array.push(item);
         }
-        Ok(Json::Array(array))
+        Ok(Json::Array(array.into()))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Json, A::Error> {
-        let mut object = BTreeMap::new();
-        while let Some((name, value)) = fields.next_entry::<String, Json>()? {
-            if object.contains_key(&name) {
-                return Err(de::Error::custom(format!("{name:?} appears twice")));
-            }
-            object.insert(name, value);
+        let mut object = Vec::new();
+        while let Some(name) = fields.next_key::<Box<str>>()? {
+            object.push((name, fields.next_value_seed(self)?));
         }
-        Ok(Json::Object(object))
+        object.sort_unstable_by(|one, other| one.0.cmp(&other.0));
+        if let Some(pair) = object.windows(2).find(|pair| pair[0].0 == pair[1].0) {
+            return Err(de::Error::custom(format!(
+                "{} appears twice",
+                quoted(&pair[0].0)
+            )));
+        }
+        Ok(Json::Object(object.into()))
     }
 }
 
@@ -320,6 +351,10 @@ mod tests {
     #[test]
     fn errors_name_the_field_and_its_json_type() {
         check::<NewTopic>(r#"["t", 1]"#, "the body must be an object, not an array");
+        check::<NewTopic>(
+            r#"{"name": "t", "partition_count": 3.0}"#,
+            "partition_count must be a whole number from -2147483648 to 2147483647, not 3.0",
+        );
         check::<NewTopic>("7", "the body must be an object, not 7");
         check::<NewTopic>("{}", r#"the body lacks the field "name""#);
         check::<ConfigChanges>(
@@ -363,5 +398,18 @@ mod tests {
             error.to_string().contains(r#""c" appears twice"#),
             "{error}"
         );
+    }
+
+    #[test]
+    fn a_body_of_tiny_values_is_refused_in_bounded_memory() {
+        let body = format!("[{}0]", r#"{"":0},"#.repeat(590_000));
+        let taken = chronik_fuzz::taken_by("JSON", 0, || {
+            let error = serde_json::from_str::<Json>(&body).err().unwrap();
+            assert!(
+                error.to_string().contains("more than 750000 values"),
+                "{error}"
+            );
+        });
+        assert!((1..8 * body.len()).contains(&taken), "{taken} bytes");
     }
 }

@@ -45,7 +45,7 @@ const TOPIC_CONFIGS: &[(&str, &str)] = &[
     ("segment.ms", "604800000"),
     ("unclean.leader.election.enable", "true"),
 ];
-/// The remaining configs can only be empty, which kafka-topics cannot set.
+/// The remaining configs keep their default, which is empty.
 const THROTTLES: [&str; 2] = [
     "follower.replication.throttled.replicas",
     "leader.replication.throttled.replicas",

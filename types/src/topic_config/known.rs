@@ -132,7 +132,7 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         None,
         ConfigKind::Replicas,
         "",
-        "No effect, and only the default is accepted: moves are throttled for the whole cluster",
+        "No effect: moves are throttled for the whole cluster",
     ),
     without_effect(
         "index.interval.bytes",
@@ -146,7 +146,7 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         None,
         ConfigKind::Replicas,
         "",
-        "No effect, and only the default is accepted: moves are throttled for the whole cluster",
+        "No effect: moves are throttled for the whole cluster",
     ),
     acting(
         LOCAL_RETENTION_BYTES,

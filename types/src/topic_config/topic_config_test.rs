@@ -91,6 +91,9 @@ fn values_are_stored_as_kafka_describes_them() {
     for (name, value, expected) in [
         (CLEANUP_POLICY, " compact , delete", "compact,delete"),
         (CLEANUP_POLICY, "", ""),
+        (CLEANUP_POLICY, "delete,delete", "delete"),
+        (FOLLOWER_THROTTLED_REPLICAS, "*", "*"),
+        (LEADER_THROTTLED_REPLICAS, "0:1, 1:2", "0:1,1:2"),
         (RETENTION_MS, " 007", "7"),
         (RETENTION_BYTES, "-5", "-5"),
         (COMPRESSION_GZIP_LEVEL, "-1", "-1"),
@@ -113,7 +116,10 @@ fn invalid_values_and_unknown_configs_are_refused() {
         (MAX_MESSAGE_BYTES, "2147483648"),
         (CLEANUP_POLICY, "shred"),
         (CLEANUP_POLICY, "delete,"),
-        (CLEANUP_POLICY, "delete,delete"),
+        (
+            LEADER_THROTTLED_REPLICAS,
+            ["0:1"; 10_000].join(",").as_str(),
+        ),
         (COMPRESSION_TYPE, "none"),
         (COMPRESSION_GZIP_LEVEL, "0"),
         (COMPRESSION_LZ4_LEVEL, "-1"),
@@ -130,21 +136,6 @@ fn invalid_values_and_unknown_configs_are_refused() {
     }
     let unknown = InvalidConfig::UnknownKey("no.such.key".to_owned());
     assert_eq!(canonical("no.such.key", "1"), Err(unknown));
-}
-
-#[test]
-fn unsupported_configs_accept_only_their_defaults() {
-    for (name, default, other, reason) in [
-        (LEADER_THROTTLED_REPLICAS, " ", "*", THROTTLE),
-        (FOLLOWER_THROTTLED_REPLICAS, "", "0:1, 1:2", THROTTLE),
-    ] {
-        assert_eq!(
-            canonical(name, default).as_deref(),
-            Ok(key(name).unwrap().default)
-        );
-        let refused = canonical(name, other).unwrap_err();
-        assert!(refused.to_string().ends_with(reason), "{refused}");
-    }
 }
 
 #[test]

@@ -297,10 +297,10 @@ async fn groups_are_described_with_their_defaults() {
 }
 
 #[tokio::test]
-async fn kafkas_replication_throttles_are_rejected_and_their_removal_succeeds() {
+async fn kafkas_throttle_rates_are_rejected_and_their_removal_succeeds() {
     let cluster = Cluster::start(1).await;
     let mut client = cluster.client(0).await;
-    for (resource_type, name, config, refusal) in [
+    for (resource_type, name, config, when_set) in [
         (
             BROKER,
             "1",
@@ -311,10 +311,10 @@ async fn kafkas_replication_throttles_are_rejected_and_their_removal_succeeds() 
             TOPIC,
             "t",
             "follower.replication.throttled.replicas",
-            ErrorCode::InvalidConfig,
+            ErrorCode::None,
         ),
     ] {
-        for (operation, expected) in [(SET, refusal), (DELETE, ErrorCode::None)] {
+        for (operation, expected) in [(SET, when_set), (DELETE, ErrorCode::None)] {
             let value = (operation == SET).then_some("0:1");
             let change = alter(resource_type, name, operation, config, value);
             let (code, message) = alter_all(&mut client, vec![change], 1).await.remove(0);
