@@ -12,6 +12,7 @@ use chronik_types::id::RaftGroupId;
 use crate::counters::Counters;
 use crate::error::{CANNOT_SYNC, StorageError};
 use crate::flusher::Signals;
+use crate::incomplete::Incomplete;
 use crate::memory::Memory;
 use crate::partition_log::Log;
 use crate::partition_log::damage::DamageSignal;
@@ -21,11 +22,13 @@ use crate::segment::{FileKind, SegmentId};
 use crate::space::SpaceWatch;
 use crate::sync::lock;
 use crate::transfer::Unfinished;
-use crate::wal::{Done, Prewriter, Record, WalQueue};
+use crate::wal::{Done, Prewriter, Record, WalEnd, WalQueue};
 
 pub struct Core {
     pub files: OpenFiles,
     pub wal: Arc<WalQueue>,
+    pub wal_end: WalEnd,
+    pub incomplete: Incomplete,
     pub prewriter: Arc<Prewriter>,
     pub prewrite_from_bytes: usize,
     pub memory: Memory,
@@ -60,8 +63,19 @@ impl Core {
             return Ok(());
         }
         let file = self.files.open(group, id, kind, true);
-        let written = file.and_then(|file| file.write_at(&[IoSlice::new(bytes)], position));
-        written.map_err(|e| self.write_failed(&self.files.path(group, id, kind), e))
+        let path = || self.files.path(group, id, kind);
+        let file = file.map_err(|e| self.write_failed(&path(), e))?;
+        let written = file.write_at(&[IoSlice::new(bytes)], position);
+        written.map_err(|e| self.write_failed(&path(), e))?;
+        let kept = self.files.written(group, id, kind, file);
+        kept.map_err(|e| self.sync_failed(&path(), e))
+    }
+
+    /// Makes the marks of incomplete logs durable. After a failure, the flusher tries again.
+    pub fn store_marks(&self) -> Result<(), StorageError> {
+        self.incomplete
+            .store()
+            .inspect_err(|_| self.signals.store_marks())
     }
 
     /// Returns the error of a failed write that can be repeated. Marks the disk as full if that is the cause.
@@ -85,7 +99,9 @@ impl Core {
         let path = self.files.path(group, id, kind);
         let file = self.files.open(group, id, kind, false);
         let file = file.map_err(|e| StorageError::io("cannot open", &path, e))?;
-        file.sync_data().map_err(|e| self.sync_failed(&path, e))
+        file.sync_data().map_err(|e| self.sync_failed(&path, e))?;
+        self.files.synced(group, id, kind);
+        Ok(())
     }
 
     /// Poisons the storage after a failed fsync: what is on disk is unknown, and the next fsync would not

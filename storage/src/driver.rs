@@ -51,6 +51,11 @@ impl Driver {
         self.flusher.step()
     }
 
+    /// Does what the flusher does a second after a write.
+    pub fn tick(&mut self) -> Result<(), StorageError> {
+        self.flusher.tick()
+    }
+
     /// Like `Storage::delete_logs`.
     pub fn delete_logs(&mut self, groups: &[RaftGroupId]) -> Result<(), StorageError> {
         self.flusher.delete(groups)?;

@@ -169,7 +169,12 @@ impl StorageError {
 pub enum OpenError {
     #[error("{} is in use by another process", dir.display())]
     Locked { dir: PathBuf },
-    #[error("{} is corrupt at byte {position}: {why}", file.display())]
+    /// The WAL or the checkpoint is damaged, which all logs share.
+    #[error(
+        "{} is corrupt at byte {position}: {why}; set the data folder aside (never delete it) and start the broker \
+         with an empty one, see docs/disks.md",
+        file.display()
+    )]
     Corrupt {
         file: PathBuf,
         position: u64,
@@ -190,4 +195,14 @@ pub enum OpenError {
     },
     #[error("cannot prepare the storage for writing: {0}")]
     Storage(#[from] StorageError),
+}
+
+impl OpenError {
+    pub(crate) fn io(operation: &'static str, file: &Path, source: io::Error) -> Self {
+        OpenError::Io {
+            operation,
+            file: file.to_owned(),
+            source,
+        }
+    }
 }

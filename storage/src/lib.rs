@@ -3,6 +3,7 @@
 //! Invariant: what an `OnDurable` callback has confirmed survives any crash. Data that was never
 //! written does not appear, and damaged bytes are reported, never served.
 
+mod config;
 mod storage;
 
 mod compaction;
@@ -19,6 +20,7 @@ mod recovery;
 mod scrub;
 
 mod checkpoint;
+mod incomplete;
 mod memory;
 pub mod records;
 mod segment;
@@ -41,6 +43,7 @@ mod fuzz_test;
 pub use compaction::{
     CompactionDue, CompactionReason, CompactionReport, CompactionRequest, CompactionSettings,
 };
+pub use config::StorageConfig;
 pub use counters::StorageStats;
 pub use disk::{Disk, RealDisk};
 pub use driver::Driver;
@@ -51,6 +54,6 @@ pub use partition_log::{
     AbortedTransaction, DamageChanges, Held, PartitionLog, SegmentInfo, SegmentState, Transactions,
 };
 pub use poison::Failed;
-pub use storage::{Storage, StorageConfig};
+pub use storage::Storage;
 pub use transfer::{Export, Installer, LogManifest, ManifestSegment, Rebuild, SegmentFile};
 pub use wal::WalProgress;

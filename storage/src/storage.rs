@@ -7,100 +7,29 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
 
 use chronik_types::id::RaftGroupId;
 use uuid::Uuid;
 
+use crate::config::StorageConfig;
 use crate::core::{Core, Evictable, Logs};
 use crate::counters::{Counters, StorageStats};
 use crate::disk::{Disk, LockGuard};
 use crate::driver::Driver;
 use crate::error::{Damage, OpenError, StorageError};
-use crate::flusher::{Flusher, Signals, finish_deletions};
+use crate::flusher::{Flusher, QuietWatch, Signals, finish_deletions};
 use crate::memory::{Memory, size_of};
 use crate::partition_log::{DamageChanges, FLUSH_FROM_BYTES, Log, PartitionLog};
 use crate::poison::{Failed, Poison};
-use crate::recovery;
+use crate::recovery::{self, SetAside};
 use crate::scrub::{Scrub, Stop};
 use crate::segment::open_files::OpenFiles;
 use crate::space::SpaceWatch;
 use crate::stalled::Stalled;
 use crate::sync::lock;
 use crate::transfer::Unfinished;
-use crate::wal::writer::WalWriter;
-use crate::wal::{Prewriter, WalFiles, WalProgress, WalQueue};
-
-/// Settings of the storage.
-#[derive(Debug, Clone)]
-pub struct StorageConfig {
-    /// Directory that only this storage uses.
-    pub dir: PathBuf,
-    /// Size of one WAL file.
-    pub wal_file_size_bytes: u64,
-    /// With more WAL files in use than this, the oldest ones are flushed and recycled.
-    pub wal_files_max: usize,
-    /// An append of at least this size is written once, to its segment, instead of to the WAL first. That takes an
-    /// fsync of its own.
-    pub prewrite_from_bytes: usize,
-    /// Memory budget for log entries, over all partitions. Appends of records beyond it fail with `Overloaded`.
-    pub memory_max_bytes: usize,
-    /// A segment is sealed at this size. At most 2 GiB.
-    pub segment_bytes: u64,
-    /// Largest number of segment files that are open at a time.
-    pub open_files_max: usize,
-    /// Records are refused when the disk has less free space than this. `None`: a twentieth of the
-    /// disk, between 1 and 4 GiB, but at most a tenth of it.
-    pub reserve_bytes: Option<u64>,
-    /// Read rate of the scrub, which checks sealed segments for bit rot; 0 turns it off.
-    pub scrub_bytes_per_second: u64,
-    /// Time from the start of one scrub pass to the start of the next, if the rate allows it.
-    pub scrub_interval: Duration,
-}
-
-impl Default for StorageConfig {
-    fn default() -> Self {
-        StorageConfig {
-            dir: PathBuf::from("data"),
-            wal_file_size_bytes: 64 << 20,
-            wal_files_max: 4,
-            prewrite_from_bytes: 128 << 10,
-            memory_max_bytes: 256 << 20,
-            segment_bytes: 1 << 30,
-            open_files_max: 1024,
-            reserve_bytes: None,
-            scrub_bytes_per_second: 1 << 20,
-            scrub_interval: Duration::from_secs(24 * 60 * 60),
-        }
-    }
-}
-
-impl StorageConfig {
-    fn validate(&self) -> Result<(), OpenError> {
-        let check = |name, value: u64, is_valid: bool, why| {
-            if is_valid {
-                Ok(())
-            } else {
-                Err(OpenError::InvalidConfig { name, value, why })
-            }
-        };
-        let files = self.wal_files_max as u64;
-        check("wal-files-max", files, files >= 1, "it must be at least 1")?;
-        let size = self.wal_file_size_bytes;
-        check(
-            "wal-file-size-bytes",
-            size,
-            size >= 4096,
-            "it must be at least 4096",
-        )?;
-        check(
-            "segment-bytes",
-            self.segment_bytes,
-            self.segment_bytes > 0,
-            "it must be greater than 0",
-        )
-    }
-}
+use crate::wal::writer::{WalHooks, WalWriter};
+use crate::wal::{Prewriter, Record, WalFiles, WalProgress, WalQueue};
 
 /// All logs of one broker. Cheap to clone. When the last clone is dropped without `close`, the
 /// threads end without a flush; as after a crash, everything that is durable is recovered.
@@ -110,6 +39,7 @@ pub struct Storage {
 }
 
 struct Owner {
+    dir: PathBuf,
     core: Arc<Core>,
     logs: Arc<Logs>,
     wal_files: Arc<WalFiles>,
@@ -212,11 +142,52 @@ impl Storage {
         self.owner.core.wal.progress()
     }
 
+    /// Rises with every group commit, and is durable. It is lower after a restart only if confirmed writes were lost,
+    /// or the folder is an older copy.
+    pub fn wal_position(&self) -> u64 {
+        self.owner.wal_files.confirmed().0
+    }
+
+    /// The logs that may have lost entries or votes; see [`PartitionLog::is_incomplete`].
+    pub fn incomplete_logs(&self) -> Vec<RaftGroupId> {
+        let mut groups = self.group_ids();
+        groups.retain(|group| self.owner.core.incomplete.has(*group));
+        groups
+    }
+
+    /// Marks all logs as incomplete, as recovery does if the end of the WAL is lost. A log may be lost as a whole, so
+    /// new ones are marked too, until `stop_marking_new_logs`. Durable when this returns. Blocks on the disk.
+    pub fn mark_all_incomplete(&self) -> Result<(), StorageError> {
+        let core = &self.owner.core;
+        core.wal.check_open()?;
+        core.incomplete.set_all();
+        core.store_marks()
+    }
+
+    /// Call this when all logs that the broker should have are open: later ones cannot have lost anything. Cheap.
+    pub fn stop_marking_new_logs(&self) {
+        let core = &self.owner.core;
+        if core.incomplete.limit_to(|| self.group_ids()) {
+            core.signals.store_marks();
+        }
+    }
+
+    /// Like [`PartitionLog::name`], also for a Raft group without a log.
+    pub fn name_of(&self, group: RaftGroupId) -> Arc<str> {
+        let log = self.owner.logs.get(group);
+        log.map_or_else(|| group.to_string().into(), |log| log.lock().name_or(group))
+    }
+
     /// The first damage that was found in each damaged log. Such a log must be rebuilt from another replica.
     pub fn damaged(&self) -> Vec<Damage> {
         let logs = self.owner.logs.all().into_iter();
         logs.filter_map(|log| log.lock().damage().cloned())
             .collect()
+    }
+
+    /// Number of files in the folder `set-aside`, where recovery keeps what no log accounts for. Reads the directory.
+    pub fn set_aside_files(&self) -> usize {
+        SetAside::new(&**self.owner.core.files.disk(), &self.owner.dir).file_count()
     }
 
     /// Notifies when damage is found or removed.
@@ -291,21 +262,24 @@ impl Owner {
             wal_dir,
             config.wal_file_size_bytes,
         ));
-        let recovered = recovery::recover(
-            &disk,
-            &wal_files,
-            &partitions,
-            checkpoint,
-            config.segment_bytes,
-        )?;
+        let files = OpenFiles::new(
+            disk.clone(),
+            partitions.clone(),
+            config.open_files_max,
+            config.unsynced_files_max,
+        );
+        let recovered = recovery::recover(&config, &files, &wal_files, checkpoint)?;
+        let quiet = QuietWatch::new(recovered.logs.values().any(|log| log.prewritten_next > 0));
 
         let first_generation = recovered.first_generation();
         let poison = Arc::new(Poison::default());
-        let prewriter = Prewriter::new(disk.clone(), partitions.clone(), poison.clone());
+        let prewriter = Prewriter::new(disk.clone(), partitions, poison.clone());
         let core = Arc::new(Core {
             prewriter: Arc::new(prewriter),
             prewrite_from_bytes: config.prewrite_from_bytes,
-            files: OpenFiles::new(disk.clone(), partitions, config.open_files_max),
+            files,
+            wal_end: recovered.wal_end,
+            incomplete: recovered.incomplete,
             wal: Arc::new(WalQueue::new(poison.clone())),
             memory: Memory::new(config.memory_max_bytes),
             signals: Signals::default(),
@@ -320,6 +294,12 @@ impl Owner {
             segment_bytes: config.segment_bytes,
             is_driven,
         });
+        for (group, next) in recovered.cuts {
+            // Until this is durable, another start finds the same damage.
+            core.wal
+                .reserve_small(0)?
+                .push(Record::truncate(group, next), Box::new(drop));
+        }
         let logs: HashMap<_, _> = recovered
             .logs
             .into_iter()
@@ -337,7 +317,10 @@ impl Owner {
             poison,
             storage_id,
             recovered.position,
-            when_wal_grows(&core, &wal_files, config.wal_files_max),
+            WalHooks {
+                on_growth: when_wal_grows(&core, &wal_files, config.wal_files_max),
+                on_synced: when_wal_is_synced(core.clone()),
+            },
         );
         writer.open_first()?;
         let logs = Arc::new(Logs::new(logs, recovered.deleted_at));
@@ -351,8 +334,10 @@ impl Owner {
             wal_files_max: config.wal_files_max,
             driven_wal: None,
             relocated_bytes: 0,
+            quiet,
         };
         let owner = Owner {
+            dir: config.dir,
             core,
             logs,
             wal_files: flusher.wal_files.clone(),
@@ -446,6 +431,14 @@ fn when_wal_grows(core: &Arc<Core>, files: &Arc<WalFiles>, max: usize) -> Box<dy
             core.signals.recycle_wal();
         } else if files.wants_spare() {
             core.signals.prepare_spare();
+        }
+    })
+}
+
+fn when_wal_is_synced(core: Arc<Core>) -> Box<dyn Fn(u64) + Send> {
+    Box::new(move |next_frame| {
+        if core.wal_end.advance(next_frame) {
+            core.signals.tick_later();
         }
     })
 }

@@ -14,13 +14,12 @@ pub fn wait<'a, T>(condition: &Condvar, guard: MutexGuard<'a, T>) -> MutexGuard<
         .unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Waits for at most `time`. Returns whether the time has run out.
+/// Waits for at most `time`.
 pub fn wait_at_most<'a, T>(
     condition: &Condvar,
     guard: MutexGuard<'a, T>,
     time: Duration,
-) -> (MutexGuard<'a, T>, bool) {
+) -> MutexGuard<'a, T> {
     let waited = condition.wait_timeout(guard, time);
-    let (guard, result) = waited.unwrap_or_else(PoisonError::into_inner);
-    (guard, result.timed_out())
+    waited.unwrap_or_else(PoisonError::into_inner).0
 }

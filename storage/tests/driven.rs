@@ -86,10 +86,10 @@ fn appends_of_many_partitions_share_one_fsync() {
 
     assert!(driver.step_wal());
     assert!(!driver.has_wal_work());
-    // The write and the fsync.
+    // The write, the fsync, and the write of `wal-end`.
     assert_eq!(
         (disk.changing_calls(), disk.syncs()),
-        (calls + 2, syncs + 1)
+        (calls + 3, syncs + 1)
     );
     let answers: Vec<(u64, usize, FaultyDisk)> = answers.try_iter().collect();
     let groups: Vec<u64> = answers.iter().map(|(id, _, _)| *id).collect();

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use chronik_storage::disk::FaultyDisk;
 use chronik_storage::disk::faulty::Operation;
 use chronik_storage::{LogEntry, PartitionLog, Payload, Storage, StorageConfig, StorageError};
+use chronik_types::offset::Offset;
 use common::*;
 
 const LARGE: usize = 1_500;
@@ -277,20 +278,119 @@ fn a_failed_fsync_confirms_nothing_and_stops_the_storage() {
     bench.assert_survives();
 }
 
+/// Copies of the disk on which the byte before `end` is flipped, cut off, or gone with all files of the log.
+fn damaged_copies(bench: &Bench, end: usize) -> [FaultyDisk; 3] {
+    let (disk, file) = (bench.disk.crash_copy(), bench.file());
+    let (short, gone) = (disk.copy(), disk.copy());
+    short.set_content(&file, disk.content(&file).unwrap()[..end - 1].to_vec());
+    for path in paths_with(&gone, "/1/") {
+        chronik_storage::Disk::remove_file(&gone, &path).unwrap();
+    }
+    [with_flipped_bit(&disk, &file, 8 * end - 1), short, gone]
+}
+
+fn start(disk: &FaultyDisk) -> (Storage, PartitionLog) {
+    let storage = Storage::open(config(), Arc::new(disk.clone())).unwrap();
+    let log = storage.open_log(group(1)).unwrap();
+    (storage, log)
+}
+
 #[test]
-fn damage_to_a_confirmed_entry_is_reported_with_its_file() {
+fn a_damaged_committed_entry_keeps_its_offsets_and_is_rebuilt() {
+    let mut bench = Bench::new();
+    let (end, at) = (bytes_of(&bench.written).len(), bench.written.len() - 1);
+    for size in [SMALL, LARGE, SMALL] {
+        bench.append(1, size).unwrap();
+        bench.flush();
+    }
+    for (number, disk) in damaged_copies(&bench, end).into_iter().enumerate() {
+        drop(start(&disk));
+        let disk = lose_power(&disk, 2);
+        let (_storage, log) = start(&disk);
+        assert!(log.is_damaged() && !log.is_incomplete());
+        assert_eq!(log.log_end_offset(), bench.log.log_end_offset());
+        let read = |from: usize| log.read(Offset(from as i64), log.log_end_offset(), 1);
+        assert!(read(at).unwrap_err().is_damage());
+        if number == 0 {
+            assert_eq!(log.damage().unwrap().file, bench.file());
+            for intact in (0..bench.written.len()).filter(|index| *index != at) {
+                assert_eq!(
+                    read(intact).unwrap(),
+                    [bytes_of(&bench.written[intact..=intact])]
+                );
+            }
+        }
+        assert!(rebuild(&log, &bench.log, false).unwrap());
+        assert!(!log.is_damaged());
+        assert_eq!(found_on(&disk.crash_copy()), bench.written);
+    }
+}
+
+#[test]
+fn a_damaged_entry_that_may_be_uncommitted_ends_its_log_and_marks_only_that() {
+    let mut bench = Bench::new();
+    let intact = bench.written.clone();
+    bench.append(1, LARGE).unwrap();
+    vote(&bench.log, b"vote").unwrap();
+    vote(&bench.storage.open_log(group(2)).unwrap(), b"other").unwrap();
+    let [flipped, short, gone] = damaged_copies(&bench, bytes_of(&bench.written).len());
+    assert_eq!(start(&gone).0.incomplete_logs(), [group(1)]);
+    for (disk, calls) in [&flipped, &short]
+        .into_iter()
+        .flat_map(|disk| (0..25).map(move |calls| (disk.copy(), calls)))
+    {
+        let end = disk
+            .content(&bench.file())
+            .unwrap()
+            .split_off(bytes_of(&intact).len());
+        disk.fail_power_after(calls);
+        drop(Storage::open(config(), Arc::new(disk.clone())));
+        let disk = lose_power(&disk, calls as u64);
+        let (storage, log) = start(&disk);
+        assert_eq!(storage.incomplete_logs(), [group(1)]);
+        assert_eq!(
+            (entries(&log), log.vote()),
+            (intact.clone(), Some("vote".into()))
+        );
+        assert!(
+            paths_with(&disk, "set-aside")
+                .iter()
+                .any(|path| disk.content(path).unwrap() == end)
+        );
+        append(&log, bench.written[intact.len()..].to_vec()).unwrap();
+        assert_eq!(found_on(&disk.crash_copy()), bench.written);
+    }
+}
+
+#[test]
+fn a_quiet_storage_puts_its_prewrites_into_a_checkpoint() {
     let mut bench = Bench::new();
     bench.append(1, LARGE).unwrap();
-    let (disk, file) = (bench.disk.crash_copy(), bench.file());
-    let size = disk.content(&file).unwrap().len();
-    let short = disk.copy();
-    short.set_content(&file, disk.content(&file).unwrap()[..size - 1].to_vec());
-    for damaged in [with_flipped_bit(&disk, &file, 8 * size - 1), short] {
-        let refused = Storage::open(config(), Arc::new(damaged))
-            .err()
-            .unwrap()
-            .to_string();
-        assert!(refused.contains(file.to_str().unwrap()), "{refused}");
-        assert!(refused.contains("missing or damaged"), "{refused}");
-    }
+    let disk = bench.disk.crash_copy();
+    let (storage, mut driver) = Storage::open_driven(config(), Arc::new(disk.clone())).unwrap();
+    storage.open_log(group(1)).unwrap().set_committed(u64::MAX);
+    (0..11).for_each(|_| driver.tick().unwrap());
+    let last_bit = 8 * bytes_of(&bench.written).len() - 1;
+    let (_storage, log) = start(&with_flipped_bit(
+        &disk.crash_copy(),
+        &bench.file(),
+        last_bit,
+    ));
+    assert!(!log.is_incomplete());
+    assert_eq!(log.log_end_offset(), bench.log.log_end_offset());
+    driver.tick().unwrap();
+    let calls = disk.changing_calls();
+    (0..30).for_each(|_| driver.tick().unwrap());
+    assert_eq!(disk.changing_calls(), calls, "and then it rests");
+}
+
+#[test]
+fn batches_whose_reference_is_lost_are_set_aside() {
+    let mut bench = Bench::new();
+    let before = bench.disk.copy();
+    bench.append(1, LARGE).unwrap();
+    let disk = with_wal_of(&bench.disk, &before);
+    assert!(start(&disk).1.is_incomplete());
+    let kept = disk.content(&paths_with(&disk, "set-aside")[0]).unwrap();
+    assert_eq!(kept, bytes_of(&[bench.written.pop().unwrap()]));
 }

@@ -7,20 +7,20 @@ mod group;
 
 pub use group::{GroupCheckpoint, SEGMENT_SIZE_MIN, decode_segment, encode_segment};
 
-use std::io::{self, IoSlice};
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::io;
+use std::path::Path;
 
 use chronik_types::record_batch::crc32c;
 use uuid::Uuid;
 
 use self::group::{GROUP_SIZE_MIN, bounded};
 use crate::codec::Reader;
-use crate::disk::{Disk, DiskFile, read_all};
-use crate::error::{CANNOT_SYNC, OpenError, StorageError};
+use crate::disk::{Disk, read_all, replace_file};
+use crate::error::{OpenError, StorageError};
 use crate::segment::Segment;
 use crate::wal::recovery::WalStart;
 
+const NAME: &str = "checkpoint";
 const MAGIC: &[u8; 7] = b"CHRCHKP";
 /// The newest version that is read. Version 1 had no log start, no purge and plain segments only.
 pub const VERSION: u8 = 3;
@@ -112,27 +112,12 @@ impl Checkpoint {
 
     /// Replaces the checkpoint of the storage in `dir`; durable when this returns.
     pub fn write(&self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
-        let temporary = dir.join("checkpoint.new");
-        let write = || -> io::Result<Arc<dyn DiskFile>> {
-            let bytes = self.encode();
-            let file = disk.open(&temporary, true)?;
-            file.set_size(0)?;
-            file.write_at(&[IoSlice::new(&bytes)], 0)?;
-            Ok(file)
-        };
-        // Until the rename, the old checkpoint remains valid.
-        let file = write().map_err(|e| StorageError::io("cannot write", &temporary, e))?;
-        let replace = || -> io::Result<()> {
-            file.sync_data()?;
-            disk.rename(&temporary, &path_of(dir))?;
-            disk.sync_dir(dir)
-        };
-        replace().map_err(|e| StorageError::io(CANNOT_SYNC, &path_of(dir), e))
+        replace_file(disk, dir, NAME, &self.encode())
     }
 
     /// Reads the checkpoint of the storage in `dir`; `None` if none was ever written.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, OpenError> {
-        let path = path_of(dir);
+        let path = dir.join(NAME);
         let bytes = match read_all(disk, &path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -160,10 +145,6 @@ fn checksum(version: u8, content: &[u8]) -> u32 {
         ..=VERSION_WITHOUT_MARKERS => crc32c(content),
         _ => crc32c(content) ^ u32::from(version),
     }
-}
-
-fn path_of(dir: &Path) -> PathBuf {
-    dir.join("checkpoint")
 }
 
 #[cfg(test)]

@@ -80,11 +80,12 @@ impl Learned {
         }
     }
 
-    /// Reads the part of `segments` from `self.end` on. Returns `Break` if `pace` did.
+    /// Reads the part of `segments` from `self.end` on, and the markers up to `limit`. Returns `Break` if `pace` did.
     pub fn learn(
         &mut self,
         log: &Log,
         segments: &[Segment],
+        limit: Offset,
         read_bytes: &mut u64,
         pace: &mut Pace<'_>,
     ) -> Result<ControlFlow<()>, StorageError> {
@@ -96,6 +97,9 @@ impl Learned {
             if size > 0 && (self.learn_ends(log, segment)?.is_break() || pace(size).is_break()) {
                 return Ok(ControlFlow::Break(()));
             }
+        }
+        if let Some(last) = dirty.clone().next_back() {
+            self.learn_later_ends(log, last.next_offset, limit)?;
         }
         for segment in dirty {
             let is_full = std::cell::Cell::new(false);
@@ -143,6 +147,24 @@ impl Learned {
         });
         let visited = log.explain(segment, visited)?;
         visited.ok_or(StorageError::Superseded)
+    }
+
+    /// A transaction may end behind the segments that can be compacted.
+    fn learn_later_ends(
+        &mut self,
+        log: &Log,
+        from: Offset,
+        limit: Offset,
+    ) -> Result<(), StorageError> {
+        let visited = log.visit_ends(from, limit, true, &mut |end| {
+            self.ends.add(end);
+            ControlFlow::Continue(())
+        });
+        match visited {
+            // The log start has passed the segments.
+            Err(StorageError::OffsetOutOfRange { .. }) => Err(StorageError::Superseded),
+            other => other,
+        }
     }
 
     /// Whether the log has a later record of this key.

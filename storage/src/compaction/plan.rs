@@ -49,10 +49,15 @@ impl PartitionLog {
         now_ms: i64,
     ) -> Option<CompactionDue> {
         let state = self.log.lock();
-        if state.is_deleted || state.is_compacting {
+        let is_blocked = state.compaction_blocked_at == Some((state.cleaned_offset, limit));
+        if state.is_deleted || state.is_compacting || is_blocked {
             return None;
         }
         let segments = state.cleanable(settings, now_ms, limit);
+        // Until the rebuild, every compaction would fail there.
+        if segments.iter().any(|segment| state.is_damaged(segment)) {
+            return None;
+        }
         due(&segments, state.cleaned_offset, settings, now_ms)
     }
 }

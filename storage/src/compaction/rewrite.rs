@@ -4,7 +4,7 @@
 //! meaning. A batch of records that is removed leaves a gap, but never at the end of the log.
 
 use std::collections::{HashMap, HashSet};
-use std::io::{self, IoSlice};
+use std::io;
 
 use bytes::Bytes;
 use chronik_types::id::ProducerId;
@@ -253,14 +253,10 @@ impl<'a> Writer<'a> {
             if buffer.is_empty() {
                 continue;
             }
-            let files = &self.log.core.files;
             let position = self.written.entry(kind).or_default();
-            let file = files.open(self.log.group, self.segment.id(), kind, true);
-            let written = file.and_then(|file| file.write_at(&[IoSlice::new(buffer)], *position));
-            written.map_err(|e| {
-                let path = files.path(self.log.group, self.segment.id(), kind);
-                StorageError::io("cannot write", &path, e)
-            })?;
+            self.log
+                .core
+                .write_file(self.log.group, self.segment.id(), kind, *position, buffer)?;
             *position += buffer.len() as u64;
             total += buffer.len() as u64;
             buffer.clear();

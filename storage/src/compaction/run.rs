@@ -148,13 +148,14 @@ impl Run<'_> {
             let mut learned = Learned::new(cleaned, self.request.map_max_bytes);
             let read_bytes = &mut self.report.read_bytes;
             if learned
-                .learn(self.log, &segments, read_bytes, pace)?
+                .learn(self.log, &segments, self.request.limit, read_bytes, pace)?
                 .is_break()
             {
                 return Ok(());
             }
             // A transaction that is open from the start blocks compaction of everything after it.
             if end > cleaned && learned.end <= cleaned {
+                self.log.lock().compaction_blocked_at = Some((cleaned, self.request.limit));
                 return Ok(());
             }
             if self.rewrite(&segments, &learned, pace)?.is_break() {

@@ -13,6 +13,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::error::{CANNOT_SYNC, StorageError};
+
 pub use faulty::FaultyDisk;
 pub use real::RealDisk;
 
@@ -121,4 +123,27 @@ pub fn read_all(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
     let count = read_full_at(&*file, &mut bytes, 0)?;
     bytes.truncate(count);
     Ok(bytes)
+}
+
+/// Replaces a whole file durably. A crash leaves the old or the new one.
+pub(crate) fn replace_file(
+    disk: &dyn Disk,
+    dir: &Path,
+    name: &str,
+    bytes: &[u8],
+) -> Result<(), StorageError> {
+    let (path, temporary) = (dir.join(name), dir.join(format!("{name}.new")));
+    let write = || -> io::Result<Arc<dyn DiskFile>> {
+        let file = disk.open(&temporary, true)?;
+        file.set_size(0)?;
+        file.write_at(&[IoSlice::new(bytes)], 0)?;
+        Ok(file)
+    };
+    let file = write().map_err(|e| StorageError::io("cannot write", &temporary, e))?;
+    let replace = || -> io::Result<()> {
+        file.sync_data()?;
+        disk.rename(&temporary, &path)?;
+        disk.sync_dir(dir)
+    };
+    replace().map_err(|e| StorageError::io(CANNOT_SYNC, &path, e))
 }

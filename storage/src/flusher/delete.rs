@@ -44,6 +44,9 @@ impl Flusher {
         for (group, answer) in answers {
             let written = self.wait_for(answer)?;
             self.logs.remove(group, written.record_number);
+            if self.core.incomplete.set(group, false) {
+                self.core.signals.store_marks();
+            }
         }
         Ok(())
     }

@@ -16,7 +16,6 @@ use crate::error::{CANNOT_SYNC, StorageError};
 use crate::memory::size_of;
 use crate::partition_log::state::{LogState, TailEntry};
 use crate::partition_log::{FLUSH_FROM_BYTES, Log};
-use crate::segment::appender::Appender;
 use crate::segment::{FileKind, Segment, SegmentId, dir_of, parse_file_name};
 use crate::wal::Record;
 
@@ -55,7 +54,7 @@ impl Flusher {
     /// Returns whether there was anything to flush.
     fn flush_some(&self, log: &Arc<Log>) -> Result<bool, StorageError> {
         let now_ms = now_ms();
-        let (mut appender, entries, next, active_at) = {
+        let (mut appender, entries, next) = {
             let mut state = log.lock();
             if state.is_deleted || state.flushed_next >= state.ready_next {
                 return Ok(false);
@@ -66,34 +65,8 @@ impl Flusher {
                 return Ok(true);
             }
             // Only this thread changes the flushed part, so its end stays the same without the lock.
-            let active = state
-                .segments
-                .last()
-                .filter(|last| !last.is_sealed)
-                .copied();
-            let active_at = state.segments.len() - usize::from(active.is_some());
-            let segment = active.unwrap_or_else(|| {
-                let id = SegmentId {
-                    base_offset: state.flushed_offset(),
-                    generation: state.generation,
-                };
-                Segment::new(id, state.flushed_next, now_ms)
-            });
-            let appender = Appender::new(
-                &self.core.files,
-                log.group,
-                state.segment_bytes,
-                state.prewritten_next,
-                segment,
-                state.generation,
-                now_ms,
-            );
-            (
-                appender,
-                ready_entries(&state),
-                state.flushed_next,
-                active_at,
-            )
+            let appender = state.appender(&self.core.files, log.group, now_ms);
+            (appender, ready_entries(&state), state.flushed_next)
         };
         self.announce_files()?;
         let appended = entries
@@ -110,7 +83,7 @@ impl Flusher {
                 return Err(error);
             }
         };
-        self.publish(log, segments, active_at, next + entries.len() as u64);
+        self.publish(log, segments, next + entries.len() as u64);
         Ok(true)
     }
 
@@ -166,23 +139,9 @@ impl Flusher {
         Ok(true)
     }
 
-    fn publish(&self, log: &Arc<Log>, segments: Vec<Segment>, active_at: usize, next: u64) {
+    fn publish(&self, log: &Arc<Log>, segments: Vec<Segment>, next: u64) {
         let mut state = log.lock();
-        let had_file = |kind| {
-            state
-                .segments
-                .get(active_at)
-                .is_some_and(|s| s.file_bytes(kind) > 0)
-        };
-        let has_new_file =
-            |kind| !had_file(kind) && segments.first().is_some_and(|s| s.file_bytes(kind) > 0);
-        let has_new_files = segments.len() > 1 || FileKind::ALL.into_iter().any(has_new_file);
-        state.has_new_files |= has_new_files;
-        state.segments.truncate(active_at);
-        state.segments.extend(segments);
-        let first_new = state.flushed_next;
-        state.dirty_from.get_or_insert(first_new);
-        let bytes = state.set_flushed(next);
+        let bytes = state.add_flushed(segments, next);
         state.unflushed_since_ms = now_ms();
         self.core.memory.flushed(bytes);
         let is_new = !std::mem::replace(&mut state.is_evict_queued, true);
@@ -240,7 +199,9 @@ impl Flusher {
                 file => file,
             };
             file.and_then(|file| file.sync_data())
-                .map_err(|e| StorageError::io(CANNOT_SYNC, &path, e))
+                .map_err(|e| StorageError::io(CANNOT_SYNC, &path, e))?;
+            self.core.files.synced(*group, *id, *kind);
+            Ok(())
         })?;
         in_parallel(threads_max, &dirs, &|dir| {
             self.disk

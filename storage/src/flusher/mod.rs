@@ -10,15 +10,17 @@ mod install;
 mod prewrite;
 mod recycle;
 mod replace;
+mod tick;
 mod trim;
 
 pub use delete::{finish_deletions, remove_dirs};
+pub use tick::QuietWatch;
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Condvar, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use chronik_types::id::RaftGroupId;
 use uuid::Uuid;
@@ -35,6 +37,7 @@ use crate::wal::writer::WalWriter;
 
 /// Time until a write that failed for lack of room is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const TICK_DELAY: Duration = Duration::from_secs(1);
 
 type Reply = SyncSender<Result<(), StorageError>>;
 
@@ -57,9 +60,11 @@ struct Pending {
     recycle_wal: bool,
     free_memory: bool,
     prepare_spare: bool,
+    store_marks: bool,
+    tick_at: Option<Instant>,
     close: Option<Reply>,
     /// A write found no room on the disk and must be tried again.
-    retry: bool,
+    retry_at: Option<Instant>,
     stop: bool,
 }
 
@@ -74,6 +79,8 @@ enum Work {
     FreeMemory,
     Flush(Arc<Log>),
     PrepareSpare,
+    StoreMarks,
+    Tick,
     Retry,
     Close(Reply),
     Stop,
@@ -108,6 +115,9 @@ impl Pending {
         }
         if let Some((log, reply)) = self.to_roll.pop_front() {
             return Some(Work::Roll(log, reply));
+        }
+        if std::mem::take(&mut self.store_marks) {
+            return Some(Work::StoreMarks);
         }
         if let Some(log) = self.to_flush.pop_front() {
             return Some(Work::Flush(log));
@@ -150,6 +160,18 @@ impl Signals {
 
     pub fn prepare_spare(&self) {
         self.signal(|pending| pending.prepare_spare = true);
+    }
+
+    pub fn store_marks(&self) {
+        self.signal(|pending| pending.store_marks = true);
+    }
+
+    pub fn tick_later(&self) {
+        self.signal(|pending| {
+            pending
+                .tick_at
+                .get_or_insert_with(|| Instant::now() + TICK_DELAY);
+        });
     }
 
     pub fn trim(&self, log: Arc<Log>) {
@@ -208,19 +230,20 @@ impl Signals {
     fn next(&self) -> Work {
         let mut pending = lock(&self.inner);
         loop {
+            let now = Instant::now();
+            if !pending.stop && pending.tick_at.take_if(|at| *at <= now).is_some() {
+                return Work::Tick;
+            }
             if let Some(work) = pending.take() {
                 return work;
             }
-            if !pending.retry {
-                pending = wait(&self.changed, pending);
-                continue;
-            }
-            let (guard, is_over) = wait_at_most(&self.changed, pending, RETRY_INTERVAL);
-            pending = guard;
-            if is_over {
-                pending.retry = false;
+            if pending.retry_at.take_if(|at| *at <= now).is_some() {
                 return Work::Retry;
             }
+            pending = match pending.tick_at.into_iter().chain(pending.retry_at).min() {
+                Some(at) => wait_at_most(&self.changed, pending, at - now),
+                None => wait(&self.changed, pending),
+            };
         }
     }
 
@@ -259,6 +282,7 @@ pub struct Flusher {
     pub driven_wal: Option<Arc<Mutex<WalWriter>>>,
     /// Bytes that the last recycling had to write again. The more there are, the later the next one starts.
     pub relocated_bytes: usize,
+    pub quiet: QuietWatch,
 }
 
 impl Flusher {
@@ -301,6 +325,8 @@ impl Flusher {
             Work::FreeMemory => (self.free_memory(), None),
             Work::Flush(log) => (self.flush_due(&log), None),
             Work::PrepareSpare => (self.prepare_spare(), None),
+            Work::StoreMarks => (self.core.incomplete.store(), None),
+            Work::Tick => (self.tick(), None),
             Work::Retry => (self.retry(), None),
             Work::Stop => (Ok(()), None),
         };
@@ -310,7 +336,9 @@ impl Flusher {
             StorageError::Deleted(_) | StorageError::Superseded => error,
             error if error.is_out_of_room() => {
                 self.core.space.found_no_room();
-                lock(&self.core.signals.inner).retry = true;
+                lock(&self.core.signals.inner)
+                    .retry_at
+                    .get_or_insert_with(|| Instant::now() + RETRY_INTERVAL);
                 error
             }
             other => self.core.poison.set(&other.to_string()),
@@ -330,7 +358,8 @@ impl Flusher {
         }
         self.free_memory()?;
         self.recycle_if_due()?;
-        self.logs.all().iter().try_for_each(|log| self.trim(log))
+        self.logs.all().iter().try_for_each(|log| self.trim(log))?;
+        self.core.incomplete.store()
     }
 
     fn prepare_spare(&self) -> Result<(), StorageError> {

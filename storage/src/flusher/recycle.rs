@@ -82,7 +82,8 @@ impl Flusher {
         let first_kept = live.into_iter().find(|file| file.sequence == sequence);
         let first_kept = first_kept.expect("the mark's file is in use until it is recycled");
         self.trim_all()?;
-        self.recycle(first_kept, RELOCATE_BELOW_BYTES_AT_CLOSE, true)
+        self.recycle(first_kept, RELOCATE_BELOW_BYTES_AT_CLOSE, true)?;
+        self.core.incomplete.store()
     }
 
     /// Makes the WAL files before `first_kept` unnecessary, and recycles them.
@@ -215,7 +216,6 @@ impl Flusher {
     }
 
     fn write_checkpoint(&self, first_kept: WalFile, is_close: bool) -> Result<(), StorageError> {
-        let (confirmed_frame, next_record) = self.wal_files.confirmed();
         let mut groups = Vec::new();
         let mut recorded = Vec::new();
         for log in self.logs.all() {
@@ -225,6 +225,8 @@ impl Flusher {
                 recorded.push((state.flushed_next, log.clone()));
             }
         }
+        // Read last, so that it covers every frame that the captured state rests on.
+        let (confirmed_frame, next_record) = self.wal_files.confirmed();
         let wal = WalStart {
             sequence: first_kept.sequence,
             frame: first_kept.first_frame,

@@ -22,6 +22,18 @@ pub struct DamagedSegment {
     pub damage: Damage,
 }
 
+impl Damage {
+    pub(super) fn log(&self, partition: &str) {
+        let Damage {
+            group,
+            file,
+            position,
+            why,
+        } = self;
+        tracing::error!(%partition, raft_group_id = %group, file = %file.display(), position, %why, "a log is damaged");
+    }
+}
+
 impl LogState {
     /// Records and logs the first damage of each segment. Returns false if nothing new was recorded.
     pub fn note_damage(&mut self, group: RaftGroupId, id: SegmentId, error: &StorageError) -> bool {
@@ -36,14 +48,13 @@ impl LogState {
         if self.damaged.iter().any(|segment| segment.id == id) {
             return false;
         }
-        let path = file.display();
-        tracing::error!(raft_group_id = %group, file = %path, position, %why, "a log is damaged");
         let damage = Damage {
             group,
             file: file.clone(),
             position: *position,
             why: why.clone(),
         };
+        damage.log(&self.name_or(group));
         self.damaged.push(DamagedSegment { id, damage });
         true
     }

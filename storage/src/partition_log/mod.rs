@@ -4,6 +4,7 @@
 //! operations of a log in the order in which they took effect in memory.
 
 pub mod damage;
+mod flush;
 mod pins;
 mod prewrite;
 mod read;
@@ -154,6 +155,42 @@ impl PartitionLog {
 
     pub fn group_id(&self) -> RaftGroupId {
         self.log.group
+    }
+
+    /// Names the log in log lines, as in "orders-3". The name is not stored.
+    pub fn set_name(&self, name: Arc<str>) {
+        let mut state = self.log.lock();
+        // Recovery could report this only by the Raft group's id.
+        if let Some(damage) = state.damage().filter(|_| state.name.is_none()) {
+            damage.log(&name);
+        }
+        state.name = Some(name);
+    }
+
+    /// The name for log lines; the Raft group's id until one is set.
+    pub fn name(&self) -> Arc<str> {
+        self.log.lock().name_or(self.log.group)
+    }
+
+    /// Whether the log may have lost entries or votes that it had confirmed. The mark outlasts restarts and installed
+    /// copies. A crash alone never sets it.
+    pub fn is_incomplete(&self) -> bool {
+        self.log.core.incomplete.has(self.log.group)
+    }
+
+    /// Durable when this returns. Waits for the disk.
+    pub fn mark_incomplete(&self) -> Result<(), StorageError> {
+        let core = &self.log.core;
+        core.wal.check_open()?;
+        core.incomplete.set(self.log.group, true);
+        core.store_marks()
+    }
+
+    /// Call this once all that the log may have lost is durable again. A crash soon after may bring the mark back.
+    pub fn mark_complete(&self) {
+        if self.log.core.incomplete.set(self.log.group, false) {
+            self.log.core.signals.store_marks();
+        }
     }
 
     /// Whether the storage was opened with `Storage::open_driven`: then no other thread works while

@@ -1,12 +1,14 @@
 //! Rebuilds a log's state from WAL records, on top of the checkpoint.
 //!
 //! Invariant: replay gives exactly the state that the same operations gave before the crash.
-//! Entries that are already in segments are skipped, so replaying twice changes nothing.
+//! Entries that are already in segments are skipped, so replaying twice changes nothing. Batches stay on the
+//! disk until `recovery::load` reads them, because the WAL may hold more than fits into memory.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use chronik_types::offset::Offset;
+use chronik_types::record_batch::crc32c;
 
 use super::replacement::Replacement;
 use super::state::{LogState, ReplicaState, TailEntry};
@@ -15,7 +17,76 @@ use crate::checkpoint::GroupCheckpoint;
 use crate::clock::now_ms;
 use crate::entry::{LogEntry, Payload, Purged};
 use crate::memory::Memory;
+use crate::segment::SegmentId;
+use crate::wal::recovery::Frame;
 use crate::wal::{Action, Reference};
+
+/// Where the batches of a replayed entry are.
+#[derive(Debug, Clone, Copy)]
+pub struct Location {
+    pub index: u64,
+    pub file: BatchFile,
+    pub position: u64,
+    pub length: u32,
+    pub crc: u32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BatchFile {
+    Wal { sequence: u64 },
+    Prewritten(SegmentId),
+}
+
+impl Location {
+    /// `None` for an entry without batches.
+    fn of(
+        entry: &LogEntry,
+        reference: Option<Reference>,
+        frame: &Frame,
+    ) -> Result<Option<Location>, String> {
+        let Payload::Batches {
+            bytes,
+            base_offset,
+            next_offset,
+        } = &entry.payload
+        else {
+            return Ok(None);
+        };
+        let (file, position, length, crc) = match reference {
+            Some(to) => (
+                BatchFile::Prewritten(to.segment),
+                to.position,
+                to.length,
+                to.crc,
+            ),
+            None => {
+                check_batches(bytes, *base_offset, *next_offset)?;
+                let sequence = frame.file_sequence;
+                (
+                    BatchFile::Wal { sequence },
+                    frame.position_of(bytes),
+                    bytes.len() as u32,
+                    crc32c(bytes),
+                )
+            }
+        };
+        Ok(Some(Location {
+            index: entry.index,
+            file,
+            position,
+            length,
+            crc,
+        }))
+    }
+
+    pub fn is_prewritten(&self) -> bool {
+        matches!(self.file, BatchFile::Prewritten(_))
+    }
+
+    pub fn end(&self) -> u64 {
+        self.position.saturating_add(u64::from(self.length))
+    }
+}
 
 /// A log while the WAL is being read.
 #[derive(Debug)]
@@ -25,18 +96,27 @@ pub struct Replay {
     /// the WAL may still have the last records of a deleted log, but not its first ones.
     damage: Option<String>,
     misfit: Option<Misfit>,
-    /// Prewritten entries by index. In `state`, they have no bytes yet.
-    references: BTreeMap<u64, Reference>,
+    locations: VecDeque<Location>,
     now_ms: i64,
 }
 
 /// A log after its last record.
 pub struct Replayed {
     pub state: LogState,
-    /// For `LogState::load_prewritten`.
-    pub references: BTreeMap<u64, Reference>,
+    /// Of all entries with batches that are in no segment, in order. In `state`, they have no bytes yet.
+    pub locations: VecDeque<Location>,
     /// Some segments are no longer needed, and their files may still exist.
     pub has_leftovers: bool,
+}
+
+impl Replayed {
+    /// Bytes of the batches that are in no segment.
+    pub fn batch_bytes(&self) -> u64 {
+        self.locations
+            .iter()
+            .map(|location| u64::from(location.length))
+            .sum()
+    }
 }
 
 /// The first entry that does not continue the log. It and later ones are left out. That is no error if they were
@@ -54,13 +134,13 @@ impl Replay {
             state,
             damage: None,
             misfit: None,
-            references: BTreeMap::new(),
+            locations: VecDeque::new(),
             now_ms: now_ms(),
         }
     }
 
     /// Applies one record of the Raft group. `Delete` and `Mark` have no effect here.
-    pub fn apply(&mut self, record_number: u64, file_sequence: u64, action: Action) {
+    pub fn apply(&mut self, record_number: u64, frame: &Frame, action: Action) {
         if record_number < self.state.replay_from_record {
             return;
         }
@@ -82,7 +162,7 @@ impl Replay {
                         break;
                     }
                     let index = entry.index.min(self.state.next_index());
-                    let applied = self.entry(relocated, file_sequence, entry, reference);
+                    let applied = self.entry(relocated, frame, entry, reference);
                     self.misfit = applied.err().map(|why| Misfit { index, why });
                 }
                 self.state.committed_next = self.state.committed_next.max(committed_next);
@@ -94,7 +174,8 @@ impl Replay {
                     .max(self.state.flushed_next)
                     .max(self.state.first_index);
                 self.state.cut(next);
-                self.references.split_off(&next);
+                let kept = self.locations.partition_point(|at| at.index < next);
+                self.locations.truncate(kept);
             }
             Action::Purge {
                 purged,
@@ -122,7 +203,7 @@ impl Replay {
             return;
         };
         (self.damage, self.misfit) = (None, None);
-        self.references.clear();
+        self.locations.clear();
         let new = content.into_state(self.state.segment_bytes);
         self.state.replace_content(new);
         // A later checkpoint may have this content while the WAL still has the records before it: skip them.
@@ -150,7 +231,7 @@ impl Replay {
     fn entry(
         &mut self,
         relocated: bool,
-        file: u64,
+        frame: &Frame,
         entry: LogEntry,
         reference: Option<Reference>,
     ) -> Result<(), String> {
@@ -159,6 +240,7 @@ impl Replay {
         if index < state.flushed_next {
             return Ok(());
         }
+        let location = Location::of(&entry, reference, frame)?;
         if state.may_start_anywhere() {
             let committed_next = state.committed_next;
             state.start_at(index);
@@ -167,7 +249,12 @@ impl Replay {
             return Err(format!("found entry {index} instead of entry {next_index}"));
         } else if index < next_index {
             if relocated && state.stored_term_at(index) == entry.term {
-                return self.resolve(&entry);
+                // The second copy counts: the segment may have given up prewritten batches since.
+                let at = self.locations.binary_search_by_key(&index, |at| at.index);
+                if let (Ok(at), Some(location)) = (at, location) {
+                    self.locations[at] = location;
+                }
+                return Ok(());
             }
             return Err(format!("entry {index} appears twice"));
         }
@@ -178,23 +265,18 @@ impl Replay {
             Payload::Membership(bytes) => Payload::Membership(Bytes::copy_from_slice(&bytes)),
             Payload::Control(bytes) => Payload::Control(Bytes::copy_from_slice(&bytes)),
             Payload::Batches {
-                bytes,
                 base_offset,
                 next_offset: next,
+                ..
             } => {
                 if base_offset != next_offset {
                     return Err(format!(
                         "entry {index} has offset {base_offset}, not {next_offset}"
                     ));
                 }
-                match reference {
-                    Some(reference) => drop(self.references.insert(index, reference)),
-                    None => check_batches(&bytes, base_offset, next)?,
-                }
                 next_offset = next;
-                let bytes = Bytes::copy_from_slice(&bytes);
                 Payload::Batches {
-                    bytes,
+                    bytes: Bytes::new(),
                     base_offset,
                     next_offset,
                 }
@@ -211,25 +293,8 @@ impl Replay {
             is_prewritten: false,
         };
         state.push(entry, self.now_ms);
-        state.made_durable(index, index + 1, file);
-        Ok(())
-    }
-
-    /// Takes the batches of a prewritten entry from its second copy in the WAL. The segment may have lost them since.
-    fn resolve(&mut self, copy: &LogEntry) -> Result<(), String> {
-        if self.references.remove(&copy.index).is_none() {
-            return Ok(());
-        }
-        let entry = &mut self.state.tail[(copy.index - self.state.tail_first) as usize].entry;
-        if let Payload::Batches {
-            bytes,
-            base_offset,
-            next_offset,
-        } = &mut entry.payload
-        {
-            *bytes = Bytes::copy_from_slice(copy.batches().map_or(&[], |bytes| &bytes[..]));
-            check_batches(bytes, *base_offset, *next_offset)?;
-        }
+        state.made_durable(index, index + 1, frame.file_sequence);
+        self.locations.extend(location);
         Ok(())
     }
 
@@ -267,13 +332,15 @@ impl Replay {
             .map(|segment| segment.generation)
             .fold(state.generation, u32::max)
             .saturating_add(1);
-        let references = self.references;
-        state.prewritten_next = references.keys().next_back().map_or(0, |last| last + 1);
+        let mut locations = self.locations;
+        let last = locations.iter().rfind(|at| at.is_prewritten());
+        state.prewritten_next = last.map_or(0, |last| last.index + 1);
         // Memory is accounted for when all logs are recovered.
         let has_leftovers = !state.trim(&Memory::default()).is_empty();
+        locations.retain(|at| at.index >= state.flushed_next);
         Ok(Replayed {
             state,
-            references,
+            locations,
             has_leftovers,
         })
     }

@@ -12,8 +12,10 @@
 //! are committed and hidden from Raft, but stay until the log start has passed them too.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 
 use super::damage::DamagedSegment;
@@ -41,6 +43,8 @@ pub struct ReplicaState {
 
 #[derive(Debug, Default)]
 pub struct LogState {
+    /// Set by the broker, for log lines.
+    pub name: Option<Arc<str>>,
     pub segments: Vec<Segment>,
     /// Segments that reach beyond this index hold bytes that are not fsynced.
     pub dirty_from: Option<u64>,
@@ -97,6 +101,8 @@ pub struct LogState {
     /// In the order in which they were found.
     pub damaged: Vec<DamagedSegment>,
     pub is_deleted: bool,
+    /// The clean offset and the limit of a compaction that could not pass a transaction without a marker.
+    pub compaction_blocked_at: Option<(Offset, Offset)>,
     /// A compaction is running.
     pub is_compacting: bool,
     /// Segments have come from another replica since that compaction began its pass. They may have records that it
@@ -111,6 +117,12 @@ pub struct LogState {
 }
 
 impl LogState {
+    pub fn name_or(&self, group: RaftGroupId) -> Arc<str> {
+        self.name
+            .clone()
+            .unwrap_or_else(|| group.to_string().into())
+    }
+
     pub fn next_index(&self) -> u64 {
         self.tail_first + self.tail.len() as u64
     }
@@ -356,6 +368,7 @@ impl LogState {
     pub fn replace_content(&mut self, new: LogState) {
         let old = std::mem::take(self);
         *self = LogState {
+            name: old.name,
             vote: old.vote,
             replay_from_record: old.replay_from_record,
             next_generation: old.next_generation.max(new.generation + 1),

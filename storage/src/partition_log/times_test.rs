@@ -14,7 +14,7 @@ use crate::disk::FaultyDisk;
 use crate::entry::{LogEntry, Payload};
 use crate::partition_log::{PartitionLog, SegmentInfo};
 use crate::records::test_batches::{batch, body};
-use crate::storage::{Storage, StorageConfig};
+use crate::{Storage, StorageConfig};
 
 const COUNT: i64 = 10;
 

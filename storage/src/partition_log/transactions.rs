@@ -147,7 +147,7 @@ impl Log {
 
     /// Visits the markers from `from` on and below `limit`, in order. Unless it may block, it fails
     /// instead of reading the disk or many batches.
-    fn visit_ends(
+    pub fn visit_ends(
         &self,
         from: Offset,
         limit: Offset,

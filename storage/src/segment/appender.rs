@@ -13,9 +13,9 @@ use chronik_types::record_batch::batches;
 use super::indexer::Indexer;
 use super::open_files::OpenFiles;
 use super::sidecar::Place;
-use super::{FileKind, Segment, SegmentId, dir_of, sidecar};
+use super::{FileKind, Segment, SegmentId, dir_of, marker_index, sidecar};
 use crate::entry::{LogEntry, Payload};
-use crate::error::StorageError;
+use crate::error::{CANNOT_SYNC, StorageError};
 
 /// A file goes to the disk in pieces of this size as they fill. Otherwise a checkpoint syncs all of them at once, and
 /// commits of the WAL wait behind that. Smaller pieces cost throughput when there are many partitions.
@@ -96,7 +96,7 @@ impl<'a> Appender<'a> {
             bytes, next_offset, ..
         } = &entry.payload
         {
-            (max_timestamp, leader_epoch) = self.index_batches(bytes);
+            (max_timestamp, leader_epoch) = self.index_batches(bytes, entry.term);
             self.segment.log_bytes += size;
             self.segment.next_offset = *next_offset;
             match self.log.last_mut() {
@@ -119,6 +119,17 @@ impl<'a> Appender<'a> {
         Ok(())
     }
 
+    /// Adds a prewritten entry whose batches are damaged, so that it keeps its place and its offsets. `entry` has as
+    /// many zeroes in their stead.
+    pub fn append_damaged(&mut self, entry: &LogEntry) -> Result<(), StorageError> {
+        // The batches may have had transaction markers. An invalid index entry makes lookups read them, and fail.
+        self.indexer
+            .marker_index
+            .extend([0; marker_index::ENTRY_SIZE]);
+        self.segment.marker_index_entries += 1;
+        self.append(entry, true)
+    }
+
     /// Writes what is buffered, and returns the segments in order, from the one that the appender
     /// started with. All are sealed except the last, which is active.
     pub fn finish(mut self) -> Result<Vec<Segment>, StorageError> {
@@ -139,9 +150,9 @@ impl<'a> Appender<'a> {
     }
 
     /// Adds the batches of an entry to the indexes, and returns their largest timestamp and leader epoch.
-    fn index_batches(&mut self, bytes: &Bytes) -> (i64, LeaderEpoch) {
+    fn index_batches(&mut self, bytes: &Bytes, term: u64) -> (i64, LeaderEpoch) {
         let mut largest = i64::MIN;
-        let mut leader_epoch = LeaderEpoch(0);
+        let mut leader_epoch = LeaderEpoch(i32::try_from(term).unwrap_or(i32::MAX));
         for (at, header) in batches(bytes).flatten() {
             let position = self.segment.log_bytes + at as u64;
             let timestamp = self
@@ -192,7 +203,7 @@ impl<'a> Appender<'a> {
             return Ok(());
         }
         let id = self.segment.id();
-        let write = || -> io::Result<()> {
+        let write = || -> io::Result<_> {
             let file = self.files.open(self.group, id, kind, position == 0)?;
             if position == 0 && file.size()? > 0 {
                 // Left by a crash before this part of the log was checkpointed.
@@ -204,9 +215,11 @@ impl<'a> Appender<'a> {
             if from < to {
                 file.start_write_back(from..to);
             }
-            Ok(())
+            Ok(file)
         };
-        write().map_err(|e| self.failed(kind, e))
+        let file = write().map_err(|e| self.failed(kind, e))?;
+        let kept = self.files.written(self.group, id, kind, file);
+        kept.map_err(|e| StorageError::io(CANNOT_SYNC, &self.files.path(self.group, id, kind), e))
     }
 
     fn failed(&self, kind: FileKind, error: io::Error) -> StorageError {

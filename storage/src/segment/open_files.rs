@@ -1,6 +1,7 @@
 //! Opens segment files on demand, and keeps a bounded number of them open.
 //!
-//! Invariant: a file that a caller holds stays open when the cache drops it.
+//! Invariant: a file that a caller holds stays open when the cache drops it. A file that was written stays open until
+//! its fsync: Linux may forget a failed write-back of a file that is closed.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -20,6 +21,7 @@ pub struct OpenFiles {
     disk: Arc<dyn Disk>,
     partitions: PathBuf,
     files_max: usize,
+    unsynced_max: usize,
     inner: Mutex<Inner>,
 }
 
@@ -28,6 +30,8 @@ struct Inner {
     files: HashMap<Key, Cached>,
     /// Every key of `files` once, oldest first.
     order: VecDeque<Key>,
+    /// The handles through which files were written since their last fsync.
+    unsynced: HashMap<Key, Arc<dyn DiskFile>>,
 }
 
 struct Cached {
@@ -36,11 +40,17 @@ struct Cached {
 }
 
 impl OpenFiles {
-    pub fn new(disk: Arc<dyn Disk>, partitions: PathBuf, files_max: usize) -> Self {
+    pub fn new(
+        disk: Arc<dyn Disk>,
+        partitions: PathBuf,
+        files_max: usize,
+        unsynced_max: usize,
+    ) -> Self {
         OpenFiles {
             disk,
             partitions,
             files_max: files_max.max(4),
+            unsynced_max,
             inner: Mutex::default(),
         }
     }
@@ -65,9 +75,8 @@ impl OpenFiles {
         create: bool,
     ) -> io::Result<Arc<dyn DiskFile>> {
         let key = (group, id, kind);
-        if let Some(cached) = lock(&self.inner).files.get_mut(&key) {
-            cached.was_used = true;
-            return Ok(cached.file.clone());
+        if let Some(file) = lock(&self.inner).get(&key) {
+            return Ok(file);
         }
         let file = self.disk.open(&self.path(group, id, kind), create)?;
         let mut inner = lock(&self.inner);
@@ -80,6 +89,33 @@ impl OpenFiles {
             inner.order.push_back(key);
         }
         Ok(file)
+    }
+
+    /// Call this after a write. It keeps the file open until `synced`, or fsyncs it now if too many are kept.
+    pub fn written(
+        &self,
+        group: RaftGroupId,
+        id: SegmentId,
+        kind: FileKind,
+        file: Arc<dyn DiskFile>,
+    ) -> io::Result<()> {
+        // Lookups notice a damaged index, and work without it.
+        if kind.is_index() {
+            return Ok(());
+        }
+        let key = (group, id, kind);
+        let mut inner = lock(&self.inner);
+        if inner.unsynced.len() < self.unsynced_max || inner.unsynced.contains_key(&key) {
+            inner.unsynced.entry(key).or_insert(file);
+            return Ok(());
+        }
+        drop(inner);
+        file.sync_data()
+    }
+
+    /// Call this after an fsync, before the file is written again.
+    pub fn synced(&self, group: RaftGroupId, id: SegmentId, kind: FileKind) {
+        lock(&self.inner).unsynced.remove(&(group, id, kind));
     }
 
     /// Cuts the log file at the segment's end. Behind it are prewritten entries that went elsewhere or were truncated.
@@ -97,6 +133,7 @@ impl OpenFiles {
     pub fn forget(&self, group: RaftGroupId) {
         let mut inner = lock(&self.inner);
         inner.files.retain(|key, _| key.0 != group);
+        inner.unsynced.retain(|key, _| key.0 != group);
         inner.order.retain(|key| key.0 != group);
     }
 
@@ -107,6 +144,7 @@ impl OpenFiles {
             let mut inner = lock(&self.inner);
             let is_other = |key: &Key| (key.0, key.1) != (group, id);
             inner.files.retain(|key, _| is_other(key));
+            inner.unsynced.retain(|key, _| is_other(key));
             inner.order.retain(is_other);
         }
         for kind in FileKind::ALL {
@@ -122,6 +160,15 @@ impl OpenFiles {
 }
 
 impl Inner {
+    fn get(&mut self, key: &Key) -> Option<Arc<dyn DiskFile>> {
+        if let Some(file) = self.unsynced.get(key) {
+            return Some(file.clone());
+        }
+        let cached = self.files.get_mut(key)?;
+        cached.was_used = true;
+        Some(cached.file.clone())
+    }
+
     /// Drops the oldest file that was not used since the last time it was considered.
     fn make_room(&mut self, files_max: usize) {
         while self.files.len() >= files_max {
@@ -149,10 +196,37 @@ mod tests {
     use crate::disk::FaultyDisk;
 
     #[test]
+    fn a_written_file_is_not_closed_before_its_fsync() {
+        let disk = FaultyDisk::new();
+        let files = OpenFiles::new(Arc::new(disk.clone()), PathBuf::from("/data"), 4, 10);
+        let id = SegmentId {
+            base_offset: Offset(0),
+            generation: 0,
+        };
+        let write = |group| {
+            let file = files
+                .open(RaftGroupId(group), id, FileKind::Log, true)
+                .unwrap();
+            files
+                .written(RaftGroupId(group), id, FileKind::Log, file.clone())
+                .unwrap();
+            Arc::downgrade(&file)
+        };
+        let written: Vec<_> = (0..30).map(write).collect();
+        assert!(written[..10].iter().all(|file| file.strong_count() == 1));
+        assert!(write(0).ptr_eq(&written[0]));
+        assert_eq!(disk.syncs(), 20, "those beyond the bound");
+        files.synced(RaftGroupId(0), id, FileKind::Log);
+        files.remove(RaftGroupId(1), id);
+        files.forget(RaftGroupId(2));
+        assert!(written[..3].iter().all(|file| file.strong_count() == 0));
+    }
+
+    #[test]
     fn the_least_recently_used_files_close_above_the_limit() {
         const MAX: usize = 8;
         let disk = Arc::new(FaultyDisk::new());
-        let files = OpenFiles::new(disk, PathBuf::from("/data"), MAX);
+        let files = OpenFiles::new(disk, PathBuf::from("/data"), MAX, 0);
         let id = SegmentId {
             base_offset: Offset(0),
             generation: 0,

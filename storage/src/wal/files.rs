@@ -141,6 +141,18 @@ impl WalFiles {
         Ok(opened)
     }
 
+    /// Opens the last file of an earlier run, and returns it with the capacity that needs no more disk space.
+    pub fn reopen(&self, sequence: u64) -> Result<(Arc<dyn DiskFile>, u64), StorageError> {
+        let path = path_of(&self.dir, sequence);
+        let failed = |e| StorageError::io("cannot open", &path, e);
+        let file = self.disk.open(&path, false).map_err(failed)?;
+        let size = file.size().map_err(failed)?;
+        // This much was reserved with the file, unless the folder has been copied since.
+        let reserved = self.unprepared_size_bytes().max(size);
+        let capacity = file.allocate(reserved).map_or(size, |()| reserved);
+        Ok((file, capacity))
+    }
+
     fn open_file(&self, path: &Path, frame_size: u64) -> io::Result<(Arc<dyn DiskFile>, u64)> {
         let spare = if frame_size <= self.file_size_bytes {
             lock(&self.inner).spares.pop()

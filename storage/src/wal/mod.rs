@@ -6,8 +6,9 @@
 //! ```
 //!
 //! Invariant: at most one frame is not fsynced at any time, the last one. So the first invalid
-//! frame is either the torn end of the log or, if a valid frame follows it, corruption.
+//! frame is either the torn end of the log or, if a valid frame follows it or `wal-end` counts it, corruption.
 
+mod end;
 pub mod files;
 pub mod frame;
 mod lanes;
@@ -17,6 +18,7 @@ pub mod record;
 pub mod recovery;
 pub mod writer;
 
+pub use end::WalEnd;
 pub use files::{WalFile, WalFiles};
 pub use prewrite::{Prewrite, Prewriter};
 pub use queue::{Done, WalProgress, WalQueue, Written};

@@ -43,7 +43,7 @@ pub struct Item {
     /// If this succeeds, the WAL gets references instead of `record`.
     pub prewrite: Option<Prewrite>,
     pub done: Done,
-    /// The record must start a new WAL file.
+    /// The record starts a new WAL file, if the disk has room for one.
     pub in_new_file: bool,
 }
 
@@ -208,7 +208,7 @@ impl WalQueue {
         if state.is_closed {
             return false;
         }
-        let (state, _) = wait_at_most(&self.work[Lane::Commit as usize], state, time);
+        let state = wait_at_most(&self.work[Lane::Commit as usize], state, time);
         !state.is_closed
     }
 

@@ -1,7 +1,7 @@
 //! Reads the WAL back after a restart.
 //!
-//! Invariant: every frame that was ever confirmed is replayed, in order, or the storage does not open. Only the one
-//! frame that was not confirmed yet may be dropped.
+//! Invariant: frames are replayed in order and without a gap, or the storage does not open. Invalid frames at the end
+//! are dropped, unless the checkpoint rests on them. `WalEnd` shows the caller whether they had been confirmed.
 //!
 //! The first invalid frame ends the log if no valid frame follows it. Otherwise confirmed data is
 //! damaged: a later frame is only written after the earlier one was fsynced. Clients may have written
@@ -33,9 +33,26 @@ pub struct WalStart {
     pub confirmed_frame: u64,
 }
 
-/// Applies one record: its number, the sequence of its file, and its content. An error says why the
-/// record cannot be valid.
-pub type Apply<'a> = dyn FnMut(u64, u64, Decoded) -> Result<(), String> + 'a;
+/// A valid frame and its place.
+pub struct Frame {
+    pub file_sequence: u64,
+    position: u64,
+    bytes: Bytes,
+}
+
+impl Frame {
+    /// The position in the file of a payload that was decoded from this frame, and is not empty.
+    pub fn position_of(&self, payload: &Bytes) -> u64 {
+        self.position + (payload.as_ptr().addr() - self.bytes.as_ptr().addr()) as u64
+    }
+
+    fn end(&self) -> u64 {
+        self.position + self.bytes.len() as u64
+    }
+}
+
+/// Applies one record, given with its number and its frame.
+pub type Apply<'a> = dyn FnMut(u64, &Frame, Decoded) + 'a;
 
 struct Scan<'a> {
     disk: &'a dyn Disk,
@@ -43,8 +60,7 @@ struct Scan<'a> {
     storage_id: Uuid,
     next_frame: u64,
     next_record: u64,
-    /// The last valid frame: its file's sequence, position and bytes.
-    last: Option<(u64, u64, Vec<u8>)>,
+    last: Option<Frame>,
     /// Size of all files that were read.
     size_bytes: u64,
 }
@@ -66,7 +82,7 @@ pub fn recover(
     let dir = files.dir();
     let names = disk
         .list(dir)
-        .map_err(|e| io_error("cannot list", dir, e))?;
+        .map_err(|e| OpenError::io("cannot list", dir, e))?;
     let mut sequences: Vec<u64> = names.iter().filter_map(|name| sequence_of(name)).collect();
     sequences.sort_unstable();
     let live: Vec<u64> = sequences
@@ -135,6 +151,7 @@ pub fn recover(
         next_sequence,
         next_frame: scan.next_frame,
         next_record: scan.next_record,
+        last_frame_end: scan.last.map(|last| (last.file_sequence, last.end())),
     })
 }
 
@@ -172,13 +189,15 @@ impl Scan<'_> {
         let file = self
             .disk
             .open(&path, false)
-            .map_err(|e| io_error("cannot open", &path, e))?;
-        let size = file.size().map_err(|e| io_error("cannot read", &path, e))?;
+            .map_err(|e| OpenError::io("cannot open", &path, e))?;
+        let size = file
+            .size()
+            .map_err(|e| OpenError::io("cannot read", &path, e))?;
         self.size_bytes += size;
         let mut position = 0;
         loop {
             let read = self.frame(&*file, sequence, position, size, &mut |_| true);
-            let (header, bytes) = match read.map_err(|e| io_error("cannot read", &path, e))? {
+            let (header, bytes) = match read.map_err(|e| OpenError::io("cannot read", &path, e))? {
                 Ok(frame) => frame,
                 Err(why) => return Ok(EndOfFrames { position, why }),
             };
@@ -189,21 +208,24 @@ impl Scan<'_> {
                 );
                 return Err(corrupt(&path, position, why));
             }
-            let frame_size = bytes.len() as u64;
-            let frame = Bytes::from(bytes);
-            let records = record::decode(&frame.slice(HEADER_SIZE..))
+            let frame = Frame {
+                file_sequence: sequence,
+                position,
+                bytes: bytes.into(),
+            };
+            let records = record::decode(&frame.bytes.slice(HEADER_SIZE..))
                 .map_err(|why| corrupt(&path, position, why.to_owned()))?;
             if records.len() != header.record_count as usize {
                 let why = "the frame's record count is wrong".to_owned();
                 return Err(corrupt(&path, position, why));
             }
             for (number, record) in (header.first_record..).zip(records) {
-                apply(number, sequence, record).map_err(|why| corrupt(&path, position, why))?;
+                apply(number, &frame, record);
             }
             self.next_frame += 1;
             self.next_record += u64::from(header.record_count);
-            self.last = Some((sequence, position, frame.into()));
-            position += frame_size;
+            position = frame.end();
+            self.last = Some(frame);
         }
     }
 
@@ -258,7 +280,7 @@ impl Scan<'_> {
     ) -> Result<(), OpenError> {
         const CHUNK: usize = 1 << 20;
         let path = path_of(self.dir, sequence);
-        let failed = |e| io_error("cannot read", &path, e);
+        let failed = |e| OpenError::io("cannot read", &path, e);
         let file = self.disk.open(&path, false).map_err(failed)?;
         let size = file.size().map_err(failed)?;
         let mut buffer = vec![0; CHUNK.min(size as usize) + MAGIC.len() - 1];
@@ -297,17 +319,22 @@ impl Scan<'_> {
     /// failed fsync, the kernel marks its pages as clean, and a process that was killed before the
     /// fsync never synced them. After this, the frame can be reported as durable.
     fn write_last_again(&self) -> Result<(), OpenError> {
-        let Some((sequence, position, bytes)) = &self.last else {
+        let Some(Frame {
+            file_sequence: sequence,
+            position,
+            bytes,
+        }) = &self.last
+        else {
             return Ok(());
         };
         let path = path_of(self.dir, *sequence);
         let file = self
             .disk
             .open(&path, false)
-            .map_err(|e| io_error("cannot open", &path, e))?;
+            .map_err(|e| OpenError::io("cannot open", &path, e))?;
         file.write_at(&[std::io::IoSlice::new(bytes)], *position)
             .and_then(|()| file.sync_data())
-            .map_err(|e| io_error("cannot write", &path, e))
+            .map_err(|e| OpenError::io("cannot write", &path, e))
     }
 }
 
@@ -353,14 +380,6 @@ fn corrupt(file: &Path, position: u64, why: String) -> OpenError {
         file: file.to_owned(),
         position,
         why,
-    }
-}
-
-fn io_error(operation: &'static str, file: &Path, source: std::io::Error) -> OpenError {
-    OpenError::Io {
-        operation,
-        file: file.to_owned(),
-        source,
     }
 }
 

@@ -27,6 +27,16 @@ pub struct WalPosition {
     pub next_sequence: u64,
     pub next_frame: u64,
     pub next_record: u64,
+    /// The file's sequence and the position at which the last recovered frame ends.
+    pub last_frame_end: Option<(u64, u64)>,
+}
+
+/// Called from the WAL thread.
+pub struct WalHooks {
+    /// The log continues in another file, or more of a spare is due.
+    pub on_growth: Box<dyn Fn() + Send>,
+    /// The frames below this number are fsynced. The callbacks of the last one run next.
+    pub on_synced: Box<dyn Fn(u64) + Send>,
 }
 
 pub struct WalWriter {
@@ -37,7 +47,7 @@ pub struct WalWriter {
     storage_id: Uuid,
     next: WalPosition,
     open: Option<OpenFile>,
-    on_growth: Box<dyn Fn() + Send>,
+    hooks: WalHooks,
     /// The writer has its own thread, which may wait for disk space.
     waits_for_room: bool,
 }
@@ -52,7 +62,6 @@ struct OpenFile {
 }
 
 impl WalWriter {
-    /// `on_growth` is called each time the log continues in another file, or more of a spare is due.
     pub fn new(
         files: Arc<WalFiles>,
         queue: Arc<WalQueue>,
@@ -60,7 +69,7 @@ impl WalWriter {
         poison: Arc<Poison>,
         storage_id: Uuid,
         next: WalPosition,
-        on_growth: Box<dyn Fn() + Send>,
+        hooks: WalHooks,
     ) -> Self {
         files.set_confirmed(next.next_frame, next.next_record);
         WalWriter {
@@ -71,14 +80,31 @@ impl WalWriter {
             storage_id,
             next,
             open: None,
-            on_growth,
+            hooks,
             waits_for_room: false,
         }
     }
 
-    /// Creates the first file, so that a full or read-only disk is detected at start.
+    /// Creates the first file, so that a read-only disk is detected at start. On a full disk, the log continues in its
+    /// last file: elections and retention need the WAL before they can make room.
     pub fn open_first(&mut self) -> Result<(), StorageError> {
-        self.open_next(0)
+        (self.hooks.on_synced)(self.next.next_frame);
+        match (self.open_next(0), self.next.last_frame_end) {
+            (Err(error), Some((sequence, position))) if error.is_out_of_room() => {
+                tracing::warn!(%error, "no room for a new WAL file: continuing in the last one");
+                let (file, capacity) = self.files.reopen(sequence)?;
+                self.open = Some(OpenFile {
+                    file,
+                    sequence,
+                    position,
+                    used: position,
+                    capacity,
+                });
+                (self.hooks.on_growth)();
+                Ok(())
+            }
+            (opened, _) => opened,
+        }
     }
 
     /// Runs until the queue is finished.
@@ -148,6 +174,13 @@ impl WalWriter {
         match &self.open {
             Some(open) if !wants_new_file && open.used + frame_size <= open.capacity => {}
             Some(open) if wants_new_file && open.position == 0 => {}
+            Some(open) if open.used + frame_size <= open.capacity => {
+                match self.open_next(frame_size) {
+                    // A new file would only shorten the next start.
+                    Err(error) if error.is_out_of_room() => {}
+                    opened => opened?,
+                }
+            }
             _ => self.open_next_when_there_is_room(frame_size)?,
         }
         let open = self.open.as_mut().expect("a file was opened above");
@@ -179,10 +212,11 @@ impl WalWriter {
         let is_spare_due = self.files.pace_spare(open.used);
         self.next.next_frame += 1;
         self.next.next_record += group.len() as u64;
+        (self.hooks.on_synced)(self.next.next_frame);
         self.files
             .set_confirmed(self.next.next_frame, self.next.next_record);
         if is_spare_due {
-            (self.on_growth)();
+            (self.hooks.on_growth)();
         }
         Ok(written)
     }
@@ -226,7 +260,7 @@ impl WalWriter {
             used: 0,
             capacity,
         });
-        (self.on_growth)();
+        (self.hooks.on_growth)();
         Ok(())
     }
 }

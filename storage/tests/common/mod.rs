@@ -378,6 +378,15 @@ pub fn with_flipped_bit(disk: &FaultyDisk, path: &Path, bit: usize) -> FaultyDis
     disk
 }
 
+/// A copy of the disk whose WAL has lost all that was written since `earlier`.
+pub fn with_wal_of(disk: &FaultyDisk, earlier: &FaultyDisk) -> FaultyDisk {
+    let disk = disk.copy();
+    for path in paths_with(&disk, ".wal") {
+        disk.set_content(&path, earlier.content(&path).unwrap_or_default());
+    }
+    disk
+}
+
 /// The disk after a power failure. Depending on the seed, none, all or some of the unsynced changes reach it.
 pub fn lose_power(disk: &FaultyDisk, seed: u64) -> FaultyDisk {
     let mut random = Random(seed | 1);

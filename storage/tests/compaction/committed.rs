@@ -122,3 +122,36 @@ fn a_marker_far_behind_its_transaction_is_found_in_memory() {
     // That takes too long for a thread that must not block.
     assert_eq!(log.transactions_of_cached(&read, limit), None);
 }
+
+#[test]
+fn a_segment_that_ends_inside_a_transaction_is_compacted_once() {
+    for (is_abort, left) in [(false, "1:a=new"), (true, "0:a=old")] {
+        let (_, _storage, log) = new_log();
+        write(&log, &[("a", "old")]);
+        transaction(&log, 7, "a", "new");
+        roll_and_purge(&log);
+        end(&log, 7, is_abort);
+        assert!(compact_at(&log, 0).is_complete);
+        assert_eq!(shown(&log), [left]);
+        assert_eq!(log.compaction_due(&SETTINGS, log.log_end_offset(), 0), None);
+    }
+}
+
+#[test]
+fn a_marker_above_the_last_stable_offset_makes_compaction_wait() {
+    let (_, _storage, log) = new_log();
+    transaction(&log, 7, "a", "1");
+    roll_and_purge(&log);
+    transaction(&log, 8, "b", "open");
+    end(&log, 7, false);
+    let mut request = request_at(&log, 0, MAP_BYTES);
+    request.limit = Offset(1);
+    assert!(!compact(&log, &request).is_complete);
+    assert_eq!(log.compaction_due(&SETTINGS, request.limit, 0), None);
+    end(&log, 8, false);
+    assert!(
+        log.compaction_due(&SETTINGS, log.log_end_offset(), 0)
+            .is_some()
+    );
+    assert!(compact_at(&log, 0).is_complete);
+}

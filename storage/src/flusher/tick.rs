@@ -1,0 +1,56 @@
+//! Work that follows writes after a delay: the fsync of `wal-end`, and a checkpoint once prewrites have stopped.
+//!
+//! Invariant: only a write or pending work asks for a tick, so the ticks of an idle storage end.
+
+use super::Flusher;
+use crate::error::StorageError;
+
+/// A checkpoint is written after this many ticks without a prewrite.
+const QUIET_TICKS: u32 = 10;
+
+/// Finds the end of a series of prewrites. Until a checkpoint has them, a start has to read them all.
+pub struct QuietWatch {
+    prewritten_bytes: u64,
+    /// Since the last prewrite; `None` if the checkpoint has it.
+    ticks: Option<u32>,
+}
+
+impl QuietWatch {
+    pub fn new(has_recovered_prewrites: bool) -> Self {
+        QuietWatch {
+            prewritten_bytes: 0,
+            ticks: has_recovered_prewrites.then_some(0),
+        }
+    }
+}
+
+impl Flusher {
+    pub fn tick(&mut self) -> Result<(), StorageError> {
+        self.core.poison.check()?;
+        self.core.wal_end.sync();
+        let bytes = self.core.prewriter.written_bytes();
+        if std::mem::replace(&mut self.quiet.prewritten_bytes, bytes) != bytes {
+            self.quiet.ticks = Some(0);
+        }
+        // The checkpoint of `close` has to be the last one.
+        let Some(ticks) = self
+            .quiet
+            .ticks
+            .take()
+            .filter(|_| self.core.wal.check_open().is_ok())
+        else {
+            return Ok(());
+        };
+        if ticks < QUIET_TICKS {
+            self.quiet.ticks = Some(ticks + 1);
+            self.core.signals.tick_later();
+            return Ok(());
+        }
+        for log in self.logs.all() {
+            if log.lock().has_prewritten() {
+                self.flush(&log)?;
+            }
+        }
+        self.checkpoint_now()
+    }
+}

@@ -1,0 +1,161 @@
+//! The file `incomplete`: the logs that may have lost entries or votes which they had confirmed.
+//!
+//! Invariant: a mark is durable before the evidence for it goes. Its removal becomes durable later, so a crash can only
+//! bring marks back. A damaged file marks every log.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use chronik_types::id::RaftGroupId;
+use chronik_types::record_batch::crc32c;
+
+use crate::codec::Reader;
+use crate::disk::{Disk, read_all, replace_file};
+use crate::error::{OpenError, StorageError};
+use crate::sync::lock;
+
+const NAME: &str = "incomplete";
+const MAGIC: &[u8; 8] = b"CHRINCO\x01";
+
+pub struct Incomplete {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    marks: Mutex<Marks>,
+    /// What the file has. Locked while it is replaced.
+    stored: Mutex<Marks>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Marks {
+    /// Also applies to logs that do not exist: a log may have been lost as a whole.
+    by_default: bool,
+    exceptions: BTreeSet<RaftGroupId>,
+}
+
+impl Incomplete {
+    pub fn open(disk: Arc<dyn Disk>, dir: &Path) -> Result<Self, OpenError> {
+        let path = dir.join(NAME);
+        let marks = match read_all(&*disk, &path) {
+            Ok(bytes) => Marks::decode(&bytes).unwrap_or_else(|| {
+                tracing::error!(file = %path.display(), "the list of incomplete logs is damaged: all logs are marked");
+                Marks::all()
+            }),
+            Err(error) if error.kind() == ErrorKind::NotFound => Marks::default(),
+            Err(error) => return Err(OpenError::io("cannot read", &path, error)),
+        };
+        Ok(Incomplete {
+            disk,
+            dir: dir.to_owned(),
+            stored: Mutex::new(marks.clone()),
+            marks: Mutex::new(marks),
+        })
+    }
+
+    pub fn has(&self, group: RaftGroupId) -> bool {
+        lock(&self.marks).has(group)
+    }
+
+    /// Returns whether that changed anything.
+    pub fn set(&self, group: RaftGroupId, is_incomplete: bool) -> bool {
+        let mut marks = lock(&self.marks);
+        if is_incomplete == marks.by_default {
+            marks.exceptions.remove(&group)
+        } else {
+            marks.exceptions.insert(group)
+        }
+    }
+
+    pub fn set_all(&self) {
+        *lock(&self.marks) = Marks::all();
+    }
+
+    /// Limits the effect of `set_all` to these logs. Returns whether that changed anything.
+    pub fn limit_to(&self, groups: impl FnOnce() -> Vec<RaftGroupId>) -> bool {
+        let mut marks = lock(&self.marks);
+        if marks.by_default {
+            marks.exceptions = groups()
+                .into_iter()
+                .filter(|group| marks.has(*group))
+                .collect();
+        }
+        std::mem::take(&mut marks.by_default)
+    }
+
+    /// Makes all changes durable. Without marks there is no file.
+    pub fn store(&self) -> Result<(), StorageError> {
+        let mut stored = lock(&self.stored);
+        let marks = lock(&self.marks).clone();
+        if marks == *stored {
+            return Ok(());
+        }
+        if marks == Marks::default() {
+            let path = self.dir.join(NAME);
+            let removed = match self.disk.remove_file(&path) {
+                Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+                _ => self.disk.sync_dir(&self.dir),
+            };
+            removed.map_err(|e| StorageError::io("cannot remove", &path, e))?;
+        } else {
+            replace_file(&*self.disk, &self.dir, NAME, &marks.encode())?;
+        }
+        *stored = marks;
+        Ok(())
+    }
+}
+
+impl Marks {
+    fn all() -> Marks {
+        Marks {
+            by_default: true,
+            exceptions: BTreeSet::new(),
+        }
+    }
+
+    fn has(&self, group: RaftGroupId) -> bool {
+        self.by_default != self.exceptions.contains(&group)
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let mut out = MAGIC.to_vec();
+        out.push(u8::from(self.by_default));
+        out.extend(
+            self.exceptions
+                .iter()
+                .flat_map(|group| group.0.to_le_bytes()),
+        );
+        out.extend(crc32c(&out).to_le_bytes());
+        out
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Marks> {
+        let (content, crc) = bytes.split_last_chunk()?;
+        let mut reader = Reader::new(content.strip_prefix(MAGIC)?);
+        let marks = Marks {
+            by_default: reader.u8()? != 0,
+            exceptions: std::iter::from_fn(|| reader.u64().map(RaftGroupId)).collect(),
+        };
+        (crc32c(content) == u32::from_le_bytes(*crc)).then_some(marks)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn marks_round_trip_and_damage_is_found(by_default: bool, groups: Vec<u64>, at: usize) {
+            let marks = Marks { by_default, exceptions: groups.into_iter().map(RaftGroupId).collect() };
+            let mut bytes = marks.encode();
+            prop_assert_eq!(Marks::decode(&bytes), Some(marks));
+            let byte = at / 8 % bytes.len();
+            prop_assert_eq!(Marks::decode(&bytes[..byte]), None);
+            bytes[byte] ^= 1 << (at % 8);
+            prop_assert_eq!(Marks::decode(&bytes), None);
+        }
+    }
+}

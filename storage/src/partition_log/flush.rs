@@ -1,0 +1,61 @@
+//! The changes to a log's state before and after entries are written to its segments.
+//!
+//! Invariant: the segments do not change between `appender` and `add_flushed`. Only recovery and then the flusher call
+//! them.
+
+use chronik_types::id::RaftGroupId;
+
+use super::state::LogState;
+use crate::segment::appender::Appender;
+use crate::segment::open_files::OpenFiles;
+use crate::segment::{FileKind, Segment, SegmentId};
+
+impl LogState {
+    /// Continues the active segment, or starts a new one.
+    pub fn appender<'a>(
+        &self,
+        files: &'a OpenFiles,
+        group: RaftGroupId,
+        now_ms: i64,
+    ) -> Appender<'a> {
+        let segment = self.active_segment().unwrap_or_else(|| {
+            let id = SegmentId {
+                base_offset: self.flushed_offset(),
+                generation: self.generation,
+            };
+            Segment::new(id, self.flushed_next, now_ms)
+        });
+        Appender::new(
+            files,
+            group,
+            self.segment_bytes,
+            self.prewritten_next,
+            segment,
+            self.generation,
+            now_ms,
+        )
+    }
+
+    /// Takes the segments of an appender that has written the entries below `next`. Returns their bytes in memory.
+    pub fn add_flushed(&mut self, segments: Vec<Segment>, next: u64) -> usize {
+        let active_at = self.segments.len() - usize::from(self.active_segment().is_some());
+        let had_file = |kind| {
+            self.segments
+                .get(active_at)
+                .is_some_and(|s| s.file_bytes(kind) > 0)
+        };
+        let has_new_file =
+            |kind| !had_file(kind) && segments.first().is_some_and(|s| s.file_bytes(kind) > 0);
+        let has_new_files = segments.len() > 1 || FileKind::ALL.into_iter().any(has_new_file);
+        self.has_new_files |= has_new_files;
+        self.segments.truncate(active_at);
+        self.segments.extend(segments);
+        let first_new = self.flushed_next;
+        self.dirty_from.get_or_insert(first_new);
+        self.set_flushed(next)
+    }
+
+    pub fn active_segment(&self) -> Option<Segment> {
+        self.segments.last().filter(|last| !last.is_sealed).copied()
+    }
+}

@@ -1,0 +1,174 @@
+//! Makes the files of the logs match what was replayed.
+//!
+//! Invariant: segments are truncated to the sizes in the checkpoint, because only those are known to be fsynced;
+//! everything later is still in the WAL, or prewritten, and then it stays. Other files are left over from a flush, a
+//! copy, a compaction or a recorded deletion. That holds only if the WAL and the log are whole. Otherwise such bytes
+//! may be the last copy of records, and are set aside.
+
+use std::collections::HashMap;
+use std::io;
+use std::path::Path;
+
+use chronik_types::id::RaftGroupId;
+
+use super::set_aside::SetAside;
+use crate::disk::Disk;
+use crate::error::{OpenError, StorageError};
+use crate::flusher::remove_dirs;
+use crate::partition_log::replay::{BatchFile, Replayed};
+use crate::segment::{FileKind, Segment, SegmentId, dir_of, file_name, parse_file_name};
+use crate::transfer::{BegunCopy, find_left, is_description};
+
+pub struct CleanUp<'a> {
+    pub disk: &'a dyn Disk,
+    pub partitions: &'a Path,
+    pub set_aside: &'a SetAside<'a>,
+    pub has_lost_frames: bool,
+}
+
+impl CleanUp<'_> {
+    /// Returns the unfinished copies, which stay: at most one for each Raft group.
+    pub fn run(
+        &self,
+        logs: &HashMap<RaftGroupId, Replayed>,
+        deleted_at: &HashMap<RaftGroupId, u64>,
+    ) -> Result<HashMap<RaftGroupId, BegunCopy>, OpenError> {
+        let (disk, partitions) = (self.disk, self.partitions);
+        // Lost frames may have started a new log of a deleted group.
+        let is_gone = |group: &RaftGroupId| !logs.contains_key(group) && !self.has_lost_frames;
+        let deleted: Vec<_> = deleted_at.keys().copied().filter(is_gone).collect();
+        remove_dirs(disk, partitions, &deleted)
+            .map_err(|(dir, e)| OpenError::io("cannot delete", &dir, e))?;
+        let list = |dir: &Path| {
+            disk.list(dir)
+                .map_err(|e| OpenError::io("cannot list", dir, e))
+        };
+        let mut unfinished = HashMap::new();
+        for group in list(partitions)?
+            .iter()
+            .filter_map(|name| name.parse().ok().map(RaftGroupId))
+        {
+            let dir = dir_of(partitions, group);
+            let mut names = list(&dir)?;
+            let log = logs.get(&group);
+            let first_generation = log.map_or(0, |log| log.state.next_generation);
+            let left = find_left(disk, &dir, &mut names, first_generation)
+                .map_err(|e| OpenError::io("cannot look for an unfinished copy in", &dir, e))?;
+            for name in names {
+                let path = dir.join(&name);
+                let done = match (parse_file_name(&name), log) {
+                    (Some((id, kind)), Some(log)) => self.cut_back(group, &path, id, kind, log),
+                    // A copy for a log that was never created has a generation.
+                    (Some((id, kind)), None) => self.remove(group, &path, kind, id.generation > 0),
+                    (None, _) if is_description(&name) => disk.remove_file(&path),
+                    (None, _) => Ok(()),
+                };
+                done.map_err(|e| OpenError::io("cannot clean up", &path, e))?;
+            }
+            if let Some(left) = left {
+                tracing::info!(
+                    raft_group_id = %group,
+                    bytes = left.total_bytes(),
+                    "found an unfinished copy of a log; its files are kept"
+                );
+                unfinished.insert(group, left);
+            } else if log.is_none() && list(&dir)?.is_empty() {
+                disk.remove_dir(&dir)
+                    .map_err(|e| OpenError::io("cannot remove", &dir, e))?;
+            }
+        }
+        Ok(unfinished)
+    }
+
+    /// Truncates a file to the size that the log has for it.
+    fn cut_back(
+        &self,
+        group: RaftGroupId,
+        path: &Path,
+        id: SegmentId,
+        kind: FileKind,
+        log: &Replayed,
+    ) -> io::Result<()> {
+        let segments = &log.state.segments;
+        let at = segments.binary_search_by_key(&id, Segment::id);
+        let recorded = at.map_or(0, |at| segments[at].file_bytes(kind));
+        if recorded == 0 {
+            // If files of the log are missing, this one may have replaced them.
+            return self.remove(group, path, kind, log.state.damage().is_none());
+        }
+        let file = self.disk.open(path, false)?;
+        let mut expected = recorded;
+        if kind == FileKind::Log && file.size()? > recorded {
+            let last = log
+                .locations
+                .iter()
+                .rfind(|at| at.file == BatchFile::Prewritten(id));
+            expected = last.map_or(recorded, |last| last.end().max(recorded));
+            if self.has_lost_frames {
+                self.set_aside
+                    .copy_end(group, path, recorded + log.batch_bytes())?;
+            }
+        }
+        if file.size()? > expected {
+            file.set_size(expected)?;
+        }
+        Ok(())
+    }
+
+    fn remove(
+        &self,
+        group: RaftGroupId,
+        path: &Path,
+        kind: FileKind,
+        is_leftover: bool,
+    ) -> io::Result<()> {
+        if kind.is_index() || (is_leftover && !self.has_lost_frames) {
+            self.disk.remove_file(path)
+        } else {
+            self.set_aside.take(group, path)
+        }
+    }
+}
+
+/// Checks that all segment files exist and are long enough. A log with a missing or short file is
+/// opened as damaged; other logs are not affected.
+pub fn find_missing(
+    disk: &dyn Disk,
+    partitions: &Path,
+    logs: &mut HashMap<RaftGroupId, Replayed>,
+) -> Result<(), OpenError> {
+    for (group, Replayed { state, .. }) in logs {
+        for at in 0..state.segments.len() {
+            let segment = state.segments[at];
+            for kind in [FileKind::Log, FileKind::Sidecar] {
+                let expected = segment.file_bytes(kind);
+                if expected == 0 {
+                    continue;
+                }
+                let path = dir_of(partitions, *group).join(file_name(segment.id(), kind));
+                let size = disk
+                    .file_size(&path)
+                    .map_err(|e| OpenError::io("cannot get the size of", &path, e))?;
+                let why = match size {
+                    None => "the file is missing",
+                    Some(size) if size < expected => "the file is shorter than it was",
+                    Some(_) => continue,
+                };
+                let position = size.unwrap_or(0);
+                let error = StorageError::corrupt(&path, position, why);
+                state.note_damage(*group, segment.id(), &error);
+                // Seal the last segment: nothing may be written behind a hole. But prewritten entries have to stay
+                // in it.
+                let may_seal = !state.has_prewritten();
+                if let Some(last) = state
+                    .segments
+                    .last_mut()
+                    .filter(|last| last.log_bytes > 0 && may_seal)
+                {
+                    last.is_sealed = true;
+                }
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,80 @@
+//! The folder `set-aside`: files and ends of files that no log accounts for after damage.
+//!
+//! Invariant: the storage never removes or replaces anything in it.
+
+use std::io::{self, IoSlice};
+use std::path::{Path, PathBuf};
+
+use chronik_types::id::RaftGroupId;
+
+use super::load::is_damage;
+use crate::disk::Disk;
+
+const COPY_BYTES: usize = 4096;
+
+pub struct SetAside<'a> {
+    disk: &'a dyn Disk,
+    storage_dir: &'a Path,
+    dir: PathBuf,
+}
+
+impl<'a> SetAside<'a> {
+    pub fn new(disk: &'a dyn Disk, storage_dir: &'a Path) -> Self {
+        SetAside {
+            disk,
+            storage_dir,
+            dir: storage_dir.join("set-aside"),
+        }
+    }
+
+    /// Moves a file here.
+    pub fn take(&self, group: RaftGroupId, path: &Path) -> io::Result<()> {
+        self.disk.rename(path, &self.new_path(group, path)?)?;
+        self.disk.sync_dir(&self.dir)
+    }
+
+    /// Copies what a file has from this position on, if anything. Unreadable parts become zeroes.
+    pub fn copy_end(&self, group: RaftGroupId, path: &Path, from: u64) -> io::Result<()> {
+        let Some(size) = self.disk.file_size(path)?.filter(|size| *size > from) else {
+            return Ok(());
+        };
+        let file = self.disk.open(path, false)?;
+        let copy = self.disk.open(&self.new_path(group, path)?, true)?;
+        for position in (from..size).step_by(COPY_BYTES) {
+            let length = (size - position).min(COPY_BYTES as u64) as usize;
+            let bytes = match file.read_exact_at(length, position) {
+                Err(error) if is_damage(&error) => vec![0; length],
+                read => read?,
+            };
+            copy.write_at(&[IoSlice::new(&bytes)], position - from)?;
+        }
+        copy.sync_data()?;
+        self.disk.sync_dir(&self.dir)
+    }
+
+    pub fn file_count(&self) -> usize {
+        self.disk.list(&self.dir).map_or(0, |names| names.len())
+    }
+
+    /// Logs what is here, also from earlier starts.
+    pub fn report(&self) {
+        let files = self.file_count();
+        if files > 0 {
+            tracing::warn!(folder = %self.dir.display(), files, "files that no log accounts for are set aside");
+        }
+    }
+
+    fn new_path(&self, group: RaftGroupId, original: &Path) -> io::Result<PathBuf> {
+        self.disk.create_dir_all(&self.dir)?;
+        self.disk.sync_dir(self.storage_dir)?;
+        let name = original.file_name().unwrap_or_default().display();
+        let mut number = 1;
+        loop {
+            let path = self.dir.join(format!("{group}-{number}-{name}"));
+            if self.disk.file_size(&path)?.is_none() {
+                return Ok(path);
+            }
+            number += 1;
+        }
+    }
+}
