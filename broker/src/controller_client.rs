@@ -116,6 +116,11 @@ impl ControllerClient {
         self.client.view()
     }
 
+    /// The cluster to which the broker belongs.
+    pub fn cluster(&self) -> rpc::OwnCluster {
+        self.client.cluster().clone()
+    }
+
     /// The broker epoch of the current session, if there is one.
     pub fn epoch(&self) -> watch::Receiver<Option<BrokerEpoch>> {
         self.session.current()

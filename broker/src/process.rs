@@ -31,7 +31,7 @@ use crate::config::Config;
 use crate::consumer_group::ConsumerGroups;
 use crate::controller_client::ControllerClient;
 use crate::leadership::{Successors, hand_over_all};
-use crate::peers::{Connector, GrpcConnector, Peers};
+use crate::peers::{Connector, Peers};
 use crate::replicas::Replicas;
 use crate::transactions::Transactions;
 
@@ -66,14 +66,15 @@ pub struct Running {
 
 /// The network and the disk that a broker runs on. Tests replace them.
 pub(crate) struct Host {
-    pub connector: Arc<dyn Connector>,
+    /// `None` connects over gRPC.
+    pub connector: Option<Arc<dyn Connector>>,
     pub disk: Arc<dyn Disk>,
 }
 
 impl Default for Host {
     fn default() -> Self {
         Host {
-            connector: Arc::new(GrpcConnector),
+            connector: None,
             disk: Arc::new(RealDisk),
         }
     }
@@ -104,6 +105,7 @@ pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Run
     let stop_rpc = CancellationToken::new();
     let mut tasks = JoinSet::new();
     let services = Services {
+        cluster: parts.client.cluster(),
         replicas: &parts.replicas,
         groups: &parts.groups,
         shares: &parts.shares,

@@ -6,10 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
-use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::rpc::{self, InvalidAddress};
+use crate::rpc::{self, Channel, InvalidAddress, OwnCluster};
 use crate::{RETRY_MAX, RETRY_MIN};
 
 /// Why a request to another service has no result.
@@ -67,8 +66,10 @@ pub(crate) struct Chosen {
 
 impl Controllers {
     /// `addresses` are `host:port`. Nothing is connected yet, so processes can start in any order.
-    pub fn new(addresses: &[String]) -> Result<Self, InvalidAddress> {
-        let channels = addresses.iter().map(|address| rpc::channel(address));
+    pub fn new(addresses: &[String], cluster: &OwnCluster) -> Result<Self, InvalidAddress> {
+        let channels = addresses
+            .iter()
+            .map(|address| rpc::channel(address, cluster));
         let channels = channels.collect::<Result<Vec<_>, _>>()?;
         // Clients start with different controllers, so that their watches spread over all of them.
         let first = rand::random_range(0..channels.len().max(1));
@@ -161,7 +162,7 @@ mod tests {
     #[tokio::test]
     async fn the_next_controller_is_tried_after_a_failure() {
         let addresses = ["127.0.0.1:1", "127.0.0.1:2"].map(str::to_owned);
-        let controllers = Controllers::new(&addresses).unwrap();
+        let controllers = Controllers::new(&addresses, &OwnCluster::default()).unwrap();
         let first = controllers.choose().unwrap().index;
         let refused = |_| async { Err::<(), _>(Status::already_exists("x")) };
         let answer = controllers.ask(Duration::from_secs(1), refused).await;

@@ -17,6 +17,8 @@ const IMAGE_FILE: &str = "cluster-image";
 /// File of gateways of the first release: the checksum, then the image.
 const OLD_GATEWAY_FILE: &str = "cluster-image.bin";
 const CLUSTER_ID_FILE: &str = "cluster-id";
+/// Since 0.2. Counts only together with the cluster id.
+const FOUNDING_ID_FILE: &str = "founding-id";
 const MAGIC: &[u8; 8] = b"CHRIMG01";
 /// Magic, CRC-32C of the body, length of the body.
 const HEADER_SIZE: usize = 8 + 4 + 8;
@@ -57,17 +59,31 @@ pub fn save(folder: &Path, image: &ClusterImage) -> io::Result<()> {
     replace(folder, IMAGE_FILE, &encode(image))
 }
 
-/// The cluster to which the data belongs; `None` if the broker has never registered.
+/// The cluster to which the data belongs; `None` if the broker has never received an image.
 pub fn load_cluster_id(folder: &Path) -> io::Result<Option<String>> {
-    match fs::read_to_string(folder.join(CLUSTER_ID_FILE)) {
+    load_id(&folder.join(CLUSTER_ID_FILE))
+}
+
+/// The founding id of that cluster; `None` if the broker joined it with a release before 0.2.
+pub fn load_founding_id(folder: &Path) -> io::Result<Option<String>> {
+    load_id(&folder.join(FOUNDING_ID_FILE))
+}
+
+fn load_id(path: &Path) -> io::Result<Option<String>> {
+    match fs::read_to_string(path) {
         Ok(id) => Ok(Some(id.trim().to_owned()).filter(|id| !id.is_empty())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-/// Saves the id of the cluster to which the data belongs. Blocks on the disk.
-pub fn save_cluster_id(folder: &Path, cluster_id: &str) -> io::Result<()> {
+/// Saves the ids of the cluster to which the data belongs. Blocks on the disk.
+pub fn save_ids(folder: &Path, cluster_id: &str, founding_id: &str) -> io::Result<()> {
+    replace(
+        folder,
+        FOUNDING_ID_FILE,
+        format!("{founding_id}\n").as_bytes(),
+    )?;
     replace(
         folder,
         CLUSTER_ID_FILE,
@@ -159,7 +175,8 @@ mod tests {
         save(folder.path(), &image()).unwrap();
         assert_eq!(load(folder.path()).unwrap(), Some(image()));
         assert_eq!(load_cluster_id(folder.path()).unwrap(), None);
-        save_cluster_id(folder.path(), "c").unwrap();
+        save_ids(folder.path(), "c", "f").unwrap();
+        assert_eq!(load_founding_id(folder.path()).unwrap().unwrap(), "f");
         assert_eq!(
             load_cluster_id(folder.path()).unwrap(),
             Some("c".to_owned())

@@ -9,10 +9,10 @@ use chronik_types::cluster_image::{ClusterImage, ImageChange};
 use futures::FutureExt;
 use rand::Rng;
 use tokio::time::{sleep, timeout};
-use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 use tracing::{debug, info, warn};
 
+use crate::rpc::{Channel, ClusterIdentity};
 use crate::{CALL_TIMEOUT, ClusterView, ControllerClient, RETRY_MAX, RETRY_MIN, rpc};
 
 /// Most changes that are applied before the image is published.
@@ -31,8 +31,12 @@ pub enum WatchError {
     Invalid(#[from] InvalidMessage),
     #[error("the change applies to revision {base}, but the image has revision {ours}")]
     Gap { base: u64, ours: u64 },
-    #[error("the controller belongs to cluster '{theirs}', this process to '{ours}'")]
-    OtherCluster { theirs: String, ours: String },
+    #[error("{0}")]
+    OtherCluster(String),
+    #[error("the image names no cluster")]
+    NoCluster,
+    #[error("cannot save the cluster id: {0}")]
+    Save(std::io::Error),
     #[error("the controller is at revision {theirs}, behind {ours}")]
     Behind { theirs: u64, ours: u64 },
 }
@@ -95,7 +99,7 @@ pub(crate) async fn follow(client: ControllerClient) {
         } else {
             debug!(%error, "cannot watch the cluster image");
         }
-        if let WatchError::OtherCluster { .. } | WatchError::Invalid(_) = error {
+        if let WatchError::OtherCluster(_) | WatchError::Save(_) | WatchError::Invalid(_) = error {
             warn!(%error, "ignored a controller's cluster image; check controllers and data-dir");
             wait = RETRY_MAX;
         }
@@ -113,7 +117,9 @@ async fn watch(
     events: &mut u64,
 ) -> WatchError {
     let ours = client.view_sender().borrow().image.clone();
-    let from_revision = if from_scratch { 0 } else { ours.revision };
+    // The image that a gateway has saved may be of another cluster with the same cluster id.
+    let continues = !from_scratch && client.cluster().is_known();
+    let from_revision = if continues { ours.revision } else { 0 };
     let request = v1::WatchRequest {
         from_revision,
         cluster_id: ours.cluster_id.clone(),
@@ -161,14 +167,11 @@ async fn take(
         None => return Ok(None),
         Some(Event::Image(image)) => {
             let image = ClusterImage::try_from(image)?;
-            if !client.is_our_cluster(&image.cluster_id).await {
-                return Err(WatchError::OtherCluster {
-                    theirs: image.cluster_id,
-                    ours: client.cluster_id().await,
-                });
-            }
+            client.admit(&image).await?;
             let ours = client.view_sender().borrow().image.clone();
-            if image.cluster_id == ours.cluster_id && image.revision < ours.revision {
+            if ClusterIdentity::of(&image) == ClusterIdentity::of(&ours)
+                && image.revision < ours.revision
+            {
                 return Err(WatchError::Behind {
                     theirs: image.revision,
                     ours: ours.revision,
@@ -264,7 +267,9 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let images = vec![vec![("ours", 3)], vec![("ours", 2), ("another", 9)]];
-        let server = rpc::server().add_service(WatchServer::new(Images(images.into())));
+        // Like a controller before 0.2, it does not check its callers.
+        let server = tonic::transport::Server::builder()
+            .add_service(WatchServer::new(Images(images.into())));
         tokio::spawn(server.serve_with_incoming(rpc::incoming(listener)));
         let folder = tempfile::tempdir().unwrap();
         let client = ControllerClient::open(ClientOptions {

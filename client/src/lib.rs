@@ -8,15 +8,16 @@ mod controllers;
 mod image_file;
 mod image_watch;
 mod message_starts;
+mod reminder;
 pub mod rpc;
 mod session;
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use chronik_types::cluster_image::ClusterImage;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -25,6 +26,7 @@ use tracing::{info, warn};
 pub use controllers::{CallError, Controllers, call_error};
 pub use image_file::{ImageFileError, load as load_image};
 pub use image_watch::{WatchError, image_at};
+use rpc::{ClusterIdentity, OwnCluster};
 pub use session::{Member, Registered, Session, Sessions};
 
 /// Time limit for a controller to register a member, to accept a report or to open a watch.
@@ -86,9 +88,9 @@ struct Inner {
     controllers: Controllers,
     data_dir: PathBuf,
     joins: Joins,
-    /// Empty until it is known. Locked while the first id is saved, because session and watch may
-    /// learn it at the same time.
-    cluster_id: Mutex<String>,
+    cluster: OwnCluster,
+    /// For registrations, which controllers before 0.2 check too.
+    cluster_id: OnceLock<String>,
     view: watch::Sender<ClusterView>,
     stop: CancellationToken,
 }
@@ -97,22 +99,31 @@ impl ControllerClient {
     /// Loads the saved image. Nothing is sent to a controller before the first call.
     pub fn open(options: ClientOptions) -> Result<Self, ClientError> {
         let folder = options.data_dir;
-        let cluster_id = match options.joins {
+        let mut view = saved_view(&folder);
+        let (cluster_id, identity) = match options.joins {
             Joins::AnyCluster => None,
             Joins::ClusterOfData => {
-                image_file::load_cluster_id(&folder).map_err(|source| ClientError::ClusterId {
+                cluster_of_data(&folder, &view.image).map_err(|source| ClientError::ClusterId {
                     folder: folder.clone(),
                     source,
                 })?
             }
-        };
-        let cluster_id = cluster_id.unwrap_or_default();
+        }
+        .unzip();
+        if let (Some(ours), Some(found)) = (&identity, ClusterIdentity::of(&view.image))
+            && *ours != found
+        {
+            warn!(%found, "ignored the saved cluster image: it belongs to another cluster");
+            view = ClusterView::default();
+        }
+        let cluster = OwnCluster::new(identity);
         let inner = Inner {
-            controllers: Controllers::new(&options.controllers)?,
-            view: watch::Sender::new(saved_view(&folder, &cluster_id)),
+            controllers: Controllers::new(&options.controllers, &cluster)?,
+            view: watch::Sender::new(view),
             data_dir: folder,
             joins: options.joins,
-            cluster_id: Mutex::new(cluster_id),
+            cluster,
+            cluster_id: cluster_id.map(OnceLock::from).unwrap_or_default(),
             stop: options.stop,
         };
         Ok(Self {
@@ -138,6 +149,11 @@ impl ControllerClient {
         self.inner.view.subscribe()
     }
 
+    /// The cluster of this process, for its other connections and its server.
+    pub fn cluster(&self) -> &OwnCluster {
+        &self.inner.cluster
+    }
+
     pub fn controllers(&self) -> &Controllers {
         &self.inner.controllers
     }
@@ -153,41 +169,52 @@ impl ControllerClient {
     }
 
     /// The cluster to which this process belongs; empty until it is known.
-    pub(crate) async fn cluster_id(&self) -> String {
-        self.inner.cluster_id.lock().await.clone()
+    pub(crate) fn cluster_id(&self) -> &str {
+        self.inner.cluster_id.get().map_or("", String::as_str)
     }
 
-    /// Compares a controller's cluster id with ours, and keeps the first one. Returns false if the
-    /// controller belongs to another cluster: then ignore what it sends.
-    pub(crate) async fn is_our_cluster(&self, cluster_id: &str) -> bool {
-        let mut ours = self.inner.cluster_id.lock().await;
-        if !ours.is_empty() {
-            return *ours == cluster_id;
-        }
-        if cluster_id.is_empty() {
-            return true;
+    /// Joins the cluster of the first image, and rejects the images of all others. Only the watch calls it.
+    pub(crate) async fn admit(&self, image: &ClusterImage) -> Result<(), WatchError> {
+        let theirs = ClusterIdentity::of(image).ok_or(WatchError::NoCluster)?;
+        if let Some(ours) = self.cluster().identity() {
+            let conflict = theirs.conflict_with(&ours);
+            return conflict.map_or(Ok(()), |why| Err(WatchError::OtherCluster(why)));
         }
         if self.inner.joins == Joins::ClusterOfData {
-            let (folder, id) = (self.inner.data_dir.clone(), cluster_id.to_owned());
-            let save = move || image_file::save_cluster_id(&folder, &id);
-            match tokio::task::spawn_blocking(save).await {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => {
-                    warn!(%error, "cannot save the cluster id");
-                    return false;
-                }
-                Err(_) => return false,
-            }
+            let folder = self.inner.data_dir.clone();
+            let (cluster_id, founding_id) = (image.cluster_id.clone(), rpc::founding_id(image));
+            let save = move || image_file::save_ids(&folder, &cluster_id, &founding_id);
+            let saved = tokio::task::spawn_blocking(save).await;
+            saved
+                .unwrap_or_else(|error| Err(error.into()))
+                .map_err(WatchError::Save)?;
         }
-        cluster_id.clone_into(&mut ours);
+        let cluster_id = self
+            .inner
+            .cluster_id
+            .get_or_init(|| image.cluster_id.clone());
+        self.cluster().learn(image);
         info!(cluster_id, "joined a cluster");
-        true
+        Ok(())
     }
 }
 
-fn saved_view(folder: &Path, cluster_id: &str) -> ClusterView {
+/// The id and the identity of the cluster to which a folder belongs. Its saved image stands in for missing files.
+fn cluster_of_data(
+    folder: &Path,
+    saved: &ClusterImage,
+) -> std::io::Result<Option<(String, ClusterIdentity)>> {
+    let cluster_id =
+        image_file::load_cluster_id(folder)?.unwrap_or_else(|| saved.cluster_id.clone());
+    let founding_id =
+        image_file::load_founding_id(folder)?.unwrap_or_else(|| rpc::founding_id(saved));
+    let identity = ClusterIdentity::new(&cluster_id, Some(&founding_id));
+    Ok(identity.map(|identity| (cluster_id, identity)))
+}
+
+fn saved_view(folder: &Path) -> ClusterView {
     match image_file::load(folder) {
-        Ok(Some(image)) if cluster_id.is_empty() || image.cluster_id == cluster_id => {
+        Ok(Some(image)) => {
             info!(
                 revision = image.revision,
                 "starting with the saved cluster image"
@@ -196,13 +223,6 @@ fn saved_view(folder: &Path, cluster_id: &str) -> ClusterView {
                 image: Arc::new(image),
                 ..ClusterView::default()
             };
-        }
-        Ok(Some(image)) => {
-            let found = image.cluster_id;
-            warn!(
-                found,
-                "ignored the saved cluster image: it belongs to another cluster"
-            );
         }
         Ok(None) => {}
         Err(error) => warn!(
@@ -257,22 +277,41 @@ mod tests {
         .unwrap()
     }
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn admits(client: &ControllerClient, cluster_id: &str) -> bool {
+        let image = ClusterImage {
+            cluster_id: cluster_id.to_owned(),
+            ..Default::default()
+        };
+        client.admit(&image).await.is_ok()
+    }
+
+    #[tokio::test]
     async fn a_client_with_data_joins_only_one_cluster() {
         let folder = tempfile::tempdir().unwrap();
         let first = client(folder.path(), Joins::ClusterOfData);
-        let joins = (0..8).map(|_| {
-            let client = first.clone();
-            tokio::spawn(async move { client.is_our_cluster("ours").await })
-        });
-        for joined in futures::future::join_all(joins).await {
-            assert!(joined.unwrap());
-        }
-        assert!(!first.is_our_cluster("another").await);
+        assert!(admits(&first, "ours").await);
+        assert!(!admits(&first, "another").await);
         let restarted = client(folder.path(), Joins::ClusterOfData);
-        assert!(!restarted.is_our_cluster("another").await);
+        assert!(!admits(&restarted, "another").await);
+        assert!(admits(&restarted, "ours").await);
         let without_data = client(folder.path(), Joins::AnyCluster);
-        assert!(without_data.is_our_cluster("another").await);
-        assert!(!without_data.is_our_cluster("ours").await);
+        assert!(admits(&without_data, "another").await);
+        assert!(!admits(&without_data, "ours").await);
+    }
+
+    #[tokio::test]
+    async fn a_cluster_without_a_founding_id_differs_from_each_that_has_one() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("cluster-id"), "ours\n").unwrap();
+        let upgraded = client(folder.path(), Joins::ClusterOfData);
+        assert!(admits(&upgraded, "ours").await);
+        let founded_again = ClusterIdentity::new("ours", Some("1")).unwrap();
+        assert!(
+            founded_again
+                .conflict_with(&upgraded.cluster().identity().unwrap())
+                .is_some()
+        );
+        image_file::save_ids(folder.path(), "ours", "1").unwrap();
+        assert!(!admits(&client(folder.path(), Joins::ClusterOfData), "ours").await);
     }
 }

@@ -1,8 +1,12 @@
-//! How all gRPC connections between services are made, on both sides: timeouts, keep-alive, windows, message sizes and
-//! traces. There is no TLS yet; it belongs here and nowhere else.
+//! How all gRPC connections between services are made, on both sides: identity, timeouts, keep-alive, windows, message
+//! sizes and traces. There is no TLS yet; it belongs here and nowhere else.
 //!
 //! Invariant: if a peer disappears without closing its connection, this is detected within seconds,
-//! even while nothing is sent.
+//! even while nothing is sent. Every call names its cluster, and a service of another cluster refuses it.
+
+mod connection;
+mod guard;
+mod identity;
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -30,11 +34,16 @@ use tokio::net::TcpListener;
 use tonic::body::Body;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::server::TcpIncoming;
-use tonic::transport::{Channel, Endpoint, Error, Server};
+use tonic::transport::{Endpoint, Error, Server};
 use tower::layer::util::{Identity, Stack};
 use tower::util::{MapRequest, MapRequestLayer, MapResponse, MapResponseLayer};
 
 use crate::message_starts::split;
+pub use connection::Channel;
+use guard::Guard;
+pub use guard::is_other_cluster;
+pub use identity::OwnCluster;
+pub(crate) use identity::{ClusterIdentity, founding_id};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -47,7 +56,7 @@ const SERVER_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 pub type TracedChannel =
     InterceptedService<MapResponse<MapRequest<Channel, OnRequest>, OnResponse>, Carry>;
 type ServerLayers =
-    Stack<MapResponseLayer<OnResponse>, Stack<MapRequestLayer<OnRequest>, Identity>>;
+    Stack<Guard, Stack<MapResponseLayer<OnResponse>, Stack<MapRequestLayer<OnRequest>, Identity>>>;
 
 /// To save copies, outgoing bodies pass through `splice`, and incoming ones through `split`.
 type OnRequest = fn(Request<Body>) -> Request<Body>;
@@ -77,27 +86,39 @@ pub fn endpoint(address: &str) -> Result<Endpoint, InvalidAddress> {
 }
 
 /// A connection to `host:port`. The first call opens it, also after it was lost.
-pub fn channel(address: &str) -> Result<Channel, InvalidAddress> {
+pub fn channel(address: &str, cluster: &OwnCluster) -> Result<Channel, InvalidAddress> {
     let endpoint = endpoint(address)?
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
-    Ok(endpoint.connect_lazy())
+    Ok(Channel::lazy(endpoint, cluster.clone()))
 }
 
 /// One connection to each address that was asked for. For brokers, whose number bounds it.
-#[derive(Default)]
-pub struct Channels(Mutex<HashMap<String, Channel>>);
+pub struct Channels {
+    cluster: OwnCluster,
+    by_address: Mutex<HashMap<String, Channel>>,
+}
 
 impl Channels {
+    pub fn new(cluster: OwnCluster) -> Self {
+        Self {
+            cluster,
+            by_address: Mutex::default(),
+        }
+    }
+
     /// None, with a warning, if the address is not valid.
     pub fn get(&self, address: &str) -> Option<Channel> {
-        let mut channels = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self
+            .by_address
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if let Some(channel) = channels.get(address) {
             return Some(channel.clone());
         }
-        let made =
-            channel(address).inspect_err(|error| tracing::warn!(%error, "invalid broker address"));
+        let made = channel(address, &self.cluster)
+            .inspect_err(|error| tracing::warn!(%error, "invalid broker address"));
         let made = made.ok()?;
         channels.insert(address.to_owned(), made.clone());
         Some(made)
@@ -105,7 +126,7 @@ impl Channels {
 }
 
 /// A server for such connections.
-pub fn server() -> Server<ServerLayers> {
+pub fn server(cluster: &OwnCluster) -> Server<ServerLayers> {
     let incoming: OnRequest = |request| request.map(split);
     let outgoing: OnResponse = |response| response.map(splice);
     Server::builder()
@@ -116,6 +137,7 @@ pub fn server() -> Server<ServerLayers> {
         .http2_keepalive_timeout(Some(SERVER_KEEP_ALIVE_TIMEOUT))
         .layer(MapRequestLayer::new(incoming))
         .layer(MapResponseLayer::new(outgoing))
+        .layer(Guard::new(cluster.clone()))
 }
 
 /// The connections that such a server accepts.
@@ -158,5 +180,7 @@ clients! {
     watch: WatchClient,
 }
 
+#[cfg(test)]
+mod identity_test;
 #[cfg(test)]
 mod rpc_test;

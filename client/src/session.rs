@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 use tracing::{error, info, warn};
 
+use crate::reminder::Reminder;
 use crate::rpc::{self, TracedChannel};
 use crate::{CALL_TIMEOUT, ControllerClient, RETRY_MAX, RETRY_MIN};
 
@@ -170,12 +171,13 @@ impl<S: Copy + PartialEq + Send + Sync + 'static> Session<S> {
 /// Calls one controller after the other until one has registered the member.
 async fn register<M: Member>(client: &ControllerClient, member: &M) -> (M::Session, Duration) {
     let mut wait = RETRY_MIN;
+    let other_cluster = Reminder::default();
     let mut last_log: Option<Instant> = None;
     loop {
-        let ours = client.cluster_id().await;
-        let ask = |channel| member.register(rpc::sessions(channel), ours.clone());
+        let ours = client.cluster_id();
+        let ask = |channel| member.register(rpc::sessions(channel), ours.to_owned());
         match client.controllers().ask_once(CALL_TIMEOUT, ask).await {
-            Ok(registered) if client.is_our_cluster(&registered.cluster_id).await => {
+            Ok(registered) if ours.is_empty() || ours == registered.cluster_id => {
                 let interval = match registered.heartbeat_interval_ms {
                     0 => HEARTBEAT_INTERVAL_DEFAULT,
                     ms => Duration::from_millis(ms.into()),
@@ -189,6 +191,14 @@ async fn register<M: Member>(client: &ControllerClient, member: &M) -> (M::Sessi
                     "the controllers belong to another cluster; check controllers and data-dir"
                 );
                 wait = RETRY_MAX;
+            }
+            Err(status) if rpc::is_other_cluster(&status) => {
+                if other_cluster.is_due() {
+                    error!(
+                        error = status.message(),
+                        "the controllers belong to another cluster"
+                    );
+                }
             }
             Err(status) => {
                 // Log the first failure, then one every few seconds: controllers may start last.

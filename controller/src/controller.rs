@@ -10,12 +10,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use chronik_client::image_at;
-use chronik_client::rpc::Channels;
+use chronik_client::rpc::{Channel, Channels};
 use chronik_tier::Bucket;
 use chronik_types::cluster_image::ClusterImage;
 use tokio::sync::watch;
 use tonic::metadata::MetadataValue;
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use crate::admin::quorum::CaughtUp;
@@ -99,8 +98,8 @@ impl Controller {
             config,
             node,
             feed,
+            brokers: Channels::new(peers.cluster().clone()),
             peers,
-            brokers: Channels::default(),
             bucket,
             liveness,
             moves: Mutex::default(),

@@ -124,14 +124,15 @@ async fn start_parts(mut config: Config, listeners: Listeners) -> anyhow::Result
 
     // 2. Raft, and the state that it recovers. A controller that took part before does so again at once.
     let group = config.group();
-    let raft_peers = Peers::new(&group, config.controller_id)?;
+    let cluster = chronik_client::rpc::OwnCluster::configured(&config.cluster_id);
+    let raft_peers = Peers::new(&group, config.controller_id, &cluster)?;
     let (joining, feed) = Joining::prepare(&config, raft_peers, db, contents).await?;
     let node = joining.node().clone();
 
     // 3. Services. Forwarded requests use connections of their own, separate from Raft's.
     let (metrics, registry) = Metrics::new();
     let health = Health::new();
-    let peers = Peers::new(&group, config.controller_id)?;
+    let peers = Peers::new(&group, config.controller_id, &cluster)?;
     let bucket = Bucket::open(&config.bucket, metrics.bucket_requests.clone())
         .context("cannot start threads")?;
     let controller = Controller::new(config.clone(), node.clone(), feed, peers, metrics, bucket);
@@ -147,6 +148,13 @@ async fn start_parts(mut config: Config, listeners: Listeners) -> anyhow::Result
     let rest_stop = stop.clone().cancelled_owned();
     let rest = axum::serve(listeners.rest, rest).with_graceful_shutdown(rest_stop);
     tasks.spawn("rest", async move { Ok(rest.await?) });
+    let (mut images, identity_stop) = (controller.feed().subscribe(), stop.clone());
+    tasks.spawn("identity", async move {
+        let learned = images.wait_for(|image| cluster.learn(image));
+        drop(identity_stop.run_until_cancelled(learned).await);
+        identity_stop.cancelled().await;
+        Ok(())
+    });
     let leader = leader::run(controller.clone(), stop.clone());
     tasks.spawn("leader", async move {
         leader.await;

@@ -5,8 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use chronik_client::rpc::{self, InvalidAddress};
-use tonic::transport::Channel;
+use chronik_client::rpc::{self, Channel, InvalidAddress, OwnCluster};
 
 use crate::config::ControllerAddress;
 
@@ -14,17 +13,35 @@ use crate::config::ControllerAddress;
 #[derive(Debug, Clone)]
 pub struct Peers {
     channels: BTreeMap<u64, Channel>,
+    cluster: OwnCluster,
 }
 
 impl Peers {
     /// Creates channels to all controllers except `own_id`. Does not connect yet.
-    pub fn new(group: &[ControllerAddress], own_id: u64) -> Result<Self, InvalidAddress> {
+    pub fn new(
+        group: &[ControllerAddress],
+        own_id: u64,
+        cluster: &OwnCluster,
+    ) -> Result<Self, InvalidAddress> {
         let channels = group
             .iter()
             .filter(|controller| controller.id != own_id)
-            .map(|controller| Ok((controller.id, rpc::channel(&controller.rpc_address)?)))
+            .map(|controller| {
+                Ok((
+                    controller.id,
+                    rpc::channel(&controller.rpc_address, cluster)?,
+                ))
+            })
             .collect::<Result<_, InvalidAddress>>()?;
-        Ok(Self { channels })
+        Ok(Self {
+            channels,
+            cluster: cluster.clone(),
+        })
+    }
+
+    /// The cluster that calls name.
+    pub fn cluster(&self) -> &OwnCluster {
+        &self.cluster
     }
 
     pub fn channel(&self, controller_id: u64) -> Option<Channel> {

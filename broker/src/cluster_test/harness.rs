@@ -178,7 +178,7 @@ impl Cluster {
         config.storage.reserve_bytes = Some(reserve_bytes);
         (self.tune)(&mut config.replication);
         let mut host = Host {
-            connector: self.links.connector(id),
+            connector: Some(self.links.connector(id)),
             ..Host::default()
         };
         if let Some(disk) = self.disks.get(&id) {

@@ -5,7 +5,7 @@
 use std::error::Error;
 use std::io;
 
-use chronik_client::rpc::{self, InvalidAddress};
+use chronik_client::rpc::{self, Channel, InvalidAddress, OwnCluster};
 use chronik_proto::v1;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
@@ -22,6 +22,8 @@ pub type Frames = BoxStream<'static, Result<v1::PeerFrame, Status>>;
 pub enum ConnectError {
     #[error(transparent)]
     Address(#[from] InvalidAddress),
+    #[error("cannot resolve the name: {0}")]
+    Lookup(String),
     #[error("connection refused")]
     Refused,
     #[error("cannot connect: {0}")]
@@ -32,6 +34,11 @@ pub enum ConnectError {
 
 /// Opens streams to peers.
 pub trait Connector: Send + Sync + 'static {
+    /// The addresses to try for `host:port`. Has no time limit but that of the system's resolver.
+    fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<String>>> {
+        Box::pin(async move { Ok(vec![address.to_owned()]) })
+    }
+
     /// Opens a stream that sends the frames of `outbound` to the peer at `address`, and returns the peer's frames.
     /// Dropping either one closes the connection. May wait forever, so the caller sets a limit.
     fn connect(
@@ -42,10 +49,18 @@ pub trait Connector: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<Frames, ConnectError>>;
 }
 
-/// Connects over gRPC.
-pub struct GrpcConnector;
+/// Connects over gRPC, to brokers of this cluster.
+#[derive(Default)]
+pub struct GrpcConnector(pub OwnCluster);
 
 impl Connector for GrpcConnector {
+    fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<String>>> {
+        Box::pin(async move {
+            let sockets = tokio::net::lookup_host(address).await?;
+            Ok(sockets.map(|socket| socket.to_string()).collect())
+        })
+    }
+
     fn connect(
         &self,
         address: &str,
@@ -54,10 +69,10 @@ impl Connector for GrpcConnector {
     ) -> BoxFuture<'static, Result<Frames, ConnectError>> {
         // No keep-alive of the connection: peers ping each other instead, and so can distinguish a pause of their own
         // process from a silent peer.
-        let endpoint = rpc::endpoint(address);
+        let (endpoint, cluster) = (rpc::endpoint(address), self.0.clone());
         Box::pin(async move {
             let endpoint = endpoint?.connect_timeout(timing.connect_timeout);
-            let channel = endpoint.connect().await;
+            let channel = Channel::connect(endpoint, cluster).await;
             let channel = channel.map_err(|error| connect_error(&error))?;
             let response = rpc::peers(channel).exchange(outbound).await;
             let inbound = response.map_err(|status| ConnectError::Stream(Box::new(status)))?;

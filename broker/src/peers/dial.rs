@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_client::rpc;
 use chronik_proto::v1;
 use chronik_types::id::BrokerId;
 use futures::StreamExt;
@@ -13,7 +14,7 @@ use rand::Rng;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 use uuid::Uuid;
 use v1::peer_message::Message;
 
@@ -49,6 +50,9 @@ impl Default for LinkTiming {
 
 /// A silent connection is closed after this many times `silence`.
 const SILENCES_MAX: u32 = 3;
+/// A link that cannot connect for this long is logged, and again after every `REMINDER_INTERVAL`.
+const FIRST_WARNING_AFTER: Duration = Duration::from_secs(3);
+const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The two brokers of a link, and the time base of its pings.
 #[derive(Debug, Clone, Copy)]
@@ -79,6 +83,12 @@ enum DialError {
     DiskStuck,
 }
 
+impl DialError {
+    fn is_other_cluster(&self) -> bool {
+        matches!(self, Self::Connect(ConnectError::Stream(status)) if rpc::is_other_cluster(status))
+    }
+}
+
 /// Runs until `stop` is cancelled. While this broker's disk is stuck, the link stays closed, so that the peer does not
 /// consider the leaders here alive.
 pub async fn dial(
@@ -93,11 +103,15 @@ pub async fn dial(
     let is_stuck = || *is_disk_stuck.borrow();
     let work = async {
         let mut wait = timing.redial_min;
+        let mut met_other_cluster = false;
+        let mut warn_at = Instant::now() + FIRST_WARNING_AFTER;
         loop {
             let started = Instant::now();
-            let connection = match is_stuck() {
-                true => Err(DialError::DiskStuck),
-                false => connect(&*connector, &address, ends, timing).await,
+            let connection = if is_stuck() {
+                Err(DialError::DiskStuck)
+            } else {
+                let on_slow = || link.set_state(LinkState::Unreachable);
+                connect_by_name(&*connector, &address, ends, timing, on_slow).await
             };
             let error = match connection {
                 Ok(connection) => {
@@ -107,6 +121,8 @@ pub async fn dial(
                     link.disconnected();
                     link.set_state(LinkState::Connecting);
                     info!(peer = ends.to.0, error = %error, "peer link lost");
+                    met_other_cluster = false;
+                    warn_at = Instant::now() + FIRST_WARNING_AFTER;
                     if started.elapsed() > timing.redial_max {
                         // Redial at once: if that is refused, the peer is dead.
                         continue;
@@ -114,6 +130,13 @@ pub async fn dial(
                     error
                 }
                 Err(error) => {
+                    // Another cluster is logged even if another reason was logged just before.
+                    let is_news = error.is_other_cluster()
+                        && !std::mem::replace(&mut met_other_cluster, true);
+                    if is_news || Instant::now() >= warn_at {
+                        warn_at = Instant::now() + REMINDER_INTERVAL;
+                        warn!(peer = ends.to.0, address, %error, "cannot connect to a peer");
+                    }
                     let refused = matches!(error, DialError::Connect(ConnectError::Refused));
                     link.set_state(if refused {
                         LinkState::Refused
@@ -142,6 +165,38 @@ struct Dialled {
     queue: Arc<FrameQueue>,
     inbound: Frames,
     incarnation: Uuid,
+}
+
+/// Tries each address of the peer. A slow look-up calls `on_slow`, and only delays the connection.
+async fn connect_by_name(
+    connector: &dyn Connector,
+    name: &str,
+    ends: Ends,
+    timing: LinkTiming,
+    on_slow: impl FnOnce(),
+) -> Result<Dialled, DialError> {
+    let mut lookup = connector.resolve(name);
+    let addresses = match timeout(timing.connect_timeout, &mut lookup).await {
+        Ok(addresses) => addresses,
+        Err(_elapsed) => {
+            on_slow();
+            lookup.await
+        }
+    };
+    let mut errors = Vec::new();
+    for address in addresses.map_err(|error| ConnectError::Lookup(error.to_string()))? {
+        match connect(connector, &address, ends, timing).await {
+            Ok(dialled) => return Ok(dialled),
+            Err(error) => errors.push(error),
+        }
+    }
+    // A peer may listen on only one of its addresses, so the attempt that got furthest counts.
+    let furthest = errors.into_iter().max_by_key(|error| match error {
+        DialError::Connect(ConnectError::Connect(_)) => 0,
+        DialError::Connect(ConnectError::Refused) => 1,
+        _ => 2,
+    });
+    Err(furthest.unwrap_or_else(|| ConnectError::Lookup("it has no address".to_owned()).into()))
 }
 
 async fn connect(

@@ -119,7 +119,7 @@ pub struct Peers {
 impl Peers {
     /// Creates the transport, and the receiver of its nudges.
     pub fn new(options: PeersOptions) -> (Peers, mpsc::Receiver<Nudge>) {
-        Peers::with_connector(options, Arc::new(GrpcConnector))
+        Peers::with_connector(options, Arc::new(GrpcConnector::default()))
     }
 
     /// Like `new`, but opens connections with `connector`. The other end of each is passed to `accept`.

@@ -33,7 +33,7 @@ use crate::leadership::{
 };
 use crate::memory_watch;
 use crate::metrics::BrokerMetrics;
-use crate::peers::{Behind, Nudge, Peers, PeersOptions};
+use crate::peers::{Behind, GrpcConnector, Nudge, Peers, PeersOptions};
 use crate::process::Host;
 use crate::reconcile::{ReconcileOptions, Reconciler};
 use crate::replica::Upkeep;
@@ -145,7 +145,10 @@ impl Parts {
             is_disk_stuck,
             stop: stop.clone(),
         };
-        let (peers, nudges) = Peers::with_connector(peers_options, host.connector);
+        let connector = host
+            .connector
+            .unwrap_or_else(|| Arc::new(GrpcConnector(client.cluster())));
+        let (peers, nudges) = Peers::with_connector(peers_options, connector);
         let (wanted, upkeep_wanted) = mpsc::unbounded_channel();
         let (groups_sender, group_events) = mpsc::unbounded_channel();
         let missing = watch::Sender::new(0);
@@ -186,7 +189,7 @@ impl Parts {
             config.transactions.clone(),
             replicas.clone(),
             image.clone(),
-            Arc::new(GrpcTransport::default()),
+            Arc::new(GrpcTransport::new(client.cluster())),
             stop.child_token(),
         ));
         Ok(Parts {

@@ -35,6 +35,7 @@ use crate::transactions::Transactions;
 use crate::upkeep::tier::Tier;
 
 pub(super) struct Services<'a> {
+    pub(super) cluster: rpc::OwnCluster,
     pub(super) replicas: &'a Replicas,
     pub(super) groups: &'a Arc<ConsumerGroups>,
     pub(super) shares: &'a Arc<SharePartitions>,
@@ -82,7 +83,7 @@ pub(super) fn serve_rpc(
         replicas: services.replicas.clone(),
         tier: services.tier,
     };
-    let router = rpc::server()
+    let router = rpc::server(&services.cluster)
         .add_service(assigned)
         .add_service(data)
         .add_service(groups)

@@ -2,11 +2,11 @@
 //!
 //! Invariant: both calls are idempotent, so they are retried until a coordinator answers.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use chronik_client::rpc::{self, Channels};
+use chronik_client::rpc::{self, Channels, OwnCluster};
 use chronik_proto::v1::{self, GroupError};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, PartitionIndex, TopicId};
@@ -39,14 +39,15 @@ pub enum Call {
 /// One per broker.
 pub struct ShareStore {
     image: Arc<ArcSwap<ClusterImage>>,
-    channels: Channels,
+    /// Made for the first call, when there is an image.
+    channels: OnceLock<Channels>,
 }
 
 impl ShareStore {
     pub fn new(image: Arc<ArcSwap<ClusterImage>>) -> ShareStore {
         ShareStore {
             image,
-            channels: Channels::default(),
+            channels: OnceLock::new(),
         }
     }
 
@@ -105,7 +106,10 @@ impl ShareStore {
         address: &str,
         request: v1::ShareStateRequest,
     ) -> Option<v1::ShareStateResponse> {
-        let mut client = rpc::assigned_groups(self.channels.get(address)?);
+        let channels = self
+            .channels
+            .get_or_init(|| Channels::new(OwnCluster::of(&self.image.load())));
+        let mut client = rpc::assigned_groups(channels.get(address)?);
         let answer = match call {
             Call::Load => client.load_share_state(request).await,
             Call::Store => client.store_share_state(request).await,

@@ -158,9 +158,16 @@ async fn send(transport: Arc<dyn MarkerTransport>, address: Option<String>, queu
 }
 
 /// The service `Data` of other brokers.
-#[derive(Default)]
 pub struct GrpcTransport {
     channels: rpc::Channels,
+}
+
+impl GrpcTransport {
+    pub fn new(cluster: rpc::OwnCluster) -> Self {
+        Self {
+            channels: rpc::Channels::new(cluster),
+        }
+    }
 }
 
 impl MarkerTransport for GrpcTransport {

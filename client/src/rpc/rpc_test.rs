@@ -62,10 +62,11 @@ fn message(records: Vec<Bytes>) -> Message {
 
 async fn connect(records: Vec<Bytes>) -> (TracedChannel, mpsc::UnboundedReceiver<Body>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let channel = channel(&listener.local_addr().unwrap().to_string()).unwrap();
+    let cluster = OwnCluster::default();
+    let channel = channel(&listener.local_addr().unwrap().to_string(), &cluster).unwrap();
     let (requests, received) = mpsc::unbounded_channel();
     let records = Mutex::new(records).into();
-    let router = server().add_service(Probe { requests, records });
+    let router = server(&cluster).add_service(Probe { requests, records });
     tokio::spawn(router.serve_with_incoming(incoming(listener)));
     (traced(channel), received)
 }

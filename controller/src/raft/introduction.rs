@@ -3,12 +3,11 @@
 
 use std::time::Duration;
 
-use chronik_client::rpc;
+use chronik_client::rpc::{self, Channel};
 use chronik_proto::v1::controller_join_response::Outcome;
 use chronik_proto::{InvalidMessage, uuid, uuid_bytes, v1};
 use chronik_types::cluster_level::ClusterLevel;
 use futures::future::join_all;
-use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::membership::Admission;
@@ -172,7 +171,7 @@ mod tests {
             }
         };
         let group: Vec<ControllerAddress> = (2..).zip(&sockets).map(peer).collect();
-        let peers = Peers::new(&group, 1).unwrap();
+        let peers = Peers::new(&group, 1, &rpc::OwnCluster::default()).unwrap();
         let limit = Duration::from_secs(20);
         let gone = tokio::time::timeout(limit, until_all_gone(&peers, 1));
         gone.await.expect("both refuse connections");

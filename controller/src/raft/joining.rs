@@ -62,6 +62,8 @@ impl Joining {
         let is_restored = !base.is_empty();
         let (unstarted, feed) =
             RaftNode::prepare(config, peers.clone(), db.clone(), contents, base)?;
+        // Raft's first message has to name the cluster.
+        peers.cluster().learn(&feed.image());
         let mut joining = Self {
             config: config.clone(),
             db,

@@ -42,7 +42,8 @@ async fn controller_problems(controller: &Controller) -> Vec<dto::HealthProblem>
     let own_id = controller.config().controller_id;
     let group = controller.config().group();
     // Raft was started with the same addresses.
-    let peers = Peers::new(&group, own_id).expect("the addresses are checked at the start");
+    let peers = Peers::new(&group, own_id, controller.peers().cluster())
+        .expect("the addresses are checked at the start");
     let silent = join_all(group.iter().map(async |other| {
         let channel = peers.channel(other.id)?;
         let answer = raft::describe(channel, own_id, other.id);

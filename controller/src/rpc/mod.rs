@@ -28,12 +28,13 @@ pub async fn serve(
     raft: RaftRpc,
     stop: CancellationToken,
 ) -> Result<(), tonic::transport::Error> {
+    let cluster = controller.peers().cluster().clone();
     let watch = watch::WatchRpc::new(controller.clone(), stop.clone());
     let sessions = sessions::SessionsRpc::new(controller.clone());
     let settings = settings::service(controller.config());
     let tier = tier::TierRpc(controller.clone());
     let admin = admin::AdminRpc::new(controller);
-    rpc::server()
+    rpc::server(&cluster)
         .add_service(
             ControllerRaftServer::new(raft)
                 .max_decoding_message_size(MESSAGE_SIZE_MAX)

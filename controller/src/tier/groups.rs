@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chronik_client::rpc;
+use chronik_client::rpc::{self, Channel};
 use chronik_proto::v1::{self, GroupError};
 use chronik_proto::{uuid, uuid_bytes};
 use chronik_tier::inventory::PARALLEL_MAX;
@@ -14,7 +14,6 @@ use chronik_types::id::TopicId;
 use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
-use tonic::transport::Channel;
 
 use super::status::{ask_all, within};
 use crate::controller::Controller;

@@ -6,14 +6,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_client::rpc;
+use chronik_client::rpc::{self, Channel};
 use chronik_proto::v1;
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::id::{RaftGroupId, TopicId};
 use chronik_types::topic_config::tier::TierConfig;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use crate::controller::Controller;

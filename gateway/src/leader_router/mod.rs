@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use arc_swap::ArcSwap;
-use chronik_client::rpc::{self, InvalidAddress, TracedChannel};
+use chronik_client::rpc::{self, Channel, InvalidAddress, OwnCluster, TracedChannel};
 use chronik_proto::v1;
 use chronik_proto::v1::assigned_groups_client::AssignedGroupsClient;
 use chronik_proto::v1::data_client::DataClient;
@@ -23,7 +23,6 @@ use chronik_types::id::BrokerId;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 use tracing::warn;
 use uuid::Uuid;
@@ -130,12 +129,13 @@ impl BrokerLink {
 
     fn start(
         broker: &Broker,
+        cluster: &OwnCluster,
         produce_bytes_max: usize,
         streams: &Arc<AtomicU64>,
         metrics: &Arc<Metrics>,
     ) -> Result<BrokerLink, InvalidAddress> {
         let stop = CancellationToken::new();
-        let channel = || rpc::channel(&broker.rpc_address);
+        let channel = || rpc::channel(&broker.rpc_address, cluster);
         let id = broker.broker_id;
         let (produce, fetch) = (channel()?, channel()?);
         Ok(BrokerLink {
@@ -220,7 +220,13 @@ impl LeaderRouter {
                 links.insert(broker.broker_id, link.clone());
                 continue;
             }
-            match BrokerLink::start(broker, self.produce_bytes_max, &self.streams, &self.metrics) {
+            match BrokerLink::start(
+                broker,
+                &OwnCluster::of(image),
+                self.produce_bytes_max,
+                &self.streams,
+                &self.metrics,
+            ) {
                 Ok(link) => {
                     links.insert(broker.broker_id, Arc::new(link));
                 }

@@ -145,10 +145,7 @@ fn sources(
 ) -> Result<(Source, Vec<Source>), SourceError> {
     let image = shared.view.borrow().image.clone();
     let group = replica.group_id();
-    let source = |broker: BrokerId| {
-        let address = image.brokers.get(&broker).map(|b| b.rpc_address.as_str());
-        Source::new(broker, group, address)
-    };
+    let source = |broker: BrokerId| Source::new(broker, group, &image);
     let own = replica.replica_id().broker_id;
     let others = replica
         .isr()

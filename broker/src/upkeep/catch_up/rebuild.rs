@@ -74,10 +74,9 @@ async fn describe_all(
     brokers.retain(|broker| *broker != own);
     let image = shared.view.borrow().image.clone();
     let asked = brokers.into_iter().map(|broker| {
-        let address = image.brokers.get(&broker).map(|b| b.rpc_address.clone());
+        let source = Source::new(broker, replica.group_id(), &image);
         async move {
-            let source = Source::new(broker, replica.group_id(), address.as_deref())?;
-            let source = source.rebuilding(v1::RebuildFor {
+            let source = source?.rebuilding(v1::RebuildFor {
                 broker_id: own.0,
                 upto_index,
             });

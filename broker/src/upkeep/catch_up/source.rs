@@ -9,6 +9,7 @@ use chronik_client::rpc::{self, InvalidAddress, TracedChannel};
 use chronik_proto::v1;
 use chronik_proto::v1::segments_client::SegmentsClient;
 use chronik_storage::{LogManifest, ManifestSegment, SegmentFile, StorageError};
+use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use tokio::time::{error::Elapsed, timeout};
 use tonic::Streaming;
@@ -67,10 +68,13 @@ impl Source {
     pub fn new(
         broker: BrokerId,
         group: RaftGroupId,
-        address: Option<&str>,
+        image: &ClusterImage,
     ) -> Result<Source, SourceError> {
-        let address = address.ok_or(SourceError::NoAddress(broker))?;
-        let channel = rpc::channel(address);
+        let known = image
+            .brokers
+            .get(&broker)
+            .ok_or(SourceError::NoAddress(broker))?;
+        let channel = rpc::channel(&known.rpc_address, &rpc::OwnCluster::of(image));
         let client =
             rpc::segments(channel.map_err(|source| SourceError::Connect { broker, source })?);
         Ok(Source {

@@ -17,7 +17,7 @@ mod upload;
 
 use std::collections::{HashMap, VecDeque};
 use std::num::NonZeroU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -86,7 +86,7 @@ pub struct Tier {
     retention_interval: Duration,
     replicas: Replicas,
     image: Arc<ArcSwap<ClusterImage>>,
-    brokers: Channels,
+    brokers: OnceLock<Channels>,
     uploads: Semaphore,
     /// Reads the logs for uploads.
     reading: Background,
@@ -135,7 +135,7 @@ impl Tier {
             retention_interval: Duration::from_millis(config.log.retention_check_interval_ms),
             replicas,
             image,
-            brokers: Channels::default(),
+            brokers: OnceLock::new(),
             uploads: Semaphore::new(settings.uploads_max.min(PARALLEL_MAX)),
             reading: Background::new("upload", settings.uploads_max.min(PARALLEL_MAX))?,
             throttle: Throttle::of(NonZeroU64::new(settings.upload_bytes_per_second)),

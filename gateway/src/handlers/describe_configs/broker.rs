@@ -306,8 +306,10 @@ pub async fn configs(services: &Services, snapshot: &Snapshot, name: &str) -> Co
         .map_err(|_| invalid("a broker id must be a number"))?;
     let broker = snapshot.image.brokers.get(&BrokerId(broker_id));
     let broker = broker.ok_or_else(|| invalid("this broker does not exist"))?;
-    let (of_broker, of_controllers) =
-        tokio::join!(ask(&broker.rpc_address), ask_controllers(snapshot));
+    let (of_broker, of_controllers) = tokio::join!(
+        ask(&snapshot.image, &broker.rpc_address),
+        ask_controllers(snapshot)
+    );
     let mut values = Values::default();
     values.take(
         FIXED
@@ -478,7 +480,7 @@ async fn ask_controllers(snapshot: &Snapshot) -> Vec<v1::Setting> {
     let mut ids: Vec<ControllerId> = image.controllers.keys().copied().collect();
     ids.sort_by_key(|id| Some(*id) != image.controller_leader);
     let addresses = ids.iter().map(|id| &image.controllers[id].rpc_address);
-    let answers = join_all(addresses.map(|address| ask(address))).await;
+    let answers = join_all(addresses.map(|address| ask(image, address))).await;
     let mut answers = answers.into_iter();
     answers
         .find(|settings| !settings.is_empty())
@@ -486,10 +488,10 @@ async fn ask_controllers(snapshot: &Snapshot) -> Vec<v1::Setting> {
 }
 
 /// The settings of a broker or controller. Empty if it does not answer, or if its version is too old.
-pub(super) async fn ask(address: &str) -> Vec<v1::Setting> {
+pub(super) async fn ask(image: &ClusterImage, address: &str) -> Vec<v1::Setting> {
     let call = async {
         let request = v1::DescribeSettingsRequest {};
-        let answer = rpc::settings(rpc::channel(address)?)
+        let answer = rpc::settings(rpc::channel(address, &rpc::OwnCluster::of(image))?)
             .describe_settings(request)
             .await?;
         Ok::<_, Box<dyn std::error::Error + Send + Sync>>(answer.into_inner().settings)

@@ -16,7 +16,7 @@ pub async fn configs(snapshot: &Snapshot, group: &str) -> Vec<Config> {
     let live = || image.brokers.values().filter(|broker| !broker.fenced);
     let asked = live().find(|broker| Some(broker.broker_id) == coordinator);
     let settings = match asked.or_else(|| live().next()) {
-        Some(broker) => broker::ask(&broker.rpc_address).await,
+        Some(broker) => broker::ask(image, &broker.rpc_address).await,
         None => Vec::new(),
     };
     let config = |key: &'static GroupConfigKey| {

@@ -1,0 +1,126 @@
+//! The server's side of identity: refuses calls from another cluster before any service sees them.
+//!
+//! Invariant: a call that names no cluster is served, because releases before 0.2 name none.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use chronik_proto::v1::controller_raft_server;
+use futures::future::BoxFuture;
+use http::{HeaderName, HeaderValue, Request, Response};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::transport::server::TcpConnectInfo;
+use tower::{Layer, Service};
+use tracing::warn;
+
+use super::identity::{ClusterIdentity, OwnCluster};
+use crate::reminder::Reminder;
+
+/// Marks the response that refuses a caller from another cluster.
+pub(super) const OTHER_CLUSTER_HEADER: &str = "chronik-other-cluster";
+/// How long a call waits for a new process to get its first image.
+const JOIN_WAIT: Duration = Duration::from_secs(1);
+
+/// Whether a call failed because the service belongs to another cluster.
+pub fn is_other_cluster(status: &Status) -> bool {
+    status.metadata().contains_key(OTHER_CLUSTER_HEADER)
+}
+
+/// Checks the calls of one server.
+#[derive(Clone)]
+pub struct Guard {
+    cluster: OwnCluster,
+    reminder: Arc<Reminder>,
+}
+
+impl Guard {
+    pub(super) fn new(cluster: OwnCluster) -> Self {
+        Self {
+            cluster,
+            reminder: Arc::default(),
+        }
+    }
+
+    /// The status of a refusal is `Unavailable`: to the caller, the service that it means cannot be reached.
+    async fn refusal(&self, request: &http::request::Parts) -> Option<Response<Body>> {
+        let caller = ClusterIdentity::read(&request.headers)?;
+        // A stream that is accepted now would stay open after this process has joined another cluster. The controllers'
+        // Raft cannot wait, because it brings the first image.
+        if !self.cluster.is_known()
+            && request.uri.path().split('/').nth(1) != Some(controller_raft_server::SERVICE_NAME)
+            && tokio::time::timeout(JOIN_WAIT, self.cluster.until_known())
+                .await
+                .is_err()
+        {
+            return Some(
+                Status::unavailable("the service has not joined a cluster yet").into_http(),
+            );
+        }
+        let error = self.cluster.identity()?.conflict_with(&caller)?;
+        if self.reminder.is_due() {
+            let from = request
+                .extensions
+                .get()
+                .and_then(TcpConnectInfo::remote_addr);
+            warn!(
+                from = from.map(tracing::field::display),
+                error, "refused a call from another cluster"
+            );
+        }
+        let mut response = Status::unavailable(error).into_http();
+        let mark = HeaderName::from_static(OTHER_CLUSTER_HEADER);
+        response
+            .headers_mut()
+            .insert(mark, HeaderValue::from_static("1"));
+        Some(response)
+    }
+}
+
+impl<S> Layer<S> for Guard {
+    type Service = Guarded<S>;
+
+    fn layer(&self, services: S) -> Guarded<S> {
+        Guarded {
+            guard: self.clone(),
+            services,
+        }
+    }
+}
+
+/// The services of a server, behind its guard.
+#[derive(Clone)]
+pub struct Guarded<S> {
+    guard: Guard,
+    services: S,
+}
+
+impl<S> Service<Request<Body>> for Guarded<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>> + Clone + Send + 'static,
+    S::Future: Send,
+{
+    type Response = Response<Body>;
+    type Error = S::Error;
+    type Future = BoxFuture<'static, Result<Response<Body>, S::Error>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.services.poll_ready(context)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let clone = self.clone();
+        let Self {
+            guard,
+            mut services,
+        } = std::mem::replace(self, clone);
+        Box::pin(async move {
+            let (head, body) = request.into_parts();
+            if let Some(refusal) = guard.refusal(&head).await {
+                return Ok(refusal);
+            }
+            services.call(Request::from_parts(head, body)).await
+        })
+    }
+}

@@ -1,0 +1,140 @@
+//! The cluster that a process belongs to, and the headers that name it in each call.
+//!
+//! Invariant: once a process has learned its cluster from an image, that never changes.
+
+use std::fmt;
+
+use chronik_types::cluster_image::ClusterImage;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use tokio::sync::watch;
+
+const CLUSTER_HEADER: HeaderName = HeaderName::from_static("chronik-cluster");
+const FOUNDING_HEADER: HeaderName = HeaderName::from_static("chronik-founding");
+/// Stands for the founding id of a cluster that was founded before 0.2. It differs from every founding id.
+pub(super) const NO_FOUNDING_ID: &str = "none";
+
+/// Distinguishes clusters, also two that were founded with the same cluster id.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ClusterIdentity {
+    cluster_id: HeaderValue,
+    /// `None` in a controller that has only its configured cluster id so far.
+    founding_id: Option<HeaderValue>,
+}
+
+impl ClusterIdentity {
+    /// `None` if `cluster_id` is empty.
+    pub(crate) fn new(cluster_id: &str, founding_id: Option<&str>) -> Option<Self> {
+        (!cluster_id.is_empty()).then(|| Self {
+            cluster_id: header_value(cluster_id),
+            founding_id: founding_id.map(header_value),
+        })
+    }
+
+    /// `None` for the image of no cluster.
+    pub(crate) fn of(image: &ClusterImage) -> Option<Self> {
+        Self::new(&image.cluster_id, Some(&founding_id(image)))
+    }
+
+    /// `None` if the caller is of a release before 0.2, or has not joined a cluster yet.
+    pub(super) fn read(headers: &HeaderMap) -> Option<Self> {
+        Some(Self {
+            cluster_id: headers.get(CLUSTER_HEADER)?.clone(),
+            founding_id: headers.get(FOUNDING_HEADER).cloned(),
+        })
+    }
+
+    pub(super) fn write(self, headers: &mut HeaderMap) {
+        headers.insert(CLUSTER_HEADER, self.cluster_id);
+        if let Some(founding_id) = self.founding_id {
+            headers.insert(FOUNDING_HEADER, founding_id);
+        }
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.founding_id.is_some()
+    }
+
+    /// How the cluster of this service differs from that of `caller`, and what to do. `None` if it does not.
+    pub(crate) fn conflict_with(&self, caller: &Self) -> Option<String> {
+        let advice = if self.cluster_id != caller.cluster_id {
+            "check what the address resolves to, and the settings controllers and data-dir"
+        } else if self.founding_id.as_ref()? != caller.founding_id.as_ref()? {
+            "two clusters were founded with this cluster-id. If the controllers started on empty data folders, stop \
+             them, and put their folders back or restore a backup. Otherwise check what the address resolves to"
+        } else {
+            return None;
+        };
+        Some(format!(
+            "the service belongs to cluster {self}, the caller to {caller}: {advice}"
+        ))
+    }
+}
+
+impl fmt::Display for ClusterIdentity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The values may come from outside, so their length is limited.
+        write!(f, "'{:.200}'", self.cluster_id.to_str().unwrap_or("?"))?;
+        match &self.founding_id {
+            Some(id) => write!(f, " (founding id {:.40})", id.to_str().unwrap_or("?")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The cluster of this process, as far as it is known. All clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct OwnCluster(watch::Sender<Option<ClusterIdentity>>);
+
+impl OwnCluster {
+    /// For connections to the addresses in `image`.
+    pub fn of(image: &ClusterImage) -> Self {
+        Self::new(ClusterIdentity::of(image))
+    }
+
+    /// For a controller that has no image yet. `cluster_id` may be empty.
+    pub fn configured(cluster_id: &str) -> Self {
+        Self::new(ClusterIdentity::new(cluster_id, None))
+    }
+
+    /// Adopts the cluster of `image`, unless one was adopted before. Returns whether the cluster is known now.
+    pub fn learn(&self, image: &ClusterImage) -> bool {
+        if let Some(identity) = ClusterIdentity::of(image)
+            && !self.is_known()
+        {
+            self.0.send_replace(Some(identity));
+        }
+        self.is_known()
+    }
+
+    pub(crate) fn new(identity: Option<ClusterIdentity>) -> Self {
+        Self(watch::Sender::new(identity))
+    }
+
+    pub(crate) fn identity(&self) -> Option<ClusterIdentity> {
+        self.0.borrow().clone()
+    }
+
+    pub(crate) fn is_known(&self) -> bool {
+        self.0
+            .borrow()
+            .as_ref()
+            .is_some_and(ClusterIdentity::is_complete)
+    }
+
+    pub(super) async fn until_known(&self) {
+        let mut identity = self.0.subscribe();
+        let known = identity.wait_for(|own| own.as_ref().is_some_and(ClusterIdentity::is_complete));
+        drop(known.await);
+    }
+}
+
+/// The founding id of an image, as it is sent and saved.
+pub(crate) fn founding_id(image: &ClusterImage) -> String {
+    let id = image.founding_id();
+    id.map_or_else(|| NO_FOUNDING_ID.to_owned(), |id| id.to_string())
+}
+
+fn header_value(text: &str) -> HeaderValue {
+    HeaderValue::try_from(text.escape_default().to_string())
+        .expect("escaped text is printable ASCII")
+}
