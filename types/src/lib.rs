@@ -14,6 +14,7 @@ pub mod cluster_level;
 pub mod deleted_groups;
 pub mod forgotten;
 pub mod group_config;
+pub mod re2;
 pub mod recovery;
 pub mod resource_configs;
 pub mod topic_config;

@@ -6,14 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_types::id::TopicId;
-use regex::{Regex, RegexBuilder};
+use chronik_types::re2::{self, Alphabet};
+use regex::Regex;
 
 use super::member::Profile;
 use crate::consumer_group::cluster_view::ClusterView;
-
-/// Limits of a regular expression: of its text, and of its compiled form.
-const REGEX_MAX_BYTES: usize = 32 * 1024;
-const COMPILED_MAX_BYTES: usize = 4 * 1024 * 1024;
 
 #[derive(Debug, Default)]
 pub struct Subscriptions {
@@ -31,13 +28,7 @@ pub struct Subscriptions {
 
 /// A pattern that has to match a whole topic name. None if it is invalid or too large.
 pub fn compile(pattern: &str) -> Option<Regex> {
-    let build = |pattern: &str| {
-        let mut builder = RegexBuilder::new(pattern);
-        builder.size_limit(COMPILED_MAX_BYTES).build().ok()
-    };
-    // Alone first, because the parentheses around it could balance those of an invalid pattern.
-    (pattern.len() <= REGEX_MAX_BYTES).then(|| build(pattern))??;
-    build(&format!("^(?:{pattern})$"))
+    re2::compile(pattern, Alphabet::Ascii)
 }
 
 impl Subscriptions {
