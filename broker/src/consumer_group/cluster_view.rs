@@ -1,12 +1,15 @@
 //! The cluster image for group coordinators, with a topic version and recent deletions.
 //!
-//! Invariant: a topic counts as deleted only if an earlier image had it. An image may be older than a gateway's.
+//! Invariant: a topic counts as deleted only if a user deleted it. An image may lack it for other reasons: it may be
+//! older than a gateway's, or come from restored controllers.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::TopicId;
+use uuid::Uuid;
 
 use super::records::OffsetValue;
 
@@ -40,7 +43,7 @@ impl ClusterView {
         for (id, before) in &self.image.topics {
             let now = image.topic(*id);
             has_changed |= now.is_none_or(|now| now.partitions.len() != before.partitions.len());
-            if now.is_none() {
+            if now.is_none() && self.was_deleted(before, &image) {
                 let deleted = Arc::make_mut(&mut deleted);
                 deleted.version += 1;
                 deleted.by_id.insert(*id, now_ms);
@@ -64,6 +67,29 @@ impl ClusterView {
             topics_version: self.topics_version + u64::from(has_changed),
             deleted,
         }
+    }
+
+    /// Whether a user has deleted a topic that this view has and the next image lacks.
+    fn was_deleted(&self, topic: &Topic, next: &ClusterImage) -> bool {
+        if next.founding_id() != self.image.founding_id() {
+            return false;
+        }
+        if next.level() >= ClusterLevel::V0_2 {
+            return topic
+                .partitions
+                .first()
+                .is_some_and(|first| next.is_deleted(first.raft_group_id));
+        }
+        // Deletions are not recorded yet. Between two restores, no other command removes a topic.
+        next.restores == self.image.restores && next.revision >= self.image.revision
+    }
+
+    /// Whether the name belongs to another topic than the one with this id. Old gateways commit without ids.
+    pub fn is_other_topic(&self, name: &str, topic_id: Uuid) -> bool {
+        !topic_id.is_nil()
+            && self
+                .topic_id(name)
+                .is_some_and(|present| present.0 != topic_id)
     }
 
     /// 0 if the topic does not exist.
@@ -99,7 +125,7 @@ impl DeletedTopics {
 /// An image with these topics: name, id and number of partitions.
 #[cfg(test)]
 pub fn image_with(topics: &[(&str, u128, i32)]) -> ClusterImage {
-    use chronik_types::cluster_image::{Partition, Topic};
+    use chronik_types::cluster_image::Partition;
     let mut image = ClusterImage::default();
     for (name, id, partition_count) in topics {
         let partition = |index: i32| Partition {
@@ -107,7 +133,7 @@ pub fn image_with(topics: &[(&str, u128, i32)]) -> ClusterImage {
             ..Partition::default()
         };
         image.put_topic(Arc::new(Topic {
-            topic_id: TopicId(uuid::Uuid::from_u128(*id)),
+            topic_id: TopicId(Uuid::from_u128(*id)),
             name: (*name).into(),
             configs: Default::default(),
             partitions: (0..*partition_count).map(partition).collect(),
@@ -118,8 +144,6 @@ pub fn image_with(topics: &[(&str, u128, i32)]) -> ClusterImage {
 
 #[cfg(test)]
 mod tests {
-    use uuid::Uuid;
-
     use super::*;
 
     #[test]

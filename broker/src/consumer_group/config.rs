@@ -28,8 +28,8 @@ settings! {
         group_size_max_bytes: usize = 448 * 1024, at_least 1;
         /// Maximum size of the metadata of one committed offset, in bytes (`offset.metadata.max.bytes`).
         offset_metadata_max_bytes: usize = 4_096;
-        /// How long offsets are kept after the group became empty. If no member ever joined the group, or no member
-        /// subscribes to the topic, the time counts from the commit (`offsets.retention.minutes`, in seconds here).
+        /// How long offsets are kept after their commit, unless a member subscribes to their topic. In an empty classic
+        /// group, the time counts from when the last member left (`offsets.retention.minutes`, in seconds here).
         offsets_retention_seconds: u64 = 7 * 24 * 60 * 60, at_least 1;
         /// Interval between checks for expired offsets (`offsets.retention.check.interval.ms`).
         offsets_retention_check_interval_ms: u64 = 10 * 60 * 1_000, at_least 1;

@@ -13,6 +13,9 @@ use super::table::{CallerMembership, Commit, FetchedOffset, GroupTable, Outcomes
 use crate::coordinator::fields::STRING_MAX_BYTES;
 use crate::coordinator::{Coordinator, InTransaction, Step};
 
+/// Most assignors of one member. Each is compared with those of all other members; clients have a few.
+const PROTOCOLS_MAX: usize = 32;
+
 /// Serves the groups of one partition while its replica leads. Cheap to clone.
 #[derive(Clone)]
 pub struct GroupCoordinator {
@@ -45,6 +48,10 @@ impl GroupCoordinator {
     /// Waits until the group's rebalance has ended.
     pub async fn join(&self, group: &str, request: Join) -> Result<Joined, JoinRefused> {
         check_group_id(group).map_err(JoinRefused::without_id)?;
+        if request.protocols.len() > PROTOCOLS_MAX {
+            let error = GroupError::InvalidRequest("the member has too many protocols");
+            return Err(JoinRefused::without_id(error));
+        }
         let timeouts = self.config.session_timeout_min_ms..=self.config.session_timeout_max_ms;
         if !u64::try_from(request.session_timeout.as_millis())
             .is_ok_and(|ms| timeouts.contains(&ms))

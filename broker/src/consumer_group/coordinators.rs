@@ -15,13 +15,14 @@ use super::config::GroupConfig;
 use super::table::GroupTable;
 use crate::coordinator::hosted::Hosted;
 use crate::coordinator::log::CoordinatorLog;
-use crate::coordinator::{Coordinator, CoordinatorOptions};
+use crate::coordinator::{Clock, Coordinator, CoordinatorOptions};
 use crate::replica::state_machine::now_ms;
 use crate::replicas::Replicas;
 
 /// Starts and stops the coordinators as the cluster image and the local replicas change.
 pub struct ConsumerGroups {
     config: Arc<GroupConfig>,
+    clock: Clock,
     view: Arc<ArcSwap<ClusterView>>,
     hosted: Hosted<GroupCoordinator>,
 }
@@ -31,6 +32,7 @@ impl ConsumerGroups {
     pub fn new(replicas: Replicas, config: GroupConfig, stop: CancellationToken) -> ConsumerGroups {
         ConsumerGroups {
             config: Arc::new(config),
+            clock: Clock::start(),
             view: Arc::default(),
             hosted: Hosted::new(CONSUMER_OFFSETS, replicas, stop),
         }
@@ -70,7 +72,7 @@ impl ConsumerGroups {
     /// Starts a coordinator over a partition's log, and stops the previous one. Must be called within a Tokio runtime.
     pub fn start<L: CoordinatorLog>(&self, partition: RaftGroupId, log: L) {
         let options = CoordinatorOptions {
-            partition,
+            clock: self.clock,
             write_timeout: self.config.write_timeout(),
             waiting_max_bytes: self.config.write_queue_max_bytes,
         };

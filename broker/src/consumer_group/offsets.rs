@@ -9,6 +9,7 @@ use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
 
 use super::records::OffsetValue;
+use crate::coordinator::Pending;
 
 /// An offset, and where its record is in the coordinator's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,7 +32,9 @@ pub struct Expiry {
 pub struct Offsets {
     committed: ByTopic,
     /// Offsets of open transactions. No entry is empty.
-    pending: BTreeMap<ProducerId, ByTopic>,
+    pending: BTreeMap<Pending, ByTopic>,
+    /// The entries of `pending` that have each partition. No set is empty.
+    pending_by_partition: BTreeMap<(String, i32), BTreeSet<Pending>>,
 }
 
 impl Offsets {
@@ -47,8 +50,10 @@ impl Offsets {
 
     /// Whether an open transaction may replace the partition's offset.
     pub fn is_pending(&self, topic: &str, partition: i32) -> bool {
-        let mut pending = self.pending.values();
-        pending.any(|offsets| offsets.get(topic, partition).is_some())
+        !self.pending.is_empty()
+            && self
+                .pending_by_partition
+                .contains_key(&(topic.to_owned(), partition))
     }
 
     /// All committed offsets, ordered by topic and partition.
@@ -72,14 +77,21 @@ impl Offsets {
     /// Applies a record that is in the log at `written_at`. An offset of a transaction waits for its end.
     pub fn written(
         &mut self,
-        transaction: Option<ProducerId>,
+        transaction: Option<Pending>,
         topic: &str,
         partition: i32,
         offset: CommittedOffset,
     ) {
         let offsets = match transaction {
             None => &mut self.committed,
-            Some(producer) => self.pending.entry(producer).or_default(),
+            Some(pending) => {
+                let key = (topic.to_owned(), partition);
+                self.pending_by_partition
+                    .entry(key)
+                    .or_default()
+                    .insert(pending);
+                self.pending.entry(pending).or_default()
+            }
         };
         offsets.put(topic, partition, offset);
     }
@@ -87,23 +99,60 @@ impl Offsets {
     /// Applies a tombstone that is in the log at `written_at`. It also removes what open transactions wrote before.
     pub fn removed(&mut self, topic: &str, partition: i32, written_at: Offset) {
         self.committed.remove(topic, partition, written_at);
-        self.pending.retain(|_, offsets| {
+        let key = (topic.to_owned(), partition);
+        let mut left = self.pending_by_partition.remove(&key).unwrap_or_default();
+        left.retain(|pending| {
+            let offsets = self.pending.get_mut(pending).expect("it has the partition");
             offsets.remove(topic, partition, written_at);
-            !offsets.0.is_empty()
+            let is_left = offsets.get(topic, partition).is_some();
+            if offsets.0.is_empty() {
+                self.pending.remove(pending);
+            }
+            is_left
         });
+        if !left.is_empty() {
+            self.pending_by_partition.insert(key, left);
+        }
+    }
+
+    /// Applies the outcome of an append, as `StateMachine::settle` describes it.
+    pub fn settle(&mut self, batch: Offset, appended: Option<ProducerId>) {
+        let offsets = self.take(Pending::Append(batch));
+        if let Some(producer) = appended {
+            self.all_written(Some(Pending::Marker(producer)), offsets);
+        }
     }
 
     /// Applies the end of a producer's transaction.
     pub fn transaction_ended(&mut self, producer: ProducerId, is_abort: bool) {
-        let pending = self.pending.remove(&producer).unwrap_or_default();
-        if is_abort {
-            return;
+        let offsets = self.take(Pending::Marker(producer));
+        if !is_abort {
+            self.all_written(None, offsets);
         }
-        for (topic, partitions) in pending.0 {
+    }
+
+    fn all_written(&mut self, transaction: Option<Pending>, offsets: ByTopic) {
+        for (topic, partitions) in offsets.0 {
             for (partition, offset) in partitions {
-                self.committed.put(&topic, partition, offset);
+                self.written(transaction, &topic, partition, offset);
             }
         }
+    }
+
+    fn take(&mut self, pending: Pending) -> ByTopic {
+        let offsets = self.pending.remove(&pending).unwrap_or_default();
+        for (topic, partition, _) in offsets.iter() {
+            let key = (topic.to_owned(), partition);
+            let others = self
+                .pending_by_partition
+                .get_mut(&key)
+                .expect("it was added with the offset");
+            others.remove(&pending);
+            if others.is_empty() {
+                self.pending_by_partition.remove(&key);
+            }
+        }
+        offsets
     }
 
     /// Partitions whose offsets have expired: at their own expiry time, if they have one. Otherwise `retention_ms`
@@ -184,7 +233,7 @@ mod tests {
 
     use super::*;
 
-    const PRODUCER: Option<ProducerId> = Some(ProducerId(7));
+    const PRODUCER: Option<Pending> = Some(Pending::Marker(ProducerId(7)));
 
     fn value(offset: i64, commit_timestamp_ms: i64) -> OffsetValue {
         OffsetValue {
@@ -199,7 +248,7 @@ mod tests {
 
     fn write(
         offsets: &mut Offsets,
-        transaction: Option<ProducerId>,
+        transaction: Option<Pending>,
         topic: &str,
         value: OffsetValue,
         at: i64,

@@ -33,7 +33,7 @@ use super::config::GroupConfig;
 use super::offsets::{CommittedOffset, Offsets};
 use super::records::{GroupValue, Key, OffsetValue};
 use crate::coordinator::batch::{Record, UnreadableRecord};
-use crate::coordinator::{Moment, Now, StateMachine, Step};
+use crate::coordinator::{ClockSteps, Moment, Now, Pending, StateMachine, Step};
 
 /// A call of JoinGroup or SyncGroup that waits for other members.
 pub type Waiter = oneshot::Sender<Reply>;
@@ -45,10 +45,11 @@ pub struct GroupTable {
     groups: HashMap<String, Entry>,
     timers: BTreeSet<(Moment, String)>,
     next_expiry_check: Moment,
+    clock_steps: ClockSteps,
     /// The version of the deleted topics whose offsets are gone.
     deletions_seen: u64,
-    /// The groups in which each producer has offsets that wait for the end of its transaction.
-    transactions: HashMap<ProducerId, BTreeSet<String>>,
+    /// The groups that have offsets of transactions.
+    transactions: HashMap<Pending, BTreeSet<String>>,
 }
 
 /// A group with its offsets.
@@ -73,6 +74,7 @@ impl GroupTable {
             groups: HashMap::new(),
             timers: BTreeSet::new(),
             next_expiry_check: Moment::MAX,
+            clock_steps: ClockSteps::default(),
             deletions_seen: 0,
             transactions: HashMap::new(),
         }
@@ -131,7 +133,7 @@ impl GroupTable {
         &mut self,
         record: &Record,
         offset: Offset,
-        transaction: Option<ProducerId>,
+        transaction: Option<Pending>,
     ) -> Result<(), UnreadableRecord> {
         match Key::parse(&record.key)? {
             Key::Offset {
@@ -144,9 +146,9 @@ impl GroupTable {
                         value: OffsetValue::parse(value)?,
                         written_at: offset,
                     };
-                    if let Some(producer) = transaction {
+                    if let Some(pending) = transaction {
                         self.transactions
-                            .entry(producer)
+                            .entry(pending)
                             .or_default()
                             .insert(group.clone());
                     }
@@ -205,7 +207,7 @@ impl GroupTable {
         }
     }
 
-    fn replay_or_skip(&mut self, record: &Record, offset: Offset, transaction: Option<ProducerId>) {
+    fn replay_or_skip(&mut self, record: &Record, offset: Offset, transaction: Option<Pending>) {
         if let Err(error) = self.try_replay(record, offset, transaction) {
             tracing::warn!(%offset, %error, "group coordinator skipped an unreadable record");
         }
@@ -217,14 +219,43 @@ impl StateMachine for GroupTable {
         self.replay_or_skip(record, offset, None);
     }
 
-    fn replay_in_transaction(&mut self, record: &Record, offset: Offset, producer: ProducerId) {
-        self.replay_or_skip(record, offset, Some(producer));
+    fn set_time(&mut self, now: Now) {
+        self.expiry_time_ms(now);
+    }
+
+    fn replay_in_transaction(&mut self, record: &Record, offset: Offset, pending: Pending) {
+        self.replay_or_skip(record, offset, Some(pending));
+    }
+
+    fn settle(&mut self, batch: Offset, appended: Option<ProducerId>) {
+        for id in self
+            .transactions
+            .remove(&Pending::Append(batch))
+            .unwrap_or_default()
+        {
+            let Some(entry) = self.groups.get_mut(&id) else {
+                continue;
+            };
+            entry.offsets.settle(batch, appended);
+            if let Some(producer) = appended {
+                self.transactions
+                    .entry(Pending::Marker(producer))
+                    .or_default()
+                    .insert(id);
+            } else if let Group::Classic(group) = &entry.group
+                && group.is_unused()
+                && group.protocol_type().is_none()
+            {
+                // The refused offsets may have created the group.
+                self.forget(id);
+            }
+        }
     }
 
     fn end_transaction(&mut self, end: &TransactionEnd) {
         for id in self
             .transactions
-            .remove(&end.producer_id)
+            .remove(&Pending::Marker(end.producer_id))
             .unwrap_or_default()
         {
             if let Some(entry) = self.groups.get_mut(&id) {

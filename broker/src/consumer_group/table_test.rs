@@ -3,6 +3,7 @@
 
 mod consumer_test;
 mod conversion_test;
+mod removal_test;
 mod share_test;
 mod simulation_test;
 
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::TopicId;
 use chronik_types::offset::Offset;
 use tokio::sync::oneshot;
@@ -60,6 +62,7 @@ impl Coordinator {
             view,
         };
         coordinator.log.now.wall_ms = 1_000_000;
+        coordinator.log.now.moment = Duration::from_secs(1_000);
         coordinator.table.loaded(coordinator.log.now);
         coordinator.set_topics(&[("t", 4)]);
         coordinator
@@ -70,10 +73,11 @@ impl Coordinator {
             .iter()
             .map(|(name, count)| (*name, topic_id(name).0.as_u128(), *count))
             .collect();
-        let next = self
-            .view
-            .load()
-            .next(Arc::new(image_with(&topics)), self.log.now.wall_ms);
+        self.set_image(image_with(&topics));
+    }
+
+    fn set_image(&mut self, image: ClusterImage) {
+        let next = self.view.load().next(Arc::new(image), self.log.now.wall_ms);
         self.view.store(Arc::new(next));
         self.wait(Duration::ZERO);
     }

@@ -37,14 +37,16 @@ pub struct ReadError(pub String);
 
 /// One replicated log.
 pub trait CoordinatorLog: Send + Sync + 'static {
-    /// Appends a record batch if this replica leads in `leader_epoch`. Resolves with the offset of the first record
-    /// once it is committed; there is no time limit. `confirmation` is for a batch of a transaction.
+    /// Topic and partition, for log lines.
+    fn name(&self) -> String;
+
+    /// Appends record batches in their order if this replica leads in `leader_epoch`. Resolves with the offset of each
+    /// once all are committed or refused; there is no time limit. A confirmation is for a batch of a transaction.
     fn append(
         &self,
         leader_epoch: LeaderEpoch,
-        batch: Bytes,
-        confirmation: Option<Confirmation>,
-    ) -> impl Future<Output = Result<Offset, AppendError>> + Send;
+        batches: Vec<(Bytes, Option<Confirmation>)>,
+    ) -> impl Future<Output = Vec<Result<Offset, AppendError>>> + Send;
 
     /// Whether there is room on the disk and enough replicas are in sync for an append, as far as this replica knows.
     fn is_writable(&self) -> bool;

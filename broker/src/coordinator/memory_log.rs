@@ -30,6 +30,7 @@ struct Records {
     batches: Vec<Bytes>,
     producers: ProducerTable,
     fault: Option<Fault>,
+    round_count: usize,
 }
 
 /// One replica of the log. Clones are the same replica.
@@ -117,6 +118,11 @@ impl MemoryLog {
         self.records.lock().unwrap().batches.clone()
     }
 
+    /// Calls of `append`. In a real log, each takes a round trip.
+    pub fn round_count(&self) -> usize {
+        self.records.lock().unwrap().round_count
+    }
+
     /// Removes the last batch as compaction does: the log still ends after it.
     pub fn compact_last(&self) {
         self.records.lock().unwrap().batches.pop().unwrap();
@@ -155,17 +161,13 @@ impl MemoryLog {
             }
         }
     }
-}
 
-impl CoordinatorLog for MemoryLog {
-    async fn append(
+    fn append_one(
         &self,
         epoch: LeaderEpoch,
         records: Bytes,
         confirmation: Option<Confirmation>,
     ) -> Result<Offset, AppendError> {
-        let permit = self.appends.acquire().await.unwrap();
-        drop(permit);
         if led_epoch(&self.leadership.borrow()) != Some(epoch) {
             return Err(AppendError::NotLeader);
         }
@@ -184,6 +186,23 @@ impl CoordinatorLog for MemoryLog {
             }
             None => Ok(self.push(records, epoch.0)),
         }
+    }
+}
+
+impl CoordinatorLog for MemoryLog {
+    fn name(&self) -> String {
+        "memory-0".to_owned()
+    }
+
+    async fn append(
+        &self,
+        leader_epoch: LeaderEpoch,
+        batches: Vec<(Bytes, Option<Confirmation>)>,
+    ) -> Vec<Result<Offset, AppendError>> {
+        drop(self.appends.acquire().await.unwrap());
+        self.records.lock().unwrap().round_count += 1;
+        let append = |(batch, confirmation)| self.append_one(leader_epoch, batch, confirmation);
+        batches.into_iter().map(append).collect()
     }
 
     fn is_writable(&self) -> bool {

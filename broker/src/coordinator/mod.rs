@@ -12,6 +12,7 @@
 //! Invariant: the state equals a replay of the log plus the records not yet appended. An answer is sent only after the
 //! records that it depends on are committed. When leadership ends, the state is dropped.
 
+mod clock;
 pub mod fields;
 
 pub mod batch;
@@ -34,8 +35,9 @@ pub(crate) mod memory_log;
 #[cfg(test)]
 mod runtime_test;
 
+pub use clock::{Clock, ClockSteps, Moment, Now};
 pub use runtime::{Coordinator, CoordinatorError, CoordinatorOptions, Lead, Progress};
-pub use state_machine::{Decision, Moment, Now, StateMachine};
+pub use state_machine::{Decision, Pending, StateMachine};
 pub use step::Step;
 #[cfg(test)]
 pub(crate) use step::Transcript;

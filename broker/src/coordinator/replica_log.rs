@@ -4,6 +4,7 @@
 //! log.
 
 use std::sync::Arc;
+use std::task::Poll;
 
 use bytes::Bytes;
 use chronik_types::epoch::LeaderEpoch;
@@ -21,10 +22,9 @@ impl ReplicaLog {
     fn leads_in(&self, leader_epoch: LeaderEpoch) -> bool {
         led_epoch(&self.0.leadership().borrow()) == Some(leader_epoch)
     }
-}
 
-impl CoordinatorLog for ReplicaLog {
-    async fn append(
+    /// The first poll queues the batch.
+    async fn append_one(
         &self,
         leader_epoch: LeaderEpoch,
         batch: Bytes,
@@ -50,6 +50,32 @@ impl CoordinatorLog for ReplicaLog {
             }
             Err(error) => Err(error.into()),
         }
+    }
+}
+
+impl CoordinatorLog for ReplicaLog {
+    fn name(&self) -> String {
+        self.0.group_id().to_string()
+    }
+
+    async fn append(
+        &self,
+        leader_epoch: LeaderEpoch,
+        batches: Vec<(Bytes, Option<Confirmation>)>,
+    ) -> Vec<Result<Offset, AppendError>> {
+        let mut queued = Vec::with_capacity(batches.len());
+        for (batch, confirmation) in batches {
+            let mut append = Box::pin(self.append_one(leader_epoch, batch, confirmation));
+            queued.push((futures::poll!(&mut append), append));
+        }
+        let mut outcomes = Vec::with_capacity(queued.len());
+        for (first, append) in queued {
+            outcomes.push(match first {
+                Poll::Ready(outcome) => outcome,
+                Poll::Pending => append.await,
+            });
+        }
+        outcomes
     }
 
     fn is_writable(&self) -> bool {

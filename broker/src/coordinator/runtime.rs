@@ -7,19 +7,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use chronik_types::epoch::LeaderEpoch;
-use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
-use tokio::sync::{Notify, RwLock, oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::log::CoordinatorLog;
-use super::state_machine::{Decision, Moment, Now, StateMachine};
+use super::clock::{Clock, Moment, Now};
+use super::log::{AppendError, CoordinatorLog};
+use super::state_machine::{Decision, StateMachine};
 use super::step::Step;
 use super::task::Task;
-use super::writes::{InTransaction, TransactionRefusal, Transactional, Writes, Written};
-use crate::replica::state_machine::now_ms;
+use super::writes::{InTransaction, TransactionRefusal, Writes, Written};
 
 /// Why a request has no answer. After `Unknown`, it may have been carried out; after every other error it was not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -38,7 +37,7 @@ pub enum CoordinatorError {
 
 #[derive(Debug, Clone, Copy)]
 pub struct CoordinatorOptions {
-    pub partition: RaftGroupId,
+    pub clock: Clock,
     /// After this time, a request is answered with an error.
     pub write_timeout: Duration,
     /// Maximum size of the records that wait for the log. Above it, requests wait.
@@ -79,14 +78,11 @@ impl<M> Clone for Coordinator<M> {
 pub(super) struct Shared<M> {
     pub options: CoordinatorOptions,
     phase: Mutex<Phase<M>>,
-    /// Requests share it while they are decided. A batch of a transaction holds it alone until it is in the log.
-    turn: Arc<RwLock<()>>,
     /// Notified when a request has left work for the task.
     pub wake: Notify,
     pub progress: watch::Sender<Progress>,
     /// Asks the log whether it takes records.
     pub is_writable: Box<dyn Fn() -> bool + Send + Sync>,
-    started: Instant,
 }
 
 pub(super) enum Phase<M> {
@@ -136,11 +132,9 @@ impl<M: StateMachine> Coordinator<M> {
         let shared = Arc::new(Shared {
             options,
             phase: Mutex::new(Phase::Following),
-            turn: Arc::default(),
             wake: Notify::new(),
             progress: watch::Sender::new(Progress::default()),
             is_writable: Box::new(move || asked.is_writable()),
-            started: Instant::now(),
         });
         let task = Task {
             shared: shared.clone(),
@@ -181,35 +175,24 @@ impl<M: StateMachine> Coordinator<M> {
         self.run_with(Certainty::Confirmed, step).await
     }
 
-    /// Writes records as part of a producer's transaction. The partition may refuse them, so they change the state
-    /// only once they are in the log, and other requests wait until then.
+    /// Writes records as part of a producer's transaction. The partition may refuse them.
     pub async fn run_in_transaction<A>(
         &self,
         transaction: InTransaction,
         decide: impl FnOnce(&M, Now) -> Decision<A>,
     ) -> Result<Result<A, TransactionRefusal>, CoordinatorError> {
-        let deadline = Instant::now() + self.shared.options.write_timeout;
-        let turn = self.shared.turn.clone().write_owned();
-        let turn = self.wait_for_turn(deadline, turn).await?;
         let (refused, mut refusal) = oneshot::channel();
-        let decided = {
-            let mut phase = self.shared.lock();
-            let leading = phase.leading()?;
-            let (now, from) = (self.shared.now(), leading.writes.next());
-            let Decision { records, answer } = decide(&leading.machine, now);
-            Step::new(now, &mut leading.writes, &self.shared.is_writable).check(&records)?;
-            if !records.is_empty() {
-                let transactional = Transactional {
-                    transaction,
-                    refused,
-                    turn,
-                };
-                leading.writes.push_transactional(records, transactional);
-            }
-            self.park(leading, from, Certainty::Committed, answer)
+        let step = |machine: &mut M, step: &mut Step<'_>| {
+            let Decision { records, answer } = decide(machine, step.now);
+            step.write_in_transaction(machine, records, transaction, refused)
+                .map(|()| answer)
         };
-        let answer = decided.released(deadline).await?;
-        Ok(refusal.try_recv().map_or(Ok(answer), Err))
+        let answer = self.run(step).await??;
+        match refusal.try_recv() {
+            Ok(AppendError::Transaction(refusal)) => Ok(Err(refusal)),
+            Ok(_) => Err(CoordinatorError::Unavailable),
+            Err(_) => Ok(Ok(answer)),
+        }
     }
 
     /// Reads the state as it is now, which may be ahead of the log, or out of date if another broker has taken over.
@@ -234,8 +217,8 @@ impl<M: StateMachine> Coordinator<M> {
         step: impl FnOnce(&mut M, &mut Step<'_>) -> A,
     ) -> Result<A, CoordinatorError> {
         let deadline = Instant::now() + self.shared.options.write_timeout;
-        let turn = self.shared.turn.read();
-        let turn = self.wait_for_turn(deadline, turn).await?;
+        let room = timeout_at(deadline, self.wait_for_room()).await;
+        room.unwrap_or(Err(CoordinatorError::Unavailable))?;
         let decided = {
             let mut phase = self.shared.lock();
             let leading = phase.leading()?;
@@ -244,22 +227,7 @@ impl<M: StateMachine> Coordinator<M> {
             let answer = step(&mut leading.machine, &mut running);
             self.park(leading, from, certainty, answer)
         };
-        drop(turn);
         decided.released(deadline).await
-    }
-
-    /// Waits for room in the queue of records, then for `turn`.
-    async fn wait_for_turn<T>(
-        &self,
-        deadline: Instant,
-        turn: impl Future<Output = T>,
-    ) -> Result<T, CoordinatorError> {
-        let both = async {
-            self.wait_for_room().await?;
-            Ok(turn.await)
-        };
-        let turn = timeout_at(deadline, both).await;
-        turn.unwrap_or(Err(CoordinatorError::Unavailable))
     }
 
     async fn wait_for_room(&self) -> Result<(), CoordinatorError> {
@@ -333,10 +301,7 @@ impl<M> Shared<M> {
     }
 
     pub fn now(&self) -> Now {
-        Now {
-            moment: self.started.elapsed(),
-            wall_ms: now_ms(),
-        }
+        self.options.clock.now()
     }
 }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -13,7 +12,8 @@ use tokio_util::task::TaskTracker;
 use super::batch::{self, Record};
 use super::memory_log::{Fault, MemoryLog};
 use super::{
-    Coordinator, CoordinatorError, CoordinatorOptions, Decision, Moment, Now, StateMachine, Step,
+    Clock, Coordinator, CoordinatorError, CoordinatorOptions, Decision, Moment, Now, StateMachine,
+    Step,
 };
 use crate::test_wait::{until, within};
 
@@ -79,7 +79,7 @@ struct Broker {
 impl Broker {
     fn start(log: MemoryLog, write_timeout: Duration) -> Broker {
         let options = CoordinatorOptions {
-            partition: RaftGroupId(1),
+            clock: Clock::start(),
             write_timeout,
             waiting_max_bytes: 1_000,
         };

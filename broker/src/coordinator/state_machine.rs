@@ -3,24 +3,21 @@
 //! Invariant: decisions do no I/O and take the time as input. State that must survive a failover changes by `replay`,
 //! so reading the log restores it. Timers and waiting calls are in memory only.
 
-use std::time::Duration;
-
 use chronik_storage::records::marker::TransactionEnd;
 use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
 
 use super::batch::Record;
+use super::clock::{Moment, Now};
 use super::step::Step;
 
-/// Monotonic time since the coordinator started.
-pub type Moment = Duration;
-
-/// The current time on both clocks.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Now {
-    pub moment: Moment,
-    /// Milliseconds since the Unix epoch, for records.
-    pub wall_ms: i64,
+/// What records of a producer's transaction wait for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Pending {
+    /// The partition may still refuse their batch, which begins at this offset.
+    Append(Offset),
+    /// They are in the log, and wait for the end of this producer's transaction.
+    Marker(ProducerId),
 }
 
 /// The state of one coordinator.
@@ -28,12 +25,17 @@ pub trait StateMachine: Send + 'static {
     /// Applies a record, as soon as it is decided or when the log is loaded. A record that cannot be read is skipped
     /// with a warning: other writers to the topic must not stop the coordinator.
     ///
-    /// `offset` gives the order of the records. It is the offset in the log, less the transaction markers that were
-    /// written since the log was loaded.
+    /// `offset` gives the order of the records. After the log is loaded, it is no longer the offset in the log.
     fn replay(&mut self, record: &Record, offset: Offset);
 
-    /// Applies a record of a producer's transaction, once it is in the log.
-    fn replay_in_transaction(&mut self, _record: &Record, _offset: Offset, _producer: ProducerId) {}
+    /// Called before the records of a step are applied.
+    fn set_time(&mut self, _now: Now) {}
+
+    /// Like `replay`, for a record of a producer's transaction.
+    fn replay_in_transaction(&mut self, _record: &Record, _offset: Offset, _pending: Pending) {}
+
+    /// Ends `Pending::Append(batch)`: the log has the records in this producer's transaction, or has refused them.
+    fn settle(&mut self, _batch: Offset, _appended: Option<ProducerId>) {}
 
     /// Applies a transaction marker, once it is in the log.
     fn end_transaction(&mut self, _end: &TransactionEnd) {}

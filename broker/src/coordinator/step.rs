@@ -1,13 +1,17 @@
 //! One step of a state machine: the handling of a request or of its timers. The step hands records over to the log.
 //!
-//! Invariant: a write that fails has changed nothing. A successful one is lost only if all in-memory state is too.
+//! Invariant: a write that fails has changed nothing. A successful one is lost only if all in-memory state is too,
+//! unless it is part of a transaction.
 
 use chronik_types::offset::Offset;
+use tokio::sync::oneshot;
 
 use super::batch::Record;
+use super::clock::Now;
+use super::log::AppendError;
 use super::runtime::CoordinatorError;
-use super::state_machine::{Now, StateMachine};
-use super::writes::{BATCH_MAX_BYTES, Writes, Written};
+use super::state_machine::{Pending, StateMachine};
+use super::writes::{BATCH_MAX_BYTES, InTransaction, Transactional, Writes, Written};
 
 /// Lives while the coordinator is locked.
 pub struct Step<'a> {
@@ -52,6 +56,35 @@ impl<'a> Step<'a> {
         Ok(())
     }
 
+    /// Like `write`, as part of a producer's transaction. If the partition refuses the records, `refused` gets the
+    /// reason, and the state drops them.
+    pub(super) fn write_in_transaction(
+        &mut self,
+        machine: &mut impl StateMachine,
+        records: Vec<Record>,
+        transaction: InTransaction,
+        refused: oneshot::Sender<AppendError>,
+    ) -> Written {
+        if records.is_empty() {
+            return Ok(());
+        }
+        self.check(&records)?;
+        machine.set_time(self.now);
+        let from = self.writes.next();
+        for (delta, record) in (0..).zip(&records) {
+            machine.replay_in_transaction(record, from.plus(delta), Pending::Append(from));
+        }
+        self.writes.push_transactional(
+            records,
+            Transactional {
+                transaction,
+                from,
+                refused,
+            },
+        );
+        Ok(())
+    }
+
     /// Writes a record that describes the state as it already is, so it is not replayed.
     pub fn store(&mut self, record: Record) -> Written {
         let records = vec![record];
@@ -81,6 +114,7 @@ impl<'a> Step<'a> {
     }
 
     fn apply(&mut self, machine: &mut impl StateMachine, records: Vec<Record>) {
+        machine.set_time(self.now);
         let next = self.writes.next();
         for (delta, record) in (0..).zip(&records) {
             machine.replay(record, next.plus(delta));
@@ -104,8 +138,9 @@ impl Transcript {
         let mut writes = Writes::new(Offset(self.records.len() as i64));
         let is_writable = || !self.is_full;
         let answer = run(&mut Step::new(self.now, &mut writes, &is_writable));
-        while let Some(batch) = writes.take() {
-            self.records.extend(batch.records);
+        while let Some(round) = writes.take() {
+            self.records
+                .extend(round.into_iter().flat_map(|batch| batch.records));
             writes.appended(super::writes::Outcome::Committed);
         }
         answer

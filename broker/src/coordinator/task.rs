@@ -2,7 +2,7 @@
 //! the transaction markers that other coordinators write into its partition.
 //!
 //! Invariant: the state is dropped whenever it may differ from the log: leadership ends, the log refuses a batch that
-//! is already applied, or another writer appends anything but markers. One batch is appended at a time.
+//! is not of a transaction, or another writer appends anything but markers. One round is appended at a time.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -13,15 +13,17 @@ use bytes::Bytes;
 use chronik_storage::records::marker;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
-use tokio::sync::{OwnedRwLockWriteGuard, watch};
+use chronik_types::record_batch::BatchHeader;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::batch::{self, UnreadableBatch};
+use super::clock::Moment;
 use super::log::{AppendError, CoordinatorLog, ReadError, led_epoch};
 use super::reader::{for_each_batch, records_of};
 use super::runtime::{CoordinatorError, Lead, Leading, Phase, Shared};
-use super::state_machine::{Moment, StateMachine};
+use super::state_machine::{Pending, StateMachine};
 use super::step::Step;
 use super::writes::{Batch, Outcome, Writes};
 use crate::replica::Leadership;
@@ -29,7 +31,7 @@ use crate::replica::state_machine::now_ms;
 
 /// Delay before the log is read again, and before what is due is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// Maximum sleep before the time is checked again: the clock may have been set.
+/// Maximum sleep while nothing is due.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 
 pub(super) struct Task<M, L, N> {
@@ -41,6 +43,9 @@ pub(super) struct Task<M, L, N> {
 
 type Running<'a, T> = Option<Pin<Box<dyn Future<Output = T> + Send + 'a>>>;
 
+/// The batches of a round, each with the answer of the log.
+type Round = Vec<(Batch, Result<Offset, AppendError>)>;
+
 /// Why the state has to be dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum End {
@@ -48,10 +53,10 @@ enum End {
     LeadershipLost,
     /// The leadership is about to end.
     OutcomeUnknown,
-    /// Nothing of the batch was appended.
+    /// Nothing of the round was appended.
     Refused,
     NotLeader,
-    /// The log has records of another writer.
+    /// The log has records of another writer, or only a part of the round.
     Diverged,
 }
 
@@ -114,19 +119,19 @@ where
     }
 
     async fn load_and_lead(&self, epoch: LeaderEpoch) -> End {
-        let partition = self.shared.options.partition;
+        let partition = self.log.name();
         let began = Instant::now();
         let (machine, next) = loop {
             match self.load().await {
                 Ok(loaded) => break loaded,
                 Err(error) => {
-                    tracing::error!(raft_group_id = %partition, %error, "coordinator cannot load its state");
+                    tracing::error!(%partition, %error, "coordinator cannot load its state");
                     sleep(RETRY_INTERVAL).await;
                 }
             }
         };
         tracing::info!(
-            raft_group_id = %partition,
+            %partition,
             leader_epoch = %epoch,
             elapsed_ms = began.elapsed().as_millis() as u64,
             "coordinator is active"
@@ -151,7 +156,9 @@ where
     async fn load(&self) -> Result<(M, Offset), ReadError> {
         let mut machine = (self.new)();
         let (start, end) = (self.log.log_start_offset(), self.log.high_watermark());
-        let replay = |batch: &_| replay(&mut machine, batch);
+        // For the warnings about unreadable records.
+        let span = tracing::error_span!("load", partition = %self.log.name());
+        let replay = |batch: &_| span.in_scope(|| replay(&mut machine, batch));
         let next = for_each_batch(&*self.log, start, end, replay).await?;
         machine.loaded(self.shared.now());
         Ok((machine, next.max(start)))
@@ -159,9 +166,8 @@ where
 
     /// `log_end`: the offset up to which the log was read.
     async fn lead(&self, epoch: LeaderEpoch, mut log_end: Offset) -> End {
-        let mut append: Running<'_, (Batch, Result<Offset, AppendError>)> = None;
+        let mut append: Running<'_, Round> = None;
         let mut confirm: Running<'_, ()> = None;
-        let mut turn = None;
         loop {
             let idle = {
                 let mut phase = self.shared.lock();
@@ -169,10 +175,8 @@ where
                     return End::LeadershipLost;
                 };
                 let idle = self.run_timers(leading);
-                // Only now, or a row of transactions could keep the timers from running.
-                drop(turn.take());
-                if let Some(batch) = leading.writes.take() {
-                    append = Some(Box::pin(self.append(epoch, batch)));
+                if let Some(batches) = leading.writes.take() {
+                    append = Some(Box::pin(self.append(epoch, batches)));
                 }
                 if confirm.is_none() && !leading.unconfirmed.is_empty() {
                     let answers = std::mem::take(&mut leading.unconfirmed);
@@ -189,9 +193,7 @@ where
             };
             let is_appending = append.is_some();
             let went_on = tokio::select! {
-                (batch, appended) = outcome_of(&mut append) => {
-                    self.appended(batch, appended, &mut log_end).await.map(|held| turn = held)
-                }
+                round = outcome_of(&mut append) => self.appended(round, &mut log_end).await,
                 // During an append, its outcome shows what else is in the log.
                 () = self.log.committed_beyond(log_end), if !is_appending => {
                     self.read_only_markers(&mut log_end, self.log.high_watermark()).await
@@ -220,7 +222,7 @@ where
             idle = RETRY_INTERVAL;
             let writes = &mut leading.writes;
             let is_full = writes.waiting_bytes() > self.shared.options.waiting_max_bytes;
-            if !is_full && !writes.has_transactional() {
+            if !is_full {
                 let mut step = Step::new(now, writes, &self.shared.is_writable);
                 leading.machine.on_time(&mut step);
                 let left = left(&leading.machine);
@@ -234,80 +236,85 @@ where
         idle
     }
 
-    async fn append(
-        &self,
-        epoch: LeaderEpoch,
-        batch: Batch,
-    ) -> (Batch, Result<Offset, AppendError>) {
-        let transaction = batch.transactional.as_ref().map(|one| one.transaction);
-        let producer = transaction.map(|one| (one.producer_id, one.producer_epoch));
-        let bytes = batch::encode_from(producer, &batch.records, now_ms());
-        let confirmation = transaction.and_then(|one| one.confirmation);
-        let appended = self.log.append(epoch, bytes, confirmation).await;
-        (batch, appended)
+    async fn append(&self, epoch: LeaderEpoch, batches: Vec<Batch>) -> Round {
+        let encode = |batch: &Batch| {
+            let transaction = batch.transactional.as_ref().map(|one| one.transaction);
+            let producer = transaction.map(|one| (one.producer_id, one.producer_epoch));
+            let bytes = batch::encode_from(producer, &batch.records, now_ms());
+            (bytes, transaction.and_then(|one| one.confirmation))
+        };
+        let encoded = batches.iter().map(encode).collect();
+        let outcomes = self.log.append(epoch, encoded).await;
+        batches.into_iter().zip(outcomes).collect()
     }
 
-    /// Releases the answers that waited for the batch. Returns the turn that a batch of a transaction holds, or why the
-    /// state has to be dropped.
-    async fn appended(
-        &self,
-        batch: Batch,
-        appended: Result<Offset, AppendError>,
-        log_end: &mut Offset,
-    ) -> Result<Option<OwnedRwLockWriteGuard<()>>, End> {
-        let (outcome, refusal) = match appended {
-            Ok(base) => {
-                self.read_only_markers(log_end, base).await?;
-                (Outcome::Committed, None)
-            }
-            Err(AppendError::UnderReplicated) => {
-                // The offset is not reported: the batch is the first that is no marker.
-                let end = self.log.high_watermark();
-                if self.read_markers(log_end, end).await? {
-                    return Err(End::Diverged);
+    /// Checks that the state can go on after a round. It can without a batch of a transaction.
+    fn check_round(&self, round: &Round) -> Result<(), End> {
+        let (mut has_appended, mut end) = (false, None);
+        for (batch, appended) in round {
+            match appended {
+                Ok(_) | Err(AppendError::UnderReplicated) => has_appended = true,
+                Err(AppendError::Unknown) => return Err(End::OutcomeUnknown),
+                Err(AppendError::NotLeader) => end = Some(End::NotLeader),
+                Err(_) if batch.transactional.is_some() => {}
+                Err(error) => {
+                    tracing::warn!(partition = %self.log.name(), %error, "log rejected the coordinator's records");
+                    end = Some(End::Refused);
                 }
-                (Outcome::UnderReplicated, None)
             }
-            // The state does not have these records, so it goes on without them.
-            Err(AppendError::Transaction(refusal)) if batch.transactional.is_some() => {
-                (Outcome::Committed, Some(refusal))
+        }
+        match end {
+            Some(_) if has_appended => Err(End::Diverged),
+            Some(end) => Err(end),
+            None => Ok(()),
+        }
+    }
+
+    /// Follows the log to the end of the round, and releases the answers that waited for it.
+    async fn appended(&self, round: Round, log_end: &mut Offset) -> Result<(), End> {
+        self.check_round(&round)?;
+        let mut outcome = Outcome::Committed;
+        for (batch, appended) in round {
+            let mut refusal = None;
+            match appended {
+                Ok(base) => self.read_only_markers(log_end, base).await?,
+                Err(AppendError::UnderReplicated) => {
+                    // The offset is not reported: the batch is the first that is no marker.
+                    if self
+                        .read_markers(log_end, self.log.high_watermark())
+                        .await?
+                    {
+                        return Err(End::Diverged);
+                    }
+                    outcome = Outcome::UnderReplicated;
+                }
+                Err(error) => refusal = Some(error),
             }
-            Err(AppendError::NotLeader) => return Err(End::NotLeader),
-            Err(AppendError::Unknown) => return Err(End::OutcomeUnknown),
-            Err(error) => {
-                let partition = self.shared.options.partition;
-                tracing::warn!(raft_group_id = %partition, %error, "log rejected the coordinator's records");
-                return Err(End::Refused);
+            if refusal.is_none() {
+                *log_end = log_end.plus(batch.records.len() as i64);
             }
-        };
-        if refusal.is_none() {
-            *log_end = log_end.plus(batch.records.len() as i64);
+            if let Some(transactional) = batch.transactional {
+                let producer = refusal
+                    .is_none()
+                    .then_some(transactional.transaction.producer_id);
+                let mut phase = self.shared.lock();
+                let leading = phase.leading().map_err(|_| End::LeadershipLost)?;
+                leading.machine.settle(transactional.from, producer);
+                if let Some(refusal) = refusal {
+                    // Sending fails if the caller has stopped waiting.
+                    let _ = transactional.refused.send(refusal);
+                }
+            }
         }
         let mut phase = self.shared.lock();
         let leading = phase.leading().map_err(|_| End::LeadershipLost)?;
-        let turn = batch.transactional.map(|transactional| {
-            match refusal {
-                // Sending fails if the caller has stopped waiting.
-                Some(refusal) => _ = transactional.refused.send(refusal),
-                None => {
-                    let producer = transactional.transaction.producer_id;
-                    for (delta, record) in (0..).zip(&batch.records) {
-                        let offset = leading.writes.committed().plus(delta);
-                        leading
-                            .machine
-                            .replay_in_transaction(record, offset, producer);
-                    }
-                }
-            }
-            transactional.turn
-        });
         leading.writes.appended(outcome);
         let committed = leading.writes.committed();
         drop(phase);
         self.shared
             .progress
             .send_modify(|progress| progress.committed = committed);
-        Ok(turn)
+        Ok(())
     }
 
     /// Like `read_markers`, where nothing else is expected.
@@ -316,7 +323,7 @@ where
             return Ok(());
         }
         tracing::warn!(
-            raft_group_id = %self.shared.options.partition,
+            partition = %self.log.name(),
             offset = %log_end,
             "coordinator reloads its state: its partition has records of another writer"
         );
@@ -328,7 +335,8 @@ where
     async fn read_markers(&self, log_end: &mut Offset, until: Offset) -> Result<bool, End> {
         let mut other = None;
         let apply = |bytes: &Bytes| {
-            let (header, _) = records_of(bytes)?;
+            let header = BatchHeader::parse(bytes)?;
+            header.verify_crc(bytes)?;
             if !header.is_control() {
                 other = other.or(Some(header.base_offset));
             } else if other.is_none()
@@ -341,8 +349,8 @@ where
         };
         let read = for_each_batch(&*self.log, *log_end, until, apply).await;
         let reached = read.map_err(|error| {
-            let partition = self.shared.options.partition;
-            tracing::error!(raft_group_id = %partition, %error, "coordinator cannot read transaction markers");
+            let partition = self.log.name();
+            tracing::error!(%partition, %error, "coordinator cannot read transaction markers");
             End::Diverged
         })?;
         *log_end = other.unwrap_or(reached);
@@ -368,8 +376,8 @@ where
             End::Diverged => (Unknown, Unavailable),
         };
         leading.writes.fail(in_flight, others);
-        let partition = self.shared.options.partition;
-        tracing::info!(raft_group_id = %partition, reason = ?end, "coordinator is no longer active");
+        let partition = self.log.name();
+        tracing::info!(%partition, reason = ?end, "coordinator is no longer active");
     }
 }
 
@@ -380,7 +388,9 @@ fn replay<M: StateMachine>(machine: &mut M, batch: &Bytes) -> Result<Offset, Unr
     }
     for (offset, record) in &records {
         match header.is_transactional() {
-            true => machine.replay_in_transaction(record, *offset, header.producer_id),
+            true => {
+                machine.replay_in_transaction(record, *offset, Pending::Marker(header.producer_id))
+            }
             false => machine.replay(record, *offset),
         }
     }

@@ -1,21 +1,25 @@
 //! Records on their way to the log, and the answers that wait for them. No I/O: `task` appends the batches.
 //!
-//! Invariant: batches reach the log in the order of the decisions, one at a time, and the records of one write are in
-//! one batch. An answer is released when all records before it are committed. Each answer gets exactly one outcome.
+//! Invariant: batches reach the log in rounds, one round at a time. The records of one write are in one batch, and
+//! those of one key in the order of their decisions. An answer is released when all records before it are committed.
+//! Each answer gets exactly one outcome.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 
 use chronik_types::epoch::ProducerEpoch;
 use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
-use tokio::sync::{OwnedRwLockWriteGuard, oneshot};
+use tokio::sync::oneshot;
 
 use super::batch::Record;
+use super::log::AppendError;
 use super::runtime::CoordinatorError;
 use crate::replica::Confirmation;
 
 /// Maximum size of a record batch in bytes. Below the default of `max.message.bytes` (1,048,588).
 pub const BATCH_MAX_BYTES: usize = 1_000_000;
+/// Most batches of transactions in one round.
+const ROUND_BATCHES_MAX: usize = 1_000;
 
 pub type Written = Result<(), CoordinatorError>;
 
@@ -49,9 +53,9 @@ pub struct Batch {
 /// What a batch of a transaction has besides its records.
 pub struct Transactional {
     pub transaction: InTransaction,
-    pub refused: oneshot::Sender<TransactionRefusal>,
-    /// Keeps other decisions waiting until the state has the records.
-    pub turn: OwnedRwLockWriteGuard<()>,
+    /// The offset of its first record.
+    pub from: Offset,
+    pub refused: oneshot::Sender<AppendError>,
 }
 
 struct Answer {
@@ -66,16 +70,14 @@ pub struct Writes {
     next: Offset,
     /// Everything below it is committed.
     committed: Offset,
-    /// The end of the batch that is being appended.
+    /// The end of the round that is being appended.
     in_flight: Option<Offset>,
-    /// The end of the last batch of a transaction.
-    transactional_end: Offset,
     batches: VecDeque<Batch>,
     waiting_bytes: usize,
     answers: VecDeque<Answer>,
 }
 
-/// What became of a batch.
+/// What became of a round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     Committed,
@@ -90,7 +92,6 @@ impl Writes {
             next,
             committed: next,
             in_flight: None,
-            transactional_end: next,
             batches: VecDeque::new(),
             waiting_bytes: 0,
             answers: VecDeque::new(),
@@ -110,11 +111,6 @@ impl Writes {
         self.waiting_bytes
     }
 
-    /// Whether a batch of a transaction is on its way. The state lacks its records, so nothing may be decided.
-    pub fn has_transactional(&self) -> bool {
-        self.committed < self.transactional_end
-    }
-
     /// Whether the records fit into one batch.
     pub fn fits(records: &[Record]) -> bool {
         size_bytes(records) <= BATCH_MAX_BYTES
@@ -125,34 +121,28 @@ impl Writes {
         if records.is_empty() {
             return;
         }
-        let size_bytes = size_bytes(&records);
-        assert!(
-            size_bytes <= BATCH_MAX_BYTES && !self.has_transactional(),
-            "{size_bytes} bytes of records at {}; a transaction's batch ends at {}",
-            self.next,
-            self.transactional_end
-        );
-        let count = records.len() as i64;
-        let last = self.batches.back();
-        if last.is_none_or(|batch| batch.size_bytes + size_bytes > BATCH_MAX_BYTES) {
-            self.batches.push_back(Batch::default());
-        }
-        if let Some(batch) = self.batches.back_mut() {
-            batch.records.extend(records);
-            batch.size_bytes += size_bytes;
-        }
-        self.waiting_bytes += size_bytes;
-        self.next = self.next.plus(count);
+        self.push_batch(records, None);
     }
 
     /// Adds records of a transaction, as a batch of their own.
     pub fn push_transactional(&mut self, records: Vec<Record>, transactional: Transactional) {
+        self.push_batch(records, Some(transactional));
+    }
+
+    fn push_batch(&mut self, records: Vec<Record>, transactional: Option<Transactional>) {
+        let size_bytes = size_bytes(&records);
+        assert!(
+            size_bytes <= BATCH_MAX_BYTES,
+            "{size_bytes} bytes of records at {}",
+            self.next
+        );
+        self.waiting_bytes += size_bytes;
+        self.next = self.next.plus(records.len() as i64);
         self.batches.push_back(Batch {
-            transactional: Some(transactional),
-            ..Batch::default()
+            records,
+            transactional,
+            size_bytes,
         });
-        self.push(records);
-        self.transactional_end = self.next;
     }
 
     /// Calls `release` when everything so far is committed. Records from `own` on are those of the caller.
@@ -166,18 +156,52 @@ impl Writes {
         }
     }
 
-    /// Takes the next batch, unless one is being appended.
-    pub fn take(&mut self) -> Option<Batch> {
-        if self.in_flight.is_some() {
+    /// Takes the batches of the next round, unless one is being appended: those of transactions, then one with all
+    /// other records. If these were in two, the log could refuse the first and take the second, which builds on it.
+    pub fn take(&mut self) -> Option<Vec<Batch>> {
+        if self.in_flight.is_some() || self.batches.is_empty() {
             return None;
         }
-        let batch = self.batches.pop_front()?;
-        self.waiting_bytes -= batch.size_bytes;
-        self.in_flight = Some(self.committed.plus(batch.records.len() as i64));
-        Some(batch)
+        let (mut round, mut plain) = (Vec::new(), Batch::default());
+        let (mut plain_keys, mut hashed_count) = (HashSet::new(), 0);
+        let (mut end, mut size_bytes) = (self.committed, 0);
+        while let Some(batch) = self.batches.pop_front() {
+            let mut fits = size_bytes + batch.size_bytes <= BATCH_MAX_BYTES;
+            if batch.transactional.is_some() {
+                plain_keys.extend(
+                    plain.records[hashed_count..]
+                        .iter()
+                        .map(|record| record.key.clone()),
+                );
+                hashed_count = plain.records.len();
+                let overtakes = batch
+                    .records
+                    .iter()
+                    .any(|record| plain_keys.contains(&record.key));
+                fits &= !overtakes && round.len() < ROUND_BATCHES_MAX;
+            }
+            if !fits {
+                self.batches.push_front(batch);
+                break;
+            }
+            size_bytes += batch.size_bytes;
+            end = end.plus(batch.records.len() as i64);
+            if batch.transactional.is_some() {
+                round.push(batch);
+            } else {
+                plain.size_bytes += batch.size_bytes;
+                plain.records.extend(batch.records);
+            }
+        }
+        if !plain.records.is_empty() {
+            round.push(plain);
+        }
+        self.waiting_bytes -= size_bytes;
+        self.in_flight = Some(end);
+        Some(round)
     }
 
-    /// The batch that was taken last is in the log.
+    /// The round that was taken last is in the log.
     pub fn appended(&mut self, outcome: Outcome) {
         let Some(end) = self.in_flight.take() else {
             return;
@@ -247,7 +271,7 @@ mod tests {
         assert_eq!(released(&mut wait(&mut writes, 0)), Some(Ok(())));
         writes.push(vec![record(1)]);
         let mut first = wait(&mut writes, 1);
-        assert_eq!(writes.take().unwrap().records.len(), 1);
+        assert_eq!(writes.take().unwrap()[0].records.len(), 1);
         // Decided while the first batch is on its way.
         writes.push(vec![record(1), record(1)]);
         let mut second = wait(&mut writes, 2);
@@ -304,8 +328,8 @@ mod tests {
         writes.push(vec![half(), record(200)]);
         assert!(!Writes::fits(&[half(), half(), record(200)]));
         let mut taken = Vec::new();
-        while let Some(batch) = writes.take() {
-            taken.push(batch.records.len());
+        while let Some(round) = writes.take() {
+            taken.push(round[0].records.len());
             writes.appended(Outcome::Committed);
         }
         assert_eq!(taken, vec![1, 2]);

@@ -29,6 +29,8 @@ use crate::transactions::{TransactionError, Transactions};
 /// Below the time after which clients repeat a request (30 s in Apache Kafka's), together with the time that an answer
 /// may take.
 const AGE_MAX_MS: i64 = 20_000;
+/// A gateway's estimate of the clock is further ahead only if the broker has restarted or its machine was suspended.
+const AHEAD_MAX_MS: i64 = 1_000;
 
 /// Serves all coordinators of this broker.
 #[derive(Clone)]
@@ -61,10 +63,17 @@ impl TransactionsService {
     ) -> Result<TransactionCoordinator, TransactionError> {
         let coordinator = self.coordinator(raft_group_id)?;
         coordinator.check_leading()?;
-        match is_late(arrived_ms) {
-            true => Err(TransactionError::Late),
-            false => Ok(coordinator),
+        if self.is_late(arrived_ms) {
+            return Err(TransactionError::Late);
         }
+        Ok(coordinator)
+    }
+
+    /// Whether the client may have given up on a request that reached its gateway at that time. 0: the gateway did not
+    /// know the time.
+    fn is_late(&self, arrived_ms: i64) -> bool {
+        let age_ms = self.transactions.clock_ms().saturating_sub(arrived_ms);
+        arrived_ms <= 0 || !(-AHEAD_MAX_MS..=AGE_MAX_MS).contains(&age_ms)
     }
 
     async fn try_init(&self, asked: v1::InitProducerRequest) -> Result<Producer, TransactionError> {
@@ -152,7 +161,10 @@ impl Service for TransactionsService {
     ) -> Result<Response<v1::ProducerResponse>, Status> {
         let _span = server_span(&mut request, "broker.init_producer");
         let outcome = self.try_init(request.into_inner()).await;
-        Ok(Response::new(from_producer(outcome)))
+        Ok(Response::new(from_producer(
+            outcome,
+            self.transactions.clock_ms(),
+        )))
     }
 
     async fn add_partitions(
@@ -163,7 +175,7 @@ impl Service for TransactionsService {
         let outcome = self.try_add(request.into_inner()).await;
         Ok(Response::new(v1::AddPartitionsResponse {
             error: error_code(&outcome),
-            clock_ms: now_ms(),
+            clock_ms: self.transactions.clock_ms(),
             missing: outcome.map(from_partitions).unwrap_or_default(),
         }))
     }
@@ -174,7 +186,10 @@ impl Service for TransactionsService {
     ) -> Result<Response<v1::ProducerResponse>, Status> {
         let _span = server_span(&mut request, "broker.end_transaction");
         let outcome = self.try_end(request.into_inner()).await;
-        Ok(Response::new(from_producer(outcome)))
+        Ok(Response::new(from_producer(
+            outcome,
+            self.transactions.clock_ms(),
+        )))
     }
 
     async fn describe_transactions(
@@ -219,6 +234,7 @@ impl Service for TransactionsService {
                 Err(_) => {}
             }
         }
+        // The wall clock, for comparison with the start times.
         response.clock_ms = now_ms();
         Ok(Response::new(response))
     }
@@ -229,10 +245,10 @@ impl Service for TransactionsService {
     ) -> Result<Response<v1::CommitTransactionOffsetsResponse>, Status> {
         let _span = server_span(&mut request, "broker.commit_transaction_offsets");
         let asked = request.into_inner();
-        if is_late(asked.arrived_ms) {
+        if self.is_late(asked.arrived_ms) {
             return Ok(Response::new(v1::CommitTransactionOffsetsResponse {
                 error: v1::TransactionError::Late.into(),
-                clock_ms: now_ms(),
+                clock_ms: self.transactions.clock_ms(),
                 ..Default::default()
             }));
         }
@@ -255,17 +271,11 @@ impl Service for TransactionsService {
         };
         Ok(Response::new(v1::CommitTransactionOffsetsResponse {
             error: v1::TransactionError::None.into(),
-            clock_ms: now_ms(),
+            clock_ms: self.transactions.clock_ms(),
             results: names.into_iter().zip(outcomes).map(result).collect(),
             last_marker: last_marker.unwrap_or(0),
         }))
     }
-}
-
-/// Whether the client may have given up on a request that reached its gateway at that time. 0: the gateway did not know
-/// the time.
-fn is_late(arrived_ms: i64) -> bool {
-    arrived_ms <= 0 || now_ms().saturating_sub(arrived_ms) > AGE_MAX_MS
 }
 
 /// The one table that maps a coordinator's errors to the wire.
@@ -327,14 +337,17 @@ fn from_partitions(partitions: Partitions) -> Vec<v1::TopicPartitions> {
         .collect()
 }
 
-fn from_producer(outcome: Result<Producer, TransactionError>) -> v1::ProducerResponse {
+fn from_producer(
+    outcome: Result<Producer, TransactionError>,
+    clock_ms: i64,
+) -> v1::ProducerResponse {
     let (producer_id, producer_epoch) = match &outcome {
         Ok(producer) => (producer.id.0, producer.epoch.0),
         Err(_) => (-1, -1),
     };
     v1::ProducerResponse {
         error: error_code(&outcome),
-        clock_ms: now_ms(),
+        clock_ms,
         producer_id,
         producer_epoch: producer_epoch.into(),
     }

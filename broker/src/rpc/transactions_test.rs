@@ -104,8 +104,8 @@ fn add(verify_only: bool, partitions: Vec<i32>) -> Request<v1::AddPartitionsRequ
 
 #[tokio::test]
 async fn a_transaction_goes_through_the_service() {
-    let service = service().await;
     let began_ms = now_ms();
+    let service = service().await;
     let producer = answer(service.init_producer(init(TRANSACTIONS, now_ms()))).await;
     assert_eq!((producer.producer_id, producer.producer_epoch), (7, 0));
     assert!(producer.error() == E::None && producer.clock_ms >= began_ms);
@@ -153,6 +153,7 @@ async fn late_requests_and_those_for_other_brokers_do_nothing() {
     for (partition, arrived_ms, expected) in [
         (TRANSACTIONS, 0, E::Late),
         (TRANSACTIONS, now_ms() - 60_000, E::Late),
+        (TRANSACTIONS, now_ms() + 60_000, E::Late),
         (FOLLOWED, now_ms(), E::NotCoordinator),
         (99, now_ms(), E::NotCoordinator),
     ] {

@@ -17,7 +17,7 @@ use super::table::{Answer, TransactionTable};
 use super::transaction::{Partitions, Transaction};
 use crate::coordinator::hosted::Hosted;
 use crate::coordinator::log::CoordinatorLog;
-use crate::coordinator::{Coordinator, CoordinatorError, CoordinatorOptions, Decision};
+use crate::coordinator::{Clock, Coordinator, CoordinatorError, CoordinatorOptions, Decision};
 use crate::replicas::Replicas;
 
 /// The coordinator of the transactional ids of one partition. Cheap to clone.
@@ -90,6 +90,7 @@ impl TransactionCoordinator {
 
 /// Starts and stops the coordinators as the cluster image and the local replicas change.
 pub struct Transactions {
+    clock: Clock,
     config: Arc<TransactionConfig>,
     image: Arc<ArcSwap<ClusterImage>>,
     markers: Arc<Markers>,
@@ -108,11 +109,17 @@ impl Transactions {
         let hosted = Hosted::new(TRANSACTION_STATE, replicas, stop.clone());
         let markers = Markers::new(image.clone(), transport, hosted.tasks.clone(), stop);
         Transactions {
+            clock: Clock::start(),
             config: Arc::new(config),
             image,
             markers: Arc::new(markers),
             hosted,
         }
+    }
+
+    /// The monotonic clock by which the coordinators order requests.
+    pub fn clock_ms(&self) -> i64 {
+        self.clock.now().moment_ms()
     }
 
     pub fn get(&self, partition: RaftGroupId) -> Option<TransactionCoordinator> {
@@ -134,7 +141,7 @@ impl Transactions {
     /// Starts a coordinator over a partition's log, and stops the previous one. Must be called within a Tokio runtime.
     pub fn start<L: CoordinatorLog>(&self, partition: RaftGroupId, log: L) {
         let options = CoordinatorOptions {
-            partition,
+            clock: self.clock,
             write_timeout: self.config.write_timeout(),
             waiting_max_bytes: self.config.write_queue_max_bytes,
         };

@@ -21,7 +21,7 @@ pub struct EndTransaction {
     pub version: u32,
     /// An unused producer id, or `NO_PRODUCER`.
     pub new_producer_id: ProducerId,
-    /// When the request reached its gateway.
+    /// When the request reached its gateway, by this broker's monotonic clock.
     pub arrived_ms: i64,
 }
 

@@ -190,6 +190,8 @@ impl Endings {
                         }
                     }
                 }
+                // Restored controllers have forgotten the topic. It may come back, with the transaction's records.
+                None if image.is_forgotten(ending.image_revision) => {}
                 // It was deleted since, unless this image is older than the gateway's was.
                 None if image.revision >= ending.image_revision => return,
                 None => {}

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use chronik_proto::v1::{self, PartitionError};
-use chronik_types::cluster_image::{Broker, ClusterImage, Partition, Topic};
+use chronik_types::cluster_image::{Broker, ClusterImage, Partition, Restore, Topic};
 use chronik_types::epoch::{BrokerEpoch, ProducerEpoch};
 use chronik_types::id::{BrokerId, PartitionIndex, ProducerId, RaftGroupId, ReplicaId, TopicId};
 use futures::future::BoxFuture;
@@ -353,4 +353,25 @@ async fn deleted_partitions_are_left_out_and_unknown_ones_are_not() {
     node.wait_until_complete().await;
     assert_eq!(leaders.marked(), BTreeSet::new());
     within(node.transactions.shutdown()).await;
+}
+
+#[tokio::test]
+async fn a_topic_that_restored_controllers_forgot_gets_its_markers_when_it_is_back() {
+    let leaders = Leaders::new(MANY);
+    let node = Node::leading(MemoryLog::new(), 1, &leaders).await;
+    node.begin().await;
+    let mut restored = image(9);
+    restored.restores.push(Restore {
+        backup_revision: 0,
+        revision: 9,
+    });
+    let with_topic = restored.clone();
+    restored.remove_topic(TopicId(Uuid::from_u128(1)));
+    node.image.store(Arc::new(restored));
+    assert_eq!(node.commit().await, Ok(second()));
+    let waits = || node.get().unmarked(ID).is_some_and(|left| !left.is_empty());
+    until("the transaction waits for its partitions", waits).await;
+    node.image.store(Arc::new(with_topic));
+    node.wait_until_complete().await;
+    assert_eq!(leaders.marked(), BTreeSet::from([1, 2]));
 }

@@ -8,7 +8,7 @@ use chronik_types::id::ProducerId;
 use super::error::TransactionError;
 use super::record::record;
 use super::table::{Answer, TransactionTable, refuse, write};
-use super::transaction::{Partitions, Producer, Status, Transaction};
+use super::transaction::{LAST_EPOCH, Partitions, Producer, Status, Transaction};
 use crate::coordinator::Decision;
 use crate::coordinator::fields::STRING_MAX_BYTES;
 
@@ -18,15 +18,20 @@ pub struct InitProducer {
     pub timeout_ms: i32,
     /// What the producer has, if it continues after an error.
     pub current: Option<Producer>,
-    /// An unused producer id.
+    /// An unused producer id, or `NO_PRODUCER`. If one is needed then, the answer is `InvalidRequest`, and the gateway
+    /// asks again with one.
     pub new_producer_id: ProducerId,
 }
 
 impl TransactionTable {
     pub fn init_producer(&self, request: &InitProducer, now_ms: i64) -> Answer<Producer> {
         let id = &*request.transactional_id;
-        let is_valid = (1..=STRING_MAX_BYTES).contains(&id.len()) && request.new_producer_id.0 >= 0;
-        if !is_valid {
+        let needs_id = self
+            .get(id)
+            .is_none_or(|known| known.producer.epoch >= LAST_EPOCH);
+        if !(1..=STRING_MAX_BYTES).contains(&id.len())
+            || (needs_id && request.new_producer_id.0 < 0)
+        {
             return refuse(TransactionError::InvalidRequest);
         }
         if !(1..=self.config.timeout_max_ms).contains(&request.timeout_ms) {
@@ -40,6 +45,9 @@ impl TransactionTable {
             return refuse(TransactionError::Concurrent);
         }
         match request.current {
+            // Its transaction timed out in the last epoch, so it gets a new producer id.
+            Some(current) if known.is_repeated_by(current) && known.producer.epoch > LAST_EPOCH => {
+            }
             Some(current) if known.is_repeated_by(current) => {
                 return Decision::answer(Ok(known.producer));
             }

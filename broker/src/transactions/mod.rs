@@ -37,6 +37,8 @@ mod endings_test;
 mod replay_test;
 #[cfg(test)]
 mod table_test;
+#[cfg(test)]
+mod time_test;
 
 pub use config::TransactionConfig;
 pub use coordinators::Transactions;

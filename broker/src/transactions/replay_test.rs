@@ -11,8 +11,8 @@ use super::config::TransactionConfig;
 use super::table::TransactionTable;
 use super::table_test::Script;
 use super::transaction::Transaction;
-use crate::coordinator::StateMachine;
 use crate::coordinator::batch::Record;
+use crate::coordinator::{Moment, Now, StateMachine};
 
 /// Requests of a few producers for two transactional ids, among them late and invalid ones.
 fn command() -> impl Strategy<Value = String> {
@@ -51,16 +51,17 @@ fn compacted(log: &[Record], upto: Index) -> Vec<(Offset, Record)> {
     kept
 }
 
-fn replayed(log: &[(Offset, Record)]) -> TransactionTable {
+fn replayed(log: &[(Offset, Record)], now: Now) -> TransactionTable {
     let mut table = TransactionTable::new(Arc::new(TransactionConfig::default()));
     for (offset, record) in log {
         table.replay(record, *offset);
     }
+    table.loaded(now);
     table
 }
 
 /// All that a coordinator knows.
-fn known(table: &TransactionTable) -> (Vec<(String, Transaction)>, Vec<String>, Option<i64>) {
+fn known(table: &TransactionTable) -> (Vec<(String, Transaction)>, Vec<String>, Option<Moment>) {
     let mut all: Vec<(String, Transaction)> = table
         .iter()
         .map(|(id, transaction)| (id.to_owned(), transaction.clone()))
@@ -72,7 +73,7 @@ fn known(table: &TransactionTable) -> (Vec<(String, Transaction)>, Vec<String>, 
         from = ending.decided_at.plus(1);
         endings.push(format!("{ending:?}"));
     }
-    (all, endings, table.next_deadline_ms())
+    (all, endings, table.next_deadline(Now::default()))
 }
 
 proptest! {
@@ -90,7 +91,7 @@ proptest! {
             }
         }
         let log = compacted(&script.log, upto);
-        prop_assert_eq!(known(&replayed(&log)), known(&script.table));
+        prop_assert_eq!(known(&replayed(&log, script.now)), known(&script.table));
     }
 
     /// A successful end of a transaction is final: no later request changes what its markers say.

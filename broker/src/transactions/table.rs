@@ -1,7 +1,8 @@
 //! The transactional ids of one partition of `__transaction_state`, as a state machine. Requests are decided in
 //! `init_producer`, `add_partitions` and `end`.
 //!
-//! Invariant: everything here follows from the last record of each transactional id.
+//! Invariant: everything here follows from the last record of each transactional id, and from when this broker
+//! wrote or loaded it. Those times are of its monotonic clock.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use chronik_types::offset::Offset;
 use super::config::TransactionConfig;
 use super::error::TransactionError;
 use super::record::{parse_key, parse_value, record};
-use super::transaction::{NO_PRODUCER, Partitions, Producer, Status, Transaction};
+use super::transaction::{Partitions, Producer, Status, Transaction};
 use crate::coordinator::batch::Record;
 use crate::coordinator::{Decision, Moment, Now, StateMachine, Step};
 
@@ -26,10 +27,10 @@ pub type Answer<T> = Decision<Result<T, TransactionError>>;
 pub struct TransactionTable {
     pub(super) config: Arc<TransactionConfig>,
     by_id: HashMap<Arc<str>, Entry>,
-    /// Since when this broker decides, by its clock; `None` while the log is loaded.
-    leads_since_ms: Option<i64>,
+    /// The time of the last write; `None` while the log is loaded.
+    now: Option<Now>,
     /// When transactions time out, and when transactional ids expire.
-    deadlines: BTreeSet<(i64, Arc<str>)>,
+    deadlines: BTreeSet<(Moment, Arc<str>)>,
     /// Transactions that are decided and not complete, by the offset of the decision.
     endings: BTreeMap<Offset, Arc<str>>,
 }
@@ -38,8 +39,9 @@ pub struct TransactionTable {
 struct Entry {
     transaction: Transaction,
     written_at: Offset,
-    /// The transaction began under an earlier leader, whose clock may differ from this broker's.
-    is_inherited: bool,
+    /// When the transaction began, or when this broker took it over.
+    begun_ms: i64,
+    deadline: Option<Moment>,
 }
 
 /// A transaction whose markers are due.
@@ -61,7 +63,7 @@ impl TransactionTable {
         TransactionTable {
             config,
             by_id: HashMap::new(),
-            leads_since_ms: None,
+            now: None,
             deadlines: BTreeSet::new(),
             endings: BTreeMap::new(),
         }
@@ -76,10 +78,7 @@ impl TransactionTable {
     /// transaction. Times of two brokers are never compared.
     pub fn begun_ms(&self, transactional_id: &str) -> i64 {
         let entry = self.by_id.get(transactional_id);
-        entry.map_or(0, |entry| match entry.is_inherited {
-            true => self.leads_since_ms.unwrap_or(0),
-            false => entry.transaction.started_ms,
-        })
+        entry.map_or(0, |entry| entry.begun_ms)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Transaction)> {
@@ -122,22 +121,17 @@ impl TransactionTable {
         }
     }
 
-    /// When the next transaction times out or the next id expires, in milliseconds since the Unix epoch.
-    pub fn next_deadline_ms(&self) -> Option<i64> {
-        self.deadlines.first().map(|(deadline_ms, _)| *deadline_ms)
-    }
-
     /// Aborts transactions that have timed out, and removes transactional ids that have expired.
-    pub fn due(&self, now_ms: i64) -> Vec<Record> {
+    pub fn due(&self, now: Now) -> Vec<Record> {
         let due = self.deadlines.iter();
-        due.take_while(|(deadline_ms, _)| *deadline_ms <= now_ms)
+        due.take_while(|(deadline, _)| *deadline <= now.moment)
             .take(DUE_MAX)
             .filter_map(|(_, id)| {
                 let transaction = self.get(id)?;
                 Some(match transaction.status {
                     Status::Ongoing => {
                         tracing::info!(transactional_id = %id, "transaction timed out");
-                        record(id, Some(&transaction.fenced(NO_PRODUCER, now_ms)))
+                        record(id, Some(&transaction.timed_out(now.wall_ms)))
                     }
                     _ => record(id, None),
                 })
@@ -148,8 +142,8 @@ impl TransactionTable {
     fn remove(&mut self, transactional_id: &str) -> Option<Entry> {
         let (id, entry) = self.by_id.remove_entry(transactional_id)?;
         self.endings.remove(&entry.written_at);
-        if let Some(deadline_ms) = self.deadline_ms(&entry.transaction) {
-            self.deadlines.remove(&(deadline_ms, id));
+        if let Some(deadline) = entry.deadline {
+            self.deadlines.remove(&(deadline, id));
         }
         Some(entry)
     }
@@ -161,28 +155,27 @@ impl TransactionTable {
         written_at: Offset,
         before: Option<Entry>,
     ) {
-        let was_open = |entry: &Entry| entry.transaction.status == Status::Ongoing;
-        let is_inherited = match self.leads_since_ms {
-            None => true,
-            Some(_) => before.is_some_and(|entry| was_open(&entry) && entry.is_inherited),
+        let is_open = |transaction: &Transaction| transaction.status == Status::Ongoing;
+        let continued = before.filter(|entry| is_open(&entry.transaction) && is_open(&transaction));
+        let (begun_ms, deadline) = match (continued, self.now) {
+            (Some(entry), _) => (entry.begun_ms, entry.deadline),
+            (None, Some(now)) => (now.moment_ms(), deadline(&self.config, &transaction, now)),
+            (None, None) => (0, None),
         };
         let id: Arc<str> = transactional_id.into();
         if transaction.status.is_ending() {
             self.endings.insert(written_at, id.clone());
         }
-        if let Some(deadline_ms) = self.deadline_ms(&transaction) {
-            self.deadlines.insert((deadline_ms, id.clone()));
+        if let Some(deadline) = deadline {
+            self.deadlines.insert((deadline, id.clone()));
         }
         let entry = Entry {
             transaction,
             written_at,
-            is_inherited,
+            begun_ms,
+            deadline,
         };
         self.by_id.insert(id, entry);
-    }
-
-    fn deadline_ms(&self, transaction: &Transaction) -> Option<i64> {
-        transaction.deadline_ms(self.config.id_expiration_ms)
     }
 }
 
@@ -212,21 +205,43 @@ impl StateMachine for TransactionTable {
         }
     }
 
-    fn loaded(&mut self, now: Now) {
-        self.leads_since_ms = Some(now.wall_ms);
+    fn set_time(&mut self, now: Now) {
+        self.now = Some(now);
     }
 
-    fn next_deadline(&self, now: Now) -> Option<Moment> {
-        let left_ms = self.next_deadline_ms()?.saturating_sub(now.wall_ms);
-        Some(now.moment + Duration::from_millis(u64::try_from(left_ms).unwrap_or(0)))
+    fn loaded(&mut self, now: Now) {
+        self.set_time(now);
+        // The records may be from before a forward step of the wall clock.
+        let earlier = Now {
+            wall_ms: now.wall_ms.min(now.moment_ms()),
+            ..now
+        };
+        for (id, entry) in &mut self.by_id {
+            entry.begun_ms = now.moment_ms();
+            entry.deadline = deadline(&self.config, &entry.transaction, earlier);
+            self.deadlines
+                .extend(entry.deadline.map(|deadline| (deadline, id.clone())));
+        }
+    }
+
+    fn next_deadline(&self, _now: Now) -> Option<Moment> {
+        self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
     fn on_time(&mut self, step: &mut Step<'_>) {
-        for record in self.due(step.now.wall_ms) {
+        for record in self.due(step.now) {
             // What the log does not take stays due.
             let _ = step.write(self, vec![record]);
         }
     }
+}
+
+/// When the transaction times out or its id expires. A record from the future counts as written now.
+fn deadline(config: &TransactionConfig, transaction: &Transaction, now: Now) -> Option<Moment> {
+    let (since_ms, lifetime_ms) = transaction.lifetime_ms(config.id_expiration_ms)?;
+    let age_ms = now.wall_ms.saturating_sub(since_ms).max(0);
+    let left_ms = u64::try_from(lifetime_ms.saturating_sub(age_ms)).unwrap_or(0);
+    Some(now.moment + Duration::from_millis(left_ms))
 }
 
 /// Writes the next state of a transactional id.

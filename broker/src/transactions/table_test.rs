@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_types::epoch::ProducerEpoch;
@@ -22,7 +23,7 @@ use crate::coordinator::{Now, StateMachine};
 pub struct Script {
     pub table: TransactionTable,
     pub log: Vec<Record>,
-    pub now_ms: i64,
+    pub now: Now,
     next_producer_id: i64,
 }
 
@@ -32,14 +33,15 @@ const START_MS: i64 = 1_000_000;
 impl Script {
     pub fn new() -> Script {
         Script {
-            table: loaded(&[], START_MS),
+            table: loaded(&[], unstepped(START_MS)),
             log: Vec::new(),
-            now_ms: START_MS,
+            now: unstepped(START_MS),
             next_producer_id: 1,
         }
     }
 
     fn apply(&mut self, records: Vec<Record>) {
+        self.table.set_time(self.now);
         for record in records {
             let offset = Offset(self.log.len() as i64);
             self.table.replay(&record, offset);
@@ -52,7 +54,7 @@ impl Script {
         decide: impl FnOnce(&TransactionTable, i64) -> Answer<T>,
         show: impl FnOnce(T) -> String,
     ) -> String {
-        let decision = decide(&self.table, self.now_ms);
+        let decision = decide(&self.table, self.now.wall_ms);
         self.apply(decision.records);
         match decision.answer {
             Ok(answer) => show(answer),
@@ -70,14 +72,18 @@ impl Script {
     pub fn step(&mut self, command: &str) -> String {
         let words: Vec<&str> = command.split_whitespace().collect();
         let (name, id) = (words[0], words.get(1).copied().unwrap_or_default());
-        let at_ms = self.now_ms;
+        let at_ms = self.now.wall_ms;
         match name {
-            "init" => {
+            "init" | "init-without-id" => {
                 let request = InitProducer {
                     transactional_id: id.to_owned(),
                     timeout_ms: 60_000,
                     current: words.get(2).map(|word| producer(word)),
-                    new_producer_id: self.new_producer_id(),
+                    new_producer_id: if name == "init" {
+                        self.new_producer_id()
+                    } else {
+                        NO_PRODUCER
+                    },
                 };
                 self.decide(|table, now| table.init_producer(&request, now), shown)
             }
@@ -107,8 +113,8 @@ impl Script {
                         _ => self.new_producer_id(),
                     },
                     arrived_ms: match words.get(3) {
-                        Some(&"from-before") => at_ms - 1,
-                        _ => at_ms,
+                        Some(&"from-before") => self.now.moment_ms() - 1,
+                        _ => self.now.moment_ms(),
                     },
                 };
                 self.decide(|table, now| table.end(&request, now), shown)
@@ -124,16 +130,21 @@ impl Script {
                 format!("{kind}{version} {}", shown(ending.producer))
             }
             "wait" => {
-                self.now_ms += id.parse::<i64>().unwrap();
-                let due = self.table.due(self.now_ms);
+                self.now.wall_ms += id.parse::<i64>().unwrap();
+                self.now.moment += Duration::from_millis(id.parse().unwrap());
+                let due = self.table.due(self.now);
                 let count = due.len();
                 self.apply(due);
                 count.to_string()
             }
+            "set-clock" => {
+                self.now.wall_ms += id.parse::<i64>().unwrap();
+                "ok".to_owned()
+            }
             // Another broker takes over, whose clock shows so much more.
             "move" => {
-                self.now_ms += id.parse::<i64>().unwrap();
-                self.table = loaded(&self.log, self.now_ms);
+                self.now = unstepped(at_ms + id.parse::<i64>().unwrap());
+                self.table = loaded(&self.log, self.now);
                 "ok".to_owned()
             }
             // As if the producer had reached this epoch.
@@ -161,16 +172,19 @@ impl Script {
     }
 }
 
-/// The table of a broker that begins to lead at `wall_ms`.
-fn loaded(log: &[Record], wall_ms: i64) -> TransactionTable {
+/// The time on a broker whose wall clock was never set.
+fn unstepped(wall_ms: i64) -> Now {
+    let moment = Duration::from_millis(wall_ms.unsigned_abs());
+    Now { moment, wall_ms }
+}
+
+/// The table of a broker that begins to lead now.
+fn loaded(log: &[Record], now: Now) -> TransactionTable {
     let mut table = TransactionTable::new(Arc::new(TransactionConfig::default()));
     for (offset, record) in (0..).zip(log) {
         table.replay(record, Offset(offset));
     }
-    table.loaded(Now {
-        wall_ms,
-        ..Now::default()
-    });
+    table.loaded(now);
     table
 }
 
@@ -204,7 +218,7 @@ fn topics(partitions: &Partitions) -> String {
 }
 
 /// Each line is a request and its answer. Lines without an answer are comments.
-fn check(transcript: &str) {
+pub fn check(transcript: &str) {
     let mut script = Script::new();
     let lines = transcript.lines().map(str::trim).filter(|l| !l.is_empty());
     let (mut expected, mut actual) = (Vec::new(), Vec::new());
@@ -341,26 +355,19 @@ fn the_old_protocol_keeps_the_epoch() {
 }
 
 #[test]
-fn clocks_of_two_coordinators_are_not_compared() {
+fn only_a_new_id_and_the_last_epoch_need_a_producer_id() {
     check(
         "
+        init-without-id a -> InvalidRequest
         init a -> 1/0
-        add1 a 1/0 t-0 -> ok
-        The next coordinator's clock is slow, so the transaction began in its future.
-        move -9000 -> ok
-        add1 a 1/0 t-1 -> ok
-        commit1 a 1/0 from-before -> Late
-        commit1 a 1/0 -> 1/0
-        marked a -> commit1 1/0
-        add1 a 1/0 t-0 -> ok
-        With a fast clock, a copy of the first commit seems to be newer than the transaction.
-        move 9000 -> ok
-        commit1 a 1/0 from-before -> Late
-        abort1 a 1/0 -> 1/0
-        marked a -> abort1 1/0
-        wait 10 -> 0
-        add1 a 1/0 t-0 -> ok
-        commit1 a 1/0 from-before -> Late
+        init-without-id a -> 1/1
+        add1 a 1/1 t-0 -> ok
+        init-without-id a -> Concurrent
+        marked a -> abort2 1/2
+        init-without-id a -> 1/3
+        epoch a 90/32766 -> ok
+        init-without-id a -> InvalidRequest
+        init a -> 2/0
         ",
     );
 }

@@ -205,6 +205,11 @@ impl Transaction {
         }
     }
 
+    /// Like `fenced`, but no other producer has taken over, so this one may ask for the next epoch (KIP-588).
+    pub fn timed_out(&self, now_ms: i64) -> Transaction {
+        self.decided(false, EPOCH_PER_TRANSACTION, NO_PRODUCER, now_ms)
+    }
+
     /// Every partition has its marker.
     pub fn completed(&self, now_ms: i64) -> Transaction {
         let mut next = Transaction {
@@ -234,14 +239,14 @@ impl Transaction {
         }
     }
 
-    /// When the transaction times out or the transactional id expires.
-    pub fn deadline_ms(&self, id_expiration_ms: i64) -> Option<i64> {
+    /// From when, and after how long, the transaction times out or the transactional id expires.
+    pub fn lifetime_ms(&self, id_expiration_ms: i64) -> Option<(i64, i64)> {
         match self.status {
             Status::Ongoing if self.timeout_ms == NO_TIMEOUT => None,
-            Status::Ongoing => Some(self.started_ms.saturating_add(self.timeout_ms.into())),
+            Status::Ongoing => Some((self.started_ms, self.timeout_ms.into())),
             Status::PrepareCommit | Status::PrepareAbort => None,
             Status::Empty | Status::CompleteCommit | Status::CompleteAbort => {
-                Some(self.updated_ms.saturating_add(id_expiration_ms))
+                Some((self.updated_ms, id_expiration_ms))
             }
         }
     }

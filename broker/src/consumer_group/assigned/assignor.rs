@@ -31,6 +31,7 @@ pub struct Subscriber<'a> {
 struct Pool {
     /// Indexes into the list of members.
     members: Vec<usize>,
+    topics: BTreeSet<TopicId>,
     partitions: Vec<TopicPartition>,
     /// For each of `members`.
     owned: Vec<Vec<TopicPartition>>,
@@ -130,8 +131,18 @@ fn pools(
     pools.into_iter().map(|(members, partitions)| Pool {
         owned: vec![Vec::new(); members.len()],
         members,
+        topics: partitions.iter().map(|(topic, _)| *topic).collect(),
         partitions,
     })
+}
+
+impl Subscriber<'_> {
+    /// Does not look at the rest of the target: a member may be in thousands of pools.
+    fn target_in(&self, topics: &BTreeSet<TopicId>) -> impl Iterator<Item = &TopicPartition> {
+        topics
+            .iter()
+            .flat_map(|topic| self.target.range((*topic, 0)..=(*topic, i32::MAX)))
+    }
 }
 
 impl Pool {
@@ -141,8 +152,7 @@ impl Pool {
         for (member, owned) in self.members.iter().zip(&mut self.owned) {
             owned.extend(
                 members[*member]
-                    .target
-                    .iter()
+                    .target_in(&self.topics)
                     .filter(|partition| free.remove(partition)),
             );
             // Moves take from the end, so that they take from all topics alike.
@@ -203,7 +213,7 @@ impl Pool {
             self.partitions.iter().map(|p| (*p, 0)).collect();
         for (member, owned) in self.members.iter().zip(&mut self.owned) {
             loads[*member] += 1;
-            for partition in members[*member].target {
+            for partition in members[*member].target_in(&self.topics) {
                 if let Some(count) = counts.get_mut(partition)
                     && *count < each + usize::from(extra > 0)
                 {

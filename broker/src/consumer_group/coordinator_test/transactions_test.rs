@@ -6,6 +6,8 @@ use std::collections::HashSet;
 use chronik_types::epoch::ProducerEpoch;
 use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
+use futures::FutureExt;
+use futures::future::join_all;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
@@ -113,6 +115,7 @@ async fn the_partition_decides_whether_a_transaction_may_write() {
         Err(TransactionRefusal::Unconfirmed { last_marker }.into())
     );
     assert_eq!(shown(&coordinator), (None, false));
+    assert_eq!(coordinator.list(), Ok(vec![]));
     commit_pending(&coordinator, transaction(7, 0), 5).await;
     // The transaction is open, so it needs no confirmation.
     commit_pending(&coordinator, unconfirmed, 6).await;
@@ -214,13 +217,67 @@ async fn a_coordinator_that_was_replaced_unnoticed_returns_no_offsets() {
     assert_eq!(refused, Err(GroupError::NotCoordinator));
 }
 
+#[tokio::test]
+async fn commits_of_many_producers_and_of_other_groups_share_their_round_trips() {
+    let broker = Broker::leading(config()).await;
+    let (coordinator, who) = (&broker.get(), &outside());
+    let both = |id: i64| async move {
+        let mut transaction = transaction(id, 0);
+        let is_confirmed = id % 10 != 0;
+        transaction.confirmation.take_if(|_| !is_confirmed);
+        let (pending, plain) = tokio::join!(
+            commit_with(coordinator, transaction, who, id),
+            commit_all(coordinator, "other", who, vec![commit("t", 0, id)])
+        );
+        assert_eq!((pending.is_ok(), plain), (is_confirmed, vec![Ok(())]));
+    };
+    broker.log.hold_appends();
+    tokio::join!(join_all((1..=500).map(both)), async {
+        let last = [("t".to_owned(), 0, 500)];
+        until("all are decided", || {
+            committed(coordinator, "other") == last
+        })
+        .await;
+        broker.log.release_appends();
+    });
+    assert!(
+        broker.log.round_count() <= 2,
+        "{}",
+        broker.log.round_count()
+    );
+    (1..=500).for_each(|id| end(&broker.log, id, 0, true));
+    until_stable(coordinator, 499).await;
+    assert_eq!(shown(&broker.fail_over(2).await.get()), (Some(499), false));
+}
+
+#[tokio::test]
+async fn a_batch_that_the_log_refuses_fails_alone() {
+    let broker = Broker::leading(config()).await;
+    let (coordinator, who) = (broker.get(), outside());
+    broker.log.fail_next(Fault::Refused);
+    let outcomes = tokio::join!(
+        commit_with(&coordinator, transaction(7, 0), &who, 5),
+        commit_one(&coordinator, 1)
+    );
+    assert_eq!(outcomes, (Err(GroupError::TimedOut), Ok(())));
+    assert_eq!(shown(&coordinator), (Some(1), false));
+}
+
 /// Something that happens to the offset of one partition.
 #[derive(Debug, Clone)]
 enum Event {
     Commit,
-    WithTransaction { producer_id: i64 },
-    End { producer_id: i64, is_commit: bool },
+    WithTransaction {
+        producer_id: i64,
+    },
+    End {
+        producer_id: i64,
+        is_commit: bool,
+    },
     Delete,
+    DeleteGroup,
+    /// The log takes what was decided since the last one.
+    Append,
 }
 
 fn event() -> impl Strategy<Value = Event> {
@@ -231,6 +288,8 @@ fn event() -> impl Strategy<Value = Event> {
         3 => (producer_id, any::<bool>())
             .prop_map(|(producer_id, is_commit)| Event::End { producer_id, is_commit }),
         1 => Just(Event::Delete),
+        1 => Just(Event::DeleteGroup),
+        3 => Just(Event::Append),
     ]
 }
 
@@ -266,12 +325,15 @@ async fn memory_and_replay_agree(events: Vec<Event>, upto: Index) {
     let coordinator = broker.get();
     let mut epochs = [0i16; 4];
     for (offset, event) in (0..).zip(events) {
+        // The first poll decides a request. A marker may overtake it, and then the log refuses it.
         match event {
-            Event::Commit => commit_one(&coordinator, offset).await.unwrap(),
+            Event::Commit => _ = commit_one(&coordinator, offset).now_or_never(),
+            Event::DeleteGroup => _ = coordinator.delete_group("g").now_or_never(),
+            Event::Append => within(coordinator.run(|_, _| Ok(()))).await.unwrap(),
             Event::WithTransaction { producer_id } => {
                 let epoch = epochs[producer_id as usize];
                 let transaction = transaction(producer_id, epoch);
-                commit_pending(&coordinator, transaction, offset).await;
+                commit_with(&coordinator, transaction, &outside(), offset).now_or_never();
             }
             Event::End {
                 producer_id,
@@ -284,7 +346,7 @@ async fn memory_and_replay_agree(events: Vec<Event>, upto: Index) {
             Event::Delete => {
                 let topics = [("t".to_owned(), vec![0])];
                 // There may be no such group.
-                let _ = within(coordinator.delete_offsets("g", &topics)).await;
+                let _ = coordinator.delete_offsets("g", &topics).now_or_never();
             }
         }
     }
@@ -301,7 +363,7 @@ async fn memory_and_replay_agree(events: Vec<Event>, upto: Index) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
     fn a_new_leader_sees_the_offsets_that_the_old_one_saw(

@@ -232,3 +232,17 @@ async fn a_large_commit_goes_in_several_batches_below_the_size_limit() {
     let next = broker.fail_over(2).await;
     assert_eq!(committed(&next.get(), "g").len(), 2_000);
 }
+
+#[tokio::test]
+async fn requests_whose_cost_is_a_product_of_their_parts_are_refused() {
+    let broker = Broker::leading(config()).await;
+    let coordinator = broker.get();
+    let commits = vec![commit("t", 0, 1); 1_000];
+    let refused = within(coordinator.commit(&"g".repeat(30_000), &outside(), commits, None)).await;
+    assert_eq!(refused, Err(GroupError::MetadataTooLarge));
+    let mut request = join("", "a");
+    request.protocols = (0..33).map(|n| (n.to_string(), Bytes::new())).collect();
+    let refused = within(coordinator.join("g", request)).await.unwrap_err();
+    assert!(matches!(refused.error, GroupError::InvalidRequest(_)));
+    assert_eq!(broker.log.round_count(), 0);
+}

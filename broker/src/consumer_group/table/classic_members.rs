@@ -204,7 +204,9 @@ impl GroupTable {
                 .map(|_| member_id.clone()),
         };
         let found: Vec<Result<String, GroupError>> = members.iter().map(find).collect();
-        let leaving: Vec<String> = found.iter().flatten().cloned().collect();
+        let mut leaving: Vec<String> = found.iter().flatten().cloned().collect();
+        leaving.sort_unstable();
+        leaving.dedup();
         self.remove_members(step, id, KIND, &leaving)?;
         Ok(found.into_iter().map(|member| member.map(|_| ())).collect())
     }

@@ -1,6 +1,7 @@
 //! Commits and reads the offsets of classic and consumer groups.
 //!
-//! Invariant: commits from a stale generation or former owner are refused.
+//! Invariant: commits from a stale generation or former owner are refused. An offset counts only for the topic id
+//! under which it was committed.
 
 use chronik_types::id::TopicId;
 use uuid::Uuid;
@@ -16,6 +17,8 @@ use crate::coordinator::{Decision, Now, Step};
 
 /// Maximum length of a topic name (Kafka's rule).
 const TOPIC_NAME_MAX_BYTES: usize = 249;
+/// Each record repeats the id of its group. One request may write this many bytes of copies.
+const ID_COPIES_MAX_BYTES: usize = 16 << 20;
 
 /// One outcome for each item of a request, in order.
 pub type Outcomes = Vec<Result<(), GroupError>>;
@@ -98,6 +101,7 @@ impl GroupTable {
             None if who.knows_member_epochs => return Err(GroupError::UnknownGroup),
             None => return Err(GroupError::IllegalGeneration),
         }
+        self.check_offsets(id, &offsets)?;
         let (records, outcomes) = self.offset_records(step.now, id, offsets, retention_ms);
         step.write_each(self, records)?;
         Ok(outcomes)
@@ -124,7 +128,7 @@ impl GroupTable {
             None if who.generation < 0 => Ok(()),
             None => Err(GroupError::IllegalGeneration),
         };
-        match checked {
+        match checked.and_then(|()| self.check_offsets(id, &offsets)) {
             Ok(()) => {
                 let (records, outcomes) = self.offset_records(now, id, offsets, None);
                 Decision {
@@ -138,6 +142,19 @@ impl GroupTable {
             }
             Err(error) => Decision::answer(Err(error)),
         }
+    }
+
+    fn check_offsets(&self, id: &str, offsets: &[Commit]) -> Result<(), GroupError> {
+        check_record_count(id, offsets.len())?;
+        // The gateway or this broker has not seen yet that a topic was created again. The client repeats its request.
+        let view = self.view.load();
+        if offsets
+            .iter()
+            .any(|one| view.is_other_topic(&one.topic, one.topic_id))
+        {
+            return Err(GroupError::Loading);
+        }
+        Ok(())
     }
 
     fn offset_records(
@@ -190,18 +207,23 @@ impl GroupTable {
                 return Err(outdated(member.is_classic()));
             }
         }
+        let view = self.view.load();
         let none = Offsets::default();
         let offsets = self.groups.get(id).map_or(&none, |entry| &entry.offsets);
         let fetched = |topic: &str, partition| FetchedOffset {
             topic: topic.to_owned(),
             partition,
-            value: offsets.get(topic, partition).cloned(),
+            value: offsets
+                .get(topic, partition)
+                .filter(|value| !view.is_other_topic(topic, value.topic_id))
+                .cloned(),
             is_unstable: offsets.is_pending(topic, partition),
         };
         Ok(match topics {
             None => offsets
                 .iter()
                 .map(|(topic, partition, _)| fetched(topic, partition))
+                .filter(|one| one.value.is_some())
                 .collect(),
             Some(topics) => topics
                 .iter()
@@ -213,6 +235,13 @@ impl GroupTable {
                 .collect(),
         })
     }
+}
+
+pub(super) fn check_record_count(id: &str, count: usize) -> Result<(), GroupError> {
+    if id.len().saturating_mul(count) > ID_COPIES_MAX_BYTES {
+        return Err(GroupError::MetadataTooLarge);
+    }
+    Ok(())
 }
 
 fn check_assigned(

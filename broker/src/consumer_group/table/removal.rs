@@ -1,8 +1,9 @@
-//! Removal of committed offsets and of whole groups: because they expired, because their topic is gone, or on request.
+//! Removal of committed offsets and of whole groups: because they expired, with their topic, or on request.
 //!
 //! Invariant: a group's own tombstone is its last record, so an interrupted removal leaves a valid group.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::commits::Outcomes;
 use super::{Group, GroupTable, records, wrong_type};
@@ -12,8 +13,8 @@ use crate::consumer_group::assigned::records::Change;
 use crate::consumer_group::classic::GroupState;
 use crate::consumer_group::offsets::Expiry;
 use crate::consumer_group::records::{group_record, offset_record};
-use crate::coordinator::Step;
 use crate::coordinator::batch::Record;
+use crate::coordinator::{Now, Step};
 
 impl GroupTable {
     /// Deletes a group without members, and its offsets.
@@ -76,9 +77,16 @@ impl GroupTable {
         Ok(outcomes)
     }
 
+    /// The wall clock without its recent forward steps.
+    pub(super) fn expiry_time_ms(&mut self, now: Now) -> i64 {
+        let retention = Duration::from_millis(self.config.offsets_retention_ms().unsigned_abs());
+        self.clock_steps.observe(now, retention)
+    }
+
     /// Removes expired offsets, and groups without members that have no other offsets. Share groups do not expire.
     pub(super) fn expire(&mut self, step: &mut Step<'_>) {
         let (view, retention_ms) = (self.view.load_full(), self.config.offsets_retention_ms());
+        let now_ms = self.expiry_time_ms(step.now);
         let (mut offsets, mut groups) = (Vec::new(), Vec::new());
         for (id, entry) in &mut self.groups {
             let (expiry, is_unused) = match &mut entry.group {
@@ -93,9 +101,7 @@ impl GroupTable {
                 }
             };
             let Some(expiry) = expiry else { continue };
-            let expired = entry
-                .offsets
-                .expired(step.now.wall_ms, retention_ms, &expiry);
+            let expired = entry.offsets.expired(now_ms, retention_ms, &expiry);
             match is_unused && entry.offsets.are_all(&expired) {
                 true => groups.push(id.clone()),
                 false => offsets.extend(offset_tombstones(id, expired)),

@@ -3,10 +3,12 @@
 //!
 //! Invariant: only the leader that last loaded a state may write it, and a late request never replaces a newer state.
 
+use std::collections::BTreeSet;
+
 use chronik_proto::v1;
 use chronik_types::id::TopicId;
 
-use super::commits::Outcomes;
+use super::commits::{Outcomes, check_record_count};
 use super::{GroupTable, records};
 use crate::consumer_group::GroupError;
 use crate::consumer_group::assigned::member::TopicPartition;
@@ -74,6 +76,7 @@ impl GroupTable {
         if id.is_empty() || id.len() > STRING_MAX_BYTES {
             return Err(GroupError::InvalidGroup);
         }
+        check_record_count(id, offsets.len())?;
         self.make_assigned(step, id, KIND)?;
         let group = self.empty_share_group(id)?;
         let restarted = offsets.iter().map(|(partition, start_offset)| {
@@ -110,6 +113,7 @@ impl GroupTable {
                 .ok_or(GroupError::UnknownPartition)
         };
         let outcomes = topics.iter().map(outcome).collect();
+        let topics: BTreeSet<&TopicId> = topics.iter().collect();
         let gone = group
             .shares
             .keys()
@@ -136,13 +140,33 @@ impl GroupTable {
     }
 }
 
-/// First states for the subscribed partitions that have none. They have no start offset yet.
+/// First states for the subscribed partitions that have none. In a topic that is new to the group, they have no start
+/// offset yet. A partition that was added later starts at 0: all its records are newer than the group's start.
 pub(super) fn missing_states(group: &AssignedGroup, view: &ClusterView) -> Vec<Change> {
-    let topics = group.subscriptions.topic_ids(view);
-    let partitions =
-        topics.flat_map(|topic| (0..view.partition_count(topic)).map(move |index| (topic, index)));
-    let missing = partitions.filter(|partition| !group.shares.contains_key(partition));
-    missing
-        .map(|partition| Change::Share(partition, Some(v1::ShareState::default())))
-        .collect()
+    let topics: BTreeSet<TopicId> = group.subscriptions.topic_ids(view).collect();
+    let mut changes = Vec::new();
+    for topic in topics {
+        let last_known = group
+            .shares
+            .range((topic, 0)..=(topic, i32::MAX))
+            .next_back();
+        // Highest first in a new topic, so that the rest does not look added if a failover cuts the records off.
+        let mut indexes: Vec<i32> = (0..view.partition_count(topic)).collect();
+        if last_known.is_none() {
+            indexes.reverse();
+        }
+        indexes.retain(|index| !group.shares.contains_key(&(topic, *index)));
+        for index in indexes {
+            let is_added = last_known.is_some_and(|((_, last), _)| index > *last);
+            let state = v1::ShareState {
+                progress: is_added.then(|| v1::ShareProgress {
+                    start_offset: Some(0),
+                    ranges: Vec::new(),
+                }),
+                ..v1::ShareState::default()
+            };
+            changes.push(Change::Share((topic, index), Some(state)));
+        }
+    }
+    changes
 }

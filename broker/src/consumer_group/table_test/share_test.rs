@@ -135,3 +135,22 @@ fn state_goes_with_its_topic_or_its_group_and_does_not_expire() {
     c.fail_over_compacted(c.log.records.len(), true);
     assert_eq!(c.log.records, vec![]);
 }
+
+#[test]
+fn a_partition_that_is_added_to_a_known_topic_starts_at_its_first_record() {
+    let mut c = Coordinator::new();
+    let topics = Some(["t".to_owned(), "u".to_owned()].into());
+    ask(
+        &mut c,
+        Heartbeat {
+            topics,
+            ..joins("a")
+        },
+    );
+    ask(&mut c, beat("a", 1));
+    c.set_topics(&[("t", 6), ("u", 2)]);
+    ask(&mut c, beat("a", 2));
+    c.fail_over();
+    let starts = ["t3", "t4", "t5", "u0", "u1"].map(|at| load(&mut c, at, 1, 5).unwrap());
+    assert_eq!(starts, [None, Some(0), Some(0), None, None]);
+}

@@ -76,8 +76,11 @@ async fn a_partition_that_stands_still_gives_the_memory_of_its_clients_back() {
     let coordinator_log = ReplicaLog(cluster.replica(0).clone());
     assert!(!coordinator_log.is_writable());
     let records = Bytes::from(value("d"));
-    let refused = coordinator_log.append(leadership.leader_epoch, records, None);
-    assert!(matches!(refused.await, Err(log::AppendError::Refused(_))));
+    let refused = coordinator_log.append(leadership.leader_epoch, vec![(records, None)]);
+    assert!(matches!(
+        refused.await[0],
+        Err(log::AppendError::Refused(_))
+    ));
     assert_eq!(*cluster.replica(0).leadership().borrow(), leadership);
     cluster.heal().await;
     assert_eq!(of_coordinator.await.unwrap().base_offset, Offset(2));
