@@ -10,7 +10,9 @@ use chronik_client::rpc::TracedChannel;
 use chronik_proto::v1::GroupError;
 use chronik_proto::v1::groups_client::GroupsClient;
 use chronik_types::cluster_image::Partition;
-use tokio::time::timeout;
+use chronik_types::id::BrokerId;
+use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use tokio::time::{sleep, timeout};
 use tonic::{Code, Response, Status};
 
 use crate::controller_client::call_error;
@@ -21,6 +23,8 @@ use crate::services::Services;
 
 /// Longest wait for a call that the coordinator answers without waiting for other members.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a call that waits checks whether its broker is still the coordinator.
+const REPLACED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS: without ACLs everyone may do everything.
 pub const GROUP_OPERATIONS: i32 = 0xd48;
@@ -74,16 +78,16 @@ where
         if !link.is_usable() {
             continue;
         }
-        let called = timeout(wait, call(&link, partition.raft_group_id.0)).await;
-        let answer = match called {
-            Ok(Ok(answer)) => answer.into_inner(),
+        let called = call(&link, partition.raft_group_id.0);
+        let is_replaced = replacement(services, &partition, link.broker_id);
+        let answer = match unless_replaced(wait, is_replaced, called).await? {
+            Ok(answer) => answer.into_inner(),
             // An older broker does not support the call. Another one may lead the partition.
-            Ok(Err(status)) if status.code() == Code::Unimplemented => {
+            Err(status) if status.code() == Code::Unimplemented => {
                 refused = ErrorCode::UnsupportedVersion;
                 continue;
             }
-            Ok(Err(status)) => return Err(group_call_error(&call_error(&status))),
-            Err(_) => return Err(ErrorCode::CoordinatorNotAvailable),
+            Err(status) => return Err(group_call_error(&call_error(&status))),
         };
         if error_of(&answer) != GroupError::NotCoordinator {
             return Ok(answer);
@@ -93,4 +97,61 @@ where
         }
     }
     Err(refused)
+}
+
+/// Waits for a call, but not for a broker that hangs while another one has taken over. After an error, the outcome is
+/// unknown.
+pub async fn unless_replaced<T>(
+    wait: Duration,
+    is_replaced: impl Fn() -> bool,
+    call: impl Future<Output = T>,
+) -> Result<T, ErrorCode> {
+    let replaced = async {
+        sleep(REPLACED_CHECK_INTERVAL).await;
+        while !is_replaced() {
+            sleep(REPLACED_CHECK_INTERVAL).await;
+        }
+        // A broker that hands over in order has a moment to answer.
+        sleep(REPLACED_CHECK_INTERVAL).await;
+    };
+    tokio::select! {
+        biased;
+        answer = call => Ok(answer),
+        _ = timeout(wait, replaced) => Err(ErrorCode::CoordinatorNotAvailable),
+    }
+}
+
+/// For `unless_replaced`: whether the partition has got a new leader, other than the broker that was asked. The one
+/// that is known already does not count, because that knowledge may be out of date.
+pub fn replacement(
+    services: &Services,
+    partition: &Partition,
+    asked: BrokerId,
+) -> impl Fn() -> bool {
+    let before = services.router.leader(partition);
+    move || {
+        let snapshot = services.cache.load();
+        let leader = [CONSUMER_OFFSETS, TRANSACTION_STATE]
+            .into_iter()
+            .filter_map(|name| {
+                snapshot
+                    .image
+                    .topic_by_name(name)?
+                    .partition(partition.partition)
+            })
+            .find(|now| now.raft_group_id == partition.raft_group_id)
+            .and_then(|now| services.router.leader(now));
+        leader != before && leader.is_some_and(|leader| leader.broker_id != asked)
+    }
+}
+
+/// Like `replacement`, for a call to all coordinators that a broker has in a topic.
+pub fn replacement_of_all(services: &Services, topic: &str, asked: BrokerId) -> impl Fn() -> bool {
+    let leads_any = move || {
+        let snapshot = services.cache.load();
+        let topic = snapshot.image.topic_by_name(topic);
+        topic.is_some_and(|topic| topic.partitions.iter().any(|one| one.leader == Some(asked)))
+    };
+    let led_any = leads_any();
+    move || led_any && !leads_any()
 }

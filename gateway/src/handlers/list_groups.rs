@@ -1,11 +1,13 @@
 //! ListGroups, versions 0 to 5: the groups of the brokers behind the client's endpoint.
 
+use std::collections::HashSet;
+
 use chronik_proto::v1;
 use chronik_types::id::BrokerId;
+use chronik_types::topic_name::CONSUMER_OFFSETS;
 use futures::future::join_all;
-use tokio::time::timeout;
 
-use super::coordinator::CALL_TIMEOUT;
+use super::coordinator::{CALL_TIMEOUT, replacement_of_all, unless_replaced};
 use super::resolve;
 use crate::error::{ErrorCode, group_error};
 use crate::protocol::messages as m;
@@ -18,6 +20,7 @@ pub async fn handle(context: Context, request: m::ListGroupsRequest) -> m::ListG
     let snapshot = services.cache.load();
     let brokers = resolve::brokers_here(&context, &snapshot);
     let answers = join_all(brokers.into_iter().map(|id| list(services, id))).await;
+    let (has_state, has_type) = (among(&request.states_filter), among(&request.types_filter));
     let mut groups = Vec::new();
     let mut error = ErrorCode::None;
     for answer in answers {
@@ -26,7 +29,12 @@ pub async fn handle(context: Context, request: m::ListGroupsRequest) -> m::ListG
                 if error == ErrorCode::None {
                     error = group_error(answer.error());
                 }
-                groups.extend(answer.groups.into_iter().filter(|g| is_wanted(g, &request)));
+                groups.extend(
+                    answer
+                        .groups
+                        .into_iter()
+                        .filter(|g| has_state(&g.state) && has_type(type_of(g))),
+                );
             }
             Err(code) => error = code,
         }
@@ -56,21 +64,24 @@ async fn list(
         .router
         .link(broker_id)
         .ok_or(ErrorCode::CoordinatorNotAvailable)?;
+    let is_replaced = replacement_of_all(services, CONSUMER_OFFSETS, broker_id);
     let mut client = link.groups();
-    match timeout(CALL_TIMEOUT, client.list_groups(v1::ListGroupsRequest {})).await {
+    match unless_replaced(
+        CALL_TIMEOUT,
+        is_replaced,
+        client.list_groups(v1::ListGroupsRequest {}),
+    )
+    .await
+    {
         Ok(Ok(answer)) => Ok(answer.into_inner()),
         Ok(Err(_)) | Err(_) => Err(ErrorCode::CoordinatorNotAvailable),
     }
 }
 
-fn is_wanted(group: &v1::ListedGroup, request: &m::ListGroupsRequest) -> bool {
-    let among = |filter: &[StrBytes], value: &str| {
-        filter.is_empty()
-            || filter
-                .iter()
-                .any(|wanted| wanted.eq_ignore_ascii_case(value))
-    };
-    among(&request.states_filter, &group.state) && among(&request.types_filter, type_of(group))
+/// An empty filter lets everything pass. Case is ignored.
+fn among(filter: &[StrBytes]) -> impl Fn(&str) -> bool {
+    let wanted: HashSet<String> = filter.iter().map(|one| one.to_ascii_lowercase()).collect();
+    move |value| wanted.is_empty() || wanted.contains(&value.to_ascii_lowercase())
 }
 
 fn type_of(group: &v1::ListedGroup) -> &str {

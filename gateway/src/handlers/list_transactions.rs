@@ -4,11 +4,12 @@ use std::collections::HashSet;
 
 use chronik_proto::v1;
 use chronik_types::id::BrokerId;
+use chronik_types::re2::{self, Alphabet};
+use chronik_types::topic_name::TRANSACTION_STATE;
 use futures::future::join_all;
 use regex::Regex;
-use tokio::time::timeout;
 
-use super::coordinator::CALL_TIMEOUT;
+use super::coordinator::{CALL_TIMEOUT, replacement_of_all, unless_replaced};
 use super::resolve;
 use super::transaction_coordinator::check_support;
 use crate::error::{ErrorCode, transaction_error};
@@ -31,7 +32,7 @@ const STATES: [&str; 8] = [
 
 /// Which transactional ids a client wants to see.
 struct Filter<'a> {
-    states: &'a [StrBytes],
+    states: HashSet<&'a str>,
     producer_ids: HashSet<i64>,
     /// Negative: any.
     longer_than_ms: i64,
@@ -39,16 +40,14 @@ struct Filter<'a> {
 }
 
 impl Filter<'_> {
-    fn new(request: &m::ListTransactionsRequest) -> Result<Filter<'_>, regex::Error> {
+    fn new(request: &m::ListTransactionsRequest) -> Result<Filter<'_>, ErrorCode> {
         let pattern = request.transactional_id_pattern.as_deref();
         let pattern = pattern.filter(|pattern| !pattern.is_empty());
-        // It has to match the whole id.
-        let whole = |pattern: &str| {
-            Regex::new(pattern)?;
-            Regex::new(&format!(r"\A(?:{pattern})\z"))
+        let whole = |pattern| {
+            re2::compile(pattern, Alphabet::Unicode).ok_or(ErrorCode::InvalidRegularExpression)
         };
         Ok(Filter {
-            states: &request.state_filters,
+            states: request.state_filters.iter().map(|state| &**state).collect(),
             producer_ids: request.producer_id_filters.iter().copied().collect(),
             longer_than_ms: request.duration_filter,
             transactional_id: pattern.map(whole).transpose()?,
@@ -57,9 +56,9 @@ impl Filter<'_> {
 
     /// `now_ms`: the clock of the broker that has returned the transaction.
     fn matches(&self, found: &v1::TransactionDescription, now_ms: i64) -> bool {
-        let states = self.states;
+        let states = &self.states;
         let pattern = self.transactional_id.as_ref();
-        (states.is_empty() || states.iter().any(|state| **state == *found.state))
+        (states.is_empty() || states.contains(&*found.state))
             && (self.producer_ids.is_empty() || self.producer_ids.contains(&found.producer_id))
             // As in Apache Kafka, an id without a transaction counts as old.
             && (self.longer_than_ms < 0 || now_ms - found.started_ms > self.longer_than_ms)
@@ -71,10 +70,13 @@ pub async fn handle(
     context: Context,
     request: m::ListTransactionsRequest,
 ) -> m::ListTransactionsResponse {
-    let Ok(filter) = Filter::new(&request) else {
-        return message!(m::ListTransactionsResponse {
-            error_code: ErrorCode::InvalidRegularExpression.code()
-        });
+    let filter = match Filter::new(&request) {
+        Ok(filter) => filter,
+        Err(code) => {
+            return message!(m::ListTransactionsResponse {
+                error_code: code.code()
+            });
+        }
     };
     let services = &context.services;
     let snapshot = services.cache.load();
@@ -127,12 +129,14 @@ async fn list(
 ) -> Result<v1::ListTransactionsResponse, ErrorCode> {
     let link = services.router.link(broker_id);
     let link = link.ok_or(ErrorCode::CoordinatorNotAvailable)?;
+    let is_replaced = replacement_of_all(services, TRANSACTION_STATE, broker_id);
     let mut client = link.transactions();
     let request = v1::ListTransactionsRequest {};
-    let answer = match timeout(CALL_TIMEOUT, client.list_transactions(request)).await {
-        Ok(Ok(answer)) => answer.into_inner(),
-        Ok(Err(_)) | Err(_) => return Err(ErrorCode::CoordinatorNotAvailable),
-    };
+    let answer =
+        match unless_replaced(CALL_TIMEOUT, is_replaced, client.list_transactions(request)).await {
+            Ok(Ok(answer)) => answer.into_inner(),
+            Ok(Err(_)) | Err(_) => return Err(ErrorCode::CoordinatorNotAvailable),
+        };
     match transaction_error(answer.error()) {
         ErrorCode::None => Ok(answer),
         code => Err(code),
@@ -168,7 +172,7 @@ mod tests {
         assert!(!matches(|r| r.duration_filter = 500));
         assert!(matches(|r| r.transactional_id_pattern = Some("".into())));
         assert!(matches(
-            |r| r.transactional_id_pattern = Some("a|orders-[0-9]".into())
+            |r| r.transactional_id_pattern = Some(r"a|\Qorders-\E[0-9]".into())
         ));
         assert!(!matches(
             |r| r.transactional_id_pattern = Some("orders".into())

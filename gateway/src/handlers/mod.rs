@@ -6,7 +6,7 @@
 
 mod assigned_groups;
 mod config_changes;
-mod coordinator;
+pub mod coordinator;
 mod resolve;
 mod share_exchange;
 mod topic_results;

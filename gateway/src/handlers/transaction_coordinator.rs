@@ -10,11 +10,13 @@ use chronik_proto::v1;
 use chronik_proto::v1::transactions_client::TransactionsClient;
 use chronik_proto::v1::{GroupError, TransactionError};
 use chronik_types::cluster_image::{ClusterImage, Partition};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tonic::{Response, Status};
 use tracing::debug;
 
-use super::coordinator::{CALL_TIMEOUT, partition_of_transactional_id};
+use super::coordinator::{
+    CALL_TIMEOUT, partition_of_transactional_id, replacement, unless_replaced,
+};
 use crate::error::{ErrorCode, transaction_error};
 use crate::leader_router::BrokerLink;
 use crate::metadata_cache::Snapshot;
@@ -126,7 +128,9 @@ where
         if !link.is_usable() {
             continue;
         }
-        let answer = ask_broker(&link, partition.raft_group_id.0, arrived, &call).await?;
+        let called = ask_broker(&link, partition.raft_group_id.0, arrived, &call);
+        let is_replaced = replacement(services, partition, link.broker_id);
+        let answer = unless_replaced(CALL_TIMEOUT, is_replaced, called).await??;
         match answer.error() {
             TransactionError::None => return Ok(answer),
             TransactionError::NotCoordinator => refused = ErrorCode::NotCoordinator,
@@ -155,9 +159,9 @@ where
             arrived_ms,
         };
         let sent = Instant::now();
-        let answer = match timeout(CALL_TIMEOUT, call(link.transactions(), addressed)).await {
-            Ok(Ok(answer)) => answer.into_inner(),
-            Ok(Err(status)) => {
+        let answer = match call(link.transactions(), addressed).await {
+            Ok(answer) => answer.into_inner(),
+            Err(status) => {
                 debug!(
                     broker_id = link.broker_id.0,
                     why = status.message(),
@@ -165,14 +169,13 @@ where
                 );
                 return Err(ErrorCode::CoordinatorNotAvailable);
             }
-            Err(_) => return Err(ErrorCode::CoordinatorNotAvailable),
         };
         if answer.clock_ms() > 0 {
             let answered = Instant::now();
             link.clock.learn(answer.clock_ms(), sent, answered);
         }
         // Only a better knowledge of the broker's clock can change the answer.
-        let is_final = link.clock.at(arrived) <= Some(arrived_ms) || calls == CALLS_MAX;
+        let is_final = link.clock.at(arrived).unwrap_or(0) == arrived_ms || calls == CALLS_MAX;
         if answer.error() != TransactionError::Late || is_final {
             return Ok(answer);
         }

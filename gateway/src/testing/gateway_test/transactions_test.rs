@@ -3,6 +3,7 @@
 //! Broker 1 leads partition 0 of "t" and all partitions with coordinators. Its clock is not the gateway's.
 
 mod produce_test;
+mod replaced_test;
 
 use std::sync::MutexGuard;
 use std::sync::atomic::Ordering;

@@ -50,6 +50,7 @@ impl v1::groups_server::Groups for BrokerService {
     }
 
     async fn heartbeat(&self, _: Request<v1::HeartbeatRequest>) -> Answer<v1::HeartbeatResponse> {
+        self.hang_if_frozen().await;
         let error = v1::GroupError::RebalanceInProgress.into();
         Ok(Response::new(v1::HeartbeatResponse { error }))
     }
@@ -140,6 +141,7 @@ impl v1::groups_server::Groups for BrokerService {
         &self,
         _: Request<v1::ListGroupsRequest>,
     ) -> Answer<v1::ListGroupsResponse> {
+        self.hang_if_frozen().await;
         let group = v1::ListedGroup {
             consumer_group: format!("group-of-{}", self.broker_id),
             protocol_type: "consumer".to_owned(),

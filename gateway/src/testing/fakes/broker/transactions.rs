@@ -1,7 +1,7 @@
 //! A fake broker's `Transactions` service: a coordinator that accepts everything, except for the errors that a test
 //! sets. It has a clock of its own, and refuses requests without a time as real brokers do.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 
 use chronik_proto::v1::{self, GroupError, TransactionError};
 use tonic::{Request, Response};
@@ -17,6 +17,10 @@ pub struct Coordinator {
     /// The partitions of the transaction: what was added, with the request's version.
     pub added: Vec<(v1::TopicPartitions, u32)>,
     pub verified: usize,
+    /// The transactional ids that have a producer id.
+    pub producer_ids: HashMap<String, i64>,
+    /// Some: heartbeats, lists of groups and ends of transactions get no answer, and are counted.
+    pub unanswered: Option<usize>,
     pub ended: Vec<v1::EndTransactionRequest>,
     pub committed: Vec<v1::CommitTransactionOffsetsRequest>,
 }
@@ -25,6 +29,14 @@ pub struct Coordinator {
 pub const CLOCK_MS: i64 = 1_000_000;
 
 impl BrokerService {
+    pub(super) async fn hang_if_frozen(&self) {
+        match &mut self.state.coordinator.lock().unwrap().unanswered {
+            Some(count) => *count += 1,
+            None => return,
+        }
+        std::future::pending().await
+    }
+
     /// The error of a request that arrived at this time.
     fn refusal(&self, arrived_ms: i64) -> TransactionError {
         if arrived_ms < CLOCK_MS - 60_000 {
@@ -43,14 +55,20 @@ impl v1::transactions_server::Transactions for BrokerService {
         request: Request<v1::InitProducerRequest>,
     ) -> Answer<v1::ProducerResponse> {
         let request = request.into_inner();
-        let is_known = request.producer_id >= 0;
+        let mut error = self.refusal(request.arrived_ms);
+        let known = &mut self.state.coordinator.lock().unwrap().producer_ids;
+        if request.new_producer_id >= 0 {
+            known.insert(request.transactional_id.clone(), request.new_producer_id);
+        }
+        let own = Some(request.producer_id).filter(|id| *id >= 0);
+        let producer_id = own.or(known.get(&request.transactional_id).copied());
+        if error == TransactionError::None && producer_id.is_none() {
+            error = TransactionError::InvalidRequest;
+        }
         Ok(Response::new(v1::ProducerResponse {
-            error: self.refusal(request.arrived_ms).into(),
+            error: error.into(),
             clock_ms: CLOCK_MS,
-            producer_id: match is_known {
-                true => request.producer_id,
-                false => request.new_producer_id,
-            },
+            producer_id: producer_id.unwrap_or(-1),
             producer_epoch: request.producer_epoch + 1,
         }))
     }
@@ -88,6 +106,7 @@ impl v1::transactions_server::Transactions for BrokerService {
         request: Request<v1::EndTransactionRequest>,
     ) -> Answer<v1::ProducerResponse> {
         let request = request.into_inner();
+        self.hang_if_frozen().await;
         let error = self.refusal(request.arrived_ms);
         let answer = v1::ProducerResponse {
             error: error.into(),
