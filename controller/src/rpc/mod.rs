@@ -18,6 +18,7 @@ use chronik_proto::v1::watch_server::WatchServer;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
+use crate::admin::limits::REQUEST_BYTES_MAX;
 use crate::controller::Controller;
 use crate::raft::RaftRpc;
 
@@ -50,7 +51,7 @@ pub async fn serve(
         .add_service(TierAdminServer::new(tier))
         .add_service(
             AdminServer::new(admin)
-                .max_decoding_message_size(MESSAGE_SIZE_MAX)
+                .max_decoding_message_size(REQUEST_BYTES_MAX)
                 .max_encoding_message_size(MESSAGE_SIZE_MAX),
         )
         .serve_with_incoming_shutdown(rpc::incoming(listener), stop.cancelled_owned())

@@ -32,8 +32,32 @@ pub(super) fn read(path: &Path) -> Result<Layer, ConfigError> {
     }
     let text = decode(&bytes).map_err(invalid)?;
     nesting::check_file(text).map_err(invalid)?;
-    let settings = Toml::from_str(text).map_err(|error| invalid(error.to_string()))?;
+    let settings = Toml::from_str(text).map_err(|error| {
+        let hint = error
+            .span()
+            .and_then(|span| invisible_character(text, span.start));
+        invalid(format!(
+            "{}\n{}",
+            error.to_string().trim(),
+            hint.unwrap_or_default()
+        ))
+    })?;
     Ok(Layer { place, settings })
+}
+
+/// Names a character in the line at byte `at` that editors do not show, and that TOML does not count as a blank.
+fn invisible_character(text: &str, at: usize) -> Option<String> {
+    let start = text.get(..at)?.rfind('\n').map_or(0, |end| end + 1);
+    let line = text[start..].lines().next()?;
+    if line.contains('\r') {
+        return Some("the line ends with CR alone; save the file with LF or CRLF".to_owned());
+    }
+    let is_invisible =
+        |c: &char| (c.is_whitespace() && !c.is_ascii()) || matches!(c, '\u{200B}' | '\u{FEFF}');
+    let found = u32::from(line.chars().find(is_invisible)?);
+    Some(format!(
+        "the line has the invisible character U+{found:04X}; type it again"
+    ))
 }
 
 fn decode(bytes: &[u8]) -> Result<&str, String> {
