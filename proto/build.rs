@@ -9,6 +9,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         "chronik/controller_raft",
         "chronik/broker",
         "chronik/broker_raft",
+        "chronik/health",
         "chronik/image",
         "chronik/recovery",
         "chronik/settings",

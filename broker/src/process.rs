@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use chronik_storage::{Disk, RealDisk, Storage};
-use chronik_telemetry::http::{Health, serve_http};
+use chronik_telemetry::http::{Health, ServedMetrics, serve_http};
 use chronik_types::id::{BrokerId, RaftGroupId};
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -57,9 +57,9 @@ pub struct Running {
     transactions: Arc<Transactions>,
     health: Health,
     draining: watch::Sender<bool>,
-    /// Ends everything but the gRPC server.
+    /// Ends everything but the gRPC and HTTP servers.
     stop: CancellationToken,
-    /// Ends the gRPC server.
+    /// Ends the gRPC and HTTP servers.
     stop_rpc: CancellationToken,
     tasks: JoinSet<anyhow::Result<&'static str>>,
 }
@@ -94,16 +94,25 @@ pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Run
     let http_listener = bind(config.http_listen, "http-listen").await?;
     let rpc_address = rpc_listener.local_addr()?;
     let http_address = http_listener.local_addr()?;
-    // 2. Open the storage, load the saved image, create the transport.
-    let mut parts = Parts::open(&config, rpc_address, host).await?;
-    // 3. Open the replicas found on disk.
-    let saved = parts.client.view().borrow().clone();
-    parts.reconciler.reconcile(&saved).await;
-    // 4. Start all tasks. A task that ends unexpectedly stops the process.
-    let health = Health::new();
-    let draining = watch::Sender::new(false);
+    // 2. Serve HTTP, so that a liveness probe does not end a long recovery.
+    let (health, metrics) = (Health::new(), ServedMetrics::default());
+    health.set_ready(false, "recovering the data folder");
     let stop_rpc = CancellationToken::new();
     let mut tasks = JoinSet::new();
+    let http = serve_http(
+        http_listener,
+        metrics.clone(),
+        health.clone(),
+        stop_rpc.clone(),
+    );
+    tasks.spawn(async move { http.await.context("http server").map(|()| "http server") });
+    // 3. Open the storage, load the saved image, create the transport.
+    let mut parts = Parts::open(&config, rpc_address, host).await?;
+    // 4. Open the replicas found on disk.
+    let saved = parts.client.view().borrow().clone();
+    parts.reconciler.reconcile(&saved).await;
+    // 5. Start all other tasks. A task that ends unexpectedly stops the process.
+    let draining = watch::Sender::new(false);
     let services = Services {
         cluster: parts.client.cluster(),
         replicas: &parts.replicas,
@@ -116,11 +125,10 @@ pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Run
         metrics: &parts.metrics,
         folder: config.data_dir.clone(),
         settings: crate::rpc::settings::service(&config),
+        health: parts.health_service(),
     };
     tasks.spawn(serve_rpc(rpc_listener, services, stop_rpc.clone()));
-    let registry = Arc::new(std::mem::take(&mut parts.registry));
-    let http = serve_http(http_listener, registry, health.clone(), parts.stop.clone());
-    tasks.spawn(async move { http.await.context("http server").map(|()| "http server") });
+    metrics.set(std::mem::take(&mut parts.registry));
     let observer = parts.observer(health.clone());
     tasks.spawn(named("observer", observer.run(parts.stop.clone())));
     let running = parts.spawn_workers(&config, &draining, &mut tasks);

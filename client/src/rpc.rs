@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use chronik_proto::v1::admin_client::AdminClient;
 use chronik_proto::v1::assigned_groups_client::AssignedGroupsClient;
+use chronik_proto::v1::broker_health_client::BrokerHealthClient;
 use chronik_proto::v1::controller_raft_client::ControllerRaftClient;
 use chronik_proto::v1::data_client::DataClient;
 use chronik_proto::v1::groups_client::GroupsClient;
@@ -167,6 +168,7 @@ macro_rules! clients {
 clients! {
     admin: AdminClient,
     assigned_groups: AssignedGroupsClient,
+    broker_health: BrokerHealthClient,
     controller_raft: ControllerRaftClient,
     data: DataClient,
     groups: GroupsClient,

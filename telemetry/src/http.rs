@@ -4,12 +4,14 @@
 //! now, and if not, why.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use prometheus_client::encoding::text::{encode, encode_registry};
+use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -52,8 +54,35 @@ impl Health {
     }
 }
 
+/// What `/metrics` shows. Empty at first in a service that serves HTTP while it recovers. Clones share one registry.
+#[derive(Clone, Default)]
+pub struct ServedMetrics(Arc<OnceLock<Arc<Registry>>>);
+
+impl ServedMetrics {
+    pub fn set(&self, registry: Registry) {
+        let is_first = self.0.set(Arc::new(registry)).is_ok();
+        assert!(is_first, "a service has one registry");
+    }
+}
+
+impl From<Arc<Registry>> for ServedMetrics {
+    fn from(registry: Arc<Registry>) -> Self {
+        Self(Arc::new(OnceLock::from(registry)))
+    }
+}
+
+/// The metrics that every service shows after its own.
+pub fn common_metrics() -> Registry {
+    let version = ("version".into(), crate::VERSION.into());
+    let mut registry = Registry::with_labels(std::iter::once(version));
+    let help = "Always 1; the label names the release that runs";
+    registry.register("chronik_build_info", help, ConstGauge::new(1_i64));
+    registry
+}
+
 /// The three routes, for a service's own router.
-pub fn router(registry: Arc<Registry>, health: Health) -> Router {
+pub fn router(registry: impl Into<ServedMetrics>, health: Health) -> Router {
+    let registry: ServedMetrics = registry.into();
     Router::new()
         .route(
             "/metrics",
@@ -66,7 +95,7 @@ pub fn router(registry: Arc<Registry>, health: Health) -> Router {
 /// Serves the three routes until `stop`.
 pub async fn serve_http(
     listener: TcpListener,
-    registry: Arc<Registry>,
+    registry: impl Into<ServedMetrics>,
     health: Health,
     stop: CancellationToken,
 ) -> io::Result<()> {
@@ -75,9 +104,13 @@ pub async fn serve_http(
         .await
 }
 
-async fn metrics(registry: Arc<Registry>, headers: HeaderMap) -> Response {
+async fn metrics(served: ServedMetrics, headers: HeaderMap) -> Response {
     let mut text = String::new();
-    if let Err(error) = prometheus_client::encoding::text::encode(&mut text, &registry) {
+    let own = served
+        .0
+        .get()
+        .map_or(Ok(()), |registry| encode_registry(&mut text, registry));
+    if let Err(error) = own.and_then(|()| encode(&mut text, &common_metrics())) {
         return (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response();
     }
     let format = Format::wanted(&headers);

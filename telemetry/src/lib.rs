@@ -14,3 +14,6 @@ pub mod rpc;
 pub mod trace;
 
 pub use opentelemetry::trace::SpanKind;
+
+/// The release, which is the same for all crates.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -62,7 +62,7 @@ fn revision(copy: &[Value]) -> &Value {
 /// The state of one controller. Fails if its revision changes while it is read.
 fn copy_of(rest: &Rest, address: &String) -> Result<Vec<Value>, String> {
     let get = |path: &str| match rest.ask_one(address, &Method::GET, path, None) {
-        Some(answer) if answer.status == 200 => Ok(answer.body),
+        Some(answer) if answer.status == 200 => Ok(stored_part(answer.body)),
         other => Err(format!("GET {path} at {address}: {other:?}")),
     };
     let mut copy = VIEWS.into_iter().map(get).collect::<Result<Vec<_>, _>>()?;
@@ -78,4 +78,19 @@ fn copy_of(rest: &Rest, address: &String) -> Result<Vec<Value>, String> {
             revision(&copy)
         )),
     }
+}
+
+/// Removes what a controller learns by asking other services at that moment.
+fn stored_part(mut view: Value) -> Value {
+    for (list, field) in [("brokers", "version"), ("controllers", "is_up")] {
+        for item in view
+            .get_mut(list)
+            .and_then(Value::as_array_mut)
+            .into_iter()
+            .flatten()
+        {
+            item[field] = Value::Null;
+        }
+    }
+    view
 }

@@ -40,6 +40,7 @@ use crate::replica::Upkeep;
 use crate::replica::raft_config::raft_config;
 use crate::replicas::Replicas;
 use crate::resting;
+use crate::rpc::health::HealthService;
 use crate::share::SharePartitions;
 use crate::throttle::Throttle;
 use crate::transactions::Transactions;
@@ -57,6 +58,7 @@ const COPY_THREADS: usize = 3;
 /// The parts of a broker before its workers run.
 pub(super) struct Parts {
     broker_id: BrokerId,
+    incarnation: Uuid,
     pub(super) stop: CancellationToken,
     pub(super) storage: Storage,
     pub(super) client: ControllerClient,
@@ -194,6 +196,7 @@ impl Parts {
         ));
         Ok(Parts {
             broker_id,
+            incarnation,
             stop,
             storage,
             client,
@@ -216,6 +219,18 @@ impl Parts {
             tier,
             transactions,
         })
+    }
+
+    pub(super) fn health_service(&self) -> HealthService {
+        HealthService {
+            broker_id: self.broker_id,
+            incarnation: self.incarnation,
+            storage: self.storage.clone(),
+            replicas: self.replicas.clone(),
+            view: self.client.view(),
+            links: self.peers.links(),
+            disk_stuck: self.metrics.disk_stuck.clone(),
+        }
     }
 
     pub(super) fn observer(&self, health: Health) -> Observer {

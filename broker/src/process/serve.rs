@@ -10,6 +10,7 @@ use chronik_client::rpc;
 use chronik_proto::MESSAGE_SIZE_MAX;
 use chronik_proto::settings::SettingsService;
 use chronik_proto::v1::assigned_groups_server::AssignedGroupsServer;
+use chronik_proto::v1::broker_health_server::BrokerHealthServer;
 use chronik_proto::v1::data_server::DataServer;
 use chronik_proto::v1::groups_server::GroupsServer;
 use chronik_proto::v1::segments_server::SegmentsServer;
@@ -27,6 +28,7 @@ use crate::replicas::Replicas;
 use crate::rpc::assigned_groups::AssignedGroupsService;
 use crate::rpc::data::DataService;
 use crate::rpc::groups::GroupsService;
+use crate::rpc::health::HealthService;
 use crate::rpc::segments::SegmentsService;
 use crate::rpc::tier::TierService;
 use crate::rpc::transactions::TransactionsService;
@@ -46,6 +48,7 @@ pub(super) struct Services<'a> {
     pub(super) metrics: &'a BrokerMetrics,
     pub(super) folder: PathBuf,
     pub(super) settings: SettingsService,
+    pub(super) health: HealthService,
 }
 
 pub(super) fn serve_rpc(
@@ -85,6 +88,7 @@ pub(super) fn serve_rpc(
     };
     let router = rpc::server(&services.cluster)
         .add_service(assigned)
+        .add_service(BrokerHealthServer::new(services.health))
         .add_service(data)
         .add_service(groups)
         .add_service(segments)

@@ -6,6 +6,7 @@ pub mod data;
 pub(crate) mod data_test;
 pub mod error;
 pub mod groups;
+pub mod health;
 pub mod segments;
 pub mod settings;
 pub mod tier;

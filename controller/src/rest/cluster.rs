@@ -1,13 +1,14 @@
-//! Routes that describe the cluster, its controllers, brokers and gateways, from the applied image.
+//! Routes that describe the cluster, its controllers, brokers and gateways, from the applied image. Which controllers
+//! are up, and the versions and disks of brokers, are asked for at each request.
 
 use axum::Json;
 use axum::extract::State;
-use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::BrokerId;
 
 use super::Api;
 use super::dto;
 use super::error::{PathOf, Problem, QueryOf};
+use super::health::{self, survey::Survey};
 use super::page::PageQuery;
 use crate::placement::assign::{Candidate, candidates};
 
@@ -45,6 +46,7 @@ pub async fn list_controllers(
     State(api): State<Api>,
     QueryOf(query): QueryOf<PageQuery>,
 ) -> Result<Json<dto::Controllers>, Problem> {
+    let silent = health::controllers::silent(&api.controller).await;
     let image = api.controller.image();
     let controllers = image
         .controllers
@@ -54,6 +56,7 @@ pub async fn list_controllers(
             rpc_address: controller.rpc_address.clone(),
             rest_address: controller.rest_address.clone(),
             is_leader: image.controller_leader == Some(controller.controller_id),
+            is_up: !silent.contains(&controller.controller_id.0),
         })
         .collect();
     // Ids of controllers are far below the sign bit.
@@ -74,7 +77,7 @@ pub async fn list_brokers(
     State(api): State<Api>,
     QueryOf(query): QueryOf<PageQuery>,
 ) -> Result<Json<dto::Brokers>, Problem> {
-    let brokers = brokers(&api.controller.image());
+    let brokers = brokers(&Survey::of_versions(&api.controller).await);
     let page = query.of(brokers, |one| (String::new(), one.broker_id.into()))?;
     Ok(Json(dto::Brokers {
         brokers: page.items,
@@ -82,7 +85,7 @@ pub async fn list_brokers(
     }))
 }
 
-/// One broker.
+/// One broker, with its disk and its problems.
 #[utoipa::path(get, path = "/v1/brokers/{broker_id}", tag = "cluster",
     params(("broker_id" = i32, Path, description = "Broker id")),
     responses((status = 200, body = dto::Broker),
@@ -91,13 +94,22 @@ pub async fn describe_broker(
     State(api): State<Api>,
     PathOf(broker_id): PathOf<i32>,
 ) -> Result<Json<dto::Broker>, Problem> {
-    let brokers = brokers(&api.controller.image());
-    let broker = brokers
+    let survey = Survey::of_broker(&api.controller, BrokerId(broker_id)).await;
+    let broker = brokers(&survey)
         .into_iter()
         .find(|broker| broker.broker_id == broker_id);
-    broker
-        .map(Json)
-        .ok_or_else(|| Problem::not_found(format!("broker {broker_id} is not registered")))
+    let broker = broker
+        .ok_or_else(|| Problem::not_found(format!("broker {broker_id} is not registered")))?;
+    let disk = survey.reports.values().find_map(|report| report.disk);
+    Ok(Json(dto::Broker {
+        disk: disk.map(|disk| dto::Disk {
+            total_bytes: disk.total_bytes,
+            available_bytes: disk.available_bytes,
+            reserve_bytes: disk.reserve_bytes,
+        }),
+        problems: health::brokers::problems(&survey),
+        ..broker
+    }))
 }
 
 /// All live gateways.
@@ -117,7 +129,8 @@ pub async fn list_gateways(
     }))
 }
 
-fn brokers(image: &ClusterImage) -> Vec<dto::Broker> {
+fn brokers(survey: &Survey) -> Vec<dto::Broker> {
+    let image = &survey.image;
     let loads = candidates(image);
     let replica_count = |broker_id: BrokerId| {
         loads
@@ -144,6 +157,12 @@ fn brokers(image: &ClusterImage) -> Vec<dto::Broker> {
             incarnation_id: broker.incarnation_id.to_string(),
             leader_count: leader_count(broker.broker_id),
             replica_count: replica_count(broker.broker_id),
+            version: survey
+                .reports
+                .get(&broker.broker_id)
+                .map(|report| report.version.clone()),
+            disk: None,
+            problems: Vec::new(),
         })
         .collect()
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use chronik_types::cluster_image as image;
+use chronik_types::topic_config;
 
 pub use super::placement_dto::*;
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,9 @@ pub struct ClusterHealth {
     /// True if there are no problems.
     pub healthy: bool,
     pub problems: Vec<HealthProblem>,
+    /// Risks that do not keep the cluster from working. They do not change `healthy`.
+    #[serde(default)]
+    pub warnings: Vec<HealthProblem>,
 }
 
 /// A problem that an operator has to look at.
@@ -56,6 +60,16 @@ pub enum ProblemKind {
     PartitionsOffline,
     PartitionsUnderMinIsr,
     PartitionsUnderReplicated,
+    ControllersLagging,
+    BrokersUnreachable,
+    PeersUnreachable,
+    DisksFull,
+    DisksStuck,
+    LogsDamaged,
+    ReplicasNotRunning,
+    ReplicasIncomplete,
+    PartitionsTooFewReplicas,
+    FilesSetAside,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -72,6 +86,8 @@ pub struct Controller {
     pub rpc_address: String,
     pub rest_address: String,
     pub is_leader: bool,
+    /// Whether it answers the controller that was asked, and takes part in Raft.
+    pub is_up: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -95,6 +111,23 @@ pub struct Broker {
     pub incarnation_id: String,
     pub leader_count: usize,
     pub replica_count: usize,
+    /// Null if the broker does not answer, or is older than 0.2.
+    pub version: Option<String>,
+    /// Only in the description of one broker, if it answers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<Disk>,
+    /// Only in the description of one broker, if it has problems.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<HealthProblem>,
+}
+
+/// The file system of a broker's data folder.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Disk {
+    pub total_bytes: u64,
+    pub available_bytes: u64,
+    /// With less than this available, the disk counts as full.
+    pub reserve_bytes: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -146,12 +179,17 @@ pub struct Topic {
     pub internal: bool,
     /// Only configs that are set for the topic. All others have their defaults.
     pub configs: BTreeMap<String, String>,
+    /// Those of `configs` that are accepted for Kafka's tools, but change nothing here.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub configs_without_effect: Vec<String>,
     pub partitions: Vec<Partition>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Partition {
     pub partition: i32,
+    /// Identifies the partition in the brokers' log lines and data folders.
+    pub raft_group_id: u64,
     pub leader: Option<i32>,
     pub leader_epoch: i32,
     pub partition_epoch: i32,
@@ -229,6 +267,8 @@ impl From<&image::Topic> for TopicSummary {
 
 impl From<&image::Topic> for Topic {
     fn from(topic: &image::Topic) -> Self {
+        let has_no_effect =
+            |name: &&String| topic_config::key(name).is_some_and(|key| !key.has_effect);
         Self {
             name: topic.name.to_string(),
             topic_id: topic.topic_id.to_string(),
@@ -236,6 +276,12 @@ impl From<&image::Topic> for Topic {
             replication_factor: replication_factor(topic),
             internal: topic.is_internal(),
             configs: topic.configs.clone(),
+            configs_without_effect: topic
+                .configs
+                .keys()
+                .filter(has_no_effect)
+                .cloned()
+                .collect(),
             partitions: topic.partitions.iter().map(Into::into).collect(),
         }
     }
@@ -245,6 +291,7 @@ impl From<&image::Partition> for Partition {
     fn from(partition: &image::Partition) -> Self {
         Self {
             partition: partition.partition.0,
+            raft_group_id: partition.raft_group_id.0,
             leader: partition.leader.map(|id| id.0),
             leader_epoch: partition.leader_epoch.0,
             partition_epoch: partition.partition_epoch.0,

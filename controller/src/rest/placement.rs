@@ -13,11 +13,12 @@ use serde::Deserialize;
 use tonic::Response;
 use utoipa::IntoParams;
 
+use super::Api;
 use super::dto;
 use super::error::{JsonBody, Problem, QueryOf};
+use super::health::survey::Survey;
 use super::page::PageQuery;
 use super::topics::traced;
-use super::{Api, partition_state};
 use crate::placement::plan::balance_moves;
 
 const TIMEOUT_MS: u32 = 10_000;
@@ -42,7 +43,12 @@ pub async fn list_partitions(
     QueryOf(query): QueryOf<PartitionQuery>,
     QueryOf(page): QueryOf<PageQuery>,
 ) -> Result<Json<dto::Partitions>, Problem> {
-    let image = api.controller.image();
+    let survey = if query.state == Some(dto::PartitionState::Offline) {
+        Survey::take(&api.controller).await
+    } else {
+        Survey::new(api.controller.image(), Vec::new())
+    };
+    let image = &survey.image;
     let topics: Vec<&Topic> = match &query.topic {
         None => image.topics.values().map(|topic| &**topic).collect(),
         Some(name) => {
@@ -54,7 +60,7 @@ pub async fn list_partitions(
         .into_iter()
         .flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)));
     let wanted = partitions.filter(|(topic, partition)| {
-        let is_in = |state| partition_state::is_in(&image, topic, partition, state);
+        let is_in = |state| survey.is_in(topic, partition, state);
         query.state.is_none_or(is_in)
     });
     let page = page.of(wanted.collect(), |(topic, partition)| {

@@ -18,7 +18,7 @@ pub enum PartitionState {
     UnderMinIsr,
     /// Exactly `min.insync.replicas` in sync: if one more is lost, acks=all is refused.
     AtMinIsr,
-    /// No leader on a live broker, or no majority of replicas on live brokers.
+    /// Takes no writes: there is no live leader, or the leader has no majority or a full disk.
     Offline,
     /// Replicas are being moved, or wait to be moved.
     Reassigning,

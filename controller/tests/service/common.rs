@@ -381,7 +381,7 @@ pub fn registration(
     v1::RegisterBrokerRequest {
         broker_id,
         incarnation_id: uuid_bytes(incarnation_id),
-        rpc_address: format!("broker{broker_id}:1"),
+        rpc_address: refusing_address(),
         storage_id: uuid_bytes(storage_id),
         level_max: LEVEL_MAX,
         ..Default::default()
@@ -476,4 +476,14 @@ impl Watcher {
             }
         }
     }
+}
+
+/// The address of the brokers that tests register: a port that this process holds, but does not listen on.
+fn refusing_address() -> String {
+    static SOCKET: std::sync::LazyLock<tokio::net::TcpSocket> = std::sync::LazyLock::new(|| {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        socket
+    });
+    SOCKET.local_addr().unwrap().to_string()
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use chronik_tests::bin_dir;
 use chronik_tests::cluster::{Cluster, Options};
+use chronik_tests::operator::Operator;
 use chronik_tests::tools::{python, run_ok};
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};
@@ -58,7 +59,7 @@ fn cluster_health_has_an_exit_code_and_reasons() {
     let output = output.expect("the binary runs");
     let said = String::from_utf8_lossy(&output.stdout);
     assert!(
-        said.contains("registered brokers that send no heartbeats: 1 (2)"),
+        said.contains("registered brokers that send no heartbeats: broker 2\n"),
         "{said}"
     );
     assert!(said.contains("orders-0"), "{said}");
@@ -76,6 +77,13 @@ fn cluster_health_has_an_exit_code_and_reasons() {
 
     cluster.kill_9("controller-3");
     wait_for_problems(&cluster, &["controllers-down"]);
+    let listed = Operator::of(&cluster).run("controller list").stdout;
+    let states = listed.lines().filter_map(|row| row.split(' ').next_back());
+    assert_eq!(
+        Vec::from_iter(states),
+        ["STATE", "up", "up", "down"],
+        "{listed}"
+    );
     cluster.kill_9("controller-2");
     wait_for_problems(&cluster, &["no-controller-leader", "controllers-down"]);
     cluster.kill_9("controller-1");

@@ -84,6 +84,7 @@ fn metrics_are_listed() {
     chronik_broker::metrics::BrokerMetrics::register(&mut broker);
     chronik_broker::upkeep::tier::TierMetrics::examples(&mut broker);
     let registries = [
+        ("All services", chronik_telemetry::http::common_metrics()),
         (
             "Controller",
             chronik_controller::metrics::Metrics::examples(),

@@ -1,0 +1,126 @@
+//! Turns the brokers' reports into problems.
+//!
+//! Invariant: a broker that is down is reported once, not again by each of its peers.
+
+use std::collections::HashMap;
+
+use chronik_types::id::BrokerId;
+
+use super::problem;
+use super::survey::{Report, Survey};
+use crate::rest::dto::{HealthProblem, ProblemKind};
+
+pub fn problems(survey: &Survey) -> Vec<HealthProblem> {
+    let (mut full, mut stuck) = (Vec::new(), Vec::new());
+    for (broker, report) in &survey.reports {
+        let disk = report.disk.unwrap_or_default();
+        if disk.is_full {
+            let (free, reserve) = (disk.available_bytes >> 20, disk.reserve_bytes >> 20);
+            full.push(format!(
+                "broker {broker} ({free} MiB free, reserve {reserve} MiB)"
+            ));
+        }
+        if disk.is_stuck {
+            stuck.push(format!("broker {broker}"));
+        }
+    }
+    let found = [
+        (
+            ProblemKind::BrokersUnreachable,
+            "brokers that this controller cannot reach",
+            unreachable(survey),
+        ),
+        (
+            ProblemKind::PeersUnreachable,
+            "connections between brokers that fail",
+            failed_links(survey),
+        ),
+        (
+            ProblemKind::DisksFull,
+            "full disks, which refuse records",
+            full,
+        ),
+        (ProblemKind::DisksStuck, "disks whose writes hang", stuck),
+        (
+            ProblemKind::LogsDamaged,
+            "damaged logs",
+            replicas(survey, |report| &report.damaged),
+        ),
+        (
+            ProblemKind::ReplicasNotRunning,
+            "replicas that are assigned but do not run",
+            replicas(survey, |report| &report.not_running),
+        ),
+        (
+            ProblemKind::ReplicasIncomplete,
+            "replicas that may have lost records and are not refilled yet",
+            replicas(survey, |report| &report.incomplete),
+        ),
+    ];
+    found
+        .iter()
+        .filter_map(|(kind, what, names)| problem(*kind, what, names))
+        .collect()
+}
+
+pub fn files_set_aside(survey: &Survey) -> Option<HealthProblem> {
+    let holders = survey
+        .reports
+        .iter()
+        .filter(|(_, report)| report.set_aside_file_count > 0);
+    let names = Vec::from_iter(holders.map(|(broker, _)| format!("broker {broker}")));
+    let what = "brokers with files that recovery has set aside (see docs/disks.md#files-set-aside)";
+    problem(ProblemKind::FilesSetAside, what, &names)
+}
+
+fn unreachable(survey: &Survey) -> Vec<String> {
+    let brokers = survey.image.brokers.iter();
+    brokers
+        .filter_map(|(id, broker)| {
+            let why = survey.unreachable.get(id)?;
+            Some(format!("broker {id} at {} ({why})", broker.rpc_address))
+        })
+        .collect()
+}
+
+fn failed_links(survey: &Survey) -> Vec<String> {
+    let is_up =
+        |peer: &BrokerId| survey.image.is_live(*peer) && !survey.unreachable.contains_key(peer);
+    let mut links = Vec::new();
+    for (broker, report) in &survey.reports {
+        let peers = report.unreachable_peers.iter().copied().map(BrokerId);
+        links.extend(
+            peers
+                .filter(is_up)
+                .map(|peer| format!("broker {broker} to broker {peer}")),
+        );
+    }
+    links
+}
+
+/// Names the replicas in one list of each report, such as "orders-3 on broker 1".
+fn replicas(survey: &Survey, list: fn(&Report) -> &[u64]) -> Vec<String> {
+    let mut holders: HashMap<u64, Vec<BrokerId>> = HashMap::new();
+    for (broker, report) in &survey.reports {
+        for group in list(report) {
+            holders.entry(*group).or_default().push(*broker);
+        }
+    }
+    let mut names = Vec::new();
+    for topic in survey.image.topics.values() {
+        for partition in &topic.partitions {
+            for broker in holders
+                .get(&partition.raft_group_id.0)
+                .into_iter()
+                .flatten()
+            {
+                names.push(format!(
+                    "{}-{} on broker {broker}",
+                    topic.name, partition.partition
+                ));
+            }
+        }
+    }
+    names.sort_unstable();
+    names
+}

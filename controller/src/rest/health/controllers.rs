@@ -1,0 +1,91 @@
+//! Checks the controllers: which of them answer, and which of them get the leader's log.
+//!
+//! Invariant: the checks run at the same time, and end in bounded time also without a leader.
+
+use chronik_proto::v1;
+use chronik_proto::v1::admin_server::Admin as _;
+use futures::future::join_all;
+use tokio::time::timeout;
+
+use super::{ANSWER_TIMEOUT, problem};
+use crate::controller::{Controller, Role};
+use crate::peers::Peers;
+use crate::raft;
+use crate::rest::Api;
+use crate::rest::dto::{HealthProblem, ProblemKind};
+
+/// A controller gets no metadata if it last had the leader's whole log longer ago than this.
+const LAG_MAX_MS: u64 = 5_000;
+
+pub async fn problems(api: &Api) -> Vec<HealthProblem> {
+    let controller = &api.controller;
+    let (silent, quorum) = tokio::join!(silent(controller), quorum(api));
+    let count = controller.config().group().len();
+    let mut problems = Vec::new();
+    // A leader that has lost its majority may not have noticed it yet.
+    let quorum = quorum.filter(|_| count - silent.len() > count / 2);
+    if quorum.is_none() {
+        problems.push(HealthProblem {
+            kind: ProblemKind::NoControllerLeader,
+            count: 1,
+            detail: "the controllers have no leader: nothing can be changed, and the rest here may be out of date"
+                .to_owned(),
+        });
+    }
+    let named = |ids: &[u64]| Vec::from_iter(ids.iter().map(|id| format!("controller {id}")));
+    let what = "controllers that do not answer or do not take part yet";
+    problems.extend(problem(ProblemKind::ControllersDown, what, &named(&silent)));
+    let mut lagging = quorum.as_ref().map(lagging).unwrap_or_default();
+    lagging.retain(|id| !silent.contains(id));
+    let what = "controllers that get no metadata from their leader";
+    problems.extend(problem(
+        ProblemKind::ControllersLagging,
+        what,
+        &named(&lagging),
+    ));
+    problems
+}
+
+/// The other controllers that do not answer, or do not take part in Raft.
+pub async fn silent(controller: &Controller) -> Vec<u64> {
+    let own_id = controller.config().controller_id;
+    let group = controller.config().group();
+    // Raft was started with the same addresses.
+    let peers = Peers::new(&group, own_id, controller.peers().cluster())
+        .expect("the addresses are checked at the start");
+    let silent = join_all(group.iter().map(async |other| {
+        let channel = peers.channel(other.id)?;
+        let answer = timeout(ANSWER_TIMEOUT, raft::describe(channel, own_id, other.id)).await;
+        let takes_part = matches!(answer, Ok(Ok(answer)) if answer.takes_part);
+        (!takes_part).then_some(other.id)
+    }));
+    silent.await.into_iter().flatten().collect()
+}
+
+/// The group as its leader sees it. `None`: no leader answers.
+async fn quorum(api: &Api) -> Option<v1::DescribeQuorumResponse> {
+    if *api.controller.role().borrow() == Role::Waiting {
+        return None;
+    }
+    let request = tonic::Request::new(v1::DescribeQuorumRequest::default());
+    match timeout(ANSWER_TIMEOUT, api.admin.describe_quorum(request))
+        .await
+        .ok()?
+    {
+        Ok(answer) => Some(answer.into_inner()),
+        // A leader of the first release.
+        Err(status) => (status.code() == tonic::Code::Unimplemented).then(Default::default),
+    }
+}
+
+/// Compares only times of the leader's clock.
+pub(super) fn lagging(quorum: &v1::DescribeQuorumResponse) -> Vec<u64> {
+    let members = quorum.members.iter();
+    let now = members
+        .clone()
+        .filter_map(|member| member.last_contact_unix_ms)
+        .max();
+    let limit = now.map(|now| now.saturating_sub(LAG_MAX_MS));
+    let lagging = members.filter(|member| member.is_voter && member.caught_up_unix_ms < limit);
+    lagging.map(|member| member.controller_id).collect()
+}

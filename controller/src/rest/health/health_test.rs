@@ -1,0 +1,187 @@
+//! Tests of what health concludes from images and from the reports of brokers and controllers.
+
+use std::sync::Arc;
+
+use chronik_proto::v1;
+use chronik_types::id::BrokerId;
+
+use super::survey::Report;
+use super::*;
+use crate::testing::{broker, broker_mut, configs, gateway, image, topic_mut};
+
+const OFFLINE: &str = "partitions without a leader that can take writes: t-0";
+
+/// Starts from three brokers, one gateway, and a partition on each broker.
+fn check(change: impl FnOnce(&mut ClusterImage), expected: &[(ProblemKind, usize)]) {
+    let mut image = image(3, &[&[1], &[2], &[3]]);
+    image.gateways.insert("g".to_owned(), gateway("g", 0));
+    change(&mut image);
+    let survey = Survey::new(Arc::new(image), Vec::new());
+    let found = [member_problems(&survey.image), partition_problems(&survey)].concat();
+    let kinds: Vec<_> = found.iter().map(|one| (one.kind, one.count)).collect();
+    assert_eq!(kinds, expected, "{found:#?}");
+}
+
+/// The image shows a healthy partition on three brokers, led by the first.
+fn check_answers(answers: [Result<Option<Report>, String>; 3], expected: &[&str]) {
+    let mut image = image(3, &[&[1, 2, 3]]);
+    broker_mut(&mut image, 3).rpc_address = "b3:1".to_owned();
+    let survey = Survey::new(Arc::new(image), (1..).map(BrokerId).zip(answers).collect());
+    let found = [brokers::problems(&survey), partition_problems(&survey)].concat();
+    assert_eq!(
+        Vec::from_iter(found.iter().map(|one| &one.detail)),
+        expected
+    );
+}
+
+fn check_reports(change: impl FnOnce(&mut [Report; 3]), expected: &[&str]) {
+    let mut reports: [Report; 3] = Default::default();
+    let voters = vec![v1::VoterReach {
+        voter_count: 3,
+        reached: vec![1, 2, 3],
+    }];
+    reports[0].led.push(v1::LedPartition {
+        raft_group_id: 0,
+        voters,
+    });
+    change(&mut reports);
+    check_answers(reports.map(|report| Ok(Some(report))), expected);
+}
+
+#[test]
+fn states_that_need_an_operator_are_problems() {
+    use ProblemKind::{BrokersDown, NoBrokers, NoGateways, PartitionsOffline};
+    check(|_| {}, &[]);
+    check(|image| image.gateways.clear(), &[(NoGateways, 1)]);
+    let empty = |image: &mut ClusterImage| {
+        image.brokers.clear();
+        image.topics.clear();
+    };
+    check(empty, &[(NoBrokers, 1)]);
+    let fence = |image: &mut ClusterImage| broker_mut(image, 2).fenced = true;
+    check(fence, &[(BrokersDown, 1), (PartitionsOffline, 1)]);
+}
+
+#[test]
+fn a_decommissioned_broker_that_is_stopped_is_no_problem() {
+    let broker = Broker {
+        fenced: true,
+        drain: Drain::Replicas,
+        ..broker(4)
+    };
+    check(|image| _ = image.brokers.insert(BrokerId(4), broker), &[]);
+}
+
+#[test]
+fn a_listed_leader_without_a_majority_makes_its_partition_offline() {
+    check_reports(|_| {}, &[]);
+    check_reports(|all| all[0].led[0].voters[0].reached = vec![1, 3], &[]);
+    check_reports(|all| all[0].led[0].voters[0].reached = vec![1], &[OFFLINE]);
+    check_reports(|all| all[0].led.clear(), &[OFFLINE]);
+    // Another broker has taken over, and the image does not show it yet.
+    check_reports(|all| all.swap(0, 1), &[]);
+    let closed = "replicas that are assigned but do not run: t-0 on broker 2, t-0 on broker 3";
+    check_reports(
+        |all| (all[1].not_running, all[2].not_running) = (vec![0], vec![0]),
+        &[closed, OFFLINE],
+    );
+}
+
+#[test]
+fn bad_disks_are_named_and_can_make_a_partition_offline() {
+    let full = Some(v1::DiskHealth {
+        is_full: true,
+        reserve_bytes: 8 << 20,
+        ..Default::default()
+    });
+    let stuck = Some(v1::DiskHealth {
+        is_stuck: true,
+        ..Default::default()
+    });
+    let named =
+        |id| format!("full disks, which refuse records: broker {id} (0 MiB free, reserve 8 MiB)");
+    check_reports(|all| all[0].disk = full, &[&named(1), OFFLINE]);
+    check_reports(|all| all[1].disk = full, &[&named(2)]);
+    let both = [&named(2), "disks whose writes hang: broker 3", OFFLINE];
+    check_reports(|all| (all[1].disk, all[2].disk) = (full, stuck), &both);
+}
+
+#[test]
+fn damage_and_failed_connections_are_named() {
+    check_reports(
+        |all| all[1].damaged = vec![0],
+        &["damaged logs: t-0 on broker 2"],
+    );
+    let incomplete =
+        "replicas that may have lost records and are not refilled yet: t-0 on broker 3";
+    check_reports(|all| all[2].incomplete = vec![0], &[incomplete]);
+    let link = "connections between brokers that fail: broker 2 to broker 3";
+    check_reports(|all| all[1].unreachable_peers = vec![3], &[link]);
+}
+
+#[test]
+fn an_old_broker_is_no_problem_and_an_unreachable_one_is_named_once() {
+    check_answers([Ok(None), Ok(Some(Report::default())), Ok(None)], &[]);
+    let peer = Report {
+        unreachable_peers: vec![3],
+        ..Report::default()
+    };
+    let named = "brokers that this controller cannot reach: broker 3 at b3:1 (refused)";
+    check_answers(
+        [Ok(None), Ok(Some(peer)), Err("refused".to_owned())],
+        &[named],
+    );
+}
+
+#[test]
+fn a_controller_that_gets_no_metadata_is_found() {
+    let member = |(controller_id, at)| v1::QuorumMember {
+        controller_id,
+        is_voter: true,
+        last_contact_unix_ms: at,
+        caught_up_unix_ms: at,
+        ..Default::default()
+    };
+    let times = [Some(60_000), Some(58_000), Some(50_000), None];
+    let quorum = v1::DescribeQuorumResponse {
+        members: (1..).zip(times).map(member).collect(),
+        ..Default::default()
+    };
+    assert_eq!(controllers::lagging(&quorum), [3, 4]);
+}
+
+#[test]
+fn fewer_replicas_than_min_insync_replicas_get_a_warning() {
+    let mut image = image(3, &[&[1, 2], &[3]]);
+    assert!(too_few_replicas(&image).is_none());
+    topic_mut(&mut image).configs = configs(&[("min.insync.replicas", "2")]);
+    assert!(too_few_replicas(&image).unwrap().detail.ends_with(": t-1"));
+}
+
+#[test]
+fn files_that_recovery_has_set_aside_get_a_warning() {
+    let report = |set_aside_file_count| {
+        Ok(Some(Report {
+            set_aside_file_count,
+            ..Report::default()
+        }))
+    };
+    let survey = Survey::new(
+        Arc::default(),
+        vec![(BrokerId(1), report(0)), (BrokerId(2), report(3))],
+    );
+    assert!(
+        brokers::files_set_aside(&survey)
+            .unwrap()
+            .detail
+            .ends_with("): broker 2")
+    );
+}
+
+#[test]
+fn a_problem_lists_examples_and_counts_all() {
+    let names: Vec<String> = (0..7).map(|id| id.to_string()).collect();
+    let shown = problem(ProblemKind::BrokersDown, "brokers down", &names).unwrap();
+    assert_eq!(shown.count, 7);
+    assert_eq!(shown.detail, "brokers down: 0, 1, 2, 3, 4 and 2 more");
+}
