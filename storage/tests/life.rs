@@ -323,7 +323,7 @@ fn a_deleted_log_frees_its_files_and_its_share_of_the_wal() {
     eventually("the WAL does not grow", || {
         bytes_of(&disk, "/wal/") <= 8 * 4096
     });
-    let known = ["/wal/", "checkpoint", "/partitions/1/"];
+    let known = ["/wal/", "wal-end", "checkpoint", "/partitions/1/"];
     let mut others = paths_with(&disk, "/");
     others.retain(|path| {
         let path = path.to_string_lossy();

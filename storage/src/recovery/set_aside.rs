@@ -29,6 +29,7 @@ impl<'a> SetAside<'a> {
 
     /// Moves a file here.
     pub fn take(&self, group: RaftGroupId, path: &Path) -> io::Result<()> {
+        self.disk.open(path, false)?.sync_data()?;
         self.disk.rename(path, &self.new_path(group, path)?)?;
         self.disk.sync_dir(&self.dir)
     }

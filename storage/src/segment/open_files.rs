@@ -30,7 +30,8 @@ struct Inner {
     files: HashMap<Key, Cached>,
     /// Every key of `files` once, oldest first.
     order: VecDeque<Key>,
-    /// The handles through which files were written since their last fsync.
+    /// Files that were written since their last fsync. While one handle is open, an fsync through any handle reports
+    /// a failed write-back that none has reported yet.
     unsynced: HashMap<Key, Arc<dyn DiskFile>>,
 }
 
@@ -75,8 +76,9 @@ impl OpenFiles {
         create: bool,
     ) -> io::Result<Arc<dyn DiskFile>> {
         let key = (group, id, kind);
-        if let Some(file) = lock(&self.inner).get(&key) {
-            return Ok(file);
+        if let Some(cached) = lock(&self.inner).files.get_mut(&key) {
+            cached.was_used = true;
+            return Ok(cached.file.clone());
         }
         let file = self.disk.open(&self.path(group, id, kind), create)?;
         let mut inner = lock(&self.inner);
@@ -106,7 +108,7 @@ impl OpenFiles {
         let key = (group, id, kind);
         let mut inner = lock(&self.inner);
         if inner.unsynced.len() < self.unsynced_max || inner.unsynced.contains_key(&key) {
-            inner.unsynced.entry(key).or_insert(file);
+            inner.unsynced.insert(key, file);
             return Ok(());
         }
         drop(inner);
@@ -160,15 +162,6 @@ impl OpenFiles {
 }
 
 impl Inner {
-    fn get(&mut self, key: &Key) -> Option<Arc<dyn DiskFile>> {
-        if let Some(file) = self.unsynced.get(key) {
-            return Some(file.clone());
-        }
-        let cached = self.files.get_mut(key)?;
-        cached.was_used = true;
-        Some(cached.file.clone())
-    }
-
     /// Drops the oldest file that was not used since the last time it was considered.
     fn make_room(&mut self, files_max: usize) {
         while self.files.len() >= files_max {
@@ -214,7 +207,7 @@ mod tests {
         };
         let written: Vec<_> = (0..30).map(write).collect();
         assert!(written[..10].iter().all(|file| file.strong_count() == 1));
-        assert!(write(0).ptr_eq(&written[0]));
+        write(9);
         assert_eq!(disk.syncs(), 20, "those beyond the bound");
         files.synced(RaftGroupId(0), id, FileKind::Log);
         files.remove(RaftGroupId(1), id);

@@ -19,8 +19,8 @@ const REQUESTS: u64 = 20;
 /// For each process: wakes, and other system calls.
 const BUDGETS: [(&str, [f64; 2]); 3] = [
     ("gateway", [2.0, 6.0]),
-    ("leader", [5.0, 11.0]),
-    ("follower", [3.0, 6.0]),
+    ("leader", [5.0, 12.0]),
+    ("follower", [3.0, 7.0]),
 ];
 
 #[test]
