@@ -80,7 +80,7 @@ pub async fn run(shared: Arc<Shared>, behind: watch::Receiver<Behind>) -> Result
     let manifest = description.manifest;
     let (term, index) = parts(&description.last_log_id);
     info!(
-        raft_group_id = %group,
+        partition = %shared.storage.name_of(group),
         leader = leader.broker.0,
         bytes = manifest.total_bytes(),
         segments = manifest.segments.len(),
@@ -127,7 +127,7 @@ pub async fn run(shared: Arc<Shared>, behind: watch::Receiver<Behind>) -> Result
     }
     let seconds = began.elapsed().as_secs_f64();
     info!(
-        raft_group_id = %group,
+        partition = %shared.storage.name_of(group),
         index,
         bytes = total_bytes,
         seconds,
@@ -245,7 +245,7 @@ impl Copy {
             }
             sleep(RETRY_DELAY.saturating_mul(attempt)).await;
             debug!(
-                raft_group_id = %self.leader.group(),
+                partition = %self.shared.storage.name_of(self.leader.group()),
                 segment,
                 error = &error as &dyn std::error::Error,
                 "replica catch-up: segment failed, fetching it again"

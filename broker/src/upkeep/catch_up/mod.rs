@@ -224,10 +224,11 @@ impl Worker {
         self.shared.metrics.copies_failed.inc();
         let delay = self.failures.failed(group, Instant::now());
         let error = &error as &dyn std::error::Error;
+        let partition = self.shared.storage.name_of(group);
         if delay < RETRY_DELAY_MAX {
-            info!(raft_group_id = %group, error, "replica catch-up failed, will retry");
+            info!(%partition, error, "replica catch-up failed, will retry");
         } else {
-            warn!(raft_group_id = %group, error, "replica catch-up keeps failing, will retry");
+            warn!(%partition, error, "replica catch-up keeps failing, will retry");
         }
     }
 
@@ -246,7 +247,7 @@ impl Worker {
         let retry_in_s = retry_in.as_secs_f64();
         let error = &error as &dyn std::error::Error;
         warn!(
-            raft_group_id = %group,
+            partition = %self.shared.storage.name_of(group),
             error,
             retry_in_s,
             "a damaged log stays damaged for now: the rebuild from another replica failed"

@@ -48,7 +48,7 @@ pub async fn run(shared: Arc<Shared>, group: RaftGroupId) -> Result<bool, FetchE
                 Ok(is_rebuilt) => return Ok(is_rebuilt),
                 Err(error) => {
                     let cause = &error as &dyn std::error::Error;
-                    debug!(raft_group_id = %group, error = cause, "replica rebuild from one peer failed");
+                    debug!(partition = %replica.log().name(), error = cause, "replica rebuild from one peer failed");
                     failure = error;
                 }
             }
@@ -114,7 +114,7 @@ async fn hand_over_first(replica: &Replica, peers: &[Peer]) -> HandOver {
         return HandOver::NoneReady;
     }
     info!(
-        raft_group_id = %replica.group_id(),
+        partition = %replica.log().name(),
         "partition hand-over starts: the log on this broker is damaged"
     );
     hand_over_to(replica, &successors).await
@@ -132,13 +132,13 @@ async fn from_peer(
     let Some((installer, rebuild)) = begun else {
         return Ok(false);
     };
-    let (group, from) = (replica.group_id(), source.broker);
+    let from = source.broker;
     let (segments, bytes) = {
         let manifest = installer.manifest();
         (manifest.segments.len(), manifest.total_bytes())
     };
     info!(
-        raft_group_id = %group,
+        partition = %replica.log().name(),
         from = from.0,
         segments,
         bytes,
@@ -149,7 +149,7 @@ async fn from_peer(
     let installer = copy.into_installer()?;
     blocking(move || rebuild.commit(installer)).await??;
     info!(
-        raft_group_id = %group,
+        partition = %replica.log().name(),
         from = from.0,
         segments,
         bytes,
