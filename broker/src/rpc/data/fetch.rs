@@ -1,8 +1,9 @@
 //! Fetch streams: long polls over several partitions, woken when new records are visible.
 //!
-//! Invariant: a fetch is answered when it has `min_bytes`, when a partition has an error, when the gateway asks to
-//! finish it, or at `max_wait`, whichever comes first. It reads again only after something changed. A partition
-//! that is read from the bucket neither delays the others nor ends their wait with its errors.
+//! Invariant: a fetch is answered when it has `min_bytes`, when it has to leave records behind, when a partition has an
+//! error, when the gateway asks to finish it, or at `max_wait`, whichever comes first. It reads again only after
+//! something changed. A partition that is read from the bucket neither delays the others nor ends their wait with its
+//! errors.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -17,6 +18,7 @@ use chronik_telemetry::trace::{self, TraceContext};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
+use chronik_types::record_batch;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -184,6 +186,8 @@ struct Attempt {
     bytes: usize,
     /// A partition has more to report than records, so the response must not wait.
     urgent: bool,
+    /// A limit, or the end of a segment or chunk, has cut a read short. Waiting would add nothing to it.
+    has_backlog: bool,
     /// Each ends when a partition's records have come from the bucket.
     downloads: FuturesUnordered<BoxFuture<'static, ()>>,
 }
@@ -210,6 +214,7 @@ impl Attempt {
 
     fn is_enough(&self, start: &v1::FetchStart) -> bool {
         self.urgent
+            || self.has_backlog
             || start.partitions.is_empty()
             || self.bytes >= usize::try_from(start.min_bytes).unwrap_or(usize::MAX)
     }
@@ -252,6 +257,7 @@ async fn read_all(source: &Source, start: &v1::FetchStart) -> Attempt {
         let mut result = match read.and_then(|read| attempt.warm(&replica, request, read)) {
             Ok(mut read) => {
                 attempt.urgent |= read.diverging.is_some();
+                attempt.has_backlog |= is_cut_short(&read, request.isolation);
                 if !start.knows_aborted {
                     read.records = without_aborted(read.records, &read.aborted);
                 }
@@ -285,6 +291,7 @@ async fn read_all(source: &Source, start: &v1::FetchStart) -> Attempt {
         let size: usize = result.records.iter().map(|bytes| bytes.len()).sum();
         if attempt.bytes > 0 && size > remaining {
             result.records.clear();
+            attempt.has_backlog = true;
         } else {
             attempt.bytes = attempt.bytes.saturating_add(size);
         }
@@ -292,6 +299,20 @@ async fn read_all(source: &Source, start: &v1::FetchStart) -> Attempt {
     }
     confirm(&mut attempt, beyond_end).await;
     attempt
+}
+
+/// Whether visible records follow those that were read.
+fn is_cut_short(read: &ReadResult, isolation: Isolation) -> bool {
+    let end = if isolation == Isolation::ReadCommitted {
+        read.last_stable_offset
+    } else {
+        read.high_watermark
+    };
+    let last = read
+        .records
+        .last()
+        .and_then(|bytes| record_batch::batches(bytes).flatten().last());
+    last.is_some_and(|(_, header)| header.next_offset() < end)
 }
 
 /// Confirms with a majority that a replica still leads before it reports an offset past its log end. Without that
