@@ -71,8 +71,10 @@ pub async fn handle(
         documentation: request.include_documentation,
         types: context.version >= 3,
     };
+    let settings = group::BrokerSettings::new(&snapshot);
     let resources = request.resources.into_iter();
-    let results = resources.map(|one| describe(&context.services, &snapshot, one, &show));
+    let results =
+        resources.map(|one| describe(&context.services, &snapshot, &settings, one, &show));
     message!(m::DescribeConfigsResponse {
         results: join_all(results).await
     })
@@ -81,6 +83,7 @@ pub async fn handle(
 async fn describe(
     services: &Services,
     snapshot: &Snapshot,
+    settings: &group::BrokerSettings,
     resource: DescribeConfigsResource,
     show: &Show,
 ) -> DescribeConfigsResult {
@@ -90,7 +93,7 @@ async fn describe(
         BROKER => broker::configs(services, snapshot, name).await,
         CLIENT_METRICS | GROUP if name.is_empty() => Err(invalid("the resource has no name")),
         CLIENT_METRICS => Ok(client_metrics::configs(snapshot, name)),
-        GROUP => Ok(group::configs(snapshot, name).await),
+        GROUP => Ok(group::configs(snapshot, settings, name).await),
         _ => Err(invalid("this type of resource has no configs")),
     };
     let mut result = message!(DescribeConfigsResult {

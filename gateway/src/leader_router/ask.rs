@@ -144,12 +144,3 @@ fn record<A: LeaderAnswer>(
         }
     }
 }
-
-impl LeaderRouter {
-    /// Whether the broker was reported as a leader that the image does not show.
-    pub fn is_hinted(&self, broker_id: BrokerId) -> bool {
-        self.read_hints()
-            .values()
-            .any(|hint| hint.broker_id == broker_id)
-    }
-}

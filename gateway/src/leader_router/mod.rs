@@ -271,6 +271,13 @@ impl LeaderRouter {
         }
     }
 
+    /// Whether the broker was reported as a leader that the image does not show.
+    pub fn is_hinted(&self, broker_id: BrokerId) -> bool {
+        self.read_hints()
+            .values()
+            .any(|hint| hint.broker_id == broker_id)
+    }
+
     /// The broker that gets requests for a partition: its leader or, if that is
     /// unreachable, another replica. That one leads by now, or returns the new leader.
     pub fn target(&self, partition: &Partition) -> Option<Arc<BrokerLink>> {

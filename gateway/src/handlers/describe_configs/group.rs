@@ -1,7 +1,12 @@
 //! Configs of a group. As in Apache Kafka, an unknown group has the defaults.
 
+use std::collections::HashMap;
+
+use chronik_proto::v1;
 use chronik_types::group_config::{GROUP_CONFIGS, GroupConfigKey, Kind};
+use chronik_types::id::BrokerId;
 use chronik_types::resource_configs::ResourceKind;
+use tokio::sync::OnceCell;
 
 use super::{Config, DEFAULT_SOURCE, STATIC_BROKER_SOURCE, Type, broker};
 use crate::metadata_cache::Snapshot;
@@ -9,15 +14,28 @@ use crate::metadata_cache::Snapshot;
 /// Values that the group has of its own.
 const GROUP_SOURCE: i8 = 8;
 
-pub async fn configs(snapshot: &Snapshot, group: &str) -> Vec<Config> {
+/// The brokers' settings, for one request. Each broker is asked once, however many groups the request names.
+pub struct BrokerSettings(HashMap<BrokerId, OnceCell<Vec<v1::Setting>>>);
+
+impl BrokerSettings {
+    pub fn new(snapshot: &Snapshot) -> Self {
+        let brokers = snapshot.image.brokers.keys();
+        Self(brokers.map(|id| (*id, OnceCell::new())).collect())
+    }
+}
+
+pub async fn configs(snapshot: &Snapshot, settings: &BrokerSettings, group: &str) -> Vec<Config> {
     let image = &snapshot.image;
     let own = image.resource_configs.get(ResourceKind::Group, group);
     let coordinator = image.partition_of_group(group).and_then(|p| p.leader);
     let live = || image.brokers.values().filter(|broker| !broker.fenced);
     let asked = live().find(|broker| Some(broker.broker_id) == coordinator);
-    let settings = match asked.or_else(|| live().next()) {
-        Some(broker) => broker::ask(image, &broker.rpc_address).await,
-        None => Vec::new(),
+    let settings: &[v1::Setting] = match asked.or_else(|| live().next()) {
+        Some(broker) => {
+            let ask = || broker::ask(image, &broker.rpc_address);
+            settings.0[&broker.broker_id].get_or_init(ask).await
+        }
+        None => &[],
     };
     let config = |key: &'static GroupConfigKey| {
         let broker_name = key.broker_name();
