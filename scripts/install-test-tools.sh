@@ -17,6 +17,8 @@ clients=$root/tests/clients
 jaeger_version=v1.76.0
 franz_go_version=v1.22.2
 seaweedfs_version=4.48
+# Before 2.10, librdkafka merges brokers that have the same address.
+old_librdkafka_version=2.8.0
 # This crate contains all of librdkafka's source, tests included.
 rdkafka_sys_version=4.11.1+2.16.0
 
@@ -89,6 +91,18 @@ install_python() {
         stamp python "$hash"
     fi
     "$cache/python/bin/python" -c 'import confluent_kafka, kafka' || fail "the Python clients do not import"
+}
+
+install_old_librdkafka() {
+    local hash
+    hash=$old_librdkafka_version-$("$cache/python/bin/python" --version)
+    if ! stamped old-librdkafka "$hash" || [ ! -d "$cache/old-librdkafka" ]; then
+        say "confluent-kafka $old_librdkafka_version: fetching"
+        rm -rf "$cache/old-librdkafka"
+        retry "$cache/python/bin/pip" install --quiet --disable-pip-version-check --target "$cache/old-librdkafka" \
+            "confluent-kafka==$old_librdkafka_version" || fail "pip could not fetch the old confluent-kafka"
+        stamp old-librdkafka "$hash"
+    fi
 }
 
 # A real S3 server. The wheel has nothing but the program.
@@ -277,6 +291,7 @@ case "${1:-clients}" in
 clients)
     install_kcat
     install_python
+    install_old_librdkafka
     install_s3_server
     install_node
     install_java

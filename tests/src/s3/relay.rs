@@ -174,6 +174,17 @@ impl Request {
         self.forward_with(&body)
     }
 
+    /// Sends the server's answer over a slow link. Nothing is left to return.
+    pub fn forward_slowly(&self, bytes_per_second: usize) -> Vec<u8> {
+        for piece in self.forward().chunks(bytes_per_second / 10) {
+            std::thread::sleep(Duration::from_millis(100));
+            if (&self.client).write_all(piece).is_err() {
+                break;
+            }
+        }
+        Vec::new()
+    }
+
     /// No answer, until the client gives up.
     pub fn hang(&self) -> Vec<u8> {
         let _ = (&self.client).read(&mut [0]);

@@ -8,8 +8,9 @@ use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kafka_tools::{CONSOLE_CONSUMER, CONSOLE_PRODUCER, CONSUMER_GROUPS, KafkaTools};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::ledger::{Production, verify};
+use chronik_tests::process::Talking;
 use chronik_tests::rest::Partition;
-use chronik_tests::tools::words;
+use chronik_tests::tools::{cached, kcat, python, run_ok, words};
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};
 
@@ -17,13 +18,23 @@ const DEADLINE: Duration = Duration::from_secs(60);
 const PARTITIONS: u32 = 6;
 const RECORDS: usize = 3000;
 
-/// A cluster whose gateway was restarted with only the first of its listeners, and the address of that listener.
-fn cluster_behind_one_port() -> (Cluster, String) {
-    let mut cluster = Cluster::start_with("one-endpoint", Options::one_controller());
-    let port = cluster.kafka()[0].clone();
+/// A cluster whose gateway was restarted with only the first of its listeners, and the advertised address.
+fn cluster_behind_one_port(host: &str) -> (Cluster, String) {
+    let options = Options::one_controller().with_setting(
+        "CHRONIK_BROKER_CONSUMER_GROUPS__INITIAL_REBALANCE_DELAY_MS",
+        0,
+    );
+    let mut cluster = Cluster::start_with("one-endpoint", options);
+    let listeners = json!([cluster.kafka()[0]]).to_string();
+    let port = cluster.kafka()[0].replace("127.0.0.1", host);
+    let advertised = json!([port]).to_string();
     cluster.stop_service("gateway-1");
-    let listeners = json!([port]).to_string();
-    let environment = [("CHRONIK_GATEWAY_LISTENERS", listeners.as_str())];
+    let environment = [
+        ("CHRONIK_GATEWAY_LISTENERS", listeners.as_str()),
+        ("CHRONIK_GATEWAY_ADVERTISED_LISTENERS", advertised.as_str()),
+        ("CHRONIK_GATEWAY_OFFSETS_TOPIC__PARTITIONS", "1"),
+        ("CHRONIK_GATEWAY_TRANSACTIONS_TOPIC__PARTITIONS", "3"),
+    ];
     cluster.start_service_with("gateway-1", &environment);
     cluster.wait_until_ready("gateway-1", DEADLINE);
     (cluster, port)
@@ -59,7 +70,10 @@ fn assert_metadata_is_true(cluster: &Cluster, port: &str, topic: &str) {
     let rest = cluster.rest();
     wait_for("Metadata of the real brokers", DEADLINE, || {
         let held = rest.partitions(topic)?;
-        let told = Kcat::at(port, topic, DEADLINE).metadata()?;
+        // As any library sees it but an old librdkafka.
+        let line = format!("-L -J -b {port} -t {topic} -X client.software.name=other");
+        let told = run_ok(&mut kcat(&words(&line)), "", DEADLINE);
+        let told: Value = serde_json::from_str(&told).map_err(|error| error.to_string())?;
         let brokers = json!([1, 2, 3].map(|id| json!({"id": id, "name": port})));
         holds(told["brokers"] == brokers, &told)?;
         holds(as_listed(&told["topics"][0]) == as_held(&held), &told)?;
@@ -135,7 +149,7 @@ fn franz_go_writes_and_reads(cluster: &Cluster, port: &str, topic: &str) {
 
 #[test]
 fn one_listener_in_front_of_three_brokers_serves_every_client() {
-    let (mut cluster, port) = cluster_behind_one_port();
+    let (mut cluster, port) = cluster_behind_one_port("127.0.0.1");
     let rest = cluster.rest();
     for topic in ["java", "go"] {
         rest.create_topic(topic, PARTITIONS, 3, json!({"min.insync.replicas": "2"}));
@@ -148,10 +162,69 @@ fn one_listener_in_front_of_three_brokers_serves_every_client() {
     let tools = KafkaTools::start_at(&cluster, &port);
     java_tools_write_and_read(&tools, "java");
     franz_go_writes_and_reads(&cluster, &port, "go");
+    let read = Kcat::at(&port, "java", DEADLINE).read("-o beginning");
+    assert_eq!(read.lines().count(), RECORDS);
     // The tool asks each of the three brokers, always at the same port, but must list the group once.
     let list = tools.ok(CONSUMER_GROUPS, &["--list"]);
     assert_eq!(list.trim(), "java-readers");
     assert_metadata_is_true(&cluster, &port, "go");
     cluster.assert_sound();
+    cluster.stop();
+}
+
+fn sorted(lines: &str) -> Vec<u32> {
+    let numbers = lines.lines().map(|line| line.parse().expect("a number"));
+    let mut numbers: Vec<u32> = numbers.collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+/// Old versions merge brokers with the same address. New ones hang if their group's coordinator leaves Metadata.
+#[test]
+fn old_and_new_librdkafka_copy_exactly_once_while_a_broker_leaves_and_returns() {
+    const STEP: u32 = 60;
+    let (mut cluster, port) = cluster_behind_one_port("localhost");
+    let rest = cluster.rest();
+    for topic in ["source", "old", "new"] {
+        rest.create_topic(topic, 3, 3, json!({}));
+        rest.wait_until_healthy(topic, DEADLINE);
+    }
+    let mut copiers = ["old", "new"].map(|target| {
+        let mut command = python("copier.py", &[&port, "source", target]);
+        if target == "old" {
+            command.env("PYTHONPATH", cached("old-librdkafka"));
+        }
+        let copier = Talking::spawn(target, &mut command, &cluster.file("copier.log"));
+        let is_old = copier.wait_for_line("a version", DEADLINE, |line| Some(line == "2.8.0"));
+        assert_eq!(is_old, target == "old");
+        copier
+    });
+    let mut copy = |first: u32| {
+        let input: String = (first..first + STEP)
+            .map(|number| format!("{number}:{number}\n"))
+            .collect();
+        Kcat::at(&port, "source", DEADLINE).write("-K : -X transactional.id=kcat", &input);
+        for copier in &mut copiers {
+            copier.say(&format!("{STEP}\n"));
+            copier.wait_for_line("the copy", DEADLINE, |line| {
+                (line == "copied").then_some(())
+            });
+        }
+    };
+    copy(0);
+    let coordinator = format!("broker-{}", rest.wait_for_leader("__consumer_offsets", 0));
+    cluster.stop_service(&coordinator);
+    copy(STEP);
+    cluster.start_service(&coordinator);
+    rest.wait_until_healthy("source", DEADLINE);
+    copy(2 * STEP);
+    for target in ["old", "new"] {
+        let line =
+            format!("-b {port} -G kcat-{target} -X auto.offset.reset=earliest -q -e {target}");
+        let read = run_ok(&mut kcat(&words(&line)), "", DEADLINE);
+        assert_eq!(sorted(&read), Vec::from_iter(0..3 * STEP), "{target}");
+    }
+    drop(copiers);
+    cluster.assert_no_panic();
     cluster.stop();
 }

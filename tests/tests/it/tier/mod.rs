@@ -7,6 +7,7 @@ mod reading;
 mod recovery;
 mod retention;
 mod runbooks;
+mod servers;
 
 use std::time::Duration;
 

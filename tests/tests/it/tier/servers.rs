@@ -1,0 +1,100 @@
+//! S3 servers and links that work, but not as AWS does from nearby.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use chronik_tests::s3::relay::error;
+
+use super::*;
+
+const TOPIC: &str = "odd";
+
+#[test]
+fn the_tier_works_with_odd_servers_and_slow_links() {
+    let settings = [
+        AT_ONCE,
+        ("CHRONIK_BROKER_BUCKET__REQUEST_TIMEOUT_MS", "2000"),
+        ("AWS_DEFAULT_REGION", "eu-north-1"),
+    ];
+    let tiered = Tiered::start("tier-servers", &settings);
+    tiered
+        .relay
+        .set(|request| match request.header("if-match") {
+            Some(_) => error(412, "PreconditionFailed", ""),
+            None => request.forward(),
+        });
+    tiered.create(TOPIC, json!({}));
+    write(&tiered.cluster, TOPIC, 0, 300);
+    tiered.wait_for_failure(TOPIC, "refuses If-Match with an object's own ETag");
+    assert_eq!(tiered.segments(TOPIC).len(), 0);
+    uploads_pass_a_strict_server(&tiered);
+    slow_downloads_are_not_repeated(&tiered);
+    closed_connections_are_retried(&tiered);
+    tiered.stop();
+}
+
+/// It refuses quoted ETags like Ceph, a second write to a key within a second like R2, and other regions.
+fn uploads_pass_a_strict_server(tiered: &Tiered) {
+    let written = Mutex::new(HashMap::<String, Instant>::new());
+    tiered.relay.set(move |request| {
+        let has = |header, text| {
+            request
+                .header(header)
+                .is_some_and(|value| value.contains(text))
+        };
+        if !has("authorization", "/eu-north-1/") {
+            return error(400, "AuthorizationHeaderMalformed", "");
+        }
+        if has("if-match", "\"") {
+            return error(412, "PreconditionFailed", "");
+        }
+        if request.is("PUT", "/probes/") {
+            let mut written = written.lock().expect("no rule panics");
+            if written
+                .get(&request.line)
+                .is_some_and(|at| at.elapsed().as_secs() == 0)
+            {
+                return error(429, "TooManyRequests", "");
+            }
+            written.insert(request.line.clone(), Instant::now());
+        }
+        request.forward()
+    });
+    tiered.wait_until_only_in_bucket(TOPIC, 300);
+    tiered.fill(TOPIC, 300, 301);
+}
+
+/// The first segment takes about twice the time limit.
+fn slow_downloads_are_not_repeated(tiered: &Tiered) {
+    let downloads = Arc::new(AtomicUsize::new(0));
+    let counter = downloads.clone();
+    tiered.relay.set(move |request| {
+        counter.fetch_add(request.is("GET", ".log").into(), Ordering::Relaxed);
+        request.forward_slowly(70_000)
+    });
+    assert_eq!(read(&tiered.cluster, TOPIC), Vec::from_iter(0..301));
+    assert_eq!(
+        downloads.load(Ordering::Relaxed),
+        tiered.segments(TOPIC).len()
+    );
+}
+
+/// A command fails with the first error that reaches it.
+fn closed_connections_are_retried(tiered: &Tiered) {
+    let seen = Mutex::new(HashSet::new());
+    tiered.relay.set(move |request| {
+        let is_first = seen
+            .lock()
+            .expect("no rule panics")
+            .insert(request.line.clone());
+        if is_first {
+            Vec::new()
+        } else {
+            request.forward()
+        }
+    });
+    let checked = tiered.operator().run(&format!("tier check {TOPIC}"));
+    assert!(checked.stdout.contains("problems: 0"), "{}", checked.stderr);
+}
