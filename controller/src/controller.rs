@@ -28,6 +28,7 @@ use crate::placement::moves::Moves;
 use crate::raft::{ProposeError, RaftNode};
 use crate::rpc::error;
 use crate::rules;
+use crate::tier::TierWork;
 
 /// Metadata key of a forwarded request, which is not forwarded again.
 const FORWARDED: &str = "chronik-forwarded";
@@ -60,6 +61,7 @@ struct Inner {
     peers: Peers,
     brokers: Channels,
     bucket: Option<Bucket>,
+    tier: TierWork,
     liveness: Mutex<Liveness>,
     moves: Mutex<Moves>,
     caught_up: Mutex<CaughtUp>,
@@ -101,6 +103,7 @@ impl Controller {
             brokers: Channels::new(peers.cluster().clone()),
             peers,
             bucket,
+            tier: TierWork::default(),
             liveness,
             moves: Mutex::default(),
             caught_up: Mutex::default(),
@@ -141,6 +144,10 @@ impl Controller {
 
     pub fn bucket(&self) -> Option<&Bucket> {
         self.inner.bucket.as_ref()
+    }
+
+    pub fn tier(&self) -> &TierWork {
+        &self.inner.tier
     }
 
     pub fn image(&self) -> Arc<ClusterImage> {

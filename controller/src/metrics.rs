@@ -42,6 +42,7 @@ pub const RAFT_TERM: &str = "chronik_controller_raft_term";
 /// Positions in the Raft log; `position`: last, applied, snapshot, purged.
 pub const RAFT_LOG_INDEX: &str = "chronik_controller_raft_log_index";
 pub const BUCKET_REQUESTS: &str = "chronik_controller_tier_requests";
+pub const BUCKET_UNACCOUNTED: &str = "chronik_controller_tier_unaccounted_topics";
 pub const BUCKET_BACKUP_TIME: &str = "chronik_controller_tier_backup_timestamp_seconds";
 
 type NumberGauge = Gauge<u64, AtomicU64>;
@@ -75,6 +76,7 @@ pub struct Metrics {
     pub full_images: Counter,
     pub bucket_requests: Requests,
     pub bucket_backup_time: Gauge,
+    pub bucket_unaccounted: Gauge,
     is_leader: NumberGauge,
     revision: NumberGauge,
     brokers: Family<StateLabel, NumberGauge>,
@@ -133,6 +135,7 @@ impl Metrics {
             "When this controller, as leader, last found the backup in the bucket up to date",
             metrics.bucket_backup_time.clone(),
         );
+        registry.register(BUCKET_UNACCOUNTED, "Topics in the bucket that nothing accounts for, as this controller last saw them as leader", metrics.bucket_unaccounted.clone());
         registry.register(GATEWAYS, "Registered gateways", metrics.gateways.clone());
         registry.register(TOPICS, "Topics", metrics.topics.clone());
         registry.register(

@@ -1,16 +1,17 @@
 //! Bucket-wide operations for the controllers: lists topics, checks their objects against their manifests, and removes
 //! deleted topics.
 //!
-//! Invariant: a topic that another cluster has taken over is never deleted.
+//! Invariant: a topic that another cluster has taken over is deleted only if an operator names it.
 
 use std::collections::BTreeMap;
 
 use chronik_types::id::TopicId;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, stream};
 
 use crate::bucket::{Listed, Result};
-use crate::layout::{Place, TOPICS, topic_prefix};
-use crate::manifest::Manifest;
+use crate::layout::{Place, TOPICS, probe, topic_prefix};
+use crate::manifest::{Manifest, Owner};
+use crate::repair::list_segments;
 use crate::writer::{Writer, named, read_manifest};
 use crate::{Bucket, TierError};
 
@@ -26,6 +27,43 @@ pub struct Checked {
     pub problems: Vec<TierError>,
     /// Objects that the manifest does not name.
     pub orphans: Vec<Listed>,
+}
+
+/// A topic's manifests.
+#[derive(Debug, Default)]
+pub struct Survey {
+    pub manifests: BTreeMap<Place, Manifest>,
+    /// Partitions whose manifest is damaged, or is missing although there are segments.
+    pub broken: BTreeMap<Place, TierError>,
+}
+
+impl Survey {
+    pub fn first(&self) -> Option<&Manifest> {
+        self.manifests.values().next()
+    }
+
+    /// Up to the last partition that has objects.
+    pub fn partition_count(&self) -> i32 {
+        let last = self.manifests.keys().chain(self.broken.keys()).max();
+        last.map_or(0, |last| last.partition.0.saturating_add(1))
+    }
+
+    pub fn size_bytes(&self) -> u64 {
+        self.manifests
+            .values()
+            .map(Manifest::size_bytes)
+            .fold(0, u64::saturating_add)
+    }
+}
+
+/// The time by the clock that dates the bucket's objects.
+pub async fn now_ms(bucket: &Bucket) -> Result<i64> {
+    let folder = format!("{}/", probe());
+    let key = format!("{folder}time");
+    bucket.put(&key, "now".into()).await?;
+    let listed = bucket.list(&folder, None).await;
+    bucket.delete(vec![key.clone()]).await?;
+    Ok(listed?.pop().ok_or(TierError::Missing(key))?.modified_ms)
 }
 
 pub async fn topics(bucket: &Bucket) -> Result<Vec<TopicId>> {
@@ -52,20 +90,37 @@ pub async fn partitions(bucket: &Bucket, topic_id: TopicId) -> Result<Vec<Place>
     Ok(places)
 }
 
-/// The manifests that a topic has.
-pub async fn manifests(bucket: &Bucket, topic_id: TopicId) -> Result<BTreeMap<Place, Manifest>> {
-    let read = |place| async move {
-        Ok(read_manifest(bucket, place)
-            .await?
-            .map(|(manifest, _)| (place, manifest)))
-    };
-    let found = stream::iter(partitions(bucket, topic_id).await?)
+/// An error is one of the bucket.
+pub async fn survey(bucket: &Bucket, topic_id: TopicId) -> Result<Survey> {
+    let read = |place| async move { (place, expected_manifest(bucket, place).await) };
+    let mut all = stream::iter(partitions(bucket, topic_id).await?)
         .map(read)
         .buffer_unordered(PARALLEL_MAX);
-    found
-        .try_filter_map(|found| std::future::ready(Ok(found)))
-        .try_collect()
-        .await
+    let mut survey = Survey::default();
+    while let Some((place, found)) = all.next().await {
+        match found {
+            Ok(found) => survey
+                .manifests
+                .extend(found.map(|manifest| (place, manifest))),
+            Err(error) if error.is_of_bucket() => return Err(error),
+            Err(error) => _ = survey.broken.insert(place, error),
+        }
+    }
+    Ok(survey)
+}
+
+/// None: the partition has neither a manifest nor a segment.
+async fn expected_manifest(bucket: &Bucket, place: Place) -> Result<Option<Manifest>> {
+    let mut found = read_manifest(bucket, place).await?;
+    if found.is_none() && !list_segments(bucket, place).await?.is_empty() {
+        // The first upload may have come in between.
+        found = Some(
+            read_manifest(bucket, place)
+                .await?
+                .ok_or_else(|| TierError::Missing(place.manifest()))?,
+        );
+    }
+    Ok(found.map(|(manifest, _)| manifest))
 }
 
 /// Reads no segment: it compares names and sizes. An error is one of the bucket.
@@ -84,9 +139,7 @@ pub async fn check(bucket: &Bucket, place: Place) -> Result<Checked> {
 async fn check_once(bucket: &Bucket, place: Place) -> Result<Checked> {
     let mut checked = Checked::default();
     let read = async {
-        checked.manifest = read_manifest(bucket, place)
-            .await?
-            .map(|(manifest, _)| manifest);
+        checked.manifest = expected_manifest(bucket, place).await?;
         named(
             bucket,
             place,
@@ -123,13 +176,34 @@ async fn check_once(bucket: &Bucket, place: Place) -> Result<Checked> {
 
 /// Deletes all objects of a topic that this cluster has deleted. Returns whether there were any. A damaged manifest is
 /// an error, since it may belong to another cluster.
-pub async fn purge(bucket: &Bucket, topic_id: TopicId, cluster_id: &str) -> Result<bool> {
+pub async fn purge(bucket: &Bucket, topic_id: TopicId, owner: impl Into<Owner>) -> Result<bool> {
+    let (owner, survey) = (owner.into(), survey(bucket, topic_id).await?);
+    // Before any manifest is marked: another cluster may be in the middle of taking the topic over.
+    if survey.manifests.values().any(|one| !one.belongs_to(&owner)) {
+        return Ok(false);
+    }
     let places = partitions(bucket, topic_id).await?;
     for place in &places {
-        if !Writer::mark_deleted(bucket, *place, cluster_id).await? {
+        if !Writer::mark_deleted(bucket, *place, owner.clone()).await? {
             return Ok(false);
         }
     }
+    delete_objects(bucket, topic_id, places).await
+}
+
+/// Deletes all objects of a topic on an operator's request, unless it has changed its owner since the survey.
+pub async fn purge_surveyed(bucket: &Bucket, topic_id: TopicId, survey: &Survey) -> Result<()> {
+    for (place, manifest) in &survey.manifests {
+        if !Writer::mark_deleted(bucket, *place, manifest.owner()).await? {
+            return Err(TierError::Replaced(place.manifest()));
+        }
+    }
+    delete_objects(bucket, topic_id, partitions(bucket, topic_id).await?)
+        .await
+        .map(drop)
+}
+
+async fn delete_objects(bucket: &Bucket, topic_id: TopicId, places: Vec<Place>) -> Result<bool> {
     let mut has_objects = false;
     for place in places {
         let keys = bucket

@@ -1,8 +1,8 @@
 //! The bucket of the S3 tier: its layout, and how partitions are written to it and read from it. No Raft, no local
 //! logs. The modules are declared in reading order.
 //!
-//! Invariant: only a partition's manifest is ever replaced, and only by a conditional write. Every object that it
-//! references exists, and no other is read.
+//! Invariant: of a partition's objects, only the manifest is ever replaced, and only by a conditional write. Every
+//! object that it references exists, and no other is read.
 
 pub mod config;
 mod error;
@@ -18,6 +18,7 @@ mod cache;
 pub mod reader;
 
 pub mod inventory;
+pub mod repair;
 
 #[cfg(test)]
 mod tier_test;

@@ -125,6 +125,9 @@ fn api(controller: Controller) -> (Router, Value) {
         .routes(routes!(tier::list_bucket))
         .routes(routes!(tier::mount_topic))
         .routes(routes!(tier::restore_cluster))
+        .routes(routes!(tier::take_topics_back))
+        .routes(routes!(tier::rebuild_manifests))
+        .routes(routes!(tier::purge_topic))
         .split_for_parts();
     let state = Api {
         controller,

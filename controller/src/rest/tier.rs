@@ -3,18 +3,19 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use chronik_proto::v1::repair_bucket_request::Action;
 use chronik_proto::v1::tier_admin_server::TierAdmin;
 use chronik_proto::{uuid_bytes, v1};
 use chronik_tier::{Bucket, TierError};
-use chronik_types::cluster_image::Topic;
-use chronik_types::topic_config::tier::TierConfig;
+use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::topic_config::tier::{TierConfig, is_backed_up};
 use tonic::{Request, Response};
 
 use super::Api;
 use super::error::{JsonBody, Problem, QueryOf};
 use super::tier_dto::{
-    BucketContents, MountedTopic, NewMount, NewRestore, Restored, TierCheck, TierPartition,
-    TierQuery, TierStatus, TierTopic,
+    BucketContents, BucketRepair, MountedTopic, NewBucketRepair, NewMount, NewRestore, Restored,
+    TierCheck, TierPartition, TierQuery, TierStatus, TierTopic,
 };
 use crate::rpc::tier::TierRpc;
 use crate::tier::{NO_BUCKET, contents, status};
@@ -29,17 +30,18 @@ pub async fn describe_tier(
     QueryOf(query): QueryOf<TierQuery>,
 ) -> Result<Json<TierStatus>, Problem> {
     check_topic(&api, &query)?;
-    let mut topics = status::tiered(&api.controller.image());
-    topics.retain(|topic| {
-        query
-            .topic
-            .as_ref()
-            .is_none_or(|name| *topic.name == **name)
-    });
-    let known = status::of(&api.controller, &topics).await;
+    let image = api.controller.image();
+    let (topics, known) = match &query.topic {
+        Some(name) => {
+            let topics = Vec::from_iter(image.topic_by_name(name).cloned());
+            let known = status::of(&api.controller, &topics).await;
+            (topics, known)
+        }
+        None => status::of_all(&api.controller, status::ANSWER_TIMEOUT).await,
+    };
     let topics = topics
         .iter()
-        .map(|topic| summary(topic, &known, query.topic.is_some()))
+        .map(|topic| summary(&image, topic, &known, query.topic.is_some()))
         .collect();
     Ok(Json(TierStatus {
         url: api.controller.config().bucket.url.clone(),
@@ -80,6 +82,7 @@ pub async fn list_bucket(State(api): State<Api>) -> Result<Json<BucketContents>,
 /// Creates a topic from what another cluster has uploaded, and answers when clients can use it.
 #[utoipa::path(post, path = "/v1/tier/mounts", tag = "tier", request_body = NewMount,
     responses((status = 201, body = MountedTopic),
+        (status = 200, body = MountedTopic, description = "A dry run"),
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
         (status = 409, body = Problem, content_type = "application/problem+json"),
@@ -94,21 +97,30 @@ pub async fn mount_topic(
         topic_id: uuid_bytes(mount.topic_id),
         name: mount.name.unwrap_or_default(),
         take_over: mount.take_over,
+        dry_run: mount.dry_run,
         replication_factor: mount.replication_factor.unwrap_or(-1),
     };
     let response = TierRpc(api.controller.clone())
         .mount_topic(Request::new(request))
         .await?;
-    let topic = done(&api, response)
-        .await?
-        .topics
-        .pop()
-        .ok_or_else(Problem::not_shown)?;
-    Ok((StatusCode::CREATED, Json(topic.into())))
+    let mut answer = done(&api, response).await?;
+    let topic = answer.topics.pop().ok_or_else(Problem::not_shown)?;
+    let status = if mount.dry_run {
+        StatusCode::OK
+    } else {
+        StatusCode::CREATED
+    };
+    Ok((
+        status,
+        Json(MountedTopic {
+            warnings: Some(answer.warnings),
+            ..topic.into()
+        }),
+    ))
 }
 
 /// Takes over all topics of a cluster that was lost, with their configs and the offsets of its groups. It can be
-/// repeated.
+/// repeated, and is refused while that cluster is running.
 #[utoipa::path(post, path = "/v1/tier/restore", tag = "tier", request_body = NewRestore,
     responses((status = 200, body = Restored),
         (status = 400, body = Problem, content_type = "application/problem+json"),
@@ -123,6 +135,10 @@ pub async fn restore_cluster(
     let request = v1::RestoreClusterRequest {
         cluster_id: restore.cluster_id.unwrap_or_default(),
         replication_factor: restore.replication_factor.unwrap_or(-1),
+        read_only: restore.read_only,
+        force: restore.force,
+        latest_offsets: restore.latest_offsets,
+        dry_run: restore.dry_run,
     };
     let restored = done(
         &api,
@@ -135,8 +151,86 @@ pub async fn restore_cluster(
         cluster_id: restored.cluster_id,
         backup_ms: restored.backup_ms,
         group_count: restored.group_count,
+        offsets_ms: Some(restored.offsets_ms.unwrap_or(restored.backup_ms))
+            .filter(|time| *time > 0),
+        left_out: restored.left_out.into_iter().map(Into::into).collect(),
+        warnings: restored.warnings,
         topics: restored.topics.into_iter().map(Into::into).collect(),
     }))
+}
+
+/// Takes topics of this cluster back from another one that has taken them over.
+#[utoipa::path(post, path = "/v1/tier/take-back", tag = "tier", request_body = NewBucketRepair,
+    responses((status = 200, body = BucketRepair),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 409, body = Problem, content_type = "application/problem+json"),
+        (status = 502, body = Problem, content_type = "application/problem+json"),
+        (status = 503, body = Problem, content_type = "application/problem+json"),
+        (status = 504, body = Problem, content_type = "application/problem+json")))]
+pub async fn take_topics_back(
+    State(api): State<Api>,
+    JsonBody(asked): JsonBody<NewBucketRepair>,
+) -> Result<Json<BucketRepair>, Problem> {
+    repair(&api, Action::TakeBack, asked).await
+}
+
+/// Rebuilds a topic's missing or damaged manifests from its segments.
+#[utoipa::path(post, path = "/v1/tier/rebuild", tag = "tier", request_body = NewBucketRepair,
+    responses((status = 200, body = BucketRepair),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 409, body = Problem, content_type = "application/problem+json"),
+        (status = 502, body = Problem, content_type = "application/problem+json"),
+        (status = 503, body = Problem, content_type = "application/problem+json"),
+        (status = 504, body = Problem, content_type = "application/problem+json")))]
+pub async fn rebuild_manifests(
+    State(api): State<Api>,
+    JsonBody(asked): JsonBody<NewBucketRepair>,
+) -> Result<Json<BucketRepair>, Problem> {
+    repair(&api, Action::Rebuild, asked).await
+}
+
+/// Deletes all objects of a topic that no running cluster has. Of this cluster's topics, it deletes only the objects
+/// that no manifest names.
+#[utoipa::path(post, path = "/v1/tier/purge", tag = "tier", request_body = NewBucketRepair,
+    responses((status = 200, body = BucketRepair),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 409, body = Problem, content_type = "application/problem+json"),
+        (status = 502, body = Problem, content_type = "application/problem+json"),
+        (status = 503, body = Problem, content_type = "application/problem+json"),
+        (status = 504, body = Problem, content_type = "application/problem+json")))]
+pub async fn purge_topic(
+    State(api): State<Api>,
+    JsonBody(asked): JsonBody<NewBucketRepair>,
+) -> Result<Json<BucketRepair>, Problem> {
+    repair(&api, Action::Purge, asked).await
+}
+
+async fn repair(
+    api: &Api,
+    action: Action,
+    asked: NewBucketRepair,
+) -> Result<Json<BucketRepair>, Problem> {
+    let request = v1::RepairBucketRequest {
+        action: action.into(),
+        topic: asked.topic.unwrap_or_default(),
+        dry_run: asked.dry_run,
+        force: asked.force,
+    };
+    let answer = TierRpc(api.controller.clone())
+        .repair_bucket(Request::new(request))
+        .await?
+        .into_inner();
+    let problem = Problem::of_result(answer.error(), answer.error_message);
+    problem.map_or(
+        Ok(Json(BucketRepair {
+            changes: answer.changes,
+            losses: answer.losses,
+        })),
+        Err,
+    )
 }
 
 async fn done(
@@ -162,19 +256,24 @@ fn check_topic(api: &Api, query: &TierQuery) -> Result<(), Problem> {
     let topic = image
         .topic_by_name(name)
         .ok_or_else(|| Problem::unknown_topic(name))?;
-    match TierConfig::new(&topic.configs).may_have_objects() {
-        true => Ok(()),
-        false => Err(Problem::invalid_request(format!(
-            "topic '{name}' does not have remote.storage.enable=true"
-        ))),
+    if TierConfig::new(&topic.configs).may_have_objects() || is_backed_up(&image, topic) {
+        return Ok(());
     }
+    Err(Problem::invalid_request(format!(
+        "topic '{name}' does not have remote.storage.enable=true"
+    )))
 }
 
-fn summary(topic: &Topic, known: &status::Partitions, with_partitions: bool) -> TierTopic {
+fn summary(
+    image: &ClusterImage,
+    topic: &Topic,
+    known: &status::Partitions,
+    with_partitions: bool,
+) -> TierTopic {
     let config = TierConfig::new(&topic.configs);
     let modes = [
         (config.is_read_only(), "read-only"),
-        (!config.is_enabled, "off"),
+        (!config.is_enabled && !is_backed_up(image, topic), "off"),
         (config.is_copy_disabled, "copy-disabled"),
     ];
     let partitions = topic

@@ -69,6 +69,8 @@ pub struct BucketContents {
 
 #[derive(Debug, Serialize, ToSchema)]
 pub struct BucketBackup {
+    /// Distinguishes clusters that had the same id.
+    pub name: String,
     pub cluster_id: String,
     pub created_ms: i64,
     pub topic_count: usize,
@@ -113,16 +115,31 @@ pub struct NewMount {
     /// read-only.
     #[serde(default)]
     pub take_over: bool,
+    /// Only show what would happen.
+    #[serde(default)]
+    pub dry_run: bool,
     pub replication_factor: Option<i32>,
 }
 
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewRestore {
-    /// Default: the only other cluster that has backups in the bucket.
+    /// The cluster's id, or the name of its backup. Default: the only other cluster that has backups in the bucket.
     pub cluster_id: Option<String>,
     /// Default: that of each topic.
     pub replication_factor: Option<i32>,
+    /// For a drill: the other cluster keeps its topics.
+    #[serde(default)]
+    pub read_only: bool,
+    /// Take the topics even if the other cluster is running.
+    #[serde(default)]
+    pub force: bool,
+    /// Give groups their newest offsets, even if output that they had written before is lost.
+    #[serde(default)]
+    pub latest_offsets: bool,
+    /// Only show what would happen.
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -133,6 +150,42 @@ pub struct Restored {
     /// Groups that got offsets.
     pub group_count: u64,
     pub topics: Vec<MountedTopic>,
+    /// The time of the groups' offsets. Null: the groups start over.
+    pub offsets_ms: Option<i64>,
+    /// Topics in the bucket that were not restored.
+    pub left_out: Vec<LeftOutTopic>,
+    /// What is lost, or differs from the other cluster.
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub struct LeftOutTopic {
+    pub topic_id: String,
+    pub name: String,
+    pub reason: String,
+    /// The backup has the topic, but a manifest has to be rebuilt first.
+    pub damaged: bool,
+}
+
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewBucketRepair {
+    /// A name or an id. A purge needs the id. A take-back without one is for all topics.
+    pub topic: Option<String>,
+    /// Accept the losses.
+    #[serde(default)]
+    pub force: bool,
+    /// Only show what would happen.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub struct BucketRepair {
+    /// Empty if there is nothing to do.
+    pub changes: Vec<String>,
+    /// If there are any, the request needs `force`.
+    pub losses: Vec<String>,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -142,6 +195,9 @@ pub struct MountedTopic {
     /// `taken-over`, `read-only`, `empty` if it did not use the tier, or `present` if this cluster had it before.
     pub outcome: String,
     pub size_bytes: u64,
+    /// Only for a mount: what is left behind.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warnings: Option<Vec<String>>,
 }
 
 impl TierPartition {
@@ -174,6 +230,7 @@ impl TierPartition {
 impl From<Contents> for BucketContents {
     fn from(contents: Contents) -> Self {
         let backups = contents.backups.into_iter().map(|one| BucketBackup {
+            name: one.name,
             cluster_id: one.cluster_id,
             created_ms: one.created_ms,
             topic_count: one.topic_count,
@@ -221,7 +278,19 @@ impl From<v1::TopicFromBucket> for MountedTopic {
             name: topic.name,
             partition_count: topic.partition_count,
             outcome: topic.outcome,
+            warnings: None,
             size_bytes: topic.size_bytes,
+        }
+    }
+}
+
+impl From<v1::LeftOutTopic> for LeftOutTopic {
+    fn from(topic: v1::LeftOutTopic) -> Self {
+        LeftOutTopic {
+            topic_id: topic.topic_id,
+            name: topic.name,
+            reason: topic.reason,
+            damaged: topic.is_damaged,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The `TierAdmin` service: mounts and restores topics from S3. Followers forward to the leader.
+//! The `TierAdmin` service: mounts, restores and repairs topics in the bucket. Followers forward to the leader.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use chronik_proto::v1::tier_admin_server::TierAdmin;
 use tonic::{Request, Response, Status};
 
 use crate::controller::{Controller, Route};
-use crate::tier::{mount_topic, restore_cluster};
+use crate::tier::{mount_topic, repair_bucket, restore_cluster};
 
 /// Each partition takes a few requests to the bucket.
 const TIME_MAX: Duration = Duration::from_secs(3_600);
@@ -27,9 +27,14 @@ impl TierAdmin for TierRpc {
                 .0
                 .respond(mount_topic(&self.0, request.into_inner()).await?)),
             Route::Remote(remote) => {
+                let is_trial = request.get_ref().dry_run;
                 remote
                     .call(request, |channel, request| async {
-                        rpc::tier_admin(channel).mount_topic(request).await
+                        if is_trial {
+                            rpc::tier_admin(channel).try_mount(request).await
+                        } else {
+                            rpc::tier_admin(channel).mount_topic(request).await
+                        }
                     })
                     .await
             }
@@ -45,9 +50,64 @@ impl TierAdmin for TierRpc {
                 .0
                 .respond(restore_cluster(&self.0, request.into_inner()).await?)),
             Route::Remote(remote) => {
+                let is_trial = request.get_ref().dry_run || request.get_ref().read_only;
                 remote
                     .call(request, |channel, request| async {
-                        rpc::tier_admin(channel).restore_cluster(request).await
+                        if is_trial {
+                            rpc::tier_admin(channel).try_restore(request).await
+                        } else {
+                            rpc::tier_admin(channel).restore_cluster(request).await
+                        }
+                    })
+                    .await
+            }
+        }
+    }
+
+    async fn try_mount(
+        &self,
+        request: Request<v1::MountTopicRequest>,
+    ) -> Result<Response<v1::TopicsFromBucket>, Status> {
+        self.mount_topic(request).await
+    }
+
+    async fn try_restore(
+        &self,
+        request: Request<v1::RestoreClusterRequest>,
+    ) -> Result<Response<v1::TopicsFromBucket>, Status> {
+        self.restore_cluster(request).await
+    }
+
+    async fn repair_bucket(
+        &self,
+        request: Request<v1::RepairBucketRequest>,
+    ) -> Result<Response<v1::BucketRepair>, Status> {
+        match self.0.route(&request, TIME_MAX).await? {
+            Route::Local => Ok(Response::new(
+                repair_bucket(&self.0, request.into_inner()).await,
+            )),
+            Route::Remote(remote) => {
+                remote
+                    .call(request, |channel, request| async {
+                        rpc::tier_admin(channel).repair_bucket(request).await
+                    })
+                    .await
+            }
+        }
+    }
+
+    async fn describe_bucket_health(
+        &self,
+        request: Request<v1::DescribeBucketHealthRequest>,
+    ) -> Result<Response<v1::BucketHealth>, Status> {
+        match self.0.route(&request, Duration::ZERO).await? {
+            Route::Local => Ok(Response::new(self.0.tier().health().clone())),
+            Route::Remote(remote) => {
+                remote
+                    .call(request, |channel, request| async {
+                        rpc::tier_admin(channel)
+                            .describe_bucket_health(request)
+                            .await
                     })
                     .await
             }

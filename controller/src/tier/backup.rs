@@ -1,21 +1,26 @@
 //! Backups in the bucket: all that a new cluster needs besides the records, as one JSON object.
 //!
-//! Invariant: backups sort by revision, not time, so a new cluster that reuses an id does not evict the old backups.
+//! Invariant: each founding of a cluster has a folder of its own. A backup whose output is all uploaded is deleted only
+//! when a later one is complete as well.
 
 use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
 use chronik_tier::layout::BACKUPS;
-use chronik_tier::manifest::{decode, encode};
+use chronik_tier::manifest::{Owner, decode, encode};
 use chronik_tier::{Bucket, TierError};
 use chronik_types::broker_config::ALL_BROKERS;
 use chronik_types::cluster_image::ClusterSettings;
 use chronik_types::id::TopicId;
 use chronik_types::resource_configs::{Configs, Resource, ResourceConfigs};
+use chronik_types::topic_config::tier::TierConfig;
 use chronik_types::topic_config::{self, CLEANUP_POLICY, RETENTION_BYTES, RETENTION_MS};
+use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use serde::{Deserialize, Serialize};
 
 use super::groups::{self, Offsets};
+use super::rewind::{self, Ends, UNKNOWN_END};
+use super::status;
 use crate::controller::Controller;
 
 /// Backups that are kept of a cluster.
@@ -30,6 +35,11 @@ pub struct Backup {
     pub resources: Vec<Resource>,
     pub topics: Vec<SavedTopic>,
     pub groups: BTreeMap<String, Offsets>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub founding_id: Option<String>,
+    /// The high watermarks, read after `groups`. None: a release before 0.2 wrote the backup.
+    #[serde(default)]
+    pub ends: Option<Ends>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -41,7 +51,31 @@ pub struct SavedTopic {
     pub configs: Configs,
 }
 
+impl SavedTopic {
+    pub fn is_internal(&self) -> bool {
+        [CONSUMER_OFFSETS, TRANSACTION_STATE].contains(&self.name.as_str())
+    }
+}
+
 impl Backup {
+    pub fn owner(&self) -> Owner {
+        Owner {
+            cluster_id: self.cluster_id.clone(),
+            founding_id: self.founding_id.clone(),
+        }
+    }
+
+    /// Also the name under which operators choose the cluster.
+    pub fn folder(&self) -> String {
+        folder_of(&self.owner())
+    }
+
+    /// The topic, unless the cluster has it read-only.
+    pub fn writable(&self, topic_id: TopicId) -> Option<&SavedTopic> {
+        let topic = self.topics.iter().find(|topic| topic.topic_id == topic_id);
+        topic.filter(|topic| !TierConfig::new(&topic.configs).is_read_only())
+    }
+
     pub fn resource_configs(&self) -> ResourceConfigs {
         let mut all = ResourceConfigs::default();
         self.resources.iter().cloned().for_each(|one| all.set(one));
@@ -67,7 +101,9 @@ pub async fn run(controller: &Controller, bucket: &Bucket) {
     let (mut last, mut is_failing) = (None, false);
     loop {
         tokio::time::sleep(controller.config().bucket_interval()).await;
-        match write_if_changed(controller, bucket, &mut last).await {
+        let written = write_if_changed(controller, bucket, &mut last).await;
+        controller.tier().health().backup_failure = written.as_ref().err().map(ToString::to_string);
+        match written {
             Ok(()) => {
                 controller
                     .metrics()
@@ -92,7 +128,8 @@ async fn write_if_changed(
     let Some(dump) = controller.node().dump().await.map_err(anyhow::Error::msg)? else {
         return Ok(());
     };
-    let folder = folder_of(&dump.cluster_id);
+    let owner = Owner::of(&controller.image());
+    let folder = folder_of(&owner);
     let last = match last {
         Some(last) => last,
         none => none.insert(match newest(bucket, &folder).await {
@@ -117,7 +154,9 @@ async fn write_if_changed(
     let mut backup = Backup {
         topics: topics.collect(),
         groups: groups::read(controller, &last.groups).await,
-        cluster_id: dump.cluster_id,
+        cluster_id: owner.cluster_id,
+        founding_id: owner.founding_id,
+        ends: last.ends.clone(),
         created_ms: last.created_ms,
         next_producer_id: dump.next_producer_id,
         settings: dump.settings,
@@ -127,9 +166,17 @@ async fn write_if_changed(
             .filter(|one| one.kind.is_portable())
             .collect(),
     };
-    if backup == *last {
+    let (ends, uploaded) = read_ends(controller).await;
+    // While the offsets stay, so do their ends, unless one was unknown or its records were deleted.
+    let are_ends_current = last
+        .ends
+        .as_ref()
+        .is_some_and(|last| last.keys().eq(ends.keys()))
+        && rewind::is_complete(last, &ends);
+    if backup == *last && are_ends_current {
         return Ok(());
     }
+    backup.ends = Some(ends);
     backup.created_ms = now_ms().max(last.created_ms + 1);
     let key = format!(
         "{BACKUPS}{folder}/{:020}-{:015}.json",
@@ -137,9 +184,57 @@ async fn write_if_changed(
     );
     bucket.put(&key, encode(&backup)).await?;
     *last = backup;
-    let mut keys = keys(bucket, &folder).await?;
-    keys.truncate(keys.len().saturating_sub(KEPT));
-    Ok(bucket.delete(keys).await?)
+    Ok(prune(bucket, &folder, &uploaded, KEPT).await?)
+}
+
+/// How far each partition has to be uploaded to have all its records in the bucket, and how far it is.
+async fn read_ends(controller: &Controller) -> (Ends, Ends) {
+    let topics = status::uploading(&controller.image());
+    let known = status::of(controller, &topics).await;
+    let of_topics =
+        topics.iter().map(|topic| {
+            let of_partitions = topic.partitions.iter().map(|partition| {
+                match known.get(&partition.raft_group_id) {
+                    None => (UNKNOWN_END, 0),
+                    Some(one) if one.log_start_offset >= one.high_watermark => {
+                        (0, one.bucket_end_offset)
+                    }
+                    Some(one) => (one.high_watermark, one.bucket_end_offset),
+                }
+            });
+            let (ends, uploaded): (Vec<i64>, Vec<i64>) = of_partitions.unzip();
+            ((topic.topic_id, ends), (topic.topic_id, uploaded))
+        });
+    of_topics.unzip()
+}
+
+/// Keeps the newest backups. The two oldest stay until the second is complete, however long uploads take.
+async fn prune(
+    bucket: &Bucket,
+    folder: &str,
+    uploaded: &Ends,
+    kept: usize,
+) -> Result<(), TierError> {
+    let keys = keys(bucket, folder).await?;
+    let Some(extra) = keys.len().checked_sub(kept + 1) else {
+        return Ok(());
+    };
+    let can_complete = |backup: &Backup| {
+        !backup
+            .ends
+            .iter()
+            .flatten()
+            .any(|(_, ends)| ends.contains(&UNKNOWN_END))
+    };
+    let needless = match read(bucket, &keys[1]).await {
+        Ok(second) if rewind::is_complete(&second, uploaded) => 0,
+        Ok(second) if can_complete(&second) => 2,
+        Err(error) if error.is_of_bucket() => return Err(error),
+        _ => 1,
+    };
+    bucket
+        .delete([&keys[needless..=needless], &keys[3..3 + extra]].concat())
+        .await
 }
 
 /// The newest backup of each cluster, except those that are damaged. They are returned apart.
@@ -156,13 +251,19 @@ pub async fn of_all_clusters(bucket: &Bucket) -> Result<(Vec<Backup>, Vec<TierEr
 
 async fn newest(bucket: &Bucket, folder: &str) -> Result<Option<Backup>, TierError> {
     match keys(bucket, folder).await?.pop() {
-        Some(key) => decode(&key, &bucket.get(&key).await?.bytes).map(Some),
+        Some(key) => read(bucket, &key).await.map(Some),
         None => Ok(None),
     }
 }
 
+pub async fn read(bucket: &Bucket, key: &str) -> Result<Backup, TierError> {
+    let mut backup: Backup = decode(key, &bucket.get(key).await?.bytes)?;
+    backup.resources.retain(|one| one.kind.is_portable());
+    Ok(backup)
+}
+
 /// Oldest first.
-async fn keys(bucket: &Bucket, folder: &str) -> Result<Vec<String>, TierError> {
+pub async fn keys(bucket: &Bucket, folder: &str) -> Result<Vec<String>, TierError> {
     let listed = bucket.list(&format!("{BACKUPS}{folder}/"), None).await?;
     Ok(listed
         .into_iter()
@@ -171,16 +272,21 @@ async fn keys(bucket: &Bucket, folder: &str) -> Result<Vec<String>, TierError> {
         .collect())
 }
 
-/// A cluster's id may be any text.
-fn folder_of(cluster_id: &str) -> String {
-    let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b"-_".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("={byte:02x}"),
+/// `CLUSTER-ID.FOUNDING-ID`. A cluster's id may be any text.
+pub fn folder_of(owner: &Owner) -> String {
+    let escape = |byte: u8| {
+        if byte.is_ascii_alphanumeric() || b"-_".contains(&byte) {
+            char::from(byte).to_string()
+        } else {
+            format!("={byte:02x}")
+        }
     };
-    cluster_id.bytes().map(escape).collect()
+    let ids = std::iter::once(&owner.cluster_id).chain(&owner.founding_id);
+    let ids: Vec<String> = ids.map(|id| id.bytes().map(escape).collect()).collect();
+    ids.join(".")
 }
 
-fn now_ms() -> i64 {
+pub fn now_ms() -> i64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64
 }
 
@@ -221,6 +327,37 @@ mod tests {
 
     #[test]
     fn a_cluster_id_stays_one_folder() {
-        assert_eq!(folder_of("prod-1/../é"), "prod-1=2f=2e=2e=2f=c3=a9");
+        assert_eq!(folder_of(&"prod-1/../é".into()), "prod-1=2f=2e=2e=2f=c3=a9");
+    }
+
+    #[tokio::test]
+    async fn a_complete_backup_stays_however_far_uploads_lag() {
+        let folder = tempfile::tempdir().unwrap();
+        let url = Some(format!("file://{}", folder.path().display()));
+        let config = chronik_tier::BucketConfig {
+            url,
+            ..Default::default()
+        };
+        let bucket = Bucket::open(&config, Default::default()).unwrap().unwrap();
+        let at = |offset| Ends::from([(topic_id(1), vec![offset])]);
+        for time in 0..40 {
+            let ends = Some(at(if time == 1 { UNKNOWN_END } else { time }));
+            let backup = Backup {
+                created_ms: time,
+                ends,
+                ..Backup::default()
+            };
+            bucket
+                .put(&format!("{BACKUPS}c/{time:02}.json"), encode(&backup))
+                .await
+                .unwrap();
+            let uploaded = at((time - 10).max(0));
+            prune(&bucket, "c", &uploaded, 4).await.unwrap();
+            let complete = rewind::last_complete(&bucket, "c", &uploaded, i64::MAX)
+                .await
+                .unwrap();
+            assert!(complete.unwrap().created_ms >= time - 20, "at {time}");
+        }
+        assert_eq!(keys(&bucket, "c").await.unwrap().len(), 4);
     }
 }

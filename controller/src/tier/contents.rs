@@ -1,14 +1,18 @@
 //! Lists the bucket's contents for all clusters, and checks if this cluster's partitions are complete. Read-only.
 
 use chronik_tier::bucket::Listed;
-use chronik_tier::inventory::{self, Checked, PARALLEL_MAX};
+use chronik_tier::inventory::{self, Checked, PARALLEL_MAX, Survey};
 use chronik_tier::layout::Place;
+use chronik_tier::manifest::Owner;
 use chronik_tier::{Bucket, TierError};
+use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::TopicId;
 use chronik_types::topic_config::tier::TierConfig;
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::{backup, status};
+use super::adopt::is_being_deleted;
+use super::backup::{self, Backup};
+use super::status;
 use crate::controller::Controller;
 
 /// A topic in the bucket.
@@ -22,6 +26,7 @@ pub struct StoredTopic {
 
 /// The newest backup of a cluster.
 pub struct StoredBackup {
+    pub name: String,
     pub cluster_id: String,
     pub created_ms: i64,
     pub topic_count: usize,
@@ -48,6 +53,7 @@ pub struct Report {
 pub async fn list(bucket: &Bucket) -> Result<Contents, TierError> {
     let (backups, damaged) = backup::of_all_clusters(bucket).await?;
     let backups = backups.into_iter().map(|backup| StoredBackup {
+        name: backup.folder(),
         cluster_id: backup.cluster_id,
         created_ms: backup.created_ms,
         topic_count: backup.topics.len(),
@@ -59,24 +65,17 @@ pub async fn list(bucket: &Bucket) -> Result<Contents, TierError> {
         damaged,
     };
     for topic_id in inventory::topics(bucket).await? {
-        match inventory::manifests(bucket, topic_id).await {
-            Ok(manifests) => contents
-                .topics
-                .extend(manifests.values().next().map(|first| {
-                    StoredTopic {
-                        topic_id,
-                        name: first.topic.clone(),
-                        cluster_id: first.cluster_id.clone(),
-                        partition_count: manifests.len(),
-                        size_bytes: manifests
-                            .values()
-                            .map(|manifest| manifest.size_bytes())
-                            .sum(),
-                    }
-                })),
-            Err(error) if error.is_of_bucket() => return Err(error),
-            Err(error) => contents.damaged.push(error),
-        }
+        let survey = inventory::survey(bucket, topic_id).await?;
+        contents
+            .topics
+            .extend(survey.first().map(|first| StoredTopic {
+                topic_id,
+                name: first.topic.clone(),
+                cluster_id: first.cluster_id.clone(),
+                partition_count: survey.manifests.len(),
+                size_bytes: survey.size_bytes(),
+            }));
+        contents.damaged.extend(survey.broken.into_values());
     }
     contents
         .topics
@@ -141,10 +140,13 @@ pub async fn check(
                     found.end_offset
                 ))),
                 (Some(found), _)
-                    if found.cluster_id != image.cluster_id
+                    if !found.belongs_to(&Owner::of(&image))
                         && !TierConfig::new(&topic.configs).is_read_only() =>
                 {
-                    Some(foreign(format!("belongs to cluster {}", found.cluster_id)))
+                    Some(foreign(format!(
+                        "belongs to cluster {}: see `chronik tier take-back`",
+                        found.cluster_id
+                    )))
                 }
                 _ => None,
             });
@@ -158,5 +160,46 @@ pub async fn check(
             report.orphans.extend(checked.orphans);
         }
     }
+    if only.is_none() {
+        report
+            .problems
+            .extend(not_restorable(&image, bucket).await?);
+    }
     Ok(report)
+}
+
+/// The partitions without a readable manifest among the topics that this cluster does not have.
+async fn not_restorable(
+    image: &ClusterImage,
+    bucket: &Bucket,
+) -> Result<Vec<(String, i32, String)>, TierError> {
+    let (backups, mut problems) = (backup::of_all_clusters(bucket).await?.0, Vec::new());
+    let mut absent = inventory::topics(bucket).await?;
+    absent.retain(|id| image.topic(*id).is_none() && !is_being_deleted(image, *id));
+    for topic_id in absent {
+        let survey = inventory::survey(bucket, topic_id).await?;
+        let name = name_of(topic_id, &survey, &backups);
+        for (place, why) in survey.broken {
+            let detail = format!(
+                "{why}; `chronik tier rebuild {}` makes the topic restorable",
+                topic_id.0
+            );
+            problems.push((name.clone(), place.partition.0, detail));
+        }
+    }
+    Ok(problems)
+}
+
+/// The name of a topic that this cluster does not have, or else its id.
+pub(super) fn name_of(topic_id: TopicId, survey: &Survey, backups: &[Backup]) -> String {
+    let saved = || {
+        backups
+            .iter()
+            .find_map(|backup| Some(backup.writable(topic_id)?.name.clone()))
+    };
+    survey
+        .first()
+        .map(|first| first.topic.clone())
+        .or_else(saved)
+        .unwrap_or_else(|| topic_id.0.to_string())
 }

@@ -9,6 +9,7 @@ use chronik_client::rpc::{self, Channel};
 use chronik_proto::v1::{self, GroupError};
 use chronik_proto::{uuid, uuid_bytes};
 use chronik_tier::inventory::PARALLEL_MAX;
+use chronik_tier::layout::Place;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::TopicId;
 use futures::{StreamExt, stream};
@@ -35,6 +36,15 @@ pub struct SavedOffset {
     pub offset: i64,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub metadata: String,
+}
+
+impl SavedOffset {
+    pub fn place(&self) -> Place {
+        Place {
+            topic_id: self.topic_id,
+            partition: self.partition.into(),
+        }
+    }
 }
 
 pub async fn read(
@@ -148,9 +158,7 @@ pub async fn write(
                     sleep(RETRY_INTERVAL).await
                 }
                 Some(_) => {
-                    return Err(format!(
-                        "group '{id}' is in use: stop its members, and try again"
-                    ));
+                    return Err(format!("group '{id}' has running members"));
                 }
             }
         }

@@ -3,32 +3,56 @@
 //!
 //! Invariant: only the leader writes to the bucket. Nothing else that a controller does waits for the bucket.
 
+mod adopt;
 mod backup;
 pub mod contents;
+mod defaults;
 mod groups;
+pub mod health;
+mod heartbeat;
 mod mount;
+mod purge;
+mod repair;
+mod restore;
+mod rewind;
+mod source;
 pub mod status;
+mod strays;
 
-use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use chronik_proto::v1::AdminError;
-use chronik_tier::{Bucket, TierError, inventory};
+use chronik_proto::v1::{self, AdminError};
+use chronik_tier::{Bucket, TierError};
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::id::TopicId;
-use chronik_types::resource_configs::{Configs, Resource, ResourceKind};
+use chronik_types::resource_configs::Configs;
 use chronik_types::topic_config::tier::{self, TierConfig};
 use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
-pub use mount::{mount_topic, restore_cluster};
+pub use mount::mount_topic;
+pub use repair::repair_bucket;
+pub use restore::restore_cluster;
 
 use crate::admin::Refused;
-use crate::command::Command;
 use crate::config::Config;
 use crate::controller::Controller;
 
 pub const NO_BUCKET: &str =
     "the cluster has no bucket: set bucket.url for all controllers and brokers";
+
+/// What the leader's tasks and the operators' requests share. One per controller.
+#[derive(Default)]
+pub struct TierWork {
+    /// Held while topics change their owner or lose their objects, so that none is purged while it is mounted.
+    turn: tokio::sync::Mutex<()>,
+    health: Mutex<v1::BucketHealth>,
+}
+
+impl TierWork {
+    /// What the leader's tasks found last.
+    pub fn health(&self) -> MutexGuard<'_, v1::BucketHealth> {
+        self.health.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// Checks a topic's new configs against the cluster. `before` is empty for a new topic.
 pub fn check_configs(
@@ -56,57 +80,24 @@ pub fn check_configs(
 /// The leader's work. Never returns.
 pub async fn run(controller: &Controller) {
     if let Some(bucket) = controller.bucket() {
+        *controller.tier().health() = v1::BucketHealth::default();
         tokio::join!(
             backup::run(controller, bucket),
-            remove_deleted(controller, bucket)
+            heartbeat::run(controller, bucket),
+            strays::run(controller, bucket),
+            purge::run(controller, bucket),
+            mount::follow_partitions(controller, bucket)
         );
     }
     std::future::pending().await
 }
 
-/// Deletes the objects of deleted topics. A topic is forgotten once no object has appeared for `orphan-age-ms`: a
-/// broker may upload until it learns of the deletion.
-async fn remove_deleted(controller: &Controller, bucket: &Bucket) {
-    let orphan_age = Duration::from_millis(bucket.config().orphan_age_ms);
-    let mut empty_since: HashMap<String, Instant> = HashMap::new();
-    loop {
-        let image = controller.image();
-        for name in image.resource_configs.of(ResourceKind::DeletedTopic).keys() {
-            let since = empty_since.get(name).map(Instant::elapsed);
-            let Some(topic_id) = name
-                .parse()
-                .ok()
-                .map(TopicId)
-                .filter(|_| since.is_none_or(|since| since >= orphan_age))
-            else {
-                continue;
-            };
-            match inventory::purge(bucket, topic_id, &image.cluster_id).await {
-                Ok(false) if since.is_some() => {
-                    let gone = Resource {
-                        kind: ResourceKind::DeletedTopic,
-                        name: name.clone(),
-                        configs: Configs::new(),
-                    };
-                    if controller
-                        .propose(Command::SetResourceConfigs(gone))
-                        .await
-                        .is_ok()
-                    {
-                        empty_since.remove(name);
-                    }
-                }
-                Ok(_) => _ = empty_since.insert(name.clone(), Instant::now()),
-                Err(error) => {
-                    tracing::warn!(%topic_id, %error, "objects of a deleted topic cannot be deleted, will retry");
-                    if error.is_of_bucket() {
-                        break;
-                    }
-                }
-            }
-        }
-        tokio::time::sleep(controller.config().bucket_interval()).await;
-    }
+fn bucket_of(controller: &Controller) -> Result<&Bucket, Refused> {
+    controller.bucket().ok_or_else(|| invalid(NO_BUCKET))
+}
+
+fn invalid(why: impl Into<String>) -> Refused {
+    Refused::new(AdminError::InvalidRequest, why)
 }
 
 impl From<TierError> for Refused {

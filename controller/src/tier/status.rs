@@ -10,7 +10,7 @@ use chronik_client::rpc::{self, Channel};
 use chronik_proto::v1;
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::id::{RaftGroupId, TopicId};
-use chronik_types::topic_config::tier::TierConfig;
+use chronik_types::topic_config::tier::{TierConfig, is_backed_up};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Response, Status};
@@ -18,8 +18,8 @@ use tonic::{Response, Status};
 use crate::controller::Controller;
 
 /// How long a broker may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long mounting may go on without another partition becoming ready.
+pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long mounting may go on without progress.
 const STALL_MAX: Duration = Duration::from_secs(60);
 const MOUNT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -27,23 +27,66 @@ pub type Partitions = HashMap<RaftGroupId, v1::TierPartition>;
 
 /// The topics that may have objects in the bucket, by name.
 pub fn tiered(image: &ClusterImage) -> Vec<Arc<Topic>> {
-    let all = image
-        .topics
-        .values()
-        .filter(|topic| TierConfig::new(&topic.configs).may_have_objects());
+    let all = image.topics.values().filter(|topic| {
+        TierConfig::new(&topic.configs).may_have_objects() || is_backed_up(image, topic)
+    });
     let mut topics: Vec<Arc<Topic>> = all.cloned().collect();
     topics.sort_by(|one, other| one.name.cmp(&other.name));
     topics
 }
 
+/// The topics to show to operators, with their partitions. Restored controllers may have forgotten that a topic uses
+/// the tier, so its leaders are asked too.
+pub async fn of_all(controller: &Controller, limit: Duration) -> (Vec<Arc<Topic>>, Partitions) {
+    let image = controller.image();
+    let is_tiered = |topic: &Topic| {
+        TierConfig::new(&topic.configs).may_have_objects()
+            || controller.bucket().is_some() && is_backed_up(&image, topic)
+    };
+    let mut topics: Vec<Arc<Topic>> = image.topics.values().cloned().collect();
+    topics.retain(|topic| is_tiered(topic) || !image.restores.is_empty());
+    topics.sort_by(|one, other| one.name.cmp(&other.name));
+    let known = of_within(controller, &topics, limit).await;
+    topics.retain(|topic| {
+        let mut states = topic
+            .partitions
+            .iter()
+            .filter_map(|one| known.get(&one.raft_group_id));
+        is_tiered(topic) || states.any(|state| state.log_id != 0 && !state.failure.is_empty())
+    });
+    (topics, known)
+}
+
+/// The topics whose new records go to the bucket.
+pub fn uploading(image: &ClusterImage) -> Vec<Arc<Topic>> {
+    let mut topics = tiered(image);
+    topics.retain(|topic| {
+        let tier = TierConfig::new(&topic.configs);
+        (tier.is_enabled || is_backed_up(image, topic))
+            && !tier.is_copy_disabled
+            && !tier.is_read_only()
+    });
+    topics
+}
+
 pub async fn of(controller: &Controller, topics: &[Arc<Topic>]) -> Partitions {
+    of_within(controller, topics, ANSWER_TIMEOUT).await
+}
+
+async fn of_within(controller: &Controller, topics: &[Arc<Topic>], limit: Duration) -> Partitions {
+    if topics.is_empty() {
+        return Partitions::new();
+    }
     let raft_group_ids = topics
         .iter()
         .flat_map(|topic| &topic.partitions)
         .map(|one| one.raft_group_id.0)
         .collect();
     let request = v1::DescribeTierRequest { raft_group_ids };
-    let describe = |channel| async { rpc::tier(channel).describe_tier(request.clone()).await };
+    let describe = |channel| async {
+        let answer = timeout(limit, rpc::tier(channel).describe_tier(request.clone())).await;
+        answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
+    };
     let answers = ask_all(controller, &controller.image(), describe).await;
     let mut all: Vec<v1::TierPartition> = answers
         .into_iter()
@@ -58,7 +101,7 @@ pub async fn of(controller: &Controller, topics: &[Arc<Topic>]) -> Partitions {
 
 /// Waits until all partitions of these topics serve clients.
 pub async fn when_mounted(controller: &Controller, ids: &[TopicId]) -> Result<Partitions, String> {
-    let (mut most, mut deadline) = (0, Instant::now() + STALL_MAX);
+    let (mut most, mut deadline) = ((0, 0), Instant::now() + STALL_MAX);
     loop {
         let image = controller.image();
         let topics: Vec<Arc<Topic>> = ids
@@ -86,8 +129,16 @@ pub async fn when_mounted(controller: &Controller, ids: &[TopicId]) -> Result<Pa
         if ready == count {
             return Ok(partitions);
         }
-        if ready > most {
-            (most, deadline) = (ready, Instant::now() + STALL_MAX);
+        // A compacted partition loads its records.
+        let loading = partitions.values().filter(|one| one.is_mounting);
+        let progress = (
+            ready,
+            loading
+                .map(|one| i128::from(one.high_watermark))
+                .sum::<i128>(),
+        );
+        if progress > most {
+            (most, deadline) = (progress, Instant::now() + STALL_MAX);
         } else if Instant::now() > deadline {
             let mut mounting = partitions
                 .values()

@@ -115,8 +115,8 @@ fn a_cluster_whose_disks_are_all_lost_comes_back_from_the_bucket() {
     );
     tiered.relay.heal();
     assert_eq!(
-        outcomes(operator.chronik("tier restore")),
-        ["cut taken-over", "orders taken-over", "plain empty"]
+        outcomes(operator.chronik("tier restore --latest-offsets")),
+        ["cut taken-over", "orders taken-over", "plain taken-over"]
     );
     assert_eq!(
         outcomes(operator.chronik("tier restore")),
@@ -205,17 +205,17 @@ fn a_restore_leaves_a_topic_to_its_new_owner(tiered: &Tiered) {
     };
     let mut third = tiered.cluster.start_another("tier-third", options);
     let restore = format!(
-        "tier restore --replication-factor 1 --cluster {}",
+        "tier restore --force --replication-factor 1 --cluster {}",
         id.as_str().expect("a text")
     );
     assert_eq!(
         outcomes(Operator::of(&third).chronik(&restore)),
-        ["cut read-only", "orders taken-over", "plain empty"]
+        ["cut read-only", "orders taken-over", "plain taken-over"]
     );
     third.stop();
 }
 
-fn outcomes(restored: Value) -> Vec<String> {
+pub(super) fn outcomes(restored: Value) -> Vec<String> {
     let topics = restored["topics"].as_array().into_iter().flatten();
     topics
         .map(|topic| format!("{} {}", topic["name"], topic["outcome"]).replace('"', ""))

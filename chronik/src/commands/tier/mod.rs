@@ -1,10 +1,12 @@
-//! `chronik tier` commands: show the S3 tier's state, and mount or restore topics from it.
+//! `chronik tier` commands: show the S3 tier's state, and mount, restore or repair topics in it.
+
+mod changes;
 
 use anyhow::Context as _;
 use clap::Subcommand;
-use reqwest::Method;
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use self::changes::{Mount, Repair, Restore};
 use super::{Column, cell, client, items, show, table};
 use crate::arguments::Access;
 use crate::rest::{RestClient, path_segment};
@@ -35,36 +37,32 @@ pub enum TierCommand {
         #[command(flatten)]
         access: Access,
     },
-    /// Create a topic from what another cluster has uploaded. No record is copied.
-    #[command(group = clap::ArgGroup::new("how").required(true))]
-    Mount {
+    /// Create a topic from what another cluster has uploaded.
+    Mount(Mount),
+    /// Take over all topics of a lost cluster, with their configs and the offsets of its groups. Can be repeated.
+    ///
+    /// Exit codes: 0 restored; 1 refused or failed, or a damaged topic was left out; 64 usage error.
+    Restore(Restore),
+    /// Take topics back from another cluster that has taken them over.
+    TakeBack {
+        /// [default: all]
+        topic: Option<String>,
         #[command(flatten)]
-        access: Access,
+        repair: Repair,
+    },
+    /// Rebuild a topic's missing or damaged manifests from its segments.
+    Rebuild {
+        /// The topic's name or id.
+        topic: String,
+        #[command(flatten)]
+        repair: Repair,
+    },
+    /// Delete a topic that no running cluster has, or the objects of this cluster's topic that no manifest names.
+    Purge {
         /// The topic's id, as `list` shows it.
         topic_id: String,
-        /// Follow the other cluster's uploads, and accept no records.
-        #[arg(long, group = "how")]
-        read_only: bool,
-        /// Write the topic from now on. The other cluster can then no longer upload or delete its records.
-        #[arg(long, group = "how")]
-        take_over: bool,
-        /// Its name here. [default: the same]
-        #[arg(long)]
-        name: Option<String>,
-        /// [default: that of the controllers]
-        #[arg(long, value_name = "N")]
-        replication_factor: Option<u16>,
-    },
-    /// Take over all topics of a lost cluster, with their configs and the offsets of its groups. Can be repeated.
-    Restore {
         #[command(flatten)]
-        access: Access,
-        /// The lost cluster's id, if the bucket has backups of several.
-        #[arg(long, value_name = "ID")]
-        cluster: Option<String>,
-        /// [default: that of each topic]
-        #[arg(long, value_name = "N")]
-        replication_factor: Option<u16>,
+        repair: Repair,
     },
 }
 
@@ -95,48 +93,20 @@ pub async fn run(command: TierCommand) -> anyhow::Result<()> {
                 .context("cannot list the bucket")?;
             show(&access, &answer, render_contents)
         }
-        TierCommand::Mount {
-            mut access,
-            topic_id,
-            take_over,
-            name,
-            replication_factor,
-            ..
-        } => {
-            let body = json!({"topic_id": topic_id, "name": name, "take_over": take_over, "replication_factor": replication_factor});
-            let answer = patient(&mut access)?
-                .request(Method::POST, "/v1/tier/mounts", Some(&body))
-                .await;
-            show(
-                &access,
-                &answer.context("cannot mount the topic")?,
-                |topic| render_mounted(std::slice::from_ref(topic)),
-            )
-        }
-        TierCommand::Restore {
-            mut access,
-            cluster,
-            replication_factor,
-        } => {
-            let body = json!({"cluster_id": cluster, "replication_factor": replication_factor});
-            let answer = patient(&mut access)?
-                .request(Method::POST, "/v1/tier/restore", Some(&body))
-                .await;
-            show(
-                &access,
-                &answer.context("cannot restore the cluster")?,
-                |answer| {
-                    let (cluster, groups) = (cell(&answer["cluster_id"]), &answer["group_count"]);
-                    let (topics, made) = (
-                        render_mounted(items(answer, "topics")),
-                        time(&answer["backup_ms"]),
-                    );
-                    format!(
-                        "{topics}\nrestored cluster {cluster} from its backup of {made}; groups with offsets: {groups}\n"
-                    )
-                },
-            )
-        }
+        TierCommand::Mount(mount) => mount.run().await.context("cannot mount the topic"),
+        TierCommand::Restore(restore) => restore.run().await,
+        TierCommand::TakeBack { topic, repair } => repair
+            .run("take-back", topic)
+            .await
+            .context("cannot take topics back"),
+        TierCommand::Rebuild { topic, repair } => repair
+            .run("rebuild", Some(topic))
+            .await
+            .context("cannot rebuild the manifests"),
+        TierCommand::Purge { topic_id, repair } => repair
+            .run("purge", Some(topic_id))
+            .await
+            .context("cannot purge the topic"),
     }
 }
 
@@ -212,6 +182,7 @@ fn render_contents(answer: &Value) -> String {
         ("LAST-BACKUP", "created_ms", time),
         ("TOPICS", "topic_count", cell),
         ("GROUPS", "group_count", cell),
+        ("NAME", "name", cell),
     ];
     let topics: &[Column] = &[
         ("TOPIC", "name", cell),
@@ -228,18 +199,6 @@ fn render_contents(answer: &Value) -> String {
         "{}\n{}{damaged}",
         table(backups, items(answer, "backups")),
         table(topics, items(answer, "topics"))
-    )
-}
-
-fn render_mounted(topics: &[Value]) -> String {
-    table(
-        &[
-            ("TOPIC", "name", cell),
-            ("PARTITIONS", "partition_count", cell),
-            ("OUTCOME", "outcome", cell),
-            ("SIZE", "size_bytes", size),
-        ],
-        topics,
     )
 }
 

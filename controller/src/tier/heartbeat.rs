@@ -1,0 +1,131 @@
+//! Signs of life in the bucket, the only place where two clusters meet. The leading controller overwrites a heartbeat,
+//! and another cluster watches it before it takes or deletes topics.
+//!
+//! Invariant: only times of the bucket's own clock are compared, and a cluster counts as running only if it was seen
+//! to write.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use chronik_tier::bucket::Listed;
+use chronik_tier::layout::{BACKUPS, TOPICS};
+use chronik_tier::manifest::{Owner, decode, encode};
+use chronik_tier::{Bucket, TierError, inventory};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use super::backup;
+use crate::controller::Controller;
+
+const HEARTBEATS: &str = "heartbeats/";
+const INTERVAL_MAX: Duration = Duration::from_secs(15);
+/// A cluster is lost after so many intervals without a heartbeat, and the time for an election.
+const MISSED_MAX: u32 = 3;
+const ELECTION_TIME: Duration = Duration::from_secs(5);
+const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Serialize, Deserialize)]
+struct Heartbeat {
+    interval_ms: u64,
+}
+
+/// Never returns.
+pub async fn run(controller: &Controller, bucket: &Bucket) {
+    loop {
+        write(controller, bucket).await;
+        sleep(interval(controller)).await;
+    }
+}
+
+/// A cluster without topics writes none: it is about to be restored, or its restore was abandoned.
+pub async fn write(controller: &Controller, bucket: &Bucket) {
+    let (image, mut failure) = (controller.image(), None);
+    if image.topics.values().any(|topic| !topic.is_internal()) {
+        let key = format!("{HEARTBEATS}{}", backup::folder_of(&Owner::of(&image)));
+        let heartbeat = Heartbeat {
+            interval_ms: interval(controller).as_millis() as u64,
+        };
+        failure = bucket.put(&key, encode(&heartbeat)).await.err();
+    }
+    controller.tier().health().heartbeat_failure = failure.map(|error| error.to_string());
+}
+
+fn interval(controller: &Controller) -> Duration {
+    controller.config().bucket_interval().min(INTERVAL_MAX)
+}
+
+/// Whether the cluster with this folder of backups is running. If it wrote recently, this waits until it writes again
+/// or has been silent for too long.
+pub async fn is_running(
+    controller: &Controller,
+    bucket: &Bucket,
+    folder: &str,
+) -> Result<bool, TierError> {
+    let Some(last) = last_sign(bucket, folder).await? else {
+        return Ok(false);
+    };
+    let silence_max = ELECTION_TIME
+        + if last.key.starts_with(HEARTBEATS) {
+            let heartbeat = decode::<Heartbeat>(&last.key, &bucket.get(&last.key).await?.bytes);
+            let interval =
+                heartbeat.map_or(INTERVAL_MAX, |one| Duration::from_millis(one.interval_ms));
+            interval.min(INTERVAL_MAX) * MISSED_MAX
+        } else {
+            controller.config().bucket_interval()
+        };
+    let deadline =
+        Instant::now() + silence_max.saturating_sub(age(bucket, last.modified_ms).await?);
+    loop {
+        let is_last_look = Instant::now() >= deadline;
+        let has_written = last_sign(bucket, folder)
+            .await?
+            .is_some_and(|now| now != last);
+        if has_written || is_last_look {
+            return Ok(has_written);
+        }
+        sleep(WATCH_INTERVAL).await;
+    }
+}
+
+/// Whether brokers still replace any of these manifests, as they do while their controllers are down.
+pub async fn is_uploading(
+    controller: &Controller,
+    bucket: &Bucket,
+    keys: &HashSet<String>,
+) -> Result<bool, TierError> {
+    let list = || async {
+        let mut listed = bucket.list(TOPICS, None).await?;
+        listed.retain(|one| keys.contains(&one.key));
+        Ok::<_, TierError>(listed)
+    };
+    let before = list().await?;
+    let Some(last_ms) = before.iter().map(|one| one.modified_ms).max() else {
+        return Ok(false);
+    };
+    let silence_max = ELECTION_TIME + interval(controller) * MISSED_MAX;
+    sleep(silence_max.saturating_sub(age(bucket, last_ms).await?)).await;
+    Ok(list().await? != before)
+}
+
+async fn age(bucket: &Bucket, modified_ms: i64) -> Result<Duration, TierError> {
+    let age_ms = inventory::now_ms(bucket).await? - modified_ms;
+    Ok(Duration::from_millis(age_ms.try_into().unwrap_or(0)))
+}
+
+/// Releases before 0.2 write no heartbeat, but a backup whenever an offset or a topic has changed.
+async fn last_sign(bucket: &Bucket, folder: &str) -> Result<Option<Listed>, TierError> {
+    let mut signs = bucket.list(HEARTBEATS, None).await?;
+    signs.retain(|one| one.key[HEARTBEATS.len()..] == *folder);
+    signs.extend(bucket.list(&format!("{BACKUPS}{folder}/"), None).await?);
+    // A heartbeat wins unless the backups have gone on without it.
+    let lead_ms = |one: &Listed| {
+        if one.key.starts_with(HEARTBEATS) {
+            INTERVAL_MAX.as_millis() as i64
+        } else {
+            0
+        }
+    };
+    Ok(signs
+        .into_iter()
+        .max_by_key(|one| one.modified_ms + lead_ms(one)))
+}

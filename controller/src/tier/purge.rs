@@ -1,0 +1,225 @@
+//! Deletes the objects of deleted topics, and finds objects that nothing accounts for.
+//!
+//! Invariant: objects go only after a recorded deletion of their topic, or by `chronik tier purge`. Neither deletes
+//! a topic that another running cluster has.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use chronik_proto::v1::{self, AdminError};
+use chronik_tier::layout::topic_prefix;
+use chronik_tier::manifest::Owner;
+use chronik_tier::{Bucket, TierError, inventory};
+use chronik_types::id::TopicId;
+use chronik_types::resource_configs::{Configs, Resource, ResourceKind};
+use tracing::{debug, info, warn};
+
+use super::adopt::is_being_deleted;
+use super::contents::name_of;
+use super::{backup, invalid, repair, source};
+use crate::admin::Refused;
+use crate::command::Command;
+use crate::controller::Controller;
+
+/// The manifests of other clusters' topics are read again after so many rounds, or when the set of topics changes.
+const SURVEY_ROUNDS: u32 = 60;
+
+/// The bucket's topics that this cluster does not have.
+#[derive(Default)]
+struct Absent {
+    topic_ids: Vec<TopicId>,
+    rounds_left: u32,
+    unaccounted: Vec<String>,
+}
+
+/// Never returns.
+pub async fn run(controller: &Controller, bucket: &Bucket) {
+    let (mut empty_since, mut absent) = (HashMap::new(), Absent::default());
+    loop {
+        let (image, mut kept) = (controller.image(), Vec::new());
+        empty_since.retain(|topic_id, _| is_being_deleted(&image, *topic_id));
+        for name in image.resource_configs.of(ResourceKind::DeletedTopic).keys() {
+            if let Ok(topic_id) = name.parse().map(TopicId)
+                && let Err(error) =
+                    remove_deleted(controller, bucket, topic_id, &mut empty_since).await
+            {
+                warn!(%topic_id, %error, "objects of a deleted topic cannot be deleted, will retry");
+                kept.push(format!("deleted topic {name}: {error}"));
+                if error.is_of_bucket() {
+                    break;
+                }
+            }
+        }
+        if let Err(error) = absent.update(controller, bucket).await {
+            debug!(%error, "the bucket's topics cannot be listed");
+        }
+        kept.extend_from_slice(&absent.unaccounted);
+        let count = kept.len() + controller.tier().health().strays.len();
+        controller.metrics().bucket_unaccounted.set(count as i64);
+        controller.tier().health().unaccounted = kept;
+        tokio::time::sleep(controller.config().bucket_interval()).await;
+    }
+}
+
+/// Removes the record of a topic's deletion.
+pub fn forget(topic_id: TopicId) -> Command {
+    Command::SetResourceConfigs(Resource {
+        kind: ResourceKind::DeletedTopic,
+        name: topic_id.0.to_string(),
+        configs: Configs::new(),
+    })
+}
+
+/// A topic is forgotten once no object has appeared for `orphan-age-ms`: a broker may upload until it learns of the
+/// deletion.
+async fn remove_deleted(
+    controller: &Controller,
+    bucket: &Bucket,
+    topic_id: TopicId,
+    empty_since: &mut HashMap<TopicId, Instant>,
+) -> Result<(), TierError> {
+    let since = empty_since.get(&topic_id).map(Instant::elapsed);
+    if since.is_some_and(|since| since < Duration::from_millis(bucket.config().orphan_age_ms)) {
+        return Ok(());
+    }
+    let _turn = controller.tier().turn.lock().await;
+    let image = controller.image();
+    if !is_being_deleted(&image, topic_id) {
+        return Ok(());
+    }
+    let is_done = if image.topic(topic_id).is_some() {
+        true
+    } else if let Some(cluster) = running_holder(controller, bucket, topic_id).await? {
+        info!(%topic_id, cluster, "objects of a deleted topic are kept: a running cluster has the topic");
+        true
+    } else {
+        let had_objects = inventory::purge(bucket, topic_id, Owner::of(&image)).await?;
+        empty_since.insert(topic_id, Instant::now());
+        !had_objects && since.is_some()
+    };
+    if is_done && let Err(error) = controller.propose(forget(topic_id)).await {
+        debug!(%topic_id, %error, "a deleted topic stays on record");
+    }
+    Ok(())
+}
+
+async fn running_holder(
+    controller: &Controller,
+    bucket: &Bucket,
+    topic_id: TopicId,
+) -> Result<Option<String>, TierError> {
+    if inventory::partitions(bucket, topic_id).await?.is_empty() {
+        return Ok(None);
+    }
+    let backups = backup::of_all_clusters(bucket).await?.0;
+    source::first_running(
+        controller,
+        bucket,
+        &source::other_holders(controller, &backups, topic_id),
+    )
+    .await
+}
+
+impl Absent {
+    async fn update(&mut self, controller: &Controller, bucket: &Bucket) -> Result<(), TierError> {
+        let mut topic_ids = inventory::topics(bucket).await?;
+        // After the listing, and not in the middle of a restore, so that the image has every new topic.
+        let image = {
+            let _turn = controller.tier().turn.lock().await;
+            controller.image()
+        };
+        topic_ids.retain(|id| image.topic(*id).is_none() && !is_being_deleted(&image, *id));
+        topic_ids.sort();
+        if topic_ids == self.topic_ids && self.unaccounted.is_empty() && self.rounds_left > 0 {
+            self.rounds_left -= 1;
+            return Ok(());
+        }
+        let (own, mut unaccounted) = (Owner::of(&image), Vec::new());
+        let backups = backup::of_all_clusters(bucket).await?.0;
+        for topic_id in &topic_ids {
+            let survey = inventory::survey(bucket, *topic_id).await?;
+            let has_no_owner = survey.manifests.is_empty()
+                && !survey.broken.is_empty()
+                && source::other_holders(controller, &backups, *topic_id).is_empty();
+            if has_no_owner || survey.manifests.values().any(|one| one.belongs_to(&own)) {
+                unaccounted.push(format!(
+                    "{} with id {}",
+                    name_of(*topic_id, &survey, &backups),
+                    topic_id.0
+                ));
+            }
+        }
+        *self = Absent {
+            topic_ids,
+            rounds_left: SURVEY_ROUNDS,
+            unaccounted,
+        };
+        Ok(())
+    }
+}
+
+/// `chronik tier purge`: deletes all objects of a topic that this cluster does not have.
+pub async fn on_request(
+    controller: &Controller,
+    bucket: &Bucket,
+    request: &v1::RepairBucketRequest,
+) -> Result<v1::BucketRepair, Refused> {
+    let topic_id = request
+        .topic
+        .parse()
+        .map(TopicId)
+        .map_err(|_| invalid("name the topic by its id, as `chronik tier list` shows it"))?;
+    let image = controller.image();
+    if image.topic(topic_id).is_some() {
+        return Err(Refused::new(
+            AdminError::Changed,
+            "this cluster has the topic again",
+        ));
+    }
+    let objects = bucket.list(&topic_prefix(topic_id), None).await?;
+    if objects.is_empty() {
+        return Err(Refused::new(
+            AdminError::UnknownTopic,
+            format!("the bucket has no topic with id {}", topic_id.0),
+        ));
+    }
+    let survey = inventory::survey(bucket, topic_id).await?;
+    let backups = backup::of_all_clusters(bucket).await?.0;
+    let (own, name) = (Owner::of(&image), name_of(topic_id, &survey, &backups));
+    let mut others = source::other_holders(controller, &backups, topic_id);
+    others.extend(
+        survey
+            .manifests
+            .values()
+            .filter(|one| !one.belongs_to(&own))
+            .map(source::folder_of_owner),
+    );
+    others.sort();
+    others.dedup();
+    if let Some(cluster) = source::first_running(controller, bucket, &others).await? {
+        return Err(invalid(format!(
+            "cluster {cluster} is still running, and has the topic: delete it there"
+        )));
+    }
+    let size_bytes: u64 = objects.iter().map(|one| one.size_bytes).sum();
+    let answer = v1::BucketRepair {
+        changes: vec![format!(
+            "{name}: delete all its records, {size_bytes} bytes in {} objects",
+            objects.len()
+        )],
+        losses: others
+            .iter()
+            .map(|other| format!("{name}: a restore of cluster {other} would lack it"))
+            .collect(),
+        ..Default::default()
+    };
+    if repair::goes_ahead(request, &answer)? {
+        inventory::purge_surveyed(bucket, topic_id, &survey).await?;
+        let mut health = controller.tier().health();
+        health
+            .unaccounted
+            .retain(|line| !line.contains(&topic_id.0.to_string()));
+        info!(topic = name, %topic_id, size_bytes, "purged a topic from the bucket on request");
+    }
+    Ok(answer)
+}

@@ -1,0 +1,447 @@
+//! Operators' repairs in the bucket: taking topics back from another cluster, and rebuilding manifests.
+//!
+//! Invariant: all partitions are planned before one is written, and a repair that gives up records has to be forced.
+
+use std::sync::Arc;
+
+use chronik_proto::v1::repair_bucket_request::Action;
+use chronik_proto::v1::{self, AdminError};
+use chronik_tier::layout::Place;
+use chronik_tier::manifest::{Manifest, Owner, Segment};
+use chronik_tier::repair::{Present, chain, list_segments, with_segments};
+use chronik_tier::{Bucket, inventory};
+use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::id::TopicId;
+use chronik_types::topic_config::tier::{TierConfig, is_backed_up, is_compacted};
+
+use super::backup::{self, Backup};
+use super::contents::name_of;
+use super::{bucket_of, invalid, purge, source, status, strays};
+use crate::admin::Refused;
+use crate::controller::Controller;
+
+/// The manifests to write, and what the operator is shown.
+#[derive(Default)]
+struct Plan {
+    writes: Vec<(Present, Manifest)>,
+    answer: v1::BucketRepair,
+}
+
+pub async fn repair_bucket(
+    controller: &Controller,
+    request: v1::RepairBucketRequest,
+) -> v1::BucketRepair {
+    let _turn = controller.tier().turn.lock().await;
+    repair(controller, &request)
+        .await
+        .unwrap_or_else(|refused| v1::BucketRepair {
+            error: refused.error.into(),
+            error_message: refused.message,
+            ..Default::default()
+        })
+}
+
+/// Whether the planned changes are to be made.
+pub fn goes_ahead(
+    request: &v1::RepairBucketRequest,
+    planned: &v1::BucketRepair,
+) -> Result<bool, Refused> {
+    match planned.losses.first() {
+        Some(loss) if !request.dry_run && !request.force => Err(invalid(format!(
+            "nothing was changed, as a loss needs --force: {loss}"
+        ))),
+        _ => Ok(!request.dry_run),
+    }
+}
+
+async fn repair(
+    controller: &Controller,
+    request: &v1::RepairBucketRequest,
+) -> Result<v1::BucketRepair, Refused> {
+    let (bucket, image) = (bucket_of(controller)?, controller.image());
+    let by_id = || image.topic(TopicId(request.topic.parse().ok()?));
+    let named = image.topic_by_name(&request.topic).or_else(by_id).cloned();
+    let is_read_only = |topic: &Topic| TierConfig::new(&topic.configs).is_read_only();
+    let mut plan = Plan::default();
+    match (request.action(), named) {
+        (Action::Unspecified, _) => {
+            return Err(invalid(
+                "the leading controller does not support this repair",
+            ));
+        }
+        (Action::Purge, None) => return purge::on_request(controller, bucket, request).await,
+        (_, Some(topic)) if is_read_only(&topic) => {
+            return Err(invalid(format!("topic '{}' is read-only here", topic.name)));
+        }
+        (Action::Purge, Some(topic)) => {
+            return strays::purge(controller, bucket, &topic, request).await;
+        }
+        (Action::TakeBack, Some(topic)) => plan.take_back(controller, bucket, topic).await?,
+        (Action::TakeBack, None) if request.topic.is_empty() => {
+            for topic in status::tiered(&image) {
+                if !is_read_only(&topic) {
+                    plan.take_back(controller, bucket, topic).await?;
+                }
+            }
+        }
+        (Action::TakeBack, None) => return Err(unknown(&request.topic)),
+        (Action::Rebuild, Some(topic)) => plan.rebuild_own(controller, bucket, topic).await?,
+        (Action::Rebuild, None) => {
+            plan.rebuild_absent(controller, bucket, &request.topic)
+                .await?
+        }
+    }
+    if goes_ahead(request, &plan.answer)? {
+        for ((present, manifest), change) in plan.writes.into_iter().zip(&plan.answer.changes) {
+            present.replace(bucket, manifest).await?;
+            tracing::info!(change, "replaced a manifest on request");
+        }
+    }
+    Ok(plan.answer)
+}
+
+impl Plan {
+    /// Both clusters have given out the offsets after the take-over, so the other one's uploads are cut off.
+    async fn take_back(
+        &mut self,
+        controller: &Controller,
+        bucket: &Bucket,
+        topic: Arc<Topic>,
+    ) -> Result<(), Refused> {
+        let image = controller.image();
+        for (place, leader) in leaders(controller, &topic).await {
+            let present = Present::read(bucket, place).await?;
+            let Some(theirs) = present
+                .manifest
+                .clone()
+                .filter(|one| !one.belongs_to(&Owner::of(&image)))
+            else {
+                continue;
+            };
+            let (leader, other) = (leader?, &theirs.cluster_id);
+            if theirs.is_deleted {
+                return Err(invalid(format!(
+                    "cluster {other} is deleting topic '{}'",
+                    topic.name
+                )));
+            }
+            let segments = present.segments.clone()?;
+            let (ours, mut losses) = cut_back(
+                own_manifest(&image, &topic, &leader),
+                &theirs,
+                segments,
+                &leader,
+            );
+            losses.extend(lost_offsets(&ours, &leader));
+            self.add(
+                place,
+                present,
+                ours,
+                &format!("take back from cluster {other}"),
+                losses,
+            );
+        }
+        Ok(())
+    }
+
+    async fn rebuild_own(
+        &mut self,
+        controller: &Controller,
+        bucket: &Bucket,
+        topic: Arc<Topic>,
+    ) -> Result<(), Refused> {
+        let image = controller.image();
+        for (place, leader) in leaders(controller, &topic).await {
+            let present = Present::read(bucket, place).await?;
+            // An older version of the manifest may have been put back.
+            let reached = leader.as_ref().map_or(0, |leader| leader.bucket_end_offset);
+            let is_old = present
+                .manifest
+                .as_ref()
+                .is_some_and(|one| one.end_offset < reached);
+            let is_foreign = present
+                .manifest
+                .as_ref()
+                .is_some_and(|one| !one.belongs_to(&Owner::of(&image)));
+            if is_foreign || present.segments.is_ok() && !is_old {
+                continue;
+            }
+            let start = leader.as_ref().map_or(0, |leader| leader.log_start_offset);
+            let mut found = chain(bucket, place, start).await?;
+            let has_uploaded = leader
+                .as_ref()
+                .is_ok_and(|leader| start < leader.bucket_end_offset);
+            if present.is_missing()
+                && found.segments.is_empty()
+                && found.left_out.is_empty()
+                && !has_uploaded
+            {
+                continue;
+            }
+            // Without a log to fit, all segments count: the partition is about to be mounted or recovered.
+            let leader = match leader {
+                Ok(leader) => Some(leader).filter(|leader| leader.log_id != 0),
+                Err(refused)
+                    if topic.partitions[place.partition.0 as usize]
+                        .leader
+                        .is_some() =>
+                {
+                    return Err(refused);
+                }
+                Err(_) => None,
+            };
+            let blank = own_manifest(&image, &topic, &leader.clone().unwrap_or_default());
+            let leader =
+                leader.filter(|leader| !leader.is_mounting && leader.bucket_end_offset > 0);
+            let end = leader
+                .as_ref()
+                .map_or(i64::MAX, |leader| leader.high_watermark);
+            let manifest = with_segments(blank, found.segments, start..end);
+            found.left_out.extend(
+                leader
+                    .iter()
+                    .flat_map(|leader| lost_offsets(&manifest, leader)),
+            );
+            self.add(
+                place,
+                present,
+                manifest,
+                "rebuild the manifest",
+                found.left_out,
+            );
+        }
+        if !self.writes.is_empty() {
+            let backups = backup::of_all_clusters(bucket).await?.0;
+            let holders = source::other_holders(controller, &backups, topic.topic_id);
+            let running = source::first_running(controller, bucket, &holders).await?;
+            let loss = running.map(|other| {
+                format!(
+                    "{}: cluster {other} has it too, and may have written segments",
+                    topic.name
+                )
+            });
+            self.answer.losses.extend(loss);
+        }
+        Ok(())
+    }
+
+    /// For a topic that a restore has left out. It keeps its owner.
+    async fn rebuild_absent(
+        &mut self,
+        controller: &Controller,
+        bucket: &Bucket,
+        asked: &str,
+    ) -> Result<(), Refused> {
+        let mut backups = backup::of_all_clusters(bucket).await?.0;
+        backups.sort_by_key(|backup| std::cmp::Reverse(backup.created_ms));
+        let topic_id = find_id(&backups, asked)?;
+        let holders = source::other_holders(controller, &backups, topic_id);
+        if let Some(other) = source::first_running(controller, bucket, &holders).await? {
+            return Err(invalid(format!(
+                "cluster {other} is still running, and has the topic: rebuild it there"
+            )));
+        }
+        let survey = inventory::survey(bucket, topic_id).await?;
+        if survey.partition_count() == 0 {
+            return Err(unknown(asked));
+        }
+        let saved = backups.iter().find_map(|backup| {
+            let topic = backup.with_retention(backup.writable(topic_id)?);
+            Some((backup.owner(), is_compacted(&topic.configs)))
+        });
+        let (owner, compacted) = saved.unwrap_or_else(|| (Owner::of(&controller.image()), false));
+        let name = name_of(topic_id, &survey, &backups);
+        let model = survey
+            .first()
+            .cloned()
+            .unwrap_or_else(|| blank(owner, name, compacted));
+        for place in inventory::partitions(bucket, topic_id).await? {
+            let present = Present::read(bucket, place).await?;
+            if present.is_missing() && !survey.broken.contains_key(&place) {
+                continue;
+            }
+            let new = || Manifest {
+                log_id: new_log_id(),
+                ..blank(model.owner(), model.topic.clone(), model.is_compacted)
+            };
+            let manifest = present.manifest.clone().unwrap_or_else(new);
+            let (start, end) = (manifest.start_offset, manifest.end_offset);
+            // A readable manifest is rebuilt only if it is an older version, which segments continue.
+            if present.segments.is_ok()
+                && list_segments(bucket, place)
+                    .await?
+                    .iter()
+                    .all(|(offset, _)| *offset != end)
+            {
+                continue;
+            }
+            let found = chain(bucket, place, start).await?;
+            let manifest = with_segments(manifest, found.segments, start..i64::MAX);
+            self.add(
+                place,
+                present,
+                manifest,
+                "rebuild the manifest",
+                found.left_out,
+            );
+        }
+        Ok(())
+    }
+
+    fn add(
+        &mut self,
+        place: Place,
+        present: Present,
+        manifest: Manifest,
+        what: &str,
+        losses: Vec<String>,
+    ) {
+        let name = format!("{}-{}", manifest.topic, place.partition);
+        self.answer.changes.push(if manifest.segments.is_empty() {
+            format!("{name}: {what}, without records")
+        } else {
+            format!(
+                "{name}: {what}, with offsets {} to {}",
+                manifest.start_offset,
+                manifest.end_offset - 1
+            )
+        });
+        self.answer
+            .losses
+            .extend(losses.iter().map(|loss| format!("{name}: {loss}")));
+        self.writes.push((present, manifest));
+    }
+}
+
+/// `ours` with the segments that this cluster has uploaded, and what is lost of the other cluster's.
+fn cut_back(
+    ours: Manifest,
+    theirs: &Manifest,
+    segments: Vec<Segment>,
+    leader: &v1::TierPartition,
+) -> (Manifest, Vec<String>) {
+    let (start, end) = (leader.log_start_offset, leader.bucket_end_offset);
+    // The other cluster may have compacted this one's records away. The leader has them all, and uploads them again.
+    let end = if theirs.is_compacted && theirs.leader_epoch > 0 {
+        start
+    } else {
+        end
+    };
+    let mut given_up = theirs.given_up.clone();
+    let dropped = segments
+        .iter()
+        .filter(|one| one.end_offset <= start || end < one.end_offset);
+    given_up.extend(dropped.chain(&theirs.pages).map(|one| one.name.clone()));
+    let mut losses = Vec::new();
+    // A take-over resets the epoch, so without a later one the segments are this cluster's own.
+    if theirs.leader_epoch > 0 && leader.bucket_end_offset < theirs.end_offset {
+        let (other, first, last) = (
+            &theirs.cluster_id,
+            leader.bucket_end_offset,
+            theirs.end_offset - 1,
+        );
+        losses.push(format!(
+            "cluster {other} loses its uploads of offsets {first} to {last}"
+        ));
+    }
+    (
+        with_segments(Manifest { given_up, ..ours }, segments, start..end),
+        losses,
+    )
+}
+
+/// The offsets that neither the manifest nor the leader's disk has.
+fn lost_offsets(manifest: &Manifest, leader: &v1::TierPartition) -> Vec<String> {
+    let local = leader.local_start_offset;
+    let gaps = [
+        leader.log_start_offset..manifest.start_offset.min(local),
+        manifest.end_offset.max(leader.log_start_offset)..local,
+    ];
+    let gaps = gaps.into_iter().filter(|gap| !gap.is_empty());
+    gaps.map(|gap| {
+        format!(
+            "offsets {} to {} are gone, and consumers stop there",
+            gap.start,
+            gap.end - 1
+        )
+    })
+    .collect()
+}
+
+/// Each partition, with the state of its leader.
+async fn leaders(
+    controller: &Controller,
+    topic: &Arc<Topic>,
+) -> Vec<(Place, Result<v1::TierPartition, Refused>)> {
+    let mut known = status::of(controller, std::slice::from_ref(topic)).await;
+    let all = topic.partitions.iter().map(|one| {
+        let why = format!(
+            "the leader of {}-{} does not answer",
+            topic.name, one.partition
+        );
+        let leader = known
+            .remove(&one.raft_group_id)
+            .ok_or_else(|| Refused::new(AdminError::LeaderNotAvailable, why));
+        (
+            Place {
+                topic_id: topic.topic_id,
+                partition: one.partition,
+            },
+            leader,
+        )
+    });
+    all.collect()
+}
+
+fn own_manifest(image: &ClusterImage, topic: &Topic, leader: &v1::TierPartition) -> Manifest {
+    Manifest {
+        log_id: if leader.log_id == 0 {
+            new_log_id()
+        } else {
+            leader.log_id
+        },
+        ..blank(
+            Owner::of(image),
+            topic.name.to_string(),
+            is_backed_up(image, topic),
+        )
+    }
+}
+
+fn blank(owner: Owner, topic: String, is_compacted: bool) -> Manifest {
+    Manifest {
+        cluster_id: owner.cluster_id,
+        founding_id: owner.founding_id,
+        topic,
+        is_compacted,
+        ..Manifest::default()
+    }
+}
+
+fn new_log_id() -> u64 {
+    rand::random::<u64>().max(1)
+}
+
+fn find_id(backups: &[Backup], asked: &str) -> Result<TopicId, Refused> {
+    if let Ok(id) = asked.parse() {
+        return Ok(TopicId(id));
+    }
+    let mut named = backups
+        .iter()
+        .flat_map(|backup| &backup.topics)
+        .filter(|topic| topic.name == asked);
+    let topic_id = named.next().ok_or_else(|| unknown(asked))?.topic_id;
+    if named.any(|other| other.topic_id != topic_id) {
+        return Err(invalid(format!(
+            "several clusters have a topic '{asked}': name it by its id"
+        )));
+    }
+    Ok(topic_id)
+}
+
+fn unknown(topic: &str) -> Refused {
+    Refused::new(
+        AdminError::UnknownTopic,
+        format!("there is no topic '{topic}'"),
+    )
+}

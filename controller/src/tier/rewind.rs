@@ -1,0 +1,166 @@
+//! Chooses the groups' offsets for a restore. Offsets are backed up each minute, but records up to an hour later, so
+//! the newest offsets may count input as done whose output is lost.
+//!
+//! Invariant: a backup's ends are read after its offsets. If the bucket reaches all those ends, it has all output that
+//! was written before the offsets were committed.
+
+use std::collections::{BTreeMap, HashMap};
+
+use chronik_tier::layout::Place;
+use chronik_tier::manifest::{decode, encode};
+use chronik_tier::{Bucket, TierError};
+use chronik_types::id::TopicId;
+
+use super::backup::{self, Backup};
+use super::groups::Offsets;
+
+const RESTORES: &str = "restores/";
+
+/// An offset for each partition of the topics that are uploaded.
+pub type Ends = BTreeMap<TopicId, Vec<i64>>;
+/// The end of a partition whose leader did not answer. No upload reaches it.
+pub const UNKNOWN_END: i64 = i64::MAX;
+
+/// The partitions in `reached` that fall short of `ends`, with both offsets.
+pub fn shortfalls<'a>(
+    ends: &'a Ends,
+    reached: &'a Ends,
+) -> impl Iterator<Item = (Place, i64, i64)> + 'a {
+    reached.iter().flat_map(|(topic_id, reached)| {
+        let pairs = (0..).zip(reached.iter().zip(ends.get(topic_id).into_iter().flatten()));
+        pairs.filter(|(_, (reached, end))| reached < end).map(
+            |(number, (reached, end)): (i32, _)| {
+                (
+                    Place {
+                        topic_id: *topic_id,
+                        partition: number.into(),
+                    },
+                    *reached,
+                    *end,
+                )
+            },
+        )
+    })
+}
+
+/// Whether all output before the backup's offsets is there. A backup of a release before 0.2 cannot say otherwise.
+pub fn is_complete(backup: &Backup, reached: &Ends) -> bool {
+    backup
+        .ends
+        .as_ref()
+        .is_none_or(|ends| shortfalls(ends, reached).next().is_none())
+}
+
+/// The cluster's newest complete backup that was made until `limit_ms`.
+pub async fn last_complete(
+    bucket: &Bucket,
+    folder: &str,
+    reached: &Ends,
+    limit_ms: i64,
+) -> Result<Option<Backup>, TierError> {
+    for key in backup::keys(bucket, folder).await?.iter().rev() {
+        match backup::read(bucket, key).await {
+            Ok(backup) if backup.created_ms <= limit_ms && is_complete(&backup, reached) => {
+                return Ok(Some(backup));
+            }
+            Err(error) if error.is_of_bucket() => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(None)
+}
+
+/// The newest groups, with no offset above the earlier one. Where there was none, the offset is 0: without any, a
+/// consumer might start at the end.
+pub fn rewound(
+    newest: &BTreeMap<String, Offsets>,
+    earlier: &BTreeMap<String, Offsets>,
+) -> BTreeMap<String, Offsets> {
+    let mut groups = newest.clone();
+    for (id, group) in &mut groups {
+        let before = earlier.get(id).into_iter().flat_map(|group| &group.offsets);
+        let before: HashMap<_, _> = before.map(|one| (one.place(), one)).collect();
+        for one in &mut group.offsets {
+            match before.get(&one.place()) {
+                Some(before) if before.offset < one.offset => one.clone_from(before),
+                Some(_) => {}
+                None => (one.offset, one.metadata) = (0, String::new()),
+            }
+        }
+    }
+    groups
+}
+
+/// The time that an earlier restore between these clusters chose. A repeated one must not choose a later time, though
+/// new uploads have made more backups look complete.
+pub async fn chosen_ms(bucket: &Bucket, from: &str, to: &str) -> Result<Option<i64>, TierError> {
+    let key = format!("{RESTORES}{to}/{from}");
+    match bucket.get(&key).await {
+        Err(TierError::Missing(_)) => Ok(None),
+        found => decode(&key, &found?.bytes).map(Some),
+    }
+}
+
+pub async fn save_choice(
+    bucket: &Bucket,
+    from: &str,
+    to: &str,
+    time_ms: i64,
+) -> Result<(), TierError> {
+    bucket
+        .put(&format!("{RESTORES}{to}/{from}"), encode(&time_ms))
+        .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::topic_id;
+    use crate::tier::groups::SavedOffset;
+
+    #[test]
+    fn offsets_only_go_back() {
+        let groups = |offsets: &[i64]| {
+            let saved = (0..).zip(offsets).map(|(partition, offset)| SavedOffset {
+                topic_id: topic_id(1),
+                partition,
+                offset: *offset,
+                metadata: String::new(),
+            });
+            BTreeMap::from([(
+                "job".to_owned(),
+                Offsets {
+                    is_share_group: false,
+                    offsets: saved.collect(),
+                },
+            )])
+        };
+        assert_eq!(
+            rewound(&groups(&[40, 3, 9]), &groups(&[10, 20])),
+            groups(&[10, 3, 0])
+        );
+        assert_eq!(rewound(&groups(&[40]), &BTreeMap::new()), groups(&[0]));
+    }
+
+    #[test]
+    fn a_backup_is_complete_when_each_remaining_partition_is_uploaded() {
+        let reached = Ends::from([(topic_id(1), vec![5, 7, 0])]);
+        for (ends, expected) in [([5, 7], true), ([0, 8], false), ([UNKNOWN_END, 0], false)] {
+            // The second topic was deleted later.
+            let ends = Some(Ends::from([
+                (topic_id(1), ends.to_vec()),
+                (topic_id(2), vec![9]),
+            ]));
+            assert_eq!(
+                is_complete(
+                    &Backup {
+                        ends,
+                        ..Backup::default()
+                    },
+                    &reached
+                ),
+                expected
+            );
+        }
+    }
+}

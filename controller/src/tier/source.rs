@@ -1,0 +1,157 @@
+//! Distinguishes the clusters of a bucket: which one a restore means, and which ones have a topic.
+//!
+//! Invariant: a restore never chooses between two clusters that have records of their own in the bucket.
+
+use chronik_tier::manifest::{Manifest, Owner};
+use chronik_tier::{Bucket, TierError};
+use chronik_types::id::TopicId;
+use chronik_types::topic_config::tier::TierConfig;
+
+use super::backup::{Backup, folder_of};
+use super::heartbeat;
+use crate::controller::Controller;
+
+/// The backup of the cluster that was asked for by its id or its folder, or of the only other one.
+pub fn choose<'a>(
+    backups: &'a [Backup],
+    damaged: Option<&TierError>,
+    own: &Owner,
+    asked: &str,
+) -> Result<&'a Backup, String> {
+    // Without two founding ids, manifests cannot distinguish clusters of one id.
+    let is_other = |backup: &&Backup| {
+        let foundings = backup.founding_id.as_ref().zip(own.founding_id.as_ref());
+        backup.cluster_id != own.cluster_id || foundings.is_some_and(|(one, other)| one != other)
+    };
+    let mut others: Vec<&Backup> = backups.iter().filter(is_other).collect();
+    let has_own = others.len() < backups.len();
+    let names = others
+        .iter()
+        .map(|backup| backup.folder())
+        .collect::<Vec<_>>()
+        .join(", ");
+    others.retain(|backup| {
+        asked.is_empty() || backup.cluster_id == asked || backup.folder() == asked
+    });
+    if others.iter().any(|backup| backup.folder() == asked) {
+        others.retain(|backup| backup.folder() == asked);
+    }
+    if !others.iter().all(|backup| is_bystander(backup)) {
+        others.retain(|backup| !is_bystander(backup));
+    }
+    match (&others[..], damaged) {
+        ([only], damaged) if damaged.is_none() || !asked.is_empty() => Ok(only),
+        (_, Some(error)) => Err(format!("{error}; delete it to use the backup before it")),
+        ([], _) if has_own && (names.is_empty() || asked == own.cluster_id) => Err(
+            "the backups have this cluster's own id: restore into a new cluster with another cluster-id, or see \
+             `chronik partition recover` and `chronik tier take-back`".to_owned()),
+        _ if names.is_empty() => Err("the bucket has no backup: check bucket.url".to_owned()),
+        _ => Err(format!("name one of the clusters that have backups in the bucket: {names}")),
+    }
+}
+
+/// A drill, which only reads the tier, or an abandoned restore.
+fn is_bystander(backup: &Backup) -> bool {
+    let configs = || {
+        backup
+            .topics
+            .iter()
+            .map(|topic| TierConfig::new(&topic.configs))
+    };
+    let only_reads = configs().any(|one| one.is_read_only())
+        && configs().all(|one| one.is_read_only() || !one.is_enabled)
+        && backup.ends.as_ref().is_none_or(|ends| ends.is_empty());
+    only_reads || backup.topics.iter().all(|topic| topic.is_internal())
+}
+
+pub fn folder_of_owner(manifest: &Manifest) -> String {
+    folder_of(&manifest.owner())
+}
+
+/// The folders of the other clusters whose newest backup has the topic, and not read-only.
+pub fn other_holders(
+    controller: &Controller,
+    backups: &[Backup],
+    topic_id: TopicId,
+) -> Vec<String> {
+    let own = folder_of(&Owner::of(&controller.image()));
+    let holders = backups
+        .iter()
+        .filter(|backup| backup.writable(topic_id).is_some());
+    holders
+        .map(Backup::folder)
+        .filter(|folder| *folder != own)
+        .collect()
+}
+
+pub async fn first_running(
+    controller: &Controller,
+    bucket: &Bucket,
+    folders: &[String],
+) -> Result<Option<String>, TierError> {
+    for folder in folders {
+        if heartbeat::is_running(controller, bucket, folder).await? {
+            return Ok(Some(folder.clone()));
+        }
+    }
+    Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{configs, topic_id};
+    use crate::tier::backup::SavedTopic;
+
+    fn backup(folder: &str) -> Backup {
+        let mut ids = folder.split('.').map(str::to_owned);
+        let mount = if folder.starts_with("drill") {
+            "read-only"
+        } else {
+            ""
+        };
+        let topic = SavedTopic {
+            topic_id: topic_id(1),
+            name: if folder.starts_with("abandoned") {
+                "__consumer_offsets"
+            } else {
+                "t"
+            }
+            .to_owned(),
+            partition_count: 1,
+            replication_factor: 1,
+            configs: configs(&[("chronik.mount", mount)]),
+        };
+        Backup {
+            cluster_id: ids.next().unwrap(),
+            founding_id: ids.next(),
+            topics: vec![topic],
+            ..Backup::default()
+        }
+    }
+
+    #[test]
+    fn a_restore_chooses_only_where_there_is_no_doubt() {
+        for (folders, own, asked, expected) in [
+            ("prod.1 drill.2 abandoned.3", "new.9", "", "prod.1"),
+            ("prod.1 drill.2", "new.9", "drill", "drill.2"),
+            ("prod prod.2", "new.9", "", "name one"),
+            ("prod.1 prod.2", "new.9", "prod", "name one"),
+            ("prod.1 prod.2", "new.9", "prod.1", "prod.1"),
+            ("prod prod.2", "new.9", "prod", "prod"),
+            ("prod.1 prod.2", "prod.2", "", "prod.1"),
+            (
+                "prod",
+                "prod.2",
+                "",
+                "the backups have this cluster's own id",
+            ),
+        ] {
+            let backups: Vec<Backup> = folders.split(' ').map(backup).collect();
+            match choose(&backups, None, &backup(own).owner(), asked) {
+                Ok(chosen) => assert_eq!(chosen.folder(), expected),
+                Err(why) => assert!(why.starts_with(expected), "{folders}: {why}"),
+            }
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Objects in this cluster's partitions that no manifest names. Brokers delete the remains of their own uploads, and
+//! keep all others: those may be the last copy of records that an old or rebuilt manifest lacks.
+//!
+//! Invariant: as in a broker's cleaning, the manifest is replaced between listing and deleting, so an upload that is
+//! under way fails instead of naming a deleted object.
+
+use std::time::Duration;
+
+use chronik_proto::v1;
+use chronik_tier::bucket::Listed;
+use chronik_tier::layout::Place;
+use chronik_tier::manifest::{Manifest, Owner};
+use chronik_tier::repair::Present;
+use chronik_tier::{Bucket, TierError, inventory};
+use chronik_types::cluster_image::Topic;
+use chronik_types::topic_config::tier::TierConfig;
+
+use super::backup::now_ms;
+use super::{repair, status};
+use crate::admin::Refused;
+use crate::controller::Controller;
+
+/// Intervals between two searches, at least. Each takes a few requests per partition.
+const SEARCH_ROUNDS: u32 = 60;
+/// Brokers delete their remains within twice `orphan-age-ms`. What is so many times as old will stay.
+const REPORTED_AGES: u64 = 3;
+
+/// Those of one partition.
+struct Strays {
+    place: Place,
+    manifest: Manifest,
+    objects: Vec<Listed>,
+}
+
+/// Never returns.
+pub async fn run(controller: &Controller, bucket: &Bucket) {
+    let age_ms = bucket.config().orphan_age_ms;
+    let shortest = controller
+        .config()
+        .bucket_interval()
+        .saturating_mul(SEARCH_ROUNDS);
+    tokio::time::sleep(shortest).await;
+    loop {
+        let mut lines = Vec::new();
+        for topic in status::tiered(&controller.image()) {
+            match find(
+                controller,
+                bucket,
+                &topic,
+                age_ms.saturating_mul(REPORTED_AGES),
+            )
+            .await
+            {
+                Ok(found) if found.is_empty() => {}
+                Ok(_) => lines.push(line(&topic)),
+                Err(error) => {
+                    tracing::debug!(topic = %topic.name, %error, "objects cannot be listed")
+                }
+            }
+        }
+        let pause = if lines.is_empty() {
+            shortest.max(Duration::from_millis(age_ms))
+        } else {
+            shortest
+        };
+        controller.tier().health().strays = lines;
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// `chronik tier purge` for a topic of this cluster.
+pub async fn purge(
+    controller: &Controller,
+    bucket: &Bucket,
+    topic: &Topic,
+    request: &v1::RepairBucketRequest,
+) -> Result<v1::BucketRepair, Refused> {
+    let all = find(controller, bucket, topic, bucket.config().orphan_age_ms).await?;
+    let mut answer = v1::BucketRepair::default();
+    for Strays {
+        place,
+        manifest,
+        objects,
+    } in &all
+    {
+        let (name, count) = (format!("{}-{}", topic.name, place.partition), objects.len());
+        let size_bytes: u64 = objects.iter().map(|one| one.size_bytes).sum();
+        answer.changes.push(format!(
+            "{name}: delete {size_bytes} bytes in {count} objects that the manifest does not name"
+        ));
+        let mut offsets = objects.iter().filter_map(|one| place.offset_of(&one.key));
+        let outside =
+            offsets.find(|offset| !(manifest.start_offset..manifest.end_offset).contains(offset));
+        answer.losses.extend(outside.map(|offset| {
+            format!("{name}: they may be the last copy of offset {offset} and later ones")
+        }));
+    }
+    if repair::goes_ahead(request, &answer)? {
+        for (strays, change) in all.into_iter().zip(&answer.changes) {
+            let present = Present::read(bucket, strays.place).await?;
+            if present.manifest.as_ref() != Some(&strays.manifest) {
+                let why = "an upload came in between: try again";
+                return Err(Refused::new(v1::AdminError::Changed, why));
+            }
+            present.replace(bucket, strays.manifest).await?;
+            bucket
+                .delete(strays.objects.into_iter().map(|one| one.key).collect())
+                .await?;
+            tracing::info!(change, "purged objects on request");
+        }
+        controller
+            .tier()
+            .health()
+            .strays
+            .retain(|known| *known != line(topic));
+    }
+    Ok(answer)
+}
+
+async fn find(
+    controller: &Controller,
+    bucket: &Bucket,
+    topic: &Topic,
+    age_ms: u64,
+) -> Result<Vec<Strays>, TierError> {
+    let (own, mut all) = (Owner::of(&controller.image()), Vec::new());
+    if TierConfig::new(&topic.configs).is_read_only() {
+        return Ok(all);
+    }
+    let before_ms = now_ms().saturating_sub_unsigned(age_ms);
+    for place in inventory::partitions(bucket, topic.topic_id).await? {
+        let checked = inventory::check(bucket, place).await?;
+        let mut objects = checked.orphans;
+        objects.retain(|one| one.modified_ms < before_ms && place.offset_of(&one.key).is_some());
+        // While a named object is missing, another one may stand in for it.
+        if checked.problems.is_empty()
+            && !objects.is_empty()
+            && let Some(manifest) = checked.manifest.filter(|one| one.belongs_to(&own))
+        {
+            // A broker is about to delete those.
+            objects.retain(|one| !manifest.given_up.iter().any(|name| one.key.contains(name)));
+            all.extend((!objects.is_empty()).then_some(Strays {
+                place,
+                manifest,
+                objects,
+            }));
+        }
+    }
+    Ok(all)
+}
+
+fn line(topic: &Topic) -> String {
+    format!(
+        "unnamed objects of {} with id {}",
+        topic.name, topic.topic_id.0
+    )
+}

@@ -1,0 +1,356 @@
+//! Repairs of a manifest on an operator's request: rebuilding it from the segments, and cutting off what another
+//! cluster has appended. Each is planned first, so that the operator sees what it gives up.
+//!
+//! Invariant: planning writes nothing, and a repair deletes no object. It replaces only the manifest that was read.
+
+use std::collections::{BTreeMap, HashSet};
+use std::ops::Range;
+
+use chronik_types::record_batch::{HEADER_SIZE, batches, crc32c};
+use futures::{StreamExt, stream};
+
+use crate::bucket::{Condition, Listed, Result};
+use crate::layout::{INDEX, Place, SEGMENT};
+use crate::manifest::{Chunk, Manifest, Segment, decode, encode, is_of_later_format};
+use crate::writer::read_page;
+use crate::{Bucket, TierError};
+
+/// Downloads at the same time.
+const PARALLEL_MAX: usize = 4;
+/// A segment without an index is one chunk, which exceeds `CHUNK_BYTES` only as a single batch.
+const UNINDEXED_BYTES_MAX: u64 = 128 << 20;
+
+/// A partition's manifest as it was read.
+pub struct Present {
+    place: Place,
+    condition: Condition,
+    /// None: it is missing or damaged.
+    pub manifest: Option<Manifest>,
+    /// All its segments, or why the manifest or one of its pages cannot be read.
+    pub segments: Result<Vec<Segment>>,
+}
+
+/// The log that a partition's segments make up.
+#[derive(Debug, Default)]
+pub struct Chain {
+    /// Without a gap, up to the highest offset that a readable segment has.
+    pub segments: Vec<Segment>,
+    /// What the objects have besides, and why it cannot be used.
+    pub left_out: Vec<String>,
+}
+
+impl Present {
+    /// Fails if the bucket does, or if a later release wrote the manifest.
+    pub async fn read(bucket: &Bucket, place: Place) -> Result<Present> {
+        let key = place.manifest();
+        let (manifest, condition) = match bucket.get(&key).await {
+            Ok(object) if is_of_later_format(&object.bytes) => {
+                return Err(TierError::Foreign {
+                    key,
+                    why: "was written by a later release".to_owned(),
+                });
+            }
+            Ok(object) => (
+                Manifest::decode(&key, &object.bytes),
+                Condition::Matches(object.etag),
+            ),
+            Err(error @ TierError::Missing(_)) => (Err(error), Condition::Absent),
+            Err(error) => return Err(error),
+        };
+        let segments = match &manifest {
+            Ok(manifest) => all_segments(bucket, place, manifest).await,
+            Err(error) => Err(error.clone()),
+        };
+        match segments {
+            Err(error) if error.is_of_bucket() => Err(error),
+            segments => Ok(Present {
+                place,
+                condition,
+                manifest: manifest.ok(),
+                segments,
+            }),
+        }
+    }
+
+    pub fn is_missing(&self) -> bool {
+        self.condition == Condition::Absent
+    }
+
+    /// Fails if another writer has changed the manifest since it was read.
+    pub async fn replace(self, bucket: &Bucket, mut manifest: Manifest) -> Result<()> {
+        // The sequence of a lost manifest is unknown, and no ETag may come back.
+        let unused = || rand::random_range(1 << 40..1 << 52);
+        manifest.sequence = self.manifest.map_or_else(unused, |old| old.sequence + 1);
+        let (key, bytes) = (self.place.manifest(), encode(&manifest));
+        Manifest::decode(&key, &bytes)?;
+        bucket.put_if(&key, bytes, self.condition).await.map(drop)
+    }
+}
+
+/// `manifest` with those of the adjacent segments that end within `offsets`. Later uploads move them into pages.
+pub fn with_segments(
+    manifest: Manifest,
+    mut segments: Vec<Segment>,
+    offsets: Range<i64>,
+) -> Manifest {
+    segments.retain(|one| offsets.start < one.end_offset && one.end_offset <= offsets.end);
+    let empty = offsets.start.min(offsets.end);
+    Manifest {
+        start_offset: segments
+            .first()
+            .map_or(empty, |first| first.start_offset.max(offsets.start)),
+        end_offset: segments.last().map_or(empty, |last| last.end_offset),
+        pages: Vec::new(),
+        segments,
+        ..manifest
+    }
+}
+
+/// The partition's segments with their first offsets, in that order.
+pub async fn list_segments(bucket: &Bucket, place: Place) -> Result<Vec<(i64, Listed)>> {
+    let listed = bucket.list(&place.prefix(), None).await?.into_iter();
+    let segments = listed.filter(|one| one.key.ends_with(SEGMENT));
+    Ok(segments
+        .filter_map(|one| Some((place.offset_of(&one.key)?, one)))
+        .collect())
+}
+
+/// Reads the index of each segment, or the segment if it has none. Records below `start_offset` were deleted.
+pub async fn chain(bucket: &Bucket, place: Place, start_offset: i64) -> Result<Chain> {
+    let mut listed = list_segments(bucket, place).await?;
+    listed.sort_by_key(|(offset, one)| (*offset, one.modified_ms));
+    let read = |(offset, one): (i64, Listed)| async move {
+        (offset, inspect(bucket, place, offset, &one).await)
+    };
+    let mut inspected = stream::iter(listed).map(read).buffered(PARALLEL_MAX);
+    let (mut readable, mut unreadable) = (Vec::new(), Vec::new());
+    while let Some((offset, outcome)) = inspected.next().await {
+        match outcome {
+            Ok(segment) if segment.end_offset <= start_offset => {}
+            Ok(segment) => readable.push(segment),
+            Err(error) if error.is_of_bucket() => return Err(error),
+            Err(error) => unreadable.push((offset, error)),
+        }
+    }
+    let segments = longest(&readable);
+    let start = segments
+        .first()
+        .map_or(i64::MAX, |first| first.start_offset);
+    let end = segments.last().map_or(0, |last| last.end_offset);
+    let is_outside = |offset: i64| offset.max(start_offset) < start || end <= offset;
+    unreadable.retain(|(offset, _)| is_outside(*offset));
+    let mut left_out: Vec<String> = unreadable
+        .iter()
+        .map(|(_, error)| error.to_string())
+        .collect();
+    if let Some(first) = readable
+        .first()
+        .filter(|first| is_outside(first.start_offset))
+    {
+        left_out.push(format!(
+            "offsets {} to {} lie before or in a gap",
+            first.start_offset,
+            start - 1
+        ));
+    }
+    Ok(Chain { segments, left_out })
+}
+
+/// The adjacent segments that end highest and reach back furthest. The others are remains of interrupted uploads.
+/// `segments` is sorted by offset and age. Of two equal ones, that with an index wins, and then the newer.
+fn longest(segments: &[Segment]) -> Vec<Segment> {
+    // By end offset: where the best chain to there starts, and its last segment.
+    let mut best: BTreeMap<i64, (i64, &Segment)> = BTreeMap::new();
+    for segment in segments {
+        let start = best
+            .get(&segment.start_offset)
+            .map_or(segment.start_offset, |(start, _)| *start);
+        let known = best.entry(segment.end_offset).or_insert((start, segment));
+        if (start, segment.crc32c.is_some()) <= (known.0, known.1.crc32c.is_some()) {
+            *known = (start, segment);
+        }
+    }
+    let backwards = std::iter::successors(best.values().next_back(), |(_, one)| {
+        best.get(&one.start_offset)
+    });
+    let mut chain: Vec<Segment> = backwards.map(|(_, one)| (*one).clone()).collect();
+    chain.reverse();
+    chain
+}
+
+async fn all_segments(bucket: &Bucket, place: Place, manifest: &Manifest) -> Result<Vec<Segment>> {
+    let mut all = Vec::new();
+    for page in &manifest.pages {
+        all.extend(read_page(bucket, place, page).await?);
+    }
+    all.extend_from_slice(&manifest.segments);
+    Ok(all)
+}
+
+async fn inspect(
+    bucket: &Bucket,
+    place: Place,
+    start_offset: i64,
+    listed: &Listed,
+) -> Result<Segment> {
+    let name = &listed.key[place.prefix().len()..listed.key.len() - SEGMENT.len()];
+    let mut segment = Segment {
+        name: name.to_owned(),
+        start_offset,
+        end_offset: start_offset,
+        size_bytes: listed.size_bytes,
+        max_timestamp: -1,
+        ..Segment::default()
+    };
+    let index_key = place.key(name, INDEX);
+    match bucket.get(&index_key).await {
+        Ok(index) => {
+            for chunk in decode::<Vec<Chunk>>(&index_key, &index.bytes)? {
+                segment.end_offset = chunk.end_offset;
+                segment.max_timestamp = segment.max_timestamp.max(chunk.max_timestamp);
+            }
+            segment.decode_index(&index_key, &index.bytes)?;
+        }
+        Err(TierError::Missing(_)) if (1..=UNINDEXED_BYTES_MAX).contains(&listed.size_bytes) => {
+            let bytes = bucket.get_range(&listed.key, 0..listed.size_bytes).await?;
+            scan(&mut segment, &bytes).map_err(|why| TierError::damaged(&listed.key, why))?;
+        }
+        Err(error) => return Err(error),
+    }
+    if segment.end_offset <= start_offset {
+        return Err(TierError::damaged(&listed.key, "it has no records"));
+    }
+    segment.newest_ms = if segment.max_timestamp < 0 {
+        listed.modified_ms
+    } else {
+        segment.max_timestamp
+    };
+    Ok(segment)
+}
+
+/// Completes a segment without an index from its batches.
+fn scan(segment: &mut Segment, bytes: &[u8]) -> std::result::Result<(), String> {
+    let mut open = HashSet::new();
+    for batch in batches(bytes) {
+        let (at, header) = batch.map_err(|error| error.to_string())?;
+        let batch = &bytes[at..at + header.size_bytes()];
+        header
+            .verify_crc(batch)
+            .map_err(|error| error.to_string())?;
+        // The checksum does not cover the offset. The first batch may begin below the segment.
+        let end = header
+            .base_offset
+            .0
+            .checked_add(i64::from(header.last_offset_delta) + 1);
+        let follows = at == 0 || segment.end_offset <= header.base_offset.0;
+        segment.end_offset = end.filter(|_| follows).ok_or("its offsets do not rise")?;
+        segment.max_timestamp = segment.max_timestamp.max(header.max_timestamp);
+        if header.is_control() {
+            if open.remove(&header.producer_id.0) && !is_commit(batch) {
+                return Err("it has an aborted transaction, but no index".to_owned());
+            }
+        } else if header.is_transactional() {
+            open.insert(header.producer_id.0);
+        }
+    }
+    segment.crc32c = Some(crc32c(bytes));
+    Ok(())
+}
+
+/// A marker is one record. Five fields of one byte come before its key, which is a version and a type.
+fn is_commit(marker: &[u8]) -> bool {
+    marker.get(HEADER_SIZE + 7..HEADER_SIZE + 9) == Some(&[0, 1])
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::BucketConfig;
+    use crate::writer::{Batches, Writer};
+
+    fn batch(offset: i64, attributes: u8, body: &[u8]) -> Bytes {
+        let mut bytes = [&[0; HEADER_SIZE], body].concat();
+        let length = bytes.len() as i32 - 12;
+        bytes[..8].copy_from_slice(&offset.to_be_bytes());
+        bytes[8..12].copy_from_slice(&length.to_be_bytes());
+        (bytes[16], bytes[22]) = (2, attributes);
+        bytes[35..43].copy_from_slice(&offset.to_be_bytes());
+        let crc = crc32c(&bytes[21..]);
+        bytes[17..21].copy_from_slice(&crc.to_be_bytes());
+        bytes.into()
+    }
+
+    async fn upload(writer: &Writer, chunk_count: i64) -> Segment {
+        let mut upload = writer.upload();
+        for _ in 0..chunk_count {
+            let at = upload.end_offset();
+            let batches = vec![batch(at, 0, b"record")];
+            upload.add(Batches {
+                batches,
+                end_offset: at + 1,
+                max_timestamp: at,
+                aborted: Vec::new(),
+            });
+        }
+        upload.finish(0).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn segments_give_the_lost_manifest_and_a_gap_is_named() {
+        let (folder, place) = (tempfile::tempdir().unwrap(), Place::default());
+        let url = Some(format!("file://{}", folder.path().display()));
+        let config = BucketConfig {
+            url,
+            ..BucketConfig::default()
+        };
+        let bucket = Bucket::open(&config, Default::default()).unwrap().unwrap();
+        let mut writer = Writer::open(bucket.clone(), place, Manifest::default())
+            .await
+            .unwrap();
+        for chunk_count in [1, 3].repeat(5) {
+            // The remains of an interrupted upload.
+            upload(&writer, 2).await;
+            let segment = upload(&writer, chunk_count).await;
+            writer.append(segment).await.unwrap();
+        }
+        let read = async || Present::read(&bucket, place).await.unwrap();
+        let before = read().await.segments.unwrap();
+        bucket.put(&place.manifest(), "{".into()).await.unwrap();
+        let (damaged, outdated) = (read().await, read().await);
+        let found = chain(&bucket, place, 0).await.unwrap();
+        assert!(found.left_out.is_empty(), "{found:?}");
+        let rebuilt = with_segments(Manifest::default(), found.segments, 0..i64::MAX);
+        damaged.replace(&bucket, rebuilt).await.unwrap();
+        assert!(
+            outdated
+                .replace(&bucket, Manifest::default())
+                .await
+                .is_err()
+        );
+        assert_eq!(read().await.segments.unwrap(), before);
+
+        bucket
+            .put(&place.key(&before[2].name, SEGMENT), "bad".into())
+            .await
+            .unwrap();
+        let found = chain(&bucket, place, 0).await.unwrap();
+        assert_eq!(found.segments, before[3..]);
+        assert_eq!(found.left_out[1], "offsets 0 to 4 lie before or in a gap");
+        assert!(chain(&bucket, place, 5).await.unwrap().left_out.is_empty());
+    }
+
+    #[test]
+    fn an_aborted_transaction_is_not_taken_without_its_index() {
+        let ended_by = |kind| {
+            let marker = batch(1, 0x30, &[32, 0, 0, 0, 8, 0, 0, 0, kind]);
+            scan(
+                &mut Segment::default(),
+                &[batch(0, 0x10, b"record"), marker].concat(),
+            )
+        };
+        assert_eq!(ended_by(1), Ok(()));
+        assert!(ended_by(0).is_err());
+    }
+}
