@@ -79,6 +79,7 @@ async fn alter(
                 .map(|()| configs)
             },
         );
+        let checked = checked.and_then(|next| super::internal_topics::checked_configs(topic, next));
         let configs = match checked {
             Ok(configs) => configs,
             Err(refused) => return Ok(Err(refused)),

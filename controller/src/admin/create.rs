@@ -85,7 +85,7 @@ pub fn plan_topics(
         .iter()
         .map(|topic| {
             planner
-                .topic(topic)
+                .topic(&super::internal_topics::restorable(topic))
                 .map_err(|refused| about(&topic.name, refused))
         })
         .collect()
@@ -255,12 +255,7 @@ impl<'a> Planner<'a> {
         if topic.name == TRANSACTION_STATE && !self.image.has_transactions() {
             return Err(TopicRefusal::BrokersWithoutTransactions.into());
         }
-        if [CONSUMER_OFFSETS, TRANSACTION_STATE].contains(&&*topic.name) {
-            let policy = topic_config::CLEANUP_POLICY.to_owned();
-            configs
-                .entry(policy)
-                .or_insert_with(|| "compact".to_owned());
-        }
+        super::internal_topics::prepare(&topic.name, &mut configs)?;
         let assignments = if topic.assignments.is_empty() {
             self.place_topic(topic)?
         } else {
@@ -285,6 +280,7 @@ impl<'a> Planner<'a> {
             .image
             .topic_by_name(&topic.name)
             .ok_or_else(|| Refused::from(TopicRefusal::Unknown))?;
+        super::internal_topics::check_growth(present)?;
         let present_count = present.partitions.len();
         let total = usize::try_from(topic.total_count).unwrap_or(0);
         if total <= present_count {

@@ -6,6 +6,7 @@
 mod brokers;
 mod configs;
 mod create;
+mod internal_topics;
 mod leaders;
 pub mod limits;
 pub mod quorum;
@@ -88,7 +89,7 @@ pub async fn delete_topics(
     let mut found = Vec::new();
     let mut results = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let present = find(&image, &topic);
+        let present = find(&image, &topic).and_then(internal_topics::deletable);
         let result = match present {
             Err(refused) => Err(refused),
             Ok(present) if !seen.insert(present.topic_id) => Err(topic_named_twice()),

@@ -1,0 +1,136 @@
+//! Protects `__consumer_offsets` and `__transaction_state`, whose logs are the only state that coordinators have.
+//!
+//! Invariant: no request deletes one of them, changes its number of partitions, or gives it a config with which it
+//! would lose records or refuse those of its coordinators.
+
+use chronik_proto::v1::{self, AdminError};
+use chronik_types::cluster_image::Topic;
+use chronik_types::resource_configs::Configs;
+use chronik_types::topic_config::{self as config, effective, effective_number};
+use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+
+use super::Refused;
+use super::configs::invalid;
+use crate::command::TopicRefusal;
+
+const NAMES: [&str; 2] = [CONSUMER_OFFSETS, TRANSACTION_STATE];
+const COMPACT: &str = "compact";
+const HOUR_MS: i64 = 3_600_000;
+const REFUSES: &str = "it could refuse the records of its coordinators";
+/// Configs with their least values, and what would happen below them.
+const MINIMUMS: [(&str, i64, &str); 4] = [
+    (
+        config::DELETE_RETENTION_MS,
+        HOUR_MS,
+        "a coordinator that loads it could miss the end of a transaction",
+    ),
+    (config::MAX_MESSAGE_BYTES, 1 << 20, REFUSES),
+    (config::MESSAGE_TIMESTAMP_AFTER_MAX_MS, HOUR_MS, REFUSES),
+    (config::MESSAGE_TIMESTAMP_BEFORE_MAX_MS, HOUR_MS, REFUSES),
+];
+
+pub fn deletable(topic: &Topic) -> Result<&Topic, Refused> {
+    if topic.is_internal() {
+        let why =
+            "an internal topic cannot be deleted: it holds the state of all groups or transactions";
+        return Err(Refused::new(AdminError::InvalidRequest, why));
+    }
+    Ok(topic)
+}
+
+pub fn check_growth(topic: &Topic) -> Result<(), Refused> {
+    if topic.is_internal() {
+        let why = "an internal topic cannot get more partitions: groups or transactions would lose their state";
+        return Err(Refused::new(AdminError::InvalidPartitions, why));
+    }
+    Ok(())
+}
+
+/// Checks a topic that is to be created. An internal one is compacted.
+pub fn prepare(name: &str, configs: &mut Configs) -> Result<(), Refused> {
+    let key = name.replace('.', "_");
+    let Some(internal) = NAMES.into_iter().find(|internal| *internal == key) else {
+        return Ok(());
+    };
+    if name != internal {
+        // The internal topic could not be created any more.
+        return Err(TopicRefusal::NameCollides(internal.to_owned()).into());
+    }
+    configs
+        .entry(config::CLEANUP_POLICY.to_owned())
+        .or_insert_with(|| COMPACT.to_owned());
+    harmful(configs)
+        .pop()
+        .map_or(Ok(()), |(_, why)| Err(invalid(why)))
+}
+
+/// Checks the next configs of a topic. A value that an earlier release accepted does not prevent other changes.
+pub fn checked_configs(topic: &Topic, next: Configs) -> Result<Configs, Refused> {
+    if !topic.is_internal() {
+        return Ok(next);
+    }
+    let is_changed = |name: &str| effective(&topic.configs, name) != effective(&next, name);
+    match harmful(&next)
+        .into_iter()
+        .find(|(name, _)| is_changed(name))
+    {
+        Some((_, why)) => Err(invalid(why)),
+        None => Ok(next),
+    }
+}
+
+/// A topic from a backup, without the configs that would prevent its creation.
+pub fn restorable(topic: &v1::NewTopic) -> v1::NewTopic {
+    let mut topic = topic.clone();
+    if NAMES.contains(&topic.name.as_str()) {
+        for (name, _) in harmful(&topic.configs.clone().into_iter().collect()) {
+            topic.configs.remove(name);
+        }
+    }
+    topic
+}
+
+/// The configs whose values an internal topic must not have, each with the reason.
+fn harmful(configs: &Configs) -> Vec<(&'static str, String)> {
+    let mut found = Vec::new();
+    if effective(configs, config::CLEANUP_POLICY) != COMPACT {
+        let why = "an internal topic needs cleanup.policy=compact: its oldest records may still be in force";
+        found.push((config::CLEANUP_POLICY, why.to_owned()));
+    }
+    for (name, least, harm) in MINIMUMS {
+        if effective_number(configs, name) < least {
+            found.push((
+                name,
+                format!("an internal topic needs {name} of at least {least}: {harm}"),
+            ));
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{configs, topic_id};
+
+    #[test]
+    fn a_harmful_config_of_an_earlier_release_prevents_neither_changes_nor_a_restore() {
+        let (policy, small) = (("cleanup.policy", "delete"), ("segment.ms", "9"));
+        let topic = Topic {
+            topic_id: topic_id(1),
+            name: CONSUMER_OFFSETS.into(),
+            configs: configs(&[policy]),
+            partitions: Vec::new(),
+        };
+        assert!(checked_configs(&topic, configs(&[policy, small])).is_ok());
+        assert!(checked_configs(&topic, configs(&[policy, ("max.message.bytes", "9")])).is_err());
+        let saved = v1::NewTopic {
+            name: CONSUMER_OFFSETS.to_owned(),
+            configs: configs(&[policy, small]).into_iter().collect(),
+            ..Default::default()
+        };
+        let mut restored = restorable(&saved).configs.into_iter().collect();
+        assert_eq!(prepare(CONSUMER_OFFSETS, &mut restored), Ok(()));
+        assert_eq!(restored, configs(&[("cleanup.policy", "compact"), small]));
+    }
+}
