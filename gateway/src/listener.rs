@@ -89,6 +89,7 @@ impl Connections {
             metrics_instance: Mutex::default(),
             last_fetched_bytes: AtomicUsize::new(0),
             share_sessions: ShareSessions::default(),
+            cached_coordinators: Default::default(),
         });
         let services = self.services.clone();
         let (drain, stop) = (self.drain.clone(), self.stop.clone());

@@ -24,6 +24,7 @@ use crate::error::{CallError, ErrorCode, admin_call_error, admin_error};
 use crate::fetch_memory::FetchMemory;
 use crate::fetch_sessions::FetchSessions;
 use crate::first_leaders::FirstLeaders;
+use crate::handlers::cached_coordinators::CachedCoordinators;
 use crate::handlers::produce::Misdirected;
 use crate::leader_router::LeaderRouter;
 use crate::log_limit::LogLimit;
@@ -83,6 +84,7 @@ pub struct Origin {
     /// How many bytes of records its last fetch got from one broker. The next one asks for more (`handlers::fetch`).
     pub last_fetched_bytes: AtomicUsize,
     pub share_sessions: ShareSessions,
+    pub cached_coordinators: CachedCoordinators,
 }
 
 /// A request without its body.

@@ -4,6 +4,7 @@ use chronik_proto::v1;
 use chronik_proto::v1::GroupError;
 
 use super::coordinator::{self, CALL_TIMEOUT, GROUP_OPERATIONS};
+use super::topic_results::shortened;
 use crate::error::{ErrorCode, group_error};
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
@@ -97,7 +98,7 @@ fn unknown(group_id: StrBytes, version: i16) -> DescribedGroup {
     });
     if version >= UNKNOWN_IS_ERROR_FROM {
         group.error_code = ErrorCode::GroupIdNotFound.code();
-        group.error_message = Some(format!("group {} not found", &*group_id).into());
+        group.error_message = Some(shortened(&format!("group {} not found", &*group_id)));
     }
     group.group_id = group_id;
     group

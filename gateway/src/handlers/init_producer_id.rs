@@ -23,18 +23,12 @@ pub async fn handle(
     if has_id != (request.producer_epoch != NO_EPOCH) {
         return failed(ErrorCode::InvalidRequest);
     }
-    let is_transactional = request.transactional_id.is_some();
-    if is_transactional && let Err(code) = check_support(&context.services.cache.load().image) {
-        return failed(code);
+    if request.transactional_id.is_none() {
+        return new_producer_id(&context)
+            .await
+            .map_or_else(failed, |producer_id| answer(producer_id, 0));
     }
-    let new_producer_id = match new_producer_id(&context).await {
-        Ok(producer_id) => producer_id,
-        Err(code) => return failed(code),
-    };
-    if !is_transactional {
-        return answer(new_producer_id, 0);
-    }
-    match init_transactional(&context, &request, new_producer_id).await {
+    match init_transactional(&context, &request).await {
         Ok(given) => answer(
             given.producer_id,
             i16::try_from(given.producer_epoch).unwrap_or(NO_EPOCH),
@@ -52,7 +46,21 @@ pub async fn new_producer_id(context: &Context) -> Result<i64, ErrorCode> {
     next.ok_or(ErrorCode::CoordinatorLoadInProgress)
 }
 
+/// Producer ids come from the controllers, so one is taken only if the coordinator refuses the request without it.
 async fn init_transactional(
+    context: &Context,
+    request: &m::InitProducerIdRequest,
+) -> Result<v1::ProducerResponse, ErrorCode> {
+    check_support(&context.services.cache.load().image)?;
+    match ask_coordinator(context, request, NO_ID).await {
+        Err(ErrorCode::InvalidRequest) => {
+            ask_coordinator(context, request, new_producer_id(context).await?).await
+        }
+        answer => answer,
+    }
+}
+
+async fn ask_coordinator(
     context: &Context,
     request: &m::InitProducerIdRequest,
     new_producer_id: i64,

@@ -5,6 +5,7 @@
 //! each with its actual state or with an error.
 
 mod assigned_groups;
+pub mod cached_coordinators;
 mod config_changes;
 pub mod coordinator;
 mod resolve;
