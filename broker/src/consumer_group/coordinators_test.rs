@@ -281,3 +281,24 @@ async fn coordinators_follow_the_image() {
     until("the coordinator stops", || !coordinator.is_leading()).await;
     broker.stop().await;
 }
+
+#[tokio::test]
+async fn offsets_of_500_transactions_share_a_few_syncs() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = Broker::start(dir.path()).await;
+    let (coordinator, who) = (broker.coordinator().await, outside());
+    let before = broker.storage.wal_progress().oldest_write;
+    let commits = (0..500).map(|id| {
+        coordinator.commit_with_transaction(
+            "g",
+            &who,
+            vec![commit("orders", id)],
+            transaction(id, 0),
+        )
+    });
+    let outcomes = within(futures::future::join_all(commits)).await;
+    assert_eq!(outcomes, vec![Ok(vec![Ok(())]); 500]);
+    let sync_count = broker.storage.wal_progress().oldest_write - before;
+    assert!((1..=10).contains(&sync_count), "{sync_count} syncs");
+    broker.stop().await;
+}

@@ -55,7 +55,7 @@ impl ReplicaLog {
 
 impl CoordinatorLog for ReplicaLog {
     fn name(&self) -> String {
-        self.0.group_id().to_string()
+        self.0.log().name().to_string()
     }
 
     async fn append(

@@ -7,6 +7,8 @@ Usage: transactions.py BOOTSTRAP
     begin <producer>
     send <producer> <topic> <partition> <value>    waits until the record is delivered
     queue <producer> <topic> <partition> <value>   does not wait
+    offset <producer> <group> <topic> <offset>     commits the offset of partition 0 with the transaction
+    brokers <producer>                             refreshes its metadata
     commit <producer>
     abort <producer>
     drop <producer>                                ends the producer, and leaves its transaction open
@@ -20,7 +22,7 @@ Each line is answered before the next one is read:
 
 import sys
 
-from confluent_kafka import KafkaException, Producer
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 SECONDS = 60
 
@@ -64,6 +66,12 @@ def run(producers, command, name, rest):
     elif command == "queue":
         topic, partition, value = rest
         producer.produce(topic, value, partition=int(partition))
+    elif command == "offset":
+        group, topic, offset = rest
+        metadata = Consumer({"group.id": group}).consumer_group_metadata()
+        producer.send_offsets_to_transaction([TopicPartition(topic, 0, int(offset))], metadata, SECONDS)
+    elif command == "brokers":
+        producer.list_topics(timeout=SECONDS)
     elif command == "commit":
         repeated(producer.commit_transaction)
     elif command == "abort":

@@ -26,7 +26,12 @@ fn read(cluster: &Cluster, topic: &str, partition: u32, isolation: &str) -> Vec<
 
 /// Waits until readers of committed records see exactly these values. The markers of a transaction may be written after
 /// its client has the answer.
-fn expect_committed<S: AsRef<str>>(cluster: &Cluster, topic: &str, partition: u32, expected: &[S]) {
+pub fn expect_committed<S: AsRef<str>>(
+    cluster: &Cluster,
+    topic: &str,
+    partition: u32,
+    expected: &[S],
+) {
     let expected: Vec<&str> = expected.iter().map(AsRef::as_ref).collect();
     wait_for(&format!("{topic}-{partition}"), DEADLINE, || {
         let seen = read(cluster, topic, partition, COMMITTED);
@@ -36,10 +41,10 @@ fn expect_committed<S: AsRef<str>>(cluster: &Cluster, topic: &str, partition: u3
 }
 
 /// Transactional producers of librdkafka in one process.
-struct Producers(Talking);
+pub struct Producers(Talking);
 
 impl Producers {
-    fn start(cluster: &Cluster) -> Producers {
+    pub fn start(cluster: &Cluster) -> Producers {
         let mut command = python("transactions.py", &[&cluster.bootstrap()]);
         let log = cluster.file("transactions.log");
         Producers(Talking::spawn("transactions.py", &mut command, &log))
@@ -57,7 +62,7 @@ impl Producers {
         }
     }
 
-    fn run(&mut self, commands: &[&str]) {
+    pub fn run(&mut self, commands: &[&str]) {
         for command in commands {
             self.try_to(command).unwrap_or_else(|why| panic!("{why}"));
         }
