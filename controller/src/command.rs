@@ -38,6 +38,10 @@ pub enum Command {
     },
     DeleteTopics {
         topic_ids: Vec<TopicId>,
+        /// The cluster has a bucket, where any topic may have objects, whatever its configs are by now. Set only from
+        /// `ClusterLevel::V0_2` on.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        purges: bool,
     },
     CreatePartitions {
         topics: Vec<PartitionsPlan>,

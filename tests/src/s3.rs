@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::ports::Ports;
 use crate::process::OwnChild;
-use crate::tools::{cached, run, run_ok};
+use crate::tools::{cached, run};
 use crate::wait::wait_for;
 
 const DEADLINE: Duration = Duration::from_secs(120);

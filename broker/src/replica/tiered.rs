@@ -60,7 +60,7 @@ impl TierReads {
             (Ok(_), Some(error)) if error.is_of_bucket() => _ = failures.remove(&group),
             (Err(error), Some(known)) => *known = error.clone(),
             (Err(error), None) => {
-                tracing::error!(partition = %replica.log.group_id(), %error, "records cannot be read from the bucket");
+                tracing::error!(partition = %replica.log.name(), %error, "records cannot be read from the bucket");
                 failures.insert(group, (Instant::now(), error.clone()));
             }
             _ => {}

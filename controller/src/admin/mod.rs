@@ -19,6 +19,7 @@ use std::time::Duration;
 use chronik_proto::{uuid, uuid_bytes, v1};
 use chronik_telemetry::config::shortened;
 use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::TopicId;
 use tonic::Status;
 
@@ -102,7 +103,10 @@ pub async fn delete_topics(
         results.push((name, topic.topic_id, result));
     }
     if !found.is_empty() {
-        let command = Command::DeleteTopics { topic_ids: found };
+        let command = Command::DeleteTopics {
+            topic_ids: found,
+            purges: controller.bucket().is_some() && image.level() >= ClusterLevel::V0_2,
+        };
         let outcomes = propose_topics(controller, command).await?;
         let proposed = results.iter_mut().filter(|(_, _, result)| result.is_ok());
         for ((_, _, result), outcome) in proposed.zip(outcomes) {

@@ -43,7 +43,9 @@ pub fn apply(state: &mut State, command: Command) -> (Outcome, Option<ImageChang
         }
         Command::RemoveGateways { gateways } => remove_gateways(state, gateways, &mut change),
         Command::CreateTopics { topics } => topics::create(state, topics, &mut change),
-        Command::DeleteTopics { topic_ids } => topics::delete(state, &topic_ids, &mut change),
+        Command::DeleteTopics { topic_ids, purges } => {
+            topics::delete(state, &topic_ids, purges, &mut change)
+        }
         Command::CreatePartitions { topics } => {
             topics::create_partitions(state, topics, &mut change)
         }

@@ -45,7 +45,12 @@ pub fn create(state: &mut State, plans: Vec<TopicPlan>, change: &mut ImageChange
     Outcome::Topics(results)
 }
 
-pub fn delete(state: &mut State, topic_ids: &[TopicId], change: &mut ImageChange) -> Outcome {
+pub fn delete(
+    state: &mut State,
+    topic_ids: &[TopicId],
+    purges: bool,
+    change: &mut ImageChange,
+) -> Outcome {
     let mut removed = BTreeSet::new();
     let mut results = Vec::with_capacity(topic_ids.len());
     for topic_id in topic_ids {
@@ -55,7 +60,7 @@ pub fn delete(state: &mut State, topic_ids: &[TopicId], change: &mut ImageChange
                     state.groups.remove(&partition.raft_group_id);
                 }
                 let tier = TierConfig::new(&topic.configs);
-                if tier.may_have_objects()
+                if (purges || tier.may_have_objects())
                     && !tier.is_read_only()
                     && rules::are_in_force(&state.image)
                 {

@@ -93,6 +93,7 @@ fn commands() -> Vec<Command> {
         },
         Command::DeleteTopics {
             topic_ids: vec![topic_id(11)],
+            purges: false,
         },
         Command::RaiseProducerIds { floor: 1 << 32 },
         Command::AllocateProducerIds { count: 1000 },

@@ -51,7 +51,7 @@ pub async fn run(shared: &Arc<Shared>, replica: &Arc<Replica>) {
     if !config.compacts || !is_due(replica, &config) {
         return;
     }
-    let partition = replica.log().group_id();
+    let partition = replica.log().name();
     let request = CompactionRequest {
         settings: settings(&config),
         now_ms: now_ms(),

@@ -222,7 +222,7 @@ async fn look_after(shared: &Shared, replica: &Arc<Replica>) -> bool {
         match tokio::task::spawn_blocking(move || rolling.roll()).await {
             Ok(Ok(())) | Err(_) => {}
             Ok(Err(error)) => {
-                let partition = replica.log().group_id();
+                let partition = replica.log().name();
                 warn!(%partition, %error, "replica log segment cannot be sealed, will retry");
             }
         }
@@ -237,7 +237,7 @@ async fn look_after(shared: &Shared, replica: &Arc<Replica>) -> bool {
         None => Ok(()),
     };
     if let Err(error) = purged {
-        let partition = replica.log().group_id();
+        let partition = replica.log().name();
         debug!(%partition, %error, "replica log not purged, will retry");
     }
     config.compacts && compact::is_due(replica, &config)
@@ -260,7 +260,7 @@ async fn retain(shared: &Shared, replica: &Arc<Replica>) {
         replica.high_watermark(),
     );
     let Some(target) = target else { return };
-    let partition = replica.log().group_id();
+    let partition = replica.log().name();
     let deadline = Instant::now() + PROPOSE_TIMEOUT;
     match replica.raise_log_start(Some(target), deadline).await {
         Ok(log_start_offset) => {

@@ -203,7 +203,7 @@ impl Tier {
         });
         for (_, replica) in &tiered {
             if let Err(error) = replica.trim_local(rules::local_start(replica, now_ms())) {
-                debug!(partition = %replica.log().group_id(), %error, "local retention postponed");
+                debug!(partition = %replica.log().name(), %error, "local retention postponed");
             }
         }
         tiered.retain(|(_, replica)| replica.leadership().borrow().ready);
@@ -313,7 +313,7 @@ impl Tier {
         outcome: Result<bool, PassError>,
         bucket: &mut Pause,
     ) -> Option<Pass> {
-        let (partition, now) = (pass.replica.log().group_id(), Instant::now());
+        let (partition, now) = (pass.replica.log().name(), Instant::now());
         let mut all = self.lock();
         let led = all.get_mut(&pass.replica.group_id())?;
         led.is_busy = false;

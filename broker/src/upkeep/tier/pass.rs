@@ -195,7 +195,7 @@ impl Pass {
                 .clean(now_ms().saturating_sub_unsigned(tier.bucket.config().orphan_age_ms))
                 .await?;
             if count > 0 {
-                info!(partition = %replica.log().group_id(), count, "deleted leftovers of uploads");
+                info!(partition = %replica.log().name(), count, "deleted leftovers of uploads");
             }
         }
         trimmed.map(|()| has_uploaded)
@@ -271,7 +271,7 @@ impl Pass {
         if let Some(target) = rules::retention_target(&self.replica, &segments, now_ms()) {
             let log_start_offset = self.raise_log_start(target).await?;
             tier.metrics.retention_runs.inc();
-            info!(partition = %self.replica.log().group_id(), %log_start_offset, "partition retention deleted old records");
+            info!(partition = %self.replica.log().name(), %log_start_offset, "partition retention deleted old records");
         }
         Ok(())
     }

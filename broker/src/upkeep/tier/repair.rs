@@ -67,6 +67,6 @@ pub async fn open(pass: &Pass, tier: &Tier, own: Manifest) -> Result<(Writer, bo
     };
     let _turn = tier.uploads.acquire().await;
     upload::all(tier, replica, &mut writer, until).await?;
-    warn!(partition = %replica.log().group_id(), "manifest was lost or incomplete, and is repaired from the disk");
+    warn!(partition = %replica.log().name(), "manifest was lost or incomplete, and is repaired from the disk");
     Ok((writer, true))
 }

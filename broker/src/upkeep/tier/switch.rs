@@ -80,7 +80,7 @@ pub async fn release(pass: &Pass, tier: &Tier, writer: &mut Writer) -> Result<()
         pass.publish_manifest(writer).await?;
         writer.write().await?;
         let count = writer.clean(i64::MAX).await?;
-        info!(partition = %pass.replica.log().group_id(), count, "deleted objects of a tier that was turned off");
+        info!(partition = %pass.replica.log().name(), count, "deleted objects of a tier that was turned off");
     }
     Ok(())
 }

@@ -37,7 +37,8 @@ fn any_command() -> impl Strategy<Value = Command> {
             }
         }),
         id.clone().prop_map(|id| Command::DeleteTopics {
-            topic_ids: vec![topic_id(id)]
+            topic_ids: vec![topic_id(id)],
+            purges: true
         }),
         (
             broker,

@@ -10,7 +10,13 @@ fn a_new_topic_has_new_groups_and_incarnations_and_no_leader() {
     assert_eq!(first.replicas[0].incarnation, state.image.revision);
     assert_eq!((first.leader, isr(&state)), (None, vec![1, 2, 3]));
     let topic_ids = vec![topic_id(1)];
-    apply(&mut state, Command::DeleteTopics { topic_ids });
+    apply(
+        &mut state,
+        Command::DeleteTopics {
+            topic_ids,
+            purges: false,
+        },
+    );
     assert!(state.groups.is_empty());
     create(&mut state, 2, "t", &[&[1, 2, 3]]);
     let second = &state.image.topic_by_name("t").unwrap().partitions[0];

@@ -1,0 +1,119 @@
+//! Compacted topics are backed up without any config, and come back at their offsets.
+
+use super::*;
+
+const TOPIC: &str = "_schemas";
+const KEYED: &str = "-p 0 -K = -Z -X acks=all";
+const SETTINGS: [(&str, &str); 2] = [
+    ("CHRONIK_BROKER_TIER__BACKUP_AFTER_MS", "100"),
+    ("CHRONIK_BROKER_LOG__COMPACTION_CHECK_INTERVAL_MS", "100"),
+];
+
+#[test]
+fn a_compacted_topic_comes_back_in_a_drill_and_after_the_loss_of_its_cluster() {
+    let mut tiered = Tiered::start("tier-compacted", &SETTINGS);
+    let configs = json!({"cleanup.policy": "compact", "segment.ms": "100", "delete.retention.ms": "1",
+        "min.cleanable.dirty.ratio": "0.01"});
+    tiered.cluster.rest().create_topic(TOPIC, 1, 3, configs);
+    tiered.cluster.rest().wait_until_healthy(TOPIC, DEADLINE);
+    tiered.kcat(TOPIC).write(KEYED, "a=1\nb=1\ngone=1\n");
+    wait_for_upload(&tiered, TOPIC, 3);
+
+    // The tombstone comes and goes while nothing can be uploaded.
+    tiered.relay.set(|_| error(403, "AccessDenied", ""));
+    tiered.kcat(TOPIC).write(KEYED, "gone=\n");
+    tiered.kcat(TOPIC).write(KEYED, "a=2\n");
+    wait_for_records(&tiered.cluster, "1:b=1,4:a=2,");
+    tiered.relay.heal();
+    wait_for_upload(&tiered, TOPIC, 5);
+    tiered.alter(TOPIC, "--delete segment.ms");
+    wait_for("a backup with the topic", DEADLINE, || {
+        let contents = tiered.cluster.rest().get("/v1/tier/contents")?;
+        holds(
+            contents["backups"][0]["topic_count"].as_u64() > Some(0),
+            contents,
+        )
+    });
+    let id = tiered.cluster.rest().get("/v1/cluster").expect("an answer")["cluster_id"].take();
+    let restore = format!(
+        "tier restore --yes --cluster {}",
+        id.as_str().expect("a text")
+    );
+    a_drill_follows_the_backup(&tiered, &restore);
+
+    let (prefix, last) = (
+        tiered.prefix(TOPIC),
+        tiered.segments(TOPIC).pop().expect("a segment"),
+    );
+    tiered.cluster.kill_9_everything();
+    std::fs::remove_dir_all(tiered.cluster.data_dir()).expect("the folder can be removed");
+    tiered.cluster.launch();
+    a_load_outlasts_its_leader(&mut tiered, format!("{restore} --force"), last);
+    assert_eq!(records(&tiered.cluster), "1:b=1,4:a=2,5:c=1,");
+
+    tiered.alter(TOPIC, "--set segment.ms=100");
+    tiered.kcat(TOPIC).write(KEYED, "b=2\n");
+    wait_for_records(&tiered.cluster, "4:a=2,5:c=1,7:b=2,");
+    wait_for_upload(&tiered, TOPIC, 8);
+
+    // The backup becomes a tier, without what compaction has removed.
+    tiered.alter(
+        TOPIC,
+        "--set cleanup.policy=delete --set remote.storage.enable=true --set local.retention.ms=1",
+    );
+    tiered.wait_until_only_in_bucket(TOPIC, 8);
+    assert_eq!(records(&tiered.cluster), "4:a=2,5:c=1,7:b=2,");
+    tiered.operator().chronik(&format!("topic delete {TOPIC}"));
+    wait_for_no_objects(&tiered, &prefix);
+    tiered.stop();
+}
+
+fn a_drill_follows_the_backup(tiered: &Tiered, restore: &str) {
+    let options = Options {
+        brokers: 1,
+        ..options(&tiered.relay, &SETTINGS)
+    };
+    let mut drill = tiered
+        .cluster
+        .start_another("tier-compacted-drill", options);
+    Operator::of(&drill).chronik(&format!("{restore} --read-only --replication-factor 1"));
+    assert_eq!(records(&drill), "1:b=1,4:a=2,");
+    let refused = Kcat::of(&drill, TOPIC, DEADLINE).try_write(KEYED, "x=1\n");
+    assert!(!refused.success, "{refused:?}");
+    tiered
+        .kcat(TOPIC)
+        .write(&format!("{KEYED} -X transactional.id=job"), "c=1\n");
+    wait_for_upload(tiered, TOPIC, 7);
+    wait_for_records(&drill, "1:b=1,4:a=2,5:c=1,");
+    Operator::of(&drill).chronik(&format!("topic delete {TOPIC}"));
+    drill.assert_no_panic();
+    drill.stop();
+}
+
+fn a_load_outlasts_its_leader(tiered: &mut Tiered, restore: String, last_segment: String) {
+    tiered.relay.set(move |request| {
+        if request.is("GET", &last_segment) {
+            error(403, "AccessDenied", "")
+        } else {
+            request.forward()
+        }
+    });
+    let operator = tiered.operator();
+    let restoring = std::thread::spawn(move || operator.chronik(&restore));
+    tiered.wait_for_failure(TOPIC, "AccessDenied");
+    tiered.restart_brokers(&[]);
+    tiered.relay.heal();
+    restoring.join().expect("the restore succeeds");
+    tiered.wait_for_preferred_leader(TOPIC);
+}
+
+fn records(cluster: &Cluster) -> String {
+    Kcat::of(cluster, TOPIC, DEADLINE).read("-X check.crcs=true -f %o:%k=%s,")
+}
+
+fn wait_for_records(cluster: &Cluster, expected: &str) {
+    wait_for(expected, DEADLINE, || {
+        let found = records(cluster);
+        holds(found == expected, found)
+    });
+}
