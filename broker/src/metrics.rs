@@ -24,6 +24,7 @@ pub const COPIED_BYTES_SERVED: &str = "chronik_broker_copied_bytes_served";
 pub const COPIES_INSTALLED: &str = "chronik_broker_copies_installed";
 pub const COPIES_FAILED: &str = "chronik_broker_copies_failed";
 pub const LOGS_DAMAGED: &str = "chronik_broker_logs_damaged";
+pub const LOGS_KEPT: &str = "chronik_broker_logs_kept";
 pub const REBUILDS: &str = "chronik_broker_rebuilds";
 pub const REBUILDS_FAILED: &str = "chronik_broker_rebuilds_failed";
 pub const RETENTION_RUNS: &str = "chronik_broker_retention_runs";
@@ -41,6 +42,7 @@ pub struct BrokerMetrics {
     pub replicas_open: Gauge,
     /// Replicas whose Raft instance failed and waits to be reopened, as of the same pass.
     pub replicas_failed: Gauge,
+    pub logs_kept: Gauge,
     pub replicas_missing: Gauge,
     pub partitions_led: Gauge,
     pub leaders_elected: Counter,
@@ -81,6 +83,11 @@ impl BrokerMetrics {
                 "1 while the disk is stuck and other brokers take over the partitions led here",
             ),
             replicas: add_to(registry, REPLICAS, "Replicas that run on this broker"),
+            logs_kept: add_to(
+                registry,
+                LOGS_KEPT,
+                "Logs that are kept on disk although no partition uses them",
+            ),
             replicas_missing: add_to(
                 registry,
                 REPLICAS_MISSING,

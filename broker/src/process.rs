@@ -33,6 +33,7 @@ use crate::controller_client::ControllerClient;
 use crate::leadership::{Successors, hand_over_all};
 use crate::peers::{Connector, Peers};
 use crate::replicas::Replicas;
+use crate::rpc::holdings::HoldingsService;
 use crate::transactions::Transactions;
 
 const REPORT_SHUTTING_DOWN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -123,6 +124,10 @@ pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Run
         peers: &parts.peers,
         storage: &parts.storage,
         metrics: &parts.metrics,
+        holdings: HoldingsService {
+            view: parts.client.view(),
+            reconciler: parts.reconciler.requests(),
+        },
         folder: config.data_dir.clone(),
         settings: crate::rpc::settings::service(&config),
         health: parts.health_service(),

@@ -1,41 +1,48 @@
 //! Creates and removes this broker's replicas, so that they match what the cluster image assigns to it. Nothing else
 //! creates or removes replicas.
 //!
-//! Invariant: level-triggered, safe to repeat. Only an image known to be newer than any this broker has acted on can
-//! delete a log: it must come from a controller and list this process as registered. Logs that the controllers lost
-//! track of in a restore from a backup are never deleted.
+//! Invariant: level-triggered, safe to repeat. A log is deleted only on a recorded decision (see `plan`), never because
+//! the image lacks it. Logs that nothing accounts for are kept until they are assigned again or an operator deletes them.
 
 mod assignment;
+mod before_restores;
 mod deletions;
+mod holdings;
 mod open;
 mod plan;
 
 use std::collections::{BTreeSet, HashMap};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_storage::Storage;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use futures::StreamExt;
+use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 use uuid::Uuid;
 
 use self::assignment::Assignment;
+use self::before_restores::BeforeRestores;
 use self::deletions::Deletions;
+pub use self::holdings::HoldingsRequest;
 use self::open::{close_one, open_logs, open_one};
-use self::plan::{Plan, Trust, plan, trust};
+use self::plan::{Logs, Plan, Trust, plan, trust};
 use crate::controller_client::{ClusterView, ControllerClient};
 use crate::leadership::{Assigned, GroupEvent};
 use crate::peers::Peers;
-use crate::replica::{PartitionState, Upkeep};
+use crate::replica::{PartitionState, Upkeep, recovery};
 use crate::replicas::Replicas;
 
 /// Replicas opened or closed at the same time.
 const PARALLEL_MAX: usize = 64;
 /// Logs opened in one blocking call, which may read from disk.
 const OPEN_CHUNK: usize = 256;
+/// Queued requests of the controllers.
+const REQUESTS_MAX: usize = 16;
 /// Delay before the retry of a pass that left something undone.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -43,6 +50,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 pub struct ReconcileOptions {
     pub broker_id: BrokerId,
     pub incarnation: Uuid,
+    pub data_dir: PathBuf,
     pub storage: Storage,
     pub replicas: Replicas,
     pub peers: Peers,
@@ -52,6 +60,7 @@ pub struct ReconcileOptions {
     pub upkeep: Upkeep,
     /// The number of replicas that are assigned to this broker but do not run.
     pub missing: watch::Sender<usize>,
+    pub logs_kept: Gauge,
     pub stop: CancellationToken,
 }
 
@@ -65,36 +74,53 @@ struct RunningReplica {
 pub struct Reconciler {
     options: ReconcileOptions,
     running: HashMap<RaftGroupId, RunningReplica>,
-    /// Groups with a log, except for those in `deletions`.
-    on_disk: BTreeSet<RaftGroupId>,
+    /// Without those in `deletions`.
+    logs: Logs,
+    before_restores: BeforeRestores,
+    requests: (
+        mpsc::Sender<HoldingsRequest>,
+        mpsc::Receiver<HoldingsRequest>,
+    ),
     deletions: Deletions,
     assignment: Assignment,
     /// How far the image was trusted in the last pass; `None` if that pass left something undone.
     done: Option<Trust>,
-    /// Groups already named in a warning about a restore.
-    warned_about: BTreeSet<RaftGroupId>,
+    /// As in the last plan.
+    kept: BTreeSet<RaftGroupId>,
+    lost: BTreeSet<RaftGroupId>,
 }
 
 impl Reconciler {
     pub fn new(options: ReconcileOptions) -> Self {
-        let on_disk = options.storage.group_ids().into_iter().collect();
+        let groups = options.storage.group_ids().into_iter();
         Self {
             assignment: Assignment::new(options.broker_id),
             deletions: Deletions::new(options.storage.clone()),
+            before_restores: BeforeRestores::load(&options.data_dir, options.broker_id),
             options,
             running: HashMap::new(),
-            on_disk,
+            logs: groups.map(|group| (group, None)).collect(),
+            requests: mpsc::channel(REQUESTS_MAX),
             done: None,
-            warned_about: BTreeSet::new(),
+            kept: BTreeSet::new(),
+            lost: BTreeSet::new(),
         }
+    }
+
+    pub fn requests(&self) -> mpsc::Sender<HoldingsRequest> {
+        self.requests.0.clone()
     }
 
     /// Follows the image until the token is cancelled.
     pub async fn run(mut self, mut view: watch::Receiver<ClusterView>) {
         let stop = self.options.stop.clone();
+        let mut request = None;
         loop {
             let now = view.borrow_and_update().clone();
             let complete = self.reconcile(&now).await;
+            if let Some(request) = request.take() {
+                self.answer(request).await;
+            }
             let retry = async {
                 match complete {
                     true => std::future::pending().await,
@@ -107,6 +133,7 @@ impl Reconciler {
                     return;
                 },
                 () = retry => {}
+                next = self.requests.1.recv() => request = next,
                 never = self.deletions.run() => match never {},
             }
         }
@@ -116,12 +143,15 @@ impl Reconciler {
     pub async fn reconcile(&mut self, view: &ClusterView) -> bool {
         let options = &self.options;
         let trust = trust(view, options.broker_id, options.incarnation);
-        let change = self.assignment.apply(&view.image);
+        let outdated = self.before_restores.follow(&view.image).await;
+        let change = self.assignment.apply(&view.image, outdated);
         options
             .peers
             .set_addresses(&self.assignment.peer_addresses(&view.image));
         self.update(&change.updated);
-        if !change.moved && self.done == Some(trust) {
+        // Any change may decide about a kept log or a lost replica.
+        let is_settled = self.kept.is_empty() && self.lost.is_empty();
+        if !change.moved && is_settled && self.done == Some(trust) {
             self.options.client.acted_on(view.image.revision);
             return true;
         }
@@ -132,15 +162,21 @@ impl Reconciler {
             .map(|(group, running)| (*group, running.replica_id));
         let wanted = self.assignment.wanted();
         let running = running.collect();
-        let plan = plan(&view.image, wanted, &running, &self.on_disk, trust);
-        self.warn_after_restore(&plan);
+        let plan = plan(&view.image, wanted, &running, &self.logs, trust);
         self.close(&plan).await;
-        self.remove(&plan).await;
+        for (group, reason) in &plan.delete {
+            self.delete(*group, reason);
+        }
+        self.set_kept(plan.kept.clone());
+        self.set_lost(plan.lost.clone());
         let complete = self.open(&plan).await;
         let missing = self.assignment.wanted().keys();
         let missing =
             missing.filter(|group| !self.running.contains_key(group) && !plan.lost.contains(group));
         self.options.missing.send_replace(missing.count());
+        if complete && trust == Trust::Full {
+            self.options.storage.stop_marking_new_logs();
+        }
         if complete {
             self.done = Some(trust);
             self.options.client.acted_on(view.image.revision);
@@ -157,6 +193,10 @@ impl Reconciler {
             ) else {
                 continue;
             };
+            if running.replica_id != wanted.replica_id {
+                // The change is meant for the replica that replaces this one.
+                continue;
+            }
             let log_config = running.state.borrow().log;
             running.state.send_if_modified(|state| {
                 let changed = *state != wanted.state;
@@ -178,49 +218,49 @@ impl Reconciler {
         }
     }
 
-    /// Warns, once for each group, about logs and replicas that no longer match after a restore.
-    fn warn_after_restore(&mut self, plan: &Plan) {
-        let warned_about = &mut self.warned_about;
-        let mut new_ones = |groups: &[RaftGroupId]| -> Vec<u64> {
-            let new_ones = groups.iter().filter(|group| warned_about.insert(**group));
-            new_ones.map(|group| group.0).collect()
-        };
-        let kept = new_ones(&[&plan.close[..], &plan.unknown].concat());
-        if !kept.is_empty() {
+    /// Warns once about each replica that is lost from now on.
+    fn set_lost(&mut self, lost: BTreeSet<RaftGroupId>) {
+        let name = |group| Some(self.assignment.wanted().get(group)?.name());
+        let partitions: Vec<String> = lost.difference(&self.lost).filter_map(name).collect();
+        if !partitions.is_empty() {
             warn!(
-                raft_group_ids = ?kept,
-                "replica logs are unknown to the controllers since a restore from a backup; they are kept on disk \
-                 but not served"
+                ?partitions,
+                "replicas are not opened: their logs are missing in this data folder"
             );
         }
-        let lost = new_ones(&plan.lost);
-        if !lost.is_empty() {
-            warn!(
-                raft_group_ids = ?lost,
-                "replicas are not opened: the controllers' restored backup assigns them to this broker, but their \
-                 logs are missing"
-            );
-        }
+        self.lost = lost;
     }
 
-    /// Stops replicas but keeps their logs.
     async fn close(&mut self, plan: &Plan) {
-        for group in &plan.close {
-            self.running.remove(group);
-            close_one(&self.options, *group).await;
-        }
-    }
-
-    /// Stops replicas, and then queues their logs for deletion.
-    async fn remove(&mut self, plan: &Plan) {
-        futures::stream::iter(&plan.remove)
+        futures::stream::iter(&plan.close)
             .for_each_concurrent(PARALLEL_MAX, |group| close_one(&self.options, *group))
             .await;
-        for group in plan.remove.iter().chain(&plan.delete) {
+        for group in &plan.close {
             self.running.remove(group);
-            self.on_disk.remove(group);
-            self.deletions.add(*group);
         }
+    }
+
+    /// Queues a log for deletion. No replica runs on it.
+    fn delete(&mut self, group: RaftGroupId, reason: &str) {
+        if let Ok(log) = self.options.storage.open_log(group) {
+            info!(partition = %log.name(), raft_group_id = group.0, reason, "deleting a replica log");
+        }
+        self.logs.remove(&group);
+        self.deletions.add(group);
+    }
+
+    /// The leader refills a replica whose log is from before its partition's recovery.
+    fn is_given_up(&self, group: RaftGroupId) -> bool {
+        let wanted = self
+            .assignment
+            .wanted()
+            .get(&group)
+            .filter(|wanted| wanted.was_led);
+        let Some(recovery) = wanted.and_then(|wanted| wanted.recovery) else {
+            return false;
+        };
+        let log = self.options.storage.open_log(group);
+        log.is_ok_and(|log| recovery::predates(&log, &recovery))
     }
 
     async fn open(&mut self, plan: &Plan) -> bool {
@@ -240,7 +280,20 @@ impl Reconciler {
 
     /// Returns how many were opened.
     async fn open_chunk(&mut self, groups: &[RaftGroupId]) -> usize {
-        let groups = self.deletions.clear_for_reuse(groups).await;
+        let mut ready = Vec::with_capacity(groups.len());
+        for group in groups {
+            if self.logs.contains_key(group) && self.is_given_up(*group) {
+                if !self.assignment.has_leader(*group) {
+                    continue;
+                }
+                self.delete(
+                    *group,
+                    "an operator recovered the partition from another replica",
+                );
+            }
+            ready.push(*group);
+        }
+        let groups = self.deletions.clear_for_reuse(&ready).await;
         let logs = open_logs(&self.options.storage, groups).await;
         let mut to_open = Vec::with_capacity(logs.len());
         for (group, log) in logs {
@@ -260,7 +313,7 @@ impl Reconciler {
             match result {
                 Ok(state) => {
                     count += 1;
-                    self.on_disk.insert(group);
+                    self.logs.insert(group, Some(wanted.replica_id.incarnation));
                     let running = RunningReplica {
                         replica_id: wanted.replica_id,
                         assigned: wanted.assigned,
@@ -269,6 +322,7 @@ impl Reconciler {
                     self.running.insert(group, running);
                 }
                 Err(error) => error!(
+                    partition = wanted.name(),
                     raft_group_id = group.0,
                     error = &error as &dyn std::error::Error,
                     "replica cannot be opened, will retry"

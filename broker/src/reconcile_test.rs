@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 
 use chronik_types::cluster_image::{Broker, ClusterImage, Partition, Restore, Topic};
-use chronik_types::epoch::BrokerEpoch;
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::epoch::{BrokerEpoch, LeaderEpoch};
 use chronik_types::id::{PartitionIndex, TopicId};
+use chronik_types::recovery::{Recovery, RecoverySource};
 use chronik_types::resource_configs::{Resource, ResourceKind};
 
 use super::assignment::{AssignmentChange, Wanted};
+use super::plan::{MOVED, TOPIC_DELETED};
 use super::*;
 use crate::test_values;
 
@@ -43,7 +46,7 @@ fn image(groups: &[(u64, &[ReplicaId])]) -> ClusterImage {
 
 fn wanted(image: &ClusterImage, broker_id: BrokerId) -> BTreeMap<RaftGroupId, Wanted> {
     let mut assignment = Assignment::new(broker_id);
-    assignment.apply(image);
+    assignment.apply(image, BTreeSet::new());
     assignment.wanted
 }
 
@@ -53,11 +56,12 @@ fn check(
     on_disk: &[u64],
     trust: Trust,
 ) -> Plan {
-    let running = running
+    let running: HashMap<_, _> = running
         .iter()
         .map(|(group, id)| (RaftGroupId(*group), *id))
         .collect();
-    let on_disk = on_disk.iter().copied().map(RaftGroupId).collect();
+    let log = |group| (group, running.get(&group).map(|id| id.incarnation));
+    let on_disk = groups(on_disk).into_iter().map(log).collect();
     plan(
         image,
         &wanted(image, BrokerId(1)),
@@ -110,19 +114,20 @@ fn unassigned_logs_are_deleted_only_on_a_trusted_image() {
         Plan::default()
     );
     let gone = Plan {
-        remove: groups(&[7]),
-        delete: groups(&[9]),
+        close: groups(&[7]),
+        delete: vec![(RaftGroupId(7), TOPIC_DELETED)],
+        kept: [RaftGroupId(9)].into(),
         ..Plan::default()
     };
     assert_eq!(check(&image, &running, &[7, 9], Trust::Full), gone);
 }
 
 #[test]
-fn a_new_incarnation_replaces_the_old_replica() {
+fn a_new_incarnation_opens_on_the_log_of_the_old_one() {
     let image = image(&[(7, &[replica(1, 9), replica(2, 5)])]);
     let running = [(7, replica(1, 5))];
     let replaced = Plan {
-        remove: groups(&[7]),
+        close: groups(&[7]),
         open: groups(&[7]),
         ..Plan::default()
     };
@@ -148,9 +153,9 @@ fn logs_forgotten_by_a_restore_are_kept() {
     let running = [(7, replica(1, 5)), (9, replica(1, 20)), (10, replica(1, 4))];
     let on_disk = [7, 9, 10, 11];
     let kept = Plan {
-        remove: groups(&[10]),
-        close: groups(&[9]),
-        unknown: groups(&[11]),
+        close: groups(&[9, 10]),
+        delete: vec![(RaftGroupId(10), TOPIC_DELETED)],
+        kept: [9, 11].map(RaftGroupId).into(),
         open: groups(&[8]),
         ..Plan::default()
     };
@@ -162,11 +167,74 @@ fn logs_forgotten_by_a_restore_are_kept() {
     assert_eq!(check(&image, &[], &on_disk, Trust::Not), Plan::default());
     // A replica from before the backup whose log is missing is not created again.
     let lost = Plan {
-        lost: groups(&[7]),
+        lost: [RaftGroupId(7)].into(),
         open: groups(&[8]),
         ..Plan::default()
     };
     assert_eq!(check(&image, &[], &[], Trust::Full), lost);
+}
+
+fn elect(image: &mut ClusterImage, leader_epoch: i32) {
+    for topic in image.topics.values_mut() {
+        for partition in &mut Arc::make_mut(topic).partitions {
+            partition.leader = Some(partition.replicas[0].broker_id);
+            partition.leader_epoch = LeaderEpoch(leader_epoch);
+        }
+    }
+}
+
+#[test]
+fn a_log_is_deleted_by_a_recorded_deletion_and_not_by_absence() {
+    let mut image = image(&[]);
+    image.set_level(ClusterLevel::V0_2);
+    for resource in image.record_deleted(groups(&[9])) {
+        image.resource_configs.set(resource);
+    }
+    let plan = check(&image, &[(7, replica(1, 5))], &[7, 9], Trust::Full);
+    assert_eq!(plan.delete, [(RaftGroupId(9), TOPIC_DELETED)]);
+    assert_eq!(plan.kept, [RaftGroupId(7)].into());
+}
+
+#[test]
+fn a_moved_log_stays_until_its_replacement_serves() {
+    let mut image = image(&[(7, &[replica(2, 9)])]);
+    assert_eq!(check(&image, &[], &[7], Trust::Full).kept.len(), 1);
+    elect(&mut image, 1);
+    assert_eq!(
+        check(&image, &[], &[7], Trust::Full).delete,
+        [(RaftGroupId(7), MOVED)]
+    );
+}
+
+#[test]
+fn the_only_replica_does_not_start_again_at_offset_zero() {
+    let mut image = image(&[(7, &[replica(1, 9)])]);
+    assert_eq!(check(&image, &[], &[], Trust::Full).open, groups(&[7]));
+    elect(&mut image, 1);
+    let plan = check(&image, &[], &[], Trust::Full);
+    assert_eq!((plan.open.len(), plan.lost.len()), (0, 1));
+}
+
+#[test]
+fn other_logs_are_untouched_until_a_recovery_has_a_leader() {
+    let mut image = image(&[(7, &[replica(2, 9), replica(1, 9)]), (8, &[replica(2, 9)])]);
+    let recovery = Recovery {
+        source: RecoverySource::Replica,
+        first_voter: replica(2, 9),
+        leader_epoch: LeaderEpoch(1000),
+    };
+    for group in groups(&[7, 8]) {
+        image.resource_configs.set(recovery.resource(group));
+    }
+    let mut expected = Plan {
+        kept: [RaftGroupId(8)].into(),
+        ..Plan::default()
+    };
+    assert_eq!(check(&image, &[], &[7, 8], Trust::Full), expected);
+    elect(&mut image, 1001);
+    expected.open = groups(&[7]);
+    assert_eq!(check(&image, &[], &[7, 8], Trust::Full), expected);
+    assert!(!wanted(&image, BrokerId(1))[&RaftGroupId(7)].is_founder());
 }
 
 #[test]
@@ -210,7 +278,7 @@ fn only_brokers_that_share_a_partition_are_peers() {
         image.brokers.insert(id, test_values::broker(id));
     }
     let mut assignment = Assignment::new(BrokerId(1));
-    assignment.apply(&image);
+    assignment.apply(&image, BTreeSet::new());
     let peers = assignment.peer_addresses(&image);
     assert_eq!(peers, BTreeMap::from([(BrokerId(2), "b:2".to_owned())]));
 }
@@ -220,9 +288,12 @@ fn only_changed_topics_are_compared() {
     let both = [replica(1, 5), replica(2, 5)];
     let mut now = image(&[(7, &both), (8, &both), (9, &both[1..])]);
     let mut assignment = Assignment::new(BrokerId(1));
-    let first = assignment.apply(&now);
+    let first = assignment.apply(&now, BTreeSet::new());
     assert_eq!((first.moved, first.updated.len()), (true, 0));
-    assert_eq!(assignment.apply(&now), AssignmentChange::default());
+    assert_eq!(
+        assignment.apply(&now, BTreeSet::new()),
+        AssignmentChange::default()
+    );
     // A leader reported another ISR.
     let topic_id = TopicId(Uuid::from_u128(1));
     let change = |now: &mut ClusterImage, index: usize, change: &dyn Fn(&mut Partition)| {
@@ -230,22 +301,25 @@ fn only_changed_topics_are_compared() {
         change(&mut Arc::make_mut(topic).partitions[index]);
     };
     change(&mut now, 1, &|partition| partition.isr = vec![BrokerId(1)]);
-    let reported = assignment.apply(&now);
+    let reported = assignment.apply(&now, BTreeSet::new());
     assert_eq!((reported.moved, reported.updated), (false, groups(&[8])));
     assert_eq!(assignment.wanted[&RaftGroupId(8)].state.isr, [BrokerId(1)]);
     // A partition of other brokers changes, and is then assigned to this one too.
     change(&mut now, 2, &|partition| partition.isr = vec![BrokerId(2)]);
-    assert_eq!(assignment.apply(&now), AssignmentChange::default());
+    assert_eq!(
+        assignment.apply(&now, BTreeSet::new()),
+        AssignmentChange::default()
+    );
     change(&mut now, 2, &|partition| partition.replicas = both.to_vec());
-    assert!(assignment.apply(&now).moved);
+    assert!(assignment.apply(&now, BTreeSet::new()).moved);
     change(&mut now, 0, &|partition| {
         partition.replicas = both[1..].to_vec()
     });
-    assert!(assignment.apply(&now).moved);
+    assert!(assignment.apply(&now, BTreeSet::new()).moved);
     let left: Vec<_> = assignment.wanted.keys().copied().collect();
     assert_eq!(left, groups(&[8, 9]));
     now.remove_topic(topic_id);
-    assert!(assignment.apply(&now).moved);
+    assert!(assignment.apply(&now, BTreeSet::new()).moved);
     assert!(assignment.wanted.is_empty() && assignment.peers.is_empty());
 }
 
@@ -253,14 +327,14 @@ fn only_changed_topics_are_compared() {
 fn a_new_default_reaches_the_replicas_of_its_broker() {
     let mut now = image(&[(7, &[replica(1, 5), replica(2, 5)])]);
     let mut assignment = Assignment::new(BrokerId(1));
-    assignment.apply(&now);
+    assignment.apply(&now, BTreeSet::new());
     for (broker, value, expected) in [("", "5", 5), ("2", "6", 5), ("1", "7", 7)] {
         now.resource_configs.set(Resource {
             kind: ResourceKind::Broker,
             name: broker.to_owned(),
             configs: [("log.retention.ms".to_owned(), value.to_owned())].into(),
         });
-        let updated = assignment.apply(&now).updated;
+        let updated = assignment.apply(&now, BTreeSet::new()).updated;
         assert_eq!(updated.is_empty(), broker == "2");
         let state = &assignment.wanted[&RaftGroupId(7)].state;
         assert_eq!(state.log.retention_ms, expected);

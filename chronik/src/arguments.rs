@@ -6,7 +6,9 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
+use crate::commands::recovery::{DeleteKeptLogs, RecoverPartitions, RecoverTopics};
 use crate::commands::tier::TierCommand;
+use crate::commands::upgrade::UpgradeCommand;
 use crate::confirm::Consent;
 use crate::dev::DevArguments;
 
@@ -153,6 +155,9 @@ pub enum ClusterCommand {
         #[arg(long, value_name = "true|false", group = "settings")]
         leader_balance_enable: Option<bool>,
     },
+    /// Show or finalize an upgrade.
+    #[command(subcommand)]
+    Upgrade(UpgradeCommand),
 }
 
 /// States of partitions, as the REST API names them.
@@ -232,6 +237,8 @@ pub enum PartitionCommand {
         #[arg(value_name = "TOPIC[:PARTITION]")]
         partitions: Vec<String>,
     },
+    /// Continue partitions that have lost their majority, from a surviving replica or from the bucket.
+    Recover(RecoverPartitions),
 }
 
 #[derive(Subcommand)]
@@ -288,6 +295,13 @@ pub enum BrokerCommand {
         /// The broker's id.
         broker_id: i32,
     },
+    /// List logs that brokers keep although no partition uses them.
+    KeptLogs {
+        #[command(flatten)]
+        access: Access,
+    },
+    /// Delete kept logs of a broker for good.
+    DeleteKeptLogs(DeleteKeptLogs),
 }
 
 #[derive(Subcommand)]
@@ -403,6 +417,8 @@ pub enum TopicCommand {
         /// The topic's name.
         name: String,
     },
+    /// Bring back topics, partitions and configs that a restored backup of the controllers lacks.
+    Recover(RecoverTopics),
 }
 
 fn key_value(text: &str) -> Result<(String, String), String> {

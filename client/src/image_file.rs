@@ -137,7 +137,8 @@ fn check_and_parse(expected_crc: u32, body: &[u8]) -> Result<ClusterImage, Strin
     ClusterImage::try_from(wire).map_err(|error| error.to_string())
 }
 
-fn replace(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+/// Replaces a small file as a whole. Blocks on the disk.
+pub fn replace(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     let temporary = folder.join(format!("{name}.new"));
     let mut file = File::create(&temporary)?;

@@ -24,7 +24,9 @@ use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 pub use controllers::{CallError, Controllers, call_error};
-pub use image_file::{ImageFileError, load as load_image};
+pub use image_file::{
+    ImageFileError, load as load_image, replace as replace_file, save as save_image,
+};
 pub use image_watch::{WatchError, image_at};
 use rpc::{ClusterIdentity, OwnCluster};
 pub use session::{Member, Registered, Session, Sessions};

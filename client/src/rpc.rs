@@ -17,7 +17,9 @@ use chronik_proto::v1::assigned_groups_client::AssignedGroupsClient;
 use chronik_proto::v1::broker_health_client::BrokerHealthClient;
 use chronik_proto::v1::controller_raft_client::ControllerRaftClient;
 use chronik_proto::v1::data_client::DataClient;
+use chronik_proto::v1::decisions_client::DecisionsClient;
 use chronik_proto::v1::groups_client::GroupsClient;
+use chronik_proto::v1::holdings_client::HoldingsClient;
 use chronik_proto::v1::peers_client::PeersClient;
 use chronik_proto::v1::segments_client::SegmentsClient;
 use chronik_proto::v1::sessions_client::SessionsClient;
@@ -171,7 +173,9 @@ clients! {
     broker_health: BrokerHealthClient,
     controller_raft: ControllerRaftClient,
     data: DataClient,
+    decisions: DecisionsClient,
     groups: GroupsClient,
+    holdings: HoldingsClient,
     peers: PeersClient,
     segments: SegmentsClient,
     sessions: SessionsClient,

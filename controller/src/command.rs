@@ -15,6 +15,8 @@ use chronik_types::resource_configs::Resource;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::decision::Decision;
+
 /// One change of the metadata. Stored in the Raft log as JSON, and applied by every controller.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "command", rename_all = "snake_case")]
@@ -83,6 +85,9 @@ pub enum Command {
     /// now on is at least `floor`, which is above all numbers given out since the backup.
     BeginAfterRestore {
         floor: u64,
+    },
+    Decide {
+        decision: Decision,
     },
 }
 
@@ -228,6 +233,8 @@ pub enum Outcome {
     /// No result: blank and membership entries, and commands that cannot be refused.
     Done,
     BrokerRegistered(BrokerEpoch),
+    /// Registered, but with another data folder than last time.
+    BrokerChangedFolder(BrokerEpoch),
     /// Another process with another data folder uses the broker id.
     BrokerIdInUse,
     /// The cluster has transactions, tiered topics or configs of brokers, and the broker is of a release without them.
@@ -244,6 +251,8 @@ pub enum Outcome {
     Reassigned(Vec<Result<(), ReassignmentRefusal>>),
     /// Result of a command about one broker.
     Broker(Result<(), BrokerRefusal>),
+    /// The error says why nothing was changed.
+    Decided(Result<(), String>),
 }
 
 /// Why a move was refused when it was applied, although it had passed the leader's checks.

@@ -29,6 +29,7 @@ use crate::raft::{ProposeError, RaftNode};
 use crate::rpc::error;
 use crate::rules;
 use crate::tier::TierWork;
+use crate::upgrade::MemberLevels;
 
 /// Metadata key of a forwarded request, which is not forwarded again.
 const FORWARDED: &str = "chronik-forwarded";
@@ -63,6 +64,7 @@ struct Inner {
     bucket: Option<Bucket>,
     tier: TierWork,
     liveness: Mutex<Liveness>,
+    member_levels: Mutex<MemberLevels>,
     moves: Mutex<Moves>,
     caught_up: Mutex<CaughtUp>,
     /// Held while the cluster's settings are read, changed and written, so that no change undoes another.
@@ -105,6 +107,7 @@ impl Controller {
             bucket,
             tier: TierWork::default(),
             liveness,
+            member_levels: Mutex::default(),
             moves: Mutex::default(),
             caught_up: Mutex::default(),
             settings: tokio::sync::Mutex::default(),
@@ -160,6 +163,10 @@ impl Controller {
 
     pub fn liveness(&self) -> MutexGuard<'_, Liveness> {
         lock(&self.inner.liveness)
+    }
+
+    pub fn member_levels(&self) -> MutexGuard<'_, MemberLevels> {
+        lock(&self.inner.member_levels)
     }
 
     pub fn moves(&self) -> MutexGuard<'_, Moves> {

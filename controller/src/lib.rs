@@ -24,7 +24,9 @@ pub mod leader;
 mod peers;
 
 pub mod admin;
+mod decision;
 pub mod metrics;
+mod recovery;
 pub mod rest;
 pub mod rpc;
 pub mod tier;

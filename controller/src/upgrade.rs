@@ -3,19 +3,99 @@
 //! Invariant: the level rises only when every controller, and every registered broker and gateway, has reported that it
 //! supports the new one. A member that does not answer blocks it.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
+use chronik_proto::v1;
+use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
 use futures::future::join_all;
+use tonic::Status;
 use uuid::Uuid;
 
 use crate::command::Founding;
 use crate::controller::Controller;
 use crate::raft;
 
+/// Processes that are remembered although the image does not have them yet. Others report again with their heartbeats.
+const STARTING_MAX: usize = 100;
 /// How often the first leader asks for the levels of controllers that do not answer, and the pause in between.
 const FOUNDING_ATTEMPTS: usize = 10;
 const FOUNDING_PAUSE: Duration = Duration::from_millis(200);
+
+/// The highest level of each process of a broker or gateway, by incarnation id. Only in the leader's memory.
+#[derive(Default)]
+pub struct MemberLevels(HashMap<Uuid, ClusterLevel>);
+
+impl MemberLevels {
+    /// Takes the level from a registration or heartbeat. Refuses a member that is too old for the cluster.
+    pub fn admit(
+        &mut self,
+        image: &ClusterImage,
+        process: Uuid,
+        reported: u32,
+    ) -> Result<(), Status> {
+        let (supported, level) = (ClusterLevel::reported(reported), image.level());
+        if supported < level {
+            return Err(Status::failed_precondition(format!(
+                "the cluster is at level {level}, and this program supports only level {supported}: upgrade it"
+            )));
+        }
+        if self.0.len() > 2 * (image.brokers.len() + image.gateways.len()) + STARTING_MAX {
+            let known = |(_, _, process)| Some((process, *self.0.get(&process)?));
+            self.0 = processes(image).filter_map(known).collect();
+        }
+        self.0.insert(process, supported);
+        Ok(())
+    }
+}
+
+/// All controllers, brokers and gateways. Only the leader has the levels of the last two.
+pub async fn members(controller: &Controller) -> Vec<v1::MemberLevel> {
+    let member = |role: &str, id, level: Option<ClusterLevel>| v1::MemberLevel {
+        role: role.to_owned(),
+        id,
+        level_max: level.map(|level| level.0),
+    };
+    let controllers = controller_levels(controller).await.into_iter();
+    let (image, levels) = (controller.image(), controller.member_levels());
+    let others = processes(&image)
+        .map(|(role, id, process)| member(role, id, levels.0.get(&process).copied()));
+    controllers
+        .map(|(id, level)| member("controller", id.to_string(), level))
+        .chain(others)
+        .collect()
+}
+
+/// Why the cluster cannot rise to `level`.
+pub fn blockers(members: &[v1::MemberLevel], level: ClusterLevel) -> Vec<String> {
+    let blocker = |v1::MemberLevel {
+                       role,
+                       id,
+                       level_max,
+                   }: &v1::MemberLevel| match level_max {
+        None => Some(format!("{role} {id} has not reported its level: start it")),
+        Some(max) if *max < level.0 => {
+            Some(format!("{role} {id} supports only level {max}: upgrade it"))
+        }
+        Some(_) => None,
+    };
+    members.iter().filter_map(blocker).collect()
+}
+
+/// Role, id and incarnation id of the registered brokers and gateways.
+fn processes(image: &ClusterImage) -> impl Iterator<Item = (&'static str, String, Uuid)> {
+    let brokers = image
+        .brokers
+        .values()
+        .map(|one| ("broker", one.broker_id.to_string(), one.incarnation_id));
+    brokers.chain(
+        image
+            .gateways
+            .values()
+            .map(|one| ("gateway", one.gateway_id.clone(), one.incarnation_id)),
+    )
+}
 
 /// A new cluster starts at the top level. `None`: the cluster exists, or a controller may be of an earlier release.
 pub async fn founding(controller: &Controller) -> Option<Founding> {
@@ -56,4 +136,42 @@ async fn controller_levels(controller: &Controller) -> Vec<(u64, Option<ClusterL
         .collect();
     let levels = join_all(ids.iter().copied().map(level_of)).await;
     ids.into_iter().zip(levels).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_earlier_release_is_refused_only_after_the_level_has_risen() {
+        let (mut levels, mut image) = (MemberLevels::default(), ClusterImage::default());
+        levels.admit(&image, Uuid::nil(), 0).unwrap();
+        image.set_level(ClusterLevel::V0_2);
+        let refused = levels.admit(&image, Uuid::nil(), 0).unwrap_err();
+        assert!(
+            refused.message().contains("supports only level 1"),
+            "{refused}"
+        );
+        for process in 0..1000 {
+            levels.admit(&image, Uuid::from_u128(process), 2).unwrap();
+        }
+        assert!(levels.0.len() <= STARTING_MAX + 1);
+    }
+
+    #[test]
+    fn old_and_silent_members_block_the_upgrade() {
+        let members =
+            [("1", Some(2)), ("2", Some(1)), ("3", None)].map(|(id, level_max)| v1::MemberLevel {
+                role: "broker".to_owned(),
+                id: id.to_owned(),
+                level_max,
+            });
+        assert_eq!(
+            blockers(&members, ClusterLevel::V0_2),
+            [
+                "broker 2 supports only level 1: upgrade it",
+                "broker 3 has not reported its level: start it"
+            ]
+        );
+    }
 }

@@ -102,6 +102,7 @@ impl Parts {
         let storage = open_storage(config, host.disk).await?;
         let stop = CancellationToken::new();
         let broker_id = BrokerId(config.broker_id);
+        crate::folder_owner::claim(&config.data_dir, broker_id, !storage.group_ids().is_empty())?;
         let incarnation = Uuid::new_v4();
         let replicas = Replicas::new();
         let held = {
@@ -172,6 +173,8 @@ impl Parts {
                 keep_bytes: config.log.raft_keep_bytes,
                 tier_reads: tier.as_ref().map(|tier| tier.reads.clone()),
             },
+            data_dir: config.data_dir.clone(),
+            logs_kept: metrics.logs_kept.clone(),
             missing: missing.clone(),
             stop: stop.clone(),
         });

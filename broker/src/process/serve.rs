@@ -13,6 +13,7 @@ use chronik_proto::v1::assigned_groups_server::AssignedGroupsServer;
 use chronik_proto::v1::broker_health_server::BrokerHealthServer;
 use chronik_proto::v1::data_server::DataServer;
 use chronik_proto::v1::groups_server::GroupsServer;
+use chronik_proto::v1::holdings_server::HoldingsServer;
 use chronik_proto::v1::segments_server::SegmentsServer;
 use chronik_proto::v1::settings_server::SettingsServer;
 use chronik_proto::v1::tier_server::TierServer;
@@ -29,6 +30,7 @@ use crate::rpc::assigned_groups::AssignedGroupsService;
 use crate::rpc::data::DataService;
 use crate::rpc::groups::GroupsService;
 use crate::rpc::health::HealthService;
+use crate::rpc::holdings::HoldingsService;
 use crate::rpc::segments::SegmentsService;
 use crate::rpc::tier::TierService;
 use crate::rpc::transactions::TransactionsService;
@@ -46,6 +48,7 @@ pub(super) struct Services<'a> {
     pub(super) peers: &'a Peers,
     pub(super) storage: &'a Storage,
     pub(super) metrics: &'a BrokerMetrics,
+    pub(super) holdings: HoldingsService,
     pub(super) folder: PathBuf,
     pub(super) settings: SettingsService,
     pub(super) health: HealthService,
@@ -91,6 +94,7 @@ pub(super) fn serve_rpc(
         .add_service(BrokerHealthServer::new(services.health))
         .add_service(data)
         .add_service(groups)
+        .add_service(HoldingsServer::new(services.holdings))
         .add_service(segments)
         .add_service(TierServer::new(tier))
         .add_service(transactions)

@@ -6,9 +6,11 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId, TopicId};
+use chronik_types::recovery::{Recovery, RecoverySource};
 use chronik_types::resource_configs::{Configs, ResourceKind};
+use chronik_types::topic_config::tier::Mount;
 
 use crate::leadership::Assigned;
 use crate::replica::PartitionState;
@@ -19,14 +21,66 @@ pub struct Wanted {
     pub replica_id: ReplicaId,
     pub assigned: Assigned,
     pub state: PartitionState,
+    pub topic: Arc<str>,
+    pub recovery: Option<Recovery>,
+    /// The partition has had a leader; after a recovery, since then.
+    pub was_led: bool,
 }
 
 impl Wanted {
+    fn new(
+        image: &ClusterImage,
+        topic: &Topic,
+        partition: &Partition,
+        replica_id: ReplicaId,
+    ) -> Self {
+        let recovery = image.recovery(partition.raft_group_id);
+        let mut state = PartitionState::new(topic, partition);
+        if recovery.is_some_and(|recovery| recovery.source == RecoverySource::Bucket) {
+            state.log.tier.mount.get_or_insert(Mount::TakenOver);
+        }
+        Self {
+            replica_id,
+            assigned: Assigned::new(topic.topic_id, partition),
+            state,
+            topic: topic.name.clone(),
+            recovery,
+            was_led: partition.leader_epoch.0
+                > recovery.map_or(0, |recovery| recovery.leader_epoch.0),
+        }
+    }
+
+    /// Topic and partition, as in "orders-3".
+    pub fn name(&self) -> String {
+        format!("{}-{}", self.topic, self.state.log.place.partition)
+    }
+
+    /// The recovery that waits for this replica to lead.
+    pub fn starts_recovery(&self) -> Option<Recovery> {
+        self.recovery
+            .filter(|recovery| !self.was_led && recovery.first_voter == self.replica_id)
+    }
+
+    /// The other replicas leave their logs untouched until a recovery has succeeded.
+    pub fn waits_for_first_voter(&self) -> bool {
+        self.recovery
+            .is_some_and(|recovery| !self.was_led && recovery.first_voter != self.replica_id)
+    }
+
+    /// The configs are from an outdated backup, so they are no reason to delete anything.
+    fn pause_deletions(&mut self) {
+        let log = &mut self.state.log;
+        (log.retention_ms, log.retention_bytes) = (-1, -1);
+        log.min_compaction_lag_ms = i64::MAX;
+        log.tier.deletes_on_disable = false;
+    }
+
     /// Whether all replicas were assigned together and thus are the group's first voters. A replica that was assigned
     /// later waits for the leader to add it.
     pub fn is_founder(&self) -> bool {
         let mut replicas = self.assigned.replicas.iter();
-        replicas.all(|replica| replica.incarnation == self.replica_id.incarnation)
+        self.recovery.is_none()
+            && replicas.all(|replica| replica.incarnation == self.replica_id.incarnation)
     }
 }
 
@@ -37,6 +91,8 @@ pub struct Assignment {
     topics: HashMap<TopicId, Arc<Topic>>,
     /// The configs that are set for brokers. Topics take their defaults from them.
     broker_configs: BTreeMap<String, Configs>,
+    /// Topics whose configs are from an outdated backup.
+    outdated: BTreeSet<TopicId>,
     pub(super) wanted: BTreeMap<RaftGroupId, Wanted>,
     /// Brokers that share a partition with this one.
     pub(super) peers: BTreeSet<BrokerId>,
@@ -59,6 +115,7 @@ impl Assignment {
             broker_id,
             topics: HashMap::new(),
             broker_configs: BTreeMap::new(),
+            outdated: BTreeSet::new(),
             wanted: BTreeMap::new(),
             peers: BTreeSet::new(),
         }
@@ -68,6 +125,21 @@ impl Assignment {
         &self.wanted
     }
 
+    pub fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
+        self.topics.values()
+    }
+
+    pub fn has_leader(&self, group: RaftGroupId) -> bool {
+        let leader = |wanted: &Wanted| {
+            let place = wanted.state.log.place;
+            self.topics
+                .get(&place.topic_id)?
+                .partition(place.partition)?
+                .leader
+        };
+        self.wanted.get(&group).and_then(leader).is_some()
+    }
+
     /// Addresses of the brokers that share a partition with this one.
     pub fn peer_addresses(&self, image: &ClusterImage) -> BTreeMap<BrokerId, String> {
         let address = |peer: &BrokerId| Some((*peer, image.brokers.get(peer)?.rpc_address.clone()));
@@ -75,10 +147,11 @@ impl Assignment {
     }
 
     /// Applies an image. Skips topics that it shares with the previous one.
-    pub fn apply(&mut self, image: &ClusterImage) -> AssignmentChange {
+    pub fn apply(&mut self, image: &ClusterImage, outdated: BTreeSet<TopicId>) -> AssignmentChange {
         let mut change = AssignmentChange::default();
         let broker_configs = image.resource_configs.of(ResourceKind::Broker);
-        let same_defaults = self.broker_configs == *broker_configs;
+        let same_defaults = self.broker_configs == *broker_configs && self.outdated == outdated;
+        self.outdated = outdated;
         if !same_defaults {
             self.broker_configs.clone_from(broker_configs);
         }
@@ -96,7 +169,13 @@ impl Assignment {
                     ..Topic::clone(topic)
                 }),
             };
-            self.apply_topic(before.as_deref(), &with_defaults, same_configs, &mut change);
+            self.apply_topic(
+                image,
+                before.as_deref(),
+                &with_defaults,
+                same_configs,
+                &mut change,
+            );
             self.topics.insert(*topic_id, topic.clone());
         }
         if self.topics.len() > image.topics.len() {
@@ -124,6 +203,7 @@ impl Assignment {
 
     fn apply_topic(
         &mut self,
+        image: &ClusterImage,
         before: Option<&Topic>,
         topic: &Topic,
         same_configs: bool,
@@ -148,15 +228,14 @@ impl Assignment {
                 change.moved |= self.wanted.remove(&group).is_some();
                 continue;
             };
-            let wanted = Wanted {
-                replica_id,
-                assigned: Assigned::new(topic.topic_id, partition),
-                state: PartitionState::new(topic, partition),
-            };
+            let mut wanted = Wanted::new(image, topic, partition, replica_id);
+            if self.outdated.contains(&topic.topic_id) {
+                wanted.pause_deletions();
+            }
             match self.wanted.get_mut(&group) {
                 Some(known) if *known == wanted => {}
                 Some(known) => {
-                    change.moved |= known.replica_id != replica_id;
+                    change.moved |= known.replica_id != replica_id || known.waits_for_first_voter();
                     change.placed |= known.assigned.replicas != wanted.assigned.replicas;
                     change.updated.push(group);
                     *known = wanted;
@@ -167,7 +246,7 @@ impl Assignment {
                 }
             }
         }
-        // Not expected: topics never lose partitions.
+        // A restored backup may have fewer partitions.
         for gone in old {
             change.moved |= self.wanted.remove(&gone.raft_group_id).is_some();
         }

@@ -8,15 +8,14 @@ use std::convert::Infallible;
 use chronik_storage::Storage;
 use chronik_types::id::RaftGroupId;
 use tokio::task::JoinSet;
-use tracing::{info, warn};
+use tracing::warn;
 
 use super::RETRY_DELAY;
 
 /// Logs that share their fsyncs in the background. A shutdown waits for the running batch.
 const BATCH_MAX: usize = 64;
 
-/// The logs that are still to be deleted. After a restart, the reconciler finds them again on the disk. It keeps them
-/// if the controllers were ever restored from a backup.
+/// The logs that are still to be deleted. After a restart, the reconciler finds them again on the disk.
 pub(super) struct Deletions {
     storage: Storage,
     /// Includes the running batch.
@@ -85,14 +84,8 @@ impl Deletions {
 
 fn delete(storage: &Storage, groups: Vec<RaftGroupId>) -> Vec<RaftGroupId> {
     let result = storage.delete_logs(&groups);
-    for raft_group_id in groups.iter().map(|group| group.0) {
-        match &result {
-            Ok(()) => info!(
-                raft_group_id,
-                "replica log deleted: no longer assigned to this broker"
-            ),
-            Err(error) => warn!(raft_group_id, %error, "replica log cannot be deleted, will retry"),
-        }
+    if let Err(error) = &result {
+        warn!(count = groups.len(), %error, "replica logs cannot be deleted, will retry");
     }
     result.map(|()| groups).unwrap_or_default()
 }

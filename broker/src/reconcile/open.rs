@@ -11,6 +11,7 @@ use super::ReconcileOptions;
 use super::assignment::Wanted;
 use crate::leadership::GroupEvent;
 use crate::peers::Peers;
+use crate::replica::recovery::make_only_voter;
 use crate::replica::{OpenError, PartitionState, ReplicaOptions};
 
 /// Stops the replica, if it runs.
@@ -44,6 +45,10 @@ pub(super) async fn open_one(
     log: OpenedLog,
 ) -> Result<watch::Sender<PartitionState>, OpenError> {
     let log = log?;
+    log.set_name(wanted.name().into());
+    if let Some(recovery) = wanted.starts_recovery() {
+        make_only_voter(&log, &recovery).await?;
+    }
     let state = watch::Sender::new(wanted.state.clone());
     let is_new = log.last_entry_id().is_none();
     let replica = Peers::open_replica(ReplicaOptions {

@@ -1,30 +1,37 @@
 //! Decides how far an image can be trusted, and which replicas and logs to open, close and delete. Pure functions.
 //!
-//! Invariant: only a fully trusted image can delete a log or open a replica without one. A log that a restore may have
-//! dropped from the image is kept. A replica without a log stays closed if it was assigned before a restore.
+//! Invariant: only a fully trusted image can delete a log or open a replica without one. A log is deleted only if a
+//! user has deleted its topic, or if other replicas have replaced it and serve the partition. Any other log is kept.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_image::{ClusterImage, Partition};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
+use chronik_types::recovery::RecoverySource;
 use uuid::Uuid;
 
 use super::assignment::Wanted;
 use crate::controller_client::ClusterView;
 
-/// What to do in one pass. Replicas are stopped first.
+pub const TOPIC_DELETED: &str = "the topic was deleted";
+pub const MOVED: &str = "the replica has moved to another broker";
+
+/// The logs on disk, each with the incarnation of the last replica that this process ran on it.
+pub type Logs = BTreeMap<RaftGroupId, Option<u64>>;
+
+/// What to do in one pass, in this order.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// Running replicas to stop, together with the deletion of their logs.
-    pub remove: Vec<RaftGroupId>,
-    /// Logs to delete that have no running replica.
-    pub delete: Vec<RaftGroupId>,
-    /// Running replicas to stop without deleting their logs, because the controllers have forgotten them by a restore.
+    /// Running replicas to stop.
     pub close: Vec<RaftGroupId>,
-    /// Unassigned logs without a running replica that are kept, because a restore may have removed them from the image.
-    pub unknown: Vec<RaftGroupId>,
-    /// Replicas that were assigned before a restore and whose log is missing.
-    pub lost: Vec<RaftGroupId>,
+    /// Logs to delete, each with the decision that this rests on.
+    pub delete: Vec<(RaftGroupId, &'static str)>,
+    /// Logs that are not assigned to this broker, and that no decision deletes.
+    pub kept: BTreeSet<RaftGroupId>,
+    /// Assigned replicas whose log is missing, and that must not start empty.
+    pub lost: BTreeSet<RaftGroupId>,
+    /// A replica whose id has changed opens on the log that it had. Its leader adds what is missing.
     pub open: Vec<RaftGroupId>,
 }
 
@@ -36,8 +43,7 @@ pub enum Trust {
     Not,
     /// Open replicas whose log is on disk.
     Disk,
-    /// The image is certainly newer than all that this broker has acted on, so logs that it does not assign may be
-    /// deleted.
+    /// The image is certainly newer than all that this broker has acted on.
     Full,
 }
 
@@ -59,7 +65,7 @@ pub fn plan(
     image: &ClusterImage,
     wanted: &BTreeMap<RaftGroupId, Wanted>,
     running: &HashMap<RaftGroupId, ReplicaId>,
-    on_disk: &BTreeSet<RaftGroupId>,
+    logs: &Logs,
     trust: Trust,
 ) -> Plan {
     let mut plan = Plan::default();
@@ -68,38 +74,84 @@ pub fn plan(
     }
     let trusted = trust == Trust::Full;
     if trusted {
+        plan_unassigned(image, wanted, logs, &mut plan);
         for (group, replica_id) in running {
-            match wanted.get(group) {
-                Some(wanted) if wanted.replica_id == *replica_id => {}
-                None if image.is_forgotten(replica_id.incarnation) => plan.close.push(*group),
-                Some(_) | None => plan.remove.push(*group),
+            if wanted
+                .get(group)
+                .is_none_or(|wanted| wanted.replica_id != *replica_id)
+            {
+                plan.close.push(*group);
             }
         }
-        let unnamed = on_disk
-            .iter()
-            .filter(|group| !wanted.contains_key(*group) && !running.contains_key(*group));
-        // The incarnation of these logs is unknown, and so is whether a restore has made the controllers forget them.
-        match image.restores.is_empty() {
-            true => plan.delete = unnamed.copied().collect(),
-            false => plan.unknown = unnamed.copied().collect(),
-        }
+        plan.close.sort_unstable();
     }
-    plan.remove.sort_unstable();
-    plan.close.sort_unstable();
     for (group, wanted) in wanted {
-        let is_replaced = plan.remove.binary_search(group).is_ok();
-        if running.contains_key(group) && !is_replaced {
+        let stays = running.contains_key(group) && plan.close.binary_search(group).is_err();
+        if stays || wanted.waits_for_first_voter() {
             continue;
         }
-        // Open a replica without a log only on an image that lists this process as registered. An older or restored
-        // image may name a replica whose log was lost with its disk: opened under its old id, it would vote again, now
-        // with an empty log.
-        let is_new = wanted.replica_id.incarnation >= image.restored_at();
-        if on_disk.contains(group) && !is_replaced || trusted && is_new {
+        // An image that does not list this process may name a replica whose log was lost with its disk. Opened under
+        // its old id, it would vote again, now with an empty log.
+        if logs.contains_key(group) || trusted && may_start_empty(image, wanted) {
             plan.open.push(*group);
         } else if trusted {
-            plan.lost.push(*group);
+            plan.lost.insert(*group);
         }
     }
     plan
+}
+
+fn may_start_empty(image: &ClusterImage, wanted: &Wanted) -> bool {
+    if let Some(recovery) = wanted.starts_recovery() {
+        return recovery.source != RecoverySource::Replica;
+    }
+    // The only replica would give out its offsets again.
+    let is_last_copy = wanted.assigned.replicas.len() == 1 && wanted.was_led;
+    !is_last_copy && wanted.replica_id.incarnation >= image.restored_at()
+}
+
+fn plan_unassigned(
+    image: &ClusterImage,
+    wanted: &BTreeMap<RaftGroupId, Wanted>,
+    logs: &Logs,
+    plan: &mut Plan,
+) {
+    let unassigned = logs.keys().filter(|group| !wanted.contains_key(group));
+    let mut unassigned: BTreeMap<_, _> = unassigned.map(|group| (*group, None)).collect();
+    if unassigned.is_empty() {
+        return;
+    }
+    for partition in image.topics.values().flat_map(|topic| &topic.partitions) {
+        if let Some(found) = unassigned.get_mut(&partition.raft_group_id) {
+            *found = Some(partition);
+        }
+    }
+    for (group, partition) in unassigned {
+        if let Some(reason) = reason_to_delete(image, group, partition, logs[&group]) {
+            plan.delete.push((group, reason));
+        } else {
+            plan.kept.insert(group);
+        }
+    }
+}
+
+fn reason_to_delete(
+    image: &ClusterImage,
+    group: RaftGroupId,
+    partition: Option<&Partition>,
+    incarnation: Option<u64>,
+) -> Option<&'static str> {
+    // The replica was assigned in the history that led to this image, so a command has removed it since.
+    let was_removed = incarnation.is_some_and(|incarnation| !image.is_forgotten(incarnation));
+    let Some(partition) = partition else {
+        // Below that level, deletions are not recorded, but no other command removes a Raft group.
+        let was_seen = was_removed && image.level() < ClusterLevel::V0_2;
+        return (image.is_deleted(group) || was_seen).then_some(TOPIC_DELETED);
+    };
+    // Such a log may have records that the partition has given up.
+    let predates_recovery = image
+        .recovery(group)
+        .is_some_and(|recovery| incarnation < Some(recovery.first_voter.incarnation));
+    let has_moved = (was_removed || image.restores.is_empty()) && !predates_recovery;
+    (has_moved && partition.leader.is_some()).then_some(MOVED)
 }

@@ -34,6 +34,7 @@ pub mod purge;
 mod queue;
 pub mod read;
 mod rebuild;
+pub mod recovery;
 mod refusals;
 mod room;
 mod stand_still;

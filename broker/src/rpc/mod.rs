@@ -7,6 +7,7 @@ pub(crate) mod data_test;
 pub mod error;
 pub mod groups;
 pub mod health;
+pub mod holdings;
 pub mod segments;
 pub mod settings;
 pub mod tier;

@@ -10,6 +10,8 @@ use crate::output::Table;
 
 pub async fn run(command: BrokerCommand) -> anyhow::Result<()> {
     match command {
+        BrokerCommand::KeptLogs { access } => super::recovery::kept_logs(&access).await,
+        BrokerCommand::DeleteKeptLogs(command) => super::recovery::delete_kept_logs(command).await,
         BrokerCommand::List { access } => list(&access).await,
         BrokerCommand::Describe { access, broker_id } => describe(&access, broker_id).await,
         BrokerCommand::Drain {

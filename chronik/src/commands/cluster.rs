@@ -11,6 +11,7 @@ const SETTINGS: &str = "/v1/cluster/settings";
 
 pub async fn run(command: ClusterCommand) -> anyhow::Result<()> {
     match command {
+        ClusterCommand::Upgrade(command) => super::upgrade::run(command).await,
         ClusterCommand::Describe { access } => describe(&access).await,
         ClusterCommand::Health { access } => health(&access).await,
         ClusterCommand::Backup { access, to } => backup::run(&access, &to).await,

@@ -15,8 +15,10 @@ pub mod cluster;
 pub mod controller;
 pub mod gateway;
 pub mod partition;
+pub mod recovery;
 pub mod tier;
 pub mod topic;
+pub mod upgrade;
 
 mod backup;
 

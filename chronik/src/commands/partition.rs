@@ -19,6 +19,7 @@ type Move = (String, i32, Vec<i32>);
 
 pub async fn run(command: PartitionCommand) -> anyhow::Result<()> {
     match command {
+        PartitionCommand::Recover(command) => super::recovery::partitions(command).await,
         PartitionCommand::List {
             access,
             topic,
@@ -300,7 +301,7 @@ fn check_accepted(answer: &Value) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn named(all: bool, partitions: &[String]) -> Result<Named, UsageError> {
+pub fn named(all: bool, partitions: &[String]) -> Result<Named, UsageError> {
     if all != partitions.is_empty() {
         return Err(UsageError(
             "name partitions as TOPIC or TOPIC:PARTITION, or give --all".to_owned(),

@@ -12,6 +12,7 @@ use crate::rest::path_segment;
 
 pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
     match command {
+        TopicCommand::Recover(command) => super::recovery::topics(command).await,
         TopicCommand::List { access, internal } => list(&access, internal).await,
         TopicCommand::Create {
             access,

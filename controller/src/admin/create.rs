@@ -27,6 +27,7 @@ pub async fn create_topics(
     controller: &Controller,
     request: v1::CreateTopicsRequest,
 ) -> Result<v1::CreateTopicsResponse, Status> {
+    crate::recovery::check_not_forgotten(controller, &request.topics).await?;
     check_count("topics", request.topics.len(), TOPICS_MAX)?;
     let (config, image) = (controller.config().clone(), controller.image());
     let mut results =

@@ -6,13 +6,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chronik_types::cluster_image::{Broker, ClusterImage, Drain, ImageChange, Partition, Topic};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::{BrokerEpoch, PartitionEpoch};
 use chronik_types::id::BrokerId;
 use chronik_types::resource_configs::ResourceKind;
 use chronik_types::topic_config::tier::TierConfig;
 use chronik_types::topic_name::TRANSACTION_STATE;
 
-use super::restore;
+use super::{former_folders, restore};
 use crate::command::{BrokerRefusal, BrokerSession, Outcome, RegisterBroker};
 use crate::rules;
 use crate::state::State;
@@ -62,7 +63,7 @@ pub fn register(state: &mut State, command: RegisterBroker, change: &mut ImageCh
     }
     let drain = present.map_or(Drain::None, |present| present.drain);
     // With the same data folder the previous process has ended: the new one holds the folder's lock.
-    let disk_replaced = known_storage_id.is_some_and(|known| known != command.storage_id);
+    let former_folder = known_storage_id.filter(|known| *known != command.storage_id);
     let replaced = BTreeSet::from([broker_id]);
     let revision = change.revision;
     // Only the first registration after a restore says which replicas the broker holds.
@@ -70,12 +71,31 @@ pub fn register(state: &mut State, command: RegisterBroker, change: &mut ImageCh
         .filter(|present| state.image.is_from_before_restore(present))
         .and(command.held.as_deref())
         .map(restore::by_group);
-    let incarnation = |partition: &Partition| match &held {
-        _ if disk_replaced => Some(revision),
-        Some(held) => restore::incarnation_of_held(held, partition, revision),
-        None => None,
+    let remembers_folders = state.image.level() >= ClusterLevel::V0_2;
+    let mut records = Vec::new();
+    let incarnation = |partition: &Partition| {
+        let replica = partition.replica_on(broker_id)?;
+        let of_held = held
+            .as_ref()
+            .and_then(|held| restore::incarnation_of_held(held, partition, revision));
+        match former_folder {
+            None => of_held,
+            Some(_) if !remembers_folders => Some(revision),
+            Some(from) => {
+                let (record, returned) = former_folders::exchange(
+                    &state.image,
+                    partition,
+                    replica,
+                    from,
+                    command.storage_id,
+                );
+                records.push(record);
+                of_held.or(returned).or(Some(revision))
+            }
+        }
     };
     take_out_of_service(&state.image, &replaced, incarnation, change);
+    change.resources.extend(records);
     let broker_epoch = BrokerEpoch(change.revision);
     change.brokers.push(Broker {
         broker_id,
@@ -88,7 +108,10 @@ pub fn register(state: &mut State, command: RegisterBroker, change: &mut ImageCh
         transaction_version: command.transaction_version,
     });
     state.storage_ids.insert(broker_id, command.storage_id);
-    Outcome::BrokerRegistered(broker_epoch)
+    match former_folder {
+        Some(_) => Outcome::BrokerChangedFolder(broker_epoch),
+        None => Outcome::BrokerRegistered(broker_epoch),
+    }
 }
 
 /// Fences the brokers that are still in the given sessions.
@@ -214,7 +237,7 @@ pub fn unregister(state: &mut State, broker_id: BrokerId, change: &mut ImageChan
 fn take_out_of_service(
     image: &ClusterImage,
     brokers: &BTreeSet<BrokerId>,
-    incarnation: impl Fn(&Partition) -> Option<u64>,
+    mut incarnation: impl FnMut(&Partition) -> Option<u64>,
     change: &mut ImageChange,
 ) {
     let mut topics: Vec<&Arc<_>> = image.topics.values().collect();

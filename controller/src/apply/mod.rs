@@ -4,6 +4,8 @@
 //! equal results. A command that does not change the image takes no revision.
 
 mod brokers;
+mod decisions;
+mod former_folders;
 mod reassignment;
 mod reports;
 mod restore;
@@ -83,7 +85,11 @@ pub fn apply(state: &mut State, command: Command) -> (Outcome, Option<ImageChang
             Outcome::Done
         }
         Command::BeginAfterRestore { floor } => restore::begin(state, floor, &mut change),
+        Command::Decide { decision } => {
+            Outcome::Decided(decisions::decide(state, decision, &mut change))
+        }
     };
+    decisions::record_deletions(&state.image, &mut change);
     if is_empty(&change) {
         return (outcome, None);
     }

@@ -9,6 +9,7 @@ use chronik_types::cluster_image::{ClusterImage, ImageChange, Partition};
 use chronik_types::id::BrokerId;
 
 use super::brokers::following;
+use super::former_folders;
 use super::reassignment::completed;
 use crate::command::{Outcome, PartitionKey, PartitionReport, ReportOutcome, ReportPartitions};
 use crate::state::State;
@@ -41,6 +42,12 @@ pub fn report(state: &State, command: &ReportPartitions, change: &mut ImageChang
         };
         let (outcome, next) = decide(&state.image, partition, session.broker_id, report);
         outcomes.push(outcome);
+        if outcome == ReportOutcome::Accepted {
+            let now = next.as_ref().unwrap_or(partition);
+            change
+                .resources
+                .extend(former_folders::without_replaced(&state.image, now));
+        }
         if let Some(next) = next {
             changed.insert(*key, next);
         }

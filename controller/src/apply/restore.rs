@@ -48,14 +48,16 @@ pub fn begin(state: &mut State, floor: u64, change: &mut ImageChange) -> Outcome
 /// The topic without leaders, and with partition epochs that no old report can name.
 fn renewed(topic: &Topic) -> Arc<Topic> {
     let mut topic = topic.clone();
-    for partition in &mut topic.partitions {
-        partition.leader = None;
-        partition.wanted_leader = None;
-        partition.isr.truncate(1);
-        let epoch = partition.partition_epoch.0;
-        partition.partition_epoch = PartitionEpoch(epoch.saturating_add(PARTITION_EPOCH_STEP));
-    }
+    topic.partitions.iter_mut().for_each(renew);
     Arc::new(topic)
+}
+
+pub fn renew(partition: &mut Partition) {
+    partition.leader = None;
+    partition.wanted_leader = None;
+    partition.isr.truncate(1);
+    let epoch = partition.partition_epoch.0;
+    partition.partition_epoch = PartitionEpoch(epoch.saturating_add(PARTITION_EPOCH_STEP));
 }
 
 /// Incarnations of the replicas that a broker holds.

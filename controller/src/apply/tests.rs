@@ -2,6 +2,7 @@
 
 mod brokers;
 mod determinism;
+mod last_copy;
 mod leadership;
 mod moves;
 mod resource_configs;

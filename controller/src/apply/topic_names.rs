@@ -46,6 +46,6 @@ impl TopicNames {
     }
 }
 
-fn collision_key(name: &str) -> String {
+pub(super) fn collision_key(name: &str) -> String {
     name.replace('.', "_")
 }

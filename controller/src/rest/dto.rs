@@ -60,6 +60,8 @@ pub enum ProblemKind {
     PartitionsOffline,
     PartitionsUnderMinIsr,
     PartitionsUnderReplicated,
+    TopicsForgotten,
+    LogsKept,
     ControllersLagging,
     BrokersUnreachable,
     PeersUnreachable,

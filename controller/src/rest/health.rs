@@ -31,11 +31,15 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 #[utoipa::path(get, path = "/v1/cluster/health", tag = "cluster",
     responses((status = 200, body = dto::ClusterHealth)))]
 pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth> {
-    let (mut problems, survey) =
-        tokio::join!(controllers::problems(&api), Survey::take(&api.controller));
+    let (mut problems, survey, unaccounted) = tokio::join!(
+        controllers::problems(&api),
+        Survey::take(&api.controller),
+        super::recovery::problems(&api.controller)
+    );
     problems.extend(member_problems(&survey.image));
     problems.extend(brokers::problems(&survey));
     problems.extend(partition_problems(&survey));
+    problems.extend(unaccounted);
     let mut warnings = Vec::from_iter(too_few_replicas(&survey.image));
     warnings.extend(brokers::files_set_aside(&survey));
     Json(dto::ClusterHealth {

@@ -15,9 +15,11 @@ mod page;
 mod partition_state;
 mod placement;
 mod placement_dto;
+mod recovery;
 mod tier;
 mod tier_dto;
 mod topics;
+mod upgrade;
 
 pub use dto::PartitionState;
 pub use partition_state::is_in as is_partition_in;
@@ -80,6 +82,7 @@ impl Api {
         (name = "cluster", description = "Controllers, brokers, gateways"),
         (name = "topics", description = "Topics, partitions, configs"),
         (name = "placement", description = "Placement of replicas and leaders, and moves of replicas"),
+        (name = "recovery", description = "Ways out of a loss of replicas or metadata"),
         (name = "tier", description = "The S3 tier, and topics that come from its bucket")
     )
 )]
@@ -120,6 +123,18 @@ fn api(controller: Controller) -> (Router, Value) {
         ))
         .routes(routes!(placement::elect_leaders))
         .routes(routes!(placement::rebalance))
+        .routes(routes!(upgrade::describe_upgrade))
+        .routes(routes!(upgrade::finalize_upgrade))
+        .routes(routes!(
+            recovery::partitions::plan_partition_recoveries,
+            recovery::partitions::recover_partitions
+        ))
+        .routes(routes!(
+            recovery::topics::list_forgotten_topics,
+            recovery::topics::recover_topics
+        ))
+        .routes(routes!(recovery::kept_logs::list_kept_logs))
+        .routes(routes!(recovery::kept_logs::delete_kept_logs))
         .routes(routes!(tier::describe_tier))
         .routes(routes!(tier::check_tier))
         .routes(routes!(tier::list_bucket))

@@ -1,6 +1,7 @@
 //! gRPC services for brokers, gateways and the other controllers.
 
 pub mod admin;
+pub mod decisions;
 pub mod error;
 pub mod sessions;
 pub mod settings;
@@ -11,6 +12,7 @@ use chronik_client::rpc;
 use chronik_proto::MESSAGE_SIZE_MAX;
 use chronik_proto::v1::admin_server::AdminServer;
 use chronik_proto::v1::controller_raft_server::ControllerRaftServer;
+use chronik_proto::v1::decisions_server::DecisionsServer;
 use chronik_proto::v1::sessions_server::SessionsServer;
 use chronik_proto::v1::settings_server::SettingsServer;
 use chronik_proto::v1::tier_admin_server::TierAdminServer;
@@ -33,6 +35,7 @@ pub async fn serve(
     let watch = watch::WatchRpc::new(controller.clone(), stop.clone());
     let sessions = sessions::SessionsRpc::new(controller.clone());
     let settings = settings::service(controller.config());
+    let decisions = decisions::DecisionsRpc(controller.clone());
     let tier = tier::TierRpc(controller.clone());
     let admin = admin::AdminRpc::new(controller);
     rpc::server(&cluster)
@@ -47,6 +50,7 @@ pub async fn serve(
                 .max_encoding_message_size(MESSAGE_SIZE_MAX),
         )
         .add_service(WatchServer::new(watch).max_encoding_message_size(MESSAGE_SIZE_MAX))
+        .add_service(DecisionsServer::new(decisions).max_decoding_message_size(MESSAGE_SIZE_MAX))
         .add_service(SettingsServer::new(settings))
         .add_service(TierAdminServer::new(tier))
         .add_service(

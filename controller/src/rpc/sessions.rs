@@ -66,6 +66,11 @@ impl SessionsRpc {
         }
         check_length("rpc_address", &request.rpc_address)?;
         check_length("rack", request.rack.as_deref().unwrap_or("none"))?;
+        let incarnation_id =
+            uuid("incarnation_id", &request.incarnation_id).map_err(error::invalid)?;
+        self.controller
+            .member_levels()
+            .admit(&image, incarnation_id, request.level_max)?;
         // What the broker holds only matters if the controllers' state of it is from before a restore.
         let known = image.brokers.get(&broker_id);
         let is_older = known.is_some_and(|known| image.is_from_before_restore(known));
@@ -80,16 +85,23 @@ impl SessionsRpc {
         });
         let command = Command::RegisterBroker(RegisterBroker {
             broker_id,
-            incarnation_id: uuid("incarnation_id", &request.incarnation_id)
-                .map_err(error::invalid)?,
+            incarnation_id,
             rpc_address: request.rpc_address,
             rack: request.rack.filter(|rack| !rack.is_empty()),
             storage_id: uuid("storage_id", &request.storage_id).map_err(error::invalid)?,
             held,
             transaction_version: request.transaction_version,
         });
-        match self.propose(command).await? {
-            Outcome::BrokerRegistered(broker_epoch) => {
+        let outcome = self.propose(command).await?;
+        if let Outcome::BrokerChangedFolder(_) = outcome {
+            tracing::warn!(
+                broker_id = broker_id.0,
+                "broker started with another data folder than last time"
+            );
+        }
+        match outcome {
+            Outcome::BrokerRegistered(broker_epoch)
+            | Outcome::BrokerChangedFolder(broker_epoch) => {
                 let session = BrokerSession {
                     broker_id,
                     broker_epoch,
@@ -140,7 +152,12 @@ impl SessionsRpc {
             );
             return Ok(v1::BrokerHeartbeatResponse { fenced: true });
         }
-        if live {
+        if let Some(broker) = broker.filter(|_| live) {
+            self.controller.member_levels().admit(
+                &image,
+                broker.incarnation_id,
+                request.level_max,
+            )?;
             self.controller.liveness().renew_broker(session, now());
         }
         let version = self

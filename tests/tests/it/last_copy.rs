@@ -1,1 +1,315 @@
-//! The last copy.
+//! An operator's slips delete nothing, and the runbooks of docs/recover.md bring the records back.
+
+use std::fs;
+use std::time::Duration;
+
+use chronik_tests::cluster::{BROKERS, Cluster, Options};
+use chronik_tests::kcat::Kcat;
+use chronik_tests::numbered::{read, write};
+use chronik_tests::operator::Operator;
+use chronik_tests::tools::run;
+use chronik_tests::wait::{holds, wait_for};
+use chronik_tests::{log_files, program};
+use serde_json::{Value, json};
+
+const DEADLINE: Duration = Duration::from_secs(90);
+const CONTROLLER: &str = "controller-1";
+
+fn create(cluster: &Cluster, topic: &str, replicas: u32, configs: Value) {
+    cluster.rest().create_topic(topic, 1, replicas, configs);
+    cluster.rest().wait_until_healthy(topic, DEADLINE);
+    write(cluster, topic, 0, 300);
+}
+
+/// The topic has exactly its first `count` records, and takes ten more after them.
+fn assert_continues(cluster: &Cluster, topic: &str, count: u64) {
+    cluster.rest().wait_until_healthy(topic, DEADLINE);
+    write(cluster, topic, count, 10);
+    assert_eq!(
+        read(cluster, topic),
+        Vec::from_iter(0..count + 10),
+        "{topic}"
+    );
+    assert_eq!(
+        Kcat::of(cluster, topic, DEADLINE).offset_at(-1),
+        Ok(count as i64 + 10)
+    );
+}
+
+/// Restarts the brokers on their other folders. At first, those are empty.
+fn exchange_folders(cluster: &mut Cluster, brokers: &[&str]) {
+    for broker in brokers {
+        cluster.stop_service(broker);
+        let (used, other) = (
+            cluster.data_dir().join(broker),
+            cluster.file(&format!("{broker}.other")),
+        );
+        fs::create_dir_all(&other).expect("a folder");
+        for (from, to) in [
+            (&used, &cluster.file("between")),
+            (&other, &used),
+            (&cluster.file("between"), &other),
+        ] {
+            fs::rename(from, to).expect("the folder can be moved");
+        }
+    }
+    start(cluster, brokers);
+}
+
+fn start(cluster: &mut Cluster, services: &[&str]) {
+    for service in services {
+        cluster.start_service(service);
+    }
+    wait_for("all brokers to answer", DEADLINE, || {
+        let answer = cluster.rest().get("/v1/recovery/kept-logs")?;
+        holds(answer["unreachable_brokers"] == json!([]), answer)
+    });
+}
+
+/// Topic, source and end offset of each planned recovery.
+fn wait_for_plan(cluster: &Cluster, expected: Value) {
+    wait_for("the plan", DEADLINE, || {
+        let plan = Operator::of(cluster).chronik("partition recover --all --dry-run");
+        let rows = plan["partitions"].as_array().expect("a list").iter();
+        let rows: Value = rows
+            .map(|row| json!([row["topic"], row["source"], row["end_offset"]]))
+            .collect();
+        holds(rows == expected, &plan)
+    });
+}
+
+fn wait_for_health(cluster: &Cluster, text: &str) {
+    wait_for(text, DEADLINE, || {
+        let health = Operator::of(cluster)
+            .run("cluster health --output json")
+            .stdout;
+        holds(health.contains(text), &health)
+    });
+}
+
+#[test]
+fn folders_that_return_after_a_start_without_them_serve_again() {
+    let mut cluster = Cluster::start_with("returning-folders", Options::one_controller());
+    create(&cluster, "one", 1, json!({}));
+    create(&cluster, "three", 3, json!({}));
+    exchange_folders(&mut cluster, &BROKERS);
+    wait_for_plan(
+        &cluster,
+        json!([["one", "empty", 0], ["three", "empty", 0]]),
+    );
+    Operator::of(&cluster).assert_fails("partition recover --all --yes", "--allow-empty");
+    exchange_folders(&mut cluster, &BROKERS);
+    assert_continues(&cluster, "one", 300);
+    assert_continues(&cluster, "three", 300);
+    assert_eq!(
+        cluster
+            .log(CONTROLLER)
+            .matches("with another data folder")
+            .count(),
+        6
+    );
+
+    // This folder is outdated when it returns, because its replacement was complete.
+    exchange_folders(&mut cluster, &["broker-2"]);
+    assert_continues(&cluster, "three", 310);
+    exchange_folders(&mut cluster, &["broker-2"]);
+    assert_continues(&cluster, "three", 320);
+    assert_continues(&cluster, "one", 310);
+    cluster.assert_no_panic();
+    cluster.stop();
+
+    let mut swapped = program("chronik-broker");
+    swapped
+        .arg("--config")
+        .arg(&cluster.service("broker-1").config);
+    swapped.env(
+        "CHRONIK_BROKER_DATA_DIR",
+        cluster.data_dir().join("broker-2"),
+    );
+    let refused = run(&mut swapped, "", DEADLINE);
+    let output = refused.stdout + &refused.stderr;
+    assert!(
+        !refused.success && output.contains("belongs to broker 2"),
+        "{output}"
+    );
+}
+
+#[test]
+fn a_partition_continues_from_its_one_surviving_replica() {
+    let mut cluster = Cluster::start_with("survivor", Options::one_controller());
+    let operator = Operator::of(&cluster);
+    create(&cluster, "orders", 3, json!({"min.insync.replicas": "3"}));
+    operator.chronik("topic alter-config orders --set min.insync.replicas=2");
+    operator.assert_fails("partition recover orders --yes", "names no partition");
+    // The survivor lacks these records.
+    cluster.stop_service("broker-1");
+    write(&cluster, "orders", 1000, 50);
+    for broker in &BROKERS[1..] {
+        cluster.stop_service(broker);
+        fs::rename(
+            cluster.data_dir().join(broker),
+            cluster.file(&format!("{broker}.other")),
+        )
+        .unwrap();
+    }
+    start(&mut cluster, &BROKERS);
+    wait_for_plan(&cluster, json!([["orders", "replica", 300]]));
+    operator.assert_fails("partition recover --all", "--yes");
+    operator.chronik("partition recover --all --yes");
+    assert_continues(&cluster, "orders", 300);
+
+    // A lost disk turns up, with other records at the same offsets. They must not be served.
+    exchange_folders(&mut cluster, &["broker-2"]);
+    assert_continues(&cluster, "orders", 310);
+    cluster.kill_9_everything();
+    cluster.launch();
+    assert_continues(&cluster, "orders", 320);
+    Operator::of(&cluster).chronik("topic alter-config orders --set min.insync.replicas=1");
+    move_to(&cluster, "orders", 2);
+    assert_continues(&cluster, "orders", 330);
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+fn move_to(cluster: &Cluster, topic: &str, broker: i64) {
+    Operator::of(cluster).chronik(&format!("partition reassign {topic}:0={broker}"));
+    wait_for("the move", DEADLINE, || {
+        let partition = cluster.rest().partition(topic, 0)?;
+        holds(partition.replicas == [broker], format!("{partition:?}"))
+    });
+}
+
+#[test]
+fn partitions_come_back_from_the_bucket_and_a_late_disk_is_kept() {
+    let bucket = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", bucket.path().display());
+    let options = Options::one_controller()
+        .with_setting("CHRONIK_BROKER_BUCKET__URL", &url)
+        .with_setting("CHRONIK_CONTROLLER_BUCKET__URL", &url)
+        .with_settings(
+            "CHRONIK_BROKER_TIER__",
+            &[("UPLOAD_AFTER_MS", "200"), ("CHECK_INTERVAL_MS", "50")],
+        );
+    let mut cluster = Cluster::start_with("from-the-bucket", options);
+    let operator = Operator::of(&cluster);
+    let wait_for_uploads = |end: u64| {
+        for topic in ["one", "three"] {
+            wait_for("the upload", DEADLINE, || {
+                let status = operator.chronik(&format!("tier status {topic}"));
+                holds(
+                    status["topics"][0]["partitions"][0]["bucket_end_offset"] == end,
+                    &status,
+                )
+            });
+        }
+    };
+    create(&cluster, "local", 3, json!({}));
+    create(&cluster, "one", 1, json!({"remote.storage.enable": "true"}));
+    create(
+        &cluster,
+        "three",
+        3,
+        json!({"remote.storage.enable": "true"}),
+    );
+    wait_for_uploads(300);
+    exchange_folders(&mut cluster, &BROKERS);
+    wait_for_plan(
+        &cluster,
+        json!([
+            ["local", "empty", 0],
+            ["one", "bucket", 300],
+            ["three", "bucket", 300]
+        ]),
+    );
+    operator.chronik("partition recover --all --allow-empty --yes");
+    assert_continues(&cluster, "local", 0);
+    assert_continues(&cluster, "one", 300);
+    assert_continues(&cluster, "three", 300);
+    wait_for_uploads(310);
+    wait_for_health(&cluster, r#""healthy": true"#);
+
+    let other = cluster.rest().wait_for_leader("one", 0) % 3 + 1;
+    let broker = format!("broker-{other}");
+    exchange_folders(&mut cluster, &[&broker]);
+    wait_for_health(&cluster, &format!("local-0 on broker {other}"));
+    assert_eq!(cluster.metric(&broker, "chronik_broker_logs_kept"), Ok(2.0));
+    assert_eq!(
+        operator.chronik("broker kept-logs")["logs"][0]["log_end_offset"],
+        300
+    );
+    operator.assert_fails(
+        &format!("broker delete-kept-logs {other} 4 --yes"),
+        "no kept log",
+    );
+    operator.chronik(&format!("broker delete-kept-logs {other} --all --yes"));
+    assert!(log_files::size(&cluster, &broker) < 100_000);
+    wait_for_health(&cluster, r#""healthy": true"#);
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+#[test]
+fn topics_that_a_restored_backup_lacks_come_back_with_their_records() {
+    let options = Options::one_controller()
+        .with_setting("CHRONIK_BROKER_LOG__RETENTION_CHECK_INTERVAL_MS", 100);
+    let mut cluster = Cluster::start_with("forgotten-topics", options);
+    let (operator, backup) = (Operator::of(&cluster), cluster.file("metadata.backup"));
+    create(&cluster, "moved", 1, json!({}));
+    for topic in ["raised", "short"] {
+        cluster
+            .rest()
+            .create_topic(topic, 1, 3, json!({"retention.ms": "1"}));
+    }
+    operator.chronik(&format!("cluster backup --to {}", backup.display()));
+    for topic in ["raised", "short"] {
+        operator.chronik(&format!("topic alter-config {topic} --set retention.ms=-1"));
+    }
+    operator.chronik("topic add-partitions raised --total 2");
+    move_to(
+        &cluster,
+        "moved",
+        cluster.rest().wait_for_leader("moved", 0) % 3 + 1,
+    );
+    create(&cluster, "newer", 3, json!({}));
+    create(&cluster, "taken", 3, json!({}));
+    write(&cluster, "raised", 0, 300);
+    write(&cluster, "short", 0, 300);
+
+    cluster.kill_9(CONTROLLER);
+    fs::remove_dir_all(cluster.data_dir().join(CONTROLLER)).unwrap();
+    let mut restore = program("chronik-controller");
+    restore
+        .args(["restore", "--from"])
+        .arg(&backup)
+        .arg("--config")
+        .arg(&cluster.service(CONTROLLER).config);
+    assert!(run(&mut restore, "", DEADLINE).success);
+    cluster.start_service(CONTROLLER);
+    wait_for_health(&cluster, "moved, newer, raised, short, taken");
+    // What the brokers remember outlasts a restart.
+    cluster.stop();
+    cluster.launch();
+    let operator = Operator::of(&cluster);
+    wait_for_health(&cluster, "newer-0 on broker 1");
+
+    // Retention runs, but only where an operator has accepted the backup's.
+    operator.chronik("topic recover short --keep-restored --yes");
+    wait_for("retention", DEADLINE, || {
+        let start = Kcat::of(&cluster, "short", DEADLINE).offset_at(-2)?;
+        holds(start == 300, start)
+    });
+    cluster.rest().create_topic("taken", 1, 3, json!({}));
+    operator.assert_fails(
+        "topic recover --all --yes",
+        "another topic has the name 'taken'",
+    );
+    operator.chronik("topic recover taken --as renamed --yes");
+    operator.chronik("topic recover --all --yes");
+    for topic in ["moved", "newer", "raised", "renamed"] {
+        assert_continues(&cluster, topic, 300);
+    }
+    assert_eq!(cluster.rest().partitions("raised").unwrap().len(), 2);
+    wait_for_health(&cluster, r#""healthy": true"#);
+    cluster.assert_no_panic();
+    cluster.stop();
+}

@@ -29,7 +29,7 @@ fn a_broker_id_belongs_to_one_data_folder_at_a_time() {
     fence(&mut state, 1);
     assert_eq!(
         register(&mut state, 1, 79, 999),
-        Outcome::BrokerRegistered(BrokerEpoch(state.image.revision))
+        Outcome::BrokerChangedFolder(BrokerEpoch(state.image.revision))
     );
     let replicas = partition(&state).replicas;
     assert_eq!(replicas[0].incarnation, state.image.revision);

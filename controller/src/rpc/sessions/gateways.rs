@@ -21,7 +21,11 @@ impl SessionsRpc {
         request: v1::RegisterGatewayRequest,
     ) -> Result<v1::RegisterGatewayResponse, Status> {
         let image = self.controller.image();
+        let level_max = request.level_max;
         let mut gateway = checked(request, &image)?;
+        self.controller
+            .member_levels()
+            .admit(&image, gateway.incarnation_id, level_max)?;
         let asked = GatewaySession {
             gateway_id: gateway.gateway_id.clone(),
             incarnation_id: gateway.incarnation_id,
@@ -77,6 +81,9 @@ impl SessionsRpc {
             tracing::info!(gateway_id, "gateway removed: it is shutting down");
             return Ok(v1::GatewayHeartbeatResponse { expired: true });
         }
+        self.controller
+            .member_levels()
+            .admit(&image, session.incarnation_id, request.level_max)?;
         self.controller.liveness().renew_gateway(&session, now());
         let registered = image.gateways.get(&session.gateway_id);
         let version = self

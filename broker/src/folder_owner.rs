@@ -1,0 +1,41 @@
+//! Records which broker a data folder belongs to.
+//!
+//! Invariant: a broker opens no log of another one. It would vote with that broker's log under its own replica id.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use anyhow::{Context, ensure};
+use chronik_types::id::BrokerId;
+
+const FILE: &str = "broker-id";
+
+/// Takes a folder that has no owner or no logs, and refuses that of another broker. Blocks on the disk.
+pub fn claim(folder: &Path, broker_id: BrokerId, has_logs: bool) -> anyhow::Result<()> {
+    let path = folder.join(FILE);
+    let owner = match std::fs::read(&path) {
+        Ok(bytes) => String::from_utf8_lossy(&bytes)
+            .trim()
+            .parse()
+            .ok()
+            .map(BrokerId),
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
+    };
+    if let Some(owner) = owner.filter(|_| has_logs) {
+        ensure!(
+            owner == broker_id,
+            "the data folder {} belongs to broker {owner}, not to broker {broker_id}: check data-dir and broker-id; \
+             if both are right, set the folder aside and start with an empty one",
+            folder.display()
+        );
+    }
+    // A full disk does not keep the broker from starting.
+    if owner != Some(broker_id)
+        && let Err(error) =
+            chronik_client::replace_file(folder, FILE, format!("{broker_id}\n").as_bytes())
+    {
+        tracing::warn!(%error, "cannot record the owner of the data folder");
+    }
+    Ok(())
+}

@@ -1,0 +1,69 @@
+//! Prepares a log for the recovery of its partition, before its replica opens.
+//!
+//! Invariant: the first voter's log gets one entry that makes it the only voter, in a term that no replica from before
+//! the recovery has reached. So the term of a log shows on which side of the recovery it is.
+
+use std::collections::BTreeSet;
+
+use chronik_storage::{LogEntry, PartitionLog, Payload};
+use chronik_types::id::ReplicaId;
+use chronik_types::recovery::Recovery;
+use openraft::vote::RaftLeaderId;
+
+use super::log_store::durably;
+use super::raft_config::{LeaderId, Membership, Vote};
+use super::{OpenError, Replica, codec};
+
+/// The highest term that the log's replica has seen.
+pub fn vote_term(log: &PartitionLog) -> u64 {
+    let vote = log.vote().and_then(|vote| codec::decode_vote(&vote).ok());
+    vote.map_or(0, |vote| vote.leader_id.term)
+        .max(last_term(log))
+}
+
+pub fn last_term(log: &PartitionLog) -> u64 {
+    log.last_entry_id().map_or(0, |(_, term)| term)
+}
+
+/// Whether the log may have committed entries that the recovery gave up. Raft cannot truncate those.
+pub fn predates(log: &PartitionLog, recovery: &Recovery) -> bool {
+    log.last_entry_id().is_some() && vote_term(log) < term(recovery)
+}
+
+/// Safe to repeat.
+pub async fn make_only_voter(log: &PartitionLog, recovery: &Recovery) -> Result<(), OpenError> {
+    // The operator has accepted this log as it is.
+    log.mark_complete();
+    let term = term(recovery);
+    if term <= last_term(log) {
+        return Ok(());
+    }
+    let vote = codec::encode_vote(&Vote {
+        leader_id: LeaderId::new(term, recovery.first_voter),
+        committed: false,
+    });
+    let membership = Membership::new_with_defaults(vec![[recovery.first_voter].into()], []);
+    let entry = LogEntry {
+        index: log.last_entry_id().map_or(0, |(index, _)| index + 1),
+        term,
+        payload: Payload::Membership(codec::encode_membership(&membership)),
+    };
+    let failed = |error: std::io::Error| OpenError::Initialize(error.to_string());
+    durably(|on_durable| log.save_vote(vote, on_durable))
+        .await
+        .map_err(failed)?;
+    durably(|on_durable| log.append(vec![entry], on_durable))
+        .await
+        .map_err(failed)
+}
+
+fn term(recovery: &Recovery) -> u64 {
+    recovery.leader_epoch.0.unsigned_abs().into()
+}
+
+impl Replica {
+    /// The voters of the last membership that is applied here.
+    pub fn applied_voters(&self) -> BTreeSet<ReplicaId> {
+        self.state.voters()
+    }
+}

@@ -1,0 +1,217 @@
+//! Applies the decisions of operators, and records the deletion of topics for the brokers.
+//!
+//! Invariant: a decision is checked as a whole before anything changes. A recovery gives all replicas new ids, so that
+//! no replica from before it can vote or replicate in the group.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use chronik_types::cluster_image::{ClusterImage, ImageChange, Partition, Topic};
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::forgotten::decision_resource;
+use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
+use chronik_types::recovery::{Recovery, RecoverySource};
+use chronik_types::resource_configs::{Resource, ResourceKind};
+
+use super::brokers::following;
+use super::topic_names::collision_key;
+use super::restore::renew;
+use crate::decision::{Decision, NEW_INCARNATION, PartitionRecovery, TopicRecovery};
+use crate::state::State;
+
+/// The error says why nothing was changed.
+pub fn decide(
+    state: &mut State,
+    decision: Decision,
+    change: &mut ImageChange,
+) -> Result<(), String> {
+    match decision {
+        Decision::RaiseLevel(level) => {
+            if state.image.level() < level {
+                change.resources.push(level.resource());
+            }
+        }
+        Decision::RecoverPartitions(plans) => recover_partitions(state, &plans, change)?,
+        Decision::RecoverTopics(plans) => recover_topics(state, plans, change)?,
+        Decision::KeepRestored(topic_ids) => {
+            let decided = topic_ids
+                .into_iter()
+                .map(|id| decision_resource(id, change.revision));
+            change.resources.extend(decided);
+        }
+    }
+    Ok(())
+}
+
+/// Adds the record on which brokers delete the logs of the topics that `change` removes.
+pub fn record_deletions(image: &ClusterImage, change: &mut ImageChange) {
+    if change.removed_topics.is_empty() || image.level() < ClusterLevel::V0_2 {
+        return;
+    }
+    let topics = change
+        .removed_topics
+        .iter()
+        .filter_map(|id| image.topic(*id));
+    let groups = topics
+        .flat_map(|topic| &topic.partitions)
+        .map(|partition| partition.raft_group_id);
+    change.resources.extend(
+        groups
+            .clone()
+            .filter_map(|group| without_record(image, group)),
+    );
+    change.resources.extend(image.record_deleted(groups));
+}
+
+fn without_record(image: &ClusterImage, group: RaftGroupId) -> Option<Resource> {
+    let (kind, name) = (ResourceKind::Partition, group.to_string());
+    let has_record = image.resource_configs.of(kind).contains_key(&name);
+    has_record.then(|| Resource::removed(kind, name))
+}
+
+fn recover_partitions(
+    state: &mut State,
+    plans: &[PartitionRecovery],
+    change: &mut ImageChange,
+) -> Result<(), String> {
+    let image = state.image.clone();
+    let mut planned = BTreeSet::new();
+    let mut checked = Vec::with_capacity(plans.len());
+    for plan in plans {
+        let at = plan.at;
+        let topic = image
+            .topic(at.topic_id)
+            .ok_or("a topic was deleted since the plan was made")?;
+        let present = topic
+            .partition(at.partition)
+            .filter(|present| present.partition_epoch == at.partition_epoch)
+            .filter(|present| planned.insert(present.raft_group_id))
+            .ok_or_else(|| {
+                format!(
+                    "partition {}-{} has changed since the plan was made",
+                    topic.name, at.partition
+                )
+            })?;
+        check_brokers(&image, &plan.brokers)?;
+        checked.push((plan, present));
+    }
+    for (plan, present) in checked {
+        let mut group = present.raft_group_id;
+        if plan.source != RecoverySource::Replica {
+            // Logs of the former group are not deleted: if one turns up, its broker keeps it.
+            change.resources.extend(without_record(&image, group));
+            state.groups.remove(&group);
+            group = RaftGroupId(state.next_raft_group_id);
+            state.next_raft_group_id += 1;
+            state
+                .groups
+                .insert(group, (plan.at.topic_id, plan.at.partition));
+        }
+        let replica = |broker_id: &BrokerId| ReplicaId {
+            broker_id: *broker_id,
+            incarnation: change.revision,
+        };
+        let next = Partition {
+            partition: present.partition,
+            raft_group_id: group,
+            replicas: plan.brokers.iter().map(replica).collect(),
+            isr: vec![plan.brokers[0]],
+            leader_epoch: plan.leader_epoch,
+            partition_epoch: following(present),
+            ..Partition::default()
+        };
+        let recovery = Recovery {
+            source: plan.source,
+            first_voter: next.replicas[0],
+            leader_epoch: plan.leader_epoch,
+        };
+        change.resources.push(recovery.resource(group));
+        change.partitions.push((plan.at.topic_id, next));
+    }
+    Ok(())
+}
+
+fn recover_topics(
+    state: &mut State,
+    plans: Vec<TopicRecovery>,
+    change: &mut ImageChange,
+) -> Result<(), String> {
+    let mut names: BTreeSet<String> = state
+        .image
+        .topic_ids
+        .keys()
+        .map(|name| collision_key(name))
+        .collect();
+    let mut topics = Vec::with_capacity(plans.len());
+    for plan in &plans {
+        if plan.expected.is_none() && !names.insert(collision_key(&plan.name)) {
+            return Err(format!("another topic has the name '{}'", plan.name));
+        }
+        topics.push(recovered(&state.image, plan, change.revision)?);
+    }
+    for (plan, topic) in plans.into_iter().zip(topics) {
+        let present = state.image.topic(topic.topic_id).into_iter();
+        for partition in present.flat_map(|present| &present.partitions) {
+            state.groups.remove(&partition.raft_group_id);
+        }
+        for partition in &topic.partitions {
+            state.groups.insert(
+                partition.raft_group_id,
+                (topic.topic_id, partition.partition),
+            );
+        }
+        change.resources.extend(plan.resources);
+        change
+            .resources
+            .push(decision_resource(topic.topic_id, change.revision));
+        change.topics.push(Arc::new(topic));
+    }
+    Ok(())
+}
+
+fn recovered(image: &ClusterImage, plan: &TopicRecovery, revision: u64) -> Result<Topic, String> {
+    let changed = || format!("topic '{}' has changed since the plan was made", plan.name);
+    let present = image.topic(plan.topic_id);
+    if present.map(|present| &present.configs) != plan.expected.as_ref() {
+        return Err(changed());
+    }
+    let mut partitions = present.map_or_else(Vec::new, |present| present.partitions.clone());
+    for partition in &plan.partitions {
+        check_brokers(image, &partition.brokers().collect::<Vec<_>>())?;
+        let mut next = partition.clone();
+        renew(&mut next);
+        for replica in next
+            .replicas
+            .iter_mut()
+            .filter(|replica| replica.incarnation == NEW_INCARNATION)
+        {
+            replica.incarnation = revision;
+        }
+        let index = usize::try_from(next.partition.0).map_err(|_| changed())?;
+        let is_next = index == partitions.len();
+        match partitions.get_mut(index) {
+            Some(slot) if slot.leader.is_none() => {
+                next.partition_epoch = next.partition_epoch.max(following(slot));
+                *slot = next;
+            }
+            None if is_next => partitions.push(next),
+            _ => return Err(changed()),
+        }
+    }
+    Ok(Topic {
+        topic_id: plan.topic_id,
+        name: present.map_or_else(|| plan.name.as_str().into(), |present| present.name.clone()),
+        configs: plan.configs.clone(),
+        partitions,
+    })
+}
+
+fn check_brokers(image: &ClusterImage, brokers: &[BrokerId]) -> Result<(), String> {
+    match brokers.iter().find(|id| !image.brokers.contains_key(id)) {
+        Some(id) => Err(format!(
+            "broker {id} is not registered: start it, if need be with an empty data folder"
+        )),
+        None if brokers.is_empty() => Err("a partition needs a replica".to_owned()),
+        None => Ok(()),
+    }
+}

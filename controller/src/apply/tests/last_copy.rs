@@ -1,0 +1,119 @@
+//! Folders that are exchanged and return, recorded deletions, and recoveries.
+
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::recovery::RecoverySource;
+use chronik_types::resource_configs::ResourceKind;
+
+use super::*;
+use crate::command::PartitionAt;
+use crate::decision::{Decision, PartitionRecovery};
+
+fn decide(state: &mut State, decision: Decision) -> Outcome {
+    apply(state, Command::Decide { decision }).0
+}
+
+fn finalized() -> State {
+    let mut state = five_brokers();
+    decide(&mut state, Decision::RaiseLevel(ClusterLevel::V0_2));
+    state
+}
+
+/// Restarts broker 2 on a folder, and returns the incarnation of its replica. Its first folder is 102.
+fn start_on(state: &mut State, folder: u128) -> u64 {
+    fence(state, 2);
+    let process = state.image.revision.into();
+    assert!(matches!(
+        register(state, 2, process, folder),
+        Outcome::BrokerChangedFolder(_)
+    ));
+    partition(state).replicas[1].incarnation
+}
+
+fn delete(state: &mut State) {
+    let command = serde_json::json!({"command": "delete_topics", "topic_ids": [topic_id(1)]});
+    apply(state, serde_json::from_value(command).unwrap());
+}
+
+#[test]
+fn a_folder_gets_its_replica_back_after_any_number_of_empty_ones() {
+    let mut state = finalized();
+    let first = partition(&state).replicas[1].incarnation;
+    for folder in 200..220 {
+        assert_eq!(start_on(&mut state, folder), state.image.revision);
+    }
+    assert_eq!(
+        state
+            .image
+            .resource_configs
+            .get(ResourceKind::Partition, "1")
+            .len(),
+        4
+    );
+    let epoch = partition(&state).partition_epoch;
+    assert_eq!(report(&mut state, 1, 2, epoch, &[1, 3]), accepted());
+    assert_eq!(start_on(&mut state, 102), first);
+}
+
+#[test]
+fn a_folder_whose_replacement_is_complete_returns_as_a_new_replica() {
+    let mut state = finalized();
+    let replacement = start_on(&mut state, 200);
+    let epoch = partition(&state).partition_epoch;
+    assert_eq!(report(&mut state, 1, 1, epoch, &[1, 2, 3]), accepted());
+    assert_eq!(start_on(&mut state, 102), state.image.revision);
+    assert_eq!(start_on(&mut state, 200), replacement);
+    delete(&mut state);
+    assert!(state.image.is_deleted(RaftGroupId(1)));
+    assert!(
+        state
+            .image
+            .resource_configs
+            .of(ResourceKind::Partition)
+            .is_empty()
+    );
+}
+
+#[test]
+fn nothing_new_is_stored_before_the_upgrade_is_finalized() {
+    let mut state = five_brokers();
+    for folder in [200, 102] {
+        assert_eq!(start_on(&mut state, folder), state.image.revision);
+    }
+    delete(&mut state);
+    assert_eq!(state.image.resource_configs.all(), []);
+}
+
+#[test]
+fn a_recovery_applies_once_and_shuts_out_earlier_leaders() {
+    for (source, group) in [(RecoverySource::Replica, 1), (RecoverySource::Bucket, 2)] {
+        let mut state = finalized();
+        let plan = Decision::RecoverPartitions(vec![PartitionRecovery {
+            at: PartitionAt {
+                topic_id: topic_id(1),
+                partition: PartitionIndex(0),
+                partition_epoch: partition(&state).partition_epoch,
+            },
+            source,
+            brokers: broker_ids(&[2, 1]),
+            leader_epoch: LeaderEpoch(1001),
+        }]);
+        assert_eq!(decide(&mut state, plan.clone()), Outcome::Decided(Ok(())));
+        let recovered = partition(&state);
+        let recovery = state.image.recovery(RaftGroupId(group)).unwrap();
+        assert_eq!(
+            (recovery.source, recovery.first_voter),
+            (source, recovered.replicas[0])
+        );
+        assert_eq!(
+            state.groups.keys().collect::<Vec<_>>(),
+            [&RaftGroupId(group)]
+        );
+        assert!(!state.image.is_deleted(RaftGroupId(1)));
+        assert_ne!(
+            report(&mut state, 1, 7, recovered.partition_epoch, &[1]),
+            accepted()
+        );
+        assert!(matches!(decide(&mut state, plan), Outcome::Decided(Err(_))));
+        assert_eq!(partition(&state), recovered);
+    }
+}

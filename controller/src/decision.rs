@@ -1,0 +1,50 @@
+//! Commands that only an operator gives, because they cannot be undone. All came with `ClusterLevel::V0_2`.
+//!
+//! Invariant: a decision names the state that it was planned on. If that has changed, nothing of it is applied.
+
+use chronik_types::cluster_image::Partition;
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::epoch::LeaderEpoch;
+use chronik_types::id::{BrokerId, TopicId};
+use chronik_types::recovery::RecoverySource;
+use chronik_types::resource_configs::{Configs, Resource};
+use serde::{Deserialize, Serialize};
+
+use crate::command::PartitionAt;
+
+/// In a `TopicRecovery`, the incarnation of a replica whose broker has no log of it.
+pub const NEW_INCARNATION: u64 = 0;
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Decision {
+    RaiseLevel(ClusterLevel),
+    RecoverPartitions(Vec<PartitionRecovery>),
+    RecoverTopics(Vec<TopicRecovery>),
+    /// These topics stay as the restored backup has them.
+    KeepRestored(Vec<TopicId>),
+}
+
+/// Continues a partition without the majority of its replicas.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct PartitionRecovery {
+    pub at: PartitionAt,
+    pub source: RecoverySource,
+    /// The new assignment. The first broker holds the first voter.
+    pub brokers: Vec<BrokerId>,
+    pub leader_epoch: LeaderEpoch,
+}
+
+/// Brings back what restored controllers have forgotten of a topic.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct TopicRecovery {
+    pub topic_id: TopicId,
+    pub name: String,
+    /// The configs when the plan was made; `None` if the topic did not exist.
+    pub expected: Option<Configs>,
+    pub configs: Configs,
+    /// In order. Each is appended, or replaces a partition that has no leader.
+    pub partitions: Vec<Partition>,
+    /// What was recorded for these partitions.
+    pub resources: Vec<Resource>,
+}

@@ -1,0 +1,161 @@
+//! Chooses where a partition continues from after it has lost the majority of its replicas.
+//!
+//! Invariant: the source is the most complete copy that can be reached, so that no offset in the bucket or in the most
+//! recent log is used again.
+
+use chronik_types::cluster_image::{ClusterImage, Partition};
+use chronik_types::epoch::LeaderEpoch;
+use chronik_types::id::{BrokerId, TopicId};
+use chronik_types::recovery::RecoverySource;
+
+use super::Holdings;
+use crate::command::PartitionAt;
+use crate::decision::PartitionRecovery;
+
+/// More terms than unreachable replicas can have gone through unnoticed.
+const LEADER_EPOCH_STEP: i32 = 1000;
+
+/// Where a partition's manifest ends; the default if it has none.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Uploaded {
+    pub end_offset: i64,
+    pub leader_epoch: i32,
+}
+
+#[derive(Debug)]
+pub struct Plan {
+    pub recovery: PartitionRecovery,
+    /// Records from this offset on are given up.
+    pub end_offset: i64,
+}
+
+/// Whether enough voters run to elect a leader without a recovery.
+pub fn has_majority(partition: &Partition, holdings: &Holdings) -> bool {
+    let voters = holdings
+        .logs_of(partition.raft_group_id)
+        .filter(|(_, log)| log.is_voter);
+    let count = partition
+        .reassignment
+        .as_ref()
+        .map_or(partition.replicas.len(), |moving| moving.original.len());
+    voters.count() > count / 2
+}
+
+/// `None`: no broker can take the partition.
+pub fn plan(
+    image: &ClusterImage,
+    topic_id: TopicId,
+    partition: &Partition,
+    holdings: &Holdings,
+    uploaded: Uploaded,
+) -> Option<Plan> {
+    let logs = || holdings.logs_of(partition.raft_group_id);
+    // Raft's order of logs.
+    let best = logs()
+        .filter(|(_, log)| log.last_term > 0)
+        .max_by_key(|(_, log)| (log.last_term, log.log_end_offset));
+    let survivor = best.filter(|(_, log)| uploaded.end_offset <= log.log_end_offset);
+    let (source, end_offset) = match survivor {
+        Some((_, log)) => (RecoverySource::Replica, log.log_end_offset),
+        None if uploaded.end_offset > 0 => (RecoverySource::Bucket, uploaded.end_offset),
+        None => (RecoverySource::Empty, 0),
+    };
+    let assigned = match &partition.reassignment {
+        Some(moving) => moving.original.clone(),
+        None => partition.brokers().collect(),
+    };
+    let mut spare: Vec<BrokerId> = holdings
+        .logs
+        .keys()
+        .copied()
+        .filter(|id| !image.is_drained(*id))
+        .collect();
+    // Spreads the partitions over the spare brokers.
+    let first = (partition.raft_group_id.0 as usize).checked_rem(spare.len());
+    spare.rotate_left(first.unwrap_or(0));
+    let mut brokers: Vec<BrokerId> = survivor.iter().map(|(id, _)| *id).collect();
+    for id in assigned.iter().chain(&spare) {
+        if brokers.len() < assigned.len() && holdings.logs.contains_key(id) && !brokers.contains(id)
+        {
+            brokers.push(*id);
+        }
+    }
+    let terms = logs().filter_map(|(_, log)| i32::try_from(log.vote_term).ok());
+    let highest = terms.fold(
+        partition.leader_epoch.0.max(uploaded.leader_epoch),
+        i32::max,
+    );
+    let recovery = PartitionRecovery {
+        at: PartitionAt {
+            topic_id,
+            partition: partition.partition,
+            partition_epoch: partition.partition_epoch,
+        },
+        source,
+        brokers,
+        leader_epoch: LeaderEpoch(highest.saturating_add(LEADER_EPOCH_STEP)),
+    };
+    (!recovery.brokers.is_empty()).then_some(Plan {
+        recovery,
+        end_offset,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_proto::v1;
+
+    use super::RecoverySource::{Bucket, Empty, Replica};
+    use super::*;
+    use crate::testing::{image, topic_id};
+
+    /// `logs`: broker, last term and log end of each broker that answers. The partition is on brokers 1 to 3.
+    fn check(logs: &[(i32, u64, i64)], end_offset: i64) -> (RecoverySource, i64, Vec<i32>) {
+        let image = image(4, &[&[1, 2, 3]]);
+        let partition = &image.topic(topic_id(1)).unwrap().partitions[0];
+        let mut holdings = Holdings::default();
+        for &(broker, last_term, log_end_offset) in logs {
+            let log = v1::HeldLog {
+                last_term,
+                log_end_offset,
+                vote_term: 70,
+                ..Default::default()
+            };
+            holdings
+                .logs
+                .insert(BrokerId(broker), [(partition.raft_group_id, log)].into());
+        }
+        let uploaded = Uploaded {
+            end_offset,
+            leader_epoch: 3,
+        };
+        let Plan {
+            recovery,
+            end_offset,
+        } = plan(&image, topic_id(1), partition, &holdings, uploaded).unwrap();
+        assert_eq!(recovery.leader_epoch, LeaderEpoch(1070));
+        (
+            recovery.source,
+            end_offset,
+            recovery.brokers.iter().map(|id| id.0).collect(),
+        )
+    }
+
+    #[test]
+    fn the_most_complete_copy_is_the_source() {
+        let logs = [(1, 4, 90), (2, 5, 50), (3, 0, 0)];
+        assert_eq!(check(&logs, 50), (Replica, 50, vec![2, 1, 3]));
+        assert_eq!(check(&logs, 51), (Bucket, 51, vec![1, 2, 3]));
+        assert_eq!(check(&[(3, 0, 0)], 0), (Empty, 0, vec![3]));
+    }
+
+    #[test]
+    fn unreachable_brokers_are_replaced_and_a_kept_log_can_be_the_source() {
+        assert_eq!(
+            check(&[(2, 5, 50), (4, 0, 0)], 0),
+            (Replica, 50, vec![2, 4])
+        );
+        let moved = [(1, 0, 0), (2, 0, 0), (3, 0, 0), (4, 5, 50)];
+        assert_eq!(check(&moved, 0), (Replica, 50, vec![4, 1, 2]));
+    }
+}

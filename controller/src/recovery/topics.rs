@@ -1,0 +1,88 @@
+//! Finds what restored controllers have forgotten, in the images that the brokers had before the restore.
+//!
+//! Invariant: for each topic, the newest image counts. A replica keeps its id only if its broker may have its log.
+
+use std::collections::BTreeMap;
+
+use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
+use chronik_types::forgotten::Forgotten;
+use chronik_types::resource_configs::ResourceKind;
+
+use super::Holdings;
+use crate::decision::{NEW_INCARNATION, TopicRecovery};
+
+pub struct ForgottenTopic<'a> {
+    before: &'a ClusterImage,
+    /// As it was before the restore.
+    pub topic: &'a Topic,
+    pub forgotten: Forgotten,
+}
+
+/// Sorted by name.
+pub fn find<'a>(image: &ClusterImage, holdings: &'a Holdings) -> Vec<ForgottenTopic<'a>> {
+    let mut found = BTreeMap::new();
+    for (broker_id, before) in &holdings.images {
+        for topic in before.topics.values() {
+            if !found.contains_key(&topic.topic_id)
+                && let Some(forgotten) = image.forgotten(before, topic, Some(*broker_id))
+            {
+                found.insert(
+                    topic.topic_id,
+                    ForgottenTopic {
+                        before,
+                        topic,
+                        forgotten,
+                    },
+                );
+            }
+        }
+    }
+    let mut found: Vec<_> = found.into_values().collect();
+    found.sort_by(|one, other| one.topic.name.cmp(&other.topic.name));
+    found
+}
+
+impl ForgottenTopic<'_> {
+    /// The partitions that a recovery puts back, in order.
+    pub fn partitions(&self) -> impl Iterator<Item = &Partition> {
+        let indexes = self.forgotten.moved.iter().chain(&self.forgotten.missing);
+        indexes.filter_map(|index| self.topic.partition(*index))
+    }
+
+    /// `holdings` must have been asked for the logs of `partitions`.
+    pub fn recovery(&self, image: &ClusterImage, holdings: &Holdings, name: &str) -> TopicRecovery {
+        let mut partitions: Vec<Partition> = self.partitions().cloned().collect();
+        let mut resources = Vec::new();
+        for partition in &mut partitions {
+            let group = partition.raft_group_id;
+            // If all replicas were new, they would found an empty group.
+            let has_log = holdings
+                .logs_of(group)
+                .any(|(id, _)| partition.replica_on(id).is_some());
+            for replica in &mut partition.replicas {
+                let logs = holdings.logs.get(&replica.broker_id);
+                if has_log && logs.is_some_and(|logs| !logs.contains_key(&group)) {
+                    replica.incarnation = NEW_INCARNATION;
+                }
+            }
+            resources.push(
+                self.before
+                    .resource_configs
+                    .resource(ResourceKind::Partition, group.to_string()),
+            );
+        }
+        // A forgotten default becomes the topic's own value, because other topics may rely on the present default.
+        let mut configs = self.topic.configs.clone();
+        configs.extend(self.forgotten.configs.clone());
+        TopicRecovery {
+            topic_id: self.topic.topic_id,
+            name: name.to_owned(),
+            expected: image
+                .topic(self.topic.topic_id)
+                .map(|present| present.configs.clone()),
+            configs,
+            partitions,
+            resources,
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Routes that bring back what restored controllers have forgotten of topics.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::extract::State;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::topic_name::{self, CONSUMER_OFFSETS, TRANSACTION_STATE};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use super::{PLAN_TIMEOUT, conflict, numbers};
+use crate::decision::Decision;
+use crate::recovery::Holdings;
+use crate::recovery::topics::{self, find};
+use crate::rest::Api;
+use crate::rest::error::{JsonBody, Problem};
+use crate::rpc::decisions::DecisionsRpc;
+
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ForgottenTopics {
+    pub topics: Vec<ForgottenTopic>,
+    /// Brokers that did not answer. They may have seen later changes.
+    pub unreachable_brokers: Vec<i32>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ForgottenTopic {
+    pub topic_id: Uuid,
+    pub name: String,
+    /// Partitions that the controllers do not have.
+    pub missing_count: usize,
+    /// Offline partitions whose replicas are on other brokers than the controllers have.
+    pub moved_count: usize,
+    /// Values that were in force before the restore, and are not now.
+    pub configs: BTreeMap<String, String>,
+    /// Why the topic cannot come back as it was.
+    pub obstacle: Option<String>,
+}
+
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewTopicRecoveries {
+    pub topics: Vec<ChosenTopic>,
+    /// Leave the topics as the backup has them. Their retention and compaction resume, and unused logs stay kept.
+    #[serde(default)]
+    pub keep_restored: bool,
+}
+
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ChosenTopic {
+    pub topic_id: Uuid,
+    /// Another name for a missing topic.
+    pub name: Option<String>,
+}
+
+/// Topics that were created or changed between a backup of the controllers and its restore.
+#[utoipa::path(get, path = "/v1/recovery/topics", tag = "recovery", responses((status = 200, body = ForgottenTopics)))]
+pub async fn list_forgotten_topics(State(api): State<Api>) -> Json<ForgottenTopics> {
+    let image = api.controller.image();
+    let holdings = Holdings::ask(&api.controller, &image, Vec::new(), PLAN_TIMEOUT).await;
+    let found = find(&image, &holdings);
+    Json(ForgottenTopics {
+        topics: found
+            .iter()
+            .map(|one| describe(&image, one, &one.topic.name))
+            .collect(),
+        unreachable_brokers: numbers(&holdings.unreachable),
+    })
+}
+
+/// Puts topics back as the brokers last saw them, with their records.
+#[utoipa::path(post, path = "/v1/recovery/topics", tag = "recovery", request_body = NewTopicRecoveries,
+    responses((status = 200, body = ForgottenTopics),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 409, body = Problem, content_type = "application/problem+json")))]
+pub async fn recover_topics(
+    State(api): State<Api>,
+    JsonBody(asked): JsonBody<NewTopicRecoveries>,
+) -> Result<Json<ForgottenTopics>, Problem> {
+    let image = api.controller.image();
+    let holdings = Holdings::ask(&api.controller, &image, Vec::new(), PLAN_TIMEOUT).await;
+    let mut found: BTreeMap<_, _> = find(&image, &holdings)
+        .into_iter()
+        .map(|one| (one.topic.topic_id.0, one))
+        .collect();
+    let groups = found
+        .values()
+        .flat_map(|one| one.partitions())
+        .map(|one| one.raft_group_id.0)
+        .collect();
+    let with_logs = Holdings::ask(&api.controller, &image, groups, PLAN_TIMEOUT).await;
+    let (mut topics, mut recoveries) = (Vec::new(), Vec::new());
+    for ChosenTopic { topic_id, name } in asked.topics {
+        let Some(one) = found.remove(&topic_id) else {
+            return Err(conflict(format!(
+                "no broker has forgotten changes of topic {topic_id}"
+            )));
+        };
+        if let Some(name) = &name {
+            topic_name::check(name).map_err(Problem::invalid_request)?;
+            if [CONSUMER_OFFSETS, TRANSACTION_STATE].contains(&name.as_str())
+                || image.topic(one.topic.topic_id).is_some()
+            {
+                return Err(Problem::invalid_request(
+                    "only a missing topic can get another name, and not that of an internal topic",
+                ));
+            }
+        }
+        let name = name.as_deref().unwrap_or(&one.topic.name);
+        topics.push(describe(&image, &one, name));
+        recoveries.push(one.recovery(&image, &with_logs, name));
+    }
+    let decision = if asked.keep_restored {
+        Decision::KeepRestored(recoveries.iter().map(|one| one.topic_id).collect())
+    } else {
+        Decision::RecoverTopics(recoveries)
+    };
+    DecisionsRpc(api.controller.clone())
+        .submit(&decision)
+        .await?;
+    for topic in &topics {
+        tracing::info!(
+            topic = topic.name,
+            keep_restored = asked.keep_restored,
+            "an operator decided about a topic's forgotten changes"
+        );
+    }
+    Ok(Json(ForgottenTopics {
+        topics,
+        unreachable_brokers: numbers(&with_logs.unreachable),
+    }))
+}
+
+fn describe(
+    image: &ClusterImage,
+    found: &topics::ForgottenTopic<'_>,
+    name: &str,
+) -> ForgottenTopic {
+    let topic_id = found.topic.topic_id;
+    let is_taken = image
+        .topic_by_name(name)
+        .is_some_and(|other| other.topic_id != topic_id);
+    ForgottenTopic {
+        topic_id: topic_id.0,
+        name: name.to_owned(),
+        missing_count: found.forgotten.missing.len(),
+        moved_count: found.forgotten.moved.len(),
+        configs: found.forgotten.configs.clone(),
+        obstacle: is_taken.then(|| "another topic has this name".to_owned()),
+    }
+}

@@ -1,0 +1,91 @@
+//! The `Decisions` service: proposes what operators have decided. Followers forward to the leader.
+
+use std::time::Duration;
+
+use chronik_client::rpc;
+use chronik_proto::v1;
+use chronik_proto::v1::decisions_server::Decisions;
+use chronik_types::cluster_level::ClusterLevel;
+use tonic::{Request, Response, Status};
+
+use super::error;
+use crate::command::{Command, Outcome};
+use crate::controller::{Controller, Route};
+use crate::decision::Decision;
+use crate::upgrade;
+
+/// The leader may have to ask the other controllers first.
+const TIME_MAX: Duration = Duration::from_secs(5);
+
+pub struct DecisionsRpc(pub Controller);
+
+impl DecisionsRpc {
+    /// Returns once this controller has applied the decision. A refusal is FAILED_PRECONDITION.
+    pub async fn submit(&self, decision: &Decision) -> Result<(), Status> {
+        let decision = serde_json::to_string(decision).map_err(error::invalid)?;
+        let response = self
+            .decide(Request::new(v1::DecideRequest { decision }))
+            .await?;
+        self.0.await_revision_of(&response).await;
+        match response.into_inner().refusal {
+            Some(why) => Err(Status::failed_precondition(format!(
+                "nothing was changed: {why}"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the refusal, if there is one.
+    async fn decide_here(&self, decision: Decision) -> Result<Option<String>, Status> {
+        let image = self.0.image();
+        if let Decision::RaiseLevel(level) = decision {
+            let blockers = upgrade::blockers(&upgrade::members(&self.0).await, level);
+            if image.level() < level && !blockers.is_empty() {
+                return Ok(Some(blockers.join("; ")));
+            }
+        } else if let Err(too_low) = image.require_level(ClusterLevel::V0_2, "a recovery") {
+            return Ok(Some(too_low.to_string()));
+        }
+        match self
+            .0
+            .propose(Command::Decide { decision })
+            .await
+            .map_err(error::proposal)?
+        {
+            Outcome::Decided(result) => Ok(result.err()),
+            _ => Err(error::unexpected("Decide")),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Decisions for DecisionsRpc {
+    async fn decide(
+        &self,
+        request: Request<v1::DecideRequest>,
+    ) -> Result<Response<v1::DecideResponse>, Status> {
+        if let Route::Remote(remote) = self.0.route(&request, TIME_MAX).await? {
+            let call = |channel, request| async { rpc::decisions(channel).decide(request).await };
+            return remote.call(request, call).await;
+        }
+        let decision = serde_json::from_str(&request.get_ref().decision).map_err(error::invalid)?;
+        let refusal = self.decide_here(decision).await?;
+        Ok(self.0.respond(v1::DecideResponse { refusal }))
+    }
+
+    async fn describe_levels(
+        &self,
+        request: Request<v1::DescribeLevelsRequest>,
+    ) -> Result<Response<v1::DescribeLevelsResponse>, Status> {
+        if let Route::Remote(remote) = self.0.route(&request, TIME_MAX).await? {
+            let call =
+                |channel, request| async { rpc::decisions(channel).describe_levels(request).await };
+            return remote.call(request, call).await;
+        }
+        let members = upgrade::members(&self.0).await;
+        Ok(self.0.respond(v1::DescribeLevelsResponse {
+            level: self.0.image().level().0,
+            members,
+        }))
+    }
+}
