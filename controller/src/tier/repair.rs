@@ -320,6 +320,13 @@ fn cut_back(
     segments: Vec<Segment>,
     leader: &v1::TierPartition,
 ) -> (Manifest, Vec<String>) {
+    // The log has nothing of its own yet, and the bucket may have the only copy.
+    if leader.is_mounting {
+        return (
+            with_segments(ours, segments, theirs.start_offset..theirs.end_offset),
+            Vec::new(),
+        );
+    }
     let (start, end) = (leader.log_start_offset, leader.bucket_end_offset);
     // The other cluster may have compacted this one's records away. The leader has them all, and uploads them again.
     let end = if theirs.is_compacted && theirs.leader_epoch > 0 {
@@ -333,8 +340,7 @@ fn cut_back(
         .filter(|one| one.end_offset <= start || end < one.end_offset);
     given_up.extend(dropped.chain(&theirs.pages).map(|one| one.name.clone()));
     let mut losses = Vec::new();
-    // A take-over resets the epoch, so without a later one the segments are this cluster's own.
-    if theirs.leader_epoch > 0 && leader.bucket_end_offset < theirs.end_offset {
+    if leader.bucket_end_offset < theirs.end_offset {
         let (other, first, last) = (
             &theirs.cluster_id,
             leader.bucket_end_offset,
@@ -444,4 +450,36 @@ fn unknown(topic: &str) -> Refused {
         AdminError::UnknownTopic,
         format!("there is no topic '{topic}'"),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_take_back_gives_up_no_later_segment_without_naming_the_loss() {
+        let segments = [0, 10].map(|start_offset: i64| Segment {
+            name: start_offset.to_string(),
+            start_offset,
+            end_offset: start_offset + 10,
+            ..Segment::default()
+        });
+        let theirs = Manifest {
+            end_offset: 20,
+            ..Manifest::default()
+        };
+        let cut = |bucket_end_offset, is_mounting| {
+            let leader = v1::TierPartition {
+                bucket_end_offset,
+                is_mounting,
+                ..Default::default()
+            };
+            let (ours, losses) = cut_back(Manifest::default(), &theirs, segments.to_vec(), &leader);
+            (ours.end_offset, ours.given_up.len(), losses.len())
+        };
+        assert_eq!(cut(20, false), (20, 0, 0));
+        assert_eq!(cut(10, false), (10, 1, 1));
+        assert_eq!(cut(0, false), (0, 2, 1));
+        assert_eq!(cut(0, true), (20, 0, 0));
+    }
 }

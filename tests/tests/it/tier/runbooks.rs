@@ -71,7 +71,7 @@ fn copy(cluster: &Cluster, count: &str) {
 
 #[test]
 fn a_drill_leaves_production_whole_and_taken_topics_come_back() {
-    let tiered = production("tier-drill", &["orders", "spare"]);
+    let mut tiered = production("tier-drill", &["orders", "spare"]);
     let (owner, rest) = (tiered.operator(), tiered.cluster.rest());
     rest.create_topic("plain", 1, 1, json!({}));
     wait_for_backup(&tiered, "plain");
@@ -127,6 +127,17 @@ fn a_drill_leaves_production_whole_and_taken_topics_come_back() {
     tiered.assert_whole("orders", 300);
     tiered.assert_whole("spare", 100);
     wait_for_health(&tiered.cluster, r#""healthy":true"#);
+
+    // Without its controllers, production shows life by its uploads.
+    tiered.cluster.kill_9("controller-1");
+    std::thread::scope(|scope| {
+        let refused = scope.spawn(|| operator.assert_fails("tier restore", "is still running"));
+        wait_for("the refusal", DEADLINE, || {
+            tiered.kcat("spare").write("-p 0", "more\n");
+            holds(refused.is_finished(), "the restore waits")
+        });
+    });
+    tiered.cluster.start_service("controller-1");
     drill.assert_no_panic();
     drill.stop();
     tiered.stop();
