@@ -135,7 +135,11 @@ impl Metrics {
             "When this controller, as leader, last found the backup in the bucket up to date",
             metrics.bucket_backup_time.clone(),
         );
-        registry.register(BUCKET_UNACCOUNTED, "Topics in the bucket that nothing accounts for, as this controller last saw them as leader", metrics.bucket_unaccounted.clone());
+        registry.register(
+            BUCKET_UNACCOUNTED,
+            "Topics in the bucket that nothing accounts for; valid on the leader",
+            metrics.bucket_unaccounted.clone(),
+        );
         registry.register(GATEWAYS, "Registered gateways", metrics.gateways.clone());
         registry.register(TOPICS, "Topics", metrics.topics.clone());
         registry.register(

@@ -231,7 +231,10 @@ impl Restore<'_> {
         let is_tiered = |one: &Manifest| !one.is_compacted && one.start_offset < one.end_offset;
         if !tier.is_enabled && !tier.deletes_on_disable && survey.manifests.values().any(is_tiered)
         {
-            self.warn(&topic.name, "has records in the bucket, but no tier in the backup: its retention is unlimited now");
+            self.warn(
+                &topic.name,
+                "used the tier after the backup: its retention is unlimited now",
+            );
             adopt::keep_all_records(&mut topic.configs);
             return Ok(true);
         }
