@@ -23,7 +23,12 @@ impl Operator {
 
     /// Waits at most this long for each command.
     pub fn with_deadline(cluster: &Cluster, deadline: Duration) -> Self {
-        let urls = cluster.rest_addresses().iter();
+        Self::at(cluster.rest_addresses(), deadline)
+    }
+
+    /// The same for the controllers at these REST addresses.
+    pub fn at(addresses: &[String], deadline: Duration) -> Self {
+        let urls = addresses.iter();
         let urls: Vec<String> = urls.map(|address| format!("http://{address}")).collect();
         Self {
             urls: urls.join(","),

@@ -139,6 +139,18 @@ pub fn node(script: &str, arguments: &[&str]) -> Command {
     command
 }
 
+/// Builds a library of `tests/shims`, to be preloaded into a service.
+pub fn build_shim(name: &str, to: &Path, deadline: Duration) {
+    let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
+    let mut command = Command::new(rustc);
+    command
+        .args(["--edition", "2024", "--crate-type", "cdylib"])
+        .args(["-C", "panic=abort", "-o"])
+        .arg(to)
+        .arg(project_root().join(format!("tests/shims/{name}.rs")));
+    run_ok(&mut command, "", deadline);
+}
+
 /// Runs a tool to its end. At the deadline, kills it and panics.
 pub fn run(command: &mut Command, input: &str, deadline: Duration) -> Finished {
     let what = format!("{command:?}");

@@ -23,7 +23,7 @@ pub fn wait_quietly_for<T, E: Display>(
     deadline: Duration,
     look: impl FnMut() -> Result<T, E>,
 ) -> T {
-    expect(what, || poll(QUIET_INTERVAL, deadline, look))
+    expect(what, || quietly_within(deadline, look))
 }
 
 fn expect<T, E: Display>(what: &str, wait: impl FnOnce() -> Result<T, E>) -> T {
@@ -37,6 +37,14 @@ fn expect<T, E: Display>(what: &str, wait: impl FnOnce() -> Result<T, E>) -> T {
 /// Calls `look` until it returns a value. At the deadline, returns its last error.
 pub fn within<T, E>(deadline: Duration, look: impl FnMut() -> Result<T, E>) -> Result<T, E> {
     poll(LOOK_INTERVAL, deadline, look)
+}
+
+/// Like `within`, but looks so seldom that it leaves the processor to the cluster.
+pub fn quietly_within<T, E>(
+    deadline: Duration,
+    look: impl FnMut() -> Result<T, E>,
+) -> Result<T, E> {
+    poll(QUIET_INTERVAL, deadline, look)
 }
 
 fn poll<T, E>(

@@ -2,8 +2,10 @@
 // operation. Commands come as lines on standard input:
 //
 //	note TEXT      add TEXT to the history, such as the start of a fault
-//	warm           before the first fault: wait until every producer has an ack in every partition
+//	warm           while there is no fault: wait until every producer has an ack in every partition
 //	flood          before the first fault: send more at once than a broker queues for a partition
+//	hold           create no new topic, and wait until the last one has its records
+//	resume         create topics again
 //	healed         all faults have ended: wait until every producer has an ack in every partition
 //	finish         stop writing; wait until every send has its outcome and every reader its records
 //	readback TEXT  read everything from the start with a new client
@@ -56,6 +58,9 @@ type checker struct {
 
 	// Cancelled to stop the producers, then the readers.
 	writing, reading context.Context
+
+	// Locked while a new topic gets its records, and from "hold" to "resume".
+	newTopic sync.Mutex
 
 	mu        sync.Mutex
 	producers map[*producer]bool
@@ -167,6 +172,10 @@ func runChecker(ctx context.Context, args []string) error {
 			c.awaitAcks()
 		case "flood":
 			c.flood(ctx)
+		case "hold":
+			c.newTopic.Lock()
+		case "resume":
+			c.newTopic.Unlock()
 		case "healed":
 			c.history.note("healed", "")
 			c.awaitAcks()

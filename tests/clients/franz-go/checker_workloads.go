@@ -124,12 +124,14 @@ func (c *checker) useNewTopics(random *rand.Rand) {
 	patience, done := c.patience()
 	defer done()
 	for n := 0; n < topicsMax && c.writing.Err() == nil; n++ {
+		c.newTopic.Lock()
 		partition := c.addOther(fmt.Sprintf("checker-new-%d", n), keepsAll)
 		f := c.libraries["librdkafka"].open("first-use", "retry", "")
 		for range 1 + random.Intn(inFlightPerPartition) {
 			f.send(partition, valueSize(random))
 		}
 		f.close(patience)
+		c.newTopic.Unlock()
 		pause(c.writing, time.Second+time.Duration(random.Int63n(int64(4*time.Second))))
 	}
 }

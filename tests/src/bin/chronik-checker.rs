@@ -9,13 +9,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use chronik_tests::checker::judge::judge;
+use chronik_tests::checker::mistakes::{ALL_MISTAKES, Mistake};
 use chronik_tests::checker::run::{Options, new_seed, run};
-use chronik_tests::checker::schedule::{ALL_FAMILIES, ALL_KINDS, Family};
+use chronik_tests::checker::schedule::{ALL_KINDS, Family};
 use chronik_tests::checker::workload::{WORKLOADS, read_history};
 use clap::Parser;
 
 /// After this time, every kind of fault must have occurred, and some replicas must have copied segment files.
 const ALL_WITHIN: Duration = Duration::from_secs(1_200);
+/// In `--faults`, stands for all mistakes.
+const MISTAKES: &str = "mistakes";
 
 /// Checks consistency: many Kafka clients write and read while faults are injected, then everything is read back and
 /// judged. Needs the product's binaries (CHRONIK_BIN_DIR) and scripts/install-test-tools.sh.
@@ -31,9 +34,11 @@ struct Arguments {
     /// Seed of the first run; a new one by default.
     #[arg(long)]
     seed: Option<u64>,
-    /// Families of faults, comma-separated: kill, pause, network, disk, roll, move, wipe, bucket; all by default.
-    #[arg(long, value_delimiter = ',', value_parser = family)]
-    faults: Vec<Family>,
+    /// Faults, comma-separated; all by default. Families: kill, pause, network, disk, roll, move, wipe, bucket. An
+    /// operator's mistakes: empty-folders, stale-folder, swapped-folders, flipped-bit, zeroed-block, lost-disks,
+    /// old-backup, reused-address, shared-bucket, clock-step, or mistakes for all ten.
+    #[arg(long, value_delimiter = ',', value_parser = fault)]
+    faults: Vec<String>,
     /// Steady producers of each of the three modes.
     #[arg(long, default_value_t = 2)]
     producers: usize,
@@ -64,8 +69,29 @@ struct Arguments {
     judge: Option<PathBuf>,
 }
 
-fn family(name: &str) -> Result<Family, String> {
-    Family::named(name).ok_or_else(|| "expected one of the families of faults".to_owned())
+fn fault(name: &str) -> Result<String, &'static str> {
+    let is_known =
+        name == MISTAKES || Family::named(name).is_some() || Mistake::named(name).is_some();
+    is_known
+        .then(|| name.to_owned())
+        .ok_or("expected one of the faults that --help lists")
+}
+
+fn choose_faults(options: &mut Options, names: &[String]) {
+    if !names.is_empty() {
+        options.families = names
+            .iter()
+            .filter_map(|name| Family::named(name))
+            .collect();
+    }
+    options.mistakes = if names.is_empty() || names.iter().any(|name| name == MISTAKES) {
+        ALL_MISTAKES.to_vec()
+    } else {
+        names
+            .iter()
+            .filter_map(|name| Mistake::named(name))
+            .collect()
+    };
 }
 
 fn main() -> anyhow::Result<ExitCode> {
@@ -87,11 +113,7 @@ fn main() -> anyhow::Result<ExitCode> {
         let left = length.saturating_sub(started.elapsed());
         let per_run = Duration::from_secs_f64(arguments.run_minutes * 60.0);
         let mut options = Options::new(seed, per_run.min(left).max(Duration::from_secs(20)));
-        options.families = if arguments.faults.is_empty() {
-            ALL_FAMILIES.to_vec()
-        } else {
-            arguments.faults.clone()
-        };
+        choose_faults(&mut options, &arguments.faults);
         options.producers = arguments.producers;
         if !arguments.workloads.is_empty() {
             options.workloads.clone_from(&arguments.workloads);
@@ -130,7 +152,9 @@ fn main() -> anyhow::Result<ExitCode> {
         counts.join(", ")
     );
     if arguments.faults.is_empty() && started.elapsed() >= ALL_WITHIN {
-        let missing = ALL_KINDS.iter().filter(|kind| !faults.contains_key(**kind));
+        let mistakes = ALL_MISTAKES.iter().map(|mistake| format!("{mistake:?}"));
+        let kinds = mistakes.chain(ALL_KINDS.map(str::to_owned));
+        let missing = kinds.filter(|kind| !faults.contains_key(kind));
         let missing: Vec<_> = missing.collect();
         if copies == 0 || !missing.is_empty() {
             bail!(

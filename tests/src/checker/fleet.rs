@@ -4,6 +4,8 @@
 //! After `settle`, every service runs unless a fault keeps it down. A process that exits without being stopped is
 //! recorded as a crash. All processes die with the thread that created the fleet.
 
+mod by_hand;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::net::TcpListener;
@@ -104,7 +106,8 @@ pub struct Fleet {
     crashes: Vec<String>,
     /// Leads the services to the bucket.
     environment: Vec<(String, String)>,
-    _s3: S3Server,
+    /// `None` in a second cluster.
+    s3: Option<S3Server>,
     // Keeps the ports reserved while their services are down.
     _ports: Ports,
 }
@@ -123,21 +126,13 @@ struct Layout {
 impl Fleet {
     /// Starts everything and waits until it is ready.
     pub fn start(folder: &Path, shape: &Shape) -> Self {
-        for name in ["config", "logs", "data"] {
-            std::fs::create_dir_all(folder.join(name)).expect("the folder is writable");
-        }
-        let mut layout = Layout {
-            shape: shape.clone(),
-            folder: folder.to_owned(),
-            ports: Ports::default(),
-            network: Network::new(),
-            services: BTreeMap::new(),
-            kafka: Vec::new(),
-            rest: Vec::new(),
-        };
-        layout.write();
+        let mut layout = Layout::of(folder, shape);
         let s3 = S3Server::start();
         let environment = s3::environment(&layout.relay_to(S3_SERVER, s3.address()));
+        Self::launch(layout, environment, Some(s3))
+    }
+
+    fn launch(layout: Layout, environment: Vec<(String, String)>, s3: Option<S3Server>) -> Self {
         let mut fleet = Self {
             folder: layout.folder,
             services: layout.services,
@@ -146,7 +141,7 @@ impl Fleet {
             rest: layout.rest,
             crashes: Vec::new(),
             environment,
-            _s3: s3,
+            s3,
             _ports: layout.ports,
         };
         fleet.settle();
@@ -223,7 +218,7 @@ impl Fleet {
     /// kill -9, and deletes the data. The service starts again when the fault is lifted.
     pub fn wipe(&mut self, fault: usize, name: &str) {
         self.kill(fault, &[name.to_owned()]);
-        let data = self.folder.join("data").join(name);
+        let data = self.data_dir(name);
         if let Err(error) = std::fs::remove_dir_all(&data) {
             panic!("cannot remove {}: {error}", data.display());
         }
@@ -251,11 +246,12 @@ impl Fleet {
             }
             is_whole(&rest)
         };
-        let count = self.rest.iter().filter(|it| says_so(it).is_ok()).count();
-        holds(
-            count > self.rest.len() / 2,
-            format!("only {count} controllers report all replicas in sync"),
-        )
+        let doubts: Vec<String> = self
+            .rest
+            .iter()
+            .filter_map(|it| says_so(it).err())
+            .collect();
+        holds(doubts.len() * 2 < self.rest.len(), doubts.join("; "))
     }
 
     /// Checks that every partition has a leader and all its replicas in sync, and that none moves.
@@ -266,9 +262,9 @@ impl Fleet {
     /// Number of segment file copies that were installed, from the brokers' logs.
     pub fn copies(&self) -> usize {
         const MESSAGE: &str = "replica installed a copy of its leader's log";
-        let logs = self.services.values().map(|service| &service.log);
-        let text = logs.map(|log| std::fs::read(log).unwrap_or_default());
-        text.map(|log| String::from_utf8_lossy(&log).matches(MESSAGE).count())
+        let names = self.services.keys();
+        names
+            .map(|name| self.log(name).matches(MESSAGE).count())
             .sum()
     }
 
@@ -355,9 +351,8 @@ impl Fleet {
     pub fn crashes(&mut self) -> Vec<String> {
         self.look_for_crashes();
         let mut crashes = std::mem::take(&mut self.crashes);
-        for (name, service) in &self.services {
-            let log = std::fs::read(&service.log).unwrap_or_default();
-            let log = String::from_utf8_lossy(&log);
+        for name in self.services.keys() {
+            let log = self.log(name);
             crashes.extend(
                 log.lines()
                     .filter(|line| line.contains("panicked"))
@@ -458,6 +453,23 @@ fn signal(service: &Service, signal: i32) {
 }
 
 impl Layout {
+    fn of(folder: &Path, shape: &Shape) -> Self {
+        for name in ["config", "logs", "data"] {
+            std::fs::create_dir_all(folder.join(name)).expect("the folder is writable");
+        }
+        let mut layout = Self {
+            shape: shape.clone(),
+            folder: folder.to_owned(),
+            ports: Ports::default(),
+            network: Network::new(),
+            services: BTreeMap::new(),
+            kafka: Vec::new(),
+            rest: Vec::new(),
+        };
+        layout.write();
+        layout
+    }
+
     fn write(&mut self) {
         let mut controllers = Vec::new();
         for id in 1..=self.shape.controllers {
@@ -483,7 +495,8 @@ impl Layout {
         let endpoints = self.shape.brokers;
         for (id, rpc, _, rest) in &controllers {
             let config = format!(
-                "controller-id = {id}\nrpc-listen = \"{rpc}\"\nrest-listen = \"{rest}\"\n{group}{BUCKET}"
+                "controller-id = {id}\nrpc-listen = \"{rpc}\"\nrest-listen = \"{rest}\"\n\
+                 bucket-interval-ms = 3000\n{group}{BUCKET}"
             );
             self.add("controller", *id, rest, &config);
         }

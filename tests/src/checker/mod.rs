@@ -9,6 +9,7 @@ pub mod run;
 pub mod history;
 pub mod judge;
 
+pub mod mistakes;
 pub mod nemesis;
 pub mod schedule;
 pub mod workload;

@@ -4,10 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use chronik_fuzz::Random;
 use reqwest::Method;
 use serde_json::json;
 
 use super::fleet::Fleet;
+use super::mistakes::{Aftermath, Incident, Mistake};
 use super::network::{Effect, Rule};
 use super::schedule::{Direction, Fault, Scope, Step, Target};
 use super::workload::{TOPICS, Workload};
@@ -39,10 +41,13 @@ pub struct Nemesis<'a> {
     pub counts: BTreeMap<String, usize>,
     /// Active faults, and when they end.
     active: BTreeMap<usize, Instant>,
-    /// Time spent on faults that restart the brokers one by one.
-    in_turn: Duration,
+    /// Time spent on mistakes, and on faults that restart the brokers one by one.
+    pub in_turn: Duration,
     /// The broker whose disk was wiped last, and its broker epoch before that.
     wiped: Option<(String, u64)>,
+    aftermath: Aftermath,
+    /// Why the repair of a mistake failed. That ends the schedule.
+    unrepaired: Option<String>,
 }
 
 impl<'a> Nemesis<'a> {
@@ -54,15 +59,23 @@ impl<'a> Nemesis<'a> {
             active: BTreeMap::new(),
             in_turn: Duration::ZERO,
             wiped: None,
+            aftermath: Aftermath::default(),
+            unrepaired: None,
         }
     }
 
     /// Runs the schedule to its end, and calls `tick` in every round.
     pub fn run(&mut self, steps: &[Step], length: Duration, mut tick: impl FnMut(&mut Self)) {
+        if steps
+            .iter()
+            .any(|step| matches!(step.fault, Fault::Mistake(..)))
+        {
+            self.unrepaired = self.aftermath.back_up(self.fleet).err();
+        }
         let started = Instant::now();
         let mut next = 0;
-        loop {
-            // The schedule's clock stops while brokers are restarted one by one.
+        while self.unrepaired.is_none() {
+            // The schedule's clock stops during mistakes, and while brokers are restarted one by one.
             let now = started.elapsed().saturating_sub(self.in_turn);
             let over = self
                 .active
@@ -92,7 +105,7 @@ impl<'a> Nemesis<'a> {
             self.fleet.lift(number);
         }
         self.fleet.network().heal();
-        let mut late = Vec::new();
+        let mut late = Vec::from_iter(self.unrepaired.take());
         if left_down.is_some() && self.wiped.is_some() {
             // A wiped broker counts for no majority until it is refilled, and until it has registered again the
             // controllers still show its old state.
@@ -119,6 +132,10 @@ impl<'a> Nemesis<'a> {
 
     fn begin(&mut self, number: usize, step: &Step) {
         let fault = &step.fault;
+        if let Fault::Mistake(mistake, seed) = fault {
+            *self.counts.entry(fault.kind()).or_default() += 1;
+            return self.make_mistake(number, *mistake, *seed);
+        }
         let lasts = step.end.saturating_sub(step.begin);
         let what = format!("fault {number}: {fault:?} for {} ms", lasts.as_millis());
         match self.start(number, fault, lasts) {
@@ -134,6 +151,37 @@ impl<'a> Nemesis<'a> {
         }
         // A fault that starts late, because another one took its time, still lasts as long.
         self.active.insert(number, Instant::now() + lasts);
+    }
+
+    fn make_mistake(&mut self, number: usize, mistake: Mistake, seed: u64) {
+        let began = Instant::now();
+        self.end_all();
+        let what = format!("fault {number}: {mistake:?}");
+        self.workload.note(&format!("{what} begins"));
+        let wiped = self.wiped.take();
+        let refilled = within(WHOLE_DEADLINE, || {
+            self.fleet.is_surely_whole(wiped.as_ref())
+        });
+        let incident = Incident {
+            fleet: self.fleet,
+            workload: self.workload,
+            aftermath: &mut self.aftermath,
+            number,
+            random: Random(seed),
+        };
+        let outcome = refilled.and_then(|()| incident.run(mistake));
+        self.unrepaired = outcome.err().map(|why| format!("{what}: {why}"));
+        if let Some(why) = &self.unrepaired {
+            self.workload.note(&why.replace('\n', " | "));
+        }
+        self.end(number);
+        self.in_turn += began.elapsed();
+    }
+
+    fn end_all(&mut self) {
+        for active in std::mem::take(&mut self.active).into_keys() {
+            self.end(active);
+        }
     }
 
     fn end(&mut self, number: usize) {
@@ -202,9 +250,7 @@ impl<'a> Nemesis<'a> {
     ) -> String {
         let began = Instant::now();
         // Active faults could delay an orderly stop or a start until they end.
-        for active in std::mem::take(&mut self.active).into_keys() {
-            self.end(active);
-        }
+        self.end_all();
         let names = self.fleet.names("broker");
         for name in &names {
             down(self.fleet, name);

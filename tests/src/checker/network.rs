@@ -77,6 +77,9 @@ fn delay(rules: &Rules, from: &str, to: &str) -> Duration {
         .sum()
 }
 
+/// Where the relay of each service connects to.
+type Targets = BTreeMap<String, SocketAddr>;
+
 /// Names of services by process id.
 pub type Owners = Arc<Mutex<BTreeMap<u32, String>>>;
 
@@ -88,6 +91,7 @@ pub type Owners = Arc<Mutex<BTreeMap<u32, String>>>;
 pub struct Network {
     runtime: tokio::runtime::Runtime,
     rules: watch::Sender<Rules>,
+    targets: watch::Sender<Targets>,
     owners: Owners,
 }
 
@@ -102,6 +106,7 @@ impl Network {
         Self {
             runtime,
             rules: watch::Sender::new(Rules::default()),
+            targets: watch::Sender::default(),
             owners: Owners::default(),
         }
     }
@@ -117,13 +122,27 @@ impl Network {
             .expect("a listener can be made non-blocking");
         let _inside = self.runtime.enter();
         let listener = TcpListener::from_std(listener).expect("a non-blocking listener");
+        self.point(name, target);
         let relay = Relay {
             name: name.to_owned(),
-            target,
+            targets: self.targets.subscribe(),
             rules: self.rules.subscribe(),
             owners: self.owners.clone(),
         };
         self.runtime.spawn(relay.accept(listener));
+    }
+
+    /// New connections to the service `name` of each network reach that of the other. Open connections stay.
+    pub fn swap_targets(&self, other: &Self, name: &str) {
+        let [ours, theirs] = [self, other].map(|network| network.targets.borrow()[name]);
+        self.point(name, theirs);
+        other.point(name, ours);
+    }
+
+    fn point(&self, name: &str, target: SocketAddr) {
+        self.targets.send_modify(|targets| {
+            targets.insert(name.to_owned(), target);
+        });
     }
 
     /// Activates the rules of a fault.
@@ -158,7 +177,7 @@ impl Default for Network {
 #[derive(Clone)]
 struct Relay {
     name: String,
-    target: SocketAddr,
+    targets: watch::Receiver<Targets>,
     rules: watch::Receiver<Rules>,
     owners: Owners,
 }
@@ -178,7 +197,8 @@ impl Relay {
 
     async fn connection(mut self, client: TcpStream, address: SocketAddr) {
         // Connect first: most attempts go to services that are down, and need no search for their owner.
-        let Ok(server) = TcpStream::connect(self.target).await else {
+        let target = self.targets.borrow()[&self.name];
+        let Ok(server) = TcpStream::connect(target).await else {
             return abort(&client);
         };
         let Ok(here) = client.local_addr() else {

@@ -9,8 +9,9 @@ use serde_json::{Value, json};
 
 use super::fleet::{Fleet, Shape};
 use super::judge::{Verdict, judge};
+use super::mistakes::Mistake;
 use super::nemesis::{Nemesis, WHOLE_DEADLINE};
-use super::schedule::{Extent, Family, Step, plan};
+use super::schedule::{Extent, Family, Fault, Step, add_mistakes, plan};
 use super::workload::{Load, OTHER_TOPICS, TIERED, TOPICS, WORKLOADS, Workload};
 use crate::agreement::controllers_agree;
 use crate::turn::Turn;
@@ -25,13 +26,17 @@ const FLOOD_STALL: Duration = Duration::from_secs(2);
 /// Upper bound of the time after the faults.
 const AFTER_FAULTS: Duration = Duration::from_secs(900);
 
+/// Upper bound of the time for a mistake and its repair.
+const PER_MISTAKE: Duration = Duration::from_secs(600);
+
 /// Options of a run.
 #[derive(Debug, Clone)]
 pub struct Options {
     pub seed: u64,
-    /// How long faults are injected.
+    /// How long faults are injected. Mistakes add their own time.
     pub length: Duration,
     pub families: Vec<Family>,
+    pub mistakes: Vec<Mistake>,
     pub shape: Shape,
     pub producers: usize,
     /// Names from `WORKLOADS`.
@@ -49,6 +54,7 @@ impl Options {
             seed,
             length,
             families: super::schedule::ALL_FAMILIES.to_vec(),
+            mistakes: Vec::new(),
             shape: Shape::default(),
             producers: 2,
             workloads: WORKLOADS.iter().map(|name| (*name).to_owned()).collect(),
@@ -79,7 +85,7 @@ pub fn new_seed() -> u64 {
 pub struct Outcome {
     pub seed: u64,
     pub verdict: Verdict,
-    /// Services that exited unexpectedly, panicked, did not stop or were not ready in time.
+    /// Services that exited unexpectedly, panicked, did not stop or were not ready in time, and failed repairs.
     pub crashes: Vec<String>,
     pub faults: BTreeMap<String, usize>,
     /// Number of copies that replicas made of others' segment files.
@@ -137,13 +143,13 @@ pub fn run(options: &Options, say: &dyn Fn(&str)) -> Outcome {
     say(&format!("seed {seed}, files in {}", folder.display()));
     let mut fleet = Fleet::start(&folder, &options.shape);
     create_topics(&fleet);
-    let mut workload = Workload::start(&fleet, &load(options));
+    let steps = schedule(options);
+    let mut workload = Workload::start(&fleet, &load(options, &steps));
     // Faults begin when all clients are being served.
     workload.command("warm");
     if options.workloads.iter().any(|name| name == "flood") {
         flood(&mut fleet, &mut workload);
     }
-    let steps = schedule(options);
     let (faults, recovered_in, mut crashes) =
         harm_and_heal(options, &steps, &mut fleet, &mut workload, say);
     let history = workload.finish().expect("the history can be read");
@@ -210,7 +216,10 @@ fn flood(fleet: &mut Fleet, workload: &mut Workload) {
     workload.wait_until_done("flood");
 }
 
-fn load(options: &Options) -> Load {
+fn load(options: &Options, steps: &[Step]) -> Load {
+    let mistakes = steps
+        .iter()
+        .filter(|step| matches!(step.fault, Fault::Mistake(..)));
     Load {
         seed: options.seed,
         producers: options.producers,
@@ -218,7 +227,7 @@ fn load(options: &Options) -> Load {
         members: 3,
         workloads: options.workloads.clone(),
         bound: options.bound,
-        timeout: options.length + AFTER_FAULTS,
+        timeout: options.length + mistakes.map(|_| PER_MISTAKE).sum() + AFTER_FAULTS,
     }
 }
 
@@ -229,7 +238,9 @@ fn schedule(options: &Options) -> Vec<Step> {
         gateways: options.shape.gateways,
         partitions: TOPICS.iter().map(|(_, partitions)| partitions).sum(),
     };
-    plan(options.seed, options.length, extent, &options.families)
+    let mut steps = plan(options.seed, options.length, extent, &options.families);
+    add_mistakes(&mut steps, options.seed, options.length, &options.mistakes);
+    steps
 }
 
 fn harm_and_heal(
@@ -248,7 +259,10 @@ fn harm_and_heal(
             let faults: usize = nemesis.counts.values().sum();
             say(&format!(
                 "{:.0} of {} s, {faults} faults, {}",
-                started.elapsed().as_secs_f64(),
+                started
+                    .elapsed()
+                    .saturating_sub(nemesis.in_turn)
+                    .as_secs_f64(),
                 options.length.as_secs(),
                 nemesis.workload.progress()
             ));

@@ -8,6 +8,12 @@ use std::time::Duration;
 use chronik_fuzz::Random;
 
 use super::fleet::S3_SERVER;
+use super::mistakes::Mistake;
+
+/// Time between two mistakes among other faults: five minutes have each kind once.
+const MISTAKE_INTERVAL: Duration = Duration::from_secs(28);
+/// The same without other faults.
+const MISTAKE_INTERVAL_ALONE: Duration = Duration::from_secs(5);
 
 /// The target of a fault. Leaders are looked up when the fault begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,9 +82,11 @@ pub enum Fault {
     /// kill -9, and a start with an empty disk. Only while all replicas are in sync: two lost disks would be a majority
     /// of the replicas.
     Wipe(Target),
+    /// An operator's mistake with its repair, and the seed of its details.
+    Mistake(Mistake, u64),
 }
 
-/// The names of all faults.
+/// The names of all faults except mistakes.
 pub const ALL_KINDS: [&str; 12] = [
     "Kill",
     "KillInTurn",
@@ -97,6 +105,9 @@ pub const ALL_KINDS: [&str; 12] = [
 impl Fault {
     /// The name under which the fault is counted.
     pub fn kind(&self) -> String {
+        if let Self::Mistake(mistake, _) = self {
+            return format!("{mistake:?}");
+        }
         let whole = format!("{self:?}");
         whole
             .split(['(', ' '])
@@ -159,14 +170,13 @@ pub struct Extent {
 
 /// The schedule of a seed.
 pub fn plan(seed: u64, length: Duration, extent: Extent, families: &[Family]) -> Vec<Step> {
-    assert!(!families.is_empty(), "no family of faults was given");
     let mut chooser = Chooser {
         random: Random(seed),
         extent,
     };
     let mut steps = Vec::new();
     let mut at = Duration::from_millis(1000 + chooser.below(1000));
-    while at < length {
+    while at < length && !families.is_empty() {
         let mut family = families[chooser.index(families.len())];
         if family == Family::Roll && chooser.below(3) > 0 {
             // A rolling restart takes as long as several other faults.
@@ -188,6 +198,29 @@ pub fn plan(seed: u64, length: Duration, extent: Extent, families: &[Family]) ->
         };
     }
     steps
+}
+
+/// Adds mistakes to a schedule, at even intervals. No kind comes again before all have come.
+pub fn add_mistakes(steps: &mut Vec<Step>, seed: u64, length: Duration, kinds: &[Mistake]) {
+    let interval = if steps.is_empty() {
+        MISTAKE_INTERVAL_ALONE
+    } else {
+        MISTAKE_INTERVAL
+    };
+    let (mut random, mut left, mut at) = (Random(!seed), Vec::new(), interval);
+    while at < length && !kinds.is_empty() {
+        if left.is_empty() {
+            left = kinds.to_vec();
+        }
+        let fault = Fault::Mistake(left.remove(random.index(left.len())), random.any());
+        steps.push(Step {
+            begin: at,
+            end: at,
+            fault,
+        });
+        at += interval;
+    }
+    steps.sort_by_key(|step| step.begin);
 }
 
 struct Chooser {
@@ -364,6 +397,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::checker::mistakes::ALL_MISTAKES;
 
     const EXTENT: Extent = Extent {
         controllers: 3,
@@ -395,6 +429,21 @@ mod tests {
         let steps = (0..20).flat_map(|seed| plan(seed, length, EXTENT, ALL_FAMILIES));
         let chosen: BTreeSet<String> = steps.map(|step| step.fault.kind()).collect();
         assert_eq!(chosen, ALL_KINDS.map(str::to_owned).into());
+    }
+
+    #[test]
+    fn five_minutes_have_every_mistake_once() {
+        let length = Duration::from_secs(300);
+        for seed in 0..20 {
+            let mut steps = plan(seed, length, EXTENT, ALL_FAMILIES);
+            add_mistakes(&mut steps, seed, length, ALL_MISTAKES);
+            assert!(steps.is_sorted_by_key(|step| step.begin));
+            for mistake in ALL_MISTAKES {
+                let is_it = |step: &&Step| step.fault.kind() == format!("{mistake:?}");
+                assert_eq!(steps.iter().filter(is_it).count(), 1, "{mistake:?}");
+            }
+        }
+        assert_eq!(Mistake::named("old-backup"), Some(Mistake::OldBackup));
     }
 
     #[test]

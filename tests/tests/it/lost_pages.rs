@@ -3,30 +3,16 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::project_root;
-use chronik_tests::tools::run_ok;
+use chronik_tests::tools::build_shim;
 use chronik_tests::wait::{holds, wait_for};
 use reqwest::Method;
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 const CONTROLLER: &str = "controller-1";
-
-/// Builds the library that simulates a controller's disk.
-fn build_shim(to: &Path) {
-    let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-    let mut command = Command::new(rustc);
-    command
-        .args(["--edition", "2024", "--crate-type", "cdylib"])
-        .args(["-C", "panic=abort", "-o"])
-        .arg(to)
-        .arg(project_root().join("tests/shims/lost_pages.rs"));
-    run_ok(&mut command, "", DEADLINE);
-}
 
 /// Replaces the controller's files with what is on the simulated disk.
 fn lose_power(cluster: &Cluster, disk: &Path) {
@@ -53,7 +39,7 @@ fn what_a_controller_confirms_after_a_failed_fsync_survives_a_power_failure() {
     let disk = cluster.file("disk");
     fs::create_dir(&disk).expect("the folder is writable");
     let shim = cluster.file("lost_pages.so");
-    build_shim(&shim);
+    build_shim("lost_pages", &shim, DEADLINE);
     let environment = [
         ("LD_PRELOAD", shim.to_str().expect("a plain path")),
         ("CHRONIK_DISK", disk.to_str().expect("a plain path")),

@@ -1,0 +1,74 @@
+//! What an operator can do with a fleet: handle its folders, run its commands, and start a second cluster.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::{ASK_DEADLINE, Fleet, Layout, READY_DEADLINE, Shape};
+use crate::operator::Operator;
+use crate::rest::Rest;
+use crate::tools::{Finished, run};
+use crate::wait::{holds, quietly_within};
+use crate::{bin_dir, s3};
+
+impl Fleet {
+    /// Starts another cluster in `folder`, on this one's bucket or without any.
+    pub fn start_another(&self, folder: &Path, shape: &Shape, shares_bucket: bool) -> Self {
+        let s3 = self.s3.as_ref().filter(|_| shares_bucket);
+        let environment = s3.map(|s3| s3::environment(s3.address()));
+        Self::launch(
+            Layout::of(folder, shape),
+            environment.unwrap_or_default(),
+            None,
+        )
+    }
+
+    pub fn data_dir(&self, name: &str) -> PathBuf {
+        self.folder.join("data").join(name)
+    }
+
+    /// The log of a service so far, of all its starts.
+    pub fn log(&self, name: &str) -> String {
+        let log = std::fs::read(&self.services[name].log).unwrap_or_default();
+        String::from_utf8_lossy(&log).into_owned()
+    }
+
+    pub fn operator(&self) -> Operator {
+        Operator::at(&self.rest, READY_DEADLINE)
+    }
+
+    /// Sets an environment variable for all later starts of a service.
+    pub fn set_path(&mut self, name: &str, variable: &str, path: &Path) {
+        let environment = &mut self.service(name).environment;
+        environment.push((variable.to_owned(), path.display().to_string()));
+    }
+
+    /// Starts a service that is down, and waits until it is ready or has exited. An exit does not count as a crash:
+    /// then this returns what the service has logged since its start.
+    pub fn refusal_to_start(&mut self, name: &str) -> Result<Option<String>, String> {
+        let logged = self.log(name).len();
+        self.start_service(name);
+        let http = Rest::with_deadline(vec![self.services[name].http.clone()], ASK_DEADLINE);
+        quietly_within(READY_DEADLINE, || {
+            let child = &mut self.service(name).child;
+            if child
+                .take_if(|child| matches!(child.0.try_wait(), Ok(Some(_))))
+                .is_some()
+            {
+                return Ok(Some(self.log(name).split_off(logged)));
+            }
+            let answer = http.ask(reqwest::Method::GET, "/readyz", None);
+            let is_ready = answer.is_some_and(|answer| answer.status == 200);
+            holds(is_ready, format!("{name} neither got ready nor exited")).map(|()| None)
+        })
+    }
+
+    /// Makes the data folder of a controller from a backup.
+    pub fn restore_controller(&self, name: &str, backup: &Path) -> Finished {
+        let mut command = Command::new(bin_dir().join("chronik"));
+        command
+            .args(["controller", "restore", "--from"])
+            .arg(backup);
+        command.arg("--config").arg(&self.services[name].config);
+        run(&mut command, "", READY_DEADLINE)
+    }
+}
