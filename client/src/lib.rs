@@ -37,6 +37,9 @@ const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(1);
 /// Time from a change of the image until it is saved, so that several changes take one write.
 const SAVE_DELAY: Duration = Duration::from_millis(200);
+/// These files have no checksum.
+const DAMAGED_IDS: &str =
+    "if the file cluster-id or founding-id is damaged, set it aside: the saved image has both ids";
 
 /// The cluster image, and how current it is.
 #[derive(Debug, Clone, Default)]
@@ -72,7 +75,7 @@ pub struct ClientOptions {
 pub enum ClientError {
     #[error("a controller's address is not valid")]
     Address(#[from] rpc::InvalidAddress),
-    #[error("cannot read the cluster id from {}", .folder.display())]
+    #[error("cannot read the cluster id from {}; {DAMAGED_IDS}", .folder.display())]
     ClusterId {
         folder: PathBuf,
         source: std::io::Error,
@@ -115,7 +118,7 @@ impl ControllerClient {
         if let (Some(ours), Some(found)) = (&identity, ClusterIdentity::of(&view.image))
             && *ours != found
         {
-            warn!(%found, "ignored the saved cluster image: it belongs to another cluster");
+            warn!(%found, %ours, advice = DAMAGED_IDS, "ignored the saved cluster image: it belongs to another cluster");
             view = ClusterView::default();
         }
         let cluster = OwnCluster::new(identity);
