@@ -72,6 +72,9 @@ pub enum ProblemKind {
     ReplicasIncomplete,
     PartitionsTooFewReplicas,
     FilesSetAside,
+    TierFailing,
+    BackupsFailing,
+    ObjectsKept,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

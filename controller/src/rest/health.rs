@@ -31,10 +31,11 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 #[utoipa::path(get, path = "/v1/cluster/health", tag = "cluster",
     responses((status = 200, body = dto::ClusterHealth)))]
 pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth> {
-    let (mut problems, survey, unaccounted) = tokio::join!(
+    let (mut problems, survey, unaccounted, tier) = tokio::join!(
         controllers::problems(&api),
         Survey::take(&api.controller),
-        super::recovery::problems(&api.controller)
+        super::recovery::problems(&api.controller),
+        crate::tier::health::findings(&api.controller)
     );
     problems.extend(member_problems(&survey.image));
     problems.extend(brokers::problems(&survey));
@@ -42,6 +43,15 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
     problems.extend(unaccounted);
     let mut warnings = Vec::from_iter(too_few_replicas(&survey.image));
     warnings.extend(brokers::files_set_aside(&survey));
+    let what = "partitions whose uploads or reads from the bucket fail";
+    problems.extend(problem(ProblemKind::TierFailing, what, &tier.failing));
+    let (what, cause) = (
+        "failing backups to the bucket",
+        tier.backup_failure.as_slice(),
+    );
+    problems.extend(problem(ProblemKind::BackupsFailing, what, cause));
+    let what = "topics with objects that nothing accounts for, kept until `chronik tier purge`";
+    warnings.extend(problem(ProblemKind::ObjectsKept, what, &tier.unaccounted));
     Json(dto::ClusterHealth {
         healthy: problems.is_empty(),
         problems,
