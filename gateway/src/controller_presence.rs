@@ -1,22 +1,38 @@
-//! Whether the controllers can decide anything at present. The gateway's own session shows that: its calls fail while
-//! the controllers are down, frozen or without a quorum.
+//! Whether the controllers can decide anything at present. The calls of the gateway's session fail while they are down,
+//! frozen or without a leader. A leader that has lost its quorum still answers those, so a long wait starts a probe.
 //!
 //! Invariant: producers and consumers do not wait for absent controllers. A request that waited would hold up all later
 //! ones of its connection.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
-use chronik_client::{Member, Registered, Sessions, call_error};
-use tokio::sync::watch;
+use chronik_client::{ControllerClient, Member, Registered, Sessions, call_error};
+use chronik_proto::v1::AllocateProducerIdsRequest;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use crate::error::CallError;
 
+/// A wait of this length starts a probe. Also the time between its attempts.
+const PROBE_AFTER: Duration = Duration::from_millis(500);
+/// Controllers that take longer to commit a probe count as absent until they have.
+const COMMIT_MAX: Duration = Duration::from_secs(2);
+
 /// Cheap to clone; all clones share it. The controllers count as present until a call has failed.
 #[derive(Clone, Default)]
 pub struct ControllerPresence {
-    is_absent: Arc<watch::Sender<bool>>,
+    signs: Arc<watch::Sender<Signs>>,
+    long_wait: Arc<Notify>,
+}
+
+#[derive(Default)]
+struct Signs {
+    has_call_failed: bool,
+    is_probe_late: bool,
 }
 
 /// A member whose calls show whether the controllers are present.
@@ -28,17 +44,24 @@ struct Call<'a> {
     is_answered: bool,
 }
 
+impl Signs {
+    fn is_absent(&self) -> bool {
+        self.has_call_failed || self.is_probe_late
+    }
+}
+
 impl ControllerPresence {
     pub fn is_absent(&self) -> bool {
-        *self.is_absent.borrow()
+        self.signs.borrow().is_absent()
     }
 
     /// Runs work that needs the controllers. Returns `None` as soon as they are absent.
     pub async fn unless_absent<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        let mut is_absent = self.is_absent.subscribe();
+        let work = noting_delay(work, PROBE_AFTER, || self.long_wait.notify_one());
+        let mut signs = self.signs.subscribe();
         tokio::select! {
             biased;
-            _ = is_absent.wait_for(|is_absent| *is_absent) => None,
+            _ = signs.wait_for(Signs::is_absent) => None,
             done = work => Some(done),
         }
     }
@@ -46,7 +69,28 @@ impl ControllerPresence {
     /// A new image shows that the controllers are back, often before the session's next call does.
     pub async fn follow_images(self, mut images: watch::Receiver<u64>, stop: CancellationToken) {
         while let Some(Ok(())) = stop.run_until_cancelled(images.changed()).await {
-            self.is_absent.send_replace(false);
+            self.signs
+                .send_modify(|signs| signs.has_call_failed = false);
+        }
+    }
+
+    /// After each long wait, has the controllers commit the most harmless change: one producer id. Runs until dropped.
+    pub async fn probe(self, controllers: ControllerClient) {
+        let set_late = |is_late| {
+            self.signs
+                .send_modify(|signs| signs.is_probe_late = is_late)
+        };
+        let allocate =
+            || controllers.allocate_producer_ids(AllocateProducerIdsRequest { count: 1 });
+        loop {
+            self.long_wait.notified().await;
+            let committed = async {
+                while !matches!(allocate().await, Ok(_) | Err(CallError::Refused(_))) {
+                    sleep(PROBE_AFTER).await;
+                }
+            };
+            noting_delay(committed, COMMIT_MAX, || set_late(true)).await;
+            set_late(false);
         }
     }
 
@@ -70,7 +114,8 @@ impl ControllerPresence {
 
 impl Drop for Call<'_> {
     fn drop(&mut self) {
-        self.presence.is_absent.send_replace(!self.is_answered);
+        let signs = &self.presence.signs;
+        signs.send_modify(|signs| signs.has_call_failed = !self.is_answered);
     }
 }
 
@@ -97,6 +142,20 @@ impl<M: Member> Member for Observed<M> {
             .observe(self.0.heartbeat(controller, session, leaves))
             .await
     }
+}
+
+/// Runs work to its end, and calls `on_delay` if it is still running after `delay`.
+async fn noting_delay<T>(
+    work: impl Future<Output = T>,
+    delay: Duration,
+    on_delay: impl FnOnce(),
+) -> T {
+    let mut work = pin!(work);
+    if let Ok(done) = timeout(delay, &mut work).await {
+        return done;
+    }
+    on_delay();
+    work.await
 }
 
 #[cfg(test)]

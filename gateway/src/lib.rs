@@ -141,6 +141,8 @@ async fn start_parts(config: Config) -> anyhow::Result<Running> {
     let session = Session::default();
     let presence = services.presence.clone();
     controllers.start(Observed(GatewayMember(own), presence.clone()), &session);
+    let probe = presence.clone().probe(controllers.clone());
+    tasks.spawn(stop.clone().run_until_cancelled_owned(probe).map(drop));
     tasks.spawn(presence.follow_images(cache.subscribe(), stop.clone()));
     let refill = services
         .producer_ids

@@ -13,7 +13,7 @@ settings! {
         url: Option<String> = None;
         /// `http://HOST:PORT` or `https://HOST` of a server other than AWS.
         endpoint: Option<String> = None;
-        /// Region of the bucket. Default: that of the environment, or `us-east-1` with an `endpoint`.
+        /// Region of the bucket. Default: that of the environment or the profile, or `us-east-1` with an `endpoint`.
         region: Option<String> = None;
         /// Whether the bucket's name is in the path instead of the host name. Default: only with an `endpoint`.
         path_style: Option<bool> = None;
@@ -21,7 +21,8 @@ settings! {
         encryption: Option<String> = None;
         /// The key for `aws:kms` and `aws:kms:dsse`.
         kms_key_id: Option<String> = None;
-        /// A request is repeated if it takes longer than this, plus a second for each megabyte.
+        /// A request is repeated if it takes longer than this, plus a second for each megabyte. For a download, the
+        /// time starts again whenever it makes progress.
         request_timeout_ms: u64 = 10_000, at_least 1;
         /// Objects that no manifest names are deleted once they are this old.
         orphan_age_ms: u64 = 24 * 60 * 60 * 1_000;

@@ -21,12 +21,12 @@ macro_rules! kafka_apis {
             Fetch (1, 4..=18, flexible 12) fetch []
                 "The gateway itself reads from a replica in sync in its `rack`, or in the consumer's `client.rack` \
                 if the gateway has none; consumers are never sent to another broker. A fetch session lives in one \
-                gateway.";
+                gateway. A connection's first answers are [small](compatibility.md#sizes-of-fetches).";
             ListOffsets (2, 1..=11, flexible 6) list_offsets []
                 "The earliest local offset is that of the leader's disk. Each replica has its own.";
             Metadata (3, 0..=13, flexible 9) metadata [MetadataResponse since 13]
                 "Brokers have their own ids and the addresses of gateways. The answer waits for a moment until new \
-                topics have leaders.";
+                topics have leaders. [librdkafka](compatibility.md#librdkafka) gets a list of its own.";
             OffsetCommit (8, 2..=10, flexible 8) offset_commit [] "";
             OffsetFetch (9, 1..=10, flexible 6) offset_fetch [] "";
             FindCoordinator (10, 0..=6, flexible 3) find_coordinator []

@@ -6,9 +6,10 @@ use std::thread;
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
+use chronik_tests::kcat::Kcat;
 use chronik_tests::ledger::{Produced, Production, produce};
 use chronik_tests::rest::Rest;
-use chronik_tests::tools::words;
+use chronik_tests::tools::{python, run, words};
 use chronik_tests::wait::{holds, wait_for};
 use reqwest::Method;
 use serde_json::json;
@@ -75,6 +76,42 @@ fn records_flow_and_processes_restart_while_every_controller_is_down() {
     for produced in &filled {
         produced.verify(&cluster);
     }
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+/// If each record waited for the creation of the other topic, the deadline would pass.
+#[test]
+fn a_new_producer_with_a_missing_topic_does_not_wait_for_the_controllers() {
+    let options = Options {
+        controllers: 3,
+        ..Options::smallest()
+    };
+    let mut cluster = Cluster::start_with("missing-topic", options);
+    let rest = cluster.rest();
+    rest.create_topic("there", 1, 1, json!({}));
+    rest.wait_until_healthy("there", DEADLINE);
+    // Without idempotence: no producer has asked this gateway for an id.
+    Kcat::of(&cluster, "there", DEADLINE).write("", "first\n");
+    let leader = rest.controller_leader(DEADLINE);
+    let followers = (1..=3).filter(|id| *id != leader).collect();
+    // First the leader has no quorum, then there is no controller.
+    for (killed, last_offset) in [(followers, "50"), (vec![leader], "100")] {
+        for id in killed {
+            cluster.kill_9(&format!("controller-{id}"));
+        }
+        let mut producer = python("missing_topic.py", &[&cluster.bootstrap(), "there", "50"]);
+        let finished = run(&mut producer, "", DEADLINE);
+        assert!(!finished.stderr.contains("Telemetry"), "{finished:?}");
+        let offsets = finished.output_of_success("the producer");
+        assert_eq!(offsets.lines().last(), Some(last_offset));
+    }
+    for id in 1..=3 {
+        cluster.start_service(&format!("controller-{id}"));
+    }
+    let later = Kcat::of(&cluster, "later", DEADLINE);
+    later.write("", "created\n");
+    assert_eq!(later.read("-o beginning"), "created\n");
     cluster.assert_no_panic();
     cluster.stop();
 }
