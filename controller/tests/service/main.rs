@@ -7,6 +7,7 @@ mod common;
 mod disk;
 mod growth;
 mod lagging;
+mod limits;
 mod races;
 mod rest;
 mod sessions;

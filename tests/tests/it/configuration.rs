@@ -146,6 +146,87 @@ fn configurations_that_cannot_work_are_rejected() {
 }
 
 #[test]
+fn oversized_and_unprintable_settings_get_a_short_error() {
+    let key = ["a"; 70].join(".");
+    let nested = format!(
+        "x = {}1{}",
+        format!("{{{key} = ").repeat(70),
+        "}".repeat(70)
+    );
+    let rack = |bytes| format!("rack = \"{}\"", "r".repeat(bytes));
+    let mut cases = vec![
+        (
+            "broker",
+            rack(256),
+            "rack has 256 bytes; it may have at most 255",
+        ),
+        ("broker", rack(20 << 20), "larger than 1 MiB"),
+        ("broker", rack(100_000) + "\u{1b}", "line 1"),
+        (
+            "broker",
+            r#"rack = "a\n2  active""#.into(),
+            r"rack has the control character '\n'",
+        ),
+        (
+            "gateway",
+            r#"rack = "a\r""#.into(),
+            "rack has the control character",
+        ),
+        (
+            "gateway",
+            r#"gateway-id = "\u001b[2J""#.into(),
+            "gateway-id has the control character",
+        ),
+        (
+            "broker",
+            r#"broker-id = "1""#.into(),
+            "not the text '1'; remove the quotes",
+        ),
+        ("broker", "broker-id = 1.0".into(), "not 1.0"),
+        (
+            "broker",
+            "broker-id =\u{a0}1".into(),
+            "invisible character U+00A0",
+        ),
+        (
+            "broker",
+            "# id\rbroker-id = 1\r".into(),
+            "ends with CR alone",
+        ),
+    ];
+    for service in SERVICES {
+        cases.push((
+            service,
+            nested.clone(),
+            "line 1 is nested more than 8 levels",
+        ));
+        cases.push((service, "data-dir = ''".into(), "data-dir is empty"));
+        cases.push((service, "worker-threads = 1000000".into(), "at most 1024"));
+    }
+    let check = |output: Output, part: &str| {
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(said.len() < 4_000, "{part}: {} bytes", said.len());
+        assert_eq!(output.status.code(), Some(64), "{part}: {said}");
+        assert!(
+            said.contains(part) && !said.contains('\u{1b}'),
+            "{part}: {said}"
+        );
+    };
+    for (service, config, part) in cases {
+        check(check_config(service, &config, &[]), part);
+    }
+    let deep = ("CHRONIK_BROKER_RACK".to_owned(), "[".repeat(100_000));
+    check(check_config("broker", "", &[deep]), "256 brackets");
+}
+
+#[test]
+fn a_setting_without_effect_does_not_limit_another() {
+    let lease = "CHRONIK_BROKER_REPLICATION__ELECTION_TIMEOUT_MAX_MS".to_owned();
+    let output = check_config("broker", &sample("broker"), &[(lease, "1200".to_owned())]);
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
+}
+
+#[test]
 fn a_file_in_another_encoding_is_refused_with_what_to_do() {
     let utf16: Vec<u8> = "\u{FEFF}broker-id = 1\n"
         .encode_utf16()

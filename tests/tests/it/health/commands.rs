@@ -1,0 +1,148 @@
+//! What the commands show an operator, and when they ask.
+
+use std::fs::File;
+use std::io::{Read as _, Write as _};
+use std::os::fd::FromRawFd as _;
+use std::process::{Command, Stdio};
+use std::ptr::{null, null_mut};
+
+use chronik_telemetry::VERSION;
+use chronik_tests::bin_dir;
+use chronik_tests::cluster::{Cluster, Options};
+use chronik_tests::operator::Operator;
+use chronik_tests::process::OwnChild;
+use chronik_tests::wait::{holds, wait_for};
+use serde_json::json;
+
+use super::{DEADLINE, create, wait_for_health};
+
+fn chronik(cluster: &Cluster, line: &str) -> Command {
+    let mut command = Command::new(bin_dir().join("chronik"));
+    command.args(line.split(' ')).current_dir(cluster.file(""));
+    command.env("CHRONIK_REST_URL", cluster.rest_addresses().join(","));
+    command
+}
+
+/// Runs a command on a terminal on which `typed` is entered. Returns whether it succeeded, and its notes.
+fn on_terminal(mut command: Command, typed: &str) -> (bool, String) {
+    let (mut outer, mut inner) = (0, 0);
+    // SAFETY: the call writes two new descriptors, and each gets one owner.
+    let (mut screen, terminal) = unsafe {
+        assert_eq!(
+            libc::openpty(&mut outer, &mut inner, null_mut(), null(), null()),
+            0
+        );
+        libc::fcntl(outer, libc::F_SETFL, libc::O_NONBLOCK);
+        (File::from_raw_fd(outer), File::from_raw_fd(inner))
+    };
+    screen
+        .write_all(typed.as_bytes())
+        .expect("the terminal is open");
+    command.stdin(terminal.try_clone().expect("a file can be shared"));
+    let mut child = OwnChild::spawn(command.stderr(terminal).stdout(Stdio::null()));
+    let status = child.wait("the command", DEADLINE);
+    let mut shown = Vec::new();
+    screen
+        .read_to_end(&mut shown)
+        .expect_err("an open terminal has no end");
+    (
+        status.success(),
+        String::from_utf8_lossy(&shown).into_owned(),
+    )
+}
+
+#[test]
+fn commands_warn_ask_and_show_what_an_operator_needs() {
+    let mut cluster = Cluster::start_with("commands", Options::one_controller());
+    create(&cluster, "orders", &[1, 2, 3]);
+    a_config_without_effect_is_named(&cluster);
+    dropping_replicas_needs_a_yes_only_on_a_terminal(&cluster);
+    raft_group_ids_and_versions_are_shown(&cluster);
+    a_backup_goes_to_standard_output(&cluster);
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+fn a_config_without_effect_is_named(cluster: &Cluster) {
+    let line = "topic alter-config orders --set unclean.leader.election.enable=true --set min.insync.replicas=2";
+    let changed = Operator::of(cluster).run(line);
+    assert!(changed.success, "{changed:?}");
+    assert_eq!(
+        changed.stderr,
+        "warning: unclean.leader.election.enable is stored, but has no effect in Chronik\n"
+    );
+}
+
+fn dropping_replicas_needs_a_yes_only_on_a_terminal(cluster: &Cluster) {
+    let (operator, rest) = (Operator::of(cluster), cluster.rest());
+    let wait_for_replicas = |expected: &[i64]| {
+        wait_for("the replicas", DEADLINE, || {
+            let partition = rest.partition("orders", 0)?;
+            holds(partition.replicas == expected, format!("{partition:?}"))
+        });
+    };
+    let (moved, shown) = on_terminal(chronik(cluster, "partition reassign orders:0=1"), "\n");
+    let warning = "orders-0 goes from 3 replicas to 1, fewer than min.insync.replicas=2";
+    assert!(
+        !moved && shown.contains(warning) && shown.contains("[y/N]"),
+        "{shown}"
+    );
+    assert_eq!(
+        operator.chronik("partition reassignments")["reassignments"],
+        json!([])
+    );
+    wait_for_replicas(&[1, 2, 3]);
+
+    let (moved, shown) = on_terminal(chronik(cluster, "partition reassign orders:0=1,2"), "y\n");
+    assert!(moved, "{shown}");
+    wait_for_replicas(&[1, 2]);
+
+    let script = operator.run("partition reassign orders:0=1");
+    assert!(
+        script.success && script.stderr.contains("from 2 replicas to 1"),
+        "{script:?}"
+    );
+    wait_for_replicas(&[1]);
+    let warning = "healthy\nwarning: partitions with fewer replicas than min.insync.replicas";
+    wait_for_health(cluster, true, &[warning, "orders-0"]);
+}
+
+fn raft_group_ids_and_versions_are_shown(cluster: &Cluster) {
+    let operator = Operator::of(cluster);
+    let id = operator.chronik("topic describe orders")["partitions"][0]["raft_group_id"].as_u64();
+    let id = id.expect("a number");
+    let listed = operator.run("partition list --topic orders").stdout;
+    assert!(
+        listed.contains("RAFT GROUP\n") && listed.ends_with(&format!(" {id}\n")),
+        "{listed}"
+    );
+    wait_for("the versions", DEADLINE, || {
+        let listed = operator.run("broker list").stdout;
+        holds(
+            listed.matches(&format!(" {VERSION}\n")).count() == 3,
+            listed,
+        )
+    });
+    let metric = format!("chronik_build_info{{version=\"{VERSION}\"}}");
+    for service in cluster.services() {
+        assert_eq!(cluster.metric(&service.name, &metric), Ok(1.0));
+    }
+}
+
+fn a_backup_goes_to_standard_output(cluster: &Cluster) {
+    for to in ["-", "/dev/stdout"] {
+        let output = chronik(cluster, &format!("cluster backup --to {to}"))
+            .output()
+            .expect("it runs");
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.success() && output.stdout.starts_with(b"SQLite format 3"),
+            "{said}"
+        );
+        assert!(
+            said.ends_with(&format!(", {} bytes\n", output.stdout.len())),
+            "{said}"
+        );
+    }
+    assert!(!cluster.file("-").exists());
+}
