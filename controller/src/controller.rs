@@ -140,7 +140,7 @@ impl Controller {
         &self.inner.peers
     }
 
-    /// Connections to brokers, which only the tier needs.
+    /// Connections to brokers, for the tier, health checks and recovery.
     pub fn brokers(&self) -> &Channels {
         &self.inner.brokers
     }

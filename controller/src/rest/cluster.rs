@@ -1,6 +1,8 @@
 //! Routes that describe the cluster, its controllers, brokers and gateways, from the applied image. Which controllers
 //! are up, and the versions and disks of brokers, are asked for at each request.
 
+use std::collections::HashMap;
+
 use axum::Json;
 use axum::extract::State;
 use chronik_types::id::BrokerId;
@@ -138,12 +140,11 @@ fn brokers(survey: &Survey) -> Vec<dto::Broker> {
             .find(|candidate: &&Candidate| candidate.broker_id == broker_id)
             .map_or(0, |candidate| candidate.replica_count)
     };
-    let leader_count = |broker_id: BrokerId| {
-        let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
-        partitions
-            .filter(|partition| partition.leader == Some(broker_id))
-            .count()
-    };
+    let mut leader_counts: HashMap<BrokerId, usize> = HashMap::new();
+    let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
+    for leader in partitions.filter_map(|partition| partition.leader) {
+        *leader_counts.entry(leader).or_default() += 1;
+    }
     image
         .brokers
         .values()
@@ -155,7 +156,7 @@ fn brokers(survey: &Survey) -> Vec<dto::Broker> {
             drain: broker.drain.into(),
             broker_epoch: broker.broker_epoch.0,
             incarnation_id: broker.incarnation_id.to_string(),
-            leader_count: leader_count(broker.broker_id),
+            leader_count: leader_counts.get(&broker.broker_id).copied().unwrap_or(0),
             replica_count: replica_count(broker.broker_id),
             version: survey
                 .reports
