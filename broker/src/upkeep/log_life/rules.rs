@@ -12,12 +12,11 @@ pub fn is_roll_due(segments: &[SegmentInfo], config: &LogConfig, now_ms: i64) ->
     if config.compacts {
         limit = limit.min(config.max_compaction_lag_ms);
     }
+    // The active segment may have only entries without records, while the records after them are not flushed yet.
     let growing = segments
         .iter()
-        .find(|segment| !matches!(segment.state, SegmentState::Sealed));
-    growing.is_some_and(|segment| {
-        segment.size_bytes > 0 && now_ms.saturating_sub(segment.created_ms) > limit
-    })
+        .find(|segment| segment.state != SegmentState::Sealed && segment.size_bytes > 0);
+    growing.is_some_and(|segment| now_ms.saturating_sub(segment.created_ms) > limit)
 }
 
 /// How far the Raft log must be purged, so that segments below the log start offset can be deleted and sealed segments
@@ -72,6 +71,8 @@ mod tests {
         assert!(due(compacted, 2 * DAY + 1));
         let empty = segments(&[(Active, 0, 0)]);
         assert!(!is_roll_due(&empty, &config(), 9 * DAY));
+        let unflushed = segments(&[(Active, 0, 0), (SegmentState::Unflushed, 10, 0)]);
+        assert!(is_roll_due(&unflushed, &config(), 9 * DAY));
     }
 
     #[test]
