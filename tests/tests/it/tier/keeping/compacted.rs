@@ -68,6 +68,38 @@ fn a_compacted_topic_comes_back_in_a_drill_and_after_the_loss_of_its_cluster() {
     tiered.stop();
 }
 
+#[test]
+fn a_compacted_partition_is_recovered_in_place_with_its_log_start() {
+    let mut tiered = Tiered::start("tier-compacted-in-place", &SETTINGS);
+    let (rest, operator) = (tiered.cluster.rest(), tiered.operator());
+    rest.create_topic(TOPIC, 1, 3, json!({"cleanup.policy": "compact,delete"}));
+    rest.wait_until_healthy(TOPIC, DEADLINE);
+    tiered.kcat(TOPIC).write(KEYED, "a=1\nb=1\n");
+    delete_records(&tiered, TOPIC, 1);
+    tiered.kcat(TOPIC).write(KEYED, "c=1\n");
+    wait_for_upload(&tiered, TOPIC, 3);
+    for broker in BROKERS {
+        tiered.cluster.kill_9(broker);
+        std::fs::remove_dir_all(tiered.cluster.data_dir().join(broker))
+            .expect("the folder can be removed");
+    }
+    for broker in BROKERS {
+        tiered.cluster.start_service(broker);
+    }
+    wait_for("the plan", DEADLINE, || {
+        let logs = rest.get("/v1/recovery/kept-logs")?;
+        holds(logs["unreachable_brokers"] == json!([]), logs)?;
+        let plan = operator.chronik("partition recover --all --dry-run");
+        holds(plan["partitions"][0]["source"] == "bucket", plan)
+    });
+    operator.chronik("partition recover --all --yes");
+    rest.wait_until_healthy(TOPIC, DEADLINE);
+    tiered.kcat(TOPIC).write(KEYED, "d=1\n");
+    assert_eq!(records(&tiered.cluster), "1:b=1,2:c=1,3:d=1,");
+    wait_for_upload(&tiered, TOPIC, 4);
+    tiered.stop();
+}
+
 fn a_drill_follows_the_backup(tiered: &Tiered, restore: &str) {
     let options = Options {
         brokers: 1,
