@@ -9,6 +9,7 @@ mod bad_disk_test;
 mod budget_test;
 mod cut_off_test;
 mod life_test;
+mod lost_entries_test;
 mod rebuild_test;
 mod resting_test;
 mod transactions_test;

@@ -14,6 +14,7 @@ pub mod membership;
 mod progress;
 mod reporter;
 pub mod rest_election;
+pub mod survey;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -136,7 +137,7 @@ pub struct GroupView<'a> {
     pub voted_for: ReplicaId,
     /// Campaigns of this replica since it last had a live leader.
     pub attempts: u32,
-    /// Parts of its log cannot be read, so any other replica is a better leader.
+    /// Parts of its log cannot be read, or its disk is full, so any other replica is a better leader.
     pub is_damaged: bool,
 }
 
@@ -231,10 +232,10 @@ pub fn rank(view: &GroupView<'_>, world: &World<'_>, status: LeaderStatus) -> Op
     let gone = view.leader.filter(|_| status.is_certainly_gone());
     // A broker that is still connecting keeps its rank, because after a start links come up one by one.
     let may_campaign = |broker: BrokerId| {
-        matches!(
-            world.links.status(broker).state,
-            LinkState::Up | LinkState::Connecting
-        ) && !world.fenced.contains(&broker)
+        let link = world.links.status(broker);
+        matches!(link.state, LinkState::Up | LinkState::Connecting)
+            && (view.is_damaged || !link.is_disk_full)
+            && !world.fenced.contains(&broker)
     };
     let mut candidates = view.replicas.iter().filter(|replica| {
         **replica == view.me || (Some(**replica) != gone && may_campaign(replica.broker_id))
@@ -265,8 +266,8 @@ pub fn campaign_delay(
         return None;
     }
     let rank = rank(view, world, status)?;
-    let last = u32::try_from(view.replicas.len()).unwrap_or(u32::MAX);
-    let rank = if view.is_damaged { last } else { rank };
+    let last = u32::try_from(view.replicas.len()).ok()?;
+    let rank = if view.is_damaged { last + rank } else { rank };
     if view.attempts > 0 {
         let doubled = timing
             .retry_min

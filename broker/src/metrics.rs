@@ -18,6 +18,9 @@ pub const ELECTION_SECONDS: &str = "chronik_broker_election_seconds";
 pub const REPLICATION_SECONDS: &str = "chronik_broker_replication_seconds";
 pub const REPORTS: &str = "chronik_broker_partition_reports";
 pub const DISK_STUCK: &str = "chronik_broker_disk_stuck";
+pub const DISK_FREE_BYTES: &str = "chronik_broker_disk_free_bytes";
+pub const DISK_RESERVED_BYTES: &str = "chronik_broker_disk_reserved_bytes";
+pub const REPLICAS_INCOMPLETE: &str = "chronik_broker_replicas_incomplete";
 pub const PEERS_CONNECTED: &str = "chronik_broker_peers_connected";
 pub const COPIED_BYTES: &str = "chronik_broker_copied_bytes";
 pub const COPIED_BYTES_SERVED: &str = "chronik_broker_copied_bytes_served";
@@ -55,6 +58,9 @@ pub struct BrokerMetrics {
     pub reports: Counter,
     /// 1 while the disk is stuck, else 0.
     pub disk_stuck: Gauge,
+    pub disk_free_bytes: Gauge,
+    pub disk_reserved_bytes: Gauge,
+    pub replicas_incomplete: Gauge,
     pub peers_connected: Gauge,
     pub copied_bytes: Counter,
     pub copied_bytes_served: Counter,
@@ -81,6 +87,21 @@ impl BrokerMetrics {
                 registry,
                 DISK_STUCK,
                 "1 while the disk is stuck and other brokers take over the partitions led here",
+            ),
+            disk_free_bytes: add_to(
+                registry,
+                DISK_FREE_BYTES,
+                "Free space on the disk of the data folder, including the reserve",
+            ),
+            disk_reserved_bytes: add_to(
+                registry,
+                DISK_RESERVED_BYTES,
+                "Free space below which the disk counts as full",
+            ),
+            replicas_incomplete: add_to(
+                registry,
+                REPLICAS_INCOMPLETE,
+                "Replicas that may have lost confirmed entries and are not refilled yet",
             ),
             replicas: add_to(registry, REPLICAS, "Replicas that run on this broker"),
             logs_kept: add_to(

@@ -211,13 +211,7 @@ impl Running {
             warn!("broker shutdown: no controller accepted the report in time");
         }
         // 2. Hand leadership over to followers that have the whole log.
-        let left = self.hand_over().await;
-        if left > 0 {
-            warn!(
-                partitions = left,
-                "broker stops while still leading partitions"
-            );
-        }
+        self.hand_over().await;
         // 3. Stop requests, then coordinators, then Raft. Copies in progress resume after the next start.
         self.storage.leave_unfinished_copies();
         self.stop_rpc.cancel();
@@ -245,7 +239,7 @@ impl Running {
             .context("closing storage")
     }
 
-    async fn hand_over(&self) -> usize {
+    async fn hand_over(&self) {
         let image = self.client.view().borrow().image.clone();
         let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
         let in_sync: HashMap<RaftGroupId, &Vec<BrokerId>> = partitions
@@ -265,7 +259,10 @@ impl Running {
             links: self.peers.links(),
             view: self.client.view(),
         };
-        hand_over_all(led, &successors, self.shutdown_transfer_timeout).await
+        let partitions = hand_over_all(led, &successors, self.shutdown_transfer_timeout).await;
+        if partitions > 0 && !successors.are_stopping() {
+            warn!(partitions, "broker stops while still leading partitions");
+        }
     }
 }
 

@@ -96,8 +96,8 @@ pub async fn run(
                 let unreachable = &unreachable;
                 async move {
                     if let Err(error) = replica.purge_before_rest(idle).await {
-                        let raft_group_id = replica.group_id();
-                        debug!(%raft_group_id, %error, "replica log not purged before rest");
+                        let partition = replica.log().name();
+                        debug!(%partition, %error, "replica log not purged before rest");
                     }
                     replica.engine().close_if_idle(idle, unreachable).await
                 }

@@ -13,7 +13,7 @@ use super::harness::{
     preferred_leaders, read_log, roll, until_others_lead,
 };
 use crate::fake_controller::FakeController;
-use crate::test_wait::{until, wait_for};
+use crate::test_wait::{stays, until, wait_for};
 
 const GROUP: u64 = 1;
 const LEADER: i32 = 1;
@@ -102,18 +102,20 @@ async fn entries_in_flight_when_the_disks_fill_up_reach_all_replicas() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_with_a_full_disk_rejects_records_and_hands_over() {
+async fn a_leader_with_a_full_disk_hands_over_until_it_has_room() {
     let (mut cluster, controller) = start().await;
     cluster.produce(GROUP, "with room").await;
     cluster.fill_disk(LEADER, RESERVE_BYTES / 4).await;
-    until_refused(&cluster, LEADER).await;
-    assert_eq!(cluster.read(LEADER, GROUP, 1).await, vec!["with room"]);
+    until_others_lead(&controller, LEADER).await;
     // A clean shutdown fits into the reserve.
     cluster.stop_in_order(LEADER).await;
-    until_others_lead(&controller, LEADER).await;
-    cluster.disks[&LEADER].set_capacity(None);
     cluster.start_broker(LEADER, None);
     all_in_sync(&controller, "the restarted broker is in sync").await;
+    let follows = || first_leader(&controller) != Some(LEADER);
+    stays("the full broker follows", Duration::from_secs(2), follows).await;
+    assert_ne!(cluster.produce(GROUP, "elsewhere").await, LEADER);
+    cluster.disks[&LEADER].set_capacity(None);
+    preferred_leaders(&controller).await;
     cluster.end();
 }
 

@@ -11,6 +11,7 @@ mod hand_back;
 #[cfg(test)]
 mod hand_back_test;
 mod summary;
+mod surveys;
 mod voters;
 
 use std::cmp::Reverse;
@@ -103,6 +104,8 @@ struct Group {
     yields_until: Option<Instant>,
     /// Cancels the running change of voters when the assignment changes or another replica should lead.
     changing_voters: Option<CancellationToken>,
+    /// Set once the log was found incomplete. Cancels the survey.
+    surveying: Option<CancellationToken>,
     stop_watching: CancellationToken,
 }
 
@@ -144,6 +147,8 @@ pub async fn run(options: DriverOptions) {
     let mut links = options.peers.links();
     let mut view = options.view.clone();
     let stop = options.stop.clone();
+    let mut is_full = options.peers.folder().watch_full();
+    let mut is_stale = options.peers.folder().watch_stale();
     let replicas = options.replicas.clone();
     let (mut driver, mut task_events) = Driver::new(options);
     driver.links_changed(links.borrow_and_update().clone());
@@ -153,6 +158,8 @@ pub async fn run(options: DriverOptions) {
         tokio::select! {
             biased;
             () = stop.cancelled() => break,
+            Ok(()) = is_stale.changed() => driver.survey_all(),
+            Ok(()) = is_full.changed() => driver.plan_hand_back(Duration::ZERO),
             changed = links.changed() => {
                 if changed.is_err() {
                     break;
@@ -248,12 +255,14 @@ impl Driver {
                     handing_back: None,
                     yields_until: None,
                     changing_voters: None,
+                    surveying: None,
                     stop_watching,
                 };
                 self.leaderless += 1;
                 if let Some(before) = self.groups.insert(group, state) {
                     self.forget(&before);
                 }
+                self.survey(group);
                 self.leadership_changed(group);
             }
             GroupEvent::Assigned(assigned) => {
@@ -267,6 +276,7 @@ impl Driver {
                             change.cancel();
                         }
                     }
+                    self.survey(group);
                     self.check_voters(group);
                     self.evaluate(group);
                     self.plan_hand_back(HAND_BACK_INTERVAL);
@@ -293,12 +303,14 @@ impl Driver {
     }
 
     fn watch_leadership(&self, group: RaftGroupId, replica: &Replica, stop: CancellationToken) {
+        let absences = replica.absences().clone();
         let mut leadership = replica.leadership();
         let events = self.events.clone();
         self.tasks.spawn(async move {
             loop {
                 tokio::select! {
                     () = stop.cancelled() => return,
+                    () = absences.changed() => {}
                     changed = leadership.changed() => if changed.is_err() {
                         return;
                     },
@@ -320,7 +332,7 @@ impl Driver {
                     && std::ptr::eq(replica.as_ptr(), Arc::as_ptr(&state.replica))
                 {
                     debug!(
-                        raft_group_id = group.0,
+                        partition = %state.replica.log().name(),
                         attempts = state.attempts,
                         leader = ?state.leadership.leader,
                         "partition campaign ended"
@@ -349,14 +361,14 @@ impl Driver {
         if before.is_leader != now.is_leader || before.leader_epoch != now.leader_epoch {
             if now.is_leader {
                 debug!(
-                    raft_group_id = group.0,
+                    partition = %state.replica.log().name(),
                     leader_epoch = now.leader_epoch.0,
                     "partition leadership gained"
                 );
                 self.options.metrics.leaders_elected.inc();
                 self.summary.gained();
             } else if before.is_leader {
-                debug!(raft_group_id = group.0, "partition leadership lost");
+                debug!(partition = %state.replica.log().name(), "partition leadership lost");
                 self.summary.lost();
             }
         }

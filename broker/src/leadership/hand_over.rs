@@ -13,7 +13,7 @@ use chronik_types::id::{BrokerId, ReplicaId};
 use futures::StreamExt;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::membership::Members;
 use crate::controller_client::ClusterView;
@@ -56,6 +56,18 @@ pub enum HandOver {
 
 /// Asks the replicas in `wanted` that are caught up to take over, one after the other until one of them leads.
 pub async fn hand_over_to(replica: &Replica, wanted: &[ReplicaId]) -> HandOver {
+    let outcome = try_hand_over(replica, wanted).await;
+    if outcome == HandOver::Failed {
+        warn!(
+            partition = %replica.log().name(),
+            followers = ?wanted,
+            "partition hand-over failed: no follower took over in time, a new election follows"
+        );
+    }
+    outcome
+}
+
+async fn try_hand_over(replica: &Replica, wanted: &[ReplicaId]) -> HandOver {
     let wanted = wanted.iter().copied();
     let followers: Vec<ReplicaId> = wanted.filter(|id| is_caught_up(replica, *id)).collect();
     let mut leadership = replica.leadership();
@@ -81,11 +93,6 @@ pub async fn hand_over_to(replica: &Replica, wanted: &[ReplicaId]) -> HandOver {
             return HandOver::Done;
         }
     }
-    warn!(
-        raft_group_id = replica.group_id().0,
-        ?followers,
-        "partition hand-over failed: no follower took over in time, a new election follows"
-    );
     if leadership.borrow().is_leader {
         replica.step_down().await;
     }
@@ -129,8 +136,17 @@ impl Successors {
         }
     }
 
+    /// Whether every other broker has stopped or is stopping, so that none is left to lead.
+    pub fn are_stopping(&self) -> bool {
+        let image = self.view.borrow().image.clone();
+        self.links.borrow().0.iter().all(|(broker, link)| {
+            let is_fenced = image.brokers.get(broker).is_none_or(|broker| broker.fenced);
+            is_fenced || matches!(link.state, LinkState::Refused | LinkState::Connecting)
+        })
+    }
+
     /// Followers that vote, are connected and not stopping themselves. Ordered by preference: in-sync ones first, then
-    /// undamaged ones, then those with the longest log.
+    /// undamaged ones with room, then those with the longest log.
     fn of(&self, replica: &Replica, isr: &[BrokerId]) -> Vec<ReplicaId> {
         let Some(progress) = replica.progress() else {
             return Vec::new();
@@ -153,7 +169,8 @@ impl Successors {
         });
         followers.sort_by_key(|follower| {
             let in_sync = isr.contains(&follower.replica.broker_id);
-            let is_sound = !replica.is_rebuilding(follower.replica.broker_id);
+            let broker = follower.replica.broker_id;
+            let is_sound = !replica.is_rebuilding(broker) && !links.status(broker).is_disk_full;
             Reverse((in_sync, is_sound, follower.matched))
         });
         followers
@@ -192,10 +209,12 @@ impl Leaving {
         }
         let followers = successors.of(&self.replica, &self.isr);
         self.has_successor = !followers.is_empty();
-        match hand_over_to(&self.replica, &followers).await {
+        match try_hand_over(&self.replica, &followers).await {
             HandOver::Done => return None,
             HandOver::NoneReady => {}
             HandOver::Failed => {
+                // Usual when the followers stop too. The broker reports at the end what it still leads.
+                debug!(partition = %self.replica.log().name(), ?followers, "no follower took over, will retry");
                 campaign_until_led(&self.replica).await;
                 self.retry_at = Instant::now() + self.retry_delay;
                 self.retry_delay = self.retry_delay.saturating_mul(2);

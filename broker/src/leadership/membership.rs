@@ -132,7 +132,7 @@ pub async fn change_voters(
         && let Err(error) = replica.purge_for_new_replica().await
     {
         // The new replica then gets the log entry by entry, not as a copy.
-        tracing::debug!(raft_group_id = %replica.group_id(), %error, "replica log not purged");
+        tracing::debug!(partition = %replica.log().name(), %error, "replica log not purged");
     }
     for learner in &new {
         carry_out(replica, &Change::AddLearner(*learner)).await?;

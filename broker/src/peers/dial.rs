@@ -81,6 +81,8 @@ enum DialError {
     Silent(Duration),
     #[error("this broker's disk is stuck")]
     DiskStuck,
+    #[error("this broker's data folder is stale and cannot be marked")]
+    StaleFolder,
 }
 
 impl DialError {
@@ -111,7 +113,7 @@ pub async fn dial(
                 Err(DialError::DiskStuck)
             } else {
                 let on_slow = || link.set_state(LinkState::Unreachable);
-                connect_by_name(&*connector, &address, ends, timing, on_slow).await
+                connect_by_name(&link, &*connector, &address, ends, timing, on_slow).await
             };
             let error = match connection {
                 Ok(connection) => {
@@ -169,6 +171,7 @@ struct Dialled {
 
 /// Tries each address of the peer. A slow look-up calls `on_slow`, and only delays the connection.
 async fn connect_by_name(
+    link: &Link,
     connector: &dyn Connector,
     name: &str,
     ends: Ends,
@@ -185,7 +188,7 @@ async fn connect_by_name(
     };
     let mut errors = Vec::new();
     for address in addresses.map_err(|error| ConnectError::Lookup(error.to_string()))? {
-        match connect(connector, &address, ends, timing).await {
+        match connect(link, connector, &address, ends, timing).await {
             Ok(dialled) => return Ok(dialled),
             Err(error) => errors.push(error),
         }
@@ -200,6 +203,7 @@ async fn connect_by_name(
 }
 
 async fn connect(
+    link: &Link,
     connector: &dyn Connector,
     address: &str,
     ends: Ends,
@@ -211,13 +215,14 @@ async fn connect(
             broker_id: ends.from.0,
             to_broker_id: ends.to.0,
             incarnation_id: chronik_proto::uuid_bytes(ends.incarnation),
+            folder: link.folder.hello(ends.to),
         };
         queue
             .push_control(Message::Hello(hello))
             .map_err(|_| DialError::Closed)?;
         let mut inbound = connector.connect(address, timing, stream).await?;
         let frame = next_frame(&mut inbound).await?;
-        let incarnation = check_hello(&frame, ends)?;
+        let incarnation = accept_hello(link, &frame, ends)?;
         Ok(Dialled {
             queue,
             inbound,
@@ -239,7 +244,7 @@ async fn next_frame(inbound: &mut Frames) -> Result<v1::PeerFrame, DialError> {
     }
 }
 
-fn check_hello(frame: &v1::PeerFrame, ends: Ends) -> Result<Uuid, DialError> {
+fn accept_hello(link: &Link, frame: &v1::PeerFrame, ends: Ends) -> Result<Uuid, DialError> {
     let first = frame
         .messages
         .first()
@@ -250,6 +255,10 @@ fn check_hello(frame: &v1::PeerFrame, ends: Ends) -> Result<Uuid, DialError> {
     if hello.broker_id != ends.to.0 {
         return Err(DialError::WrongBroker(hello.broker_id));
     }
+    if !link.folder.check(hello, ends.incarnation) {
+        return Err(DialError::StaleFolder);
+    }
+    link.greeted(hello);
     chronik_proto::uuid("incarnation_id", &hello.incarnation_id).map_err(|_| DialError::NoHello)
 }
 

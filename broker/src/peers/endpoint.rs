@@ -65,9 +65,17 @@ pub trait RaftEndpoint: Send + Sync + 'static {
 /// Finds the replicas of this broker.
 pub trait RaftGroups: Send + Sync + 'static {
     fn endpoint(&self, group: RaftGroupId) -> Option<Arc<dyn RaftEndpoint>>;
+    /// The replica behind `endpoint`, if that is one with a log.
+    fn replica(&self, _group: RaftGroupId) -> Option<Arc<Replica>> {
+        None
+    }
 }
 
 impl RaftGroups for WeakReplicas {
+    fn replica(&self, group: RaftGroupId) -> Option<Arc<Replica>> {
+        self.get(group)
+    }
+
     fn endpoint(&self, group: RaftGroupId) -> Option<Arc<dyn RaftEndpoint>> {
         self.get(group)
             .map(|replica| replica as Arc<dyn RaftEndpoint>)
@@ -111,6 +119,9 @@ impl RaftEndpoint for Replica {
     ) -> BoxFuture<'static, Result<VoteResponse<TypeConfig>, Stopped>> {
         let engine = self.engine().clone();
         Box::pin(async move {
+            if let Some(refusal) = engine.veto(&request) {
+                return Ok(refusal);
+            }
             if pre_vote {
                 return Ok(engine.answer_pre_vote(&request));
             }
@@ -128,6 +139,10 @@ impl RaftEndpoint for Replica {
     ) -> BoxFuture<'static, Result<TransferLeaderResponse<TypeConfig>, Stopped>> {
         let engine = self.engine().clone();
         Box::pin(async move {
+            // The successor campaigns only once it has the leader's last entry.
+            if !engine.covers_losses(request.last_log_id().copied()) {
+                return Err(stopped("its log is incomplete"));
+            }
             let raft = engine.wake().await.map_err(stopped)?;
             accept_transfer(&raft, request).await.map_err(stopped)
         })

@@ -135,6 +135,7 @@ fn read_request(request: Option<Request>) {
         Some(Request::Vote(wire) | Request::PreVote(wire)) => vote_request_from_wire(wire).is_ok(),
         Some(Request::TransferLeader(wire)) => transfer_from_wire(wire).is_ok(),
         Some(Request::Snapshot(wire)) => snapshot_from_wire(wire).is_ok(),
+        Some(Request::LostEntries(_)) => true,
         None => false,
     };
     std::hint::black_box(is_valid);

@@ -16,6 +16,7 @@ use uuid::Uuid;
 use v1::peer_message::Message;
 
 use super::codec::Route;
+use super::folder::DataFolder;
 use super::queue::{Closed, FrameQueue};
 use super::state::{LinkState, LinkStatus, LinkTable};
 
@@ -37,6 +38,8 @@ pub enum LinkError {
     Broken(BrokerId),
     #[error("broker {0} does not run the replica")]
     UnknownReplica(BrokerId),
+    #[error("broker {0} has lost entries that it confirmed")]
+    LostEntries(BrokerId),
     #[error("broker {peer} answered: {message}")]
     Refused { peer: BrokerId, message: String },
 }
@@ -68,12 +71,17 @@ pub struct Link {
     inner: Mutex<Inner>,
     budget: Arc<Semaphore>,
     table: watch::Sender<LinkTable>,
+    pub(super) folder: Arc<DataFolder>,
     /// Since when the peer has not answered, while it is dialled.
     unanswered_since: Mutex<Option<Instant>>,
 }
 
 impl Link {
-    pub fn new(peer: BrokerId, table: watch::Sender<LinkTable>) -> Arc<Link> {
+    pub fn new(
+        peer: BrokerId,
+        table: watch::Sender<LinkTable>,
+        folder: Arc<DataFolder>,
+    ) -> Arc<Link> {
         Arc::new(Link {
             peer,
             inner: Mutex::new(Inner {
@@ -83,6 +91,7 @@ impl Link {
             }),
             budget: Arc::new(Semaphore::new(LINK_BYTES_MAX)),
             table,
+            folder,
             unanswered_since: Mutex::default(),
         })
     }
@@ -202,6 +211,16 @@ impl Link {
         }
     }
 
+    /// Records the peer's answer to this broker's hello.
+    pub(super) fn greeted(&self, hello: &v1::PeerHello) {
+        self.folder.answered(hello);
+        let is_disk_full = hello
+            .folder
+            .as_ref()
+            .is_some_and(|folder| folder.is_disk_full);
+        self.publish(|status| status.is_disk_full = is_disk_full);
+    }
+
     pub(super) fn set_state(&self, state: LinkState) {
         self.publish(|status| status.state = state);
     }
@@ -258,7 +277,7 @@ impl Link {
     /// Passes the answers in one frame to the sessions and requests that wait for them. If the frame has a pong,
     /// returns whether the peer reports this broker as unreachable.
     pub(super) fn receive(&self, frame: v1::PeerFrame) -> Option<bool> {
-        let mut unreached = None;
+        let mut last_pong = None;
         let mut inner = self.lock();
         let connection = inner.connection.as_mut()?;
         for message in frame.messages {
@@ -283,11 +302,15 @@ impl Link {
                     // Fails if the caller has stopped waiting, which is fine.
                     let _ = waiting.send(result);
                 }
-                Some(Message::Pong(pong)) => unreached = Some(pong.unreached),
+                Some(Message::Pong(pong)) => last_pong = Some(pong),
                 _ => {}
             }
         }
-        unreached
+        drop(inner);
+        let pong = last_pong?;
+        self.folder.advanced(self.peer, pong.wal_position);
+        self.publish(|status| status.is_disk_full = pong.is_disk_full);
+        Some(pong.unreached)
     }
 
     fn error(&self, error: Option<v1::PeerError>) -> LinkError {

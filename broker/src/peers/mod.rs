@@ -8,8 +8,10 @@ mod codec;
 mod connector;
 mod dial;
 mod endpoint;
+mod folder;
 mod leader_contacts;
 mod link;
+mod losses;
 mod network;
 mod notices;
 mod queue;
@@ -43,6 +45,7 @@ pub use codec::Route;
 pub use connector::{ConnectError, Connector, Frames, GrpcConnector};
 pub use dial::LinkTiming;
 pub use endpoint::{RaftEndpoint, RaftGroups, Stopped};
+pub use folder::DataFolder;
 pub use leader_contacts::{LeaderContact, LeaderContacts};
 pub use link::{Link, LinkError};
 pub use network::{GroupNetwork, ReplicaClient};
@@ -93,11 +96,14 @@ pub struct PeersOptions {
 struct Inner {
     options: PeersOptions,
     connector: Arc<dyn Connector>,
+    folder: Arc<DataFolder>,
     links: Mutex<HashMap<BrokerId, PeerLink>>,
     table: watch::Sender<LinkTable>,
     leader_contacts: LeaderContacts,
     /// Followers that asked for votes, although their leader is on this broker. The leaders are contacting them now.
     contacting: Mutex<HashSet<Route>>,
+    /// Followers that have lost entries, until their leader has stepped down.
+    refilling: Mutex<HashSet<Route>>,
     nudges: mpsc::Sender<Nudge>,
     tasks: TaskTracker,
     /// The common time base for the pings of all links.
@@ -119,22 +125,26 @@ pub struct Peers {
 impl Peers {
     /// Creates the transport, and the receiver of its nudges.
     pub fn new(options: PeersOptions) -> (Peers, mpsc::Receiver<Nudge>) {
-        Peers::with_connector(options, Arc::new(GrpcConnector::default()))
+        Peers::with_connector(options, Arc::new(GrpcConnector::default()), Arc::default())
     }
 
-    /// Like `new`, but opens connections with `connector`. The other end of each is passed to `accept`.
+    /// Like `new`, but reports on `folder`, and opens connections with `connector`. The other end of each is passed to
+    /// `accept`.
     pub fn with_connector(
         options: PeersOptions,
         connector: Arc<dyn Connector>,
+        folder: Arc<DataFolder>,
     ) -> (Peers, mpsc::Receiver<Nudge>) {
         let (nudges, nudged) = mpsc::channel(NUDGES_MAX);
         let inner = Inner {
             options,
             connector,
+            folder,
             links: Mutex::default(),
             table: watch::Sender::new(LinkTable::default()),
             leader_contacts: LeaderContacts::default(),
             contacting: Mutex::default(),
+            refilling: Mutex::default(),
             nudges,
             tasks: TaskTracker::new(),
             beat: Instant::now(),
@@ -187,10 +197,9 @@ impl Peers {
             if *broker == self.broker_id() {
                 continue;
             }
-            let table = &self.inner.table;
             let peer = links
                 .entry(*broker)
-                .or_insert_with(|| PeerLink::new(*broker, table));
+                .or_insert_with(|| PeerLink::new(*broker, &self.inner));
             if peer.dialling.is_none() {
                 let stop = self.stop_token().child_token();
                 peer.dialling = Some((address.clone(), stop.clone()));
@@ -213,6 +222,10 @@ impl Peers {
     /// The states of all links. Every change publishes the whole table.
     pub fn links(&self) -> watch::Receiver<LinkTable> {
         self.inner.table.subscribe()
+    }
+
+    pub fn folder(&self) -> &DataFolder {
+        &self.inner.folder
     }
 
     /// The leaders that have contacted this process.
@@ -250,11 +263,10 @@ impl Peers {
 
     /// The link to a peer. Created if it is new, but dialled only by `set_addresses`.
     fn link(&self, broker: BrokerId) -> Arc<Link> {
-        let table = &self.inner.table;
         let mut links = self.lock();
         links
             .entry(broker)
-            .or_insert_with(|| PeerLink::new(broker, table))
+            .or_insert_with(|| PeerLink::new(broker, &self.inner))
             .link
             .clone()
     }
@@ -364,9 +376,9 @@ impl Peers {
 }
 
 impl PeerLink {
-    fn new(broker: BrokerId, table: &watch::Sender<LinkTable>) -> Self {
+    fn new(broker: BrokerId, peers: &Inner) -> Self {
         Self {
-            link: Link::new(broker, table.clone()),
+            link: Link::new(broker, peers.table.clone(), peers.folder.clone()),
             dialling: None,
         }
     }

@@ -106,6 +106,19 @@ fn invalid(error: &codec::InvalidPeerMessage) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::new(error))
 }
 
+/// The outcome of an append or a heartbeat. An error if it shows that the follower has lost entries.
+fn checked(
+    peers: &Peers,
+    route: Route,
+    outcome: Option<v1::AppendOutcome>,
+    confirmed: impl FnOnce() -> Option<u64>,
+) -> AppendResult {
+    let outcome = codec::outcome_from_wire(outcome).map_err(|error| invalid(&error))?;
+    let checked = peers.check_outcome(route, &outcome, confirmed);
+    checked.map_err(|error| unreachable(&error))?;
+    Ok(outcome)
+}
+
 impl NetStreamAppend<TypeConfig> for ReplicaClient {
     fn stream_append<'s, S>(
         &'s mut self,
@@ -152,10 +165,13 @@ where
     futures::stream::once(async move {
         let request = input.next().await?;
         let wire = Request::Heartbeat(codec::heartbeat_to_wire(&request));
-        Some(match client.link.request(client.route, wire).await {
-            Ok(Answer::Heartbeat(outcome)) => {
-                codec::outcome_from_wire(Some(outcome)).map_err(|error| invalid(&error))
-            }
+        let (peers, route) = (&client.peers, client.route);
+        // Read before the request, because an append may overtake its answer.
+        let confirmed = peers.confirmed(route);
+        let answer = client.link.request(route, wire).await;
+        peers.note_answer(route, answer.as_ref().err());
+        Some(match answer {
+            Ok(Answer::Heartbeat(outcome)) => checked(peers, route, Some(outcome), || confirmed),
             Ok(_) => Err(invalid(&codec::InvalidPeerMessage::Missing("heartbeat"))),
             Err(error) => Err(unreachable(&error)),
         })
@@ -300,16 +316,20 @@ where
     }
 
     fn answered(&mut self, event: SessionEvent) -> AppendResult {
+        let (peers, route) = (self.peers, self.route);
         match event {
-            SessionEvent::Error(error) => Err(unreachable(&error)),
+            SessionEvent::Error(error) => {
+                peers.note_answer(route, Some(&error));
+                Err(unreachable(&error))
+            }
             SessionEvent::Answer(answer) => {
+                peers.note_answer(route, None);
                 self.notices.set_has_readers(answer.has_readers);
                 let Some(answered) = self.window.pop_front() else {
                     return Err(invalid(&codec::InvalidPeerMessage::Missing("append")));
                 };
                 self.window_bytes -= answered.size;
-                let outcome =
-                    codec::outcome_from_wire(answer.outcome).map_err(|error| invalid(&error))?;
+                let outcome = checked(peers, route, answer.outcome, || peers.confirmed(route))?;
                 if let (Some(since), Ok(_)) = (answered.since, &outcome) {
                     let took = since.elapsed();
                     let seconds = self.peers.replication_seconds();

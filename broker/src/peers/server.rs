@@ -143,10 +143,14 @@ fn hello(peers: &Peers, message: Message, queue: &Arc<FrameQueue>) -> Option<Inb
         return None;
     }
     let incarnation = chronik_proto::uuid("incarnation_id", &hello.incarnation_id).ok()?;
+    if !peers.folder().check(&hello, peers.incarnation()) {
+        return None;
+    }
     let answer = v1::PeerHello {
         broker_id: peers.broker_id().0,
         to_broker_id: hello.broker_id,
         incarnation_id: chronik_proto::uuid_bytes(peers.incarnation()),
+        folder: peers.folder().hello(BrokerId(hello.broker_id)),
     };
     queue.push_control(Message::Hello(answer)).ok()?;
     let broker = BrokerId(hello.broker_id);
@@ -196,6 +200,8 @@ impl InboundPeer {
                 let pong = v1::PeerPong {
                     sequence: ping.sequence,
                     unreached: self.peers.reports_unreachable(self.broker),
+                    wal_position: self.peers.folder().wal_position(),
+                    is_disk_full: self.peers.folder().is_full(),
                 };
                 let _ = self.queue.push_control(Message::Pong(pong));
             }
@@ -220,7 +226,7 @@ impl InboundPeer {
 
     fn open_session(&mut self, open: v1::AppendSessionOpen) {
         let id = open.session_id;
-        let (route, endpoint) = match self.endpoint(open.route) {
+        let (route, endpoint) = match self.endpoint(open.route, false) {
             Ok(found) => found,
             Err(error) => return self.session_error(id, error),
         };

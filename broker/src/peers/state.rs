@@ -29,6 +29,8 @@ pub struct LinkStatus {
     pub incarnation: Option<Uuid>,
     /// The peer's process whose own stream reaches this broker now.
     pub inbound: Option<Uuid>,
+    /// The peer reports that its disk has no room for records.
+    pub is_disk_full: bool,
 }
 
 impl LinkStatus {
@@ -36,6 +38,7 @@ impl LinkStatus {
         state: LinkState::Connecting,
         incarnation: None,
         inbound: None,
+        is_disk_full: false,
     };
 
     /// The peer's process, if its messages reach this broker: as answers, or on its own stream if this broker gets no

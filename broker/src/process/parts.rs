@@ -28,6 +28,7 @@ use crate::config::Config;
 use crate::consumer_group::ConsumerGroups;
 use crate::controller_client::{ClientOptions, ControllerClient, HeldLogs, Registration};
 use crate::disk_watch::DiskWatch;
+use crate::folder_watch::FolderWatch;
 use crate::leadership::{
     CampaignTiming, DriverOptions, GroupEvent, ReporterOptions, run_driver, run_reporter,
 };
@@ -72,6 +73,7 @@ pub(super) struct Parts {
     copying: Background,
     compacting: Background,
     disk_watch: Option<DiskWatch>,
+    folder_watch: FolderWatch,
     upkeep_wanted: mpsc::UnboundedReceiver<RaftGroupId>,
     missing: watch::Sender<usize>,
     pub(super) reconciler: Reconciler,
@@ -100,6 +102,8 @@ impl Parts {
         host: Host,
     ) -> anyhow::Result<Parts> {
         let storage = open_storage(config, host.disk).await?;
+        let folder_watch = FolderWatch::open(&config.data_dir, storage.clone())
+            .context("cannot mark the logs of a copied data folder")?;
         let stop = CancellationToken::new();
         let broker_id = BrokerId(config.broker_id);
         crate::folder_owner::claim(&config.data_dir, broker_id, !storage.group_ids().is_empty())?;
@@ -151,7 +155,8 @@ impl Parts {
         let connector = host
             .connector
             .unwrap_or_else(|| Arc::new(GrpcConnector(client.cluster())));
-        let (peers, nudges) = Peers::with_connector(peers_options, connector);
+        let (peers, nudges) =
+            Peers::with_connector(peers_options, connector, folder_watch.folder());
         let (wanted, upkeep_wanted) = mpsc::unbounded_channel();
         let (groups_sender, group_events) = mpsc::unbounded_channel();
         let missing = watch::Sender::new(0);
@@ -213,6 +218,7 @@ impl Parts {
             copying: Background::new("copy", COPY_THREADS).context("cannot start threads")?,
             compacting: Background::new("compaction", 1).context("cannot start threads")?,
             disk_watch,
+            folder_watch,
             upkeep_wanted,
             missing,
             reconciler,
@@ -251,7 +257,7 @@ impl Parts {
         }
     }
 
-    /// Starts the workers: disk watch, memory watch, catch-up, log upkeep, tier, leadership driver, reporter, resting
+    /// Starts the workers: the watches, catch-up, log upkeep, tier, leadership driver, reporter, resting
     /// and reconciler.
     pub(super) fn spawn_workers(
         self,
@@ -261,6 +267,10 @@ impl Parts {
     ) -> Handles {
         let settings = &config.replication;
         let (led_events, led) = mpsc::unbounded_channel();
+        let folder_watch = self
+            .folder_watch
+            .run(self.metrics.clone(), self.stop.clone());
+        tasks.spawn(named("folder watch", folder_watch));
         let rest_metrics = self.metrics.clone();
         let driver = DriverOptions {
             broker_id: self.broker_id,

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_storage::{Export, Installer, PartitionLog, StorageError};
-use chronik_types::id::RaftGroupId;
 use tokio::time::Instant;
 
 use super::Replica;
@@ -156,10 +155,7 @@ impl Copies {
     }
 
     /// Releases the copy once it was not read for `OFFER_TTL`. Runs as a task until then.
-    async fn expire(
-        state: std::sync::Weak<super::state_machine::ReplicaState>,
-        group: RaftGroupId,
-    ) {
+    async fn expire(state: std::sync::Weak<super::state_machine::ReplicaState>, partition: String) {
         loop {
             let Some(at) = state.upgrade().and_then(|state| {
                 let mut offer = lock(&state.copies.offer);
@@ -170,7 +166,7 @@ impl Copies {
                 }
                 Some(at)
             }) else {
-                tracing::debug!(raft_group_id = %group, "copy of the replica's log released");
+                tracing::debug!(%partition, "copy of the replica's log released");
                 return;
             };
             tokio::time::sleep_until(at).await;
@@ -218,7 +214,7 @@ impl Replica {
             let before = lock(&self.state.copies.offer).replace(offer.clone());
             if before.is_none() {
                 let state = Arc::downgrade(&self.state);
-                tokio::spawn(Copies::expire(state, self.group_id()));
+                tokio::spawn(Copies::expire(state, self.log().name().to_string()));
             }
             return Ok(offer);
         }

@@ -8,6 +8,7 @@ mod backoff;
 mod candidate;
 mod follower;
 mod handle;
+mod incomplete;
 mod leader;
 mod rest;
 mod watch;
@@ -18,7 +19,7 @@ use std::time::Duration;
 
 use chronik_storage::PartitionLog;
 use chronik_types::epoch::LeaderEpoch;
-use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
+use chronik_types::id::{BrokerId, ReplicaId};
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -34,6 +35,7 @@ use super::state_machine::ReplicaState;
 
 pub use candidate::Candidacy;
 pub use handle::RaftHandle;
+pub use incomplete::Survey;
 
 /// Starts an instance over the replica's log and state.
 pub type Start =
@@ -56,6 +58,8 @@ pub enum WakeError {
     Closed,
     #[error("the replica's raft failed and will be reopened")]
     Failed,
+    #[error("the replica's log is incomplete, and not all other replicas were heard")]
+    Incomplete,
     #[error(transparent)]
     Open(#[from] OpenError),
 }
@@ -105,6 +109,8 @@ struct Inner {
     users: usize,
     last_used: Instant,
     backoff: Backoff,
+    /// What an incomplete replica has heard from all others.
+    survey: Option<Survey>,
 }
 
 /// One per replica, with the same lifetime.
@@ -137,6 +143,7 @@ impl Engine {
             users: 0,
             last_used: Instant::now(),
             backoff: Backoff::default(),
+            survey: None,
         };
         let engine = Engine {
             replica_id,
@@ -181,6 +188,13 @@ impl Engine {
                 return Err(WakeError::Failed);
             }
         }
+        if self.awaits_survey() {
+            return Err(WakeError::Incomplete);
+        }
+        if let Err(error) = self.wait_until_durable().await {
+            self.not_opened();
+            return Err(OpenError::Raft(error.to_string()).into());
+        }
         let (closing, ended) = (CancellationToken::new(), CancellationToken::new());
         let beginning = Beginning {
             leads_on: self.may_lead_on(),
@@ -198,7 +212,7 @@ impl Engine {
         // `is_initialized` answers only after openraft has published what it found in the log. Until then its metrics
         // show an empty state, which must not be published as this replica's leadership.
         if let Err(fatal) = raft.is_initialized().await {
-            stop(raft, &ended, self.log.group_id()).await;
+            stop(raft, &ended, &self.log).await;
             self.not_opened();
             return Err(OpenError::Raft(fatal.to_string()).into());
         }
@@ -226,6 +240,17 @@ impl Engine {
             raft,
             engine: self.clone(),
         })
+    }
+
+    /// Waits for appends that the previous instance left in flight. openraft takes every entry that it finds at its
+    /// start for durable, and would confirm it to a leader at once.
+    async fn wait_until_durable(&self) -> std::io::Result<()> {
+        let last = self.last_log_id().map(|log_id| log_id.index);
+        match self.stored_vote() {
+            // The writes of one log become durable in order.
+            Some(vote) if self.log.durable_index() != last => self.save_vote(&vote).await,
+            _ => Ok(()),
+        }
     }
 
     /// Closes the instance if it was not used for `idle` and the group is settled: all entries of this replica are
@@ -344,7 +369,7 @@ impl Engine {
         // The watcher may be in the middle of publishing. The error only reports that it was aborted.
         let _ = running.watcher.await;
         running.closing.cancel();
-        stop(running.raft, &running.ended, self.log.group_id()).await;
+        stop(running.raft, &running.ended, &self.log).await;
     }
 
     /// Records that an instance did not start. A resting leader steps down, since it cannot serve without one.
@@ -368,9 +393,9 @@ impl Engine {
 }
 
 /// Shuts the instance down and waits until its state machine is dropped.
-async fn stop(raft: Raft, ended: &CancellationToken, raft_group_id: RaftGroupId) {
+async fn stop(raft: Raft, ended: &CancellationToken, log: &PartitionLog) {
     if let Err(error) = raft.shutdown().await {
-        warn!(%raft_group_id, %error, "replica's raft stopped with an error");
+        warn!(partition = %log.name(), %error, "replica's raft stopped with an error");
     }
     drop(raft);
     ended.cancelled().await;

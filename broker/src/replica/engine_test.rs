@@ -1,6 +1,7 @@
 //! Tests that close and open a replica's Raft instance while the partition is in use.
 
 mod at_rest_test;
+mod incomplete_test;
 mod leader_test;
 
 use std::sync::Arc;

@@ -174,8 +174,8 @@ impl LogStore {
                 Ok(()) => return Ok(()),
                 Err(error @ StorageError::Overloaded { .. }) => {
                     if Instant::now() >= warn_at {
-                        let raft_group_id = self.log.group_id();
-                        tracing::warn!(%raft_group_id, %error, "replica waits for memory to append entries");
+                        let partition = self.log.name();
+                        tracing::warn!(%partition, %error, "replica waits for memory to append entries");
                         warn_at = Instant::now() + MEMORY_WARN_INTERVAL;
                     }
                 }

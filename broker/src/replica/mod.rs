@@ -7,6 +7,7 @@ pub mod codec;
 pub mod raft_config;
 
 mod aborted;
+mod absences;
 mod admission;
 mod append;
 pub mod append_session;
@@ -86,6 +87,7 @@ use state_machine::{ReplicaState, StateMachine};
 use watermark::Watermark;
 
 pub use aborted::AbortedBatches;
+pub use absences::Absences;
 pub use admission::is_corrupt;
 pub use error::{
     AppendError, InvalidRecordReason, InvalidRecords, LeaderHint, LogStartError, OpenError,
@@ -229,6 +231,8 @@ pub struct Replica {
     heartbeat_interval: Duration,
     state: Arc<ReplicaState>,
     queue: Queue,
+    absences: Arc<Absences>,
+    confirm: lease::Confirm,
     partition: watch::Receiver<PartitionState>,
 }
 
@@ -268,6 +272,7 @@ impl Replica {
         let state = Arc::new(ReplicaState::load(log.clone(), upkeep)?);
         let heartbeat_interval = Duration::from_millis(raft_config.heartbeat_interval);
         let (raft_log, raft_state) = (log.clone(), state.clone());
+        let confirm = lease::confirm_over(network.clone());
         let start: engine::Start = Box::new(move |beginning| {
             let Beginning {
                 leads_on,
@@ -299,6 +304,8 @@ impl Replica {
             heartbeat_interval,
             state,
             queue: Queue::default(),
+            absences: Arc::default(),
+            confirm,
             partition,
         }))
     }
@@ -402,9 +409,19 @@ impl Replica {
         })
     }
 
-    /// None if this replica does not lead.
+    pub fn absences(&self) -> &Arc<Absences> {
+        &self.absences
+    }
+
+    /// None if this replica does not lead. An absent follower counts as having nothing.
     pub fn progress(&self) -> Option<Progress> {
-        self.engine.progress()
+        let mut progress = self.engine.progress()?;
+        for follower in &mut progress.followers {
+            if self.absences.contains(follower.replica) {
+                follower.matched = None;
+            }
+        }
+        Some(progress)
     }
 
     /// Asks Raft to hand over leadership. Watch `leadership` to see when that has happened.
@@ -418,6 +435,9 @@ impl Replica {
     /// Starts an election, after a pre-vote round if `pre_vote`.
     pub async fn campaign(&self, pre_vote: bool) -> Result<(), AppendError> {
         let stopped = AppendError::NotLeader { leader: None };
+        if self.log.is_incomplete() {
+            return Err(stopped);
+        }
         let raft = self.wake().await.map_err(|_| stopped.clone())?;
         let asked = raft.trigger().elect(pre_vote).await;
         asked.map_err(|_| stopped)

@@ -97,8 +97,8 @@ impl Requests {
                 warn_at: now + WARN_INTERVAL,
             });
             if now >= wait.warn_at {
-                let raft_group_id = self.log.group_id();
-                tracing::warn!(%raft_group_id, %error, "replica waits for disk space to append its leader's records");
+                let partition = self.log.name();
+                tracing::warn!(%partition, %error, "replica waits for disk space to append its leader's records");
                 wait.warn_at = now + WARN_INTERVAL;
             }
             wait.retry.as_mut().reset(now + RETRY_INTERVAL);

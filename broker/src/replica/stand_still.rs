@@ -28,12 +28,12 @@ pub async fn progress<T>(
     if let Ok(done) = timeout(STANDS_STILL_AFTER, &mut step).await {
         return done;
     }
-    let raft_group_id = replica.group_id();
-    tracing::info!(%raft_group_id, "partition is stalled: no majority accepts its records");
+    let partition = replica.log().name();
+    tracing::info!(%partition, "partition is stalled: no majority accepts its records");
     put_back();
     replica.queue.set_stands_still(true);
     let done = step.await;
     replica.queue.set_stands_still(false);
-    tracing::info!(%raft_group_id, "partition is no longer stalled");
+    tracing::info!(%partition, "partition is no longer stalled");
     done
 }

@@ -50,6 +50,7 @@ struct Routes {
     storages: HashMap<ReplicaId, Storage>,
     cut: HashSet<ReplicaId>,
     loses_hand_overs: bool,
+    loses_heartbeats: bool,
 }
 
 impl Router {
@@ -93,6 +94,10 @@ impl Router {
     /// From now on, the messages that hand leadership over are lost.
     pub fn lose_hand_overs(&self) {
         self.0.lock().unwrap().loses_hand_overs = true;
+    }
+
+    pub fn lose_heartbeats(&self) {
+        self.0.lock().unwrap().loses_heartbeats = true;
     }
 
     pub fn heal(&self) {
@@ -140,6 +145,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let replica = self.router.replica(self.from, self.to)?;
         let unreachable = |why| RPCError::Unreachable(Unreachable::from_string(why));
+        if rpc.entries.is_empty() && self.router.0.lock().unwrap().loses_heartbeats {
+            return Err(unreachable("the heartbeat is lost".to_owned()));
+        }
         // The session ends with this call, whatever the result.
         let (session, requests) = mpsc::channel(1);
         let _ = session.try_send(rpc);

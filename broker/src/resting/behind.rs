@@ -51,7 +51,9 @@ impl LaggingFollowers {
         let mut to_contact: BTreeMap<BrokerId, Vec<(Arc<Replica>, ReplicaId)>> = BTreeMap::new();
         let mut behind = BTreeSet::new();
         for (group, leader) in all {
-            for follower in leader.engine().behind_at_rest(&unreachable) {
+            let mut followers = BTreeSet::from_iter(leader.engine().behind_at_rest(&unreachable));
+            followers.extend(absent_followers(leader, links));
+            for follower in followers {
                 behind.insert((*group, follower));
                 if self.before.contains(&(*group, follower)) {
                     let broker = to_contact.entry(follower.broker_id).or_default();
@@ -96,6 +98,21 @@ impl LaggingFollowers {
             .map(|(broker, status)| (*broker, status.incarnation))
             .collect();
     }
+}
+
+/// Connected followers that are absent. An idle leader, resting or not, has to ask whether they still are.
+fn absent_followers(leader: &Replica, links: &LinkTable) -> Vec<ReplicaId> {
+    if leader.absences().is_empty() {
+        return Vec::new();
+    }
+    let followers = leader
+        .progress()
+        .into_iter()
+        .flat_map(|progress| progress.followers);
+    followers
+        .map(|follower| follower.replica)
+        .filter(|id| leader.absences().contains(*id) && links.status(id.broker_id).is_up())
+        .collect()
 }
 
 /// Has each leader contact its follower; all followers are on one broker. The next pass retries those that did not

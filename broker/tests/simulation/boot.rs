@@ -14,7 +14,7 @@ use chronik_broker::leadership::{
     Assigned, CampaignTiming, DriverOptions, GroupEvent, Successors, hand_over_all, run_driver,
 };
 use chronik_broker::metrics::{BrokerMetrics, seconds_histogram};
-use chronik_broker::peers::{Nudge, Peers, PeersOptions};
+use chronik_broker::peers::{DataFolder, Nudge, Peers, PeersOptions};
 use chronik_broker::replica::raft_config::raft_config;
 use chronik_broker::replica::{PartitionState, Replica, ReplicaOptions, Upkeep};
 use chronik_broker::replicas::Replicas;
@@ -134,6 +134,8 @@ impl Boot {
         let watch = DiskWatch::new(self.storage.clone(), stuck_after, Gauge::default());
         let is_disk_stuck = watch.is_stuck();
         tokio::spawn(watch.run(end.clone()));
+        let folder = Arc::new(DataFolder::new(self.storage.clone(), Default::default()));
+        tokio::spawn(watch_space(self.storage.clone(), folder.clone()));
         let (peers, nudges) = Peers::with_connector(
             PeersOptions {
                 broker_id: self.broker_id,
@@ -148,6 +150,7 @@ impl Boot {
                 stop: end.clone(),
             },
             self.network.connector(self.broker_id),
+            folder,
         );
         let addresses = self
             .groups
@@ -158,6 +161,14 @@ impl Boot {
             .collect();
         peers.set_addresses(&addresses);
         (peers, nudges)
+    }
+}
+
+async fn watch_space(storage: Storage, folder: Arc<DataFolder>) {
+    let mut checks = tokio::time::interval(Duration::from_secs(1));
+    loop {
+        checks.tick().await;
+        folder.set_full(storage.is_full());
     }
 }
 

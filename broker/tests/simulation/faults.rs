@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
 use crate::host::{Cluster, DISK_RESERVE_BYTES, Host, Hosts};
-use crate::plan::Wishes;
+use crate::plan::{Sabotage, Wishes};
 use crate::trace::event;
 
 /// The repair of a fault.
@@ -20,6 +20,7 @@ enum Repair {
     FastDisk(BrokerId),
     RoomyDisk(BrokerId),
     ReadableDisk(BrokerId),
+    RestoreBackup(BrokerId),
     Unfence(BrokerId),
     AnyLeader(RaftGroupId),
     WholeIsr(RaftGroupId),
@@ -68,8 +69,25 @@ impl Faults {
         if now_ms >= self.next_at_ms && now_ms < cluster.plan.fault_ms {
             let mean = cluster.plan.fault_interval_ms;
             self.next_at_ms = now_ms + random.random_range(mean / 4..mean * 2);
-            let kind = random.random_range(0..21);
+            // Marks on logs would hide what a sabotage breaks.
+            let kinds = if cluster.plan.sabotage == Sabotage::None {
+                25
+            } else {
+                21
+            };
+            let kind = random.random_range(0..kinds);
             match kind {
+                // A leader purges its log before it rests, and the simulation has no copies of segment files.
+                21..=23 if cluster.plan.rest_after.is_none() => {
+                    self.back_up(now_ms, cluster, hosts, random)
+                }
+                24 => {
+                    event!("a power failure marks all logs as incomplete");
+                    self.end_all(now_ms, cluster, hosts, random);
+                    hosts
+                        .values_mut()
+                        .for_each(|host| host.is_incomplete = true);
+                }
                 0..=5 | 12..=13 | 15 | 17..=18 => {
                     self.strike_machine(kind, now_ms, cluster, hosts, random)?
                 }
@@ -151,6 +169,15 @@ impl Faults {
                     self.start(cluster, host)?;
                 }
             }
+            Repair::RestoreBackup(broker) => {
+                let host = hosts.get_mut(&broker).unwrap();
+                if let Some(backup) = host.backup.take() {
+                    host.kill(&cluster.network);
+                    cluster.network.set_frozen(broker, false);
+                    (host.disk, host.is_incomplete) = (backup, true);
+                    self.start(cluster, host)?;
+                }
+            }
             Repair::WholeIsr(id) => {
                 let group = cluster.plan.groups.iter().find(|group| group.id == id);
                 if let Some(group) = group {
@@ -212,6 +239,23 @@ impl Faults {
             self.later(now_ms + pause, Repair::Start(host.id));
         }
         Ok(())
+    }
+
+    /// Copies a disk, and puts the copy back later. It is always the same broker's, and that has no partition alone, so
+    /// one copy of every committed record stays.
+    fn back_up(&mut self, now_ms: u64, cluster: &Cluster, hosts: &mut Hosts, random: &mut StdRng) {
+        let has_peers = |id| {
+            cluster
+                .plan
+                .groups_of(id)
+                .all(|group| group.replicas.len() > 1)
+        };
+        if let Some(host) = hosts.values_mut().find(|host| has_peers(host.id)) {
+            event!("the disk of broker {} is copied", host.id);
+            host.backup = Some(host.disk.copy());
+            let span = random.random_range(50..3_000);
+            self.later(now_ms + span, Repair::RestoreBackup(host.id));
+        }
     }
 
     /// A fault of one machine, or of all of them.

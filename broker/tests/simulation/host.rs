@@ -61,6 +61,10 @@ pub struct Host {
     pub unreadable_at: Option<u64>,
     /// The process is about to die from a fault, so its errors are expected.
     pub is_dying: bool,
+    /// An older state of the disk, which is about to replace it.
+    pub backup: Option<FaultyDisk>,
+    /// The next process finds that its disk may have lost writes.
+    pub is_incomplete: bool,
     /// For `Sabotage::ForgetVotes`: the votes at the previous start.
     votes: BTreeMap<RaftGroupId, bytes::Bytes>,
 }
@@ -98,6 +102,8 @@ impl Host {
             cannot_read: false,
             unreadable_at: None,
             is_dying: false,
+            backup: None,
+            is_incomplete: false,
             votes: BTreeMap::new(),
         }
     }
@@ -127,6 +133,9 @@ impl Host {
         let opened = process.enter(|| Storage::open_driven(config, disk));
         let (storage, driver) = opened
             .map_err(|error| format!("broker {} cannot open its storage: {error}", self.id))?;
+        if std::mem::take(&mut self.is_incomplete) {
+            process.enter(|| storage.mark_all_incomplete()).unwrap();
+        }
         let (request_sender, request_receiver) = mpsc::unbounded_channel();
         let (failure, has_failed) = watch::channel(false);
         let failed = storage.failed();

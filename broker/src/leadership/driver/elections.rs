@@ -13,9 +13,11 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
+use super::hand_back::HAND_BACK_INTERVAL;
 use super::voters::electorate;
 use super::{Driver, Group, TaskEvent, has_leader};
 use crate::leadership::campaign::{elect, held_vote, outbid, pass_on, take_over};
+use crate::leadership::membership::Members;
 use crate::leadership::rest_election::{Campaign, Election, elect_at_rest};
 use crate::leadership::{GroupView, LeaderStatus, World};
 use crate::leadership::{campaign_delay, leader_status, reaches_majority};
@@ -61,6 +63,9 @@ impl Driver {
         self.evaluate_all();
         self.leaderless_soon = 0;
         self.check_unsettled();
+        if self.options.peers.folder().is_full() {
+            self.plan_hand_back(HAND_BACK_INTERVAL);
+        }
     }
 
     /// Checks all groups, topic by topic, so that changes of one topic are reported together and each new image changes
@@ -141,7 +146,8 @@ impl Driver {
             .filter(|voter| **voter != me)
             .filter(is_reached);
         let (others, half) = (others.count(), voters.len() / 2);
-        if draining || !voters.contains(&me) || others < half {
+        if draining || group.replica.log().is_incomplete() || !voters.contains(&me) || others < half
+        {
             group.rival_term = None;
             return;
         }
@@ -194,7 +200,7 @@ impl Driver {
             term: vote.term,
             voted_for: vote.voted_for,
             attempts: group.attempts,
-            is_damaged: group.replica.log().is_damaged(),
+            is_damaged: group.replica.log().is_damaged() || self.options.peers.folder().is_full(),
         };
         let contact = self.options.peers.leader_contacts().leader(id);
         let world = World {
@@ -211,6 +217,7 @@ impl Driver {
             timing.extra = extra;
         }
         let delay = campaign_delay(&view, &world, status, &timing);
+        let delay = delay.filter(|_| !group.replica.log().is_incomplete());
         let before = std::mem::replace(&mut group.status, status);
         let changed = status != before;
         match (has_leader(before), has_leader(status)) {
@@ -225,7 +232,9 @@ impl Driver {
             let epoch = u64::try_from(group.leadership.leader_epoch.0).ok();
             group.rival_term = group.rival_term.filter(|term| Some(*term) > epoch);
         }
-        let cut_off = status == LeaderStatus::Me && !reaches_majority(&view, &self.links);
+        let cut_off = status == LeaderStatus::Me
+            && (!reaches_majority(&view, &self.links)
+                || lacks_present_majority(group, &self.links));
         match group.step_down_at {
             None if cut_off => {
                 let at = Instant::now() + self.options.step_down_after;
@@ -304,7 +313,7 @@ impl Driver {
             let Some(group) = self.groups.get_mut(&id) else {
                 continue;
             };
-            if has_leader(group.status) || draining {
+            if has_leader(group.status) || draining || group.replica.log().is_incomplete() {
                 group.campaigning = false;
                 continue;
             }
@@ -342,7 +351,13 @@ impl Driver {
         let (replica, by_force) = (group.replica.clone(), group.leader_gone);
         let voters = voters(group);
         let rival_term = group.rival_term.take();
-        debug!(raft_group_id = id.0, status = ?group.status, by_force, ?rival_term, "partition campaign starts");
+        debug!(
+            partition = %replica.log().name(),
+            status = ?group.status,
+            by_force,
+            ?rival_term,
+            "partition campaign starts"
+        );
         self.options.metrics.campaigns.inc();
         let events = self.events.clone();
         let (metrics, peers) = (self.options.metrics.clone(), self.options.peers.clone());
@@ -412,7 +427,9 @@ impl Driver {
         if group.step_down_at.take().is_none() {
             return;
         }
-        self.summary.stepped_down();
+        if !*self.options.draining.borrow() {
+            self.summary.stepped_down(group.replica.log().name());
+        }
         let replica = group.replica.clone();
         self.tasks.spawn(async move { replica.step_down().await });
     }
@@ -424,4 +441,18 @@ fn voters(group: &Group) -> Vec<ReplicaId> {
         Some(_) => electorate(group),
         None => group.replicas.clone(),
     }
+}
+
+/// Whether absent voters leave the leader without a majority, although their brokers answer. The voters are those of
+/// the log: the assignment may already have their replacements, which cannot join without that majority.
+fn lacks_present_majority(group: &Group, links: &LinkTable) -> bool {
+    let (me, absences) = (group.replica.replica_id(), group.replica.absences());
+    let is_present = |id: &&ReplicaId| {
+        **id == me || (links.status(id.broker_id).is_answered() && !absences.contains(**id))
+    };
+    let lacks_majority = |members: Members| {
+        let mut sets = members.voters.iter();
+        sets.any(|voters| voters.iter().filter(is_present).count() <= voters.len() / 2)
+    };
+    !absences.is_empty() && Members::of(&group.replica).is_some_and(lacks_majority)
 }

@@ -1,8 +1,8 @@
-//! Hands partitions over to the leaders that the controllers request.
+//! Hands partitions over to the leaders that the controllers request, and away from a full disk.
 //!
-//! Invariant: a hand-over starts only if the controllers request it, and only to a replica that is connected, caught up
-//! and undamaged. A failed one costs the partition a moment without a leader, so retries to the same replica use a
-//! growing backoff.
+//! Invariant: a hand-over starts only to a replica that is connected, caught up and undamaged, and never from a disk
+//! with room to a full one. A failed one costs the partition a moment without a leader, so retries to the same replica
+//! use a growing backoff.
 
 use std::time::Duration;
 
@@ -69,7 +69,12 @@ impl Driver {
         let image = self.options.view.borrow().image.clone();
         let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
         let mut count = 0usize;
-        for partition in partitions.filter(|partition| partition.wanted_leader.is_some()) {
+        let is_full = self.options.peers.folder().is_full();
+        for partition in partitions {
+            self.catch_up_with_epoch(&image, partition);
+            if partition.wanted_leader.is_none() && !is_full {
+                continue;
+            }
             let id = partition.raft_group_id;
             match self.successor(&image, partition, now) {
                 Successor::None => {}
@@ -96,7 +101,11 @@ impl Driver {
         let members = Members::of(&group.replica);
         let voters = members.map(|members| members.all_voters());
         let voters = voters.unwrap_or_default();
-        let successors = successors(image, partition, self.options.broker_id);
+        let is_full = self.options.peers.folder().is_full();
+        let mut successors = successors(image, partition, self.options.broker_id);
+        if is_full {
+            successors.extend(self.successors_with_room(image, partition));
+        }
         let successors: Vec<ReplicaId> = successors
             .into_iter()
             .filter_map(|broker| voters.iter().find(|id| id.broker_id == broker).copied())
@@ -109,10 +118,30 @@ impl Driver {
             let is_up = self.links.status(broker).is_up() && !self.fenced.contains(&broker);
             let is_sound = !group.replica.is_rebuilding(broker);
             let failed = self.failed_hand_overs.not_before((id, *successor), now);
-            is_up && is_sound && failed.is_none() && is_caught_up(&group.replica, *successor)
+            let has_room = is_full || !self.links.status(broker).is_disk_full;
+            is_up
+                && is_sound
+                && has_room
+                && failed.is_none()
+                && is_caught_up(&group.replica, *successor)
         };
         let ready = successors.into_iter().find(can_take_over);
         ready.map_or(Successor::NotReady, Successor::Ready)
+    }
+
+    /// The brokers that may take over from this one while its disk is full, drained ones last. None unless a majority
+    /// has room: records would then only use up the reserves of the full disks.
+    fn successors_with_room(&self, image: &ClusterImage, partition: &Partition) -> Vec<BrokerId> {
+        let has_room = |broker: &BrokerId| {
+            let link = self.links.status(*broker);
+            link.is_up() && !link.is_disk_full
+        };
+        let mut brokers: Vec<BrokerId> = partition.brokers().filter(has_room).collect();
+        if brokers.len() <= partition.replicas.len() / 2 {
+            return Vec::new();
+        }
+        brokers.sort_by_key(|broker| image.is_drained(*broker));
+        brokers
     }
 
     fn hand_back_to(&mut self, id: RaftGroupId, successor: ReplicaId, now: Instant) {
@@ -127,11 +156,12 @@ impl Driver {
         group.handing_back = Some(successor);
         group.yields_until = Some(now + YIELD_TIME);
         let (replica, events) = (group.replica.clone(), self.events.clone());
-        info!(
-            raft_group_id = id.0,
-            to = successor.broker_id.0,
-            "partition hand-over starts: requested by the controllers"
-        );
+        let (partition, to) = (group.replica.log().name(), successor.broker_id.0);
+        if self.options.peers.folder().is_full() {
+            info!(%partition, to, "partition hand-over starts: the disk of this broker is full");
+        } else {
+            info!(%partition, to, "partition hand-over starts: requested by the controllers");
+        }
         self.tasks.spawn(async move {
             let outcome = hand_over_to(&replica, &[successor]).await;
             events.send(TaskEvent::HandedOver(id, outcome)).ok();

@@ -8,6 +8,8 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 const SUMMARY_INTERVAL: Duration = Duration::from_secs(1);
+/// Partitions that one line names.
+const NAMES_MAX: usize = 10;
 
 /// Changes that are not logged yet, and when they will be.
 #[derive(Default)]
@@ -15,6 +17,8 @@ pub struct Summary {
     gained: u64,
     lost: u64,
     stepped_down: u64,
+    /// The first partitions that stepped down.
+    names: Vec<String>,
     pub at: Option<Instant>,
 }
 
@@ -29,7 +33,10 @@ impl Summary {
         self.plan();
     }
 
-    pub fn stepped_down(&mut self) {
+    pub fn stepped_down(&mut self, partition: impl ToString) {
+        if self.names.len() < NAMES_MAX {
+            self.names.push(partition.to_string());
+        }
         self.stepped_down += 1;
         self.plan();
     }
@@ -47,11 +54,13 @@ impl Summary {
             gained,
             lost,
             stepped_down,
+            names,
             ..
         } = std::mem::take(self);
         if stepped_down > 0 {
             warn!(
                 partitions = stepped_down,
+                first = names.join(", "),
                 "partition leaders stepped down: no majority reachable"
             );
         }

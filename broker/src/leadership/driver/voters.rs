@@ -78,7 +78,7 @@ impl Driver {
                     HAND_OVER_RETRY_MIN
                 }
                 Err(error) => {
-                    info!(raft_group_id = id.0, %error, "partition voters not changed, will retry");
+                    info!(partition = %replica.log().name(), %error, "partition voters not changed, will retry");
                     CHANGE_RETRY_DELAY
                 }
             };
@@ -134,13 +134,13 @@ async fn settle_voters(
     };
     // The semaphore is never closed.
     let _permit = permit.ok();
-    let group_id = replica.group_id().0;
-    info!(raft_group_id = group_id, wanted = ?voters, "partition voters change");
+    let partition = replica.log().name();
+    info!(%partition, wanted = ?voters, "partition voters change");
     let wanted: BTreeSet<ReplicaId> = voters.iter().copied().collect();
     change_voters(replica, &wanted, abandoned).await?;
     if !wanted.contains(&replica.replica_id()) && !abandoned.is_cancelled() {
         info!(
-            raft_group_id = group_id,
+            %partition,
             "partition hand-over starts: this replica leaves the group"
         );
         return Ok(hand_over_to(replica, voters).await);

@@ -119,6 +119,8 @@ impl LedTable {
             LedEvent::Leads(group, place, replica, leadership) => {
                 let before = self.led.get(&group).map(|led| led.leadership.leader_epoch);
                 if before == Some(leadership.leader_epoch) {
+                    // A follower may have become absent, or come back.
+                    self.stale.insert(group);
                     return;
                 }
                 self.remove(group);

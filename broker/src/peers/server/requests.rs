@@ -14,6 +14,7 @@ use v1::peer_error::Code;
 use v1::peer_request::Request as RaftRequest;
 
 use super::{InboundPeer, peer_error};
+use crate::leadership::survey::SURVEY_TERM;
 use crate::peers::codec::{self, InvalidPeerMessage, Route};
 use crate::peers::endpoint::{RaftEndpoint, Stopped};
 use crate::peers::{Behind, Nudge};
@@ -22,10 +23,12 @@ use crate::peers::{Behind, Nudge};
 const ANSWER_SILENCES: u32 = 5;
 
 impl InboundPeer {
-    /// The replica that a message is meant for, if it runs here under exactly that id.
+    /// The replica that a message is meant for, if it runs here under exactly that id. An incomplete replica that has
+    /// not heard all others answers only their surveys.
     pub(super) fn endpoint(
         &self,
         route: Option<v1::RaftRoute>,
+        is_survey: bool,
     ) -> Result<(Route, Arc<dyn RaftEndpoint>), v1::PeerError> {
         let route =
             codec::route(route).map_err(|error| peer_error(Code::Invalid, &error.to_string()))?;
@@ -35,6 +38,10 @@ impl InboundPeer {
                 "the sender is not the connected broker",
             ));
         }
+        let replica = self.peers.groups().replica(route.group);
+        if !is_survey && replica.is_some_and(|replica| replica.engine().awaits_survey()) {
+            return Err(peer_error(Code::UnknownReplica, "its log is incomplete"));
+        }
         match self.peers.groups().endpoint(route.group) {
             Some(endpoint) if endpoint.replica_id() == route.to => Ok((route, endpoint)),
             _ => Err(peer_error(Code::UnknownReplica, "")),
@@ -43,7 +50,9 @@ impl InboundPeer {
 
     pub(super) fn request(&self, request: v1::PeerRequest) -> BoxFuture<'static, v1::PeerAnswer> {
         let request_id = request.request_id;
-        let answer = match self.endpoint(request.route) {
+        let is_survey =
+            matches!(&request.request, Some(RaftRequest::Vote(wire)) if is_survey(wire));
+        let answer = match self.endpoint(request.route, is_survey) {
             Err(error) => Box::pin(std::future::ready(Answer::Error(error))),
             Ok((route, endpoint)) => match request.request {
                 None => invalid(InvalidPeerMessage::Missing("request")),
@@ -88,6 +97,8 @@ impl InboundPeer {
                     })
                 }
             },
+            RaftRequest::LostEntries(_) => Box::pin(std::future::ready(self.lost_entries(route))),
+            RaftRequest::Vote(wire) if is_survey(&wire) => self.survey(route, endpoint, wire),
             RaftRequest::Vote(wire) => self.vote(route, endpoint, wire, false),
             RaftRequest::PreVote(wire) => self.vote(route, endpoint, wire, true),
             RaftRequest::Snapshot(wire) => {
@@ -127,6 +138,39 @@ impl InboundPeer {
             vote: request.vote,
         });
         Answer::Error(peer_error(Code::Behind, "the replica fetches a copy"))
+    }
+
+    /// A loss that the storage has not noticed itself may affect every log of the folder.
+    fn lost_entries(&self, route: Route) -> Answer {
+        let replica = self.peers.groups().replica(route.group);
+        let is_known = replica.is_none_or(|replica| replica.log().is_incomplete());
+        if is_known || self.peers.folder().found_stale(self.broker) {
+            Answer::LostEntries(v1::LostEntries {})
+        } else {
+            Answer::Error(peer_error(Code::Stopped, "the log cannot be marked"))
+        }
+    }
+
+    /// Reports this replica's vote and log end to an incomplete one. A leader also contacts it, to refill it.
+    fn survey(
+        &self,
+        route: Route,
+        endpoint: Arc<dyn RaftEndpoint>,
+        wire: v1::RaftVoteRequest,
+    ) -> BoxFuture<'static, Answer> {
+        // As a pre-vote, the request changes nothing.
+        let response = match codec::vote_request_from_wire(wire) {
+            Ok(request) => endpoint.vote(request, true),
+            Err(error) => return invalid(error),
+        };
+        if endpoint.is_leader() {
+            self.peers.contact_follower(route, endpoint);
+        }
+        Box::pin(async move {
+            answer(response.await, |response| {
+                Answer::Vote(codec::vote_answer_to_wire(&response))
+            })
+        })
     }
 
     fn vote(
@@ -177,6 +221,13 @@ impl InboundPeer {
             })
         })
     }
+}
+
+fn is_survey(request: &v1::RaftVoteRequest) -> bool {
+    request
+        .vote
+        .as_ref()
+        .is_some_and(|vote| vote.term == SURVEY_TERM)
 }
 
 fn invalid(error: InvalidPeerMessage) -> BoxFuture<'static, Answer> {

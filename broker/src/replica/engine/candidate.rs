@@ -49,7 +49,7 @@ impl Engine {
     }
 
     fn may_stand(&self, rival: u64) -> Option<Candidacy> {
-        if !self.is_at_rest() || self.leads_at_rest() {
+        if !self.is_at_rest() || self.leads_at_rest() || self.log.is_incomplete() {
             return None;
         }
         let (members, _) = self.membership_at_rest()?;

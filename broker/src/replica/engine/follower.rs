@@ -81,10 +81,14 @@ impl Engine {
         matches!(inner.seat, Seat::Empty) && !inner.backoff.is_waiting()
     }
 
-    /// Whether no instance is open and the whole log is on disk. Call it with the `turn` lock held.
+    /// Whether no instance is open, the whole log is on disk, and the replica takes part in Raft. Call it with the
+    /// `turn` lock held.
     pub(super) fn is_at_rest(&self) -> bool {
         let last = self.log.last_entry_id().map(|(index, _)| index);
-        self.is_vacant() && !self.log.is_damaged() && self.log.durable_index() == last
+        self.is_vacant()
+            && !self.log.is_damaged()
+            && self.log.durable_index() == last
+            && !self.awaits_survey()
     }
 
     pub(super) fn last_log_id(&self) -> Option<LogId> {

@@ -71,7 +71,7 @@ impl Engine {
             self.finish(running).await;
             let wait = self.lock().backoff.count_failure();
             error!(
-                raft_group_id = self.log.group_id().0,
+                partition = %self.log.name(),
                 replica_id = %self.replica_id,
                 reason,
                 reopened_in_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX),
@@ -83,9 +83,9 @@ impl Engine {
             let retry_at = self.lock().backoff.retry_at();
             tokio::time::sleep_until(retry_at).await;
             match self.wake().await {
-                Ok(_) | Err(WakeError::Closed) => return,
+                Ok(_) | Err(WakeError::Closed | WakeError::Incomplete) => return,
                 Err(error) => warn!(
-                    raft_group_id = self.log.group_id().0,
+                    partition = %self.log.name(),
                     %error,
                     "replica's raft could not be reopened"
                 ),

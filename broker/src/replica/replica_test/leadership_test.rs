@@ -98,3 +98,18 @@ async fn a_resting_leader_renews_its_lease_and_writes() {
     assert_eq!(cluster.ack(0, value("b")).await, 1);
     cluster.stop_all().await;
 }
+
+#[tokio::test]
+async fn answers_to_appends_do_not_confirm_a_leader() {
+    let mut cluster = Cluster::start(3, 2).await;
+    let leader = cluster.replica(0);
+    let epoch = leader.leadership().borrow().leader_epoch;
+    let confirmed = async || leader.leads_still(epoch).await.then_some(());
+    crate::test_wait::wait_for("the leader is confirmed", confirmed).await;
+    assert!(!leader.leads_still(LeaderEpoch(epoch.0 + 1)).await);
+    // openraft cannot tell which request such an answer belongs to, so it may be older than the question.
+    cluster.router.lose_heartbeats();
+    let write = cluster.produce(0, value("a"), Acks::All, SHORT);
+    assert!(!tokio::join!(leader.leads_still(epoch), write).0);
+    cluster.stop_all().await;
+}

@@ -4,7 +4,7 @@ use super::*;
 
 impl Cluster {
     /// Opens a replica, and lets others reach it.
-    pub(super) fn open_replica(
+    pub fn open_replica(
         &self,
         id: ReplicaId,
         group: RaftGroupId,

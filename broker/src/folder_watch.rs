@@ -1,0 +1,119 @@
+//! Watches the data folder: notices at the start that it is a copy, publishes how full its disk is, and saves the WAL
+//! positions of the peers' folders.
+//!
+//! Invariant: the two files of this module only help to detect stale folders. A broker runs without them.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use chronik_proto::v1;
+use chronik_storage::{Storage, StorageError};
+use prost::Message;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, warn};
+
+use crate::metrics::BrokerMetrics;
+use crate::peers::DataFolder;
+
+/// Contains its own creation time, which a copy of the file does not keep.
+const BIRTH_FILE: &str = "folder-birth";
+const POSITIONS_FILE: &str = "peer-positions";
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const SAVE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// One per process.
+pub struct FolderWatch {
+    dir: PathBuf,
+    storage: Storage,
+    folder: Arc<DataFolder>,
+}
+
+impl FolderWatch {
+    /// Call it before any replica is opened. Blocks.
+    pub fn open(dir: &Path, storage: Storage) -> Result<FolderWatch, StorageError> {
+        let birth_file = dir.join(BIRTH_FILE);
+        let is_original = is_original(&birth_file);
+        if is_original == Some(false) {
+            // The peers that run now may have been down since before the copy was made, and cannot tell its age.
+            warn!(
+                "data folder is a copy and may be outdated: its replicas are compared with the others"
+            );
+            storage.mark_all_incomplete()?;
+        }
+        if is_original != Some(true)
+            && let Err(error) = record_birth(&birth_file)
+        {
+            debug!(%error, "copies of this data folder cannot be recognized");
+        }
+        let saved = fs::read(dir.join(POSITIONS_FILE)).unwrap_or_default();
+        let heard = v1::FolderPositions::decode(&saved[..]).unwrap_or_default();
+        Ok(FolderWatch {
+            dir: dir.to_owned(),
+            folder: Arc::new(DataFolder::new(storage.clone(), heard)),
+            storage,
+        })
+    }
+
+    pub fn folder(&self) -> Arc<DataFolder> {
+        self.folder.clone()
+    }
+
+    /// Runs until `stop` is cancelled.
+    pub async fn run(self, metrics: BrokerMetrics, stop: CancellationToken) {
+        let mut saved = v1::FolderPositions::default();
+        let mut save_at = Instant::now();
+        while !stop.is_cancelled() {
+            self.publish(&metrics);
+            stop.run_until_cancelled(sleep(CHECK_INTERVAL)).await;
+            let positions = self.folder.positions();
+            if positions != saved && (stop.is_cancelled() || Instant::now() >= save_at) {
+                save_at = Instant::now() + SAVE_INTERVAL;
+                match self.save(&positions).await {
+                    Ok(()) => saved = positions,
+                    Err(error) => debug!(%error, "peer positions not saved, will retry"),
+                }
+            }
+        }
+    }
+
+    fn publish(&self, metrics: &BrokerMetrics) {
+        let gauge = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
+        let stats = self.storage.stats();
+        self.folder.set_full(stats.is_full);
+        metrics.disk_free_bytes.set(gauge(stats.available_bytes));
+        metrics.disk_reserved_bytes.set(gauge(stats.reserve_bytes));
+        let incomplete = self.storage.incomplete_logs().len();
+        metrics.replicas_incomplete.set(gauge(incomplete as u64));
+    }
+
+    async fn save(&self, positions: &v1::FolderPositions) -> io::Result<()> {
+        let (path, bytes) = (self.dir.join(POSITIONS_FILE), positions.encode_to_vec());
+        let write = move || {
+            let next = path.with_extension("next");
+            fs::write(&next, bytes)?;
+            fs::rename(next, path)
+        };
+        tokio::task::spawn_blocking(write).await?
+    }
+}
+
+/// Whether the file is the one that `record_birth` wrote. `None`: it was never written, or the file system keeps no
+/// creation times.
+fn is_original(path: &Path) -> Option<bool> {
+    let recorded: u128 = fs::read_to_string(path).ok()?.parse().ok()?;
+    Some(birth_ns(path).ok()? == recorded)
+}
+
+fn record_birth(path: &Path) -> io::Result<()> {
+    fs::File::create(path)?;
+    fs::write(path, birth_ns(path)?.to_string())
+}
+
+fn birth_ns(path: &Path) -> io::Result<u128> {
+    let birth = fs::metadata(path)?.created()?.duration_since(UNIX_EPOCH);
+    Ok(birth.map_err(io::Error::other)?.as_nanos())
+}

@@ -1,0 +1,65 @@
+//! Runs a survey for each incomplete replica of this broker.
+//!
+//! Invariant: a replica has at most one survey, which asks the replicas of its current assignment.
+
+use chronik_types::cluster_image::{ClusterImage, Partition};
+use chronik_types::id::RaftGroupId;
+
+use super::{Driver, TaskEvent};
+use crate::leadership::survey::{Witnesses, until_complete};
+
+impl Driver {
+    /// Called when the whole data folder turns out to have lost writes.
+    pub(super) fn survey_all(&mut self) {
+        let mut groups: Vec<RaftGroupId> = self.groups.keys().copied().collect();
+        groups.sort_unstable();
+        for group in groups {
+            self.survey(group);
+        }
+    }
+
+    /// Starts the group's survey, or starts it again, if its log is incomplete.
+    pub(super) fn survey(&mut self, id: RaftGroupId) {
+        let group = self.groups.get_mut(&id);
+        let Some(group) = group.filter(|group| group.replica.log().is_incomplete()) else {
+            return;
+        };
+        let stop = group.stop_watching.child_token();
+        let outdated = group.surveying.replace(stop.clone());
+        for task in outdated.iter().chain(&group.running) {
+            task.cancel();
+        }
+        let replica = group.replica.clone();
+        let others = group.replicas.iter().copied();
+        let witnesses = Witnesses {
+            replicas: others.filter(|id| *id != replica.replica_id()).collect(),
+            is_moving: group.moving.is_some(),
+        };
+        let (peers, events) = (self.options.peers.clone(), self.events.clone());
+        self.tasks.spawn(stop.run_until_cancelled_owned(async move {
+            until_complete(&peers, &replica, &witnesses).await;
+            events.send(TaskEvent::Leadership(id)).ok();
+        }));
+    }
+
+    /// If all replicas have lost their latest terms, only the image has them, and the controllers ignore the leader of
+    /// an earlier one. That leader then moves on to a later term.
+    pub(super) fn catch_up_with_epoch(&self, image: &ClusterImage, partition: &Partition) {
+        let Some(group) = self.groups.get(&partition.raft_group_id) else {
+            return;
+        };
+        let now = *group.replica.leadership().borrow();
+        // A log from before a recovery is recognized by its low term, so it has to keep that.
+        let recovery = || image.recovery(partition.raft_group_id);
+        if group.surveying.is_some()
+            && now.is_leader
+            && now.leader_epoch < partition.leader_epoch
+            && recovery().is_none_or(|recovery| recovery.leader_epoch < now.leader_epoch)
+            && let Ok(term) = u64::try_from(partition.leader_epoch.0)
+        {
+            let engine = group.replica.engine().clone();
+            self.tasks
+                .spawn(async move { engine.skip_to_term(term).await });
+        }
+    }
+}
