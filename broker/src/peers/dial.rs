@@ -334,7 +334,65 @@ async fn run(
 
 #[cfg(test)]
 mod tests {
+    use futures::future::BoxFuture;
+
     use super::*;
+    use crate::peers::queue::FrameStream;
+
+    /// Takes longer for a look-up than a connection may take. Broker 2 listens on the second of its addresses.
+    struct SlowNames;
+
+    impl Connector for SlowNames {
+        fn resolve<'a>(&'a self, _: &'a str) -> BoxFuture<'a, std::io::Result<Vec<String>>> {
+            Box::pin(async {
+                sleep(LinkTiming::default().connect_timeout * 3).await;
+                Ok(vec!["closed".to_owned(), "open".to_owned()])
+            })
+        }
+
+        fn connect(
+            &self,
+            address: &str,
+            _: LinkTiming,
+            _: FrameStream,
+        ) -> BoxFuture<'static, Result<Frames, ConnectError>> {
+            let hello = v1::PeerHello {
+                broker_id: 2,
+                to_broker_id: 1,
+                incarnation_id: chronik_proto::uuid_bytes(Uuid::max()),
+                folder: None,
+            };
+            let messages = vec![v1::PeerMessage {
+                message: Some(Message::Hello(hello)),
+            }];
+            let frames = futures::stream::iter([Ok(v1::PeerFrame { messages })]).boxed();
+            let opened = (address == "open").then_some(frames);
+            Box::pin(async { opened.ok_or(ConnectError::Refused) })
+        }
+    }
+
+    #[tokio::test]
+    async fn a_slow_look_up_only_delays_the_connection() {
+        let ends = Ends {
+            from: BrokerId(1),
+            incarnation: Uuid::nil(),
+            beat: Instant::now(),
+            to: BrokerId(2),
+        };
+        let link = Link::new(ends.to, watch::Sender::default(), Arc::default());
+        let mut was_slow = false;
+        let dialled = connect_by_name(
+            &link,
+            &SlowNames,
+            "peer",
+            ends,
+            LinkTiming::default(),
+            || was_slow = true,
+        )
+        .await;
+        assert_eq!(dialled.unwrap().incarnation, Uuid::max());
+        assert!(was_slow);
+    }
 
     #[test]
     fn links_that_connect_at_any_time_ping_together() {
