@@ -128,13 +128,15 @@ impl Run<'_> {
     fn passes(&mut self, pace: &mut Pace<'_>) -> Result<(), StorageError> {
         let mut is_first = true;
         loop {
-            let (segments, cleaned) = {
+            let (segments, cleaned, limit) = {
                 let mut state = self.log.lock();
                 self.log.check_usable(&state)?;
                 state.is_compaction_outdated = false;
                 let (settings, now) = (&self.request.settings, self.request.now_ms);
                 let segments = state.cleanable(settings, now, self.request.limit);
-                (segments, state.cleaned_offset)
+                // Records are removed only because of markers that a crash cannot take back.
+                let limit = self.request.limit.min(state.ready_offset());
+                (segments, state.cleaned_offset, limit)
             };
             let end = segments
                 .last()
@@ -148,14 +150,14 @@ impl Run<'_> {
             let mut learned = Learned::new(cleaned, self.request.map_max_bytes);
             let read_bytes = &mut self.report.read_bytes;
             if learned
-                .learn(self.log, &segments, self.request.limit, read_bytes, pace)?
+                .learn(self.log, &segments, limit, read_bytes, pace)?
                 .is_break()
             {
                 return Ok(());
             }
             // A transaction that is open from the start blocks compaction of everything after it.
             if end > cleaned && learned.end <= cleaned {
-                self.log.lock().compaction_blocked_at = Some((cleaned, self.request.limit));
+                self.log.lock().compaction_blocked_at = Some((cleaned, limit));
                 return Ok(());
             }
             if self.rewrite(&segments, &learned, pace)?.is_break() {

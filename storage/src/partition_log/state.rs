@@ -157,6 +157,12 @@ impl LogState {
         }
     }
 
+    /// Log end offset after the last entry that is committed and durable.
+    pub fn ready_offset(&self) -> Offset {
+        let last = self.ready_next.checked_sub(1).and_then(|at| self.get(at));
+        last.map_or(self.tail_base, |entry| entry.next_offset)
+    }
+
     /// Entry `index` if it is in memory.
     pub fn get(&self, index: u64) -> Option<&TailEntry> {
         self.tail
