@@ -369,7 +369,8 @@ fn disk_watch(config: &Config, storage: &Storage, metrics: &BrokerMetrics) -> Op
     ))
 }
 
-/// How many segment files may be open: at most half of the process's limit. The rest is for connections and the WAL.
+/// How many segment files may be open: at most half of the process's limit. A quarter is for files that wait for their
+/// fsync, and the rest for connections and the WAL.
 fn open_files_max(limit: u64) -> usize {
     let half = usize::try_from(limit / 2).unwrap_or(usize::MAX);
     half.min(StorageConfig::default().open_files_max)
@@ -386,6 +387,7 @@ async fn open_storage(config: &Config, disk: Arc<dyn Disk>) -> anyhow::Result<St
         scrub_bytes_per_second: config.storage.scrub_bytes_per_second,
         scrub_interval: Duration::from_millis(config.storage.scrub_interval_ms),
         open_files_max: open_files_max(open_files_limit()),
+        unsynced_files_max: usize::try_from(open_files_limit() / 4).unwrap_or(usize::MAX),
         ..StorageConfig::default()
     };
     let opened = tokio::task::spawn_blocking(move || {
