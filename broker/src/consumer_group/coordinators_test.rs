@@ -302,3 +302,10 @@ async fn offsets_of_500_transactions_share_a_few_syncs() {
     assert!((1..=10).contains(&sync_count), "{sync_count} syncs");
     broker.stop().await;
 }
+
+#[test]
+fn an_internal_topic_is_compacted_although_its_policy_is_to_delete() {
+    let topic = topic(CONSUMER_OFFSETS, 1, OFFSETS);
+    let log = PartitionState::new(&topic, &topic.partitions[0]).log;
+    assert!(log.compacts && !log.deletes);
+}

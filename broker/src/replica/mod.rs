@@ -142,9 +142,11 @@ impl LogConfig {
         let number = |name| topic_config::effective_number(configs, name);
         let tier = TierConfig::new(configs);
         LogConfig {
-            deletes: topic_config::has_cleanup(configs, "delete"),
+            // Earlier releases accepted any policy for internal topics.
+            deletes: topic_config::has_cleanup(configs, "delete") && !topic.is_internal(),
             // Controllers refuse this combination, but two changes at the same time could make it.
-            compacts: topic_config::has_cleanup(configs, "compact") && !tier.is_enabled,
+            compacts: (topic_config::has_cleanup(configs, "compact") || topic.is_internal())
+                && !tier.is_enabled,
             retention_ms: number(topic_config::RETENTION_MS),
             retention_bytes: number(topic_config::RETENTION_BYTES),
             segment_bytes: u64::try_from(number(topic_config::SEGMENT_BYTES)).unwrap_or(1 << 30),

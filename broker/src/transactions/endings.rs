@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use chronik_proto::v1::{self, PartitionError};
-use chronik_types::cluster_image::Partition;
+use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::{BrokerId, PartitionIndex};
 use chronik_types::offset::Offset;
@@ -190,10 +190,7 @@ impl Endings {
                         }
                     }
                 }
-                // Restored controllers have forgotten the topic. It may come back, with the transaction's records.
-                None if image.is_forgotten(ending.image_revision) => {}
-                // It was deleted since, unless this image is older than the gateway's was.
-                None if image.revision >= ending.image_revision => return,
+                None if was_deleted(&image, ending) => return,
                 None => {}
             }
             if attempt == ATTEMPTS_REPORTED {
@@ -229,6 +226,15 @@ impl Endings {
             }
         }
     }
+}
+
+/// Whether a partition of the transaction that the image lacks was deleted. Instead, the image may be older than the
+/// gateway's was, or restored controllers may have forgotten the topic. It can come back, with its records.
+fn was_deleted(image: &ClusterImage, ending: &Ending) -> bool {
+    let (first, last) = ending.image_revisions.clone().into_inner();
+    let mut restores = image.restores.iter();
+    image.revision >= last
+        && !restores.any(|restore| first < restore.revision && restore.backup_revision < last)
 }
 
 /// Whether the transaction has ended in the partition.

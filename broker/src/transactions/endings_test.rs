@@ -18,6 +18,7 @@ use super::coordinators::TransactionCoordinator;
 use super::end::EndTransaction;
 use super::init_producer::InitProducer;
 use super::markers::MarkerTransport;
+use super::table::TransactionTable;
 use super::transaction::{NO_PRODUCER, Partitions, Producer, Status};
 use super::{TransactionConfig, TransactionError, Transactions};
 use crate::coordinator::CoordinatorError;
@@ -365,9 +366,24 @@ async fn a_topic_that_restored_controllers_forgot_gets_its_markers_when_it_is_ba
         backup_revision: 0,
         revision: 9,
     });
+    restored.put_topic(Arc::new(Topic {
+        topic_id: TopicId(Uuid::from_u128(2)),
+        name: "u".into(),
+        ..Topic::clone(restored.topic_by_name("t").unwrap())
+    }));
     let with_topic = restored.clone();
     restored.remove_topic(TopicId(Uuid::from_u128(1)));
     node.image.store(Arc::new(restored));
+    let after_restore = AddPartitions {
+        transactional_id: ID.to_owned(),
+        producer: FIRST,
+        partitions: Partitions::from([("u".to_owned(), [0].into())]),
+        verify_only: false,
+        version: 2,
+        image_revision: 9,
+    };
+    let add = |table: &TransactionTable, now_ms| table.add_partitions(&after_restore, now_ms);
+    within(node.get().ask(add)).await.unwrap();
     assert_eq!(node.commit().await, Ok(second()));
     let waits = || node.get().unmarked(ID).is_some_and(|left| !left.is_empty());
     until("the transaction waits for its partitions", waits).await;

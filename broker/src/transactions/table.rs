@@ -5,6 +5,7 @@
 //! wrote or loaded it. Those times are of its monotonic clock.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +43,8 @@ struct Entry {
     /// When the transaction began, or when this broker took it over.
     begun_ms: i64,
     deadline: Option<Moment>,
+    /// Of the first record of the transaction that compaction has left.
+    first_image_revision: u64,
 }
 
 /// A transaction whose markers are due.
@@ -55,7 +58,8 @@ pub struct Ending {
     pub is_commit: bool,
     pub version: u32,
     pub partitions: Partitions,
-    pub image_revision: u64,
+    /// Of the cluster images in which gateways found the partitions.
+    pub image_revisions: RangeInclusive<u64>,
 }
 
 impl TransactionTable {
@@ -89,7 +93,8 @@ impl TransactionTable {
     /// The first transaction that was decided at or after `from` and before `committed`, and is not complete.
     pub fn next_ending(&self, from: Offset, committed: Offset) -> Option<Ending> {
         let (decided_at, id) = self.endings.range(from..committed).next()?;
-        let transaction = self.get(id)?;
+        let entry = self.by_id.get(id)?;
+        let transaction = &entry.transaction;
         Some(Ending {
             transactional_id: id.clone(),
             decided_at: *decided_at,
@@ -97,7 +102,7 @@ impl TransactionTable {
             is_commit: transaction.status == Status::PrepareCommit,
             version: transaction.version,
             partitions: transaction.partitions.clone(),
-            image_revision: transaction.image_revision,
+            image_revisions: entry.first_image_revision..=transaction.image_revision,
         })
     }
 
@@ -156,7 +161,11 @@ impl TransactionTable {
         before: Option<Entry>,
     ) {
         let is_open = |transaction: &Transaction| transaction.status == Status::Ongoing;
-        let continued = before.filter(|entry| is_open(&entry.transaction) && is_open(&transaction));
+        let open = before.filter(|entry| is_open(&entry.transaction));
+        let first_image_revision = open.as_ref().map_or(transaction.image_revision, |entry| {
+            entry.first_image_revision
+        });
+        let continued = open.filter(|_| is_open(&transaction));
         let (begun_ms, deadline) = match (continued, self.now) {
             (Some(entry), _) => (entry.begun_ms, entry.deadline),
             (None, Some(now)) => (now.moment_ms(), deadline(&self.config, &transaction, now)),
@@ -174,6 +183,7 @@ impl TransactionTable {
             written_at,
             begun_ms,
             deadline,
+            first_image_revision,
         };
         self.by_id.insert(id, entry);
     }
