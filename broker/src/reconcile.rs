@@ -2,7 +2,8 @@
 //! creates or removes replicas.
 //!
 //! Invariant: level-triggered, safe to repeat. A log is deleted only on a recorded decision (see `plan`), never because
-//! the image lacks it. Logs that nothing accounts for are kept until they are assigned again or an operator deletes them.
+//! the image lacks it. Logs that nothing accounts for are kept until they are assigned again or an operator deletes
+//! them.
 
 mod assignment;
 mod before_restores;
@@ -167,7 +168,14 @@ impl Reconciler {
         for (group, reason) in &plan.delete {
             self.delete(*group, reason);
         }
-        self.set_kept(plan.kept.clone());
+        let (unused, kept): (BTreeSet<_>, _) = plan
+            .kept
+            .iter()
+            .partition(|group| self.was_never_used(**group));
+        for group in unused {
+            self.delete(group, "the log has never held anything");
+        }
+        self.set_kept(kept);
         self.set_lost(plan.lost.clone());
         let complete = self.open(&plan).await;
         let missing = self.assignment.wanted().keys();
@@ -247,6 +255,11 @@ impl Reconciler {
         }
         self.logs.remove(&group);
         self.deletions.add(group);
+    }
+
+    fn was_never_used(&self, group: RaftGroupId) -> bool {
+        let log = self.options.storage.open_log(group);
+        log.is_ok_and(|log| log.last_entry_id().is_none() && log.vote().is_none())
     }
 
     /// The leader refills a replica whose log is from before its partition's recovery.

@@ -72,7 +72,7 @@ impl BeforeRestores {
                     continue;
                 };
                 if !forgotten.configs.is_empty() && outdated.insert(topic.topic_id) && is_new {
-                    warn!(topic = %topic.name, "retention and compaction are paused: the restored backup has older configs");
+                    warn!(topic = %topic.name, "retention and compaction are paused: its configs are outdated");
                 }
             }
         }

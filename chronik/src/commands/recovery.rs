@@ -148,7 +148,9 @@ pub async fn partitions(command: RecoverPartitions) -> anyhow::Result<()> {
         "nothing was changed: no copy was found of {}; name the others, or give --allow-empty",
         counted(empty, "partition")
     );
-    let accepted = |row: &Value| json!({"topic": row["topic"], "partition": row["partition"], "end_offset": row["end_offset"]});
+    let accepted = |row: &Value| {
+        Value::from_iter(["topic", "partition", "end_offset"].map(|name| (name, row[name].clone())))
+    };
     let body = json!({"partitions": rows.iter().map(accepted).collect::<Value>()});
     steps
         .carry_out(

@@ -5,13 +5,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use chronik_tests::cluster::Cluster;
+use chronik_tests::operator::Operator;
 use chronik_tests::project_root;
 use chronik_tests::released::requests::{Refused, Sequence, batch, commit_offset, produce};
 use chronik_tests::released::{content, contracts, programs, services};
 use chronik_tests::released::{folder, missing, read, text_of};
 use chronik_tests::tools::run_ok;
+use chronik_tests::wait::{holds, wait_for};
 
-const UNPACK_DEADLINE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = Duration::from_secs(60);
 /// Kafka's OUT_OF_ORDER_SEQUENCE_NUMBER.
 const OUT_OF_ORDER: Refused = Refused(45);
 
@@ -75,7 +77,7 @@ fn open(release: &Path) -> Cluster {
     unpack
         .args(["--extract", "--gzip", "--file"])
         .arg(release.join("data.tar.gz"));
-    run_ok(unpack.arg("--directory").arg(data), "", UNPACK_DEADLINE);
+    run_ok(unpack.arg("--directory").arg(data), "", DEADLINE);
     cluster.launch();
     cluster
 }
@@ -122,6 +124,7 @@ fn the_data_of_a_release_can_be_read_and_extended() {
         }
         let address = &cluster.kafka()[0];
         commit_offset(address, "outside", ("compressed", 0), 9, "later").expect("it is taken");
+        finalize(&cluster);
         let written = content::describe(&cluster);
         cluster.kill_9_everything();
         cluster.launch();
@@ -134,6 +137,26 @@ fn the_data_of_a_release_can_be_read_and_extended() {
         cluster.assert_sound();
         cluster.stop();
     }
+}
+
+/// The cluster stays at the level of its release until an operator raises it.
+fn finalize(cluster: &Cluster) {
+    let operator = Operator::of(cluster);
+    assert_eq!(operator.chronik("cluster upgrade status")["level"], 1);
+    let nothing = serde_json::json!({"partitions": []});
+    let refused = cluster.rest().ask(
+        reqwest::Method::POST,
+        "/v1/recovery/partitions",
+        Some(&nothing),
+    );
+    let why = refused.expect("an answer").body.to_string();
+    assert!(why.contains("chronik cluster upgrade finalize"), "{why}");
+    // The fixture's gateway is registered until its session expires.
+    wait_for("the levels of all members", DEADLINE, || {
+        let status = operator.chronik("cluster upgrade status");
+        holds(status["blockers"][0].is_null(), &status)
+    });
+    assert_eq!(operator.chronik("cluster upgrade finalize")["level"], 2);
 }
 
 /// Continues as a producer that was writing when everything was killed: repeats its last batch, and sends the next.
