@@ -14,8 +14,8 @@ use chronik_types::recovery::{Recovery, RecoverySource};
 use chronik_types::resource_configs::{Resource, ResourceKind};
 
 use super::brokers::following;
-use super::topic_names::collision_key;
 use super::restore::renew;
+use super::topic_names::collision_key;
 use crate::decision::{Decision, NEW_INCARNATION, PartitionRecovery, TopicRecovery};
 use crate::state::State;
 
