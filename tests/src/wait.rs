@@ -74,3 +74,8 @@ pub fn holds(condition: bool, otherwise: impl Display) -> Result<(), String> {
 pub fn measure_over(duration: Duration) {
     std::thread::sleep(duration);
 }
+
+/// Yields each item after `interval`. For a simulated slow link, not for waiting until something has happened.
+pub fn paced<T>(items: impl Iterator<Item = T>, interval: Duration) -> impl Iterator<Item = T> {
+    items.inspect(move |_| std::thread::sleep(interval))
+}

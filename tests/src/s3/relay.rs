@@ -8,6 +8,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use crate::wait::paced;
+
 const DEADLINE: Duration = Duration::from_secs(120);
 
 /// Returns the bytes of the answer. With none, the client sees its connection closed.
@@ -176,8 +178,9 @@ impl Request {
 
     /// Sends the server's answer over a slow link. Nothing is left to return.
     pub fn forward_slowly(&self, bytes_per_second: usize) -> Vec<u8> {
-        for piece in self.forward().chunks(bytes_per_second / 10) {
-            std::thread::sleep(Duration::from_millis(100));
+        let answer = self.forward();
+        let pieces = answer.chunks(bytes_per_second / 10);
+        for piece in paced(pieces, Duration::from_millis(100)) {
             if (&self.client).write_all(piece).is_err() {
                 break;
             }
