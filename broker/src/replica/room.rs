@@ -14,6 +14,7 @@ use futures::{FutureExt, ready};
 use openraft::entry::EntryPayload;
 use tokio::time::{Instant, Sleep};
 
+use super::codec;
 use super::raft_config::{AppendRequest, EntryData};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -76,6 +77,20 @@ impl Requests {
         Poll::Pending
     }
 
+    /// A new leader that searches this log sends entries which it already has. Those need no space.
+    fn brings_new_records(&self) -> bool {
+        let mut entries = self
+            .held
+            .front()
+            .into_iter()
+            .flat_map(|request| &request.entries);
+        entries.any(|entry| {
+            let term = self.log.term_at(entry.log_id.index).ok().flatten();
+            matches!(entry.payload, EntryPayload::Normal(EntryData::Batches(_)))
+                && term != Some(codec::term(&entry.log_id))
+        })
+    }
+
     fn poll_room(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let bytes = self.held.front().map_or(0, batch_bytes);
         loop {
@@ -87,7 +102,7 @@ impl Requests {
                 0 => Ok(()),
                 _ => self.log.check_room_to_follow(bytes),
             };
-            let Err(error) = checked else {
+            let Some(error) = checked.err().filter(|_| self.brings_new_records()) else {
                 self.wait = None;
                 return Poll::Ready(());
             };
