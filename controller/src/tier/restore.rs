@@ -439,7 +439,7 @@ impl Restore<'_> {
             .arrivals
             .iter()
             .flat_map(|one| &one.survey.manifests)
-            .filter(|(_, one)| one.belongs_to(&owner) && one.leader_epoch > 0)
+            .filter(|(_, one)| one.belongs_to(&owner))
             .map(|(place, _)| place.manifest())
             .collect();
         Ok(self.is_running(self.backup.folder()).await?

@@ -16,9 +16,29 @@ fn small(relay: &Relay, settings: &[(&str, &str)]) -> Options {
     }
 }
 
+/// `chronik dev` passes no cluster id on, so the services start again without it, on empty folders.
+fn found_as_production(cluster: &mut Cluster) {
+    let services = ["controller-1", "broker-1", "gateway-1"];
+    for name in services {
+        cluster.kill_9(name);
+        let folder = cluster.data_dir().join(name);
+        if folder.exists() {
+            std::fs::remove_dir_all(folder).expect("the folder can be removed");
+        }
+    }
+    for name in services {
+        cluster.start_service(name);
+        cluster.wait_until_ready(name, DEADLINE);
+    }
+    wait_for_health(cluster, r#""healthy":true"#);
+    let described = cluster.rest().get("/v1/cluster").expect("an answer");
+    assert_eq!(described["cluster_id"], PRODUCTION.1);
+}
+
 /// Each topic has 100 records, which are only in the bucket.
 fn production(name: &str, topics: &[&str]) -> Tiered {
-    let tiered = Tiered::start_with(name, |relay| small(relay, &[PRODUCTION]));
+    let mut tiered = Tiered::start_with(name, |relay| small(relay, &[PRODUCTION]));
+    found_as_production(&mut tiered.cluster);
     for topic in topics {
         let configs = json!({"remote.storage.enable": "true", "local.retention.ms": "1"});
         tiered.cluster.rest().create_topic(topic, 1, 1, configs);
@@ -48,6 +68,7 @@ fn wait_for_health(cluster: &Cluster, text: &str) {
 fn start_empty(tiered: &mut Tiered) -> Operator {
     std::fs::remove_dir_all(tiered.cluster.data_dir()).expect("the folder can be removed");
     tiered.cluster.launch();
+    found_as_production(&mut tiered.cluster);
     tiered.operator()
 }
 
@@ -79,6 +100,7 @@ fn a_drill_leaves_production_whole_and_taken_topics_come_back() {
     let mut drill = tiered
         .cluster
         .start_another("tier-drill-2", small(&tiered.relay, &[PRODUCTION]));
+    found_as_production(&mut drill);
     let operator = Operator::of(&drill);
     operator.assert_fails("tier restore", "is still running");
     operator.assert_fails(
