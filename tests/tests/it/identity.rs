@@ -101,8 +101,9 @@ fn a_controller_of_another_cluster_counts_as_down() {
 
 #[test]
 fn controllers_founded_again_with_the_same_cluster_id_get_no_broker_that_has_data() {
-    let options = Options::smallest().with_setting("CHRONIK_CONTROLLER_CLUSTER_ID", "production");
-    let mut cluster = Cluster::start_with("identity-founded-again", options);
+    let mut cluster = Cluster::start_with("identity-founded-again", Options::smallest());
+    let described = cluster.rest().get("/v1/cluster").unwrap();
+    let cluster_id = described["cluster_id"].as_str().unwrap();
     let topic = create_topic(&cluster, 1);
     topic.write("-X acks=all", "before\n");
     let (folder, aside) = (
@@ -112,7 +113,10 @@ fn controllers_founded_again_with_the_same_cluster_id_get_no_broker_that_has_dat
     cluster.stop_service("broker-1");
     cluster.kill_9("controller-1");
     fs::rename(&folder, &aside).unwrap();
-    cluster.start_service("controller-1");
+    cluster.start_service_with(
+        "controller-1",
+        &[("CHRONIK_CONTROLLER_CLUSTER_ID", cluster_id)],
+    );
     cluster.start_service("broker-1");
     wait_for_line(
         &cluster,
