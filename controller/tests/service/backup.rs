@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::common::{FakeBroker, Group, Watcher, new_topic, until, within};
+use crate::common::{FakeBroker, Group, Watcher, new_topic, refusing_address, until, within};
 use crate::disk::until_readiness_says;
 use crate::rest::router;
 use axum::Router;
@@ -196,9 +196,10 @@ async fn a_failed_restore_leaves_no_files() {
     std::fs::copy(&database, path("database")).unwrap();
     std::fs::write(path("text"), "not a database").unwrap();
     std::fs::write(path("part"), &good[..good.len() / 2]).unwrap();
+    let address = refusing_address();
     let at = good
-        .windows(9)
-        .position(|bytes| bytes == b"broker1:1")
+        .windows(address.len())
+        .position(|bytes| bytes == address.as_bytes())
         .unwrap();
     let mut changed = good.clone();
     changed[at] = b'c';

@@ -479,7 +479,7 @@ impl Watcher {
 }
 
 /// The address of the brokers that tests register: a port that this process holds, but does not listen on.
-fn refusing_address() -> String {
+pub fn refusing_address() -> String {
     static SOCKET: std::sync::LazyLock<tokio::net::TcpSocket> = std::sync::LazyLock::new(|| {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
