@@ -60,12 +60,7 @@ pub fn topic_prefix(topic_id: TopicId) -> String {
     format!("{TOPICS}{}/", topic_id.0)
 }
 
-/// Names sort by their offset.
-pub fn new_name(offset: i64) -> String {
-    tagged_name(offset, rand::random())
-}
-
-/// A new name whose random part begins with the writer's tag.
+/// A new name, whose random part begins with the writer's tag. Names sort by their offset.
 pub(crate) fn tagged_name(offset: i64, tag: u32) -> String {
     format!("{offset:020}-{tag:08x}{:08x}", rand::random::<u32>())
 }
@@ -74,7 +69,7 @@ pub(crate) fn has_tag(name: &str, tag: u32) -> bool {
     name.contains(&format!("-{tag:08x}"))
 }
 
-/// The offset in a name. None: `new_name` has not made it.
+/// The offset in a name. None: `tagged_name` has not made it.
 pub fn offset_in(name: &str) -> Option<i64> {
     let (number, random) = name.split_once('-')?;
     let is_random = random.len() == 16 && random.bytes().all(|byte| byte.is_ascii_hexdigit());

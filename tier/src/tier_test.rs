@@ -7,7 +7,7 @@ use chronik_fuzz::{Counted, Random, Subject, check};
 use chronik_types::record_batch::{BatchHeader, HEADER_SIZE, crc32c};
 use futures::FutureExt;
 
-use crate::layout::{INDEX, Place, SEGMENT, new_name};
+use crate::layout::{INDEX, Place, SEGMENT, tagged_name};
 use crate::manifest::{Chunk, Manifest, Segment, encode};
 use crate::reader::{Reader, Source};
 use crate::writer::{Batches, PART_BYTES, Writer};
@@ -394,7 +394,7 @@ async fn a_read_lists_its_own_aborted_transactions_and_hides_foreign_epochs() {
 fn broken_input_is_refused() {
     fn segment() -> Segment {
         Segment {
-            name: new_name(0),
+            name: tagged_name(0, 0),
             end_offset: 5,
             size_bytes: 9,
             ..Segment::default()

@@ -190,7 +190,8 @@ pub fn defect(replica: &Replica, is_backed_up: bool) -> Option<String> {
         ));
     }
     (is_backed_up && state.is_closed).then(|| {
-        format!("no backup is made while a replica may read the records below offset {} from the bucket", state.end_offset)
+        let end = state.end_offset;
+        format!("no backup is made while a replica may read the records below offset {end} from the bucket")
     })
 }
 
