@@ -118,7 +118,7 @@ impl ControllerClient {
         if let (Some(ours), Some(found)) = (&identity, ClusterIdentity::of(&view.image))
             && *ours != found
         {
-            warn!(%found, %ours, advice = DAMAGED_IDS, "ignored the saved cluster image: it belongs to another cluster");
+            warn!(%found, advice = DAMAGED_IDS, "ignored the saved cluster image: it belongs to another cluster");
             view = ClusterView::default();
         }
         let cluster = OwnCluster::new(identity);
