@@ -28,6 +28,11 @@ impl Incident<'_> {
     pub(super) fn damage(&mut self, harm: Harm) -> Result<(), String> {
         let chosen = self.choose("broker", 1).remove(0);
         let broker = self.aftermath.bad_disk.get_or_insert(chosen).clone();
+        // After a crash, the WAL replaces the ends of the segments, and damage there has no effect.
+        if self.random.below(2) == 0 {
+            self.fleet.terminate(self.number, &broker);
+            self.fleet.wait_for_end(&broker);
+        }
         self.while_down(std::slice::from_ref(&broker), |this| {
             let storage = this.fleet.data_dir(&broker).join("storage");
             let hit = damage_a_file(&storage, harm, &mut this.random);
