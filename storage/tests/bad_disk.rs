@@ -34,8 +34,8 @@ fn records_are_rejected_before_the_disk_is_full_and_accepted_again_later() {
     disk.set_capacity(Some(400_000));
     let storage = open_with(&disk, |config| {
         config.reserve_bytes = Some(150_000);
-        // The reserve has room for everything that may be on its way to segments.
-        config.memory_max_bytes = 100_000;
+        // Half of the reserve has room for everything that may be on its way to segments.
+        config.memory_max_bytes = 50_000;
     });
     let log = storage.open_log(group(1)).unwrap();
     let mut written = Vec::new();
