@@ -98,3 +98,33 @@ fn closed_connections_are_retried(tiered: &Tiered) {
     let checked = tiered.operator().run(&format!("tier check {TOPIC}"));
     assert!(checked.stdout.contains("problems: 0"), "{}", checked.stderr);
 }
+
+/// The environment of these tests turns the metadata service off, so the profile is the only source.
+#[test]
+fn credentials_come_from_the_process_of_a_profile() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = |name: &str, content: String| {
+        let path = folder.path().join(name);
+        std::fs::write(&path, content).expect("the folder is writable");
+        path.display().to_string()
+    };
+    let tiered = Tiered::start_with("tier-profile", |relay| {
+        let mut options = options(relay, &[AT_ONCE]);
+        // The SDK ignores keys that are empty.
+        let [id, secret] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"].map(|name| {
+            let variable = options.environment.iter_mut().find(|one| one.0 == name);
+            std::mem::take(&mut variable.expect("the tests set it").1)
+        });
+        let keys = json!({"Version": 1, "AccessKeyId": id, "SecretAccessKey": secret});
+        let keys = file("keys.json", keys.to_string());
+        let profile = format!("[profile tier]\ncredential_process = cat {keys}\n");
+        options
+            .with_setting("AWS_PROFILE", "tier")
+            .with_setting("AWS_CONFIG_FILE", file("config", profile))
+            .with_setting("AWS_SHARED_CREDENTIALS_FILE", file("none", String::new()))
+    });
+    tiered.create(TOPIC, json!({}));
+    tiered.fill(TOPIC, 0, 10);
+    assert_eq!(read(&tiered.cluster, TOPIC), Vec::from_iter(0..10));
+    tiered.stop();
+}
