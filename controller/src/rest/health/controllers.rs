@@ -4,12 +4,12 @@
 
 use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin as _;
+use futures::TryFutureExt as _;
 use futures::future::join_all;
 use tokio::time::timeout;
 
 use super::{ANSWER_TIMEOUT, problem};
 use crate::controller::{Controller, Role};
-use crate::peers::Peers;
 use crate::raft;
 use crate::rest::Api;
 use crate::rest::dto::{HealthProblem, ProblemKind};
@@ -50,12 +50,11 @@ pub async fn problems(api: &Api) -> Vec<HealthProblem> {
 pub async fn silent(controller: &Controller) -> Vec<u64> {
     let own_id = controller.config().controller_id;
     let group = controller.config().group();
-    // Raft was started with the same addresses.
-    let peers = Peers::new(&group, own_id, controller.peers().cluster())
-        .expect("the addresses are checked at the start");
     let silent = join_all(group.iter().map(async |other| {
-        let channel = peers.channel(other.id)?;
-        let answer = timeout(ANSWER_TIMEOUT, raft::describe(channel, own_id, other.id)).await;
+        let channel = controller.peers().channel(other.id)?;
+        let describe = || raft::describe(channel.clone(), own_id, other.id);
+        // The first call may use the connection to a process that has been restarted since.
+        let answer = timeout(ANSWER_TIMEOUT, describe().or_else(|_| describe())).await;
         let takes_part = matches!(answer, Ok(Ok(answer)) if answer.takes_part);
         (!takes_part).then_some(other.id)
     }));
