@@ -252,17 +252,15 @@ fn harm_and_heal(
 ) -> (BTreeMap<String, usize>, Duration, Vec<String>) {
     let mut nemesis = Nemesis::new(fleet, workload);
     let started = Instant::now();
-    let mut told = Instant::now();
+    let mut told = Duration::ZERO;
     nemesis.run(steps, options.length, |nemesis| {
-        if told.elapsed() >= PROGRESS_INTERVAL {
-            told = Instant::now();
+        let now = started.elapsed().saturating_sub(nemesis.in_turn);
+        if now >= told + PROGRESS_INTERVAL {
+            told = now;
             let faults: usize = nemesis.counts.values().sum();
             say(&format!(
                 "{:.0} of {} s, {faults} faults, {}",
-                started
-                    .elapsed()
-                    .saturating_sub(nemesis.in_turn)
-                    .as_secs_f64(),
+                now.as_secs_f64(),
                 options.length.as_secs(),
                 nemesis.workload.progress()
             ));
