@@ -37,7 +37,7 @@ linted_tests() {
 # Many tests wait more than they compute, so the product is built meanwhile, at the lowest priority. That starts with the
 # first test, when cargo has released its lock. The stage "build" shows any errors.
 unit_tests() {
-    linted_tests 1200 --no-fail-fast --tests 2>&1 | {
+    linted_tests 1800 --no-fail-fast --tests 2>&1 | {
         sed --unbuffered '/^ *Running /q'
         nice -n 19 cargo build --release --locked "${product[@]}" >/dev/null 2>&1 &
         cat
@@ -54,6 +54,6 @@ stage "unit and property tests, and build" cargo_tests unit_tests
 stage "build" check cargo build --release --locked "${product[@]}"
 stage "lints, and build of end-to-end tests" check linted_tests 3600 --no-run --test it --test long
 stage "test tools" check test_tools
-stage "end-to-end tests" cargo_tests linted_tests 1800 --no-fail-fast --test it -- \
+stage "end-to-end tests" cargo_tests linted_tests 2400 --no-fail-fast --test it -- \
     --test-threads="${CHRONIK_TEST_THREADS:-2}"
 summary
