@@ -6,6 +6,7 @@ use chronik_tests::tools::run_franz_go;
 use super::recovery::outcomes;
 use super::*;
 
+const SERVICES: [&str; 3] = ["controller-1", "broker-1", "gateway-1"];
 const PRODUCTION: (&str, &str) = ("CHRONIK_CONTROLLER_CLUSTER_ID", "production");
 
 fn small(relay: &Relay, settings: &[(&str, &str)]) -> Options {
@@ -18,21 +19,25 @@ fn small(relay: &Relay, settings: &[(&str, &str)]) -> Options {
 
 /// `chronik dev` passes no cluster id on, so the services start again without it, on empty folders.
 fn found_as_production(cluster: &mut Cluster) {
-    let services = ["controller-1", "broker-1", "gateway-1"];
-    for name in services {
-        cluster.kill_9(name);
+    cluster.kill_9_everything();
+    start_empty(cluster);
+}
+
+fn start_empty(cluster: &mut Cluster) -> Operator {
+    for name in SERVICES {
         let folder = cluster.data_dir().join(name);
         if folder.exists() {
             std::fs::remove_dir_all(folder).expect("the folder can be removed");
         }
     }
-    for name in services {
+    for name in SERVICES {
         cluster.start_service(name);
         cluster.wait_until_ready(name, DEADLINE);
     }
     wait_for_health(cluster, r#""healthy":true"#);
     let described = cluster.rest().get("/v1/cluster").expect("an answer");
     assert_eq!(described["cluster_id"], PRODUCTION.1);
+    Operator::of(cluster)
 }
 
 /// Each topic has 100 records, which are only in the bucket.
@@ -65,11 +70,10 @@ fn wait_for_health(cluster: &Cluster, text: &str) {
     });
 }
 
-fn start_empty(tiered: &mut Tiered) -> Operator {
-    std::fs::remove_dir_all(tiered.cluster.data_dir()).expect("the folder can be removed");
-    tiered.cluster.launch();
-    found_as_production(&mut tiered.cluster);
-    tiered.operator()
+fn kill_services(cluster: &mut Cluster) {
+    for name in SERVICES {
+        cluster.kill_9(name);
+    }
 }
 
 fn refuse_writes(tiered: &Tiered, prefix: String) {
@@ -160,6 +164,7 @@ fn a_drill_leaves_production_whole_and_taken_topics_come_back() {
         });
     });
     tiered.cluster.start_service("controller-1");
+    tiered.cluster.wait_until_ready("controller-1", DEADLINE);
     drill.assert_no_panic();
     drill.stop();
     tiered.stop();
@@ -186,7 +191,7 @@ fn a_job_skips_no_input_and_compacted_topics_come_back() {
     refuse_writes(&tiered, tiered.prefix("output"));
     copy(&tiered.cluster, "40");
     wait_for_backup(&tiered, r#""offset":140"#);
-    tiered.cluster.kill_9_everything();
+    kill_services(&mut tiered.cluster);
 
     // A first restore is abandoned when it has taken the manifests.
     refuse_writes(&tiered, "/restores/".to_owned());
@@ -196,7 +201,7 @@ fn a_job_skips_no_input_and_compacted_topics_come_back() {
     Operator::of(&first).assert_fails("tier restore", "AccessDenied");
     first.stop();
     tiered.relay.heal();
-    let restored = start_empty(&mut tiered).chronik("tier restore");
+    let restored = start_empty(&mut tiered.cluster).chronik("tier restore");
     let warnings = restored["warnings"].to_string();
     assert!(
         warnings.contains("output-0: at least offsets")
@@ -235,13 +240,13 @@ fn bad_manifests_are_named_and_rebuilt_and_the_rest_is_restored() {
     tiered.fill("late", 0, 10);
     let late = tiered.topic_id("late");
     wait_for_health(&tiered.cluster, "AccessDenied");
-    tiered.cluster.kill_9_everything();
+    kill_services(&mut tiered.cluster);
     tiered.relay.heal();
     tiered.s3.put(&cut, &tiered.s3.get(&cut)[..50]);
     tiered.s3.delete(&gone);
 
     // An empty cluster with the old id does not hide the old backups, however much it does.
-    let operator = start_empty(&mut tiered);
+    let operator = start_empty(&mut tiered.cluster);
     for number in 0..10 {
         tiered
             .cluster
