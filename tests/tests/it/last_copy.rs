@@ -56,9 +56,15 @@ fn exchange_folders(cluster: &mut Cluster, brokers: &[&str]) {
     start(cluster, brokers);
 }
 
-fn start(cluster: &mut Cluster, services: &[&str]) {
-    for service in services {
-        cluster.start_service(service);
+fn start(cluster: &mut Cluster, brokers: &[&str]) {
+    let registrations =
+        |cluster: &Cluster, broker| cluster.log(broker).matches("broker registered").count();
+    for broker in brokers {
+        let before = registrations(cluster, broker);
+        cluster.start_service(broker);
+        wait_for("the registration", DEADLINE, || {
+            holds(registrations(cluster, broker) > before, broker)
+        });
     }
     wait_for("all brokers to answer", DEADLINE, || {
         let answer = cluster.rest().get("/v1/recovery/kept-logs")?;
