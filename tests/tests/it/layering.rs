@@ -21,6 +21,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("tls", &[]),
     ("telemetry", &["security", "tls"]),
     ("client", &["proto", "tls", "types", "telemetry"]),
+    ("kafka-client", &["security", "tls", "types"]),
     ("tier", &["types", "telemetry"]),
     (
         "controller",

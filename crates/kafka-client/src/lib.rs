@@ -1,0 +1,1 @@
+//! Reads a mirror's source cluster over the Kafka protocol.
