@@ -214,6 +214,7 @@ impl Member for Broker {
     ) -> Result<Registered<BrokerEpoch>, Status> {
         let broker = &self.registration;
         let request = v1::RegisterBrokerRequest {
+            rpc_ip: String::new(),
             broker_id: broker.broker_id.0,
             incarnation_id: chronik_proto::uuid_bytes(broker.incarnation_id),
             rpc_address: broker.rpc_address.clone(),

@@ -434,6 +434,7 @@ impl From<&image::ImageChange> for v1::ImageChange {
                     controller_leader: leader.map(|id| id.0),
                 }),
             controllers: change.controllers.iter().map(Into::into).collect(),
+            removed_controllers: change.removed_controllers.iter().map(|id| id.0).collect(),
             brokers: change.brokers.iter().map(Into::into).collect(),
             removed_brokers: change.removed_brokers.iter().map(|id| id.0).collect(),
             gateways: change.gateways.iter().map(Into::into).collect(),
@@ -481,6 +482,11 @@ impl TryFrom<v1::ImageChange> for image::ImageChange {
                 .map(|change| change.controller_leader.map(ControllerId)),
             controllers: wire.controllers.into_iter().map(Into::into).collect(),
             brokers: try_all(wire.brokers)?,
+            removed_controllers: wire
+                .removed_controllers
+                .into_iter()
+                .map(ControllerId)
+                .collect(),
             removed_brokers: wire.removed_brokers.into_iter().map(BrokerId).collect(),
             gateways: try_all(wire.gateways)?,
             removed_gateways: wire.removed_gateways,

@@ -111,6 +111,7 @@ fn a_change_survives_the_wire() {
     let change = image::ImageChange {
         revision: 8,
         controller_leader: Some(None),
+        removed_controllers: vec![ControllerId(4)],
         removed_brokers: vec![BrokerId(1)],
         removed_gateways: vec!["g".to_owned()],
         removed_topics: vec![TopicId(Uuid::from_u128(3))],

@@ -38,6 +38,7 @@ pub async fn describe(channel: Channel, from: u64, to: u64) -> Result<Introduced
     let request = v1::ControllerDescribeRequest {
         to_controller: to,
         from_controller: from,
+        ..Default::default()
     };
     let mut client = rpc::controller_raft(channel);
     let description = within(ANSWER_TIMEOUT, client.describe(request)).await?;
@@ -111,6 +112,7 @@ pub fn to_wire(node: &RaftNode) -> v1::ControllerDescription {
         takes_part: node.member().is_some(),
         rules: ClusterLevel::TOP.0,
         build: Some(chronik_client::own_build()),
+        ..Default::default()
     }
 }
 

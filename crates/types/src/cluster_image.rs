@@ -408,6 +408,9 @@ impl ClusterImage {
             self.controllers
                 .insert(controller.controller_id, controller);
         }
+        for controller_id in change.removed_controllers {
+            self.controllers.remove(&controller_id);
+        }
         for broker in change.brokers {
             self.brokers.insert(broker.broker_id, broker);
         }
@@ -449,6 +452,7 @@ pub struct ImageChange {
     /// `Some(x)`: the leader of the controllers is now `x`.
     pub controller_leader: Option<Option<ControllerId>>,
     pub controllers: Vec<Controller>,
+    pub removed_controllers: Vec<ControllerId>,
     pub brokers: Vec<Broker>,
     pub removed_brokers: Vec<BrokerId>,
     pub gateways: Vec<Gateway>,

@@ -20,6 +20,7 @@ pub mod deleted_groups;
 pub mod forgotten;
 pub mod group_config;
 pub mod listener;
+pub mod members;
 pub mod re2;
 pub mod recovery;
 pub mod resource_configs;
