@@ -11,6 +11,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         "chronik/broker_raft",
         "chronik/health",
         "chronik/image",
+        "chronik/mirror_admin",
         "chronik/recovery",
         "chronik/rest",
         "chronik/sample",

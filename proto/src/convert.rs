@@ -348,6 +348,8 @@ impl From<ResourceKind> for v1::ResourceKind {
             ResourceKind::Credentials => Self::Credentials,
             ResourceKind::Acl => Self::Acl,
             ResourceKind::Quota => Self::Quota,
+            ResourceKind::Mirror => Self::Mirror,
+            ResourceKind::MirrorTopic => Self::MirrorTopic,
         }
     }
 }
@@ -366,6 +368,8 @@ pub fn resource_kind(wire: i32) -> Option<ResourceKind> {
         v1::ResourceKind::Credentials => ResourceKind::Credentials,
         v1::ResourceKind::Acl => ResourceKind::Acl,
         v1::ResourceKind::Quota => ResourceKind::Quota,
+        v1::ResourceKind::Mirror => ResourceKind::Mirror,
+        v1::ResourceKind::MirrorTopic => ResourceKind::MirrorTopic,
     })
 }
 

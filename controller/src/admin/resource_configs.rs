@@ -107,6 +107,8 @@ pub async fn alter_resource_configs(
         | ResourceKind::Credentials
         | ResourceKind::Acl
         | ResourceKind::Quota
+        | ResourceKind::Mirror
+        | ResourceKind::MirrorTopic
         | ResourceKind::Partition => {
             return Err(Status::invalid_argument(
                 "this kind of resource has no configs",

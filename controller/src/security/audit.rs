@@ -87,6 +87,19 @@ fn describe(change: &Change) -> (Kind, &'static str, String, String) {
             serde_json::json!(filter).to_string(),
             String::new(),
         ),
+        Change::MirrorAcl {
+            mirror,
+            acl,
+            is_wanted,
+        } => {
+            let action = if *is_wanted { "add-acl" } else { "remove-acl" };
+            (
+                Kind::Acl,
+                action,
+                acl.to_string(),
+                format!("mirror '{mirror}'"),
+            )
+        }
         Change::Quota(quota) => (
             Kind::Quota,
             "change-quota",

@@ -23,6 +23,7 @@ use chronik_proto::v1::data_client::DataClient;
 use chronik_proto::v1::decisions_client::DecisionsClient;
 use chronik_proto::v1::groups_client::GroupsClient;
 use chronik_proto::v1::holdings_client::HoldingsClient;
+use chronik_proto::v1::mirror_admin_client::MirrorAdminClient;
 use chronik_proto::v1::peers_client::PeersClient;
 use chronik_proto::v1::rest_client::RestClient;
 use chronik_proto::v1::samples_client::SamplesClient;
@@ -187,6 +188,7 @@ clients! {
     decisions: DecisionsClient,
     groups: GroupsClient,
     holdings: HoldingsClient,
+    mirror_admin: MirrorAdminClient,
     peers: PeersClient,
     rest: RestClient,
     samples: SamplesClient,

@@ -34,12 +34,17 @@ request_bodies! {
     ClusterSettingsChange,
     ConfigChanges,
     KeptLogDeletion,
+    MirrorChange,
     NewAbort,
     NewBucketRepair,
     NewDrain,
     NewElections,
     NewGroupRecoveries,
     NewHangingAbort,
+    NewMirror,
+    NewMirrorCheck,
+    NewMirrorReversal,
+    NewMirrorSwitch,
     NewMount,
     NewOffsetReset,
     NewPartitionRecoveries,
@@ -63,6 +68,13 @@ fn read<T: DeserializeOwned>(text: &str) -> Result<T, BodyError> {
     let Object(body) =
         serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(text))?;
     Ok(body)
+}
+
+/// Reads a struct in a request.
+pub(crate) fn object<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    field: D,
+) -> Result<T, D::Error> {
+    Object::deserialize(field).map(|Object(item)| item)
 }
 
 /// Reads a list of structs in a request.

@@ -64,6 +64,12 @@ pub enum Change {
     /// The filter sees the ACLs as they were before the batch.
     RemoveAcls(AclFilter),
     Quota(QuotaChange),
+    /// Adds or removes an ACL as a mirror's own. An equal ACL from elsewhere stays as it is.
+    MirrorAcl {
+        mirror: String,
+        acl: Acl,
+        is_wanted: bool,
+    },
 }
 
 /// Kafka's clients can ask only for `SetCredential` and `RemoveCredential`.
@@ -210,6 +216,11 @@ impl Batch {
                 }
                 Change::AddAcl(acl) => acls::add(&mut draft, acl),
                 Change::RemoveAcls(filter) => Ok(removals.remove(&mut draft, filter)?),
+                Change::MirrorAcl {
+                    mirror,
+                    acl,
+                    is_wanted,
+                } => acls::copy(&mut draft, image, mirror, acl, *is_wanted),
                 Change::Quota(quota) => match quota.apply(draft.resources()) {
                     Ok(resource) => draft.store("quotas", [resource]),
                     Err(invalid) => Err(Cause::Invalid.because(invalid)),

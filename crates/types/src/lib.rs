@@ -21,6 +21,7 @@ pub mod forgotten;
 pub mod group_config;
 pub mod listener;
 pub mod members;
+pub mod mirror;
 pub mod re2;
 pub mod recovery;
 pub mod resource_configs;

@@ -39,6 +39,10 @@ pub enum ResourceKind {
     Credentials,
     Acl,
     Quota,
+    /// See `mirror`.
+    Mirror,
+    /// Its name is the topic's id.
+    MirrorTopic,
 }
 
 impl ResourceKind {

@@ -147,6 +147,8 @@ async fn alter_other(
             | ResourceKind::Credentials
             | ResourceKind::Acl
             | ResourceKind::Quota
+            | ResourceKind::Mirror
+            | ResourceKind::MirrorTopic
             | ResourceKind::Partition => None,
         };
         let is_shown = |s: &Snapshot| {

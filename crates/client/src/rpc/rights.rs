@@ -44,6 +44,7 @@ pub(super) const RIGHTS: &[(&str, &[&str], &[ServiceRole])] = &[
     ("TierAdmin", &["MountTopic", "RestoreCluster", "TryMount", "TryRestore"], &[Controller]),
     ("TierAdmin", &["RepairBucket", "DescribeBucketHealth"], &[Controller]),
     ("Samples", &["QuerySample"], &[Controller]),
+    ("MirrorAdmin", &["AskLeader"], &[Controller]),
     ("Rest", &["Forward"], &[Gateway]),
     ("Rest", &["ListRestUrls"], &[Controller]),
     ("Security", &["ChangeForClient"], &[Gateway]),

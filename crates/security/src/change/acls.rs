@@ -2,6 +2,7 @@
 //!
 //! Invariant: the work and the answer for one batch are bounded, however many filters meet however many ACLs.
 
+use chronik_types::cluster_image::ClusterImage;
 use chronik_types::resource_configs::{Resource, ResourceConfigs};
 
 use super::{CHANGES_MAX, Cause, Done, Draft, Refusal};
@@ -46,6 +47,31 @@ impl Acl {
 pub fn add(draft: &mut Draft, acl: &Acl) -> Result<Done, Refusal> {
     acl.validate().map_err(|why| Cause::Invalid.because(why))?;
     draft.store("ACLs", [acl.resource()])
+}
+
+/// The value of an ACL's resource names the mirror that has added it.
+pub fn copy(
+    draft: &mut Draft,
+    image: &ClusterImage,
+    mirror: &str,
+    acl: &Acl,
+    is_wanted: bool,
+) -> Result<Done, Refusal> {
+    acl.validate().map_err(|why| Cause::Invalid.because(why))?;
+    if !image
+        .mirror(mirror)
+        .is_some_and(|mirror| mirror.copies_acls && !mirror.is_stopped)
+    {
+        return Err(Cause::Conflict.because(format!("mirror '{mirror}' copies no ACLs")));
+    }
+    let Resource { kind, name, .. } = acl.resource();
+    match draft.resources().text(kind, &name) {
+        None if is_wanted => draft.store("ACLs", [Resource::with_value(kind, name, mirror)]),
+        Some(owner) if owner == mirror && !is_wanted => {
+            draft.store("ACLs", [Resource::removed(kind, name)])
+        }
+        _ => Ok(Done::default()),
+    }
 }
 
 /// The removals of one batch.
