@@ -155,6 +155,10 @@ impl From<&image::Reassignment> for v1::Reassignment {
             image::ReassignmentCause::Request => Cause::Request,
             image::ReassignmentCause::Drain => Cause::Drain,
             image::ReassignmentCause::Balance => Cause::Balance,
+            image::ReassignmentCause::Heal => Cause::Heal,
+            image::ReassignmentCause::Racks => Cause::Racks,
+            image::ReassignmentCause::Disk => Cause::Disk,
+            image::ReassignmentCause::Spread => Cause::Spread,
         };
         Self {
             target: moving.target.iter().map(|id| id.0).collect(),
@@ -172,6 +176,10 @@ impl From<v1::Reassignment> for image::Reassignment {
             Cause::Request => image::ReassignmentCause::Request,
             Cause::Drain => image::ReassignmentCause::Drain,
             Cause::Balance => image::ReassignmentCause::Balance,
+            Cause::Heal => image::ReassignmentCause::Heal,
+            Cause::Racks => image::ReassignmentCause::Racks,
+            Cause::Disk => image::ReassignmentCause::Disk,
+            Cause::Spread => image::ReassignmentCause::Spread,
         };
         Self {
             target: moving.target.into_iter().map(BrokerId).collect(),

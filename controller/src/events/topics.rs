@@ -143,6 +143,10 @@ impl Step {
                     ReassignmentCause::Request => "on request",
                     ReassignmentCause::Drain => "for a drain",
                     ReassignmentCause::Balance => "for balance",
+                    ReassignmentCause::Heal => "to replace a broker that is down",
+                    ReassignmentCause::Racks => "to get to other racks",
+                    ReassignmentCause::Disk => "to relieve a full disk",
+                    ReassignmentCause::Spread => "to spread replicas evenly",
                 };
                 subject.info(
                     "moves-requested",

@@ -84,6 +84,10 @@ pub fn reassignment(state: v1::ReassignmentState) -> dto::Reassignment {
         Cause::Request => "request",
         Cause::Drain => "drain",
         Cause::Balance => "balance",
+        Cause::Heal => "heal",
+        Cause::Racks => "racks",
+        Cause::Disk => "disk",
+        Cause::Spread => "spread",
     };
     let replica = |replica: v1::move_progress::Replica| dto::ReplicaProgress {
         broker_id: replica.broker_id,

@@ -115,8 +115,16 @@ pub enum ReassignmentCause {
     Request,
     /// A broker is being emptied.
     Drain,
-    /// Brokers hold unequal numbers of replicas.
+    /// An operator has asked for a rebalance.
     Balance,
+    /// A broker has been down for long. This cause and all later ones are the balancer's, from cluster level 2 on.
+    Heal,
+    /// The replicas could be on more racks, or on one that `leader.racks` prefers.
+    Racks,
+    /// A disk is too full.
+    Disk,
+    /// Brokers hold unequal numbers of replicas.
+    Spread,
 }
 
 /// A requested change of a partition's replicas that is not complete yet.

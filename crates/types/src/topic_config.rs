@@ -41,6 +41,8 @@ pub enum ConfigKind {
     List(&'static [&'static str]),
     /// A comma-separated list of `partition:broker`, or `*`.
     Replicas,
+    /// A comma-separated list of a few different names.
+    Names,
     /// Exactly one of the given words.
     OneOf(&'static [&'static str]),
 }
@@ -48,7 +50,10 @@ pub enum ConfigKind {
 impl ConfigKind {
     /// Whether words can be appended to a value and removed from it.
     pub fn is_list(self) -> bool {
-        matches!(self, ConfigKind::List(_) | ConfigKind::Replicas)
+        matches!(
+            self,
+            ConfigKind::List(_) | ConfigKind::Replicas | ConfigKind::Names
+        )
     }
 }
 
@@ -65,6 +70,13 @@ pub struct ConfigKey {
     pub documentation: &'static str,
 }
 
+impl ConfigKey {
+    /// Whether Apache Kafka has this config. Kafka's clients see the others only where they are set.
+    pub fn is_kafkas(&self) -> bool {
+        self.name != LEADER_RACKS
+    }
+}
+
 pub const CLEANUP_POLICY: &str = "cleanup.policy";
 pub const COMPRESSION_GZIP_LEVEL: &str = "compression.gzip.level";
 pub const COMPRESSION_LZ4_LEVEL: &str = "compression.lz4.level";
@@ -72,6 +84,7 @@ pub const COMPRESSION_TYPE: &str = "compression.type";
 pub const COMPRESSION_ZSTD_LEVEL: &str = "compression.zstd.level";
 pub const DELETE_RETENTION_MS: &str = "delete.retention.ms";
 pub const FOLLOWER_THROTTLED_REPLICAS: &str = "follower.replication.throttled.replicas";
+pub const LEADER_RACKS: &str = "leader.racks";
 pub const LEADER_THROTTLED_REPLICAS: &str = "leader.replication.throttled.replicas";
 pub const LOCAL_RETENTION_BYTES: &str = "local.retention.bytes";
 pub const LOCAL_RETENTION_MS: &str = "local.retention.ms";
@@ -91,6 +104,8 @@ pub const RETENTION_MS: &str = "retention.ms";
 pub const SEGMENT_BYTES: &str = "segment.bytes";
 pub const SEGMENT_MS: &str = "segment.ms";
 
+/// Most names in a `ConfigKind::Names`.
+const NAMES_MAX: usize = 16;
 /// Longest value of any config, as in Apache Kafka.
 pub const VALUE_BYTES_MAX: usize = i16::MAX as usize;
 /// What to use instead of a throttle for single replicas.
@@ -195,6 +210,7 @@ pub(crate) fn parse(kind: ConfigKind, value: &str) -> Result<String, String> {
                 Err("a comma-separated list of partition:broker, or *".to_owned())
             }
         }
+        ConfigKind::Names => names(value),
         ConfigKind::OneOf(words) => match words.contains(&value) {
             true => Ok(value.to_owned()),
             false => Err(format!("one of {}", words.join(", "))),
@@ -202,8 +218,21 @@ pub(crate) fn parse(kind: ConfigKind, value: &str) -> Result<String, String> {
     }
 }
 
+fn names(list: &str) -> Result<String, String> {
+    let names = words(list);
+    let is_valid = |(place, name): (usize, &&str)| {
+        !name.is_empty() && !name.contains(char::is_control) && !names[..place].contains(name)
+    };
+    if names.len() > NAMES_MAX || !names.iter().enumerate().all(is_valid) {
+        return Err(format!(
+            "a comma-separated list of at most {NAMES_MAX} different names"
+        ));
+    }
+    Ok(names.join(","))
+}
+
 /// The words of a comma-separated list; none if the text is empty.
-fn words(list: &str) -> Vec<&str> {
+pub fn words(list: &str) -> Vec<&str> {
     match list.trim() {
         "" => Vec::new(),
         list => list.split(',').map(str::trim).collect(),

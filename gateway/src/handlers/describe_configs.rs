@@ -61,7 +61,7 @@ impl From<ConfigKind> for Type {
             ConfigKind::Int { .. } | ConfigKind::LevelOrDefault { .. } => Type::Int,
             ConfigKind::Double { .. } => Type::Double,
             ConfigKind::Boolean => Type::Boolean,
-            ConfigKind::List(_) | ConfigKind::Replicas => Type::List,
+            ConfigKind::List(_) | ConfigKind::Replicas | ConfigKind::Names => Type::List,
             ConfigKind::OneOf(_) => Type::String,
         }
     }
@@ -236,5 +236,6 @@ pub(super) fn configs_of_topic(image: &ClusterImage, topic: &Topic) -> Vec<Confi
                 .collect(),
         }
     };
-    TOPIC_CONFIGS.iter().map(config).collect()
+    let is_shown = |key: &&ConfigKey| key.is_kafkas() || in_force.contains_key(key.name);
+    TOPIC_CONFIGS.iter().filter(is_shown).map(config).collect()
 }

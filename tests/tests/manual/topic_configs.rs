@@ -30,7 +30,7 @@ kafka-configs --bootstrap-server localhost:9092 --alter --entity-type brokers --
 - With `--entity-name ID` instead of `--entity-default`, the value is for one broker. The leader's value counts, except
   for segments, compaction and local retention, where each replica uses its broker's.
 - Whether a topic is compacted never depends on a value for one broker, because all replicas must agree.
-- Internal topics take no defaults.
+- Internal topics take no defaults, except that of [`leader.racks`](balancer.md#leaders-in-preferred-racks).
 - While a default is set, brokers of [the preview](../CHANGELOG.md) cannot join.
 ";
 

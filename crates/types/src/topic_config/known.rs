@@ -1,4 +1,4 @@
-//! The table of topic configs: those of Apache Kafka 4.3, sorted by name.
+//! The table of topic configs: those of Apache Kafka 4.3 and `leader.racks`, sorted by name.
 //!
 //! Invariant: the documentation of a config without effect says so.
 
@@ -140,6 +140,13 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         int(0),
         "4096",
         "No effect: the distance between index entries is fixed",
+    ),
+    acting(
+        LEADER_RACKS,
+        LEADER_RACKS,
+        ConfigKind::Names,
+        "",
+        "Racks in which the leaders should be, by preference. Apache Kafka does not have this config",
     ),
     without_effect(
         LEADER_THROTTLED_REPLICAS,

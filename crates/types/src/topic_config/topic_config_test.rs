@@ -45,7 +45,7 @@ fn type_of(kind: ConfigKind) -> &'static str {
         ConfigKind::Int { .. } | ConfigKind::LevelOrDefault { .. } => "INT",
         ConfigKind::Double { .. } => "DOUBLE",
         ConfigKind::Boolean => "BOOLEAN",
-        ConfigKind::List(_) | ConfigKind::Replicas => "LIST",
+        ConfigKind::List(_) | ConfigKind::Replicas | ConfigKind::Names => "LIST",
         ConfigKind::OneOf(_) => "STRING",
     }
 }
@@ -66,7 +66,11 @@ fn names_types_and_defaults_are_kafkas() {
         let broker_name = key.broker_name.unwrap_or("-");
         format!("{} {} {default} {broker_name}", key.name, type_of(key.kind))
     };
-    let known: Vec<String> = TOPIC_CONFIGS.iter().map(line).collect();
+    let known: Vec<String> = TOPIC_CONFIGS
+        .iter()
+        .filter(|key| key.is_kafkas())
+        .map(line)
+        .collect();
     assert_eq!(known, KAFKA.trim().lines().collect::<Vec<_>>());
 }
 
@@ -196,4 +200,13 @@ fn a_topic_has_the_compression_and_level_that_were_set() {
         &[(COMPRESSION_TYPE, "zstd"), (COMPRESSION_ZSTD_LEVEL, "-7")],
         Some((Compression::Zstd, Some(-7))),
     );
+}
+
+#[test]
+fn racks_are_a_short_list_of_different_names() {
+    assert_eq!(canonical(LEADER_RACKS, " b , a").as_deref(), Ok("b,a"));
+    let many = Vec::from_iter((0..17).map(|rack| rack.to_string())).join(",");
+    for invalid in ["a,,b", "a,a", "a\u{1b}b", &many] {
+        assert!(canonical(LEADER_RACKS, invalid).is_err(), "{invalid}");
+    }
 }

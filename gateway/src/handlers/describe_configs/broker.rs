@@ -440,7 +440,12 @@ fn of_coordinator_topics(services: &Services, known: &Values) -> Vec<v1::Setting
 
 /// The configs that clients can change.
 fn changeable(image: &ClusterImage, broker: Option<BrokerId>) -> impl Iterator<Item = Config> {
-    broker_config::keys().map(move |(name, key)| {
+    let set = image
+        .resource_configs
+        .get(ResourceKind::Broker, ALL_BROKERS);
+    let shown =
+        broker_config::keys().filter(move |(name, key)| key.is_kafkas() || set.contains_key(*name));
+    shown.map(move |(name, key)| {
         let synonyms = synonyms(image, broker, name, key);
         let (_, value, source) = synonyms[0].clone();
         Config {
