@@ -12,6 +12,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         "chronik/health",
         "chronik/image",
         "chronik/mirror_admin",
+        "chronik/mirror",
         "chronik/recovery",
         "chronik/rest",
         "chronik/sample",

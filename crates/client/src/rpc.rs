@@ -17,6 +17,7 @@ use std::time::Duration;
 use chronik_proto::v1::admin_client::AdminClient;
 use chronik_proto::v1::assigned_groups_client::AssignedGroupsClient;
 use chronik_proto::v1::broker_health_client::BrokerHealthClient;
+use chronik_proto::v1::broker_mirrors_client::BrokerMirrorsClient;
 use chronik_proto::v1::broker_samples_client::BrokerSamplesClient;
 use chronik_proto::v1::controller_raft_client::ControllerRaftClient;
 use chronik_proto::v1::data_client::DataClient;
@@ -182,6 +183,7 @@ clients! {
     admin: AdminClient,
     assigned_groups: AssignedGroupsClient,
     broker_health: BrokerHealthClient,
+    broker_mirrors: BrokerMirrorsClient,
     broker_samples: BrokerSamplesClient,
     controller_raft: ControllerRaftClient,
     data: DataClient,

@@ -26,6 +26,7 @@ pub(super) const RIGHTS: &[(&str, &[&str], &[ServiceRole])] = &[
     ("Tier", &["DescribeTierReplicas"], &[Broker]),
     ("Tier", &["DescribeTier"], &[Controller]),
     ("BrokerHealth", &["DescribeHealth"], &[Controller]),
+    ("BrokerMirrors", &["DescribeMirrorPartitions"], &[Controller]),
     ("BrokerSamples", &["TakeSample", "DescribeReplicas"], &[Controller]),
     ("Holdings", &["DescribeHoldings", "DeleteKeptLogs", "ListSetAside", "DeleteSetAside"], &[Controller]),
     // Served by brokers and controllers.
