@@ -105,7 +105,13 @@ impl ClusterImage {
                     .insert(name.clone(), effective(&then, name).to_owned());
             }
         }
-        (forgotten != Forgotten::default()).then_some(forgotten)
+        // Such a topic would stay read-only, with no mirror to switch it.
+        let was_reversed = before.mirrored_by(topic.topic_id).is_some()
+            && self.mirrored_by(topic.topic_id).is_none()
+            && before
+                .mirror_topic(topic.topic_id)
+                .is_some_and(|then| self.is_forgotten(then.epoch));
+        (was_reversed || forgotten != Forgotten::default()).then_some(forgotten)
     }
 
     fn has_forgotten_move(&self, then: &Partition, now: &Partition) -> bool {
