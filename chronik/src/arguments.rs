@@ -201,6 +201,9 @@ pub enum ClusterCommand {
         #[arg(long, value_name = "FILE")]
         to: PathBuf,
     },
+    /// Prepare and finish a change of the number of members, as the hooks of the Helm chart do.
+    #[command(subcommand)]
+    Scale(crate::commands::scale::ScaleCommand),
     /// Spread replicas and leaders evenly over the brokers, for example after adding one.
     #[command(group = clap::ArgGroup::new("how").args(["dry_run", "execute"]).required(true))]
     Rebalance {

@@ -24,6 +24,7 @@ pub async fn run(command: ClusterCommand) -> anyhow::Result<()> {
         }
         ClusterCommand::Backup { access, to } => backup::run(&access, &to).await,
         ClusterCommand::Rebalance { access, flags, .. } => moves::rebalance(&access, &flags).await,
+        ClusterCommand::Scale(command) => super::scale::run(command).await,
         ClusterCommand::Settings { reading } => read(&reading, SETTINGS, render_settings).await,
         ClusterCommand::Set {
             access,

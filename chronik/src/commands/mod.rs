@@ -27,6 +27,7 @@ pub mod profile;
 pub mod quota;
 pub mod records;
 pub mod recovery;
+pub mod scale;
 pub mod stats;
 pub mod tier;
 pub mod topic;

@@ -31,7 +31,13 @@ pub enum UserCommand {
         reading: Reading,
     },
     /// Create a user. Asks for the password unless a flag says where it is.
-    Create(UserFlags),
+    Create {
+        #[command(flatten)]
+        flags: UserFlags,
+        /// If the user exists, show it and change nothing.
+        #[arg(long)]
+        if_missing: bool,
+    },
     /// Change a user's role or password. Without flags, asks for a new password.
     Set(UserFlags),
     /// Delete a user, which ends its connections. Its ACLs and quotas stay.
@@ -98,15 +104,18 @@ pub async fn run(command: UserCommand) -> anyhow::Result<()> {
         UserCommand::List { reading } => {
             read(&reading, USERS, |all: &Users| table(COLUMNS, &all.users)).await
         }
-        UserCommand::Create(flags) => {
+        UserCommand::Create { flags, if_missing } => {
+            let path = path(&flags.name);
             let body = NewUser {
                 password: flags.new_password(true)?,
                 name: flags.name,
                 role: flags.role,
             };
-            let answer = client(&flags.access)?
-                .send(Method::POST, USERS, &body)
-                .await;
+            let client = client(&flags.access)?;
+            if if_missing && let Ok(user) = client.get(&path).await {
+                return show(&flags.access, &user, render);
+            }
+            let answer = client.send(Method::POST, USERS, &body).await;
             show(
                 &flags.access,
                 &answer.context("cannot create the user")?,

@@ -4,6 +4,7 @@ mod doctor;
 mod figures;
 mod plans;
 mod records;
+mod scaling;
 
 use std::process::Command;
 use std::time::Duration;

@@ -83,6 +83,10 @@ fn an_administrator_manages_access_and_gets_back_in_after_a_lock_out() {
         "user set reader --role operate --no-password",
         "reader operate -",
     );
+    let create = "user create reader --role read --no-password --if-missing";
+    shell.assert_prints(create, "reader operate -");
+    shell.assert_prints("user delete reader", "deleted");
+    shell.assert_prints(create, "reader read -");
     shell.assert_prints("user delete reader", "deleted");
     shell.assert_fails("user delete reader", "there is no user 'reader'");
     for line in [

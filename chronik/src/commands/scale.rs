@@ -1,0 +1,271 @@
+//! `chronik cluster scale`: the steps before and after a platform changes the number of brokers or controllers.
+//!
+//! Invariant: both steps can be repeated. A change of a count never succeeds without an answer of the cluster.
+
+use std::cmp::Reverse;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use chronik_rest_types::{Broker, Brokers, Controllers, Drain, DrainKind, NewDrain};
+use clap::{Args, Subcommand, value_parser};
+use reqwest::{Method, StatusCode};
+use serde::de::IgnoredAny;
+use serde_json::json;
+
+use super::client;
+use super::moves::wait::for_drain;
+use crate::arguments::Access;
+use crate::output::{self, counted};
+use crate::rest::{RestClient, RestError};
+
+const INTERVAL: Duration = Duration::from_millis(500);
+/// How long a broker may take to stop.
+const STOP_MAX: Duration = Duration::from_secs(180);
+const ID: &str = "{id}";
+
+#[derive(Subcommand)]
+pub enum ScaleCommand {
+    /// Before the change: move all replicas off the brokers that will stop, then add and remove controllers.
+    Prepare {
+        #[command(flatten)]
+        scale: Scale,
+        #[command(flatten)]
+        plan: Plan,
+    },
+    /// After the change: wait until the emptied brokers have stopped, and unregister them.
+    Finish(Scale),
+}
+
+#[derive(Args)]
+pub struct Scale {
+    /// Brokers with a higher id leave the cluster.
+    #[arg(long, value_name = "N", value_parser = value_parser!(i32).range(1..))]
+    brokers: i32,
+    /// Do nothing if the brokers cannot be listed, unless a previous count differs from the new one.
+    #[arg(long)]
+    if_reachable: bool,
+    #[command(flatten)]
+    access: Access,
+}
+
+#[derive(Args)]
+pub struct Plan {
+    /// The controllers will be those with the ids 1 to N. Default: no change.
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..=7))]
+    #[arg(requires_all = ["rpc_address", "rest_address"])]
+    controllers: Option<u64>,
+    /// The gRPC address of a new controller, with `{id}` in place of its id.
+    #[arg(long, value_name = "HOST:PORT", value_parser = pattern, requires = "controllers")]
+    rpc_address: Option<String>,
+    /// The REST address of a new controller, likewise.
+    #[arg(long, value_name = "HOST:PORT", value_parser = pattern, requires = "controllers")]
+    rest_address: Option<String>,
+    /// The number of brokers before the change, for --if-reachable.
+    #[arg(long, value_name = "N", env = "CHRONIK_PREVIOUS_BROKERS")]
+    previous_brokers: Option<i32>,
+    /// The number of controllers before the change, for --if-reachable.
+    #[arg(long, value_name = "N", env = "CHRONIK_PREVIOUS_CONTROLLERS")]
+    previous_controllers: Option<u64>,
+}
+
+pub async fn run(command: ScaleCommand) -> anyhow::Result<()> {
+    let (scale, plan) = match command {
+        ScaleCommand::Prepare { scale, plan } => (scale, Some(plan)),
+        ScaleCommand::Finish(scale) => (scale, None),
+    };
+    let access = &scale.access;
+    let is_change = plan.as_ref().is_some_and(|plan| {
+        let controllers = plan.previous_controllers.zip(plan.controllers);
+        plan.previous_brokers
+            .is_some_and(|old| old != scale.brokers)
+            || controllers.is_some_and(|(old, new)| old != new)
+    });
+    let mut brokers = match list_brokers(access).await {
+        Ok(brokers) => brokers,
+        // An update that repairs a cluster must not need that cluster.
+        Err(error) if scale.if_reachable && !is_change => {
+            output::note(&format!("nothing was done: {error:#}"));
+            return Ok(());
+        }
+        Err(error) => return Err(error),
+    };
+    brokers.sort_by_key(|broker| Reverse(broker.broker_id));
+    let (leaving, staying) =
+        brokers.split_at(brokers.partition_point(|one| one.broker_id > scale.brokers));
+    let Some(plan) = plan else {
+        for broker in leaving {
+            let id = broker.broker_id;
+            unregister(access, broker)
+                .await
+                .with_context(|| format!("cannot unregister broker {id}"))?;
+            output::note(&format!("unregistered broker {id}"));
+        }
+        return Ok(());
+    };
+    for broker in staying
+        .iter()
+        .filter(|one| one.drain == DrainKind::Replicas.into())
+    {
+        let id = broker.broker_id;
+        output::note(&format!(
+            "warning: broker {id} stays, but gets no replicas until `chronik broker undrain {id}`"
+        ));
+    }
+    empty(access, leaving).await?;
+    change_controllers(access, &plan).await
+}
+
+fn pattern(text: &str) -> Result<String, String> {
+    if text.contains(ID) {
+        Ok(text.to_owned())
+    } else {
+        Err(format!("it needs {ID} in place of the controller's id"))
+    }
+}
+
+async fn list_brokers(access: &Access) -> anyhow::Result<Vec<Broker>> {
+    let listed = retried(access, async |client| {
+        client.get::<Brokers>("/v1/brokers").await
+    });
+    Ok(listed
+        .await
+        .context("cannot list the brokers")?
+        .body
+        .brokers)
+}
+
+/// Begins all drains before it waits, so that few replicas move twice. A refusal takes the earlier drains back.
+async fn empty(access: &Access, leaving: &[Broker]) -> anyhow::Result<()> {
+    let mut begun = Vec::new();
+    for broker in leaving {
+        match set_drain(access, broker, Some(NewDrain { decommission: true })).await {
+            Ok(drain) => begun.push((broker, drain)),
+            Err(error) => {
+                for (broker, _) in begun {
+                    let decommission = broker.drain == DrainKind::Replicas.into();
+                    let before = (broker.drain != DrainKind::None.into())
+                        .then_some(NewDrain { decommission });
+                    if let Err(error) = set_drain(access, broker, before).await {
+                        output::note(&format!("warning: {error:#}"));
+                    }
+                }
+                return Err(error);
+            }
+        }
+    }
+    // In the same order: replicas of one broker may be on their way to the next.
+    for (broker, drain) in begun {
+        let (id, replicas) = (broker.broker_id, counted(drain.replica_count, "replica"));
+        output::note(&format!("moving {replicas} off broker {id}"));
+        for_drain(&client(access)?, &drain_path(broker), &drain)
+            .await
+            .with_context(|| format!("broker {id} still holds replicas"))?;
+    }
+    Ok(())
+}
+
+fn drain_path(broker: &Broker) -> String {
+    format!("/v1/brokers/{}/drain", broker.broker_id)
+}
+
+async fn set_drain(
+    access: &Access,
+    broker: &Broker,
+    drain: Option<NewDrain>,
+) -> anyhow::Result<Drain> {
+    let path = drain_path(broker);
+    let answer = retried(access, async |client| match &drain {
+        Some(body) => client.send(Method::POST, &path, body).await,
+        None => client.request(Method::DELETE, &path).await,
+    });
+    Ok(answer
+        .await
+        .with_context(|| format!("drain of broker {}", broker.broker_id))?
+        .body)
+}
+
+async fn change_controllers(access: &Access, plan: &Plan) -> anyhow::Result<()> {
+    let (Some(count), Some(rpc), Some(rest)) =
+        (plan.controllers, &plan.rpc_address, &plan.rest_address)
+    else {
+        return Ok(());
+    };
+    let listed = retried(access, async |client| {
+        client.get::<Controllers>("/v1/controllers").await
+    });
+    let mut members = listed
+        .await
+        .context("cannot list the controllers")?
+        .body
+        .controllers;
+    for id in (1..=count).filter(|id| members.iter().all(|one| one.controller_id != *id)) {
+        let [rpc_address, rest_address] =
+            [rpc, rest].map(|address| address.replace(ID, &id.to_string()));
+        let body = json!({"rpc_address": rpc_address, "rest_address": rest_address});
+        let path = format!("/v1/controllers/{id}");
+        retried(access, async |client| {
+            client.send::<IgnoredAny>(Method::PUT, &path, &body).await
+        })
+        .await
+        .with_context(|| format!("cannot add controller {id}"))?;
+        output::note(&format!("added controller {id}"));
+    }
+    // Those that are down go first, which keeps the majority largest.
+    members.sort_by_key(|one| (one.is_up, one.is_leader));
+    for id in members
+        .iter()
+        .map(|one| one.controller_id)
+        .filter(|id| *id > count)
+    {
+        delete(access, &format!("/v1/controllers/{id}"))
+            .await
+            .with_context(|| format!("cannot remove controller {id}"))?;
+        output::note(&format!("removed controller {id}"));
+    }
+    Ok(())
+}
+
+async fn unregister(access: &Access, broker: &Broker) -> anyhow::Result<()> {
+    ensure!(
+        broker.replica_count == 0,
+        "it holds {}; start it, and run `chronik cluster scale prepare`",
+        counted(broker.replica_count, "replica")
+    );
+    let began = Instant::now();
+    let is_running = |one: &Broker| one.broker_id == broker.broker_id && !one.fenced;
+    while list_brokers(access).await?.iter().any(is_running) {
+        ensure!(began.elapsed() < STOP_MAX, "it is still running");
+        tokio::time::sleep(INTERVAL).await;
+    }
+    delete(access, &format!("/v1/brokers/{}", broker.broker_id)).await
+}
+
+async fn delete(access: &Access, path: &str) -> anyhow::Result<()> {
+    retried(access, async |client| {
+        match client.request::<IgnoredAny>(Method::DELETE, path).await {
+            Err(RestError::Refused {
+                status: StatusCode::NOT_FOUND,
+                ..
+            })
+            | Ok(_) => Ok(()),
+            Err(error) => Err(error),
+        }
+    })
+    .await
+}
+
+/// Repeats a request until `--timeout-ms` is over. Each attempt connects again, so that a load balancer can choose
+/// another controller than one that was just removed.
+async fn retried<T>(
+    access: &Access,
+    request: impl AsyncFn(RestClient) -> Result<T, RestError>,
+) -> anyhow::Result<T> {
+    let (began, patience) = (Instant::now(), Duration::from_millis(access.timeout_ms));
+    loop {
+        match request(client(access)?).await {
+            Err(error) if error.may_pass() && began.elapsed() < patience => {}
+            result => return Ok(result?),
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
