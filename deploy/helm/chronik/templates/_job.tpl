@@ -1,0 +1,47 @@
+{{/* A hook that runs one `chronik` command. Takes a dict with root, name, events, retries, args and perhaps env. */}}
+{{- define "chronik.job" -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  {{- include "chronik.metadata" (list .root .name "job") | nindent 2 }}
+  annotations:
+    helm.sh/hook: {{ .events }}
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  backoffLimit: {{ .retries }}
+  ttlSecondsAfterFinished: 86400
+  template:
+    {{- include "chronik.merged" (list (include "chronik.job.pod" .) .root.Values.jobs.podTemplate) | nindent 4 }}
+{{- end }}
+
+{{/* Argo CD runs upgrade hooks before the first installation too, so the pod starts without the chart's objects. */}}
+{{- define "chronik.job.pod" -}}
+{{- $ := .root -}}
+metadata:
+  labels:
+    {{- include "chronik.selector" (list $ "job") | nindent 4 }}
+spec:
+  {{- include "chronik.podBasics" (list $ "controller") | nindent 2 }}
+  restartPolicy: Never
+  containers:
+    - name: command
+      {{- include "chronik.containerBasics" $ | nindent 6 }}
+      args: {{ toJson .args }}
+      resources: {{ toJson $.Values.jobs.resources }}
+      env:
+        {{- include "chronik.commandEnv" (list $ "admin") | nindent 8 }}
+        {{- .env | default "" | nindent 8 }}
+  {{- if $.Values.security.enabled }}
+      volumeMounts:
+        {{- include "chronik.secretMounts" $ | nindent 8 }}
+  volumes:
+    - name: tls
+      secret:
+        secretName: {{ include "chronik.tlsSecret" (list $ "controller") | quote }}
+        items: [{ key: ca.crt, path: ca.crt }]
+        optional: true
+    - name: passwords
+      secret: { secretName: {{ include "chronik.passwordsSecret" $ | quote }}, optional: true }
+  {{- end }}
+{{- end }}

@@ -1,0 +1,45 @@
+{{/* Names and labels. Templates that take a role get `list $ ROLE`. */}}
+
+{{- define "chronik.name" -}}
+{{- $name := contains "chronik" .Release.Name | ternary .Release.Name (print .Release.Name "-chronik") -}}
+{{- .Values.fullnameOverride | default $name -}}
+{{- end }}
+
+{{- define "chronik.domain" -}}
+{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{/* The full name of the Service NAME-SUFFIX. Takes `list $ SUFFIX`. */}}
+{{- define "chronik.host" -}}
+{{ include "chronik.name" (first .) }}-{{ last . }}.{{ include "chronik.domain" (first .) }}
+{{- end }}
+
+{{- define "chronik.scheme" -}}
+{{ .Values.security.enabled | ternary "https" "http" }}
+{{- end }}
+
+{{- define "chronik.tlsSecret" -}}
+{{- $ := first . -}}
+{{ get $.Values.security.tlsSecrets (last .) | default (printf "%s-%s-tls" (include "chronik.name" $) (last .)) }}
+{{- end }}
+
+{{- define "chronik.passwordsSecret" -}}
+{{ .Values.security.passwordsSecret | default (print (include "chronik.name" .) "-passwords") }}
+{{- end }}
+
+{{- define "chronik.selector" -}}
+app.kubernetes.io/name: chronik
+app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
+app.kubernetes.io/component: {{ last . }}
+{{- end }}
+
+{{/* Takes `list $ SUFFIX COMPONENT`. The labels come last, so that more can follow. */}}
+{{- define "chronik.metadata" -}}
+{{- $ := first . -}}
+name: {{ include "chronik.name" $ }}{{ with index . 1 }}-{{ . }}{{ end }}
+namespace: {{ $.Release.Namespace | quote }}
+labels:
+  {{- include "chronik.selector" . | nindent 2 }}
+  app.kubernetes.io/managed-by: {{ $.Release.Service }}
+  helm.sh/chart: {{ $.Chart.Name }}-{{ $.Chart.Version | replace "+" "_" }}
+{{- end }}

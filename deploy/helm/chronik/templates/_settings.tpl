@@ -1,0 +1,113 @@
+{{/* The configuration files. They name no member and no count, so scaling restarts no pod. */}}
+
+{{/* The file of a role. */}}
+{{- define "chronik.config" -}}
+{{- $ := first . }}{{ $role := last . }}
+{{- $shared := include "chronik.settings.shared" . | fromYaml }}
+{{- $own := include (print "chronik.settings." $role) $ | fromYaml }}
+{{- include "chronik.toml" (list "" (mergeOverwrite $shared $own (get $.Values $role).config)) | trim }}
+{{- end }}
+
+{{/* Takes `list PREFIX TABLE`. Helm's toToml would write the integers of a values file as floats. */}}
+{{- define "chronik.toml" -}}
+{{- range $key, $value := last . }}
+{{- $path := print (first $) (regexMatch "^[A-Za-z0-9_-]+$" $key | ternary $key (toRawJson $key)) }}
+{{- if kindIs "map" $value }}
+{{- include "chronik.toml" (list (print $path ".") $value) }}
+{{- else if not (kindIs "invalid" $value) }}
+{{ $path }} = {{ toRawJson $value }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "chronik.settings.shared" -}}
+{{- $ := first . }}{{ $role := last . -}}
+data-dir: /data
+# The first seed has an address that never changes, so no DNS cache delays it. The second lists every controller.
+{{ eq $role "controller" | ternary "discovery" "controllers" }}:
+  - {{ include "chronik.host" (list $ "seed") }}:7001
+  - srv:_rpc._tcp.{{ include "chronik.host" (list $ "controller") }}
+{{- if and $.Values.bucket.url (ne $role "gateway") }}
+bucket:
+  {{- range $key, $value := pick $.Values.bucket "url" "endpoint" "region" }}
+  {{ $key }}: {{ $value | default nil | toJson }}
+  {{- end }}
+{{- end }}
+telemetry:
+  otlp-endpoint: {{ $.Values.traces.endpoint | default nil | toJson }}
+  trace-sample-ratio: {{ toJson $.Values.traces.sampleRatio }}
+{{- if $.Values.security.enabled }}
+  metrics-password-file: /etc/chronik/passwords/metrics
+service-tls:
+  {{- include "chronik.settings.certificate" "tls" | nindent 2 }}
+  ca-file: /etc/chronik/tls/ca.crt
+http-tls:
+  {{- include "chronik.settings.certificate" "tls" | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{- define "chronik.settings.certificate" -}}
+cert-file: /etc/chronik/{{ . }}/tls.crt
+key-file: /etc/chronik/{{ . }}/tls.key
+{{- end }}
+
+{{- define "chronik.settings.controller" -}}
+rpc-listen: "{{ .Values.listenHost }}:7001"
+rest-listen: "{{ .Values.listenHost }}:8080"
+{{- if .Values.security.enabled }}
+security:
+  rest-login: true
+  admin-password-file: /etc/chronik/passwords/admin
+  audit-log: "-"
+{{- end }}
+{{- end }}
+
+{{- define "chronik.settings.broker" -}}
+rpc-listen: "{{ .Values.listenHost }}:7101"
+http-listen: "{{ .Values.listenHost }}:9645"
+rack: {{ .Values.rack.name | default nil | toJson }}
+{{- end }}
+
+{{/* A listener cannot change its protocol, so those with TLS have other names. */}}
+{{- define "chronik.settings.gateway" -}}
+{{- $secure := .Values.security.enabled }}
+{{- $external := .Values.external }}
+{{- $suffix := $secure | ternary "-tls" "" }}
+{{- $host := include "chronik.host" (list . "gateway") -}}
+http-listen: "{{ .Values.listenHost }}:9644"
+rest-listen: "{{ .Values.listenHost }}:8090"
+advertised-rest: {{ include "chronik.scheme" . }}://{{ $host }}:8090
+rack: {{ .Values.rack.name | default nil | toJson }}
+listeners:
+  - inside{{ $suffix }}://{{ .Values.listenHost }}:9092
+  {{- if $external.enabled }}
+  - outside{{ $suffix }}://{{ .Values.listenHost }}:9094
+  {{- end }}
+advertised-listeners:
+  - inside{{ $suffix }}://{{ $host }}:9092
+  {{- if $external.enabled }}
+  - outside{{ $suffix }}://{{ $external.host }}:{{ $external.port }}
+  {{- end }}
+listener:
+  inside{{ $suffix }}:
+    {{- include "chronik.settings.listener" (list $secure "tls") | nindent 4 }}
+  {{- if $external.enabled }}
+  {{- $folder := empty $external.tlsSecret | ternary "tls" "external-tls" }}
+  {{- $listener := include "chronik.settings.listener" (list $secure $folder) | fromYaml }}
+  outside{{ $suffix }}: {{ mergeOverwrite $listener $external.listener | toJson }}
+  {{- end }}
+{{- if $secure }}
+security:
+  audit-log: "-"
+{{- end }}
+{{- end }}
+
+{{/* Takes `list SECURE FOLDER`. */}}
+{{- define "chronik.settings.listener" -}}
+{{- if first . -}}
+protocol: SASL_SSL
+{{ include "chronik.settings.certificate" (last .) }}
+{{- else -}}
+protocol: PLAINTEXT
+{{- end }}
+{{- end }}

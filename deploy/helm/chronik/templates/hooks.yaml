@@ -1,0 +1,37 @@
+{{- if .Values.scaling.enabled }}
+{{- $brokers := print "--brokers=" .Values.broker.replicas }}
+{{- $host := printf "%s-controller-{id}.%s" (include "chronik.name" .) (include "chronik.host" (list . "controller")) }}
+---
+{{ include "chronik.job" (dict
+  "root" . "name" "scale-prepare" "events" "pre-upgrade,pre-rollback" "retries" 0
+  "env" (include "chronik.previousCounts" .)
+  "args" (list "cluster" "scale" "prepare" "--if-reachable" $brokers
+    (print "--controllers=" .Values.controller.replicas)
+    (print "--rpc-address=" $host ":7001")
+    (print "--rest-address=" $host ":8080"))) }}
+---
+{{ include "chronik.job" (dict
+  "root" . "name" "scale-finish" "events" "post-upgrade,post-rollback" "retries" 2
+  "args" (list "cluster" "scale" "finish" "--if-reachable" $brokers)) }}
+{{- end }}
+
+{{- /* Brokers ask as this user whether they may stop, and so need no administrator's password. */}}
+{{- if and .Values.security.enabled .Values.broker.stopCheckSeconds }}
+---
+{{ include "chronik.job" (dict
+  "root" . "name" "create-user" "events" "post-install,post-upgrade" "retries" 6
+  "args" (list "user" "create" "stop-check" "--if-missing" "--role=read"
+    "--password-file=/etc/chronik/passwords/stop-check")) }}
+{{- end }}
+---
+{{ include "chronik.job" (dict
+  "root" . "name" "test" "events" "test" "retries" 0
+  "args" (list "cluster" "health" "--wait=2m")) }}
+
+{{- define "chronik.previousCounts" -}}
+{{- range list "broker" "controller" }}
+- name: CHRONIK_PREVIOUS_{{ upper . }}S
+  valueFrom:
+    configMapKeyRef: { name: {{ include "chronik.name" $ }}-{{ . }}, key: replicas, optional: true }
+{{- end }}
+{{- end }}

@@ -1,0 +1,39 @@
+{{- range $role := list "controller" "broker" }}
+{{- $own := get $.Values $role }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "chronik.metadata" (list $ $role $role) | nindent 2 }}
+spec:
+  replicas: {{ $own.replicas }}
+  serviceName: {{ include "chronik.name" $ }}-{{ $role }}
+  # A pod's number is its id.
+  ordinals: { start: 1 }
+  # No pod gets ready alone. Updates still go one by one.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels:
+      {{- include "chronik.selector" (list $ $role) | nindent 6 }}
+  template:
+    {{- include "chronik.podTemplate" (list $ $role) | nindent 4 }}
+  # These cannot change, so they have no label with a version.
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+        {{- with $own.storage.labels }}
+        labels: {{ toJson . }}
+        {{- end }}
+        {{- with $own.storage.annotations }}
+        annotations: {{ toJson . }}
+        {{- end }}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- if kindIs "string" $own.storage.className }}
+        storageClassName: {{ quote $own.storage.className }}
+        {{- end }}
+        resources:
+          requests: { storage: {{ $own.storage.size }} }
+{{- end }}

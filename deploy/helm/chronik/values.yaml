@@ -1,0 +1,183 @@
+# docs/kubernetes.md has the procedures. NAME is the release's name, with "-chronik" added unless it has that word.
+
+# Replaces NAME. At most 40 characters.
+fullnameOverride: ""
+# Without a dot at the end.
+clusterDomain: cluster.local
+# "[::]" if pods have IPv6 addresses.
+listenHost: 0.0.0.0
+
+image:
+  # Where you have pushed the image.
+  repository: chronik
+  # Empty: the chart's appVersion.
+  tag: ""
+  # "sha256:...", in place of the tag.
+  digest: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# No pod calls the Kubernetes API. The account is for a cloud role that gives access to the bucket.
+serviceAccount:
+  # An existing account. Empty: the chart creates NAME.
+  name: ""
+  annotations: {}
+
+# Set the three ids to null where the platform assigns them, as OpenShift does.
+podSecurityContext:
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  runAsNonRoot: true
+  seccompProfile: { type: RuntimeDefault }
+
+# The rack of brokers and gateways.
+rack:
+  # A label of the pod. Kubernetes copies this one from the node if PodTopologyLabelsAdmission is on.
+  podLabel: topology.kubernetes.io/zone
+  # One rack for all pods, in place of the label.
+  name: ""
+
+broker:
+  replicas: 3
+  # Any of docs/settings.md, such as `storage: { reserve-bytes: 1000000000 }`. They override those of the chart.
+  config: {}
+  # The memory budget follows from the limit.
+  resources:
+    requests: { cpu: 500m, memory: 2Gi }
+    limits: { memory: 2Gi }
+  # Kubernetes allows no change of these after the installation. className: null is the default class, "" is none.
+  storage: { size: 100Gi, className: null, labels: {}, annotations: {} }
+  # How long a pod that is told to stop keeps serving while the cluster cannot do without it. 0: no check.
+  stopCheckSeconds: 60
+  # hard: never two on one node. soft: only if there is no other node. none: no rule.
+  antiAffinity: hard
+  # The same for an even spread over zones.
+  zoneSpread: soft
+  # Evictions take one pod at a time.
+  disruptionBudget: true
+  nodeSelector: {}
+  tolerations: []
+  priorityClassName: ""
+  # Additions to the container and its pod.
+  env: []
+  volumes: []
+  volumeMounts: []
+  # Merged into the pod's template last, such as `metadata: { annotations: ... }`. A list replaces the chart's.
+  podTemplate: {}
+
+# The keys mean the same as for brokers.
+controller:
+  # 1, 3, 5 or 7.
+  replicas: 3
+  config: {}
+  resources:
+    requests: { cpu: 100m, memory: 512Mi }
+    limits: { memory: 512Mi }
+  storage: { size: 10Gi, className: null, labels: {}, annotations: {} }
+  stopCheckSeconds: 60
+  antiAffinity: hard
+  zoneSpread: soft
+  disruptionBudget: true
+  nodeSelector: {}
+  tolerations: []
+  priorityClassName: ""
+  env: []
+  volumes: []
+  volumeMounts: []
+  podTemplate: {}
+
+gateway:
+  # null leaves the number to an autoscaler.
+  replicas: 3
+  config: {}
+  resources:
+    requests: { cpu: 500m, memory: 1Gi }
+    limits: { memory: 1Gi }
+  # How long a pod that is told to stop keeps serving, so that Services and load balancers can take it out first.
+  stopDelaySeconds: 5
+  # The Service for clients inside Kubernetes. `spec` is merged in, such as `trafficDistribution: PreferClose`.
+  service: { annotations: {}, spec: {} }
+  # With hard, an update needs a spare node.
+  antiAffinity: soft
+  zoneSpread: soft
+  disruptionBudget: true
+  nodeSelector: {}
+  tolerations: []
+  priorityClassName: ""
+  env: []
+  volumes: []
+  volumeMounts: []
+  podTemplate: {}
+
+probes:
+  startup: { periodSeconds: 1, timeoutSeconds: 5, failureThreshold: 1200 }
+  liveness: { periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6 }
+  readiness: { periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 3 }
+
+# Hooks that empty brokers before their pods go, and add and remove controllers.
+scaling:
+  # Switch them off if the cluster has members outside of this release: they would be removed.
+  enabled: true
+
+# The pods of hooks and of `helm test`. They run on the same nodes as controllers may.
+jobs:
+  resources:
+    requests: { cpu: 10m, memory: 64Mi }
+    limits: { memory: 256Mi }
+  podTemplate: {}
+
+# One address and one port for clients outside of Kubernetes, whatever the number of brokers.
+external:
+  enabled: false
+  # The name or address under which those clients reach the load balancer.
+  host: ""
+  # With the type NodePort, this is the port on the nodes.
+  port: 9094
+  type: LoadBalancer
+  # `spec` is merged in, such as `loadBalancerSourceRanges` or `externalTrafficPolicy`.
+  service: { annotations: {}, spec: {} }
+  # A Secret with tls.crt and tls.key for `host`. Empty: the gateways' certificate.
+  tlsSecret: ""
+  # Settings of the listener, such as `proxy-protocol-from`.
+  listener: {}
+  # Without security.enabled, anyone who reaches the port can read and delete everything.
+  allowPlaintext: false
+
+security:
+  # TLS on all ports, logins, ACLs, and the audit log on standard output.
+  enabled: false
+  # An existing Secret with the keys admin, metrics and stop-check. Empty: NAME-passwords.
+  passwordsSecret: ""
+  # Secrets with tls.crt, tls.key and ca.crt. Empty: NAME-ROLE-tls.
+  tlsSecrets: { controller: "", broker: "", gateway: "" }
+  certManager:
+    # cert-manager writes and renews those three Secrets.
+    enabled: false
+    # An issuer that allows URI names and provides ca.crt. Empty: a CA for this release alone.
+    issuerRef: {}
+
+# The S3 tier.
+bucket:
+  # s3://BUCKET or s3://BUCKET/PREFIX. Empty: no tier.
+  url: ""
+  # For a server other than AWS.
+  endpoint: ""
+  region: ""
+  # An existing Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Empty: the service account's cloud role.
+  credentialsSecret: ""
+
+traces:
+  # An OTLP gRPC endpoint, such as http://collector.monitoring:4317. Empty: no traces.
+  endpoint: ""
+  sampleRatio: 0.01
+
+monitoring:
+  # For the Prometheus Operator, with the labels by which your Prometheus selects them.
+  podMonitors: { enabled: false, labels: {}, interval: 15s }
+  # Alerts and dashboards cover all clusters: enable them in one release only.
+  alerts: { enabled: false, labels: {} }
+  # ConfigMaps for the sidecar of Grafana's chart.
+  dashboards: { enabled: false, labels: { grafana_dashboard: "1" } }
