@@ -5,7 +5,7 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 TOOLS := $(or $(CHRONIK_TEST_CACHE),$(HOME)/.cache/chronik-tests)
 
 .PHONY: help run test test-all figures check-consistency compare-kafka test-librdkafka test-franz-go
-.PHONY: check audit bench bench-lists bench-security packages dashboards console fix
+.PHONY: test-kubernetes check audit bench bench-lists bench-security packages dashboards console fix
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1	/p' $(MAKEFILE_LIST)
@@ -40,6 +40,11 @@ test-librdkafka: ## librdkafka's own test suite against a local cluster; ARGS="-
 
 test-franz-go: ## franz-go's own test suite against a local cluster; ARGS="--quick TestGroupETL" runs less
 	scripts/client-suite.sh franz-go $(ARGS)
+
+test-kubernetes: ## the Helm chart in a real Kubernetes of three nodes, with clients; needs root; ARGS="--help" lists the scenarios
+	$(if $(CHRONIK_BIN_DIR),,cargo build --release --locked -p chronik)
+	scripts/install-test-tools.sh kubernetes
+	"$(TOOLS)/chart-python/bin/python" tests/kubernetes/run.py $(ARGS)
 
 check: ## format and lints, without changing anything
 	cargo fmt --all --check

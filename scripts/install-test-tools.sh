@@ -6,7 +6,9 @@
 #   scripts/install-test-tools.sh apps        Kafka Streams with an application, and a connector for Kafka Connect
 #   scripts/install-test-tools.sh console     the console's packages, which go into console/node_modules
 #   scripts/install-test-tools.sh containers  Docker engine and docker-compose (needs root)
+#   scripts/install-test-tools.sh helm        only what the tests of the Helm chart need
 #   scripts/install-test-tools.sh jaeger      Jaeger, built from its Go module (minutes, once)
+#   scripts/install-test-tools.sh kubernetes  Kubernetes, etcd, CoreDNS, containerd (1 GB; needs Debian)
 #   scripts/install-test-tools.sh linters     what scripts/lint.sh runs, cargo-deny, and Grafana's SDK
 #   scripts/install-test-tools.sh prometheus  only Prometheus and promtool
 #   scripts/install-test-tools.sh schemas     Apicurio Registry, and Confluent's serializers
@@ -118,17 +120,47 @@ install_old_librdkafka() {
     fi
 }
 
+# install_conda_forge [NAME]: the programs of scripts/tools/NAME.txt.
 install_conda_forge() {
-    local hash
+    local hash name=${1:-conda-forge}
+    local list=$root/scripts/tools/$name.txt folder=$cache/$name
     install_venv python-tools "$root/scripts/tools/requirements.txt"
-    hash=$(hash_of "$root/scripts/tools/conda-forge.txt")
-    if ! stamped conda-forge "$hash" || [ ! -d "$cache/conda-forge/bin" ]; then
-        say "scripts/tools/conda-forge.txt: fetching"
-        rm -rf "$cache/conda-forge" "$cache/conda-forge.stamp"
+    hash=$(hash_of "$list")
+    if ! stamped "$name" "$hash" || [ ! -d "$folder/bin" ]; then
+        say "${list#"$root"/}: fetching"
+        rm -rf "$folder" "$folder.stamp"
         RATTLER_CACHE_DIR=$cache/rattler retry "$cache/python-tools/bin/python" "$root/scripts/tools/conda_forge.py" \
-            "$cache/conda-forge" || fail "the programs from conda-forge could not be fetched"
-        stamp conda-forge "$hash"
+            "$list" "$folder" || fail "the programs from conda-forge could not be fetched"
+        stamp "$name" "$hash"
     fi
+}
+
+install_helm() {
+    install_conda_forge helm
+    install_venv chart-python "$root/tests/kubernetes/requirements.txt"
+    "$cache/helm/bin/helm" version >/dev/null || fail "Helm does not run"
+}
+
+# Debian's packages are only unpacked. Installing them would start system services.
+install_kubernetes() {
+    local folder=$cache/kubernetes-node
+    local packages=(containerd nftables libnftables1 libnftnl11 libjansson4 libedit2)
+    need_command ip iproute2
+    need_command gcc gcc
+    install_kcat
+    install_s3_server
+    install_helm
+    install_conda_forge kubernetes
+    if ! stamped kubernetes-node "${packages[*]}" || [ ! -d "$folder/usr" ]; then
+        say "containerd and nftables: fetching"
+        [ "$(id -u)" != 0 ] || apt_update
+        rm -rf "$folder"
+        mkdir -p "$folder"
+        (cd "$folder" && retry apt-get download -qq "${packages[@]}" >&2) || fail "Debian's packages could not be fetched"
+        find "$folder" -maxdepth 1 -name '*.deb' -exec dpkg-deb --extract {} "$folder" ';' -delete
+        stamp kubernetes-node "${packages[*]}"
+    fi
+    "$folder/usr/bin/containerd" --version >/dev/null || fail "containerd does not run"
 }
 
 install_s3_server() {
@@ -393,6 +425,7 @@ clients)
     install_old_librdkafka
     install_s3_server
     install_prometheus
+    install_helm
     install_node
     install_console
     install_chromium
@@ -403,7 +436,9 @@ clients)
 apps) install_apps ;;
 console) install_console ;;
 containers) install_containers ;;
+helm) install_helm ;;
 jaeger) install_jaeger ;;
+kubernetes) install_kubernetes ;;
 linters) install_linters ;;
 prometheus) install_prometheus ;;
 schemas) install_schemas ;;

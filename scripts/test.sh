@@ -56,6 +56,8 @@ stage "lints, and build of end-to-end tests" check linted_tests 3600 --no-run --
 stage "test tools" check test_tools
 stage "lints of other languages" check scripts/lint.sh
 stage "test of those lints" check scripts/lint-test.sh
+stage "Helm chart" check "${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}/chart-python/bin/python" -X utf8 \
+    tests/kubernetes/test_chart.py
 stage "licences and sources of dependencies" check scripts/audit.sh licenses bans sources
 stage "end-to-end tests" cargo_tests linted_tests 2400 --no-fail-fast --test it -- \
     --test-threads="${CHRONIK_TEST_THREADS:-2}"

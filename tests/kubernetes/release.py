@@ -1,0 +1,123 @@
+"""One release of the chart in the test cluster, in a namespace of its own."""
+
+import json
+import subprocess
+import tempfile
+from pathlib import Path
+
+from chart import ROLES, Object
+from tools import CHART, HERE, PROGRAM, WORK, run, wait_until
+
+NODES = ["node-1", "node-2", "node-3"]
+MEMBERS = "--selector=app.kubernetes.io/component in (controller,broker,gateway)"
+WORKLOADS = ["statefulset/chronik-controller", "statefulset/chronik-broker", "deployment/chronik-gateway"]
+
+
+def load_images() -> None:
+    """Gives every node the program under the tags `first` and `second`."""
+    for node in NODES:
+        pid = (WORK / node / "pid").read_text().strip()
+        images = ["nsenter", f"--target={pid}", "--mount", "ctr", "--namespace=k8s.io", "images"]
+        run(*images, "import", WORK / "chronik.tar")
+        name = next(name for name in run(*images, "list", "--quiet").split() if name.endswith("/chronik:first"))
+        run(*images, "tag", "--force", name, name.replace(":first", ":second"))
+
+
+def is_ready(pod: Object) -> bool:
+    conditions = {one["type"]: one["status"] for one in pod["status"].get("conditions", [])}
+    return conditions.get("Ready") == "True" and "deletionTimestamp" not in pod["metadata"]
+
+
+class Release:
+    def __init__(self, namespace: str) -> None:
+        self.namespace = namespace
+        self.domain = f"{namespace}.svc.cluster.local"
+        self.bootstrap = f"chronik-gateway.{self.domain}:9092"
+        self.access = {"CHRONIK_REST_URL": f"chronik-rest.{self.domain}:8080"}
+
+    def kubectl(self, *words: object, stdin: str = "") -> str:
+        return run("kubectl", "--namespace", self.namespace, *words, stdin=stdin)
+
+    def helm(self, *words: object, stdin: str = "") -> str:
+        return run("helm", "--namespace", self.namespace, *words, stdin=stdin)
+
+    def chronik(self, line: str) -> Object:
+        return json.loads(run(PROGRAM, *line.split(), "--output=json", "--timeout-ms=10000", env=self.access))
+
+    def apply(self, kind: str, metadata: Object, **fields: object) -> None:
+        document = {"apiVersion": "v1", "kind": kind, "metadata": metadata, **fields}
+        self.kubectl("apply", "--validate=false", "--filename=-", stdin=json.dumps(document))
+
+    def create_namespace(self) -> None:
+        labels = {"pod-security.kubernetes.io/enforce": "restricted"}
+        self.apply("Namespace", {"name": self.namespace, "labels": labels})
+        for role in ROLES[:2]:
+            for number in range(1, 6):
+                self.add_volume(role, number)
+
+    def add_volume(self, role: str, number: int) -> None:
+        """An empty local volume for a pod's next claim. Pods 1 and 4 are on node 1, and so on."""
+        folder = Path(tempfile.mkdtemp(prefix=f"volume-{role}-{number}-", suffix="0", dir=WORK))
+        (folder / "lost+found").mkdir(mode=0o700)
+        node = {"key": "kubernetes.io/hostname", "operator": "In", "values": [NODES[(number - 1) % 3]]}
+        spec = {
+            "capacity": {"storage": "1Gi"},
+            "accessModes": ["ReadWriteOnce"],
+            "local": {"path": str(folder)},
+            "claimRef": {"namespace": self.namespace, "name": f"data-chronik-{role}-{number}"},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [node]}]}},
+        }
+        self.apply("PersistentVolume", {"name": folder.name.replace("_", "-")}, spec=spec)
+
+    def is_installed(self) -> bool:
+        return bool(self.helm("list", "--short").strip())
+
+    def install(self, values: Object) -> None:
+        files = ["--values", HERE / "values.yaml", "--values=-"]
+        self.helm("install", "chronik", CHART, "--wait", "--timeout=3m", *files, stdin=json.dumps(values))
+        self.settle()
+
+    def upgrade(self, settings: str) -> None:
+        self.helm("upgrade", "chronik", CHART, "--wait", "--timeout=3m", "--reuse-values", "--set", settings)
+        self.settle()
+
+    def roll_back(self) -> None:
+        self.helm("rollback", "chronik", "--wait", "--timeout=3m")
+        self.settle()
+
+    def uninstall(self) -> None:
+        self.helm("uninstall", "chronik")
+        self.kubectl("delete", "pods", "--all", "--grace-period=1")
+
+    def pods(self) -> dict[str, Object]:
+        listed = json.loads(self.kubectl("get", "pods", MEMBERS, "--output=json"))
+        return {pod["metadata"]["name"]: pod for pod in listed["items"]}
+
+    def pod_ids(self) -> set[str]:
+        return {pod["metadata"]["uid"] for pod in self.pods().values()}
+
+    def brokers(self) -> dict[int, Object]:
+        return {broker["broker_id"]: broker for broker in self.chronik("broker list")["brokers"]}
+
+    def voters(self) -> list[int]:
+        listed = self.chronik("controller list")["controllers"]
+        return sorted(one["controller_id"] for one in listed if one["membership"] == "voter")
+
+    def settle(self) -> None:
+        """Waits until all pods are up to date and ready, and the cluster is healthy. No container may have crashed."""
+        for workload in WORKLOADS:
+            self.kubectl("rollout", "status", workload, "--timeout=3m")
+        wait_until("all pods are ready", lambda: all(map(is_ready, self.pods().values())))
+        wait_until("the cluster is healthy", lambda: self.chronik("cluster health"))
+        for name, pod in self.pods().items():
+            status = pod["status"]["containerStatuses"][0]
+            assert status["restartCount"] == 0, f"{name} was restarted: {status['lastState']}"
+
+
+def save_state(name: str) -> Path:
+    folder = WORK / "logs" / name
+    folder.mkdir(exist_ok=True)
+    with (folder / "objects.txt").open("w") as file:
+        subprocess.run(["kubectl", "get", "pods,events", "--all-namespaces", "--output=wide"], stdout=file)
+    subprocess.run(["cp", "--recursive", *(WORK / node / "log/pods" for node in NODES), folder])
+    return folder

@@ -1,0 +1,200 @@
+"""What happens to a release in its life, while clients run. run.py starts this file inside the cluster's box.
+
+Each scenario begins and ends with three healthy members of each role, so any of them can run alone.
+"""
+
+import logging
+import sys
+import time
+import traceback
+
+import secured
+from load import PARTITIONS, TOPIC, clients
+from release import MEMBERS, WORKLOADS, Release, is_ready, load_images, save_state
+from tools import WORK, refusal, run, wait_until
+
+# The longest pauses of writes, in seconds.
+PLANNED = 2
+OUTAGE = 120
+# What docs/kubernetes.md recommends against a lost node.
+SHORT_TIMEOUTS = {"socket.timeout.ms": 5000, "socket.connection.setup.timeout.ms": 2000}
+
+release = Release("open")
+
+
+def ensure_installed() -> None:
+    if not release.is_installed():
+        release.create_namespace()
+        release.install({})
+    if all(topic["name"] != TOPIC for topic in release.chronik("topic list")["topics"]):
+        release.chronik(f"topic create {TOPIC} --partitions {PARTITIONS}")
+
+
+def install() -> None:
+    assert "default" not in run("ip", "route"), "the cluster has a route out"
+    with clients("helm test", release.bootstrap, PLANNED):
+        release.helm("test", "chronik")
+    racks = {number: broker["rack"] for number, broker in release.brokers().items()}
+    assert racks == {1: "zone-1", 2: "zone-2", 3: "zone-3"}, racks
+    assert release.voters() == [1, 2, 3]
+    metrics = run("curl", "-fsS", f"chronik-broker-1.chronik-broker.{release.domain}:9645/metrics")
+    assert f"chronik_memory_limit_bytes {512 << 20}" in metrics, "the broker has not found its container's limit"
+
+
+def rolling_restart() -> None:
+    before = release.pod_ids()
+    with clients("restart of all three workloads", release.bootstrap, PLANNED):
+        release.kubectl("rollout", "restart", *WORKLOADS)
+        release.settle()
+    assert not before & release.pod_ids()
+
+
+def upgrade_and_rollback() -> None:
+    def assert_runs(image: str, logs_json: bool) -> None:
+        assert {pod["spec"]["containers"][0]["image"] for pod in release.pods().values()} == {image}
+        assert release.kubectl("logs", "chronik-broker-1").startswith("{") == logs_json
+
+    with clients("upgrade and rollback", release.bootstrap, PLANNED):
+        release.upgrade("image.tag=second,broker.config.telemetry.log-format=json")
+        assert_runs("chronik:second", logs_json=True)
+        release.roll_back()
+        assert_runs("chronik:first", logs_json=False)
+
+
+def scale_brokers() -> None:
+    before = release.pod_ids()
+    with clients("3, 5, 3 brokers", release.bootstrap, PLANNED):
+        release.upgrade("broker.replicas=5")
+        wait_until("the new brokers lead", lambda: all(release.brokers()[new]["leader_count"] for new in [4, 5]))
+        release.upgrade("broker.replicas=3")
+        assert list(release.brokers()) == [1, 2, 3]
+        too_few = "broker.replicas=2,controller.config.topic-defaults.replication-factor=2"
+        assert "drain of broker 3" in refusal(lambda: release.upgrade(too_few))
+    assert release.pod_ids() == before, "pods that stayed were restarted"
+
+
+def scale_controllers() -> None:
+    """The second time, controllers 4 and 5 come back with their old claims."""
+    before = release.pod_ids()
+    with clients("3, 5, 3, 5, 3 controllers", release.bootstrap, PLANNED):
+        for shrink in [lambda: release.upgrade("controller.replicas=3"), release.roll_back]:
+            release.upgrade("controller.replicas=5")
+            wait_until("five controllers vote", lambda: release.voters() == [1, 2, 3, 4, 5])
+            shrink()
+            assert release.voters() == [1, 2, 3]
+    assert release.pod_ids() == before, "pods that stayed were restarted"
+
+
+def drain_node() -> None:
+    drain = ["drain", "--delete-emptydir-data"]
+    with clients("drain", release.bootstrap, PLANNED) as load:
+        try:
+            release.kubectl(*drain, "node-2", "--timeout=2m")
+            load.wait_for_all()
+            second = [*drain, "node-3", "--timeout=2s", "--pod-selector=app.kubernetes.io/component!=gateway"]
+            assert "disruption budget" in refusal(lambda: release.kubectl(*second))
+            # A deletion passes the budget. The stop check keeps this broker serving until broker 2 is back.
+            release.kubectl("delete", "pod/chronik-broker-3", "--wait=false")
+            for _ in range(6):
+                load.wait_for_writes()
+            assert not release.brokers()[3]["fenced"]
+        finally:
+            release.kubectl("uncordon", "node-2", "node-3")
+        release.settle()
+
+
+def lose_node() -> None:
+    """A node with a member of each role drops all packets, until Kubernetes has noticed and all clients work again."""
+    nodes = {name: pod["spec"]["nodeName"] for name, pod in release.pods().items()}
+    leading = nodes[f"chronik-controller-{release.chronik('cluster describe')['controller_leader']}"]
+    gateway = max((name for name in nodes if "gateway" in name), key=lambda name: nodes[name] == leading)
+    node = nodes[gateway]
+    with (
+        clients("lost node, default timeouts", release.bootstrap, OUTAGE) as patient,
+        clients("lost node, short timeouts", release.bootstrap, OUTAGE, SHORT_TIMEOUTS) as hasty,
+    ):
+        run("ip", "link", "set", node, "nomaster")
+        try:
+            wait_until("Kubernetes misses the node", lambda: not is_ready(release.pods()[gateway]))
+            patient.wait_for_writes()
+            hasty.wait_for_all()
+        finally:
+            run("ip", "link", "set", node, "master", "switch")
+        release.settle()
+
+
+def lose_volume() -> None:
+    """Controller 1 must join the others again, and not found a second cluster."""
+    cluster_id = release.chronik("cluster describe")["cluster_id"]
+    with clients("lost volumes of controller 1 and broker 1", release.bootstrap, OUTAGE):
+        for role in ["controller", "broker"]:
+            claim = f"pvc/data-chronik-{role}-1"
+            volume = release.kubectl("get", claim, "--output=jsonpath={.spec.volumeName}")
+            release.add_volume(role, 1)
+            release.kubectl("delete", claim, f"pod/chronik-{role}-1", f"pv/{volume}", "--grace-period=1")
+        release.settle()
+    own_view = ["chronik", "cluster", "describe", "--rest-url=127.0.0.1:8080"]
+    assert cluster_id in release.kubectl("exec", "chronik-controller-1", "--", *own_view)
+    assert release.voters() == [1, 2, 3]
+
+
+def delete_all_pods() -> None:
+    before = release.pod_ids()
+    with clients("all pods deleted", release.bootstrap, OUTAGE):
+        release.kubectl("delete", "pods", MEMBERS, "--grace-period=1")
+        release.settle()
+    assert not before & release.pod_ids()
+
+
+def reinstall() -> None:
+    cluster_id = release.chronik("cluster describe")["cluster_id"]
+    release.uninstall()
+    release.install({})
+    with clients("after an installation on the old claims", release.bootstrap, PLANNED):
+        assert release.chronik("cluster describe")["cluster_id"] == cluster_id
+
+
+def security() -> None:
+    if release.is_installed():
+        release.uninstall()
+    secured.check(PLANNED)
+
+
+SCENARIOS = {
+    scenario.__name__.replace("_", "-"): scenario
+    for scenario in [
+        install,
+        rolling_restart,
+        upgrade_and_rollback,
+        scale_brokers,
+        scale_controllers,
+        lose_node,
+        drain_node,
+        lose_volume,
+        delete_all_pods,
+        reinstall,
+        security,
+    ]
+}
+
+
+def main(names: list[str]) -> None:
+    logging.basicConfig(filename=WORK / "logs/clients.log", level=logging.DEBUG, format="%(asctime)s %(message)s")
+    load_images()
+    for name in names:
+        began = time.monotonic()
+        try:
+            if SCENARIOS[name] is not security:
+                ensure_installed()
+            SCENARIOS[name]()
+        except Exception:
+            traceback.print_exc(file=sys.stdout)
+            print(f"FAILED  {name}: see {save_state(name)}")
+        else:
+            print(f"ok      {name} ({time.monotonic() - began:.0f} s)")
+            with (WORK / "passed").open("a") as passed:
+                print(name, file=passed)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])

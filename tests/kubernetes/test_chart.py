@@ -1,0 +1,244 @@
+"""Lints and renders the chart, without a cluster. The real program checks what the pods would start with."""
+
+import json
+import re
+import shutil
+import tempfile
+import unittest
+from pathlib import Path
+
+import yaml
+from chart import ROLES, Object, make_secrets, of_kind, render
+from tools import CHART, HELM, HERE, PROGRAM, ROOT, refusal, run
+
+ON = {"enabled": True}
+EVERYTHING = {
+    "clusterDomain": "example.test",
+    "security": ON | {"certManager": ON},
+    "external": ON | {"host": "kafka.example.test", "port": 443, "listener": {"proxy-protocol-from": ["10.0.0.0/8"]}},
+    "bucket": {"url": "s3://records/a", "endpoint": "http://127.0.0.1:9", "region": "a", "credentialsSecret": "s3"},
+    "traces": {"endpoint": "http://127.0.0.1:9", "sampleRatio": 1},
+    "monitoring": {"podMonitors": ON | {"labels": {"release": "a"}}, "alerts": ON, "dashboards": ON},
+    "broker": {"config": {"storage": {"reserve-bytes": 10_000_000_000}}},
+    "gateway": {"config": {"auto-create-topics-enable": False, "security": {"denied-users": ['a "b" \\ <ü>: #\n']}}},
+}
+DEFAULT, FULL = render({}), render(EVERYTHING)
+
+
+def workload(objects: Object, role: str) -> Object:
+    return objects[f"{'Deployment' if role == 'gateway' else 'StatefulSet'}/chronik-{role}"]["spec"]
+
+
+def pod(objects: Object, role: str) -> Object:
+    return workload(objects, role)["template"]["spec"]
+
+
+def config(objects: Object, role: str) -> str:
+    return objects[f"ConfigMap/chronik-{role}"]["data"]["chronik.toml"]
+
+
+def restarted(before: Object, after: Object) -> list[str]:
+    return [role for role in ROLES if workload(before, role)["template"] != workload(after, role)["template"]]
+
+
+def environment(container: Object, zone: str = "") -> dict[str, str]:
+    """As the kubelet makes it for pod 2."""
+    fields = {
+        "metadata.name": f"chronik-{container['name']}-2",
+        "metadata.labels['apps.kubernetes.io/pod-index']": "2",
+        "metadata.labels['topology.kubernetes.io/zone']": zone,
+        "status.podIP": "10.0.0.2",
+    }
+    made = {"AWS_EC2_METADATA_DISABLED": "true"}
+    for one in container["env"]:
+        value = one.get("value") or fields[one["valueFrom"]["fieldRef"]["fieldPath"]]
+        made[one["name"]] = re.sub(r"\$\((\w+)\)", lambda found: made[found[1]], value)
+    return made
+
+
+def mount(spec: Object, contents: Object, root: Path) -> None:
+    """Writes the files of a pod's ConfigMaps and Secrets below `root`."""
+    volumes = {volume["name"]: volume for volume in spec["volumes"]}
+    for one in spec["containers"][0]["volumeMounts"]:
+        if one["name"] != "data":
+            source = volumes[one["name"]].get("secret") or volumes[one["name"]]["configMap"]
+            data = contents[source.get("secretName") or source["name"]]
+            folder = root / one["mountPath"].lstrip("/")
+            folder.mkdir(parents=True)
+            for item in source.get("items") or [{"key": key, "path": key} for key in data]:
+                (folder / item["path"]).write_text(data[item["key"]].replace('"/etc/', f'"{root}/etc/'))
+
+
+class Chart(unittest.TestCase):
+    def folder(self) -> Path:
+        folder = Path(tempfile.mkdtemp())
+        self.addCleanup(shutil.rmtree, folder)
+        return folder
+
+    def test_lint_passes(self) -> None:
+        for values in [{}, EVERYTHING]:
+            said = run(HELM, "lint", "--strict", CHART, "--values=-", stdin=json.dumps(values))
+            self.assertIn(" 0 chart(s) failed", said)
+
+    def test_the_image_has_the_programs_version_and_no_registry(self) -> None:
+        version = run(PROGRAM, "--version").split()[1]
+        self.assertEqual(pod(DEFAULT, "broker")["containers"][0]["image"], f"chronik:{version}")
+
+    def test_the_program_accepts_the_files_and_variables_of_each_pod(self) -> None:
+        by_address = ON | {"host": "192.0.2.1", "type": "NodePort", "port": 30094}
+        variants = [
+            yaml.safe_load((HERE / "values.yaml").read_text()),
+            EVERYTHING | {"external": by_address},
+            {"external": by_address | {"allowPlaintext": True}, "listenHost": "[::]", "rack": {"name": "1"}},
+            *map(yaml.safe_load, re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/kubernetes.md").read_text(), re.S)),
+        ]
+        for objects, zone in [(DEFAULT, ""), (FULL, "1"), *((render(values), "a") for values in variants)]:
+            contents = make_secrets(objects, self.folder())
+            contents |= {one["metadata"]["name"]: one["data"] for one in of_kind(objects, "ConfigMap")}
+            for role in ROLES:
+                root, container = self.folder(), pod(objects, role)["containers"][0]
+                mount(pod(objects, role), contents, root)
+                arguments = [word.replace("/etc/", f"{root}/etc/") for word in container["args"]]
+                self.assertIn("good", run(PROGRAM, *arguments, "--check-config", env=environment(container, zone)))
+
+    def test_the_program_accepts_the_command_of_each_hook(self) -> None:
+        commands = [(job["spec"]["template"]["spec"]["containers"][0]["args"], {}) for job in of_kind(FULL, "Job")]
+        for container in (pod(DEFAULT, role)["containers"][0] for role in ["controller", "broker"]):
+            commands.append((container["lifecycle"]["preStop"]["exec"]["command"][1:], environment(container)))
+        self.assertEqual(len(commands), 6)
+        # A profile is read after the arguments, and before any request.
+        profile = self.folder() / "missing.toml"
+        for words, env in commands:
+            line = [word for word in words if word != "--if-reachable"]
+            said = refusal(lambda line=line, env=env: run(PROGRAM, *line, "--profile", profile, env=env))
+            self.assertIn(str(profile), said)
+
+    def test_nothing_is_generated(self) -> None:
+        self.assertEqual(render(EVERYTHING), FULL)
+        self.assertEqual(of_kind(FULL, "Secret"), [])
+        self.assertNotIn("cluster-id", config(FULL, "controller"))
+
+    def test_new_counts_change_no_pod_and_no_certificate(self) -> None:
+        larger = render(EVERYTHING | {role: EVERYTHING.get(role, {}) | {"replicas": 5} for role in ROLES})
+        self.assertEqual(restarted(FULL, larger), [])
+        self.assertEqual(of_kind(larger, "Certificate", "Service"), of_kind(FULL, "Certificate", "Service"))
+        self.assertIn("founder-count = 5\n", config(larger, "controller"))
+
+    def test_a_setting_restarts_only_its_role_and_overrides_the_chart(self) -> None:
+        changed = render({"broker": {"config": {"telemetry": {"trace-sample-ratio": 0}}}})
+        self.assertEqual(restarted(DEFAULT, changed), ["broker"])
+        self.assertIn("telemetry.trace-sample-ratio = 0\n", config(changed, "broker"))
+
+    def test_a_package_of_a_later_chart_is_complete_and_changes_no_pod_or_claim(self) -> None:
+        folder = self.folder()
+        run(HELM, "package", CHART, "--version=9.0.0+1", "--destination", folder)
+        later = render(EVERYTHING, chart=next(folder.iterdir()))
+        self.assertEqual(later.keys(), FULL.keys())
+        for role in ROLES:
+            self.assertEqual(workload(later, role), workload(FULL, role))
+
+    def test_members_find_each_other_before_they_are_ready(self) -> None:
+        for role in ["controller", "broker"]:
+            self.assertEqual(workload(DEFAULT, role)["podManagementPolicy"], "Parallel")
+        early = [name for name, one in FULL.items() if one.get("spec", {}).get("publishNotReadyAddresses")]
+        self.assertCountEqual(early, [f"Service/chronik-{name}" for name in ["controller", "broker", "seed"]])
+
+    def test_probes_ask_only_their_pod_and_allow_a_long_start(self) -> None:
+        for container in (pod(FULL, role)["containers"][0] for role in ROLES):
+            for kind, path in {"startup": "/healthz", "liveness": "/healthz", "readiness": "/readyz"}.items():
+                request = {"path": path, "port": "http", "scheme": "HTTPS"}
+                self.assertEqual(container[f"{kind}Probe"]["httpGet"], request)
+            startup = container["startupProbe"]
+            self.assertGreaterEqual(startup["periodSeconds"] * startup["failureThreshold"], 1200)
+
+    def test_each_role_is_spread_and_has_a_budget(self) -> None:
+        for role in ROLES:
+            selector = workload(DEFAULT, role)["selector"]
+            budget = DEFAULT[f"PodDisruptionBudget/chronik-{role}"]["spec"]
+            self.assertEqual(budget, {"maxUnavailable": 1, "selector": selector})
+            self.assertEqual(pod(DEFAULT, role)["topologySpreadConstraints"][0]["labelSelector"], selector)
+            [rule] = pod(DEFAULT, role)["affinity"]["podAntiAffinity"]
+            self.assertEqual(rule.startswith("required"), role != "gateway")
+
+    def test_pods_are_restricted_and_their_ids_can_be_unset(self) -> None:
+        objects = render(EVERYTHING | {"podSecurityContext": dict.fromkeys(["runAsUser", "runAsGroup", "fsGroup"])})
+        left = {"runAsNonRoot": True, "seccompProfile": {"type": "RuntimeDefault"}}
+        for one in of_kind(objects, "StatefulSet", "Deployment", "Job"):
+            spec = one["spec"]["template"]["spec"]
+            self.assertEqual(spec["securityContext"], left | {"fsGroupChangePolicy": "OnRootMismatch"})
+            self.assertFalse(spec["automountServiceAccountToken"] or "initContainers" in spec)
+            self.assertEqual(spec["containers"][0]["securityContext"]["capabilities"], {"drop": ["ALL"]})
+
+    def test_each_role_gets_only_its_secrets(self) -> None:
+        for role, own in {"controller": ["admin"], "broker": ["stop-check"], "gateway": []}.items():
+            [passwords] = [one["secret"] for one in pod(FULL, role)["volumes"] if one["name"] == "passwords"]
+            self.assertEqual([item["key"] for item in passwords["items"]], ["metrics", *own])
+            self.assertEqual("envFrom" in pod(FULL, role)["containers"][0], role != "gateway")
+
+    def test_existing_secrets_and_issuers_are_used(self) -> None:
+        issuer = {"name": "company", "kind": "ClusterIssuer"}
+        names = {"passwordsSecret": "words", "tlsSecrets": {"gateway": "private"}}
+        security = ON | names | {"certManager": ON | {"issuerRef": issuer}}
+        objects = render({"security": security, "external": ON | {"host": "a.test", "tlsSecret": "public"}})
+        used = [one["secret"]["secretName"] for one in pod(objects, "gateway")["volumes"] if "secret" in one]
+        self.assertCountEqual(used, ["words", "private", "public"])
+        self.assertIn('outside-tls.key-file = "/etc/chronik/external-tls/tls.key"', config(objects, "gateway"))
+        self.assertEqual([one["spec"]["issuerRef"] for one in of_kind(objects, "Certificate", "Issuer")], [issuer] * 3)
+
+    def test_one_load_balancer_port_serves_the_outside(self) -> None:
+        balancers = [one["spec"] for one in of_kind(FULL, "Service") if one["spec"].get("type") == "LoadBalancer"]
+        self.assertEqual([port["port"] for one in balancers for port in one["ports"]], [443])
+        self.assertIn("kafka.example.test:443", config(FULL, "gateway"))
+        self.assertNotIn("cluster.local", json.dumps(FULL))
+
+    def test_pods_and_claims_can_be_adjusted(self) -> None:
+        placement = {"nodeSelector": {"a": "1"}, "tolerations": [{"operator": "Exists"}], "priorityClassName": "high"}
+        merged = {"metadata": {"labels": {"team": "billing"}}, "spec": {"schedulerName": "other"}}
+        broker = placement | {"podTemplate": merged, "storage": {"className": ""}, "stopCheckSeconds": 0}
+        objects = render({"broker": broker, "gateway": {"replicas": None}})
+        self.assertEqual(restarted(DEFAULT, objects), ["broker"])
+        self.assertEqual(pod(objects, "broker"), pod(objects, "broker") | placement | merged["spec"])
+        self.assertEqual(len(workload(objects, "broker")["template"]["metadata"]["labels"]), 4)
+        self.assertEqual(workload(objects, "broker")["volumeClaimTemplates"][0]["spec"]["storageClassName"], "")
+        self.assertNotIn("storageClassName", workload(DEFAULT, "broker")["volumeClaimTemplates"][0]["spec"])
+        self.assertNotIn("lifecycle", pod(objects, "broker")["containers"][0])
+        self.assertNotIn("replicas", workload(objects, "gateway"))
+
+    def test_all_alerts_and_dashboards_are_shipped_unchanged(self) -> None:
+        source, rules = ROOT / "deploy/monitoring", FULL["PrometheusRule/chronik-alerts"]["spec"]
+        files = sorted(source.glob("alerts/*.yml"))
+        self.assertEqual(rules["groups"], [one for file in files for one in yaml.safe_load(file.read_text())["groups"]])
+        maps = [one for one in of_kind(FULL, "ConfigMap") if "grafana_dashboard" in one["metadata"]["labels"]]
+        dashboards = [{file.name: file.read_text()} for file in source.glob("dashboards/*.json")]
+        self.assertCountEqual([one["data"] for one in maps], dashboards)
+        for role in ROLES:
+            job = FULL[f"PodMonitor/chronik-{role}"]["spec"]["podMetricsEndpoints"][0]["relabelings"][0]
+            self.assertEqual((job["targetLabel"], job["replacement"]), ("job", f"chronik-{role}"))
+
+    def test_the_longest_name_fits_and_shares_no_object_with_another_release(self) -> None:
+        objects = render(EVERYTHING, release="a" * 32)
+        self.assertFalse(objects.keys() & FULL.keys())
+        for one in of_kind(objects, "StatefulSet", "Service", "Job"):
+            self.assertLessEqual(len(one["metadata"]["name"]), 52 if one["kind"] == "StatefulSet" else 63)
+
+    def test_bad_values_are_refused_with_their_name(self) -> None:
+        for values, named in [
+            ({"brokers": {}}, "brokers"),
+            ({"security": {"enable": True}}, "enable"),
+            ({"security": {"enabled": "false"}}, "enabled"),
+            ({"security": {"certManager": ON}}, "security.enabled"),
+            ({"controller": {"replicas": 2}}, "replicas"),
+            ({"controller": {"config": {"discovery": []}}}, "second cluster"),
+            ({"broker": {"replicas": 2}}, "replication-factor"),
+            ({"clusterDomain": "cluster.local."}, "clusterDomain"),
+            ({"external": {"host": "kafka.example.test."}}, "host"),
+            ({"external": ON}, "external.host"),
+            ({"external": ON | {"host": "a.test"}}, "allowPlaintext"),
+            ({"fullnameOverride": "a" * 41}, "40 characters"),
+        ]:
+            with self.subTest(values):
+                self.assertIn(named, refusal(lambda values=values: render(values)))
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,0 +1,20 @@
+# The chart's defaults, fitted to three small nodes.
+image: { tag: first, pullPolicy: Never }
+controller:
+  antiAffinity: soft
+  stopCheckSeconds: 20
+  storage: { size: 1Gi }
+  resources: { requests: { cpu: 100m, memory: 256Mi }, limits: { memory: 256Mi } }
+  config:
+    topic-defaults: { consumer-offsets-partition-count: 3 }
+    balancer: { interval-ms: 1000, settle-ms: 3000 }
+broker:
+  antiAffinity: soft
+  stopCheckSeconds: 20
+  storage: { size: 1Gi }
+  resources: { requests: { cpu: 300m, memory: 512Mi }, limits: { memory: 512Mi } }
+  config:
+    storage: { wal-file-size-bytes: 8388608 }
+    consumer-groups: { initial-rebalance-delay-ms: 0 }
+gateway:
+  resources: { requests: { cpu: 300m, memory: 256Mi }, limits: { memory: 256Mi } }
