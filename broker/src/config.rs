@@ -17,6 +17,7 @@ use chronik_telemetry::tls::{HttpTlsConfig, ServiceTlsConfig};
 use chronik_tier::BucketConfig;
 use clap::Parser;
 
+use crate::leadership::CampaignTiming;
 use crate::peers::LinkTiming;
 use crate::replica::raft_config::RaftTiming;
 use crate::resting::RestTiming;
@@ -47,9 +48,13 @@ settings! {
 settings! {
     /// Replication and leadership.
     pub struct ReplicationSettings {
+        /// The longest round trip between two brokers. Set it if they are in several sites: elections then wait for
+        /// distant votes.
+        round_trip_ms: u64 = 0, at_most 200;
         /// Time between two pings of a peer.
-        ping_interval_ms: u64 = 400, at_least 1;
-        /// A connected peer that sends nothing for this long counts as stopped.
+        ping_interval_ms: u64 = 250, at_least 1;
+        /// A connected peer that sends nothing for this long counts as stopped. For 30 s after either broker was late,
+        /// the limit is up to twice as long.
         peer_silence_ms: u64 = 1_000;
         /// A broker whose WAL makes no progress for this long gives up leadership; 0: never.
         disk_stuck_ms: u64 = 5_000;
@@ -84,6 +89,11 @@ impl ReplicationSettings {
             connect_timeout: Duration::from_millis(self.connect_timeout_ms),
             ..LinkTiming::default()
         }
+    }
+
+    pub fn campaign_timing(&self) -> CampaignTiming {
+        CampaignTiming::new(Duration::from_millis(self.campaign_stagger_ms))
+            .with_round_trip(Duration::from_millis(self.round_trip_ms))
     }
 
     pub fn raft_timing(&self) -> RaftTiming {

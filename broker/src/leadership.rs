@@ -101,13 +101,15 @@ pub struct CampaignTiming {
     pub extra: Duration,
     /// The recorded leader is connected but has not contacted this process since it started.
     pub unconfirmed: Duration,
-    /// The link to the leader is silent or broken, which does not prove that the leader is dead.
+    /// The link to the leader is broken, which does not prove that the leader is dead.
     pub lost: Duration,
     /// The controllers fenced the leader's broker, which may already be handing over.
     pub fenced: Duration,
     /// Before the second attempt; doubles up to `retry_max`.
     pub retry_min: Duration,
     pub retry_max: Duration,
+    /// How long the messages of one election travel. Added to each wait for an election.
+    pub travel: Duration,
 }
 
 impl CampaignTiming {
@@ -120,6 +122,21 @@ impl CampaignTiming {
             fenced: Duration::from_millis(1_000),
             retry_min: Duration::from_millis(40),
             retry_max: Duration::from_secs(2),
+            travel: Duration::ZERO,
+        }
+    }
+
+    /// An election takes three round trips: the pre-vote, the vote, and the first entry of the term.
+    #[must_use]
+    pub fn with_round_trip(self, round_trip: Duration) -> Self {
+        let travel = round_trip * 3;
+        Self {
+            stagger: self.stagger.saturating_add(travel),
+            unconfirmed: self.unconfirmed + travel,
+            lost: self.lost + travel,
+            retry_min: self.retry_min + round_trip,
+            travel,
+            ..self
         }
     }
 }
@@ -151,7 +168,7 @@ pub struct World<'a> {
     pub contact: Option<LeaderContact>,
 }
 
-/// The state of a group's leader as far as this broker can tell.
+/// The state of a group's leader as this broker sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaderStatus {
     /// This replica leads.
@@ -255,10 +272,14 @@ pub fn campaign_delay(
         // A learner or a removed replica has no vote.
         return None;
     }
+    let is_silent =
+        |leader: ReplicaId| world.links.status(leader.broker_id).state == LinkState::Silent;
     let base = match status {
         LeaderStatus::Me | LeaderStatus::Live => return None,
         LeaderStatus::None | LeaderStatus::Dead | LeaderStatus::Restarted => Duration::ZERO,
         LeaderStatus::Unconfirmed => timing.unconfirmed,
+        // The silence was the wait. A broken connection gets time to be made again.
+        LeaderStatus::Lost if view.leader.is_some_and(is_silent) => Duration::ZERO,
         LeaderStatus::Lost => timing.lost,
         LeaderStatus::Fenced => timing.fenced,
     };
@@ -400,8 +421,10 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_leader_is_replaced_after_a_delay() {
+    fn a_silent_leader_is_replaced_at_once_and_a_disconnected_one_after_a_delay() {
         let case = Case::new(2, Some(1), &[(1, Silent), (3, Up)]);
+        assert_eq!(case.decide(), (LeaderStatus::Lost, Some(Duration::ZERO)));
+        let case = Case::new(2, Some(1), &[(1, LinkState::Unreachable), (3, Up)]);
         assert_eq!(case.decide(), (LeaderStatus::Lost, Some(300 * MS)));
     }
 

@@ -3,6 +3,8 @@
 //! Invariant: the published state is `Up` only while frames arrive, and `Refused` only if a connection was refused,
 //! which alone proves that the peer's process is dead.
 
+mod pings;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +14,7 @@ use chronik_types::backoff::Backoff;
 use chronik_types::id::BrokerId;
 use futures::StreamExt;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 use uuid::Uuid;
@@ -39,7 +41,7 @@ pub struct LinkTiming {
 impl Default for LinkTiming {
     fn default() -> Self {
         Self {
-            ping_interval: Duration::from_millis(400),
+            ping_interval: Duration::from_millis(250),
             silence: Duration::from_millis(1000),
             connect_timeout: Duration::from_millis(1000),
             redial_min: Duration::from_millis(50),
@@ -48,8 +50,6 @@ impl Default for LinkTiming {
     }
 }
 
-/// A silent connection is closed after this many times `silence`.
-const SILENCES_MAX: u32 = 3;
 /// A link that cannot connect for this long is logged, and again after every `REMINDER_INTERVAL`.
 const FIRST_WARNING_AFTER: Duration = Duration::from_secs(3);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
@@ -119,7 +119,7 @@ pub async fn dial(
                 Ok(connection) => {
                     info!(peer = ends.to.0, address, "peer link connected");
                     backoff.reset();
-                    let error = run(&link, connection, ends, timing, is_stuck).await;
+                    let error = pings::run(&link, connection, ends, timing, is_stuck).await;
                     link.disconnected();
                     link.set_state(LinkState::Connecting);
                     info!(peer = ends.to.0, error = %error, "peer link lost");
@@ -261,76 +261,6 @@ fn accept_hello(link: &Link, frame: &v1::PeerFrame, ends: Ends) -> Result<Uuid, 
     chronik_proto::uuid("incarnation_id", &hello.incarnation_id).map_err(|_| DialError::NoHello)
 }
 
-/// The time of the next ping. All links of a broker ping at the same times, so that an idle process wakes once for all.
-fn next_ping(beat: Instant, now: Instant, interval: Duration) -> Instant {
-    let gone = now.duration_since(beat).as_nanos() % interval.as_nanos().max(1);
-    now + interval - Duration::from_nanos(u64::try_from(gone).unwrap_or_default())
-}
-
-/// Reads answers and sends pings until the connection ends.
-async fn run(
-    link: &Link,
-    connection: Dialled,
-    ends: Ends,
-    timing: LinkTiming,
-    is_stuck: impl Fn() -> bool,
-) -> DialError {
-    let Dialled {
-        queue,
-        mut inbound,
-        incarnation,
-    } = connection;
-    link.connected(queue.clone(), incarnation);
-    let mut ping = interval_at(
-        next_ping(ends.beat, Instant::now(), timing.ping_interval),
-        timing.ping_interval,
-    );
-    // Skip missed pings, and stay on the common times.
-    ping.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let mut sequence = 0u64;
-    let mut last_frame = Instant::now();
-    let mut last_tick = Instant::now();
-    let (mut silent, mut one_way) = (false, false);
-    loop {
-        tokio::select! {
-            biased;
-            frame = next_frame(&mut inbound) => match frame {
-                Ok(frame) => {
-                    last_frame = Instant::now();
-                    one_way = link.receive(frame).unwrap_or(one_way);
-                    silent = false;
-                    // Only changes are published.
-                    link.set_state(if one_way { LinkState::OneWay } else { LinkState::Up });
-                }
-                Err(error) => return error,
-            },
-            _ = ping.tick() => {
-                let now = Instant::now();
-                if now.duration_since(last_tick) > timing.ping_interval + timing.silence / 2 {
-                    // This process was paused or starved, so the silence says nothing about the peer.
-                    last_frame = now;
-                }
-                last_tick = now;
-                if is_stuck() {
-                    return DialError::DiskStuck;
-                }
-                let quiet = now.duration_since(last_frame);
-                if quiet > timing.silence * SILENCES_MAX {
-                    return DialError::Silent(quiet);
-                }
-                if quiet > timing.silence && !silent {
-                    silent = true;
-                    link.set_state(LinkState::Silent);
-                }
-                sequence = sequence.wrapping_add(1);
-                if queue.push_control(Message::Ping(v1::PeerPing { sequence, unanswered: silent })).is_err() {
-                    return DialError::Closed;
-                }
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use futures::future::BoxFuture;
@@ -392,15 +322,5 @@ mod tests {
         .await;
         assert_eq!(dialled.unwrap().incarnation, Uuid::max());
         assert!(was_slow);
-    }
-
-    #[test]
-    fn links_that_connect_at_any_time_ping_together() {
-        let (beat, interval) = (Instant::now(), Duration::from_millis(400));
-        let next = |after_ms| next_ping(beat, beat + Duration::from_millis(after_ms), interval);
-        for after_ms in [400, 401, 600, 799] {
-            assert_eq!(next(after_ms), beat + 2 * interval, "{after_ms}");
-        }
-        assert_eq!(next(0), beat + interval);
     }
 }

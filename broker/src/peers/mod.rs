@@ -17,6 +17,7 @@ mod network;
 mod notices;
 mod queue;
 mod server;
+mod silence;
 mod state;
 
 #[cfg(test)]
@@ -362,8 +363,8 @@ impl Peers {
         self.inner.options.incarnation
     }
 
-    fn silence(&self) -> Duration {
-        self.inner.options.timing.silence
+    fn timing(&self) -> LinkTiming {
+        self.inner.options.timing
     }
 
     fn stop_token(&self) -> &CancellationToken {

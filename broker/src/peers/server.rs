@@ -6,6 +6,7 @@
 mod requests;
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::Arc;
 
 use chronik_proto::v1;
@@ -15,7 +16,7 @@ use futures::future::BoxFuture;
 use futures::stream::{BoxStream, FuturesUnordered, StreamExt};
 use prost::Message as _;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, sleep_until};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{debug, warn};
@@ -29,6 +30,7 @@ use super::connector::Frames;
 use super::endpoint::RaftEndpoint;
 use super::link::Link;
 use super::queue::{FrameQueue, FrameStream};
+use super::silence::Silence;
 use crate::replica::Stopped;
 use crate::replica::raft_config::AppendRequest;
 
@@ -78,10 +80,8 @@ async fn serve(peers: Peers, mut inbound: Frames, queue: Arc<FrameQueue>) {
     let mut inbound_peer: Option<InboundPeer> = None;
     let mut requests: FuturesUnordered<BoxFuture<'static, v1::PeerAnswer>> =
         FuturesUnordered::new();
-    let silence = peers.silence();
-    let mut checks = interval(silence);
-    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut last_frame, mut last_check) = (Instant::now(), Instant::now());
+    let mut silence = Silence::new(peers.timing(), Instant::now());
+    let mut timer = pin!(sleep_until(silence.deadline()));
     loop {
         tokio::select! {
             biased;
@@ -99,7 +99,7 @@ async fn serve(peers: Peers, mut inbound: Frames, queue: Arc<FrameQueue>) {
                         return;
                     }
                 };
-                last_frame = Instant::now();
+                silence.frame_arrived(Instant::now());
                 let frame_size = frame.encoded_len();
                 for message in frame.messages {
                     let Some(message) = message.message else { continue };
@@ -112,15 +112,15 @@ async fn serve(peers: Peers, mut inbound: Frames, queue: Arc<FrameQueue>) {
                     }
                 }
             }
-            now = checks.tick() => {
-                if now.duration_since(last_check) > silence + silence / 2 {
-                    // This process was paused or starved, so the silence says nothing about the peer.
-                    last_frame = now;
+            () = &mut timer => {
+                let now = Instant::now();
+                silence.timer_fired(timer.deadline(), now);
+                if now < silence.deadline() {
+                    timer.as_mut().reset(silence.deadline());
+                    continue;
                 }
-                last_check = now;
-                if now.saturating_duration_since(last_frame) > silence
-                    && let Some(peer) = &inbound_peer
-                {
+                timer.as_mut().reset(now + peers.timing().silence);
+                if let Some(peer) = &inbound_peer {
                     peer.link.inbound_down(peer.incarnation);
                 }
             }

@@ -33,9 +33,7 @@ use crate::config::Config;
 use crate::controller_client::{ClientOptions, ControllerClient, HeldLogs, Registration};
 use crate::disk_watch::DiskWatch;
 use crate::folder_watch::FolderWatch;
-use crate::leadership::{
-    CampaignTiming, DriverOptions, GroupEvent, ReporterOptions, run_driver, run_reporter,
-};
+use crate::leadership::{DriverOptions, GroupEvent, ReporterOptions, run_driver, run_reporter};
 use crate::metrics::{BrokerMetrics, ReplicaGauges};
 use crate::peers::{Behind, GrpcConnector, Nudge, Peers, PeersOptions};
 use crate::process::Host;
@@ -299,7 +297,7 @@ impl Parts {
         let rest_metrics = self.metrics.clone();
         let driver = DriverOptions {
             broker_id: self.broker_id,
-            timing: CampaignTiming::new(Duration::from_millis(settings.campaign_stagger_ms)),
+            timing: settings.campaign_timing(),
             step_down_after: settings.raft_timing().election_timeout_max,
             peers: self.peers.clone(),
             replicas: self.replicas.clone(),

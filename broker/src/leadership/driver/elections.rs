@@ -157,7 +157,7 @@ impl Driver {
         }
         group.leader_gone = true;
         if others > half {
-            let at = Instant::now() + RIVAL_WINS;
+            let at = Instant::now() + RIVAL_WINS + self.options.timing.travel;
             group.due = Some(at);
             self.due.push(Reverse((at, id)));
             return;
@@ -334,6 +334,7 @@ impl Driver {
         limit
             .saturating_mul(1 << group.attempts.min(3))
             .min(CAMPAIGN_TIMEOUT_MAX)
+            .saturating_add(self.options.timing.travel)
     }
 
     /// Starts the campaign of a group that is marked as campaigning.

@@ -60,7 +60,7 @@ impl InboundPeer {
                 Some(request) => self.dispatch(route, endpoint, request),
             },
         };
-        let limit = self.peers.silence().saturating_mul(ANSWER_SILENCES);
+        let limit = self.peers.timing().silence.saturating_mul(ANSWER_SILENCES);
         Box::pin(async move {
             let late = |_| Answer::Error(peer_error(Code::Stopped, "no answer in time"));
             v1::PeerAnswer {
