@@ -5,6 +5,7 @@
 
 mod observer;
 mod parts;
+mod readiness;
 mod serve;
 
 use std::collections::HashMap;
@@ -140,8 +141,9 @@ pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Run
     };
     tasks.spawn(serve_rpc(rpc_listener, services, stop_rpc.clone()));
     metrics.set(std::mem::take(&mut parts.registry));
-    let observer = parts.observer(health.clone());
-    tasks.spawn(named("observer", observer.run(parts.stop.clone())));
+    let readiness = parts.readiness(health.clone(), draining.subscribe());
+    tasks.spawn(named("readiness", readiness.run(parts.stop.clone())));
+    tasks.spawn(named("observer", parts.observer().run(parts.stop.clone())));
     let running = parts.spawn_workers(&config, &draining, &mut tasks);
     running.client.start();
     let broker_id = config.broker_id;
@@ -206,9 +208,9 @@ impl Running {
     }
 
     async fn shut_down(mut self) -> anyhow::Result<()> {
-        self.health.set_ready(false, "shutting down");
         // 1. Take over no more partitions, and report the shutdown to the controllers.
         self.draining.send_replace(true);
+        self.health.set_ready(false, "shutting down");
         if !self
             .client
             .report_shutting_down(REPORT_SHUTTING_DOWN_TIMEOUT)

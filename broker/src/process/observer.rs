@@ -1,4 +1,4 @@
-//! Keeps readiness, gauges and coordinators in line with the cluster image, the links and the replicas.
+//! Keeps gauges and coordinators in line with the cluster image, the links and the replicas.
 //!
 //! Invariant: level-triggered. Each pass derives everything from the current state, however many changes it missed.
 
@@ -7,7 +7,6 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use chronik_coordinator::consumer_group::ConsumerGroups;
 use chronik_coordinator::transactions::Transactions;
-use chronik_telemetry::http::Health;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::epoch::BrokerEpoch;
 use tokio::sync::watch;
@@ -28,7 +27,6 @@ pub(super) struct Observer {
     pub(super) groups: Arc<ConsumerGroups>,
     pub(super) transactions: Arc<Transactions>,
     pub(super) replicas: Replicas,
-    pub(super) health: Health,
     pub(super) metrics: BrokerMetrics,
 }
 
@@ -74,15 +72,5 @@ impl Observer {
         self.metrics
             .image_revision
             .set(i64::try_from(revision).unwrap_or(i64::MAX));
-
-        match (revision, missing) {
-            (0, _) => self
-                .health
-                .set_ready(false, "no cluster image yet: waiting for a controller"),
-            (_, 0) => self.health.set_ready(true, ""),
-            (_, _) => self
-                .health
-                .set_ready(false, "some replicas are not open yet"),
-        }
     }
 }

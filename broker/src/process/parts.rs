@@ -28,6 +28,7 @@ use uuid::Uuid;
 
 use super::named;
 use super::observer::Observer;
+use super::readiness::Readiness;
 use crate::blocking::Background;
 use crate::config::Config;
 use crate::controller_client::{ClientOptions, ControllerClient, HeldLogs, Registration};
@@ -265,7 +266,20 @@ impl Parts {
         }
     }
 
-    pub(super) fn observer(&self, health: Health) -> Observer {
+    pub(super) fn readiness(&self, health: Health, draining: watch::Receiver<bool>) -> Readiness {
+        Readiness {
+            broker_id: self.broker_id,
+            incarnation: self.incarnation,
+            has_saved_image: self.client.view().borrow().image.revision > 0,
+            view: self.client.view(),
+            links: self.peers.links(),
+            missing: self.missing.subscribe(),
+            draining,
+            health,
+        }
+    }
+
+    pub(super) fn observer(&self) -> Observer {
         Observer {
             view: self.client.view(),
             links: self.peers.links(),
@@ -275,7 +289,6 @@ impl Parts {
             groups: self.groups.clone(),
             transactions: self.transactions.clone(),
             replicas: self.replicas.clone(),
-            health,
             metrics: self.metrics.clone(),
         }
     }

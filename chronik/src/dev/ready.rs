@@ -1,8 +1,8 @@
 //! Waits until clients can use the local cluster.
 //!
 //! Invariant: the cluster counts as ready only if a controller answers, all brokers are registered and not fenced, all
-//! gateways are registered, and `/readyz` of every service succeeds. Existing partitions then get a limited time to
-//! elect their leaders. In a secured cluster, the administrator can log in everywhere.
+//! gateways are registered, and `/readyz` of controllers and gateways succeeds. Existing partitions then get a limited
+//! time to elect their leaders, and brokers to catch up. In a secured cluster, the administrator can log in everywhere.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -47,6 +47,12 @@ pub async fn wait_until_ready(
         waiting(&missing);
     }
     let leaders = async {
+        for broker in with_role(services, Role::Broker) {
+            while !probe.is_ready(broker).await {
+                waiting(&[format!("{} to be ready", broker.name)]);
+                interval.tick().await;
+            }
+        }
         while has_leaders(probe, services).await != Some(true) {
             waiting(&["partitions to get leaders".to_owned()]);
             interval.tick().await;
@@ -56,7 +62,9 @@ pub async fn wait_until_ready(
         .await
         .is_err()
     {
-        output::note("warning: some partitions take no writes yet; see `chronik cluster health`");
+        output::note(
+            "warning: some partitions take no writes yet, or are not in sync; see `chronik cluster health`",
+        );
     }
     Ok(())
 }
@@ -68,7 +76,7 @@ async fn wait_for_login(
     waiting: &mut impl FnMut(&[String]),
 ) -> anyhow::Result<()> {
     // A controller is ready only when it has the administrator, so a refusal after that is final.
-    for service in services {
+    for service in services.iter().filter(|one| one.role != Role::Broker) {
         while !probe.is_ready(service).await {
             waiting(&[format!("{} to be ready", service.name)]);
             tokio::time::sleep(ASK_INTERVAL).await;
@@ -158,7 +166,7 @@ async fn missing(probe: &Probe, services: &[Service]) -> Vec<String> {
         };
         if !known {
             missing.push(format!("{} to register", service.name));
-        } else if !probe.is_ready(service).await {
+        } else if service.role != Role::Broker && !probe.is_ready(service).await {
             missing.push(format!("{} to be ready", service.name));
         }
     }
