@@ -37,6 +37,8 @@ settings! {
         /// Rack of this gateway. Brokers of the same rack get its endpoints first, and fetches read from replicas
         /// there.
         rack: Option<String> = None, name;
+        /// Advertise only the gateways of `rack`, so that clients stay in their site.
+        advertise_own_rack: bool = false;
         /// `host:port` of the controllers' gRPC services.
         controllers: Vec<String> = Vec::new(), required;
         /// Folder for the last cluster image, the only file that a gateway writes. It lets the gateway start while no

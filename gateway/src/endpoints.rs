@@ -1,8 +1,9 @@
 //! Decides through which gateway endpoint clients reach each broker. Pure.
 //!
-//! Invariants: all gateways with the same image come to the same result. With at least as many endpoints as brokers,
-//! each broker has an endpoint of its own. When a broker or an endpoint is added or removed, few other brokers get
-//! another endpoint. A client is only sent to endpoints with the name and protocol of its listener.
+//! Invariants: all gateways with the same image come to the same result; with `advertise-own-rack`, all of one rack do.
+//! With at least as many endpoints as brokers, each broker has an endpoint of its own. When a broker or an endpoint is
+//! added or removed, few other brokers get another endpoint. A client is only sent to endpoints with the name and
+//! protocol of its listener.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -27,11 +28,12 @@ pub struct EndpointMap {
 }
 
 impl EndpointPools {
-    pub fn new(image: &ClusterImage, own: &Gateway) -> Self {
+    /// With a `rack`, only the gateways of that rack count.
+    pub fn new(image: &ClusterImage, own: &Gateway, rack: Option<&str>) -> Self {
         let mut pools = Self::default();
         for Endpoint { listener, .. } in &own.endpoints {
             let pool = pools.by_listener.entry(listener.clone());
-            pool.or_insert_with(|| EndpointMap::new(image, own, listener.as_ref()));
+            pool.or_insert_with(|| EndpointMap::new(image, own, listener.as_ref(), rack));
         }
         pools
     }
@@ -46,11 +48,17 @@ impl EndpointPools {
 impl EndpointMap {
     /// Maps all registered brokers to a listener's endpoints on all registered gateways and on `own`, which may
     /// not be registered yet. Fenced brokers are included, so that a broker's restart moves nothing.
-    fn new(image: &ClusterImage, own: &Gateway, listener: Option<&NamedListener>) -> EndpointMap {
+    fn new(
+        image: &ClusterImage,
+        own: &Gateway,
+        listener: Option<&NamedListener>,
+        rack: Option<&str>,
+    ) -> EndpointMap {
         let is_in_pool = |endpoint: &Endpoint| endpoint.listener.as_ref() == listener;
         let mut gateways: BTreeMap<&str, &Gateway> = image
             .gateways
             .values()
+            .filter(|g| rack.is_none() || g.rack.as_deref() == rack)
             .filter(|g| g.endpoints.iter().any(is_in_pool))
             .map(|g| (g.gateway_id.as_str(), g))
             .collect();
@@ -192,7 +200,7 @@ mod tests {
     fn three_brokers_get_one_of_three_endpoints_each() {
         let own = gateway("g", None, &[9092, 9093, 9094]);
         for image in [image(&PLAIN, vec![own.clone()]), image(&PLAIN, vec![])] {
-            let map = EndpointMap::new(&image, &own, None);
+            let map = EndpointMap::new(&image, &own, None, None);
             for endpoint in &own.endpoints {
                 assert_eq!(map.brokers_at(endpoint).len(), 1);
             }
@@ -202,14 +210,14 @@ mod tests {
     #[test]
     fn a_single_endpoint_serves_all_brokers() {
         let own = gateway("g", None, &[9092]);
-        let map = EndpointMap::new(&image(&PLAIN, vec![own.clone()]), &own, None);
+        let map = EndpointMap::new(&image(&PLAIN, vec![own.clone()]), &own, None, None);
         assert_eq!(map.brokers_at(&own.endpoints[0]).len(), 3);
     }
 
     #[test]
     fn two_endpoints_share_three_brokers() {
         let own = gateway("g", None, &[9092, 9093]);
-        let map = EndpointMap::new(&image(&PLAIN, vec![own.clone()]), &own, None);
+        let map = EndpointMap::new(&image(&PLAIN, vec![own.clone()]), &own, None, None);
         let mut counts: Vec<usize> = own
             .endpoints
             .iter()
@@ -226,9 +234,23 @@ mod tests {
             gateway("b", Some("z2"), &[2]),
         );
         let brokers = [(1, Some("z2")), (2, Some("z1"))];
-        let map = EndpointMap::new(&image(&brokers, vec![a.clone(), b.clone()]), &a, None);
+        let map = EndpointMap::new(&image(&brokers, vec![a.clone(), b.clone()]), &a, None, None);
         assert_eq!(map.of(BrokerId(1)), Some(&b.endpoints[0]));
         assert_eq!(map.of(BrokerId(2)), Some(&a.endpoints[0]));
+    }
+
+    #[test]
+    fn a_gateway_can_keep_its_clients_in_its_rack() {
+        let gateways = [("a", "z1", 1), ("b", "z1", 2), ("c", "z2", 3)];
+        let gateways = gateways.map(|(id, rack, port)| gateway(id, Some(rack), &[port]));
+        let image = image(&[(1, Some("z1")), (2, Some("z2"))], gateways.to_vec());
+        let map = EndpointMap::new(&image, &gateways[0], None, Some("z1"));
+        assert_eq!(
+            map,
+            EndpointMap::new(&image, &gateways[1], None, Some("z1"))
+        );
+        let counts = gateways.map(|one| map.brokers_at(&one.endpoints[0]).len());
+        assert_eq!(counts, [1, 1, 0]);
     }
 
     #[test]
@@ -244,10 +266,10 @@ mod tests {
             .collect();
         let brokers: Vec<(i32, Option<&str>)> = (0..6).map(|id| (id, None)).collect();
         let before = image(&brokers, gateways.clone());
-        let map = EndpointMap::new(&before, &gateways[0], None);
-        assert_eq!(map, EndpointMap::new(&before, &gateways[3], None));
+        let map = EndpointMap::new(&before, &gateways[0], None, None);
+        assert_eq!(map, EndpointMap::new(&before, &gateways[3], None, None));
         let after = image(&brokers, gateways[..3].to_vec());
-        let moved = EndpointMap::new(&after, &gateways[0], None);
+        let moved = EndpointMap::new(&after, &gateways[0], None, None);
         for (id, endpoint) in &map.by_broker {
             if !gateways[3].endpoints.contains(endpoint) {
                 // An endpoint may be taken over by a broker that lost its own and scores higher.

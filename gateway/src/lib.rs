@@ -125,7 +125,8 @@ async fn start_parts(config: Config, console: Console) -> anyhow::Result<Running
         endpoints: listeners.iter().map(|l| l.endpoint.clone()).collect(),
         transaction_version: TRANSACTION_VERSION,
     };
-    let cache = Arc::new(MetadataCache::new(own.clone()));
+    let rack = config.rack.clone().filter(|_| config.advertise_own_rack);
+    let cache = Arc::new(MetadataCache::new(own.clone()).with_advertised_rack(rack));
     let (drain, stop) = (CancellationToken::new(), CancellationToken::new());
     let controllers = ControllerClient::open(ClientOptions {
         controllers: config.controllers.clone(),

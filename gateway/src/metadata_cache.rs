@@ -53,6 +53,7 @@ pub struct MetadataCache {
     changed: watch::Sender<u64>,
     users_changed: watch::Sender<()>,
     own: Gateway,
+    advertised_rack: Option<String>,
 }
 
 impl MetadataCache {
@@ -62,6 +63,16 @@ impl MetadataCache {
             changed: watch::Sender::new(0),
             users_changed: watch::Sender::default(),
             own,
+            advertised_rack: None,
+        }
+    }
+
+    /// Advertises only the gateways of this rack. `None`: all.
+    #[must_use]
+    pub fn with_advertised_rack(self, advertised_rack: Option<String>) -> Self {
+        Self {
+            advertised_rack,
+            ..self
         }
     }
 
@@ -92,7 +103,7 @@ impl MetadataCache {
         let endpoints = if same_mapping {
             before.endpoints.clone()
         } else {
-            EndpointPools::new(&image, &self.own)
+            EndpointPools::new(&image, &self.own, self.advertised_rack.as_deref())
         };
         let subscribed = image.resource_configs.of(ResourceKind::ClientMetrics);
         let subscriptions = match before

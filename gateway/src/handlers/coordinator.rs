@@ -137,6 +137,7 @@ pub fn replacement(
                     .partition(partition.partition)
             })
             .find(|now| now.raft_group_id == partition.raft_group_id)
+            .inspect(|now| services.router.inquire(now))
             .and_then(|now| services.router.leader(now));
         leader != before && leader.is_some_and(|leader| leader.broker_id != asked)
     }

@@ -4,6 +4,7 @@
 //! Invariant: a known leader is never replaced by one with a lower leader epoch.
 
 mod ask;
+mod inquiry;
 mod stream;
 mod window;
 
@@ -22,7 +23,7 @@ use chronik_types::cluster_image::{Broker, ClusterImage, Partition};
 use chronik_types::id::BrokerId;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Response, Status, Streaming};
 use tracing::warn;
@@ -188,6 +189,7 @@ pub struct LeaderRouter {
     links: ArcSwap<Links>,
     /// Leaders that brokers reported and that the image does not show yet, by Raft group.
     hints: RwLock<HashMap<u64, LeaderHint>>,
+    inquiries: Mutex<inquiry::Inquiries>,
     produce_bytes_max: usize,
     /// Numbers the streams. If each link began again at 1, the first stream of a new link would be taken for that of
     /// the link that it replaces.
@@ -204,6 +206,7 @@ impl LeaderRouter {
             cluster,
             links: ArcSwap::default(),
             hints: RwLock::default(),
+            inquiries: Mutex::default(),
             produce_bytes_max,
             streams: Arc::default(),
             metrics,

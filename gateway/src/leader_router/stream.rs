@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{self, Poll};
 use std::time::Duration;
 
@@ -98,6 +98,7 @@ pub struct Session<T: Traffic> {
     next_request_id: Arc<AtomicU64>,
     /// The broker also answers requests with acks=0.
     has_receipts: bool,
+    has_answered: AtomicBool,
 }
 
 enum State<T: Traffic> {
@@ -158,6 +159,14 @@ impl<T: Traffic> Link<T> {
     /// Whether a request can be sent now, or may be as soon as the first attempt to connect is over.
     pub fn is_usable(&self) -> bool {
         !matches!(*self.state.borrow(), State::Down)
+    }
+
+    /// Whether any answer has arrived since the last call.
+    pub fn take_has_answered(&self) -> bool {
+        match &*self.state.borrow() {
+            State::Up(session) => session.has_answered.swap(false, Ordering::Relaxed),
+            State::Opening | State::Down => false,
+        }
     }
 
     /// The open stream. Waits while it is being opened.
@@ -297,6 +306,7 @@ impl<T: Traffic> Session<T> {
     }
 
     fn answered(&self, answer: T::Answer) {
+        self.has_answered.store(true, Ordering::Relaxed);
         let request_id = T::request_id(&answer);
         let request = self
             .lock_unanswered()
@@ -395,6 +405,7 @@ impl<T: Traffic> Keeper<T> {
             window: Window::new(bytes_max),
             next_request_id: self.next_request_id.clone(),
             has_receipts: announced.is_some(),
+            has_answered: AtomicBool::new(false),
         });
         self.state.send_replace(State::Up(session.clone()));
         self.metrics.broker_links_up.inc();

@@ -38,7 +38,7 @@ use crate::services::Services;
 const GRACE: Duration = Duration::from_secs(1);
 /// How much longer a busy broker may take. Clients wait longer, and would have to fetch the same records again.
 const BUSY_MAX: Duration = Duration::from_secs(20);
-const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A nearby follower, the leader, and the broker that leads by now.
 const ROUNDS_MAX: usize = 3;
 /// How many times the size of its last answer a broker is asked for. Fast consumers reach their limit in a few fetches.
@@ -308,7 +308,7 @@ impl<'a> Retrieval<'a> {
     async fn collect(
         &mut self,
         pending: Vec<(Arc<BrokerLink>, Vec<usize>, Answer<FetchTraffic>)>,
-        mut deadline: Instant,
+        deadline: Instant,
     ) {
         let polls: Vec<(Arc<BrokerLink>, u64)> = pending
             .iter()
@@ -324,16 +324,25 @@ impl<'a> Retrieval<'a> {
             .map(|(number, (_, _, mut answer))| async move { (number, answer.wait().await) })
             .collect();
         let last_deadline = deadline + BUSY_MAX;
+        let mut check_at = deadline - GRACE / 2;
         let mut is_first = true;
         loop {
-            let (number, outcome) = match timeout_at(deadline, answers.next()).await {
+            let (number, outcome) = match timeout_at(check_at, answers.next()).await {
                 Ok(Some(answer)) => answer,
                 Ok(None) => return,
-                Err(_) if is_first && deadline < last_deadline && self.still_lead(&asked) => {
-                    deadline += LEADER_CHECK_INTERVAL;
+                Err(_) => {
+                    let has_follower = asked.iter().any(|at| self.wanted[*at].ask.from_follower);
+                    let limit = if is_first && !has_follower {
+                        last_deadline
+                    } else {
+                        deadline
+                    };
+                    if !self.still_lead(&asked) || check_at >= limit {
+                        return;
+                    }
+                    check_at += LEADER_CHECK_INTERVAL;
                     continue;
                 }
-                Err(_) => return,
             };
             if let Ok(response) = outcome {
                 self.take_answers(response);
@@ -346,7 +355,7 @@ impl<'a> Retrieval<'a> {
         }
     }
 
-    /// Whether the brokers that were asked still lead these partitions, so that no other could answer.
+    /// Whether the brokers that were asked as leaders still lead these partitions. Also starts inquiries about them.
     fn still_lead(&self, places: &[usize]) -> bool {
         let snapshot = self.services.cache.load();
         places.iter().all(|at| {
@@ -355,7 +364,10 @@ impl<'a> Retrieval<'a> {
             let topic = snapshot.image.topic(wanted.topic.topic_id);
             let partition = topic.and_then(|topic| topic.partition(index.into()));
             let leader = partition.and_then(|known| self.services.router.leader(known));
-            !wanted.ask.from_follower && leader.map(|leader| leader.broker_id) == wanted.asked
+            if let Some(known) = partition {
+                self.services.router.inquire(known);
+            }
+            wanted.ask.from_follower || leader.map(|leader| leader.broker_id) == wanted.asked
         })
     }
 

@@ -8,6 +8,7 @@ mod route;
 mod send;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +32,9 @@ use crate::services::Context;
 
 /// How often a request that waits for a broker checks whether that broker still leads.
 const REPLACED_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// At this age of a request, a vanished leader is about to be replaced, and the checks are more frequent.
+const ELECTION_TIME: Range<Duration> = Duration::from_millis(500)..Duration::from_secs(3);
+const ELECTION_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// A request that is older than this waits only `LAST_MOMENT` for a broker that was replaced.
 /// A connection may have many requests at that broker, which are waited for one after another.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -153,9 +157,12 @@ impl Delivery {
         tokio::pin!(call);
         let mut was_replaced = self.since.elapsed() >= SILENCE_MAX && self.is_replaced(places);
         loop {
-            let interval = match was_replaced {
-                true => LAST_MOMENT,
-                false => REPLACED_CHECK_INTERVAL,
+            let interval = if was_replaced {
+                LAST_MOMENT
+            } else if ELECTION_TIME.contains(&self.since.elapsed()) {
+                ELECTION_CHECK_INTERVAL
+            } else {
+                REPLACED_CHECK_INTERVAL
             };
             if let Ok(outcome) = timeout(interval, &mut call).await {
                 return outcome;
@@ -170,20 +177,29 @@ impl Delivery {
         }
     }
 
+    /// Also starts an inquiry for each partition that has waited long and has no new leader.
     fn is_replaced(&self, places: &[Place]) -> bool {
         let services = &self.context.services;
         let snapshot = services.cache.load();
-        places.iter().all(|(topic, at)| {
+        let is_overdue = self.since.elapsed() >= ELECTION_TIME.start;
+        let mut all = true;
+        for (topic, at) in places {
             let topic = &self.topics[*topic];
             let slot = &topic.slots[*at];
             let known = resolve::topic(&snapshot, &topic.key)
                 .and_then(|known| resolve::partition(known, slot.response.index));
-            let leader = known.ok().and_then(|known| services.router.leader(known));
-            match (leader, slot.sent_under) {
-                (Some(leader), Some(sent_under)) => leader.leader_epoch > sent_under,
-                _ => false,
+            let (Ok(known), Some(sent_under)) = (known, slot.sent_under) else {
+                return false;
+            };
+            let leader = services.router.leader(known);
+            if leader.is_none_or(|leader| leader.leader_epoch <= sent_under) {
+                all = false;
+                if is_overdue {
+                    services.router.inquire(known);
+                }
             }
-        })
+        }
+        all
     }
 
     fn fail(&mut self, place: Place, code: ErrorCode) {

@@ -188,6 +188,18 @@ impl Cluster {
 }
 
 #[tokio::test]
+async fn the_successor_of_a_silent_leader_is_found_without_a_controller() {
+    let cluster = Cluster::start(1).await;
+    cluster.brokers[0].set_mode(ProduceMode::Silent);
+    cluster.brokers[2].set_not_leader(10, crate::testing::hint(2, 9));
+    let code = produce_code(&mut cluster.client(0).await, "t", 0, 600_000).await;
+    assert_eq!(code, ErrorCode::RequestTimedOut.code());
+    let code = produce_code(&mut cluster.client(0).await, "t", 0, 600_000).await;
+    assert_eq!(code, 0);
+    assert_eq!(cluster.brokers[1].state.produced.lock().len(), 1);
+}
+
+#[tokio::test]
 async fn no_request_overtakes_one_whose_leader_does_not_respond() {
     let cluster = Cluster::start(1).await;
     cluster.brokers[0].set_mode(ProduceMode::Silent);
