@@ -13,6 +13,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 pub use self::topic::{DescribeTopic, TopicCommand};
 use crate::certs::CertsCommand;
 use crate::commands::acl::AclCommand;
+use crate::commands::check::Check;
 use crate::commands::doctor::Doctor;
 use crate::commands::events::EventsCommand;
 use crate::commands::group::GroupCommand;
@@ -176,10 +177,7 @@ pub enum ClusterCommand {
     /// brokers reach each other; uploads to the bucket succeed. Warnings do not change the exit code.
     ///
     /// Exit codes: 0 healthy; 1 not healthy (the problems are printed), or no controller answered; 64 usage error.
-    Health {
-        #[command(flatten)]
-        reading: Reading,
-    },
+    Health(Check),
     /// Show the traffic, disks, CPU and memory of brokers and gateways.
     Stats {
         #[command(flatten)]
@@ -339,6 +337,15 @@ pub enum ControllerCommand {
         #[command(flatten)]
         reading: Reading,
     },
+    /// Check whether a controller may stop now: a majority stays up and in sync.
+    ///
+    /// Exit codes: 0 it may; 1 it may not (the reasons are printed), or no controller answered; 64 usage error.
+    MayStop {
+        #[command(flatten)]
+        check: Check,
+        /// The controller's id.
+        controller_id: u64,
+    },
 }
 
 #[derive(Subcommand)]
@@ -367,6 +374,15 @@ pub enum BrokerCommand {
         /// Wait until the drain is done. Ctrl-C ends the wait, but not the drain.
         #[arg(long)]
         wait: bool,
+    },
+    /// Check whether a broker may stop now: all its partitions keep taking writes.
+    ///
+    /// Exit codes: 0 it may; 1 it may not (the reasons are printed), or no controller answered; 64 usage error.
+    MayStop {
+        #[command(flatten)]
+        check: Check,
+        /// The broker's id.
+        broker_id: i32,
     },
     /// Show how many leaders and replicas a drain still has to move.
     DrainStatus {

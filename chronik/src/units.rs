@@ -41,17 +41,21 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
     })
 }
 
+/// Reads a number with its unit, such as `15m`.
+pub fn parse_duration(text: &str) -> Result<Duration, &'static str> {
+    let units = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)];
+    let read = |(unit, seconds)| {
+        Some(Duration::from_secs(seconds) * text.strip_suffix(unit)?.parse::<u32>().ok()?)
+    };
+    units
+        .into_iter()
+        .find_map(read)
+        .ok_or("expected a number with its unit, such as 30s, 15m or 2h")
+}
+
 fn time_at(text: &str, now_ms: i64) -> Option<i64> {
-    let age = text.strip_prefix('-').unwrap_or(text);
-    for (unit, millis) in [
-        ('s', 1_000),
-        ('m', 60_000),
-        ('h', 3_600_000),
-        ('d', 86_400_000),
-    ] {
-        if let Some(count) = age.strip_suffix(unit) {
-            return Some((now_ms - i64::from(count.parse::<u32>().ok()?) * millis).max(0));
-        }
+    if let Ok(age) = parse_duration(text.strip_prefix('-').unwrap_or(text)) {
+        return Some((now_ms - i64::try_from(age.as_millis()).ok()?).max(0));
     }
     let dated = text.parse().map(Timestamp::as_millisecond);
     dated.ok().or(text.parse().ok())

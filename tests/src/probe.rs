@@ -1,6 +1,7 @@
 //! The failover probe: writes one record after the other with acks=all, and prints the wall clock at the start of each
 //! write and at its ack.
 
+use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::cluster::Cluster;
@@ -45,10 +46,15 @@ pub fn now() -> u128 {
 
 /// Starts a probe of the topic's first partitions, and waits for its first ack.
 pub fn start(cluster: &Cluster, topic: &str, partitions: usize) -> Talking {
+    start_at(&cluster.bootstrap(), &cluster.file(""), topic, partitions)
+}
+
+/// Writes its log to `folder`.
+pub fn start_at(bootstrap: &str, folder: &Path, topic: &str, partitions: usize) -> Talking {
     let count = partitions.to_string();
     let arguments = ["-topic", topic, "-partitions", &count, "-timeout", "10m"];
-    let mut command = franz_go("probe", &cluster.bootstrap(), &arguments);
-    let log = cluster.file(&format!("probe-{topic}.log"));
+    let mut command = franz_go("probe", bootstrap, &arguments);
+    let log = folder.join(format!("probe-{topic}.log"));
     let probe = Talking::spawn(&format!("probe-{topic}"), &mut command, &log);
     probe.wait_for_line("a first ack", DEADLINE, Ack::parse);
     probe

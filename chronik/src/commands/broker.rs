@@ -34,6 +34,9 @@ pub async fn run(command: BrokerCommand) -> anyhow::Result<()> {
                 .run(async |access| drain(access, Method::GET, broker_id, None, false).await)
                 .await
         }
+        BrokerCommand::MayStop { check, broker_id } => {
+            check.may_stop("broker", broker_id.into()).await
+        }
         BrokerCommand::Undrain { access, broker_id } => {
             drain(&access, Method::DELETE, broker_id, None, false).await
         }

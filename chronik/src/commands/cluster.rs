@@ -1,11 +1,11 @@
-//! `chronik cluster` commands: overview, health and settings.
+//! `chronik cluster` commands: overview and settings.
 
 use anyhow::Context as _;
-use chronik_rest_types::{Cluster, ClusterHealth, ClusterSettings, ClusterSettingsChange};
+use chronik_rest_types::{Cluster, ClusterSettings, ClusterSettingsChange};
 use reqwest::Method;
 
 use super::{backup, cell, client, labelled, moves, read, show, stats};
-use crate::arguments::{Access, ClusterCommand};
+use crate::arguments::ClusterCommand;
 
 const SETTINGS: &str = "/v1/cluster/settings";
 
@@ -13,7 +13,7 @@ pub async fn run(command: ClusterCommand) -> anyhow::Result<()> {
     match command {
         ClusterCommand::Upgrade(command) => super::upgrade::run(command).await,
         ClusterCommand::Describe { reading } => read(&reading, "/v1/cluster", render).await,
-        ClusterCommand::Health { reading } => reading.run(health).await,
+        ClusterCommand::Health(check) => check.health().await,
         ClusterCommand::Stats { reading } => {
             read(&reading, stats::STATS, stats::render_cluster).await
         }
@@ -44,29 +44,6 @@ pub async fn run(command: ClusterCommand) -> anyhow::Result<()> {
             show(&access, &answer, render_settings)
         }
     }
-}
-
-async fn health(access: &Access) -> anyhow::Result<()> {
-    let health = client(access)?
-        .get("/v1/cluster/health")
-        .await
-        .context("cannot check the cluster's health")?;
-    show(access, &health, render_health)?;
-    anyhow::ensure!(health.healthy, "the cluster is not healthy");
-    Ok(())
-}
-
-pub(super) fn render_health(health: &ClusterHealth) -> String {
-    let mut text = String::new();
-    if health.healthy {
-        text += "healthy\n";
-    }
-    for (list, prefix) in [(&health.problems, ""), (&health.warnings, "warning: ")] {
-        for one in list {
-            text += &format!("{prefix}{}\n", cell(&one.detail));
-        }
-    }
-    text
 }
 
 fn render_settings(settings: &ClusterSettings) -> String {

@@ -6,8 +6,13 @@ use super::{Column, cell, read, table};
 use crate::arguments::ControllerCommand;
 
 pub async fn run(command: ControllerCommand) -> anyhow::Result<()> {
-    let ControllerCommand::List { reading } = command;
-    read(&reading, "/v1/controllers", render).await
+    match command {
+        ControllerCommand::List { reading } => read(&reading, "/v1/controllers", render).await,
+        ControllerCommand::MayStop {
+            check,
+            controller_id,
+        } => check.may_stop("controller", controller_id.into()).await,
+    }
 }
 
 pub(super) fn render(answer: &Controllers) -> String {

@@ -15,6 +15,7 @@ use crate::watch::Reading;
 
 pub mod acl;
 pub mod broker;
+pub mod check;
 pub mod cluster;
 pub mod controller;
 pub mod doctor;

@@ -40,7 +40,7 @@ fn fields_that_earlier_releases_lack_are_shown_as_unknown() {
     ]})));
     assert_eq!(first_row(&shown), "c 1970-01-01T00:00:00Z 1 2 -");
     let health = read(json!({"healthy": true, "problems": []}));
-    assert_eq!(cluster::render_health(&health), "healthy\n");
+    assert_eq!(check::render_health(&health), "healthy\n");
 }
 
 #[test]

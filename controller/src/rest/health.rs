@@ -5,6 +5,7 @@
 
 pub(super) mod brokers;
 pub(super) mod controllers;
+pub(super) mod may_stop;
 pub(super) mod survey;
 
 use std::time::Duration;

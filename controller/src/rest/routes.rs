@@ -104,6 +104,8 @@ fn read() -> OpenApiRouter<Api> {
     OpenApiRouter::default()
         .routes(routes!(cluster::describe_cluster))
         .routes(routes!(health::describe_health))
+        .routes(routes!(health::may_stop::may_broker_stop))
+        .routes(routes!(health::may_stop::may_controller_stop))
         .routes(routes!(cluster::list_controllers))
         .routes(routes!(cluster::list_brokers))
         .routes(routes!(cluster::describe_broker))

@@ -15,6 +15,17 @@ pub struct ClusterHealth {
     pub warnings: Vec<HealthProblem>,
 }
 
+/// Whether a broker or controller may stop now. The answer holds for one member at a time.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct MayStop {
+    /// True if there are no problems.
+    pub may_stop: bool,
+    /// What a stop would cause now, but not once the other members are up and in sync.
+    pub problems: Vec<HealthProblem>,
+    /// What a stop causes at any time, as for a partition with one replica. They do not change `may_stop`.
+    pub warnings: Vec<HealthProblem>,
+}
+
 /// A problem that an operator has to look at.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct HealthProblem {

@@ -59,6 +59,8 @@ pub struct Shape {
     pub gateways: usize,
     /// With TLS, logins and ACLs.
     pub secure: bool,
+    /// Broker N and gateway N are in the rack `site-N`, and gateways advertise only their own.
+    pub has_sites: bool,
     /// The `chronik` that the services start with.
     pub binary: PathBuf,
     /// Replaces `binary` for brokers.
@@ -85,6 +87,7 @@ impl Default for Shape {
             brokers: 4,
             gateways: 2,
             secure: false,
+            has_sites: false,
             binary: bin_dir().join("chronik"),
             broker_binary: None,
             broker_environment: Vec::new(),
@@ -559,8 +562,15 @@ impl Layout {
         let name = format!("{role}-{id}");
         let file = self.folder.join("config").join(format!("{name}.toml"));
         let data = self.folder.join("data").join(&name);
+        let site = match role {
+            "broker" if self.shape.has_sites => format!("rack = \"site-{id}\"\n"),
+            "gateway" if self.shape.has_sites => {
+                format!("rack = \"site-{id}\"\nadvertise-own-rack = true\n")
+            }
+            _ => String::new(),
+        };
         // TOML requires top-level keys before the first table.
-        let mut config = format!("data-dir = \"{}\"\n{config}", data.display());
+        let mut config = format!("data-dir = \"{}\"\n{site}{config}", data.display());
         config.extend(self.secrets.as_ref().map(|it| it.tables(role, http)));
         std::fs::write(&file, config).expect("the folder is writable");
         let is_broker = role == "broker";

@@ -1,6 +1,7 @@
 //! What `cluster health` reports.
 
 mod commands;
+mod restarts;
 mod starts;
 
 use std::time::Duration;

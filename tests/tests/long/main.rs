@@ -14,6 +14,7 @@ mod rolling;
 mod scale;
 mod schemas;
 mod securing;
+mod sites;
 mod tier;
 mod tracing;
 mod upgrade;

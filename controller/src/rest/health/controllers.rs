@@ -62,7 +62,7 @@ pub async fn silent(controller: &Controller) -> Vec<u64> {
 }
 
 /// The group as its leader sees it. `None`: no leader answers.
-async fn quorum(api: &Api) -> Option<v1::DescribeQuorumResponse> {
+pub(super) async fn quorum(api: &Api) -> Option<v1::DescribeQuorumResponse> {
     if *api.controller.role().borrow() == Role::Waiting {
         return None;
     }

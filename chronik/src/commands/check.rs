@@ -1,0 +1,111 @@
+//! `cluster health` and `may-stop`: checks whose exit code is the answer, and which can wait for a yes.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use chronik_rest_types::{ClusterHealth, HealthProblem, MayStop};
+use clap::Args;
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{cell, client, show};
+use crate::arguments::Access;
+use crate::rest::{Answer, RestError};
+use crate::watch::Reading;
+use crate::{progress, units};
+
+const ASK_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Args)]
+pub struct Check {
+    #[command(flatten)]
+    reading: Reading,
+    /// Repeat the check until it passes, for 5 minutes or as given (30s, 15m, 2h), also while no controller answers.
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
+    #[arg(num_args = 0..=1, default_missing_value = "5m", conflicts_with = "watch")]
+    wait: Option<Duration>,
+}
+
+impl Check {
+    pub async fn health(&self) -> anyhow::Result<()> {
+        let check = async |access: &Access| {
+            let health = self.ask(access, "/v1/cluster/health", |health: &ClusterHealth| {
+                &health.problems
+            });
+            let health = health.await.context("cannot check the cluster's health")?;
+            show(access, &health, render_health)?;
+            ensure!(health.healthy, "the cluster is not healthy");
+            Ok(())
+        };
+        self.reading.run(check).await
+    }
+
+    pub async fn may_stop(&self, role: &str, id: i128) -> anyhow::Result<()> {
+        let path = format!("/v1/{role}s/{id}/may-stop");
+        let check = async |access: &Access| {
+            let answer = self
+                .ask(access, &path, |answer: &MayStop| &answer.problems)
+                .await;
+            let answer = answer.with_context(|| format!("cannot check {role} {id}"))?;
+            let yes = format!("{role} {id} may stop");
+            show(access, &answer, |answer| {
+                render(&yes, &answer.problems, &answer.warnings)
+            })?;
+            ensure!(answer.may_stop, "{role} {id} may not stop now");
+            Ok(())
+        };
+        self.reading.run(check).await
+    }
+
+    /// Returns the first answer without problems, or the last outcome when the wait is over.
+    async fn ask<T: DeserializeOwned>(
+        &self,
+        access: &Access,
+        path: &str,
+        problems: fn(&T) -> &[HealthProblem],
+    ) -> anyhow::Result<Answer<T>> {
+        let client = client(access)?;
+        let Some(wait) = self.wait else {
+            return Ok(client.get(path).await?);
+        };
+        let deadline = Instant::now() + wait;
+        let spinner = progress::spinner(access, "checking");
+        let mut outcome: Result<Answer<T>, RestError> = client.get(path).await;
+        loop {
+            let obstacle = match &outcome {
+                Ok(answer) => problems(answer).first().map(|first| cell(&first.detail)),
+                Err(RestError::Refused { status, .. }) if status.is_client_error() => None,
+                Err(RestError::Unreadable(_)) => None,
+                Err(_) => Some("no controller answers".to_owned()),
+            };
+            let Some(obstacle) = obstacle else { break };
+            spinner.set_message(obstacle);
+            let again = async {
+                sleep(ASK_INTERVAL).await;
+                client.get(path).await
+            };
+            match timeout_at(deadline, again).await {
+                Ok(next) => outcome = next,
+                Err(_) => break,
+            }
+        }
+        Ok(outcome?)
+    }
+}
+
+pub(super) fn render_health(health: &ClusterHealth) -> String {
+    render("healthy", &health.problems, &health.warnings)
+}
+
+fn render(yes: &str, problems: &[HealthProblem], warnings: &[HealthProblem]) -> String {
+    let mut text = String::new();
+    if problems.is_empty() {
+        text += &format!("{yes}\n");
+    }
+    for (list, prefix) in [(problems, ""), (warnings, "warning: ")] {
+        for one in list {
+            text += &format!("{prefix}{}\n", cell(&one.detail));
+        }
+    }
+    text
+}
