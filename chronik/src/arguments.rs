@@ -344,6 +344,7 @@ pub enum ControllerCommand {
         #[command(flatten)]
         check: Check,
         /// The controller's id.
+        #[arg(env = "CHRONIK_CONTROLLER_CONTROLLER_ID")]
         controller_id: u64,
     },
 }
@@ -382,6 +383,7 @@ pub enum BrokerCommand {
         #[command(flatten)]
         check: Check,
         /// The broker's id.
+        #[arg(env = "CHRONIK_BROKER_BROKER_ID")]
         broker_id: i32,
     },
     /// Show how many leaders and replicas a drain still has to move.
