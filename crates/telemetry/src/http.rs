@@ -3,7 +3,10 @@
 //! Invariant: `/healthz` shows that the process runs. `/readyz` shows whether it can do its work
 //! now, and if not, why.
 
+mod activity;
 mod server;
+#[cfg(test)]
+mod server_test;
 
 use std::io;
 use std::sync::{Arc, OnceLock};

@@ -15,6 +15,7 @@ mod exposition;
 pub mod http;
 pub mod http_guard;
 pub mod latency;
+pub mod memory;
 pub mod metrics;
 pub mod rpc;
 pub mod step;

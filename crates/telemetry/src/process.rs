@@ -20,6 +20,7 @@ use tracing::{debug, error, info, warn};
 
 use crate::config::{self, TelemetryConfig};
 use crate::logging::{self, LogFilter};
+use crate::memory::{Budget, heap};
 use crate::trace;
 
 /// Exit code for a configuration that cannot be used (`EX_USAGE` of sysexits.h).
@@ -38,6 +39,8 @@ pub trait ServiceConfig: Clone + Serialize + Send + Sync + 'static {
     /// Number of threads that run tasks. 1 runs everything on one thread, which is the cheapest way
     /// to use one core; 0 means one thread per core.
     fn worker_threads(&self) -> usize;
+
+    fn memory_budget(&self) -> Budget;
 
     /// Descriptions of settings that are accepted but probably do not work as intended, each with a proposal.
     fn warnings(&self) -> Vec<String>;
@@ -114,6 +117,9 @@ impl<C: ServiceConfig> Program<C> {
         abort_on_panic();
         limit_huge_pages();
         raise_open_files_limit();
+        let budget = config.memory_budget();
+        budget.log();
+        let _heap = heap::watch(budget);
         for variable in config::ignored_variables(self.env_prefix) {
             debug!(
                 variable,

@@ -1,16 +1,16 @@
 //! The HTTP server of every service, with or without TLS.
 //!
-//! Invariant: connections without a request in progress are bounded in number and in time. The exception is HTTP/2,
-//! which only a port without TLS serves, for the clients of release 0.1 that use it.
+//! Invariant: connections without a request in progress are bounded in number and in time. The body of a request
+//! has a deadline. Only a port without TLS serves HTTP/2, for the clients of release 0.1 that use it.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::ConnectInfo;
 use axum::http::{Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -19,18 +19,22 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
 use tracing::debug;
 
-use crate::accepting::{GREETING_TIMEOUT, Place, Silent, accept};
+use super::activity::{Activity, AnswerBody, RequestBody};
+use crate::accepting::{GREETING_TIMEOUT, Silent, accept};
 use crate::tls::TlsPort;
 
-/// Longer than clients keep an unused connection (Prometheus: 5 minutes), so that no request meets the closing.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(6 * 60);
+const TIMEOUTS: Timeouts = Timeouts {
+    greeting: GREETING_TIMEOUT,
+    // Longer than clients keep an unused connection (Prometheus: 5 minutes), so that no request meets the closing.
+    idle: Duration::from_secs(6 * 60),
+    body: Duration::from_secs(60),
+};
 /// Also the limit for the head of a request.
 const BUFFER_BYTES_MAX: usize = 128 * 1024;
 
@@ -41,7 +45,14 @@ pub enum Transport {
     Tls,
 }
 
+pub(super) struct Timeouts {
+    pub greeting: Duration,
+    pub idle: Duration,
+    pub body: Duration,
+}
+
 struct Server {
+    timeouts: Timeouts,
     router: Router,
     tls: Option<TlsPort>,
     /// Connections between two requests. Apart from new ones, so that a flood of those does not close them.
@@ -52,10 +63,9 @@ struct Server {
 struct Connection {
     server: Arc<Server>,
     peer: SocketAddr,
-    /// `None` while a handler runs.
-    place: Mutex<Option<Place>>,
-    has_asked: AtomicBool,
-    close: CancellationToken,
+    activity: Arc<Activity>,
+    /// Cancelled by the first request.
+    asked: CancellationToken,
 }
 
 /// Serves until `stop`, then finishes the requests in progress.
@@ -65,8 +75,19 @@ pub async fn serve(
     tls: Option<TlsPort>,
     stop: CancellationToken,
 ) {
+    serve_within(TIMEOUTS, listener, router, tls, stop).await;
+}
+
+pub(super) async fn serve_within(
+    timeouts: Timeouts,
+    listener: TcpListener,
+    router: Router,
+    tls: Option<TlsPort>,
+    stop: CancellationToken,
+) {
     // `with_state` prepares the routes once, not for each request.
     let server = Arc::new(Server {
+        timeouts,
         router: router.with_state(()),
         tls,
         idle: Silent::default(),
@@ -74,13 +95,11 @@ pub async fn serve(
     });
     let (new, tasks) = (Silent::default(), TaskTracker::new());
     while let Some((socket, peer)) = server.stop.run_until_cancelled(accept(&listener)).await {
-        let close = CancellationToken::new();
         let connection = Arc::new(Connection {
             server: server.clone(),
             peer,
-            place: Mutex::new(Some(new.add(&close))),
-            has_asked: AtomicBool::new(false),
-            close,
+            activity: Activity::new(&new, &server.idle),
+            asked: CancellationToken::new(),
         });
         tasks.spawn(async move {
             tokio::select! {
@@ -114,7 +133,7 @@ impl Connection {
         builder
             .http1()
             .timer(TokioTimer::new())
-            .header_read_timeout(IDLE_TIMEOUT)
+            .header_read_timeout(self.server.timeouts.idle)
             .max_buf_size(BUFFER_BYTES_MAX);
         let connection = self.clone();
         let service = service_fn(move |request| connection.clone().answer(request, transport));
@@ -151,23 +170,33 @@ impl Connection {
             )
                 .into_response());
         }
-        self.has_asked.store(true, Ordering::Relaxed);
-        *self.place.lock() = None;
+        let _busy = self.activity.busy();
+        self.asked.cancel();
         request.extensions_mut().insert(ConnectInfo(self.peer));
         request.extensions_mut().insert(transport);
-        let response = self.server.router.clone().oneshot(request).await;
-        *self.place.lock() = Some(self.server.idle.add(&self.close));
-        response
+        let (timeout, late) = (self.server.timeouts.body, CancellationToken::new());
+        let request =
+            request.map(|body| Body::new(RequestBody::new(Body::new(body), timeout, late.clone())));
+        let mut response = self.server.router.clone().oneshot(request).await?;
+        if late.is_cancelled() {
+            let text = format!("the request's body took more than {timeout:?}\n");
+            response = (StatusCode::REQUEST_TIMEOUT, text).into_response();
+        }
+        Ok(response.map(|body| Body::new(AnswerBody::new(body, self.activity.clone()))))
     }
 
     async fn until_unwanted(&self) {
+        let (close, timeouts) = (&self.activity.close, &self.server.timeouts);
         tokio::select! {
-            () = self.close.cancelled() => {}
+            () = self.asked.cancelled() => {}
+            () = close.cancelled() => {}
             () = self.server.stop.cancelled() => {}
-            () = tokio::time::sleep(GREETING_TIMEOUT) => {}
+            () = tokio::time::sleep(timeouts.greeting) => {}
         }
-        if self.has_asked.load(Ordering::Relaxed) {
-            self.close.cancelled().await;
+        if self.asked.is_cancelled() {
+            close
+                .run_until_cancelled(self.activity.until_idle_for(timeouts.idle))
+                .await;
         }
     }
 }

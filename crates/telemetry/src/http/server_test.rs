@@ -1,0 +1,71 @@
+//! Clients that stop in the middle do not keep their connections.
+
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Bytes;
+use axum::routing::get;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
+
+use super::server::{Timeouts, serve_within};
+
+/// The preface of HTTP/2, and empty settings.
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+/// `GET /` on stream 1.
+const GET: &[u8] = b"\0\0\x06\x01\x05\0\0\0\x01\x82\x86\x84\x01\x01a";
+/// `POST /` on stream 1, with a body to follow.
+const POST: &[u8] = b"\0\0\x06\x01\x04\0\0\0\x01\x83\x86\x84\x01\x01a";
+const SHORT: Duration = Duration::from_millis(100);
+const LONG: Duration = Duration::from_secs(600);
+
+/// All that the server sends until it closes the connection.
+async fn answer_to(request: &[u8], idle: Duration) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut client = TcpStream::connect(listener.local_addr().unwrap())
+        .await
+        .unwrap();
+    client.write_all(request).await.unwrap();
+    let router = Router::new().route("/", get(async || "hello").post(async |body: Bytes| body));
+    let timeouts = Timeouts {
+        greeting: LONG,
+        idle,
+        body: 3 * SHORT,
+    };
+    tokio::spawn(serve_within(
+        timeouts,
+        listener,
+        router,
+        None,
+        Default::default(),
+    ));
+    let mut answer = Vec::new();
+    timeout(LONG / 10, client.read_to_end(&mut answer))
+        .await
+        .unwrap()
+        .unwrap();
+    String::from_utf8_lossy(&answer).into_owned()
+}
+
+#[tokio::test]
+async fn an_idle_http2_connection_is_closed() {
+    let answer = answer_to(&[PREFACE, GET].concat(), SHORT).await;
+    assert!(answer.contains("hello"), "{answer}");
+}
+
+#[tokio::test]
+async fn a_body_that_does_not_end_gets_an_error() {
+    let answer = answer_to(
+        b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 9\r\n\r\nhalf",
+        LONG,
+    )
+    .await;
+    assert!(answer.starts_with("HTTP/1.1 408"), "{answer}");
+    // The handler runs for longer than the connection may be idle.
+    let answer = answer_to(&[PREFACE, POST].concat(), SHORT).await;
+    assert!(
+        answer.contains("the request's body took more than"),
+        "{answer}"
+    );
+}

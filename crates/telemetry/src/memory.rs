@@ -1,0 +1,185 @@
+//! The memory budget of a process, from which its service derives the sizes of all pools and caches.
+//!
+//! Invariant: a budget that is not set never prevents a start, however small the container is.
+
+pub(crate) mod heap;
+mod limit;
+mod pool;
+
+use std::path::Path;
+
+use prometheus_client::registry::Registry;
+use tracing::{info, warn};
+
+use crate::metrics::on_scrape;
+pub use pool::{Held, Pool};
+
+pub const MIB: usize = 1 << 20;
+/// Assumed if the system reports no limit, as without `/proc`.
+const UNKNOWN_LIMIT_BYTES: usize = 8192 * MIB;
+
+/// What a kind of service needs.
+#[derive(Debug, Clone, Copy)]
+pub struct Needs {
+    /// The smallest budget.
+    pub least_bytes: usize,
+    /// For the program's code, metadata and connections. The rest of the budget is shared out.
+    pub base_bytes: usize,
+}
+
+/// Fixed at the start of the process.
+#[derive(Debug, Clone, Copy)]
+pub struct Budget {
+    bytes: usize,
+    limit_bytes: Option<usize>,
+    base_bytes: usize,
+}
+
+/// One pool, for the metrics.
+pub struct Usage {
+    pub pool: &'static str,
+    pub size_bytes: usize,
+    pub used_bytes: usize,
+}
+
+impl Needs {
+    /// Checks the setting `memory-budget-bytes`.
+    pub fn check(self, setting: Option<usize>) -> Result<(), String> {
+        let least = self.least_bytes;
+        match setting {
+            Some(bytes) if bytes < least => Err(format!(
+                "memory-budget-bytes is {bytes}; this service needs at least {least} ({} MiB). Without the setting, \
+                 the budget follows the container's limit",
+                least / MIB
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl Budget {
+    /// `setting`, or three quarters of the limit of the container or machine.
+    pub fn new(setting: Option<usize>, needs: Needs) -> Budget {
+        Self::within(limit::read(Path::new("/")), setting, needs)
+    }
+
+    fn within(limit_bytes: Option<usize>, setting: Option<usize>, needs: Needs) -> Budget {
+        let default = limit_bytes.unwrap_or(UNKNOWN_LIMIT_BYTES) / 4 * 3;
+        Budget {
+            bytes: setting.unwrap_or(default).max(needs.least_bytes),
+            limit_bytes,
+            base_bytes: needs.base_bytes,
+        }
+    }
+
+    pub fn bytes(self) -> usize {
+        self.bytes
+    }
+
+    /// One of so many equal parts of what is shared out.
+    pub fn part(self, parts: usize) -> usize {
+        (self.bytes - self.base_bytes) / parts
+    }
+
+    /// Whether the highest expected peak, a quarter above the budget, is within the limit.
+    fn fits(self) -> bool {
+        let peak_bytes = self.bytes.saturating_add(self.bytes / 4);
+        self.limit_bytes.is_none_or(|limit| peak_bytes <= limit)
+    }
+
+    pub(crate) fn log(self) {
+        let (budget_bytes, limit_bytes) = (self.bytes, self.limit_bytes);
+        if self.fits() {
+            info!(budget_bytes, limit_bytes, "memory budget");
+        } else {
+            warn!(
+                budget_bytes,
+                limit_bytes,
+                "the memory limit is below 1.25 times the budget, so the process may be killed under load"
+            );
+        }
+    }
+
+    /// `pools` is called for each scrape.
+    pub fn register(
+        self,
+        registry: &mut Registry,
+        pools: impl Fn() -> Vec<Usage> + Send + Sync + 'static,
+    ) {
+        let gauge = |bytes: usize| i64::try_from(bytes).unwrap_or(i64::MAX);
+        on_scrape(registry, move |scrape| {
+            for (name, help, bytes) in [
+                (
+                    "chronik_memory_budget_bytes",
+                    "Memory budget of the process",
+                    Some(self.bytes),
+                ),
+                (
+                    "chronik_memory_limit_bytes",
+                    "Memory of the container or machine at the start",
+                    self.limit_bytes,
+                ),
+                (
+                    "chronik_memory_peak_bytes",
+                    "Most resident memory since the start",
+                    limit::own_status("VmHWM:"),
+                ),
+            ] {
+                if let Some(bytes) = bytes {
+                    scrape.gauge(name, help, gauge(bytes))?;
+                }
+            }
+            let pools = pools();
+            let sizes = pools.iter().map(|one| (one.pool, gauge(one.size_bytes)));
+            scrape.gauges(
+                "chronik_memory_pool_size_bytes",
+                "Size of each memory pool",
+                "pool",
+                sizes,
+            )?;
+            let used = pools.iter().map(|one| (one.pool, gauge(one.used_bytes)));
+            scrape.gauges(
+                "chronik_memory_pool_used_bytes",
+                "Used or reserved part of each memory pool",
+                "pool",
+                used,
+            )
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NEEDS: Needs = Needs {
+        least_bytes: 192 * MIB,
+        base_bytes: 64 * MIB,
+    };
+
+    #[test]
+    fn the_default_leaves_room_for_peaks_and_a_setting_overrides_it() {
+        for (limit, setting, expected) in [
+            (Some(1024), None, (768, true)),
+            (Some(256), None, (192, true)),
+            (Some(100), None, (192, false)),
+            (Some(1024), Some(200), (200, true)),
+            (Some(1024), Some(1000), (1000, false)),
+            (None, None, (6144, true)),
+        ] {
+            let bytes = |mib: usize| mib * MIB;
+            let budget = Budget::within(limit.map(bytes), setting.map(bytes), NEEDS);
+            assert_eq!((budget.bytes() / MIB, budget.fits()), expected);
+        }
+    }
+
+    #[test]
+    fn the_error_for_a_small_budget_names_the_least() {
+        assert_eq!(NEEDS.check(None).and(NEEDS.check(Some(192 * MIB))), Ok(()));
+        let error = NEEDS.check(Some(512)).unwrap_err();
+        assert!(
+            error.contains("is 512; this service needs at least 201326592 (192 MiB)"),
+            "{error}"
+        );
+    }
+}

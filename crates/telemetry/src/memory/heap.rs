@@ -1,0 +1,75 @@
+//! Tunes the C library's heap, which holds all large buffers (`chronik/src/allocator.rs`), and returns its free pages
+//! to the kernel.
+//!
+//! Invariant: within the budget, free pages are kept for some seconds, because the kernel has to clear each page that
+//! it hands out again. Above the budget, they are returned at once.
+
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::time::{Duration, Instant};
+
+use tracing::warn;
+
+use super::limit::own_status;
+use super::{Budget, MIB};
+
+const KEPT_FOR: Duration = Duration::from_secs(10);
+const INTERVAL_MIN: Duration = Duration::from_millis(50);
+/// The next check is due when the process could have reached its budget at this rate.
+const GROWTH_BYTES_PER_MS: usize = MIB / 2;
+const WARN_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Call this before other threads start. The watch ends when the result is dropped.
+pub fn watch(budget: Budget) -> Sender<()> {
+    configure();
+    let (running, ended) = channel();
+    let run = move || {
+        let resident = || own_status("VmRSS:").unwrap_or(0);
+        let budget_bytes = budget.bytes();
+        let (mut released, mut warn_from) = (Instant::now(), Instant::now());
+        let mut interval = INTERVAL_MIN;
+        while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
+            let (now, mut resident_bytes) = (Instant::now(), resident());
+            if resident_bytes > budget_bytes || now >= released + KEPT_FOR {
+                release();
+                (released, resident_bytes) = (now, resident());
+            }
+            if resident_bytes / 5 > budget_bytes / 4 && now >= warn_from {
+                warn_from = now + WARN_INTERVAL;
+                warn!(
+                    resident_bytes,
+                    budget_bytes, "the process uses over 1.25 times its memory budget"
+                );
+            }
+            let room_ms = budget_bytes.saturating_sub(resident_bytes) / GROWTH_BYTES_PER_MS;
+            interval = Duration::from_millis(room_ms as u64).clamp(INTERVAL_MIN, KEPT_FOR);
+        }
+    };
+    if let Err(error) = std::thread::Builder::new()
+        .name("heap".to_owned())
+        .spawn(run)
+    {
+        warn!(%error, "cannot start the thread that returns free memory to the kernel");
+    }
+    running
+}
+
+/// One heap for all threads and sizes, which shrinks only in `release`.
+fn configure() {
+    #[cfg(target_env = "gnu")]
+    for (option, value) in [
+        (libc::M_ARENA_MAX, 1),
+        (libc::M_MMAP_MAX, 0),
+        (libc::M_TRIM_THRESHOLD, -1),
+    ] {
+        // SAFETY: the call only stores a number.
+        unsafe { libc::mallopt(option, value) };
+    }
+}
+
+fn release() {
+    // SAFETY: the call touches only free memory, under the heap's lock.
+    #[cfg(target_env = "gnu")]
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}

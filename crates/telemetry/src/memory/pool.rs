@@ -1,0 +1,155 @@
+//! A share of the memory budget, of which work takes bytes in the order in which it asks.
+//!
+//! Invariant: no request waits for more than half of the pool. So one that is larger than the pool gets its turn too,
+//! and overdraws it. Unlike a semaphore, a pool also counts what turns out to be larger than expected.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
+
+use tokio::sync::{Mutex, Notify};
+
+use super::Usage;
+
+/// Clones share the bytes.
+#[derive(Debug, Clone)]
+pub struct Pool(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    size_bytes: usize,
+    used_bytes: AtomicUsize,
+    /// Held by the request that is next. The lock is fair.
+    turn: Mutex<()>,
+    freed: Notify,
+}
+
+/// Bytes of a pool, until it is dropped.
+#[derive(Debug)]
+pub struct Held {
+    pool: Pool,
+    bytes: usize,
+}
+
+impl Pool {
+    pub fn new(size_bytes: usize) -> Pool {
+        Pool(Arc::new(Shared {
+            size_bytes,
+            ..Shared::default()
+        }))
+    }
+
+    pub fn size_bytes(&self) -> usize {
+        self.0.size_bytes
+    }
+
+    pub fn used_bytes(&self) -> usize {
+        self.0.used_bytes.load(SeqCst)
+    }
+
+    pub fn free_bytes(&self) -> usize {
+        self.size_bytes().saturating_sub(self.used_bytes())
+    }
+
+    pub fn usage(&self, pool: &'static str) -> Usage {
+        Usage {
+            pool,
+            size_bytes: self.size_bytes(),
+            used_bytes: self.used_bytes(),
+        }
+    }
+
+    pub fn has_waiters(&self) -> bool {
+        self.0.turn.try_lock().is_err()
+    }
+
+    /// Waits for room. The caller must hold nothing of this pool meanwhile, and must keep polling or drop the future:
+    /// later requests wait behind it.
+    pub async fn take(&self, bytes: usize) -> Held {
+        let _turn = self.0.turn.lock().await;
+        while !self.has_room(bytes) {
+            self.0.freed.notified().await;
+        }
+        self.count(bytes)
+    }
+
+    /// `None` if `take` would wait.
+    pub fn try_take(&self, bytes: usize) -> Option<Held> {
+        let _turn = self.0.turn.try_lock().ok()?;
+        self.has_room(bytes).then(|| self.count(bytes))
+    }
+
+    /// Takes bytes at once, even if that overdraws the pool.
+    pub fn count(&self, bytes: usize) -> Held {
+        self.0.used_bytes.fetch_add(bytes, SeqCst);
+        Held {
+            pool: self.clone(),
+            bytes,
+        }
+    }
+
+    fn has_room(&self, bytes: usize) -> bool {
+        bytes.min(self.size_bytes().div_ceil(2)) <= self.free_bytes()
+    }
+}
+
+impl Held {
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Never waits, so it may overdraw the pool.
+    pub fn resize(&mut self, bytes: usize) {
+        let (pool, before) = (&self.pool.0, std::mem::replace(&mut self.bytes, bytes));
+        if bytes >= before {
+            pool.used_bytes.fetch_add(bytes - before, SeqCst);
+        } else {
+            pool.used_bytes.fetch_sub(before - bytes, SeqCst);
+            pool.freed.notify_one();
+        }
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::Pin;
+    use std::task::{Context, Poll, Waker};
+
+    use super::*;
+
+    fn poll(take: &mut Pin<Box<impl Future<Output = Held>>>) -> Poll<Held> {
+        take.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+    }
+
+    #[test]
+    fn a_request_above_the_pools_size_gets_its_turn_and_is_counted_whole() {
+        let pool = Pool::new(100);
+        let mut first = pool.try_take(60).unwrap();
+        let (mut large, mut small) = (Box::pin(pool.take(500)), Box::pin(pool.take(1)));
+        assert!(poll(&mut large).is_pending() && poll(&mut small).is_pending());
+        assert!(pool.has_waiters() && pool.try_take(1).is_none());
+        first.resize(50);
+        let large = poll(&mut large);
+        assert!(large.is_ready() && poll(&mut small).is_pending());
+        assert_eq!(pool.used_bytes(), 550);
+        drop((first, large));
+        assert!(poll(&mut small).is_ready());
+        assert_eq!(pool.used_bytes(), 0);
+    }
+
+    #[test]
+    fn a_request_that_gives_up_lets_the_next_one_pass() {
+        let pool = Pool::new(100);
+        let _first = pool.count(90);
+        let (mut large, mut small) = (Box::pin(pool.take(20)), Box::pin(pool.take(10)));
+        assert!(poll(&mut large).is_pending() && poll(&mut small).is_pending());
+        drop(large);
+        assert!(poll(&mut small).is_ready());
+    }
+}
