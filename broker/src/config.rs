@@ -34,7 +34,8 @@ settings! {
         /// halves the bytes, but takes an fsync of its own: lower it for disks with a capped rate and a fast fsync.
         prewrite_from_bytes: usize = 128 * 1024, at_least 1;
         /// Memory for the newest batches of all partitions together. Those that are already in segments get a quarter.
-        memory_max_bytes: usize = 256 * 1024 * 1024, at_least 1024 * 1024;
+        /// Not set: a share of `memory-budget-bytes`, at most 256 MiB.
+        memory_max_bytes: Option<usize> = None, at_least 1024 * 1024;
         /// Records are rejected while the disk has less free space than this. By default a twentieth of the disk,
         /// between 1 and 4 GiB, but at most a tenth of it.
         reserve_bytes: Option<u64> = None;
@@ -131,7 +132,8 @@ settings! {
         /// Limit for the bytes that compaction reads and writes per second; 0: no limit.
         compaction_bytes_per_second: u64 = 0;
         /// Memory for the keys of one compaction: `log.cleaner.dedupe.buffer.size` of Apache Kafka.
-        compaction_map_max_bytes: usize = 128 * 1024 * 1024, at_least 1024 * 1024;
+        /// Not set: a share of `memory-budget-bytes`, at most 128 MiB.
+        compaction_map_max_bytes: Option<usize> = None, at_least 1024 * 1024;
         /// Limit for all copies from other brokers together, in bytes per second; 0: no limit. Copies share disk and
         /// cores with clients.
         copy_bytes_per_second: u64 = 125_000_000;
@@ -157,6 +159,9 @@ settings! {
         controllers: Vec<String> = Vec::new(), required;
         /// Address to listen on for `/metrics`, `/healthz` and `/readyz`.
         http_listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 9645));
+        /// Memory of this process, at least 192 MiB. Pools and caches get shares of it. Not set: three quarters of the
+        /// container's limit, or of the machine's memory.
+        memory_budget_bytes: Option<usize> = None;
         /// Worker threads, besides those of the storage. 1 needs the least CPU time; 0: one per core.
         worker_threads: usize = 1, at_most 1024;
     }

@@ -85,6 +85,7 @@ impl Broker {
         let storage = Storage::open(config, Arc::new(RealDisk)).unwrap();
         let replicas = Replicas::new();
         let (peers, _nudges) = Peers::new(PeersOptions {
+            link_bytes: 64 << 20,
             broker_id: ME.broker_id,
             incarnation: Uuid::new_v4(),
             timing: LinkTiming::default(),

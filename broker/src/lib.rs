@@ -11,6 +11,7 @@ pub mod blocking;
 pub mod disk_watch;
 mod folder_owner;
 pub mod folder_watch;
+pub mod memory;
 pub mod memory_watch;
 pub mod replica;
 pub mod replicas;

@@ -130,6 +130,7 @@ pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Run
         peers: &parts.peers,
         storage: &parts.storage,
         metrics: &parts.metrics,
+        memory: &parts.memory,
         holdings: HoldingsService {
             view: parts.client.view(),
             reconciler: parts.reconciler.requests(),

@@ -1,14 +1,24 @@
-//! The program's allocator.
+//! The program's allocator: mimalloc for small blocks, and the C library for buffers.
+//!
+//! mimalloc keeps a page of up to 4 MiB for each size class in each thread, so every thread that reads records of mixed
+//! sizes holds tens of megabytes. The C library has one heap for all threads and sizes (`telemetry::memory::heap`).
+//!
+//! Invariant: a block's size alone decides which allocator owns it.
 
+use std::alloc::{GlobalAlloc, Layout, System};
 use std::ffi::c_long;
 
-#[global_allocator]
-static GLOBAL: mimalloc::MiMalloc = mimalloc::MiMalloc;
+use mimalloc::MiMalloc;
 
+#[global_allocator]
+static GLOBAL: BySize = BySize;
+
+/// Includes the buffer of a small request, which therefore takes no lock.
+const SMALL_MAX_BYTES: usize = 16 * 1024;
 /// mimalloc's `mi_option_purge_delay`, for which its bindings have no name.
 const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
-/// How long freed memory is kept for reuse. With the default of a second, buffers for records go back to the kernel
-/// under load, which then has to clear their pages again.
+/// How long freed memory is kept for reuse. With the default of a second, small batches go back to the kernel under
+/// load, which then has to clear their pages again.
 const PURGE_DELAY_MS: c_long = 10_000;
 
 /// Call this before a thread is started. The variable `MIMALLOC_PURGE_DELAY` takes precedence.
@@ -17,9 +27,75 @@ pub fn configure() {
     unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MS) };
 }
 
+struct BySize;
+
+fn is_small(size: usize) -> bool {
+    size <= SMALL_MAX_BYTES
+}
+
+// SAFETY: callers pass the layout with which a block was allocated, so each call reaches the block's own allocator,
+// with the caller's guarantees. A block that crosses the limit is moved.
+unsafe impl GlobalAlloc for BySize {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        unsafe {
+            if is_small(layout.size()) {
+                MiMalloc.alloc(layout)
+            } else {
+                System.alloc(layout)
+            }
+        }
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        unsafe {
+            if is_small(layout.size()) {
+                MiMalloc.alloc_zeroed(layout)
+            } else {
+                System.alloc_zeroed(layout)
+            }
+        }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        unsafe {
+            if is_small(layout.size()) {
+                MiMalloc.dealloc(block, layout)
+            } else {
+                System.dealloc(block, layout)
+            }
+        }
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        unsafe {
+            match (is_small(layout.size()), is_small(size)) {
+                (true, true) => MiMalloc.realloc(block, layout, size),
+                (false, false) => System.realloc(block, layout, size),
+                _ => {
+                    let moved = self.alloc(Layout::from_size_align_unchecked(size, layout.align()));
+                    if !moved.is_null() {
+                        moved.copy_from_nonoverlapping(block, size.min(layout.size()));
+                        self.dealloc(block, layout);
+                    }
+                    moved
+                }
+            }
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_block_keeps_its_bytes_when_it_changes_the_allocator() {
+        let mut block = vec![7_u8; SMALL_MAX_BYTES];
+        block.reserve_exact(1);
+        block.reserve_exact(1 << 20);
+        block.shrink_to_fit();
+        assert_eq!(block, [7; SMALL_MAX_BYTES]);
+    }
 
     #[test]
     fn the_option_is_still_the_purge_delay() {

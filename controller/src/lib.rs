@@ -47,6 +47,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use chronik_rest::console::Console;
 use chronik_telemetry::http::{self, Health};
+use chronik_telemetry::process::ServiceConfig;
 use chronik_tier::Bucket;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -120,7 +121,9 @@ async fn start_parts(
     let tls = config.load_tls().map_err(|why| anyhow!(why))?;
     let security = security::Security::open(&config.security)?;
     let stop = CancellationToken::new();
-    let (metrics, registry) = Metrics::with_tls(&tls);
+    let (metrics, mut registry) = Metrics::with_tls(&tls);
+    let budget = config.memory_budget();
+    budget.register(&mut registry, Vec::new);
 
     // 1. Database.
     let (db, contents, db_worker) =
@@ -141,6 +144,7 @@ async fn start_parts(
     let group = config.group();
     let cluster =
         chronik_client::rpc::OwnCluster::configured(&config.cluster_id).with_tls(tls.clone());
+    cluster.limit_windows(budget);
     let raft_peers = Peers::new(&group, config.controller_id, &cluster)?;
     let (joining, feed) = Joining::prepare(&config, raft_peers, db, contents).await?;
     let node = joining.node().clone();
@@ -161,8 +165,8 @@ async fn start_parts(
         security,
     );
     let (rpc_address, rest_address) = (config.rpc_listen, config.rest_listen);
-    let rest =
-        rest::router(controller.clone(), registry, health.clone())?.layer(axum::Extension(console));
+    let rest = rest::router(controller.clone(), registry.into(), health.clone())?
+        .layer(axum::Extension(console));
 
     let mut tasks = Tasks {
         stop: stop.clone(),

@@ -98,10 +98,11 @@ pub struct Metrics {
 impl Metrics {
     /// The metrics, and the registry that `/metrics` prints.
     pub fn new() -> (Self, Arc<Registry>) {
-        Self::with_tls(&ProcessTls::default())
+        let (metrics, registry) = Self::with_tls(&ProcessTls::default());
+        (metrics, Arc::new(registry))
     }
 
-    pub fn with_tls(tls: &ProcessTls) -> (Self, Arc<Registry>) {
+    pub fn with_tls(tls: &ProcessTls) -> (Self, Registry) {
         let mut registry = Registry::default();
         let metrics = Self {
             node: NodeMetrics::register(&mut registry),
@@ -177,7 +178,7 @@ impl Metrics {
             .rest
             .register(&mut registry, "controller", "/v1/cluster");
         tls.register(&mut registry, Vec::new());
-        (metrics, Arc::new(registry))
+        (metrics, registry)
     }
 
     /// All metrics with every value of their labels, for the manual.

@@ -30,6 +30,7 @@ pub struct Support {
     build: Option<v1::Build>,
     security: Option<v1::SecurityReport>,
     rest_url: String,
+    offsets_topic: Option<v1::OffsetsTopic>,
 }
 
 impl Support {
@@ -39,11 +40,19 @@ impl Support {
             build,
             security: None,
             rest_url: String::new(),
+            offsets_topic: None,
         }
     }
 
     pub fn with_rest_url(self, rest_url: String) -> Self {
         Self { rest_url, ..self }
+    }
+
+    pub fn with_offsets_topic(self, offsets_topic: Option<v1::OffsetsTopic>) -> Self {
+        Self {
+            offsets_topic,
+            ..self
+        }
     }
 
     pub fn with_security(self, security: Option<v1::SecurityReport>) -> Self {
@@ -88,6 +97,26 @@ impl MemberLevels {
                 ))
             })
             .collect()
+    }
+
+    /// Fills in what a request for `__consumer_offsets` leaves open with the largest settings of the gateways. The
+    /// topic is then the same whether a consumer or an operator needs it first.
+    pub fn complete_offsets_topic(&self, image: &ClusterImage, topic: &mut v1::NewTopic) {
+        let complete = |asked: &mut i32, setting: fn(v1::OffsetsTopic) -> i32| {
+            let reported = image
+                .gateways
+                .values()
+                .filter_map(|one| self.0.get(&one.incarnation_id)?.offsets_topic);
+            if *asked == -1 {
+                *asked = reported.map(setting).fold(-1, i32::max);
+            }
+        };
+        complete(&mut topic.partition_count, |settings| {
+            settings.partition_count
+        });
+        complete(&mut topic.replication_factor, |settings| {
+            settings.replication_factor
+        });
     }
 
     /// The registered brokers and gateways, each with the report of its last heartbeat.

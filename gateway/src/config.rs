@@ -52,6 +52,9 @@ settings! {
         advertised_rest: Option<String> = None;
         /// Folder with the three files of the web console, served instead of those in the program.
         console_dir: Option<PathBuf> = None;
+        /// Memory of this process, at least 128 MiB. Pools and caches get shares of it. Not set: three quarters of the
+        /// container's limit, or of the machine's memory.
+        memory_budget_bytes: Option<usize> = None;
         /// Worker threads. 1 needs the least CPU time per request; 0: one per core.
         worker_threads: usize = 1, at_most 1024;
         /// Create missing topics when clients request them: `auto.create.topics.enable` of Apache Kafka.
@@ -82,6 +85,15 @@ settings! {
         partitions: i32 = -1;
         /// Kafka's `offsets.topic.replication.factor`; -1: the controllers' default.
         replication_factor: i32 = -1;
+    }
+}
+
+impl OffsetsTopic {
+    pub(crate) fn to_wire(&self) -> chronik_proto::v1::OffsetsTopic {
+        chronik_proto::v1::OffsetsTopic {
+            partition_count: self.partitions,
+            replication_factor: self.replication_factor,
+        }
     }
 }
 
@@ -116,15 +128,16 @@ settings! {
         /// Maximum size of the unanswered requests of one connection, in bytes. A larger request is served alone.
         max_in_flight_bytes: usize = 64 * 1024 * 1024, at_least 1;
         /// Maximum size of the unanswered requests of all connections, in bytes: `queued.max.request.bytes` of Apache
-        /// Kafka. Above it, each connection is read again only after its last request is answered.
-        queued_max_request_bytes: usize = 512 * 1024 * 1024, at_least 1;
+        /// Kafka. Above it, each connection is read again only after its last request is answered. Not set: a share of
+        /// `memory-budget-bytes`, at most 512 MiB.
+        queued_max_request_bytes: Option<usize> = None, at_least 1;
         /// Maximum size of the unanswered produce requests to one broker, over all connections, in bytes.
         broker_in_flight_bytes: usize = 256 * 1024 * 1024;
         /// Maximum size of a fetch response, in bytes: `fetch.max.bytes` of an Apache Kafka broker.
         fetch_max_bytes: usize = 55 * 1024 * 1024, at_least 1;
         /// Maximum size of the records that all connections are fetching or have not been sent yet, in bytes. Near it,
-        /// fetch responses get smaller.
-        fetched_max_bytes: usize = 512 * 1024 * 1024, at_least 1;
+        /// fetch responses get smaller. Not set: a share of `memory-budget-bytes`, at most 512 MiB.
+        fetched_max_bytes: Option<usize> = None, at_least 1;
         /// How long a stopping gateway waits for open requests.
         drain_timeout_ms: u64 = 5_000;
     }

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use chronik_security::principal::Principal;
+use chronik_telemetry::memory::Held;
 use chronik_tls::Stream;
 use futures::future::{BoxFuture, OptionFuture, lazy, poll_immediate};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -71,8 +72,10 @@ struct Taken {
 struct Memory {
     _of_connection: OwnedSemaphorePermit,
     /// `None` for the only request of a connection: each connection may always have one unanswered request, however
-    /// much memory the requests of other connections use.
-    _of_gateway: Option<OwnedSemaphorePermit>,
+    /// much memory the queues of other connections use.
+    of_gateway: Option<OwnedSemaphorePermit>,
+    /// Instead, if that is a large produce request: the memory in which it has arrived.
+    _room: Option<Held>,
 }
 
 impl Connection {
@@ -118,7 +121,10 @@ impl Connection {
         let idle = Duration::from_millis(limits.connections_max_idle_ms);
         let bytes_units = limits.max_in_flight_bytes.div_ceil(UNIT).max(1);
         let reader = Reader {
-            frames: self.frames.after_login(limits.socket_request_max_bytes),
+            frames: self.frames.after_login(
+                limits.socket_request_max_bytes,
+                services.memory.requests.clone(),
+            ),
             services: services.clone(),
             origin: self.origin,
             principal: self.principal,
@@ -236,15 +242,24 @@ impl Reader {
     ) -> Result<(), End> {
         let (read, size_bytes) = (Instant::now(), frame.len());
         self.services.metrics.bytes_in.inc_by(size_bytes as u64);
+        let room = self.frames.take_room();
+        let awaited_since = room.as_ref().and_then(|room| room.awaited_since);
+        let mut room = room.map(|room| room.held);
         // A held request takes none of the memory that connections share, and its wait does not count as latency.
         let (earliest, since) = if self.gate.is_in_use() {
-            (Box::pin(self.hold(read, barrier)).await, Instant::now())
+            room.iter_mut().for_each(|held| held.resize(0));
+            let earliest = Box::pin(self.hold(read, barrier)).await;
+            room.iter_mut().for_each(|held| held.resize(size_bytes));
+            (earliest, Instant::now())
         } else {
             (read, read)
         };
-        let memory = self.memory(size_bytes).await?;
+        let earliest = awaited_since.map_or(earliest, |since| since.min(earliest));
+        let mut memory = self.memory(size_bytes).await?;
         let (header, body) = RequestHeader::decode(frame)?;
         let api = Api::from_key(header.api_key).ok_or(Malformed::UnknownApi(header.api_key))?;
+        // Other requests, such as JoinGroup, may wait for those that still need memory.
+        memory._room = room.filter(|_| api == Api::Produce && memory.of_gateway.is_none());
         if does_harm_late(api) && self.frames.is_abandoned().await {
             return Err(End::Eof);
         }
@@ -364,7 +379,7 @@ impl Reader {
         let others_answered = self
             .bytes
             .acquire_many(in_32_bits(self.bytes_units - units));
-        let of_gateway = self.services.queued_requests.clone();
+        let of_gateway = self.services.memory.queued.clone();
         let of_gateway = tokio::select! {
             biased;
             answered = others_answered => answered.map(|_| None),
@@ -372,7 +387,8 @@ impl Reader {
         };
         Ok(Memory {
             _of_connection: of_connection,
-            _of_gateway: of_gateway.map_err(closed)?,
+            of_gateway: of_gateway.map_err(closed)?,
+            _room: None,
         })
     }
 }

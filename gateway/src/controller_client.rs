@@ -25,6 +25,7 @@ pub struct GatewayMember {
     pub own: Gateway,
     /// Empty without a REST port.
     pub rest_url: String,
+    pub offsets_topic: v1::OffsetsTopic,
     pub security: SecurityReporter,
     pub cache: Arc<MetadataCache>,
     pub sampler: Sampler,
@@ -52,6 +53,7 @@ impl Member for GatewayMember {
             incarnation_id: chronik_proto::uuid_bytes(own.incarnation_id),
             rack: own.rack.clone(),
             rest_url: self.rest_url.clone(),
+            offsets_topic: Some(self.offsets_topic),
             endpoints,
             named_endpoints,
             transaction_version: own.transaction_version,
@@ -89,6 +91,7 @@ impl Member for GatewayMember {
             sample: Some(sample),
             leaving: leaves,
             rest_url: self.rest_url.clone(),
+            offsets_topic: Some(self.offsets_topic),
             security: Some(self.security.report(self.cache.load().image.revision)),
             has_named_endpoints: self.own.named_listeners().next().is_some(),
             transaction_version: self.own.transaction_version,

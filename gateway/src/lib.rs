@@ -28,6 +28,7 @@ mod fetch_memory;
 mod fetch_sessions;
 mod first_leaders;
 mod leader_router;
+mod memory;
 mod producer_ids;
 mod quotas;
 mod sample;
@@ -154,6 +155,8 @@ async fn start_parts(config: Config, console: Console) -> anyhow::Result<Running
         metrics.clone(),
         exporter,
     )?);
+    controllers.cluster().limit_windows(services.memory.budget);
+    services.memory.clone().register(&mut registry);
     metrics::register_audit_log(&mut registry, services.audit.clone());
 
     // 3. Tasks. `drain` stops what brings new work, `stop` what the remaining work needs.
@@ -174,7 +177,8 @@ async fn start_parts(config: Config, console: Console) -> anyhow::Result<Running
         rest_url = port.url;
     }
     let member = GatewayMember {
-        sampler: sample::Sampler::new(metrics.clone()),
+        sampler: sample::Sampler::new(metrics.clone(), services.memory.budget),
+        offsets_topic: services.config.offsets_topic.to_wire(),
         own,
         rest_url,
         security: security_report::reporter(&services.config, &tls, policies.tls_contexts()),

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use chronik_client::ProcessSampler;
 use chronik_proto::v1::{GatewaySample, gateway_sample::RoundTrip};
+use chronik_telemetry::memory::Budget;
 use chronik_types::clock::now_ms;
 use parking_lot::Mutex;
 
@@ -19,11 +20,11 @@ pub struct Sampler {
 }
 
 impl Sampler {
-    pub fn new(metrics: Arc<Metrics>) -> Self {
+    pub fn new(metrics: Arc<Metrics>, budget: Budget) -> Self {
         Self {
             metrics,
             started: Instant::now(),
-            process: ProcessSampler::default(),
+            process: ProcessSampler::new(budget),
             previous: Mutex::default(),
         }
     }

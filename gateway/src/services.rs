@@ -23,18 +23,17 @@ use crate::client_library::ClientLibrary;
 use crate::client_metrics::exporter::Exporter;
 use crate::client_metrics::instance::Instance;
 use crate::config::{AclMode, Config};
-use crate::connection::UNIT;
 use crate::controller_client::ControllerClient;
 use crate::controller_presence::ControllerPresence;
 use crate::endpoints::EndpointMap;
 use crate::error::{CallError, ErrorCode, admin_call_error, admin_error};
-use crate::fetch_memory::FetchMemory;
 use crate::fetch_sessions::FetchSessions;
 use crate::first_leaders::FirstLeaders;
 use crate::handlers::cached_coordinators::CachedCoordinators;
 use crate::handlers::produce::Misdirected;
 use crate::leader_router::LeaderRouter;
 use crate::log_limit::LogLimit;
+use crate::memory::Memory;
 use crate::metadata_cache::{MetadataCache, Snapshot};
 use crate::metrics::Metrics;
 use crate::producer_ids::ProducerIds;
@@ -68,7 +67,7 @@ pub struct Services {
     pub fetch_sessions: FetchSessions,
     /// Numbers the share sessions of all connections.
     pub share_session_ids: AtomicU64,
-    pub fetch_memory: Arc<FetchMemory>,
+    pub memory: Memory,
     pub first_leaders: FirstLeaders,
     pub misdirected: Misdirected,
     pub budgets: Budgets,
@@ -82,8 +81,6 @@ pub struct Services {
     pub acl_mode: AclMode,
     pub trail: Trail,
     pub malformed_log: LogLimit,
-    /// Memory for requests that are not the only one of their connection, in units of `connection::UNIT`.
-    pub queued_requests: Arc<Semaphore>,
     creations: Semaphore,
 }
 
@@ -181,8 +178,7 @@ impl Services {
         client_metrics: Exporter,
     ) -> anyhow::Result<Self> {
         let sampler = Sampler::new(config.telemetry.trace_sample_ratio);
-        let queued_units = config.limits.queued_max_request_bytes.div_ceil(UNIT);
-        let fetch_memory = FetchMemory::new(config.limits.fetched_max_bytes);
+        let memory = Memory::new(&config);
         Ok(Self {
             acl_mode: config.acl_mode(),
             trail: Trail::default(),
@@ -197,7 +193,7 @@ impl Services {
             producer_ids: ProducerIds::default(),
             fetch_sessions: FetchSessions::default(),
             share_session_ids: AtomicU64::new(0),
-            fetch_memory,
+            memory,
             first_leaders: FirstLeaders::new(FIRST_LEADERS_WAIT),
             misdirected: Misdirected::default(),
             budgets: Budgets::new(metrics.quotas.budgets.clone()),
@@ -205,7 +201,6 @@ impl Services {
             metrics,
             client_metrics,
             malformed_log: LogLimit::default(),
-            queued_requests: Arc::new(Semaphore::new(queued_units)),
             creations: Semaphore::new(CREATIONS_MAX),
         })
     }

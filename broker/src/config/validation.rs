@@ -5,6 +5,7 @@
 
 use chronik_telemetry::config::address::{self, Address};
 use chronik_telemetry::config::{TelemetryConfig, check_limits};
+use chronik_telemetry::memory::Budget;
 use chronik_telemetry::process::ServiceConfig;
 use chronik_telemetry::tls::{Advertised, ProcessTls, ServiceRole};
 
@@ -15,6 +16,7 @@ impl Config {
     pub fn validate(&self) -> Result<(), String> {
         let parts = [
             check_limits(self),
+            crate::memory::NEEDS.check(self.memory_budget_bytes),
             self.validate_broker_id(),
             self.validate_addresses(),
             self.replication.validate(),
@@ -91,6 +93,10 @@ impl ServiceConfig for Config {
         self.worker_threads
     }
 
+    fn memory_budget(&self) -> Budget {
+        Budget::new(self.memory_budget_bytes, crate::memory::NEEDS)
+    }
+
     fn warnings(&self) -> Vec<String> {
         let advertised = self.rpc_advertised.iter();
         advertised
@@ -160,7 +166,8 @@ mod tests {
             |c| c.replication.election_timeout_max_ms = 1,
             "election-timeout-max-ms",
         );
-        check(|c| c.storage.memory_max_bytes = 1, "memory-max-bytes");
+        check(|c| c.storage.memory_max_bytes = Some(1), "memory-max-bytes");
+        check(|c| c.memory_budget_bytes = Some(512), "192 MiB");
         check(
             |c| c.consumer_groups.members_max = 0,
             "consumer-groups.members-max",

@@ -309,7 +309,7 @@ mod tests {
             beat: Instant::now(),
             to: BrokerId(2),
         };
-        let link = Link::new(ends.to, watch::Sender::default(), Arc::default());
+        let link = Link::new(ends.to, watch::Sender::default(), Arc::default(), 1 << 20);
         let mut was_slow = false;
         let dialled = connect_by_name(
             &link,

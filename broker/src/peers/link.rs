@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use chronik_proto::v1;
+use chronik_telemetry::memory::Pool;
 use chronik_types::id::BrokerId;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
@@ -25,8 +26,6 @@ use super::state::{LinkState, LinkStatus, LinkTable};
 pub const SESSION_APPENDS_MAX: usize = 8;
 /// Maximum number of unanswered bytes per session. A larger append is sent alone.
 pub const SESSION_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Maximum number of unanswered bytes of all sessions of a link together.
-pub const LINK_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Counted for each append in addition to its payload, which limits the number of appends too.
 const APPEND_OVERHEAD: usize = 512;
 
@@ -71,6 +70,9 @@ pub struct Link {
     peer: BrokerId,
     inner: Mutex<Inner>,
     budget: Arc<Semaphore>,
+    budget_bytes: usize,
+    /// Memory of entries that were read from the disk, and wait for the budget.
+    pub(super) reads: Pool,
     table: watch::Sender<LinkTable>,
     pub(super) folder: Arc<DataFolder>,
     /// Since when the peer has not answered, while it is dialled.
@@ -83,6 +85,7 @@ impl Link {
         peer: BrokerId,
         table: watch::Sender<LinkTable>,
         folder: Arc<DataFolder>,
+        budget_bytes: usize,
     ) -> Arc<Link> {
         Arc::new(Link {
             peer,
@@ -91,7 +94,9 @@ impl Link {
                 connections: 0,
                 next_id: 1,
             }),
-            budget: Arc::new(Semaphore::new(LINK_BYTES_MAX)),
+            budget: Arc::new(Semaphore::new(budget_bytes)),
+            budget_bytes,
+            reads: Pool::new(budget_bytes / 2),
             table,
             folder,
             unanswered_since: Mutex::default(),
@@ -180,7 +185,7 @@ impl Link {
 
     /// Reserves bytes of the link's budget for one append, until the permit is dropped.
     pub async fn reserve(&self, size: usize) -> Result<OwnedSemaphorePermit, LinkError> {
-        let bytes = size.saturating_add(APPEND_OVERHEAD).min(LINK_BYTES_MAX);
+        let bytes = size.saturating_add(APPEND_OVERHEAD).min(self.budget_bytes);
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         // The semaphore is never closed.
         let permit = self.budget.clone().acquire_many_owned(bytes).await;

@@ -89,6 +89,8 @@ pub struct PeersOptions {
     /// Receives the replicas here that need a copy of their leader's log.
     pub behind: mpsc::Sender<Behind>,
     pub metrics: BrokerMetrics,
+    /// Maximum number of unanswered bytes of all sessions of a link together.
+    pub link_bytes: usize,
     /// Limits what Raft sends to replicas that do not vote yet.
     pub fill_throttle: Throttle,
     /// Whether the disk of this broker is stuck (`disk_watch`).
@@ -383,7 +385,12 @@ impl Peers {
 impl PeerLink {
     fn new(broker: BrokerId, peers: &Inner) -> Self {
         Self {
-            link: Link::new(broker, peers.table.clone(), peers.folder.clone()),
+            link: Link::new(
+                broker,
+                peers.table.clone(),
+                peers.folder.clone(),
+                peers.options.link_bytes,
+            ),
             dialling: None,
         }
     }

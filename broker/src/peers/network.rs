@@ -7,10 +7,12 @@
 //! - a heartbeat client takes one request, answers it and ends.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_proto::v1;
+use chronik_telemetry::memory::Held;
 use chronik_telemetry::metrics::RpcKind;
 use chronik_types::backoff::Backoff;
 use chronik_types::id::{RaftGroupId, ReplicaId};
@@ -40,6 +42,7 @@ use super::link::{
 };
 use super::notices::Notices;
 use crate::replica::raft_config::{EntryData, TypeConfig, Vote};
+use crate::replica::read_memory::poll_session;
 use crate::replica::voting::SURVEY_TERM;
 use crate::throttle::Ticket;
 
@@ -149,6 +152,7 @@ impl NetStreamAppend<TypeConfig> for ReplicaClient {
                 window_bytes: 0,
                 open_calls: 0,
                 blocked: None,
+                read_memory: None,
                 notices: Notices::default(),
                 filled: &mut self.filled,
             };
@@ -207,6 +211,8 @@ struct Replication<'s, S> {
     open_calls: u64,
     /// An append that waits for the window or for the link's budget.
     blocked: Option<Blocked>,
+    /// Its memory, if it was read from the disk.
+    read_memory: Option<Held>,
     /// Holds no notice while an append is blocked.
     notices: Notices,
     filled: &'s mut Ticket,
@@ -267,11 +273,17 @@ where
                 false => None,
             };
             may_read &= fill_wait.is_none();
+            let input = poll_fn(|context| {
+                let (polled, held) =
+                    poll_session(&self.link.reads, || self.input.poll_next_unpin(context));
+                self.read_memory = held;
+                polled
+            });
             let request = tokio::select! {
                 biased;
                 event = receive(&mut self.session) => return Some(self.answered(event)),
                 () = sleep(fill_wait.unwrap_or_default()), if fill_wait.is_some() => None,
-                request = self.input.next(), if may_read => match request {
+                request = input, if may_read => match request {
                     Some(request) => self.notices.pass(request),
                     None => {
                         self.input_open = false;
@@ -320,6 +332,7 @@ where
         let broken = LinkError::Broken(self.route.to.broker_id);
         let session = self.session.as_ref().ok_or(broken.clone())?;
         let blocked = self.blocked.take().ok_or(broken)?;
+        self.read_memory = None;
         session.send(blocked.append, blocked.size)?;
         if blocked.since.is_some() {
             self.peers.metrics().append_sent(blocked.size);

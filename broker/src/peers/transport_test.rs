@@ -220,6 +220,7 @@ async fn node(broker_id: BrokerId, address: Option<SocketAddr>) -> Node {
     let stop = CancellationToken::new();
     let (behind_sender, behind) = mpsc::channel(16);
     let (peers, nudged) = Peers::new(PeersOptions {
+        link_bytes: 64 << 20,
         broker_id,
         incarnation: Uuid::new_v4(),
         timing: LinkTiming::default(),

@@ -35,6 +35,7 @@ use crate::controller_client::{ClientOptions, ControllerClient, HeldLogs, Regist
 use crate::disk_watch::DiskWatch;
 use crate::folder_watch::FolderWatch;
 use crate::leadership::{DriverOptions, GroupEvent, ReporterOptions, run_driver, run_reporter};
+use crate::memory::Memory;
 use crate::metrics::{BrokerMetrics, ReplicaGauges};
 use crate::peers::{Behind, GrpcConnector, Nudge, Peers, PeersOptions};
 use crate::process::Host;
@@ -64,6 +65,7 @@ pub(super) struct Parts {
     pub(super) storage: Storage,
     pub(super) client: ControllerClient,
     pub(super) registry: Registry,
+    pub(super) memory: Memory,
     pub(super) metrics: BrokerMetrics,
     pub(super) replicas: Replicas,
     pub(super) peers: Peers,
@@ -102,7 +104,8 @@ impl Parts {
         host: Host,
         tls: ProcessTls,
     ) -> anyhow::Result<Parts> {
-        let storage = open_storage(config, host.disk).await?;
+        let memory = Memory::new(config);
+        let storage = open_storage(config, &memory, host.disk).await?;
         let folder_watch = FolderWatch::open(&config.data_dir, storage.clone())
             .context("cannot mark the logs of a copied data folder")?;
         let stop = CancellationToken::new();
@@ -136,6 +139,7 @@ impl Parts {
             tls: tls.clone(),
             stop: stop.clone(),
         })?;
+        client.cluster().limit_windows(memory.budget);
         let mut registry = Registry::default();
         tls.register(&mut registry, Vec::new());
         let metrics = BrokerMetrics::register(&mut registry);
@@ -153,6 +157,7 @@ impl Parts {
             groups: Arc::new(replicas.downgrade()),
             behind: behind_sender,
             metrics: metrics.clone(),
+            link_bytes: memory.link_bytes,
             fill_throttle: Throttle::new(None, client.view()),
             is_disk_stuck,
             stop: stop.clone(),
@@ -179,12 +184,17 @@ impl Parts {
             TierMetrics::register(&mut registry, metrics.retention_runs.clone(), series_max);
         let tier = Tier::open(
             config,
+            &memory,
             replicas.clone(),
             image.clone(),
             client.cluster(),
             tier_metrics,
         )
         .context("cannot start threads")?;
+        let tier_reader = tier.as_ref().map(|tier| tier.reads.reader.clone());
+        memory
+            .clone()
+            .register(&mut registry, storage.clone(), tier_reader);
         let reconciler = Reconciler::new(ReconcileOptions {
             broker_id,
             incarnation,
@@ -197,6 +207,7 @@ impl Parts {
             upkeep: Upkeep {
                 wanted: Some(wanted),
                 keep_bytes: config.log.raft_keep_bytes,
+                replay_memory: memory.replay.clone(),
                 tier_reads: tier.as_ref().map(|tier| tier.reads.clone()),
                 metrics: metrics.raft.clone(),
                 traffic: metrics.traffic.clone(),
@@ -233,6 +244,7 @@ impl Parts {
             storage,
             client,
             registry,
+            memory,
             metrics,
             replicas,
             peers,
@@ -356,7 +368,7 @@ impl Parts {
             ),
             compaction: CompactionLimits {
                 bytes_per_second: NonZeroU64::new(config.log.compaction_bytes_per_second),
-                map_max_bytes: config.log.compaction_map_max_bytes,
+                map_max_bytes: self.memory.compaction_bytes,
             },
             background: self.compacting,
             metrics: self.metrics,
@@ -413,13 +425,17 @@ fn open_files_max(limit: u64) -> usize {
     half.min(StorageConfig::default().open_files_max)
 }
 
-async fn open_storage(config: &Config, disk: Arc<dyn Disk>) -> anyhow::Result<Storage> {
+async fn open_storage(
+    config: &Config,
+    memory: &Memory,
+    disk: Arc<dyn Disk>,
+) -> anyhow::Result<Storage> {
     let folder = config.data_dir.clone();
     let storage = StorageConfig {
         dir: folder.join("storage"),
         wal_file_size_bytes: config.storage.wal_file_size_bytes,
         prewrite_from_bytes: config.storage.prewrite_from_bytes,
-        memory_max_bytes: config.storage.memory_max_bytes,
+        memory_max_bytes: memory.log_bytes,
         reserve_bytes: config.storage.reserve_bytes,
         scrub_bytes_per_second: config.storage.scrub_bytes_per_second,
         scrub_interval: Duration::from_millis(config.storage.scrub_interval_ms),

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context;
-use chronik_client::rpc;
+use chronik_client::{ProcessSampler, rpc};
 use chronik_coordinator::consumer_group::ConsumerGroups;
 use chronik_coordinator::transactions::Transactions;
 use chronik_proto::MESSAGE_SIZE_MAX;
@@ -25,6 +25,7 @@ use chronik_storage::Storage;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
+use crate::memory::Memory;
 use crate::metrics::BrokerMetrics;
 use crate::peers::Peers;
 use crate::replicas::Replicas;
@@ -50,6 +51,7 @@ pub(super) struct Services<'a> {
     pub(super) peers: &'a Peers,
     pub(super) storage: &'a Storage,
     pub(super) metrics: &'a BrokerMetrics,
+    pub(super) memory: &'a Memory,
     pub(super) holdings: HoldingsService,
     pub(super) folder: PathBuf,
     pub(super) settings: SettingsService,
@@ -67,6 +69,7 @@ pub(super) fn serve_rpc(
         services.storage.clone(),
         services.folder,
         services.shares.clone(),
+        services.memory,
     );
     let data = DataServer::new(data)
         .max_decoding_message_size(MESSAGE_SIZE_MAX)
@@ -97,7 +100,7 @@ pub(super) fn serve_rpc(
         replicas: services.replicas.clone(),
         groups: coordinators.clone(),
         metrics: services.metrics.clone(),
-        process: Default::default(),
+        process: ProcessSampler::new(services.memory.budget),
     };
     let router = rpc::server(&services.cluster)
         .add_service(assigned)

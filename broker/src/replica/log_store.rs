@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use chronik_storage::{LogEntry, OnDurable, PartitionLog, Payload, StorageError};
+use chronik_telemetry::memory::Pool;
 use chronik_telemetry::{SpanKind, trace};
 use chronik_types::backoff::Backoff;
 use chronik_types::epoch::LeaderEpoch;
@@ -31,6 +32,7 @@ use super::in_flight::Pending;
 use super::raft_config::{
     Batches, Entry, EntryData, LogId, REPLICATION_READ_SIZE_MAX, TypeConfig, Vote,
 };
+use super::read_memory::counted;
 use super::traces::Traces;
 use crate::blocking;
 
@@ -45,6 +47,7 @@ pub struct LogStore {
     log: PartitionLog,
     traces: Arc<Traces>,
     growth: Arc<Growth>,
+    replay_memory: Pool,
     /// Cancelled when the instance that uses this store is being closed: appends then stop waiting for memory.
     closing: CancellationToken,
 }
@@ -90,12 +93,14 @@ impl LogStore {
         log: PartitionLog,
         traces: Arc<Traces>,
         growth: Arc<Growth>,
+        replay_memory: Pool,
         closing: CancellationToken,
     ) -> LogStore {
         LogStore {
             log,
             traces,
             growth,
+            replay_memory,
             closing,
         }
     }
@@ -127,10 +132,11 @@ impl LogStore {
         }
         let entries = match self.log.read_entries_cached(range.clone(), max_bytes) {
             Some(entries) => entries,
-            None => blocking::run(&self.log, move |log| log.read_entries(range, max_bytes))
-                .await
-                .map_err(io::Error::other)?
-                .map_err(io_error)?,
+            None => {
+                let read = blocking::run(&self.log, move |log| log.read_entries(range, max_bytes));
+                let read = Box::pin(counted(&self.replay_memory, read)).await;
+                read.map_err(io::Error::other)?.map_err(io_error)?
+            }
         };
         entries
             .into_iter()

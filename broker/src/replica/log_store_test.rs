@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_storage::disk::FaultyDisk;
 use chronik_storage::{PartitionLog, RealDisk, Storage, StorageConfig};
+use chronik_telemetry::memory::Pool;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
@@ -152,7 +153,13 @@ impl StoreBuilder<TypeConfig, SuiteStore, StateMachine, Folder> for Builder {
         let state = Arc::new(ReplicaState::load(log.clone(), Upkeep::default()).unwrap());
         let closing = CancellationToken::new();
         let store = SuiteStore {
-            inner: LogStore::new(log, state.traces.clone(), Arc::default(), closing),
+            inner: LogStore::new(
+                log,
+                state.traces.clone(),
+                Arc::default(),
+                Pool::new(1),
+                closing,
+            ),
             purged: Arc::default(),
         };
         Ok((folder, store, StateMachine::new(state)))
@@ -322,7 +329,13 @@ async fn an_append_waits_until_the_storage_has_room() {
         .await
         .unwrap();
     let closing = CancellationToken::new();
-    let mut closed = LogStore::new(log(3), Arc::default(), Arc::default(), closing.clone());
+    let mut closed = LogStore::new(
+        log(3),
+        Arc::default(),
+        Arc::default(),
+        Pool::new(1),
+        closing.clone(),
+    );
     let append = closed.blocking_append([normal(0, 0, value(&body))]);
     closing.cancel();
     let limit = std::time::Duration::from_secs(20);

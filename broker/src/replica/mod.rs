@@ -36,6 +36,7 @@ mod proposer;
 pub mod purge;
 mod queue;
 pub mod read;
+pub(crate) mod read_memory;
 mod rebuild;
 pub mod recovery;
 mod refusals;
@@ -260,6 +261,7 @@ impl Replica {
         log.set_segment_bytes(partition.borrow().log.segment_bytes);
         let topic_id = partition.borrow().log.place.topic_id;
         let traffic = upkeep.traffic.counters_of(topic_id);
+        let replay_memory = upkeep.replay_memory.clone();
         let state = Arc::new(ReplicaState::load(log.clone(), upkeep)?);
         let heartbeat_interval = Duration::from_millis(raft_config.heartbeat_interval);
         let (raft_log, raft_state) = (log.clone(), state.clone());
@@ -274,6 +276,7 @@ impl Replica {
                 raft_log.clone(),
                 raft_state.traces.clone(),
                 raft_state.growth.clone(),
+                replay_memory.clone(),
                 closing,
             );
             let state_machine = StateMachine::new(raft_state.clone()).telling(ended);

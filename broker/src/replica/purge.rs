@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use chronik_telemetry::memory::Pool;
 use chronik_telemetry::metrics;
 use chronik_types::id::RaftGroupId;
 use openraft::RaftMetrics;
@@ -39,6 +40,7 @@ pub struct Upkeep {
     pub wanted: Option<mpsc::UnboundedSender<RaftGroupId>>,
     /// Bytes of entries that Raft keeps for followers that are slightly behind.
     pub keep_bytes: u64,
+    pub replay_memory: Pool,
     /// None: the broker has no bucket.
     pub tier_reads: Option<Arc<TierReads>>,
     pub metrics: Arc<metrics::RaftMetrics>,
@@ -50,6 +52,7 @@ impl Default for Upkeep {
         Upkeep {
             wanted: None,
             keep_bytes: 64 * 1024 * 1024,
+            replay_memory: Pool::new(usize::MAX),
             tier_reads: None,
             metrics: Arc::default(),
             traffic: TopicTraffic::default(),

@@ -134,6 +134,11 @@ impl Replica {
         read.map_err(|_| not_leader())
     }
 
+    /// Whether a read from `offset` would copy records from the disk.
+    pub fn reads_disk(&self, offset: Offset) -> bool {
+        offset < self.high_watermark() && self.log.is_only_on_disk(offset)
+    }
+
     /// How far consumers may read now.
     pub fn ends(&self) -> Ends {
         let ends = self.state.watermark.ends();

@@ -5,6 +5,7 @@
 
 mod aborted;
 mod fetch;
+mod fetch_memory;
 pub mod produce;
 mod share;
 mod transactions;
@@ -19,6 +20,7 @@ use std::time::Duration;
 use chronik_proto::v1::data_server::Data;
 use chronik_proto::{PRODUCE_WINDOW_HEADER, v1};
 use chronik_storage::Storage;
+use chronik_telemetry::memory::Pool;
 use chronik_telemetry::rpc::server_span;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;
@@ -32,6 +34,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use self::produce::ProduceMemory;
 use super::error::{WireError, leader};
+use crate::memory::Memory;
 use crate::peers::LinkTable;
 use crate::replica::{Isolation, ReadError, Replica};
 use crate::replicas::Replicas;
@@ -51,6 +54,7 @@ pub struct DataService {
     /// The storage's folder, for `DescribeLogs`.
     folder: PathBuf,
     produce_memory: ProduceMemory,
+    fetch_memory: Pool,
     shares: Arc<SharePartitions>,
 }
 
@@ -61,22 +65,17 @@ impl DataService {
         storage: Storage,
         folder: PathBuf,
         shares: Arc<SharePartitions>,
+        memory: &Memory,
     ) -> DataService {
         DataService {
             replicas,
-            produce_memory: ProduceMemory::new(storage.memory_max_bytes()),
+            produce_memory: memory.produce.clone(),
+            fetch_memory: memory.fetch.clone(),
             links,
             storage,
             folder,
             shares,
         }
-    }
-
-    /// Sets the memory for records that wait to be committed.
-    #[cfg(test)]
-    pub fn with_produce_memory(mut self, bytes: usize) -> DataService {
-        self.produce_memory = ProduceMemory::new(2 * bytes);
-        self
     }
 
     fn describe_log(group: RaftGroupId, replica: &Replica) -> v1::LogDescription {
@@ -217,6 +216,7 @@ impl Data for DataService {
         let source = fetch::Source {
             replicas: self.replicas.clone(),
             links: self.links.clone(),
+            memory: fetch_memory::FetchMemory::new(self.fetch_memory.clone()),
         };
         let shares = share::ShareSessions::new(self.shares.clone(), self.replicas.clone());
         let session = fetch::FetchSession::new(source, shares);

@@ -23,8 +23,10 @@ use tonic::Streaming;
 use tonic::transport::{Channel, Server};
 
 use super::data::DataService;
+use crate::memory::Memory;
 use crate::peers::LinkTable;
 use crate::replicas::Replicas;
+use crate::rpc::data::produce::ProduceMemory;
 use crate::share::SharePartitions;
 use crate::testing::batches::{value, with_records};
 use crate::testing::cluster::{Cluster, LIMIT};
@@ -68,8 +70,12 @@ async fn serve_replicas(
         Default::default(),
         Default::default(),
     );
-    let service = DataService::new(replicas, links, storage, "/data".into(), shares);
-    let service = DataServer::new(service.with_produce_memory(produce_memory));
+    let memory = Memory {
+        produce: ProduceMemory::new(produce_memory),
+        ..Memory::new(&Default::default())
+    };
+    let service = DataService::new(replicas, links, storage, "/data".into(), shares, &memory);
+    let service = DataServer::new(service);
     let incoming = TcpListenerStream::new(listener);
     tokio::spawn(
         Server::builder()

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use chronik_storage::PartitionLog;
+use chronik_telemetry::memory::Pool;
 use tokio_util::sync::CancellationToken;
 
 use crate::replica::log_store::{LogStore, purged};
@@ -13,7 +14,13 @@ use crate::testing::wait::until;
 /// A log store that belongs to no Raft instance.
 pub fn store_of(log: &PartitionLog) -> LogStore {
     let closing = CancellationToken::new();
-    LogStore::new(log.clone(), Arc::default(), Arc::default(), closing)
+    LogStore::new(
+        log.clone(),
+        Arc::default(),
+        Arc::default(),
+        Pool::new(1),
+        closing,
+    )
 }
 
 pub fn blank(term: u64, index: u64) -> Entry {

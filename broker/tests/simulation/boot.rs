@@ -139,6 +139,7 @@ impl Boot {
         tokio::spawn(watch_space(self.storage.clone(), folder.clone()));
         let (peers, nudges) = Peers::with_connector(
             PeersOptions {
+                link_bytes: 64 << 20,
                 broker_id: self.broker_id,
                 incarnation: Uuid::new_v4(),
                 timing: settings.link_timing(),

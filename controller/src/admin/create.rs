@@ -25,11 +25,20 @@ const REPLICATION_FACTOR_MAX: i32 = i16::MAX as i32;
 
 pub async fn create_topics(
     controller: &Controller,
-    request: v1::CreateTopicsRequest,
+    mut request: v1::CreateTopicsRequest,
 ) -> Result<v1::CreateTopicsResponse, Status> {
     crate::recovery::check_not_forgotten(controller, &request.topics).await?;
     check_count("topics", request.topics.len(), TOPICS_MAX)?;
     let (config, image) = (controller.config().clone(), controller.image());
+    let mut placed = request
+        .topics
+        .iter_mut()
+        .filter(|topic| topic.assignments.is_empty());
+    if let Some(topic) = placed.find(|topic| topic.name == CONSUMER_OFFSETS) {
+        controller
+            .member_levels()
+            .complete_offsets_topic(&image, topic);
+    }
     let mut results =
         off_thread(move || Planner::new(&config, &image).all_topics(&request.topics)).await?;
     let mut leaderless = HashSet::new();

@@ -7,17 +7,24 @@ use std::collections::BTreeSet;
 
 use chronik_telemetry::config::address::{self, Address};
 use chronik_telemetry::config::{TelemetryConfig, check_limits};
+use chronik_telemetry::memory::{Budget, MIB, Needs};
 use chronik_telemetry::process::ServiceConfig;
 use chronik_telemetry::tls::{Advertised, ProcessTls, ServiceRole};
 
 use super::{Config, RaftSettings};
 use crate::raft::founding::CONTROLLER_ID_MAX;
 
+const MEMORY_NEEDS: Needs = Needs {
+    least_bytes: 48 * MIB,
+    base_bytes: 32 * MIB,
+};
+
 impl Config {
     /// Says what is wrong with the values and how they relate, a line for each part that has errors.
     pub fn validate(&self) -> Result<(), String> {
         let parts = [
             check_limits(self),
+            MEMORY_NEEDS.check(self.memory_budget_bytes),
             self.validate_controllers(),
             self.validate_ports(),
             self.bucket.location().map(drop),
@@ -116,6 +123,10 @@ impl ServiceConfig for Config {
 
     fn worker_threads(&self) -> usize {
         self.worker_threads
+    }
+
+    fn memory_budget(&self) -> Budget {
+        Budget::new(self.memory_budget_bytes, MEMORY_NEEDS)
     }
 
     fn warnings(&self) -> Vec<String> {

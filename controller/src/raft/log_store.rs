@@ -55,14 +55,16 @@ impl Growth {
 struct Cache {
     entries: BTreeMap<u64, Entry>,
     bytes: usize,
+    bytes_max: usize,
     last: Option<LogId>,
     purged: Option<LogId>,
     vote: Option<RaftVote>,
 }
 
 impl LogStore {
-    pub fn new(db: Db, contents: &mut Contents) -> Result<Self, DbError> {
+    pub fn new(db: Db, contents: &mut Contents, memory_bytes: usize) -> Result<Self, DbError> {
         let mut cache = Cache {
+            bytes_max: memory_bytes.min(CACHE_BYTES_MAX),
             vote: contents.vote.map(codec::vote_from_row),
             purged: contents.purged.map(codec::log_id),
             ..Cache::default()
@@ -126,7 +128,7 @@ impl Cache {
         if let Some(replaced) = self.entries.insert(entry.log_id.index, entry) {
             self.bytes -= size(&replaced);
         }
-        while self.bytes > CACHE_BYTES_MAX && self.entries.len() > 1 {
+        while self.bytes > self.bytes_max && self.entries.len() > 1 {
             if let Some((_, oldest)) = self.entries.pop_first() {
                 self.bytes -= size(&oldest);
             }

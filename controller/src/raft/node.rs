@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use chronik_telemetry::metrics::{LogEnds, RaftMetrics};
+use chronik_telemetry::process::ServiceConfig;
 use chronik_telemetry::step::Step;
 use chronik_types::clock::now_ms;
 use openraft::errors::{ClientWriteError, RaftError};
@@ -161,7 +162,7 @@ impl RaftNode {
             group: config.group().iter().map(|c| c.id).collect(),
         };
         let metrics = db.metrics().clone();
-        let log_store = LogStore::new(db.clone(), &mut contents)?;
+        let log_store = LogStore::new(db.clone(), &mut contents, config.memory_budget().part(4))?;
         let (machine, feed) = StateMachine::new(db, &mut contents, config.watch_history_max)?;
         let (leadership, watched) = watch::channel(Leadership::Unknown);
         let inner = Inner {

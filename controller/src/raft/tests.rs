@@ -38,7 +38,7 @@ async fn open(folder: &TempDir) -> (LogStore, StateMachine, ImageFeed) {
 }
 
 fn stores_of(db: Db, mut contents: Contents) -> (LogStore, StateMachine, ImageFeed) {
-    let log_store = LogStore::new(db.clone(), &mut contents).unwrap();
+    let log_store = LogStore::new(db.clone(), &mut contents, usize::MAX).unwrap();
     let (machine, feed) = StateMachine::new(db, &mut contents, 100).unwrap();
     (log_store, machine, feed)
 }

@@ -58,6 +58,7 @@ pub(super) fn process_usage(
     dto::ProcessUsage {
         cpu_cores: process.cpu_cores.map(rounded),
         memory_bytes: process.memory_bytes,
+        memory_budget_bytes: process.memory_budget_bytes,
         open_files: process.open_files,
         open_files_max: process.open_files_max,
         clock_offset_ms: clock.map(|clock| clock.ahead_ms),

@@ -132,6 +132,7 @@ async fn registrations_are_checked() {
 
     let gateway = v1::RegisterGatewayRequest {
         rest_url: String::new(),
+        offsets_topic: None,
         gateway_id: "g".to_owned(),
         incarnation_id: uuid_bytes(Uuid::from_u128(1)),
         rack: None,
@@ -170,6 +171,7 @@ impl FakeGateway {
     async fn register(&mut self) -> String {
         let request = v1::RegisterGatewayRequest {
             rest_url: String::new(),
+            offsets_topic: None,
             gateway_id: "g".to_owned(),
             incarnation_id: uuid_bytes(Uuid::from_u128(self.incarnation)),
             rack: None,
@@ -187,6 +189,7 @@ impl FakeGateway {
     async fn is_expired(&mut self, leaving: bool) -> bool {
         let request = v1::GatewayHeartbeatRequest {
             rest_url: String::new(),
+            offsets_topic: None,
             gateway_id: "g".to_owned(),
             incarnation_id: uuid_bytes(Uuid::from_u128(self.incarnation)),
             leaving,

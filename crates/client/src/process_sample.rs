@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chronik_proto::v1;
+use chronik_telemetry::memory::Budget;
 use chronik_telemetry::metrics::ProcessStats;
 use parking_lot::Mutex;
 
 const AGE_MAX: Duration = Duration::from_secs(5);
 
 /// Cheap to clone; all clones share the last reading.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct ProcessSampler(Arc<Mutex<Reading>>);
 
 #[derive(Default)]
@@ -23,6 +24,12 @@ struct Reading {
 }
 
 impl ProcessSampler {
+    pub fn new(budget: Budget) -> Self {
+        let mut reading = Reading::default();
+        reading.sample.memory_budget_bytes = Some(budget.bytes() as u64);
+        Self(Arc::new(Mutex::new(reading)))
+    }
+
     /// Blocks while it reads.
     pub fn current(&self) -> v1::ProcessSample {
         if self.begin() {
@@ -61,6 +68,7 @@ impl ProcessSampler {
             memory_bytes: stats.resident_bytes,
             open_files: stats.open_files,
             open_files_max: Some(stats.open_files_max),
+            ..reading.sample
         };
         reading.cpu = stats.cpu.map(|cpu| (now, cpu));
     }

@@ -105,6 +105,7 @@ pub fn channel(
     cluster: &OwnCluster,
 ) -> Result<Channel, InvalidAddress> {
     let endpoint = endpoint(address)?
+        .initial_stream_window_size(cluster.stream_window())
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
@@ -150,7 +151,7 @@ pub fn server(cluster: &OwnCluster) -> Server<ServerLayers> {
     let incoming: OnRequest = |request| request.map(split);
     let outgoing: OnResponse = |response| response.map(splice);
     Server::builder()
-        .initial_stream_window_size(HTTP2_STREAM_WINDOW)
+        .initial_stream_window_size(cluster.stream_window())
         .initial_connection_window_size(HTTP2_CONNECTION_WINDOW)
         .max_frame_size(HTTP2_FRAME_SIZE)
         .http2_keepalive_interval(Some(SERVER_KEEP_ALIVE_INTERVAL))

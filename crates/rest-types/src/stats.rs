@@ -60,6 +60,8 @@ pub struct ProcessUsage {
     pub cpu_cores: Option<f64>,
     /// Resident memory.
     pub memory_bytes: Option<u64>,
+    /// Its `memory-budget-bytes`, or the default that it has derived from its container.
+    pub memory_budget_bytes: Option<u64>,
     pub open_files: Option<u64>,
     pub open_files_max: Option<u64>,
     /// How far its clock is ahead of the controller's. The error is at most half of `round_trip_ms`.

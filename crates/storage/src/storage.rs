@@ -222,11 +222,6 @@ impl Storage {
         self.owner.core.memory.total()
     }
 
-    /// The budget for entries in memory, over all partitions.
-    pub fn memory_max_bytes(&self) -> usize {
-        self.owner.core.memory.max_bytes
-    }
-
     /// Finds logs that have committed nothing since the last call, so that they do not keep others from adding entries.
     /// Call this every second or so. It looks at the logs only if much memory is uncommitted.
     pub fn find_stalled(&self) {

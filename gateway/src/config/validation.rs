@@ -5,6 +5,7 @@
 
 use chronik_telemetry::config::address::{self, Address};
 use chronik_telemetry::config::{TelemetryConfig, check_limits};
+use chronik_telemetry::memory::Budget;
 use chronik_telemetry::process::ServiceConfig;
 use chronik_telemetry::tls::{Advertised, ProcessTls, ServiceRole};
 
@@ -18,6 +19,7 @@ impl Config {
     pub fn validate(&self) -> Result<(), String> {
         let parts = [
             check_limits(self),
+            crate::memory::NEEDS.check(self.memory_budget_bytes),
             self.validate_names(),
             self.validate_listeners(),
             self.validate_rest(),
@@ -108,6 +110,10 @@ impl ServiceConfig for Config {
         self.worker_threads
     }
 
+    fn memory_budget(&self) -> Budget {
+        Budget::new(self.memory_budget_bytes, crate::memory::NEEDS)
+    }
+
     fn warnings(&self) -> Vec<String> {
         let policies = Policies::load(self);
         let certificates = policies.iter().flat_map(Policies::tls_contexts);
@@ -140,7 +146,7 @@ impl Limits {
             || self.fetch_max_bytes > chronik_proto::MESSAGE_SIZE_MAX
             || self.broker_in_flight_bytes > largest
             || self.max_in_flight_bytes > largest
-            || self.queued_max_request_bytes > largest
+            || self.queued_max_request_bytes > Some(largest)
         {
             return Err(format!(
                 "limits: a request or fetch may have at most {} bytes, and in flight at most \
@@ -173,6 +179,7 @@ mod tests {
     #[test]
     fn errors_name_invalid_settings() {
         assert_eq!(valid().validate(), Ok(()));
+        refused(|c| c.memory_budget_bytes = Some(512), "128 MiB");
         refused(|c| c.controllers.clear(), "controllers");
         refused(|c| c.listeners = vec!["nonsense".to_owned()], "listeners");
         refused(

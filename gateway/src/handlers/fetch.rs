@@ -35,7 +35,7 @@ pub async fn handle(
     mut request: m::FetchRequest,
 ) -> (FetchResponse, FetchShare, Option<TraceContext>) {
     let services = &context.services;
-    let memory = FetchShare::new(&services.fetch_memory);
+    let memory = FetchShare::new(&services.memory.fetch);
     let session = session_request(&mut request, &context);
     let fetch = match services.fetch_sessions.begin(session, Instant::now()) {
         Ok(fetch) => fetch,

@@ -33,7 +33,7 @@ pub async fn handle(
     context: Context,
     request: m::ShareFetchRequest,
 ) -> (m::ShareFetchResponse, FetchShare) {
-    let mut memory = FetchShare::new(&context.services.fetch_memory);
+    let mut memory = FetchShare::new(&context.services.memory.fetch);
     let max_wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     let deadline = Instant::now() + max_wait.min(REFUSAL_WAIT_MAX);
     let answer = match read(&context, request, max_wait, &mut memory) {

@@ -62,6 +62,7 @@ fn storage(folder: &Path) -> Storage {
 pub fn options(stop: CancellationToken) -> DriverOptions {
     let replicas = Replicas::new();
     let (peers, nudges) = Peers::new(PeersOptions {
+        link_bytes: 64 << 20,
         broker_id: BrokerId(1),
         incarnation: Uuid::new_v4(),
         timing: LinkTiming::default(),

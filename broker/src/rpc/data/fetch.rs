@@ -27,6 +27,7 @@ use tokio::time::Instant;
 
 use super::StreamSession;
 use super::aborted::without_aborted;
+use super::fetch_memory::{FetchMemory, READ_MIN_BYTES, Reserved};
 use super::share::ShareSessions;
 use crate::peers::LinkTable;
 use crate::replica::watermark::Registration;
@@ -54,6 +55,7 @@ pub struct Source {
     pub replicas: Replicas,
     /// State of the links to other brokers.
     pub links: watch::Receiver<LinkTable>,
+    pub memory: FetchMemory,
 }
 
 impl Source {
@@ -105,7 +107,9 @@ impl StreamSession for FetchSession {
                 }
                 None
             }
-            Some(v1::fetch_request::Kind::Share(share)) => {
+            Some(v1::fetch_request::Kind::Share(mut share)) => {
+                let allowed = u32::try_from(self.source.memory.allowed_bytes());
+                share.max_bytes = share.max_bytes.min(allowed.unwrap_or(u32::MAX));
                 Some(Box::pin(self.shares.start(request_id, share)))
             }
             None => Some(Box::pin(std::future::ready(v1::FetchResponse {
@@ -157,6 +161,8 @@ async fn fetch(
             registrations = register(&source.replicas, &start, &signal);
             continue;
         }
+        // A long poll holds no memory.
+        drop((attempt.partitions, attempt.memory));
         // The next round checks whether the deadline has passed or a partition has changed.
         tokio::select! {
             _ = tokio::time::timeout_at(deadline, signal.notify.notified()) => {}
@@ -204,6 +210,11 @@ fn register(replicas: &Replicas, start: &v1::FetchStart, signal: &Signal) -> Vec
 struct Attempt {
     partitions: Vec<v1::PartitionFetchResult>,
     bytes: usize,
+    limit: usize,
+    /// The records of a partition did not fit any more.
+    is_full: bool,
+    /// From the first read of the disk on.
+    memory: Option<Reserved>,
     /// A partition has more to report than records, so the response must not wait.
     urgent: bool,
     /// A limit, or the end of a segment or chunk, has cut a read short. Waiting would add nothing to it.
@@ -213,6 +224,58 @@ struct Attempt {
 }
 
 impl Attempt {
+    /// The read for the next partition. One from the disk waits for memory. If the answer is full, it is moved to the
+    /// end of the log instead, which yields the partition's offsets without a batch that would be dropped.
+    async fn prepare(
+        &mut self,
+        source: &Source,
+        start: &v1::FetchStart,
+        asked: &v1::PartitionFetch,
+        replica: &Replica,
+    ) -> ReadRequest {
+        let (mut offset, mut last_fetched_epoch) = (
+            Offset(asked.fetch_offset),
+            LeaderEpoch(asked.last_fetched_epoch),
+        );
+        let reads_disk = replica.reads_disk(offset);
+        if reads_disk && (self.is_full || self.bytes >= self.limit.max(1)) {
+            (offset, last_fetched_epoch) = (replica.high_watermark(), LeaderEpoch(-1));
+            self.has_backlog = true;
+        } else if reads_disk && self.memory.is_none() {
+            // A partition's first batch may exceed its limit.
+            let limits = start
+                .partitions
+                .iter()
+                .map(|one| (one.max_bytes as usize).max(READ_MIN_BYTES));
+            let wanted = (self.limit - self.bytes).min(limits.sum());
+            let reserved = Box::pin(source.memory.reserve(wanted)).await;
+            self.limit = self.limit.min(self.bytes + reserved.bytes());
+            self.memory = Some(reserved);
+        }
+        ReadRequest {
+            offset,
+            max_bytes: (asked.max_bytes as usize).min(self.limit.saturating_sub(self.bytes)),
+            current_leader_epoch: LeaderEpoch(asked.current_leader_epoch),
+            last_fetched_epoch,
+            isolation: Isolation::new(start.read_committed),
+        }
+    }
+
+    /// Leaves out records that do not fit.
+    fn add(&mut self, mut result: v1::PartitionFetchResult) {
+        let size: usize = result.records.iter().map(|bytes| bytes.len()).sum();
+        if self.bytes > 0 && size > self.limit.saturating_sub(self.bytes) {
+            result.records.clear();
+            (self.has_backlog, self.is_full) = (true, true);
+        } else {
+            self.bytes += size;
+        }
+        if let Some(memory) = &mut self.memory {
+            memory.grow_to(self.bytes);
+        }
+        self.partitions.push(result);
+    }
+
     /// Completes a read with what the cache has of the bucket. Otherwise it stays without records for now.
     fn warm(
         &mut self,
@@ -243,11 +306,11 @@ impl Attempt {
 /// Reads every partition of the fetch once, within its byte limits. The first batch found is returned whatever its
 /// size, so that a large batch cannot block a client for ever.
 async fn read_all(source: &Source, start: &v1::FetchStart) -> Attempt {
-    let limit = usize::try_from(start.max_bytes)
-        .unwrap_or(usize::MAX)
-        .min(MAX_BYTES_MAX);
     let replicas = &source.replicas;
-    let mut attempt = Attempt::default();
+    let mut attempt = Attempt {
+        limit: (start.max_bytes as usize).min(MAX_BYTES_MAX),
+        ..Attempt::default()
+    };
     let mut beyond_end = Vec::new();
     for asked in &start.partitions {
         let raft_group_id = asked.raft_group_id;
@@ -258,21 +321,12 @@ async fn read_all(source: &Source, start: &v1::FetchStart) -> Attempt {
                 .push(failed(raft_group_id, &WireError::unknown_partition()));
             continue;
         };
-        let remaining = limit.saturating_sub(attempt.bytes);
-        let request = ReadRequest {
-            offset: Offset(asked.fetch_offset),
-            max_bytes: usize::try_from(asked.max_bytes)
-                .unwrap_or(usize::MAX)
-                .min(remaining),
-            current_leader_epoch: LeaderEpoch(asked.current_leader_epoch),
-            last_fetched_epoch: LeaderEpoch(asked.last_fetched_epoch),
-            isolation: Isolation::new(start.read_committed),
-        };
+        let request = attempt.prepare(source, start, asked, &replica).await;
         let leader_epoch = replica.leadership().borrow().leader_epoch;
-        let from_follower = asked.from_follower && source.can_read_as_follower(&replica);
-        let read = match from_follower {
-            true => replica.read_as_follower(request).await,
-            false => replica.read(request).await,
+        let read = if asked.from_follower && source.can_read_as_follower(&replica) {
+            replica.read_as_follower(request).await
+        } else {
+            replica.read(request).await
         };
         let mut result = match read.and_then(|read| attempt.warm(&replica, request, read)) {
             Ok(mut read) => {
@@ -308,14 +362,11 @@ async fn read_all(source: &Source, start: &v1::FetchStart) -> Attempt {
         if result.leader.is_none() {
             result.leader = replica.leader_hint().as_ref().map(leader);
         }
-        let size: usize = result.records.iter().map(|bytes| bytes.len()).sum();
-        if attempt.bytes > 0 && size > remaining {
+        if request.offset.0 != asked.fetch_offset {
             result.records.clear();
-            attempt.has_backlog = true;
-        } else {
-            attempt.bytes = attempt.bytes.saturating_add(size);
+            result.aborted_transactions.clear();
         }
-        attempt.partitions.push(result);
+        attempt.add(result);
     }
     confirm(&mut attempt, beyond_end).await;
     attempt

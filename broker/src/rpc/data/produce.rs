@@ -14,6 +14,7 @@ use std::time::Duration;
 use chronik_proto::v1;
 use chronik_storage::producer_state::Confirmation;
 use chronik_telemetry::SpanKind;
+use chronik_telemetry::memory::Usage;
 use chronik_telemetry::trace::{self, Span, TraceContext};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;
@@ -47,13 +48,20 @@ pub struct ProduceMemory {
 }
 
 impl ProduceMemory {
-    /// Uses half of the storage's memory. The other half is for committed records.
-    pub fn new(storage_bytes_max: usize) -> ProduceMemory {
-        let units_max = storage_bytes_max / 2 / MEMORY_UNIT_BYTES;
+    pub fn new(bytes: usize) -> ProduceMemory {
+        let units_max = bytes / MEMORY_UNIT_BYTES;
         let units_max = units_max.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
         ProduceMemory {
             free: Arc::new(Semaphore::new(units_max)),
             units_max,
+        }
+    }
+
+    pub fn usage(&self) -> Usage {
+        Usage {
+            pool: "produce",
+            size_bytes: self.units_max * MEMORY_UNIT_BYTES,
+            used_bytes: (self.units_max - self.free.available_permits()) * MEMORY_UNIT_BYTES,
         }
     }
 

@@ -44,6 +44,7 @@ use self::arrivals::Arrivals;
 use self::pass::{Pass, PassError, Work};
 use crate::blocking::Background;
 use crate::config::Config;
+use crate::memory::Memory;
 use crate::replica::{Replica, TierReads};
 use crate::replicas::Replicas;
 use crate::throttle::Throttle;
@@ -70,12 +71,13 @@ settings! {
         upload_after_ms: u64 = 3_600_000;
         /// The same for compacted topics, if it is shorter. Other records are of little use without schemas and state.
         backup_after_ms: u64 = 60_000;
-        /// Uploads at the same time. Each needs up to 40 MiB of memory.
-        uploads_max: usize = 4, at_least 1;
+        /// Uploads at the same time. Each needs up to 40 MiB of memory. Not set: 1 to 4, by `memory-budget-bytes`.
+        uploads_max: Option<usize> = None, at_least 1;
         /// Limit for all uploads together, in bytes per second; 0: no limit.
         upload_bytes_per_second: u64 = 0;
         /// Memory for records that were read from the bucket. It is used only while consumers read there.
-        cache_bytes: usize = 256 * 1024 * 1024, at_least 16 * 1024 * 1024;
+        /// Not set: a share of `memory-budget-bytes`, at most 256 MiB.
+        cache_bytes: Option<usize> = None, at_least 16 * 1024 * 1024;
     }
 }
 
@@ -121,6 +123,7 @@ impl Tier {
     /// None: the broker has no bucket.
     pub fn open(
         config: &Config,
+        memory: &Memory,
         replicas: Replicas,
         image: Arc<ArcSwap<ClusterImage>>,
         cluster: OwnCluster,
@@ -130,7 +133,7 @@ impl Tier {
             return Ok(None);
         };
         let settings = config.tier.clone();
-        let reader = Reader::new(bucket.clone(), settings.cache_bytes);
+        let reader = Reader::new(bucket.clone(), memory.tier_cache_bytes);
         Ok(Some(Arc::new(Tier {
             bucket,
             reads: Arc::new(TierReads::new(reader, metrics.read_bytes.clone())),
@@ -138,8 +141,8 @@ impl Tier {
             replicas,
             image,
             brokers: Channels::new(cluster),
-            uploads: Semaphore::new(settings.uploads_max.min(PARALLEL_MAX)),
-            reading: Background::new("upload", settings.uploads_max.min(PARALLEL_MAX))?,
+            uploads: Semaphore::new(memory.uploads_max.min(PARALLEL_MAX)),
+            reading: Background::new("upload", memory.uploads_max.min(PARALLEL_MAX))?,
             throttle: Throttle::of(NonZeroU64::new(settings.upload_bytes_per_second)),
             settings,
             metrics,

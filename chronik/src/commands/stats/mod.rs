@@ -33,6 +33,7 @@ const BROKERS: &[Column<BrokerStats>] = &[
     }),
     ("CPU", |row| cpu(&row.process)),
     ("MEMORY", |row| memory(&row.process)),
+    ("BUDGET", |row| budget(&row.process)),
 ];
 const GATEWAYS: &[Column<GatewayStats>] = &[
     ("GATEWAY", |row| cell(&row.gateway_id)),
@@ -42,6 +43,7 @@ const GATEWAYS: &[Column<GatewayStats>] = &[
     ("OUT/S", |row| byte_rate(row.bytes_out_per_second)),
     ("CPU", |row| cpu(&row.process)),
     ("MEMORY", |row| memory(&row.process)),
+    ("BUDGET", |row| budget(&row.process)),
 ];
 const TOPICS: &[Column<TopicStats>] = &[
     ("TOPIC", |row| cell(&row.name)),
@@ -182,6 +184,14 @@ fn cpu(process: &Option<ProcessUsage>) -> String {
 
 fn memory(process: &Option<ProcessUsage>) -> String {
     size(process.as_ref().and_then(|process| process.memory_bytes))
+}
+
+fn budget(process: &Option<ProcessUsage>) -> String {
+    size(
+        process
+            .as_ref()
+            .and_then(|process| process.memory_budget_bytes),
+    )
 }
 
 #[cfg(test)]

@@ -29,6 +29,7 @@ impl SessionsRpc {
         let _admission = self.controller.admission().read().await;
         let image = self.controller.image();
         let support = Support::reported(request.level_max, request.build.clone())
+            .with_offsets_topic(request.offsets_topic)
             .with_rest_url(rest_url(&request.rest_url)?);
         let mut gateway = checked(request, &image)?;
         self.controller
@@ -93,6 +94,7 @@ impl SessionsRpc {
             &image,
             session.incarnation_id,
             Support::reported(request.level_max, request.build.clone())
+                .with_offsets_topic(request.offsets_topic)
                 .with_rest_url(rest_url(&request.rest_url)?)
                 .with_security(request.security),
         )?;

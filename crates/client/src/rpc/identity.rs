@@ -3,8 +3,10 @@
 //! Invariant: once a process has learned its cluster from an image, that never changes.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use chronik_proto::{HTTP2_FRAME_SIZE, HTTP2_STREAM_WINDOW};
+use chronik_telemetry::memory::Budget;
 use chronik_telemetry::tls::ProcessTls;
 use chronik_types::cluster_image::ClusterImage;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -88,6 +90,7 @@ impl fmt::Display for ClusterIdentity {
 pub struct OwnCluster {
     identity: watch::Sender<Option<ClusterIdentity>>,
     tls: Arc<ProcessTls>,
+    budget: Arc<OnceLock<Budget>>,
 }
 
 impl OwnCluster {
@@ -96,6 +99,7 @@ impl OwnCluster {
         Self {
             identity: watch::Sender::new(ClusterIdentity::of(image)),
             tls: self.tls.clone(),
+            budget: self.budget.clone(),
         }
     }
 
@@ -104,6 +108,22 @@ impl OwnCluster {
             tls: Arc::new(tls),
             ..self
         }
+    }
+
+    /// Fits the HTTP/2 windows of later connections into the memory budget.
+    pub fn limit_windows(&self, budget: Budget) {
+        self.budget.get_or_init(|| budget);
+    }
+
+    /// How many bytes of a stream may wait in this process while they are not read.
+    pub(super) fn stream_window(&self) -> u32 {
+        let share = self
+            .budget
+            .get()
+            .map_or(usize::MAX, |budget| budget.part(64));
+        u32::try_from(share)
+            .unwrap_or(u32::MAX)
+            .clamp(2 * HTTP2_FRAME_SIZE, HTTP2_STREAM_WINDOW)
     }
 
     pub fn tls(&self) -> &ProcessTls {

@@ -388,6 +388,12 @@ impl PartitionLog {
         self.log.read(from, limit, max_bytes)
     }
 
+    /// Whether the log has `offset`, but not in memory.
+    pub fn is_only_on_disk(&self, offset: Offset) -> bool {
+        let state = self.log.lock();
+        (state.log_start..state.tail_base).contains(&offset)
+    }
+
     /// Like `read`; `None` if the disk is needed, or if `read` would fail.
     pub fn read_cached(&self, from: Offset, limit: Offset, max_bytes: usize) -> Option<Vec<Bytes>> {
         self.log.read_cached(from, limit, max_bytes)

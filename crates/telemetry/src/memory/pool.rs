@@ -94,6 +94,10 @@ impl Pool {
 }
 
 impl Held {
+    pub fn pool(&self) -> &Pool {
+        &self.pool
+    }
+
     pub fn bytes(&self) -> usize {
         self.bytes
     }

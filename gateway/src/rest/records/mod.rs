@@ -180,7 +180,7 @@ impl Admitted {
     }
 
     fn memory(&self) -> FetchShare {
-        FetchShare::new(&self.shared.services.fetch_memory)
+        FetchShare::new(&self.shared.services.memory.fetch)
     }
 
     fn body(&self, bytes: Vec<u8>) -> Bytes {

@@ -84,6 +84,13 @@ pub(super) async fn produce_records(
     let body = timeout(BODY_WAIT, limited_body(body, NEW_RECORDS_BYTES_MAX))
         .await
         .map_err(late)??;
+    // The text, its records, and their batches.
+    let _memory = admitted
+        .shared
+        .services
+        .memory
+        .requests
+        .count(3 * body.len());
     let topic = admitted.topic.clone();
     let encode = move || {
         let parsed =

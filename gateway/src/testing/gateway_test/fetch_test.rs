@@ -96,7 +96,8 @@ async fn the_size_limit_of_a_fetch_applies_to_all_brokers_together() {
 
 #[tokio::test]
 async fn records_that_a_client_does_not_take_make_other_fetches_smaller() {
-    let cluster = Cluster::start_with(1, |config| config.limits.fetched_max_bytes = 1 << 20).await;
+    let cluster =
+        Cluster::start_with(1, |config| config.limits.fetched_max_bytes = Some(1 << 20)).await;
     // More than the buffers of the sockets hold.
     cluster.brokers[0].set_records(10, batch(&vec![0; 32 << 20]));
     cluster.brokers[1].set_records(11, batch(&[0; 100 << 10]));

@@ -87,7 +87,7 @@ async fn requests_and_bytes_in_flight_per_connection_are_bounded() {
     let limits: [fn(&mut Limits); 3] = [
         |limits| limits.max_in_flight_requests = MAX,
         |limits| limits.max_in_flight_bytes = MAX * 1024,
-        |limits| limits.queued_max_request_bytes = MAX * 1024,
+        |limits| limits.queued_max_request_bytes = Some(MAX * 1024),
     ];
     for limit in limits {
         let cluster = Cluster::start_with(1, |config| limit(&mut config.limits)).await;

@@ -36,7 +36,7 @@ fn figures_are_shown_once_and_live() {
         ("topic stats --sort size --limit 1", "B 3 - ok"),
         ("topic configs orders", " retention.ms -1 topic"),
         ("topic configs orders", "cleanup.policy delete default"),
-        ("cluster stats", "MEMORY 1 0 0B 0B"),
+        ("cluster stats", "MEMORY BUDGET 1 0 0B 0B"),
         ("history --topic orders", "█"),
         (
             "history --broker 1 --samples",

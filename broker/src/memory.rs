@@ -1,0 +1,140 @@
+//! Shares out the broker's memory budget.
+//!
+//! Invariant: a setting overrides its share. No share grows beyond the size from which more does not help: the page
+//! cache makes better use of the rest.
+
+use std::sync::Arc;
+
+use chronik_storage::Storage;
+use chronik_telemetry::memory::{Budget, Held, MIB, Needs, Pool, Usage};
+use chronik_telemetry::process::ServiceConfig;
+use chronik_tier::reader::Reader;
+use prometheus_client::registry::Registry;
+
+use crate::config::Config;
+use crate::rpc::data::produce::ProduceMemory;
+
+pub const NEEDS: Needs = Needs {
+    least_bytes: 192 * MIB,
+    base_bytes: 64 * MIB,
+};
+/// The most that one upload to the bucket holds.
+const UPLOAD_BYTES: usize = 40 * MIB;
+
+/// The sizes and pools of one broker. Clones share the pools.
+#[derive(Clone)]
+pub struct Memory {
+    pub budget: Budget,
+    /// The newest entries of all logs. Decompressors may reserve half as much again.
+    pub log_bytes: usize,
+    pub produce: ProduceMemory,
+    /// Unanswered appends to each peer.
+    pub link_bytes: usize,
+    /// Reads from the disk for consumers.
+    pub fetch: Pool,
+    /// Reads from the disk for Raft instances that open or apply entries.
+    pub replay: Pool,
+    pub mirror: Pool,
+    pub compaction_bytes: usize,
+    pub tier_cache_bytes: usize,
+    pub uploads_max: usize,
+}
+
+impl Memory {
+    pub fn new(config: &Config) -> Memory {
+        let budget = config.memory_budget();
+        let share = |parts, max_mib: usize| budget.part(parts).min(max_mib * MIB);
+        let log_bytes = config.storage.memory_max_bytes;
+        Memory {
+            budget,
+            log_bytes: log_bytes.unwrap_or(share(4, 256)),
+            produce: ProduceMemory::new(log_bytes.map_or(share(16, 128), |bytes| bytes / 2)),
+            link_bytes: share(16, 64),
+            fetch: Pool::new(share(8, 512)),
+            replay: Pool::new(share(32, 64)),
+            mirror: Pool::new(share(16, 256)),
+            compaction_bytes: config
+                .log
+                .compaction_map_max_bytes
+                .unwrap_or(share(16, 128)),
+            tier_cache_bytes: config.tier.cache_bytes.unwrap_or(share(8, 256)),
+            uploads_max: config
+                .tier
+                .uploads_max
+                .unwrap_or((budget.part(16) / UPLOAD_BYTES).clamp(1, 4)),
+        }
+    }
+
+    pub fn register(self, registry: &mut Registry, storage: Storage, tier: Option<Arc<Reader>>) {
+        self.budget.register(registry, move || {
+            let mut pools = vec![
+                Usage {
+                    pool: "log",
+                    size_bytes: self.log_bytes,
+                    used_bytes: storage.memory_bytes(),
+                },
+                self.produce.usage(),
+                self.fetch.usage("fetch"),
+                self.replay.usage("replay"),
+                self.mirror.usage("mirror"),
+            ];
+            pools.extend(tier.as_ref().map(|tier| Usage {
+                pool: "tier",
+                size_bytes: self.tier_cache_bytes,
+                used_bytes: tier.cached_bytes(),
+            }));
+            pools
+        });
+    }
+}
+
+/// Like `Pool::take`, for a future that is not polled while its connection is congested. It would hold up all that
+/// wait behind it.
+pub async fn take_in_task(pool: &Pool, bytes: usize) -> Held {
+    if let Some(held) = pool.try_take(bytes) {
+        return held;
+    }
+    let own = pool.clone();
+    let taken = tokio::spawn(async move { own.take(bytes).await }).await;
+    // The task is lost only when the runtime shuts down.
+    taken.unwrap_or_else(|_| pool.count(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn mebibytes(budget_mib: usize, change: fn(&mut Config)) -> [usize; 5] {
+        let mut config = Config {
+            memory_budget_bytes: Some(budget_mib * MIB),
+            ..Config::default()
+        };
+        change(&mut config);
+        let memory = Memory::new(&config);
+        let (produce, uploads) = (
+            memory.produce.usage().size_bytes,
+            memory.uploads_max * UPLOAD_BYTES,
+        );
+        [
+            memory.log_bytes,
+            produce,
+            memory.compaction_bytes,
+            memory.tier_cache_bytes,
+            uploads,
+        ]
+        .map(|bytes| bytes / MIB)
+    }
+
+    #[test]
+    fn shares_follow_the_budget_up_to_a_limit_and_settings_override_them() {
+        assert_eq!(mebibytes(192, |_| {}), [32, 8, 8, 16, 40]);
+        assert_eq!(mebibytes(1 << 20, |_| {}), [256, 128, 128, 256, 160]);
+        let set = mebibytes(192, |config| {
+            config.storage.memory_max_bytes = Some(1000 * MIB);
+            config.log.compaction_map_max_bytes = Some(MIB);
+            config.tier.cache_bytes = Some(300 * MIB);
+            config.tier.uploads_max = Some(8);
+        });
+        assert_eq!(set, [1000, 500, 1, 300, 320]);
+    }
+}

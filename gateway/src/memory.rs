@@ -1,0 +1,63 @@
+//! Shares out the gateway's memory budget.
+//!
+//! Invariant: a setting overrides its share.
+
+use std::sync::Arc;
+
+use chronik_telemetry::memory::{Budget, MIB, Needs, Pool, Usage};
+use chronik_telemetry::process::ServiceConfig;
+use prometheus_client::registry::Registry;
+use tokio::sync::Semaphore;
+
+use crate::config::Config;
+use crate::connection::UNIT;
+
+pub const NEEDS: Needs = Needs {
+    least_bytes: 128 * MIB,
+    base_bytes: 48 * MIB,
+};
+/// Longer queues would only add delay.
+const QUEUE_MAX_BYTES: usize = 512 * MIB;
+
+/// The pools of one gateway. Clones share them.
+#[derive(Clone)]
+pub struct Memory {
+    pub budget: Budget,
+    /// Large requests from their first bytes on, until they count in `queued` or are answered.
+    pub requests: Pool,
+    /// Requests that are not the only one of their connection, in units of `connection::UNIT`.
+    pub queued: Arc<Semaphore>,
+    queued_units: usize,
+    /// Records on their way to consumers (`fetch_memory`).
+    pub fetch: Pool,
+}
+
+impl Memory {
+    pub fn new(config: &Config) -> Memory {
+        let budget = config.memory_budget();
+        let queue = |setting: Option<usize>| setting.unwrap_or(budget.part(4).min(QUEUE_MAX_BYTES));
+        let queued_units = queue(config.limits.queued_max_request_bytes).div_ceil(UNIT);
+        Memory {
+            budget,
+            requests: Pool::new(budget.part(4)),
+            queued: Arc::new(Semaphore::new(queued_units)),
+            queued_units,
+            fetch: Pool::new(queue(config.limits.fetched_max_bytes)),
+        }
+    }
+
+    pub fn register(self, registry: &mut Registry) {
+        self.budget.register(registry, move || {
+            let queued = Usage {
+                pool: "queued",
+                size_bytes: self.queued_units * UNIT,
+                used_bytes: (self.queued_units - self.queued.available_permits()) * UNIT,
+            };
+            vec![
+                self.requests.usage("requests"),
+                queued,
+                self.fetch.usage("fetch"),
+            ]
+        });
+    }
+}
