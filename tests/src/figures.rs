@@ -108,6 +108,11 @@ pub fn memory_mib(pid: u32) -> f64 {
     mib_in(&read_proc(pid, "status"), "VmRSS:")
 }
 
+/// The most resident memory that a process has had, in MiB.
+pub fn peak_memory_mib(pid: u32) -> f64 {
+    mib_in(&read_proc(pid, "status"), "VmHWM:")
+}
+
 /// Like `memory_mib`, but pages that several processes share, such as those of the program, are divided among them.
 pub fn proportional_memory_mib(pid: u32) -> f64 {
     mib_in(&read_proc(pid, "smaps_rollup"), "Pss:")

@@ -31,7 +31,7 @@ use tonic::transport::server::TcpIncoming;
 use uuid::Uuid;
 
 use super::endpoint::{AppendRequests, AppendResults};
-use super::link::{LINK_BYTES_MAX, SESSION_APPENDS_MAX, SESSION_BYTES_MAX};
+use super::link::{SESSION_APPENDS_MAX, SESSION_BYTES_MAX};
 use super::*;
 use crate::replica::Stopped;
 use crate::replica::codec::log_id;
@@ -39,6 +39,8 @@ use crate::replica::raft_config::{
     Batches, Entry, EntryData, EntryPayload, LeaderId, LogId, TypeConfig, Vote,
 };
 use crate::throttle::Throttle;
+
+const LINK_BYTES_MAX: usize = 64 << 20;
 
 /// The last log index that fake replicas have.
 const HAS_UP_TO: u64 = 50;
@@ -220,7 +222,7 @@ async fn node(broker_id: BrokerId, address: Option<SocketAddr>) -> Node {
     let stop = CancellationToken::new();
     let (behind_sender, behind) = mpsc::channel(16);
     let (peers, nudged) = Peers::new(PeersOptions {
-        link_bytes: 64 << 20,
+        link_bytes: LINK_BYTES_MAX,
         broker_id,
         incarnation: Uuid::new_v4(),
         timing: LinkTiming::default(),

@@ -16,6 +16,7 @@ mod fuzz_test;
 mod groups_test;
 mod life_test;
 mod listeners_test;
+mod memory_test;
 mod metadata_test;
 mod misdirected_test;
 mod produce_test;

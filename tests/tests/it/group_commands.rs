@@ -270,3 +270,15 @@ fn any_text_is_a_group_id() {
     assert_eq!(ambiguous.status, 400);
     cluster.stop();
 }
+
+#[test]
+fn the_first_group_gets_the_offsets_topic_of_the_gateways() {
+    let options = Options::smallest().with_setting("CHRONIK_GATEWAY_OFFSETS_TOPIC__PARTITIONS", 3);
+    let mut cluster = Cluster::start_with("first-group", options);
+    let rest = cluster.rest();
+    rest.create_topic("work", 1, 1, json!({}));
+    rest.wait_for_leader("work", 0);
+    Operator::of(&cluster).chronik("group reset new --topic work --to-offset 0 --create --execute");
+    assert_eq!(rest.partitions("__consumer_offsets").unwrap().len(), 3);
+    cluster.stop();
+}

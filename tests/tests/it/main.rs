@@ -21,6 +21,7 @@ mod group_tools;
 mod groups;
 mod lessons;
 mod malformed;
+mod memory;
 mod metrics;
 mod monitoring;
 mod one_endpoint;

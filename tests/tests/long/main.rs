@@ -8,6 +8,7 @@ mod catch_up;
 mod compaction;
 mod containers;
 mod kafka;
+mod memory;
 mod packages;
 mod replication_lag;
 mod rolling;

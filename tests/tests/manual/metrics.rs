@@ -4,6 +4,7 @@ mod coverage;
 
 use std::collections::BTreeMap;
 
+use chronik_telemetry::memory::{Budget, Pool};
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 
@@ -107,6 +108,8 @@ fn describe(metric: &Metric) -> String {
 fn registries() -> [(&'static str, Registry); 4] {
     let mut common = chronik_telemetry::http::common_metrics();
     chronik_telemetry::tls::register_examples(&mut common);
+    Budget::new(None, chronik_broker::memory::NEEDS)
+        .register(&mut common, || vec![Pool::new(0).usage("fetch")]);
     [
         ("All services", common),
         (

@@ -211,6 +211,9 @@ mod tests {
                 ..Default::default()
             }],
         );
-        assert_eq!(silent.lines().nth(1).unwrap().replace(' ', ""), "7--------");
+        assert_eq!(
+            silent.lines().nth(1).unwrap().replace(' ', ""),
+            "7---------"
+        );
     }
 }

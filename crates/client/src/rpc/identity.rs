@@ -149,6 +149,7 @@ impl OwnCluster {
         Self {
             identity: watch::Sender::new(identity),
             tls: Arc::default(),
+            budget: Arc::default(),
         }
     }
 

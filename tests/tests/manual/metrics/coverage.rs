@@ -52,6 +52,7 @@ const TESTS: [(&str, &[&str]); 6] = [
             "tests/tests/it/gateway_rest.rs",
             "tests/tests/it/last_copy.rs",
             "tests/tests/it/lost_entries.rs",
+            "tests/tests/it/memory.rs",
             "tests/tests/it/paused.rs",
             "tests/tests/it/records/reading.rs",
             "tests/tests/it/records/schemas.rs",

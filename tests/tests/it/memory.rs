@@ -1,0 +1,67 @@
+//! Services with the smallest memory budgets show them, and still take records that are larger than their pools.
+
+use std::time::Duration;
+
+use chronik_tests::cluster::{Cluster, Options};
+use chronik_tests::kcat::Kcat;
+use chronik_tests::wait::{holds, wait_for};
+use serde_json::json;
+
+const DEADLINE: Duration = Duration::from_secs(120);
+const BUDGETS: [(&str, u64); 3] = [
+    ("broker", 192 << 20),
+    ("gateway", 128 << 20),
+    ("controller", 48 << 20),
+];
+
+#[test]
+fn the_smallest_budgets_are_shown_and_pass_a_record_above_every_share() {
+    let options = BUDGETS
+        .iter()
+        .fold(Options::one_controller(), |options, (service, bytes)| {
+            options.with_setting(
+                &format!("CHRONIK_{}_MEMORY_BUDGET_BYTES", service.to_uppercase()),
+                bytes,
+            )
+        });
+    let mut cluster = Cluster::start_with(
+        "small-budgets",
+        Options {
+            brokers: 2,
+            ..options
+        },
+    );
+    let rest = cluster.rest();
+    rest.create_topic("large", 1, 2, json!({"max.message.bytes": "50000000"}));
+    rest.wait_until_healthy("large", DEADLINE);
+    let kcat = Kcat::of(&cluster, "large", DEADLINE);
+    let lines = format!("a\n{}\nbc\n", "x".repeat(34_000_000));
+    kcat.write(
+        "-X message.max.bytes=50000000 -X enable.idempotence=true",
+        &lines,
+    );
+    assert_eq!(kcat.read("-o beginning -f %S,"), "1,34000000,2,");
+
+    for (service, bytes) in BUDGETS {
+        let shown = format!(
+            "chronik_memory_budget_bytes = {bytes}; chronik_memory_limit_bytes > 1e8; chronik_memory_peak_bytes > 1e6"
+        );
+        cluster.expect_metrics(&format!("{service}-1"), &shown);
+    }
+    cluster.expect_metrics(
+        "broker-1",
+        "chronik_memory_pool_size_bytes{pool=log} = 33554432; chronik_memory_pool_used_bytes{pool=fetch} = 0",
+    );
+    cluster.expect_metrics("gateway", "chronik_memory_pool_used_bytes = 0");
+    for (service, bytes) in &BUDGETS[..2] {
+        wait_for("the budget in the statistics", DEADLINE, || {
+            let stats = rest.get("/v1/stats")?;
+            holds(
+                stats[format!("{service}s")][0]["process"]["memory_budget_bytes"] == *bytes,
+                &stats,
+            )
+        });
+    }
+    cluster.assert_no_panic();
+    cluster.stop();
+}
