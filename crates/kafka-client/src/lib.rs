@@ -1,1 +1,28 @@
-//! Reads a mirror's source cluster over the Kafka protocol.
+//! Reads a mirror's source cluster over the Kafka protocol: Chronik, or Apache Kafka from 2.8 on.
+//!
+//! Invariant: every call is bounded in time and memory, whatever the source sends. Records are returned as the source
+//! stores them.
+
+mod credentials;
+mod error;
+
+mod connection;
+mod sasl;
+
+mod client;
+mod fetch;
+mod list_offsets;
+mod metadata;
+
+#[cfg(test)]
+mod connection_test;
+#[cfg(test)]
+mod fuzz_test;
+
+pub use client::Client;
+pub use credentials::{Credentials, Mechanism, check_credentials};
+pub use error::{Error, ErrorCode};
+pub use fetch::{FetchLimits, FetchPosition, FetchSession, Fetched, Records};
+pub use list_offsets::Position;
+pub(crate) use metadata::address;
+pub use metadata::{Metadata, PartitionMetadata, TopicMetadata};

@@ -21,7 +21,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("tls", &[]),
     ("telemetry", &["security", "tls"]),
     ("client", &["proto", "tls", "types", "telemetry"]),
-    ("kafka-client", &["security", "tls", "types"]),
+    ("kafka-client", &["security", "telemetry", "tls", "types"]),
     ("tier", &["types", "telemetry"]),
     (
         "controller",
@@ -70,6 +70,7 @@ const EDGES: &[(&str, &[&str])] = &[
         "broker",
         &[
             "coordinator",
+            "kafka-client",
             "storage",
             "client",
             "openraft",
@@ -105,7 +106,7 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("openraft", &["openraft"]),
     ("aws-sdk-s3", &["tier"]),
     ("rustls", &["tls"]),
-    ("kafka-wire", &["gateway"]),
+    ("kafka-wire", &["gateway", "kafka-client"]),
     ("axum", &["controller", "gateway", "rest", "telemetry"]),
 ];
 

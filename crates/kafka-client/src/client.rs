@@ -1,0 +1,166 @@
+//! The client of one source cluster: finds a broker that answers, and keeps connections between calls.
+//!
+//! Invariant: a call may be sent twice, and may be cancelled at any point.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use kafka_wire::RequestResponsePair;
+use parking_lot::Mutex;
+
+use crate::connection::Connection;
+use crate::credentials::Loaded;
+use crate::{Credentials, Error};
+
+const IDLE_CONNECTIONS_MAX: usize = 64;
+/// Brokers from the last metadata that one call tries after the bootstrap addresses.
+const LEARNED_TRIES_MAX: usize = 2;
+
+/// Clones share their connections, which close with the last of them.
+#[derive(Clone)]
+pub struct Client {
+    credentials: Option<Arc<(String, Credentials)>>,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// In both lists, an address that has failed moves to the end.
+    bootstrap: Vec<String>,
+    learned: Vec<String>,
+    idle: VecDeque<Connection>,
+}
+
+impl Client {
+    /// Connects to nothing yet. `credentials` names one of `known`; None means plaintext without a login.
+    pub fn new(
+        bootstrap: &[String],
+        credentials: Option<&str>,
+        known: &BTreeMap<String, Credentials>,
+    ) -> Result<Client, Error> {
+        let find = |name: &str| {
+            let table = format!("mirror-credentials.{}", name.escape_debug());
+            let Some(found) = known.get(name) else {
+                return Err(format!(
+                    "the table [{table}] is missing; add it to all brokers and controllers"
+                ));
+            };
+            let is_barred =
+                |address: &&String| !found.sources.is_empty() && !found.sources.contains(address);
+            match bootstrap.iter().find(is_barred) {
+                Some(address) => Err(format!("{address:?} is not in {table}.sources")),
+                None => Ok(Arc::new((name.to_owned(), found.clone()))),
+            }
+        };
+        Ok(Client {
+            credentials: credentials
+                .map(find)
+                .transpose()
+                .map_err(Error::Credentials)?,
+            state: Arc::new(Mutex::new(State {
+                bootstrap: bootstrap.to_vec(),
+                ..State::default()
+            })),
+        })
+    }
+
+    /// Calls one broker, in the highest of `versions` that it supports.
+    pub(crate) async fn call<R: RequestResponsePair>(
+        &self,
+        address: &str,
+        versions: RangeInclusive<i16>,
+        request: &R,
+    ) -> Result<R::Response, Error> {
+        let mut idle = self.take_idle(address);
+        loop {
+            let was_idle = idle.is_some();
+            let mut connection = match idle.take() {
+                Some(connection) => connection,
+                None => self.connect(address).await?,
+            };
+            match connection.call(versions.clone(), request).await {
+                // Brokers close connections that are idle, or whose login has expired.
+                Err(Error::Connection { .. }) if was_idle => {}
+                answer => return answer.inspect(|_| self.keep(connection)),
+            }
+        }
+    }
+
+    /// Calls the first broker that answers. If none does, the error of one that was reached says the most.
+    pub(crate) async fn call_any<R: RequestResponsePair>(
+        &self,
+        versions: RangeInclusive<i16>,
+        request: &R,
+    ) -> Result<R::Response, Error> {
+        let mut errors = Vec::new();
+        for address in self.candidates() {
+            // Before the call, which the caller may give up on.
+            self.reorder(|other| *other == address);
+            match self.call(&address, versions.clone(), request).await {
+                Ok(answer) => {
+                    self.reorder(|other| *other != address);
+                    return Ok(answer);
+                }
+                Err(error) => errors.push(error),
+            }
+        }
+        let error = errors
+            .into_iter()
+            .min_by_key(|error| matches!(error, Error::Connection { .. }));
+        Err(error.unwrap_or_else(|| Error::Credentials("the source has no address".to_owned())))
+    }
+
+    pub(crate) async fn connect(&self, address: &str) -> Result<Connection, Error> {
+        let loaded = match self.credentials.clone() {
+            Some(named) => tokio::task::spawn_blocking(move || named.1.load(&named.0))
+                .await
+                .unwrap_or_else(|error| Err(error.to_string()))
+                .map_err(Error::Credentials)?,
+            None => Loaded::default(),
+        };
+        Box::pin(Connection::open(address, loaded)).await
+    }
+
+    pub(crate) fn learn(&self, brokers: &BTreeMap<i32, String>) {
+        let mut state = self.state.lock();
+        state.learned = brokers
+            .values()
+            .filter(|address| !state.bootstrap.contains(address))
+            .cloned()
+            .collect();
+    }
+
+    fn candidates(&self) -> Vec<String> {
+        let state = self.state.lock();
+        state
+            .bootstrap
+            .iter()
+            .chain(state.learned.iter().take(LEARNED_TRIES_MAX))
+            .cloned()
+            .collect()
+    }
+
+    fn reorder(&self, comes_last: impl Fn(&String) -> bool) {
+        let comes_last: &dyn Fn(&String) -> bool = &comes_last;
+        let mut state = self.state.lock();
+        state.bootstrap.sort_by_key(comes_last);
+        state.learned.sort_by_key(comes_last);
+    }
+
+    fn take_idle(&self, address: &str) -> Option<Connection> {
+        let idle = &mut self.state.lock().idle;
+        idle.remove(
+            idle.iter()
+                .rposition(|connection| connection.address == address)?,
+        )
+    }
+
+    fn keep(&self, connection: Connection) {
+        let idle = &mut self.state.lock().idle;
+        idle.push_back(connection);
+        if idle.len() > IDLE_CONNECTIONS_MAX {
+            idle.pop_front();
+        }
+    }
+}

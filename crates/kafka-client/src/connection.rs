@@ -1,0 +1,216 @@
+//! One connection to a broker of the source: TLS, versions, the login, and one request at a time.
+//!
+//! Invariant: a connection is dropped after a call that has failed or was cancelled, because a part of the answer may
+//! still arrive.
+
+use std::collections::HashMap;
+use std::fmt::Display;
+use std::io;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use chronik_telemetry::memory::{Held, Pool};
+use chronik_tls::Stream;
+use kafka_wire::{
+    ApiVersionsRequest, OutboundFrameLimits, RequestResponsePair, ResponseHeader, encode_request,
+    response_header_version_for,
+};
+use kafka_wire_core::{ApiVersion, DecodeLimits, Decoder, KafkaDecode};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::credentials::Loaded;
+use crate::{Error, ErrorCode, sasl};
+
+/// Operators of the source can set a quota for it.
+const CLIENT_ID: &str = "chronik-mirror";
+/// Includes the TLS handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A large answer may take long on a slow link, so the limit is for each step of this size.
+const STEP_BYTES: usize = 64 * 1024;
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The largest batch that a log accepts.
+const FRAME_BYTES_MAX: usize = 100 << 20;
+const PROTOCOL_HINT: &str = "check the port, and whether it needs TLS or a login";
+
+pub(crate) struct Connection {
+    pub address: String,
+    /// Pays for each answer until its last byte is dropped.
+    pub memory: Option<Pool>,
+    stream: Stream,
+    versions: HashMap<i16, RangeInclusive<i16>>,
+    correlation_id: i32,
+}
+
+struct Frame {
+    bytes: Vec<u8>,
+    _memory: Option<Held>,
+}
+
+impl AsRef<[u8]> for Frame {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Connection {
+    pub async fn open(address: &str, credentials: Loaded) -> Result<Connection, Error> {
+        let connect = async {
+            let socket = TcpStream::connect(address).await?;
+            socket.set_nodelay(true)?;
+            let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+            match credentials.tls {
+                Some(tls) => chronik_tls::connect(tls, host, socket)
+                    .await
+                    .map_err(io::Error::other),
+                None => Ok(Stream::Plain(socket)),
+            }
+        };
+        let mut connection = Connection {
+            address: address.to_owned(),
+            memory: None,
+            stream: within(CONNECT_TIMEOUT, connect)
+                .await
+                .map_err(|error| broken(address, &error))?,
+            versions: HashMap::new(),
+            correlation_id: 0,
+        };
+        let answer = connection
+            .call_in(0, &ApiVersionsRequest::default())
+            .await?;
+        ErrorCode::check(answer.error_code)?;
+        for api in answer.api_keys {
+            connection
+                .versions
+                .insert(api.api_key, api.min_version..=api.max_version);
+        }
+        if let Some(login) = credentials.login {
+            sasl::log_in(&mut connection, login).await?;
+        }
+        Ok(connection)
+    }
+
+    /// The highest of `wanted` that the broker supports.
+    pub fn version<R: RequestResponsePair>(
+        &self,
+        mut wanted: RangeInclusive<i16>,
+    ) -> Result<i16, Error> {
+        let offered = self.versions.get(&R::API_KEY.value());
+        offered
+            .and_then(|offered| wanted.rfind(|version| offered.contains(version)))
+            .ok_or(Error::Unsupported {
+                api: R::NAME.trim_end_matches("Request"),
+            })
+    }
+
+    pub async fn call<R: RequestResponsePair>(
+        &mut self,
+        versions: RangeInclusive<i16>,
+        request: &R,
+    ) -> Result<R::Response, Error> {
+        self.call_in(self.version::<R>(versions)?, request).await
+    }
+
+    async fn call_in<R: RequestResponsePair>(
+        &mut self,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response, Error> {
+        self.correlation_id = self.correlation_id.checked_add(1).unwrap_or(1);
+        let (id, mut out) = (self.correlation_id, BytesMut::new());
+        let limits = OutboundFrameLimits::new(FRAME_BYTES_MAX);
+        encode_request(
+            &mut out,
+            id,
+            Some(CLIENT_ID.into()),
+            request,
+            ApiVersion::new(version),
+            limits,
+        )
+        .map_err(|_| Error::Unsupported { api: R::NAME })?;
+        let frame = self.exchange(&out).await;
+        decode::<R>(
+            frame.map_err(|error| broken(&self.address, &error))?,
+            version,
+            id,
+        )
+    }
+
+    async fn exchange(&mut self, request: &[u8]) -> io::Result<Bytes> {
+        let stream = &mut self.stream;
+        let ask = async {
+            stream.write_all(request).await?;
+            stream.flush().await?;
+            stream.read_u32().await
+        };
+        let size = within(STEP_TIMEOUT, ask).await? as usize;
+        if size > FRAME_BYTES_MAX {
+            let cause = format!(
+                "its answer is not in the Kafka protocol, or has more than 100 MiB; {PROTOCOL_HINT}"
+            );
+            return Err(io::Error::other(cause));
+        }
+        let _memory = match &self.memory {
+            Some(pool) if size > STEP_BYTES => Some(pool.take(size).await),
+            _ => None,
+        };
+        let (mut bytes, mut rest) = (Vec::with_capacity(size), stream.take(size as u64));
+        while bytes.len() < size {
+            let goal = size.min(bytes.len() + STEP_BYTES);
+            let step = async {
+                while bytes.len() < goal {
+                    if rest.read_buf(&mut bytes).await? == 0 {
+                        return Err(io::ErrorKind::UnexpectedEof.into());
+                    }
+                }
+                Ok(())
+            };
+            within(STEP_TIMEOUT, step).await?;
+        }
+        Ok(Bytes::from_owner(Frame { bytes, _memory }))
+    }
+}
+
+/// Decodes a frame after its length.
+pub(crate) fn decode<R: RequestResponsePair>(
+    frame: Bytes,
+    version: i16,
+    correlation_id: i32,
+) -> Result<R::Response, Error> {
+    let version = ApiVersion::new(version);
+    let mut limits = DecodeLimits::default();
+    limits.max_bytes_bytes = FRAME_BYTES_MAX;
+    limits.max_string_bytes = 64 * 1024;
+    let mut decoder = Decoder::new(frame, limits).map_err(malformed)?;
+    let header_version =
+        ApiVersion::new(response_header_version_for::<R>(version).map_err(malformed)?);
+    let header = ResponseHeader::decode(&mut decoder, header_version).map_err(malformed)?;
+    if header.correlation_id != correlation_id {
+        return Err(malformed("it belongs to another request"));
+    }
+    R::Response::decode(&mut decoder, version).map_err(malformed)
+}
+
+fn malformed(cause: impl Display) -> Error {
+    Error::Malformed(cause.to_string())
+}
+
+async fn within<T>(limit: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let late = |_| Err(io::Error::other(format!("no answer within {limit:?}")));
+    timeout(limit, step).await.unwrap_or_else(late)
+}
+
+fn broken(address: &str, error: &io::Error) -> Error {
+    let cause = match error.kind() {
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
+            format!("the source closed it; if that goes on, {PROTOCOL_HINT}")
+        }
+        _ => chronik_tls::explain(error).unwrap_or_else(|| error.to_string()),
+    };
+    Error::Connection {
+        address: address.to_owned(),
+        cause,
+    }
+}

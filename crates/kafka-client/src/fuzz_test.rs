@@ -1,0 +1,63 @@
+//! Fuzz test: any bytes from a source give a value or an error.
+
+use bytes::{Bytes, BytesMut};
+use chronik_fuzz::{Counted, Random, Subject, check};
+use kafka_wire::{FetchRequest, MetadataRequest, MetadataResponse};
+use kafka_wire_core::{ApiVersion, Encoder, KafkaEncode};
+
+use crate::Metadata;
+use crate::connection::decode;
+use crate::fetch::Session;
+use crate::fetch::tests::{answer, position};
+use crate::sasl::Challenge;
+
+#[global_allocator]
+static ALLOCATOR: Counted = Counted;
+
+fn frame(answer: &impl KafkaEncode) -> Vec<u8> {
+    let mut out = BytesMut::zeroed(5);
+    answer
+        .encode(&mut Encoder::new(&mut out), ApiVersion::new(12))
+        .unwrap();
+    out.to_vec()
+}
+
+fn metadata(random: &mut Random) -> Vec<u8> {
+    let mut answer = MetadataResponse::default();
+    answer.brokers = vec![Default::default(); random.index(3)];
+    answer.topics = vec![Default::default()];
+    answer.topics[0].partitions = vec![Default::default(); random.index(4)];
+    frame(&answer)
+}
+
+fn read_metadata(input: &[u8]) {
+    let _ = decode::<MetadataRequest>(Bytes::copy_from_slice(input), 12, 0)
+        .map(|answer| Metadata::new(&answer));
+}
+
+fn read_fetch(input: &[u8]) {
+    if let Ok(answer) = decode::<FetchRequest>(Bytes::copy_from_slice(input), 12, 0) {
+        let fetched = Session::default().answers(&[position(0, 0)], answer, true);
+        assert_eq!(fetched.map_or(1, |fetched| fetched.len()), 1);
+    }
+}
+
+#[test]
+fn broken_input_is_refused() {
+    let read_challenge =
+        |input: &[u8]| drop(Challenge::parse(&String::from_utf8_lossy(input), "ab"));
+    let subjects = vec![
+        Subject::new("metadata", metadata, read_metadata),
+        Subject::new(
+            "a fetch answer",
+            |random| frame(&answer(random.below(4) as i32)),
+            read_fetch,
+        ),
+        Subject::new(
+            "a SCRAM challenge",
+            |_| b"r=abcd,s=AAAA,i=4096".to_vec(),
+            read_challenge,
+        ),
+    ];
+    check(subjects, 50);
+}

@@ -1,0 +1,131 @@
+//! Metadata: the source's brokers, topics and leaders.
+//!
+//! Invariant: asking for a topic never creates it.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use chronik_types::epoch::LeaderEpoch;
+use chronik_types::id::{PartitionIndex, TopicId};
+use kafka_wire::metadata_request::MetadataRequestTopic;
+use kafka_wire::metadata_response::MetadataResponseTopic;
+use kafka_wire::{MetadataRequest, MetadataResponse};
+use uuid::Uuid;
+
+use crate::error::quote;
+use crate::{Client, Error, ErrorCode};
+
+/// Those with topic ids.
+pub(crate) const VERSIONS: RangeInclusive<i16> = 10..=12;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Metadata {
+    pub cluster_id: String,
+    /// `host:port` by broker id.
+    pub brokers: BTreeMap<i32, String>,
+    pub topics: Vec<TopicMetadata>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TopicMetadata {
+    pub name: String,
+    pub topic_id: TopicId,
+    pub is_internal: bool,
+    pub error: Option<ErrorCode>,
+    /// Sorted by index.
+    pub partitions: Vec<PartitionMetadata>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct PartitionMetadata {
+    pub partition: PartitionIndex,
+    pub leader: Option<i32>,
+    pub leader_epoch: LeaderEpoch,
+    pub replica_count: usize,
+}
+
+impl Client {
+    /// Describes these topics, or with None all that the user may see.
+    pub async fn metadata(&self, topics: Option<&[&str]>) -> Result<Metadata, Error> {
+        let metadata = Metadata::new(&self.call_any(VERSIONS, &request(topics)).await?);
+        self.learn(&metadata.brokers);
+        Ok(metadata)
+    }
+}
+
+impl Metadata {
+    pub(crate) fn new(answer: &MetadataResponse) -> Metadata {
+        let brokers = answer.brokers.iter();
+        Metadata {
+            cluster_id: quote(answer.cluster_id.as_deref().unwrap_or_default()),
+            brokers: brokers
+                .map(|broker| (broker.node_id, crate::address(&broker.host, broker.port)))
+                .collect(),
+            topics: answer.topics.iter().map(TopicMetadata::new).collect(),
+        }
+    }
+
+    /// The address of the partition's leader.
+    pub fn leader_of(&self, partition: &PartitionMetadata) -> Result<&str, Error> {
+        let address = partition
+            .leader
+            .and_then(|leader| self.brokers.get(&leader));
+        address
+            .map(String::as_str)
+            .ok_or(Error::Refused(ErrorCode::LEADER_NOT_AVAILABLE))
+    }
+}
+
+impl TopicMetadata {
+    fn new(topic: &MetadataResponseTopic) -> TopicMetadata {
+        let mut partitions =
+            Vec::from_iter(topic.partitions.iter().map(|partition| PartitionMetadata {
+                partition: PartitionIndex(partition.partition_index),
+                leader: (partition.leader_id >= 0).then_some(partition.leader_id),
+                leader_epoch: LeaderEpoch(partition.leader_epoch),
+                replica_count: partition.replica_nodes.len(),
+            }));
+        partitions.sort_unstable_by_key(|partition| partition.partition);
+        TopicMetadata {
+            name: topic.name.as_deref().unwrap_or_default().to_owned(),
+            topic_id: TopicId(Uuid::from_bytes(topic.topic_id.to_bytes())),
+            is_internal: topic.is_internal,
+            error: ErrorCode::of(topic.error_code),
+            partitions,
+        }
+    }
+
+    /// Whether the source says that it has no topic of this name. A topic that the user may not see is not missing.
+    pub fn is_missing(&self) -> bool {
+        self.error == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+    }
+
+    pub fn partition(&self, index: PartitionIndex) -> Option<&PartitionMetadata> {
+        let at = self
+            .partitions
+            .binary_search_by_key(&index, |partition| partition.partition);
+        self.partitions.get(at.ok()?)
+    }
+}
+
+pub(crate) fn request(topics: Option<&[&str]>) -> MetadataRequest {
+    let named = |name: &&str| {
+        let mut topic = MetadataRequestTopic::default();
+        topic.name = Some((*name).into());
+        topic
+    };
+    let mut request = MetadataRequest::default();
+    request.topics = topics.map(|names| names.iter().map(named).collect());
+    request.allow_auto_topic_creation = false;
+    request
+}
+
+/// `host:port`, with brackets around an IPv6 address.
+pub(crate) fn address(host: &str, port: i32) -> String {
+    let host = quote(host.trim_matches(['[', ']']));
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    }
+}
