@@ -35,6 +35,7 @@ class Setup:
     keep: bool = False
     chronik_flags: Sequence[str] = ()
     chronik_environment: Mapping[str, str] = field(default_factory=dict)
+    kafka_nodes: int = 3
 
     def java(self, *options: str) -> list[str]:
         """The start of a command line that runs a class of Apache Kafka."""
@@ -139,14 +140,15 @@ class Cluster:
 
 
 class Kafka(Cluster):
-    """Three processes, each of them a broker and a controller."""
+    """Each process is a broker and a controller."""
 
     CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qk"
 
     def start(self, connections: int) -> None:
         # Apache Kafka has no limit for connections by default.
-        ports = free_ports(6)
-        brokers, controllers = ports[:3], ports[3:]
+        nodes = self.setup.kafka_nodes
+        ports = free_ports(2 * nodes)
+        brokers, controllers = ports[:nodes], ports[nodes:]
         voters = ",".join(f"{node}@127.0.0.1:{port}" for node, port in enumerate(controllers, 1))
         for node, (broker, controller) in enumerate(zip(brokers, controllers, strict=True), 1):
             settings = [

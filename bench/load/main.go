@@ -1,6 +1,6 @@
 // Command load puts load on a Kafka-compatible cluster, measures it, and checks that the cluster did what it was asked.
 //
-//	load create|delete|records|transactions|groups -help
+//	load create|delete|records|copy|transactions|groups -help
 //
 // The last line of output is a JSON object with the figures. The exit code is 2 if the check has failed.
 package main
@@ -23,13 +23,14 @@ var commands = map[string]func() (figures, error){
 	"create":       changeTopic(createTopic),
 	"delete":       changeTopic(deleteTopic),
 	"records":      measureRecords,
+	"copy":         measureCopy,
 	"transactions": measureTransactions,
 	"groups":       measureGroups,
 }
 
 func main() {
 	if len(os.Args) < 2 || commands[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "usage: load create|delete|records|transactions|groups [flags]")
+		fmt.Fprintln(os.Stderr, "usage: load create|delete|records|copy|transactions|groups [flags]")
 		os.Exit(64)
 	}
 	command := commands[os.Args[1]]

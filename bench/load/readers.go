@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,7 +22,7 @@ type readResult struct {
 
 func newReader(o options, more ...kgo.Opt) (*kgo.Client, error) {
 	return o.newClient(append(more,
-		kgo.SeedBrokers(strings.Split(o.brokers, ",")...),
+		kgo.SeedBrokers(strings.Split(cmp.Or(o.readFrom, o.brokers), ",")...),
 		kgo.ConsumeTopics(o.topic),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.FetchMaxBytes(64<<20),

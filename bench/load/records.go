@@ -14,6 +14,8 @@ import (
 type options struct {
 	access
 	brokers     string
+	readFrom    string
+	replicas    int
 	topic       string
 	partitions  int
 	producers   int
@@ -52,6 +54,7 @@ type result struct {
 func measureRecords() (figures, error) {
 	var o options
 	flag.StringVar(&o.brokers, "brokers", "127.0.0.1:9092", "host:port of the cluster")
+	flag.StringVar(&o.readFrom, "read-from", "", "host:port of another cluster, whose copy of the topic is read")
 	flag.StringVar(&o.topic, "topic", "load", "an existing, empty topic")
 	flag.IntVar(&o.partitions, "partitions", 6, "partitions of the topic")
 	flag.IntVar(&o.producers, "producers", 1, "producer clients, each with its own connections")

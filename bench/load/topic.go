@@ -34,6 +34,7 @@ func changeTopic(change func(context.Context, *kgo.Client, options) error) func(
 		flag.StringVar(&o.brokers, "brokers", "127.0.0.1:9092", "host:port of the cluster")
 		flag.StringVar(&o.topic, "topic", "load", "name of the topic")
 		flag.IntVar(&o.partitions, "partitions", 6, "partitions of a new topic")
+		flag.IntVar(&o.replicas, "replicas", 3, "replication factor of a new topic")
 		o.defineFlags()
 		flag.Parse()
 		ctx, cancel := context.WithTimeout(context.Background(), topicTimeout)
@@ -54,8 +55,8 @@ func createTopic(ctx context.Context, client *kgo.Client, o options) error {
 	count := min(o.partitions, partitionsAtOnce)
 	create := kmsg.NewPtrCreateTopicsRequest()
 	create.Topics = []kmsg.CreateTopicsRequestTopic{{
-		Topic: o.topic, NumPartitions: int32(count), ReplicationFactor: 3,
-		Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: "min.insync.replicas", Value: new("2")}},
+		Topic: o.topic, NumPartitions: int32(count), ReplicationFactor: int16(o.replicas),
+		Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: "min.insync.replicas", Value: new(fmt.Sprint(o.replicas/2 + 1))}},
 	}}
 	created, err := create.RequestWith(ctx, client)
 	if err == nil {
@@ -81,6 +82,12 @@ func createTopic(ctx context.Context, client *kgo.Client, o options) error {
 }
 
 func areLeadersReady(ctx context.Context, client *kgo.Client, o options) bool {
+	_, isComplete := sumOfEnds(ctx, client, o)
+	return isComplete
+}
+
+// sumOfEnds adds up the end offsets of a topic. It is complete if every partition has answered.
+func sumOfEnds(ctx context.Context, client *kgo.Client, o options) (sum int, isComplete bool) {
 	topic := kmsg.ListOffsetsRequestTopic{Topic: o.topic}
 	for number := range o.partitions {
 		partition := kmsg.NewListOffsetsRequestTopicPartition()
@@ -91,17 +98,18 @@ func areLeadersReady(ctx context.Context, client *kgo.Client, o options) bool {
 	request.Topics = append(request.Topics, topic)
 	response, err := request.RequestWith(ctx, client)
 	if err != nil {
-		return false
+		return 0, false
 	}
 	ready := 0
 	for _, topic := range response.Topics {
 		for _, partition := range topic.Partitions {
 			if partition.ErrorCode == 0 {
 				ready++
+				sum += int(partition.Offset)
 			}
 		}
 	}
-	return ready == o.partitions
+	return sum, ready == o.partitions
 }
 
 func deleteTopic(ctx context.Context, client *kgo.Client, o options) error {
