@@ -10,13 +10,14 @@ use std::path::PathBuf;
 use chronik_telemetry::build::version_and_commit;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
-pub use self::topic::{DescribeTopic, TopicCommand};
+pub use self::topic::{DescribeTopic, TopicCommand, key_value};
 use crate::certs::CertsCommand;
 use crate::commands::acl::AclCommand;
 use crate::commands::check::Check;
 use crate::commands::doctor::Doctor;
 use crate::commands::events::EventsCommand;
 use crate::commands::group::GroupCommand;
+use crate::commands::mirror::MirrorCommand;
 use crate::commands::moves::MoveFlags;
 use crate::commands::profile::ProfileCommand;
 use crate::commands::quota::QuotaCommand;
@@ -85,6 +86,9 @@ pub enum Command {
     /// Manage the S3 tier: its state, and topics or a whole cluster from the bucket.
     #[command(subcommand)]
     Tier(TierCommand),
+    /// Copy topics of Apache Kafka or of another Chronik with their offsets, and switch over to the copies.
+    #[command(subcommand)]
+    Mirror(MirrorCommand),
     /// Make a CA, and certificates for services, listeners and clients.
     #[command(subcommand)]
     Certs(CertsCommand),

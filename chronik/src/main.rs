@@ -95,6 +95,7 @@ fn run(command: Command) -> ExitCode {
         Command::Events(command) => Box::pin(commands::events::run(command)),
         Command::Quota(command) => Box::pin(commands::quota::run(command)),
         Command::Tier(command) => Box::pin(commands::tier::run(command)),
+        Command::Mirror(command) => Box::pin(commands::mirror::run(command)),
         Command::User(command) => Box::pin(commands::user::run(command)),
         Command::Acl(command) => Box::pin(commands::acl::run(command)),
         Command::Profile(command) => Box::pin(commands::profile::run(command)),

@@ -64,6 +64,37 @@ impl LoginFlags {
         })
     }
 
+    /// A second cluster of the same command, by its profile or its addresses. The login of flags and variables is
+    /// that of the first one, so it is not used.
+    pub fn second_target(
+        &self,
+        profile: Option<&Path>,
+        given: &[String],
+    ) -> anyhow::Result<Target> {
+        let profile = match profile {
+            Some(chosen) => Profile::read(&Profiles::locate(chosen)?)?,
+            None => Profile::default(),
+        };
+        let urls = urls(&profile, given);
+        let mut login = None;
+        if let Some(user) = profile.user {
+            self.check_private(&urls)?;
+            let password = match &profile.password_file {
+                Some(file) => password::read(file, &user)?,
+                None => password::ask(
+                    &format!("Password of {user} in the other cluster"),
+                    "a profile with a password",
+                )?,
+            };
+            login = Some(Login { user, password });
+        }
+        Ok(Target {
+            urls,
+            ca_file: profile.ca_file,
+            login,
+        })
+    }
+
     /// Fails if a password would cross the network unencrypted.
     pub fn check_private(&self, urls: &[String]) -> anyhow::Result<()> {
         let is_private = |url: &&String| self.trust_address || is_https(url) || is_loopback(url);

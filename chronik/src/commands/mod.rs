@@ -22,6 +22,7 @@ pub mod doctor;
 pub mod events;
 pub mod gateway;
 pub mod group;
+pub mod mirror;
 pub mod moves;
 pub mod partition;
 pub mod profile;

@@ -1,0 +1,197 @@
+//! `chronik mirror reverse`: first turns the originals into mirrors of their copies, then promotes the copies.
+//!
+//! Invariant: only a topic whose original is read-only is promoted, so none is ever writable in both clusters. The
+//! command keeps no state: run again, it continues from what the two clusters report.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use anyhow::{Context as _, ensure};
+use chronik_rest_types::{
+    Cluster, Mirror, MirrorTopic, MirrorTopics, NewMirror, NewMirrorReversal,
+};
+use clap::Args;
+use reqwest::StatusCode;
+
+use super::settings::entries;
+use super::switch::Switch;
+use super::{topics_path, views};
+use crate::output::{self, counted};
+use crate::rest::{RestClient, RestError};
+
+const REVERSALS: &str = "/v1/mirror-reversals";
+
+#[derive(Args)]
+#[command(group = clap::ArgGroup::new("source").required(true))]
+pub struct Reverse {
+    /// The profile with the source's REST addresses and login.
+    #[arg(long, value_name = "NAME|PATH", group = "source")]
+    source_profile: Option<PathBuf>,
+    /// REST addresses of a source that needs no login, comma-separated.
+    #[arg(long, value_name = "URL", value_delimiter = ',', group = "source")]
+    source_rest_url: Vec<String>,
+    /// Some Kafka addresses of this cluster, which the old source will copy from; comma-separated.
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required = true)]
+    new_source: Vec<String>,
+    /// The name of credentials for this cluster, in the settings of the old source.
+    #[arg(long, value_name = "NAME")]
+    new_credentials: Option<String>,
+    /// Name of the mirror that the old source gets. [default: the same]
+    #[arg(long, value_name = "NAME")]
+    new_name: Option<String>,
+    #[command(flatten)]
+    switch: Switch,
+}
+
+impl Reverse {
+    pub async fn run(&self) -> anyhow::Result<()> {
+        let switch = &self.switch;
+        let (here, mirror) = switch.connect().await?;
+        let source = self.connect_source(&mirror).await?;
+        let topics = self.chosen_topics(&here, &source).await?;
+        let copying = topics.iter().filter(|topic| topic.state == "copying");
+        let mut reversal = NewMirrorReversal {
+            mirror: self.new_mirror(mirror),
+            source_cluster_id: here.get::<Cluster>("/v1/cluster").await?.body.cluster_id,
+            topic_ids: copying.map(|topic| topic.source_topic_id).collect(),
+            dry_run: true,
+            timeout_ms: Some(switch.access.timeout_ms),
+        };
+        if !reversal.topic_ids.is_empty() {
+            if switch.dry_run || !switch.consent.yes {
+                let plan = switch
+                    .post(&source, REVERSALS, &reversal)
+                    .await
+                    .context("at the source")?;
+                if switch.dry_run || plan.outcome != "ready" {
+                    return switch.report(&plan);
+                }
+                output::note(&views::switch(&plan));
+                switch
+                    .consent
+                    .require("The source will refuse writes to these topics. Reverse?")?;
+            }
+            reversal.dry_run = false;
+            let turned = switch
+                .post(&source, REVERSALS, &reversal)
+                .await
+                .context("at the source")?;
+            ensure!(
+                turned.outcome == "done",
+                "the source has not finished its part; repeat the command"
+            );
+            output::note(&format!(
+                "read-only at the source now: {}",
+                counted(reversal.topic_ids.len(), "topic")
+            ));
+        }
+        let names = topics.into_iter().map(|topic| topic.name).collect();
+        let promoted = switch
+            .request(&here, "promote", Some(names), switch.dry_run)
+            .await;
+        switch.report(
+            &promoted.context(
+                "the topics may be read-only in both clusters until you repeat the command",
+            )?,
+        )
+    }
+
+    async fn connect_source(&self, mirror: &Mirror) -> anyhow::Result<RestClient> {
+        let login = &self.switch.access.login;
+        let target = login.second_target(self.source_profile.as_deref(), &self.source_rest_url)?;
+        let client = RestClient::new(
+            &target.urls,
+            target.ca_file.as_deref(),
+            target.login,
+            self.switch.timeout(),
+        )?;
+        let cluster = client.get::<Cluster>("/v1/cluster").await;
+        let found = cluster
+            .context("cannot read the source's REST API, which only a Chronik cluster has")?;
+        ensure!(
+            found.cluster_id == mirror.source_cluster_id,
+            "the REST address given for the source is that of cluster {}, but the mirror copies cluster {}",
+            found.cluster_id,
+            mirror.source_cluster_id
+        );
+        Ok(client)
+    }
+
+    /// The topics that are being copied, and those that an earlier run has switched.
+    async fn chosen_topics(
+        &self,
+        here: &RestClient,
+        source: &RestClient,
+    ) -> anyhow::Result<Vec<MirrorTopic>> {
+        let mut chosen = BTreeMap::new();
+        for pattern in self
+            .switch
+            .patterns()
+            .unwrap_or_else(|| vec!["*".to_owned()])
+        {
+            let path = topics_path(&self.switch.name, Some(pattern.clone()));
+            let topics = here.get::<MirrorTopics>(&path).await?.body.topics;
+            ensure!(
+                !topics.is_empty(),
+                "no topic of the mirror matches {pattern}"
+            );
+            chosen.extend(topics.into_iter().map(|topic| (topic.name.clone(), topic)));
+        }
+        let turned = self.turned_topics(source).await?;
+        let (topics, apart): (Vec<_>, Vec<_>) = chosen.into_values().partition(|topic| {
+            topic.state == "copying" || (topic.state != "held" && turned.contains(&topic.name))
+        });
+        ensure!(
+            !topics.is_empty(),
+            "none of these topics is being copied; after a promotion or failover, delete them in one cluster and \
+             mirror them from the other"
+        );
+        ensure!(
+            topics.iter().all(|topic| topic.progress.failed_count == 0),
+            "a topic with failed partitions cannot be reversed:{}",
+            views::reasons(&topics).trim_end()
+        );
+        for topic in apart {
+            output::note(&format!(
+                "{} is left out: it is not being copied",
+                topic.name
+            ));
+        }
+        Ok(topics)
+    }
+
+    async fn turned_topics(&self, source: &RestClient) -> anyhow::Result<BTreeSet<String>> {
+        let topics = match source
+            .get::<MirrorTopics>(&topics_path(self.new_name(), None))
+            .await
+        {
+            Err(RestError::Refused {
+                status: StatusCode::NOT_FOUND,
+                ..
+            }) => Vec::new(),
+            answer => answer.context("at the source")?.body.topics,
+        };
+        let copying = topics.into_iter().filter(|topic| topic.state == "copying");
+        Ok(copying.map(|topic| topic.name).collect())
+    }
+
+    fn new_name(&self) -> &str {
+        self.new_name.as_ref().unwrap_or(&self.switch.name)
+    }
+
+    /// The replication factor and the configs of new topics stay behind: they were chosen for this cluster.
+    fn new_mirror(&self, old: Mirror) -> NewMirror {
+        NewMirror {
+            name: self.new_name().to_owned(),
+            source: entries(self.new_source.clone()),
+            credentials: self.new_credentials.clone(),
+            topics: self.switch.patterns().unwrap_or(old.topics),
+            exclude_topics: old.exclude_topics,
+            groups: Some(old.groups),
+            exclude_groups: old.exclude_groups,
+            acls: old.acls,
+            bytes_per_second: old.bytes_per_second,
+            ..NewMirror::default()
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! `chronik mirror promote` and `failover`. Requests are repeated if a controller fails, since they are idempotent.
+//!
+//! Invariant: a switch exits with 0 only when every chosen partition takes writes.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use chronik_rest_types::{Mirror, MirrorSwitch, NewMirrorSwitch};
+use clap::Args;
+use reqwest::Method;
+use serde::Serialize;
+
+use super::settings::entries;
+use super::wait::through_outages;
+use super::{path, views};
+use crate::arguments::Access;
+use crate::commands::{client_with_timeout, show};
+use crate::confirm::Consent;
+use crate::rest::{Answer, RestClient};
+use crate::{output, progress};
+
+#[derive(Args)]
+pub struct Switch {
+    /// Name of the mirror.
+    pub(super) name: String,
+    /// Only these topics, comma-separated; * stands for any text. [default: all]
+    #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
+    topics: Option<Vec<String>>,
+    /// Only show what would happen. Exits with 1 if something blocks the switch.
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    #[command(flatten)]
+    pub(super) consent: Consent,
+    #[command(flatten)]
+    pub(super) access: Access,
+}
+
+impl Switch {
+    pub async fn promote(self) -> anyhow::Result<()> {
+        self.run(
+            "promote",
+            "Later writes to the source will not be copied. Promote?",
+        )
+        .await
+    }
+
+    pub async fn fail_over(self) -> anyhow::Result<()> {
+        self.run(
+            "failover",
+            "Records that are not copied yet will be missing here. Fail over?",
+        )
+        .await
+    }
+
+    async fn run(&self, route: &str, question: &str) -> anyhow::Result<()> {
+        let (client, _) = self.connect().await?;
+        if self.dry_run || !self.consent.yes {
+            let plan = self.request(&client, route, self.patterns(), true).await?;
+            if self.dry_run || plan.outcome != "ready" {
+                return self.report(&plan);
+            }
+            output::note(&views::switch(&plan));
+            self.consent.require(question)?;
+        }
+        self.report(&self.request(&client, route, self.patterns(), false).await?)
+    }
+
+    pub(super) fn patterns(&self) -> Option<Vec<String>> {
+        self.topics.clone().map(entries)
+    }
+
+    /// A controller waits for the copy and then for the partitions, each for up to `--timeout-ms`.
+    pub(super) fn timeout(&self) -> Duration {
+        Duration::from_millis(self.access.timeout_ms) * 2 + Duration::from_secs(90)
+    }
+
+    /// This first request is not repeated, so a wrong address fails at once.
+    pub(super) async fn connect(&self) -> anyhow::Result<(RestClient, Mirror)> {
+        let client = client_with_timeout(&self.access, self.timeout())?;
+        let mirror = client.get(&path(&self.name)).await?.body;
+        Ok((client, mirror))
+    }
+
+    pub(super) async fn request(
+        &self,
+        client: &RestClient,
+        route: &str,
+        topics: Option<Vec<String>>,
+        dry_run: bool,
+    ) -> anyhow::Result<Answer<MirrorSwitch>> {
+        let body = NewMirrorSwitch {
+            topics,
+            dry_run,
+            timeout_ms: Some(self.access.timeout_ms),
+        };
+        let answer = self
+            .post(client, &format!("{}/{route}", path(&self.name)), &body)
+            .await;
+        answer.with_context(|| format!("cannot switch mirror {}", self.name))
+    }
+
+    pub(super) async fn post(
+        &self,
+        client: &RestClient,
+        path: &str,
+        body: &impl Serialize,
+    ) -> anyhow::Result<Answer<MirrorSwitch>> {
+        let _spinner = progress::spinner(&self.access, "waiting for the partitions");
+        Ok(through_outages(async || client.send(Method::POST, path, body).await).await?)
+    }
+
+    pub(super) fn report(&self, answer: &Answer<MirrorSwitch>) -> anyhow::Result<()> {
+        show(&self.access, answer, views::switch)?;
+        match answer.outcome.as_str() {
+            "done" => {}
+            "ready" => output::note("dry run: nothing was changed"),
+            "blocked" => bail!("the switch is blocked; nothing was changed"),
+            _ => bail!(
+                "some partitions take no writes yet; the cluster completes the switch when they have leaders. \
+                 Repeat the command to wait for that"
+            ),
+        }
+        Ok(())
+    }
+}
