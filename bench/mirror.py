@@ -6,7 +6,6 @@ copied. The lag is the time from when a record was due at its producer until a c
 """
 
 import argparse
-import json
 import os
 import signal
 import subprocess
@@ -26,7 +25,7 @@ TOPIC_DEADLINE_SECONDS = 120
 APPLICATIONS = Setup(kafka_libs=CACHE / "applications" / "libs")
 SOURCE = Setup(kafka_nodes=1, kafka_settings=["offsets.topic.replication.factor=1", "auto.create.topics.enable=false"])
 TARGET = Setup(chronik_environment={"CHRONIK_BROKER_CONSUMER_GROUPS__INITIAL_REBALANCE_DELAY_MS": "0"})
-# Set for throughput: by default, its batches have 16 KiB. The long session outlasts `hold`.
+# Set for throughput: by default, its batches have 16 KiB. The long session outlasts its suspensions.
 MIRROR_MAKER = """
 clusters = source, target
 source->target.enabled = true
@@ -62,47 +61,43 @@ class Copier:
         self.target = target
         self.own = Cluster(target.folder, APPLICATIONS)
 
-    def add(self, topic: str) -> None:
-        """Creates a topic at the source, and waits until the target has it."""
+    def prepare(self, topic: str) -> None:
+        """Creates a topic at the source. Its records are not copied yet."""
         driver.run(self.source, "create", topic, replicas=1)
-        self.follow(topic)
-        deadline = time.monotonic() + TOPIC_DEADLINE_SECONDS
-        while all(one["name"] != topic for one in json.loads(self.chronik("topic list"))["topics"]):
-            if time.monotonic() > deadline:
-                raise SystemExit(f"{self.title} has not created {topic} after {TOPIC_DEADLINE_SECONDS} s")
-            time.sleep(0.2)
+
+    def start(self, topic: str) -> None:
+        """Returns at once."""
+        raise NotImplementedError
 
     def remove(self, topic: str) -> None:
-        self.hold(topic)
         for cluster in (self.source, self.target):
             driver.run(cluster, "delete", topic)
 
-    def follow(self, topic: str) -> None:
-        raise NotImplementedError
+    def wait_for_copy(self, topic: str) -> None:
+        deadline = time.monotonic() + TOPIC_DEADLINE_SECONDS
+        while topic not in subprocess.check_output(self.chronik("topic list"), text=True).split():
+            if time.monotonic() > deadline:
+                raise SystemExit(f"{self.title} has not created {topic} after {TOPIC_DEADLINE_SECONDS} s")
+            time.sleep(0.2)
+        # Leaders are elected and tasks start only now, which no run should measure.
+        time.sleep(1.5)
 
-    def hold(self, topic: str) -> None:
-        raise NotImplementedError
-
-    def release(self, topic: str) -> None:
-        raise NotImplementedError
-
-    def chronik(self, line: str) -> str:
-        access = ["--rest-url", self.target.rest_address, "--output", "json"]
-        return subprocess.check_output([BIN / "chronik", *line.split(), *access], text=True)
+    def chronik(self, line: str) -> list[str]:
+        return [str(BIN / "chronik"), *line.split(), "--rest-url", self.target.rest_address]
 
 
 class Mirror(Copier):
     title = "chronik mirror"
     prefix = "mirror"
 
-    def follow(self, topic: str) -> None:
-        self.chronik(f"mirror create {topic} --source {self.source.bootstrap} --topics {topic}")
+    def start(self, topic: str) -> None:
+        create = self.chronik(f"mirror create {topic} --source {self.source.bootstrap} --topics {topic}")
+        self.creation = subprocess.Popen(create, stdout=subprocess.DEVNULL)
 
-    def hold(self, topic: str) -> None:
-        self.chronik(f"mirror pause {topic}")
-
-    def release(self, topic: str) -> None:
-        self.chronik(f"mirror resume {topic}")
+    def remove(self, topic: str) -> None:
+        self.creation.wait()
+        subprocess.check_output(self.chronik(f"mirror failover {topic} --yes"))
+        super().remove(topic)
 
 
 class MirrorMaker(Copier):
@@ -122,14 +117,18 @@ class MirrorMaker(Copier):
             self.process = subprocess.Popen([*java, main_class, config], stdout=log, stderr=log)
         self.own.pids = [self.process.pid]
 
-    def follow(self, topic: str) -> None:
-        self.release(topic)
-
-    def hold(self, topic: str) -> None:
+    def prepare(self, topic: str) -> None:
+        super().prepare(topic)
+        self.start(topic)
+        self.wait_for_copy(topic)
         self.process.send_signal(signal.SIGSTOP)
 
-    def release(self, topic: str) -> None:
+    def start(self, topic: str) -> None:
         self.process.send_signal(signal.SIGCONT)
+
+    def remove(self, topic: str) -> None:
+        self.process.send_signal(signal.SIGSTOP)
+        super().remove(topic)
 
     def close(self) -> None:
         self.process.kill()
@@ -151,10 +150,9 @@ def copy_backlog(copier: Copier, number: int, records: int) -> Figures:
         used[event] = {name: cpu_seconds(part.pids) - part.compiler_seconds() for name, part in parts.items()}
         used[event]["JIT"] = sum(part.compiler_seconds() for part in parts.values())
         if event == "watching":
-            copier.release(topic)
+            copier.start(topic)
 
-    copier.add(topic)
-    copier.hold(topic)
+    copier.prepare(topic)
     checked(driver.run(copier.source, "records", topic, records=records), topic)
     os.sync()
     copy = checked(driver.run_with_events(copier.target, "copy", topic, {"records": records}, note), topic)
@@ -174,7 +172,9 @@ def copy_backlog(copier: Copier, number: int, records: int) -> Figures:
 
 def measure_lag(copier: Copier, mb_per_second: float, seconds: float) -> Figures:
     topic, rate = f"{copier.prefix}-lag", int(mb_per_second * 1e6 / RECORD_BYTES)
-    copier.add(topic)
+    copier.prepare(topic)
+    copier.start(topic)
+    copier.wait_for_copy(topic)
     copier.target.wait_for_steady_disk()
     load = {"records": int(rate * seconds), "rate": rate, "groups": 1, "read_from": copier.target.bootstrap}
     figures = checked(driver.run(copier.source, "records", topic, timeout="2m", **load), topic)
