@@ -54,7 +54,9 @@ def write(*topics: str) -> None:
             print(error, file=sys.stderr)
             producer = new_producer("writer", topics)
         if stopped.wait(0.03):
-            return
+            break
+    # Markers are written after a commit is answered. A new producer has to wait for them.
+    new_producer("writer", ())
 
 
 def hold(topic: str) -> None:
