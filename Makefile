@@ -6,6 +6,8 @@ TOOLS := $(or $(CHRONIK_TEST_CACHE),$(HOME)/.cache/chronik-tests)
 
 .PHONY: help run test test-all figures check-consistency compare-kafka test-librdkafka test-franz-go
 .PHONY: test-kubernetes check audit bench bench-lists bench-security packages dashboards console fix
+.PHONY: check audit bench bench-lists bench-security packages dashboards console fix
+.PHONY: test-mirror bench-mirror
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1	/p' $(MAKEFILE_LIST)
@@ -45,6 +47,8 @@ test-kubernetes: ## the Helm chart in a real Kubernetes of three nodes, with cli
 	$(if $(CHRONIK_BIN_DIR),,cargo build --release --locked -p chronik)
 	scripts/install-test-tools.sh kubernetes
 	"$(TOOLS)/chart-python/bin/python" tests/kubernetes/run.py $(ARGS)
+test-mirror: ## the migration guide against Apache Kafka, mirrors through faults and switches, one cluster over three sites
+	scripts/test-mirror.sh
 
 check: ## format and lints, without changing anything
 	cargo fmt --all --check
@@ -62,6 +66,11 @@ bench: ## load against Chronik and Apache Kafka, side by side, every record read
 
 bench-lists: ## REST lists and idle load with 10,000 partitions and 1,000 groups
 	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/lists.py $(ARGS)
+
+bench-mirror: ## a mirror beside MirrorMaker 2: MB/s, CPU per MB and lag; under 3 minutes after the build
+	scripts/install-test-tools.sh
+	scripts/install-test-tools.sh apps
+	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/mirror.py $(ARGS)
 
 bench-security: ## the cost of TLS beside Apache Kafka's, and of 10,000 ACLs; ARGS=--quick takes under 4 minutes
 	scripts/install-test-tools.sh

@@ -1,5 +1,5 @@
 # Runs the stages of a test script, and reports the time of each and the passed and failed tests of all together.
-# Sourced by test.sh, test-all.sh and figures.sh, which then run in the root folder of the project.
+# Sourced by the test scripts and figures.sh, which then run in the root folder of the project.
 # shellcheck shell=bash
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -61,6 +61,13 @@ cargo_tests() {
         failed=$((failed + 1))
         printf '!!! %s failed with exit code %d\n' "$name" "$status"
     fi
+}
+
+# linted_tests SECONDS ARGUMENT...: runs cargo test, for at most so many seconds. Clippy's lints are checked in the same
+# run, because a run of their own would compile every crate once more.
+linted_tests() {
+    RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings \
+        timeout -k 30 "$1" cargo --config scripts/tests.toml test --release --locked --workspace "${@:2}"
 }
 
 summary() {

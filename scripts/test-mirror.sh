@@ -12,7 +12,7 @@ stage "test tools" check scripts/install-test-tools.sh
 stage "MirrorMaker 2" check scripts/install-test-tools.sh apps
 stage "build of the tests" check linted_tests 3600 --no-run --test it --test long
 stage "build" check cargo build --release --locked "${product[@]}"
-stage "mirrors" cargo_tests linted_tests 1800 --no-fail-fast --test it --test long -- mirror:: \
+stage "mirrors" cargo_tests linted_tests 1800 --no-fail-fast --test it --test long -- mirror \
     --test-threads="${CHRONIK_TEST_THREADS:-2}"
 stage "three sites" cargo_tests linted_tests 900 --test long -- sites:: --test-threads=1
 summary

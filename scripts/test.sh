@@ -27,13 +27,6 @@ test_tools() {
     return "$status"
 }
 
-# linted_tests SECONDS ARGUMENT...: runs cargo test, for at most so many seconds. Clippy's lints are checked in the same
-# run, because a run of their own would compile every crate once more.
-linted_tests() {
-    RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings \
-        timeout -k 30 "$1" cargo --config scripts/tests.toml test --release --locked --workspace "${@:2}"
-}
-
 # Many tests wait more than they compute, so the product is built meanwhile, at the lowest priority. That starts with the
 # first test, when cargo has released its lock. The stage "build" shows any errors.
 unit_tests() {

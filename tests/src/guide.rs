@@ -29,12 +29,19 @@ pub struct Guide {
 impl Guide {
     /// Commands without a profile go to this cluster.
     pub fn open(page: &str, cluster: &Cluster) -> Self {
-        let page = std::fs::read_to_string(project_root().join("docs").join(page)).expect("the page exists");
-        let guide = Self { page, folder: cluster.file(""), variables: Vec::new() };
+        let page = std::fs::read_to_string(project_root().join("docs").join(page))
+            .expect("the page exists");
+        let guide = Self {
+            page,
+            folder: cluster.file(""),
+            variables: Vec::new(),
+        };
         if cluster.login().is_some() {
             return guide.with("CHRONIK_PROFILE", "data/profile.toml");
         }
-        guide.with_profile("own", cluster).with("CHRONIK_PROFILE", "own")
+        guide
+            .with_profile("own", cluster)
+            .with("CHRONIK_PROFILE", "own")
     }
 
     #[must_use]
@@ -45,17 +52,30 @@ impl Guide {
 
     #[must_use]
     pub fn with_profile(self, name: &str, open: &Cluster) -> Self {
-        self.run_script(&format!("chronik profile create {name} --rest-url {}", open.rest_addresses().join(",")));
+        self.run_script(&format!(
+            "chronik profile create {name} --rest-url {}",
+            open.rest_addresses().join(",")
+        ));
         self
     }
 
     /// The code blocks of one language between this heading and the next. There is at least one.
     pub fn blocks(&self, heading: &str, language: &str) -> Vec<&str> {
-        let mut sections = self.page.split("\n##").map(|section| section.trim_start_matches(['#', ' ']));
-        let section = sections.find(|section| section.lines().next() == Some(heading)).unwrap_or_default();
+        let mut sections = self
+            .page
+            .split("\n##")
+            .map(|section| section.trim_start_matches(['#', ' ']));
+        let section = sections
+            .find(|section| section.lines().next() == Some(heading))
+            .unwrap_or_default();
         let code = section.split("```").skip(1).step_by(2);
-        let blocks = Vec::from_iter(code.filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n')));
-        assert!(!blocks.is_empty(), "the page has no {language} under '{heading}'");
+        let blocks = Vec::from_iter(
+            code.filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n')),
+        );
+        assert!(
+            !blocks.is_empty(),
+            "the page has no {language} under '{heading}'"
+        );
         blocks
     }
 

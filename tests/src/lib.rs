@@ -6,6 +6,7 @@
 pub mod agreement;
 pub mod certificates;
 pub mod cluster;
+pub mod guide;
 pub mod kafka_cluster;
 pub mod kafka_tools;
 pub mod kcat;
@@ -13,6 +14,7 @@ pub mod ledger;
 pub mod log_files;
 pub mod login;
 pub mod machine;
+pub mod mirror;
 pub mod numbered;
 pub mod operator;
 pub mod ports;

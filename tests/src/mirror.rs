@@ -38,8 +38,17 @@ pub fn start_kafka(name: &str, more: &[(&str, &str)]) -> KafkaCluster {
         ("log.cleaner.backoff.ms", "200"),
         ("log.cleaner.dedupe.buffer.size", "2000000"),
     ];
-    let properties = quick.iter().chain(more).map(|(name, value)| (name.to_string(), value.to_string()));
-    KafkaCluster::start_with(name, &KafkaOptions { brokers: 1, properties: properties.collect() })
+    let properties = quick
+        .iter()
+        .chain(more)
+        .map(|(name, value)| (name.to_string(), value.to_string()));
+    KafkaCluster::start_with(
+        name,
+        &KafkaOptions {
+            brokers: 1,
+            properties: properties.collect(),
+        },
+    )
 }
 
 pub fn kcat(bootstrap: &str, topic: &str) -> Kcat {
@@ -47,18 +56,25 @@ pub fn kcat(bootstrap: &str, topic: &str) -> Kcat {
 }
 
 pub fn read(topic: &Kcat, isolation: &str) -> Log {
-    let options = format!("-o beginning -Z -X check.crcs=true -X isolation.level={isolation} -f %p\t%o|%k|%T|%h|%s\n");
+    let options = format!(
+        "-o beginning -Z -X check.crcs=true -X isolation.level={isolation} -f %p\t%o|%k|%T|%h|%s\n"
+    );
     let mut log = Log::new();
     for line in topic.read(&options).lines() {
         let (at, record) = line.split_once('|').expect("kcat follows the format");
-        assert!(log.insert(place(at), record.to_owned()).is_none(), "read twice: {line}");
+        assert!(
+            log.insert(place(at), record.to_owned()).is_none(),
+            "read twice: {line}"
+        );
     }
     log
 }
 
 /// Reads two numbers.
 pub fn place(text: &str) -> Place {
-    let numbers = text.split_once([' ', '\t']).and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
+    let numbers = text
+        .split_once([' ', '\t'])
+        .and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
     numbers.unwrap_or_else(|| panic!("not a partition and an offset: {text}"))
 }
 
@@ -66,7 +82,11 @@ pub fn place(text: &str) -> Place {
 pub fn assert_within(part: &Log, whole: &Log) {
     assert!(!part.is_empty(), "there is nothing to compare");
     for (at, record) in part {
-        assert_eq!(whole.get(at), Some(record), "at partition and offset {at:?}");
+        assert_eq!(
+            whole.get(at),
+            Some(record),
+            "at partition and offset {at:?}"
+        );
     }
 }
 
@@ -90,14 +110,20 @@ impl Application {
     pub fn start(owner: &Cluster, arguments: &[&str]) -> Self {
         let log = owner.file("applications.log");
         let process = Talking::spawn(arguments[0], &mut python("moving.py", arguments), &log);
-        Self { process, lines: Vec::new() }
+        Self {
+            process,
+            lines: Vec::new(),
+        }
     }
 
     /// Waits until it has printed so many lines since its start.
     pub fn wait_for_total(&mut self, count: usize) {
         while self.lines.len() < count {
             let what = format!("number {} of {count}", self.lines.len() + 1);
-            self.lines.push(self.process.wait_for_line(&what, DEADLINE, |line| Some(line.to_owned())));
+            self.lines.push(
+                self.process
+                    .wait_for_line(&what, DEADLINE, |line| Some(line.to_owned())),
+            );
         }
     }
 
@@ -118,15 +144,24 @@ impl Application {
 pub fn assert_takes_transactions(cluster: &Cluster) {
     let count = || read(&Kcat::of(cluster, "orders", DEADLINE), COMMITTED).len();
     let before = count();
-    let commits = Application::start(cluster, &["write", &cluster.bootstrap(), "orders"]).stop_after(3);
+    let commits =
+        Application::start(cluster, &["write", &cluster.bootstrap(), "orders"]).stop_after(3);
     assert_eq!(count(), before + RECORDS_PER_TRANSACTION * commits.len());
 }
 
 /// Lets the group `billing` read the rest of `orders`. Together with `before`, it must have read each record once.
 pub fn assert_group_continues(cluster: &Cluster, before: &[String]) {
     let all = read(&Kcat::of(cluster, "orders", DEADLINE), COMMITTED);
-    assert!((1..all.len()).contains(&before.len()), "it has read {} of {}", before.len(), all.len());
-    let reader = Application::start(cluster, &["read", &cluster.bootstrap(), "orders", "billing"]);
+    assert!(
+        (1..all.len()).contains(&before.len()),
+        "it has read {} of {}",
+        before.len(),
+        all.len()
+    );
+    let reader = Application::start(
+        cluster,
+        &["read", &cluster.bootstrap(), "orders", "billing"],
+    );
     let after = reader.stop_after(all.len() - before.len());
     let mut seen = Vec::from_iter(before.iter().chain(&after).map(|line| place(line)));
     // The sort is stable, so each partition keeps the order in which it was read.

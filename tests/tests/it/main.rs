@@ -23,6 +23,7 @@ mod lessons;
 mod malformed;
 mod memory;
 mod metrics;
+mod mirror;
 mod monitoring;
 mod one_endpoint;
 mod one_program;

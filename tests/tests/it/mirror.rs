@@ -6,7 +6,8 @@ use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::guide::Guide;
 use chronik_tests::kafka_tools::{KafkaTools, TOPICS};
 use chronik_tests::mirror::{
-    Application, COMMITTED, DEADLINE, Log, UNCOMMITTED, assert_group_continues, assert_same, assert_takes_transactions, assert_within, kcat, quick, read, start_kafka,
+    Application, COMMITTED, DEADLINE, Log, UNCOMMITTED, assert_group_continues, assert_same,
+    assert_takes_transactions, assert_within, kcat, quick, read, start_kafka,
 };
 use chronik_tests::tools::words;
 use chronik_tests::wait::{holds, wait_quietly_for};
@@ -20,7 +21,9 @@ fn is_compacted(log: &Log) -> bool {
 }
 
 fn newest_by_key(log: &Log) -> BTreeMap<&str, &str> {
-    log.values().filter_map(|record| record.split_once('|')).collect()
+    log.values()
+        .filter_map(|record| record.split_once('|'))
+        .collect()
 }
 
 fn has_aborted(log: &Log) -> bool {
@@ -52,10 +55,15 @@ fn the_guide_moves_transactions_a_compacted_topic_and_a_group_from_apache_kafka(
     writer.wait_for_total(3);
     wait_quietly_for("Kafka to compact", DEADLINE, || {
         let first = kcat(&old, "prices").read("-o beginning -c 1 -f %o");
-        holds(!["", "0"].contains(&first.as_str()), "offset 0 is still there")
+        holds(
+            !["", "0"].contains(&first.as_str()),
+            "offset 0 is still there",
+        )
     });
 
-    let guide = Guide::open("migrate.md", &cluster).with("KAFKA", &old).with("CHRONIK", &new);
+    let guide = Guide::open("migrate.md", &cluster)
+        .with("KAFKA", &old)
+        .with("CHRONIK", &new);
     assert!(guide.run("1. Check").contains("2 topics, 4 partitions"));
     assert!(guide.run("2. Copy").contains("caught up: 2 topics"));
     cluster.wait_until_spread();
@@ -67,8 +75,16 @@ fn the_guide_moves_transactions_a_compacted_topic_and_a_group_from_apache_kafka(
     let read_at_kafka = reader.stop_after(20);
     writer.wait_for_more(3);
     writer.stop_after(0);
-    assert!(guide.run("4. Stop the clients").contains("ready to switch: 2 topics"));
-    assert!(guide.run("5. Promote").contains("writable here now: 2 topics"));
+    assert!(
+        guide
+            .run("4. Stop the clients")
+            .contains("ready to switch: 2 topics")
+    );
+    assert!(
+        guide
+            .run("5. Promote")
+            .contains("writable here now: 2 topics")
+    );
 
     let orders = kcat(&new, "orders");
     assert_same(&kcat(&old, "orders"), &orders);
@@ -78,6 +94,10 @@ fn the_guide_moves_transactions_a_compacted_topic_and_a_group_from_apache_kafka(
 
     assert_takes_transactions(&cluster);
     assert_group_continues(&cluster, &read_at_kafka);
-    assert!(guide.run("6. Start the clients").contains("deleted mirror kafka"));
+    assert!(
+        guide
+            .run("6. Start the clients")
+            .contains("deleted mirror kafka")
+    );
     cluster.assert_no_panic();
 }

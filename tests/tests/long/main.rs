@@ -9,6 +9,7 @@ mod compaction;
 mod containers;
 mod kafka;
 mod memory;
+mod mirror;
 mod packages;
 mod replication_lag;
 mod rolling;

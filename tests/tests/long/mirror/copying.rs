@@ -11,7 +11,10 @@ use chronik_tests::s3::{self, S3Server};
 use chronik_tests::wait::{holds, wait_quietly_for};
 use serde_json::json;
 
-use super::{assert_catches_up, crash, create_mirror, create_topic, orders, run, start_pair, wait_until_shown};
+use super::{
+    assert_catches_up, crash, create_mirror, create_topic, orders, run, start_pair,
+    wait_until_shown,
+};
 
 #[test]
 fn topics_partitions_configs_and_the_log_start_follow() {
@@ -24,8 +27,11 @@ fn topics_partitions_configs_and_the_log_start_follow() {
     for topic in ["other", "orders-local", "orders-late"] {
         create_topic(&east, topic, 1);
     }
-    run(&east, "topic add-partitions orders-late --partitions 3");
-    run(&east, "topic alter-config orders --set retention.ms=987654321");
+    run(&east, "topic add-partitions orders-late --total 3");
+    run(
+        &east,
+        "topic alter-config orders --set retention.ms=987654321",
+    );
     wait_until_shown(&west, "mirror topics standby", "orders-late copying 3");
     wait_until_shown(&west, "topic configs orders", "987654321");
     wait_until_shown(&west, "mirror list", "standby active 2 4");
@@ -36,11 +42,17 @@ fn topics_partitions_configs_and_the_log_start_follow() {
 
     // No record follows, so only the start itself can tell the copy.
     let file = east.file("start.json").display().to_string();
-    let start = json!({"version": 1, "partitions": [{"topic": "orders", "partition": 0, "offset": 40}]});
+    let start =
+        json!({"version": 1, "partitions": [{"topic": "orders", "partition": 0, "offset": 40}]});
     std::fs::write(&file, start.to_string()).unwrap();
-    tools.ok("org.apache.kafka.tools.DeleteRecordsCommand", &["--offset-json-file", &file]);
+    tools.ok(
+        "org.apache.kafka.tools.DeleteRecordsCommand",
+        &["--offset-json-file", &file],
+    );
     wait_quietly_for("the log start to follow", DEADLINE, || {
-        orders(&west).offset_at(-2).and_then(|start| holds(start == 40, start))
+        orders(&west)
+            .offset_at(-2)
+            .and_then(|start| holds(start == 40, start))
     });
     assert_eq!(numbered::read(&west, "orders"), Vec::from_iter(40..100));
     west.assert_sound();
@@ -49,8 +61,14 @@ fn topics_partitions_configs_and_the_log_start_follow() {
 #[test]
 fn a_copy_leaves_the_disk_for_the_tier() {
     let s3 = S3Server::start();
-    let settings = [("TIER__CHECK_INTERVAL_MS", "50"), ("LOG__RETENTION_CHECK_INTERVAL_MS", "200")];
-    let options = Options { environment: s3::environment(s3.address()), ..Options::one_controller() };
+    let settings = [
+        ("TIER__CHECK_INTERVAL_MS", "50"),
+        ("LOG__RETENTION_CHECK_INTERVAL_MS", "200"),
+    ];
+    let options = Options {
+        environment: s3::environment(s3.address()),
+        ..Options::one_controller()
+    };
     let (east, mut west) = start_pair("tier", options.with_settings("CHRONIK_BROKER_", &settings));
     assert_takes_transactions(&east);
     numbered::write_full_batches(&east, "orders", 0, 6000);
@@ -58,7 +76,10 @@ fn a_copy_leaves_the_disk_for_the_tier() {
     create_mirror(&east, &west, &format!("--topics orders {configs}"));
     wait_quietly_for("records to leave the disk", DEADLINE, || {
         let state = west.rest().get("/v1/tier?topic=orders")?;
-        holds(state["topics"][0]["partitions"][0]["local_start_offset"].as_i64() > Some(1000), state)
+        holds(
+            state["topics"][0]["partitions"][0]["local_start_offset"].as_i64() > Some(1000),
+            state,
+        )
     });
     crash(&mut west);
     Application::start(&east, &["write", &east.bootstrap(), "orders"]).stop_after(3);
@@ -78,19 +99,30 @@ fn the_rate_limit_holds_for_all_brokers_together_until_it_is_lifted() {
     // At the limit, this would outlast the deadline.
     let lines = format!("{}\n", "x".repeat(1000)).repeat(15_000);
     for partition in 0..3 {
-        Kcat::of(&east, "bulk", DEADLINE).write(&format!("-p {partition} -X batch.size=20000"), &lines);
+        Kcat::of(&east, "bulk", DEADLINE)
+            .write(&format!("-p {partition} -X batch.size=20000"), &lines);
     }
     let began = Instant::now();
-    create_mirror(&east, &west, &format!("--topics bulk --bytes-per-second {LIMIT}"));
+    create_mirror(
+        &east,
+        &west,
+        &format!("--topics bulk --bytes-per-second {LIMIT}"),
+    );
     // A slow machine only copies less.
     wait_quietly_for("a part of the backlog", DEADLINE, || {
         let lag = west.rest().get("/v1/mirrors/standby")?["progress"]["lag_offsets"].as_u64();
         let copied = (45_000 - lag.ok_or("the lag is unknown")?) * 1000;
         let seconds = began.elapsed().as_secs() + 1;
-        assert!(copied <= BURST_BYTES + LIMIT * seconds, "{copied} bytes in {seconds} s");
+        assert!(
+            copied <= BURST_BYTES + LIMIT * seconds,
+            "{copied} bytes in {seconds} s"
+        );
         holds(copied > 1_500_000, copied)
     });
-    west.expect_metrics("broker", "chronik_mirror_lag_offsets > 0; chronik_mirror_lag_seconds > 1");
+    west.expect_metrics(
+        "broker",
+        "chronik_mirror_lag_offsets > 0; chronik_mirror_lag_seconds > 1",
+    );
     run(&west, "mirror alter standby --bytes-per-second 0");
     run(&west, "mirror wait standby");
     west.expect_metrics("broker", "chronik_mirror_lag_offsets = 0");

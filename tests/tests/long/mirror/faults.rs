@@ -8,7 +8,8 @@ use chronik_tests::checker::network::{Effect, Network, Rule};
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::guide::Guide;
 use chronik_tests::mirror::{
-    Application, COMMITTED, DEADLINE, UNCOMMITTED, assert_group_continues, assert_same, assert_takes_transactions, assert_within, quick, read,
+    Application, COMMITTED, DEADLINE, UNCOMMITTED, assert_group_continues, assert_same,
+    assert_takes_transactions, assert_within, quick, read,
 };
 use chronik_tests::operator::Operator;
 use chronik_tests::wait::{holds, wait_quietly_for};
@@ -34,7 +35,9 @@ impl Site {
         let listener = cluster.add_listener("gateway-1", "remote", "protocol = 'PLAINTEXT'");
         network.relay(name, relay, listener.parse().expect("an address"));
         let advertised = json!([std::slice::from_ref(&remote), cluster.kafka()].concat());
-        cluster.restart_with_config("gateway-1", |text| format!("advertised-listeners = {advertised}\n{text}"));
+        cluster.restart_with_config("gateway-1", |text| {
+            format!("advertised-listeners = {advertised}\n{text}")
+        });
         admit(&cluster, network);
         Self { cluster, remote }
     }
@@ -42,12 +45,18 @@ impl Site {
 
 /// Relays refuse processes that they do not know.
 fn admit(cluster: &Cluster, network: &Network) {
-    let owners = cluster.services().map(|one| (one.process.pid, one.name.clone()));
+    let owners = cluster
+        .services()
+        .map(|one| (one.process.pid, one.name.clone()));
     network.owners().lock().extend(owners);
 }
 
 fn everywhere(effect: Effect) -> Vec<Rule> {
-    vec![Rule { from: "*".to_owned(), to: "*".to_owned(), effect }]
+    vec![Rule {
+        from: "*".to_owned(),
+        to: "*".to_owned(),
+        effect,
+    }]
 }
 
 fn kill_each_role(cluster: &mut Cluster, network: &Network, writer: &mut Application) {
@@ -76,7 +85,10 @@ fn copy_through_faults(east: &mut Cluster, west: &mut Cluster, network: &Network
         run(west, "mirror wait standby");
         network.impose(OUTAGE, everywhere(effect));
         writer.wait_for_more(20);
-        west.expect_metrics("broker", "chronik_mirror_lag_seconds > 5; chronik_mirror_last_contact_seconds > 5");
+        west.expect_metrics(
+            "broker",
+            "chronik_mirror_lag_seconds > 5; chronik_mirror_last_contact_seconds > 5",
+        );
         assert!(!read(&orders(west), COMMITTED).is_empty());
         network.lift(OUTAGE);
     }
@@ -107,7 +119,10 @@ fn fail_over(east: &mut Cluster, west: &Cluster, network: &Network, guide: &Guid
     kill_all(east);
 
     let report = guide.run("Fail over");
-    assert!(report.contains("missing") && report.contains("abort"), "{report}");
+    assert!(
+        report.contains("missing") && report.contains("abort"),
+        "{report}"
+    );
     // What waited behind the cut arrives only now.
     network.lift(OUTAGE);
     start_all(east);
@@ -123,7 +138,10 @@ fn a_distant_copy_survives_kills_and_a_cut_then_takes_over_and_hands_back() {
     network.impose(DISTANCE, everywhere(Effect::Delay(ONE_WAY)));
     let east = Cluster::start_with("faults-east", quick(Options::default()));
     let west = east.start_another("faults-west", quick(Options::default()));
-    let (east, west) = (Site::new("east", east, &network), Site::new("west", west, &network));
+    let (east, west) = (
+        Site::new("east", east, &network),
+        Site::new("west", west, &network),
+    );
     let guide = Guide::open("mirrors.md", &east.cluster)
         .with_profile("east", &east.cluster)
         .with_profile("west", &west.cluster)
@@ -137,19 +155,29 @@ fn a_distant_copy_survives_kills_and_a_cut_then_takes_over_and_hands_back() {
     copy_through_faults(&mut east, &mut west, &network);
 
     // After the kills, the group commits leader epochs that mean nothing in the other cluster.
-    let mut seen = Application::start(&east, &["read", &east.bootstrap(), "orders", "billing"]).stop_after(100);
+    let mut seen = Application::start(&east, &["read", &east.bootstrap(), "orders", "billing"])
+        .stop_after(100);
     wait_for_group(&east, &west);
     fail_over(&mut east, &west, &network, &guide);
-    seen.extend(Application::start(&west, &["read", &west.bootstrap(), "orders", "billing"]).stop_after(10));
+    seen.extend(
+        Application::start(&west, &["read", &west.bootstrap(), "orders", "billing"]).stop_after(10),
+    );
 
     guide.run("Fail back");
-    assert!(std::fs::read_to_string(east.file("orders-of-east.jsonl")).unwrap().contains("only-in-east"));
+    assert!(
+        std::fs::read_to_string(east.file("orders-of-east.jsonl"))
+            .unwrap()
+            .contains("only-in-east")
+    );
     assert_same(&orders(&west), &orders(&east));
     assert_read_only(&west);
     assert_takes_transactions(&east);
     assert_group_continues(&east, &seen);
     assert_catches_up(&east, &west);
-    assert_eq!(Operator::of(&east).chronik("mirror describe standby")["state"], "stopped");
+    assert_eq!(
+        Operator::of(&east).chronik("mirror describe standby")["state"],
+        "stopped"
+    );
     for cluster in [west, east] {
         cluster.assert_controllers_agree();
         cluster.assert_no_panic();

@@ -9,7 +9,10 @@ use chronik_tests::kafka_cluster::{KafkaCluster, STANDARD_AUTHORIZER};
 use chronik_tests::kafka_tools::{CONFIGS, CONSUMER_GROUPS, KafkaTools, TOPICS};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::login::Login;
-use chronik_tests::mirror::{Application, COMMITTED, DEADLINE, Log, assert_same, assert_takes_transactions, kcat, place, quick, read, start_kafka};
+use chronik_tests::mirror::{
+    Application, COMMITTED, DEADLINE, Log, assert_same, assert_takes_transactions, kcat, place,
+    quick, read, start_kafka,
+};
 use chronik_tests::operator::Operator;
 use chronik_tests::process::Talking;
 use chronik_tests::tools::{self, words};
@@ -28,22 +31,34 @@ fn save(cluster: &Cluster, name: &str, text: &str) {
 fn start_secured_kafka(cluster: &Cluster) -> (KafkaCluster, Login) {
     let authority = Authority::create(cluster.file("kafka-certs"));
     let pair = authority.listener("kafka", "127.0.0.1");
-    let [key, certificate, ca] =
-        [pair.key_file, pair.cert_file, authority.ca_file()].map(|file| fs::read_to_string(file).expect("it was issued"));
+    let [key, certificate, ca] = [pair.key_file, pair.cert_file, authority.ca_file()]
+        .map(|file| fs::read_to_string(file).expect("it was issued"));
     save(cluster, "kafka.pem", &(key + &certificate));
     save(cluster, "kafka-ca.crt", &ca);
     let admin = Login::new("admin", &authority.ca_file()).with_mechanism("PLAIN");
     save(cluster, "admin.properties", &admin.properties());
     let modules = "org.apache.kafka.common.security";
-    let plain = format!("{modules}.plain.PlainLoginModule required user_admin=\"{}\";", admin.password);
+    let plain = format!(
+        "{modules}.plain.PlainLoginModule required user_admin=\"{}\";",
+        admin.password
+    );
     let scram = format!("{modules}.scram.ScramLoginModule required;");
     let key_store = cluster.file("kafka.pem").display().to_string();
     let properties = [
         // The listener keeps its name.
-        ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_PLAINTEXT:SASL_SSL"),
+        (
+            "listener.security.protocol.map",
+            "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_PLAINTEXT:SASL_SSL",
+        ),
         ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-512"),
-        ("listener.name.sasl_plaintext.plain.sasl.jaas.config", &plain),
-        ("listener.name.sasl_plaintext.scram-sha-512.sasl.jaas.config", &scram),
+        (
+            "listener.name.sasl_plaintext.plain.sasl.jaas.config",
+            &plain,
+        ),
+        (
+            "listener.name.sasl_plaintext.scram-sha-512.sasl.jaas.config",
+            &scram,
+        ),
         ("ssl.keystore.type", "PEM"),
         ("ssl.keystore.location", &key_store),
         ("authorizer.class.name", STANDARD_AUTHORIZER),
@@ -54,7 +69,11 @@ fn start_secured_kafka(cluster: &Cluster) -> (KafkaCluster, Login) {
 
 /// Adds the guide's table, and three others that differ in one thing.
 fn add_credentials(cluster: &mut Cluster, table: &str) {
-    save(cluster, "kafka.password", &format!("\u{feff}{PASSWORD}\r\n"));
+    save(
+        cluster,
+        "kafka.password",
+        &format!("\u{feff}{PASSWORD}\r\n"),
+    );
     save(cluster, "admin.password", "password-of-admin");
     let table = table.replace("/etc/chronik/", &cluster.file("").display().to_string());
     let named = |name| table.replace("kafka]", &format!("{name}]"));
@@ -63,7 +82,9 @@ fn add_credentials(cluster: &mut Cluster, table: &str) {
         named("kafka"),
         named("other-ca").replace("kafka-ca.crt", "data/certs/ca.crt"),
         with_admins_password("wrong"),
-        with_admins_password("plain").replace("SCRAM-SHA-512", "PLAIN").replace("\"mirror\"", "\"admin\""),
+        with_admins_password("plain")
+            .replace("SCRAM-SHA-512", "PLAIN")
+            .replace("\"mirror\"", "\"admin\""),
     ];
     for service in ["controller-1", "broker-1"] {
         cluster.restart_with_config(service, |text| text + &tables.concat());
@@ -77,22 +98,45 @@ fn a_source_with_tls_sasl_and_acls_moves_with_its_acls() {
     let (kafka, admin) = start_secured_kafka(&cluster);
     let (old, config) = (kafka.bootstrap(), cluster.file("admin.properties"));
     let jvm = KafkaTools::start_at(&cluster, &old);
-    let at_kafka = |class, line: &str| jvm.ok(class, &words(&format!("{line} --command-config {}", config.display())));
+    let at_kafka = |class, line: &str| {
+        jvm.ok(
+            class,
+            &words(&format!("{line} --command-config {}", config.display())),
+        )
+    };
     at_kafka(TOPICS, "--create --topic orders");
     at_kafka(TOPICS, "--create --topic payroll");
-    at_kafka(CONFIGS, &format!("--alter --user mirror --add-config SCRAM-SHA-512=[password={PASSWORD}]"));
-    at_kafka(ACLS, "--add --allow-principal User:billing --producer --consumer --topic * --group billing");
-    at_kafka(ACLS, "--add --deny-principal User:billing --operation Write --topic payroll");
+    at_kafka(
+        CONFIGS,
+        &format!("--alter --user mirror --add-config SCRAM-SHA-512=[password={PASSWORD}]"),
+    );
+    at_kafka(
+        ACLS,
+        "--add --allow-principal User:billing --producer --consumer --topic * --group billing",
+    );
+    at_kafka(
+        ACLS,
+        "--add --deny-principal User:billing --operation Write --topic payroll",
+    );
     let original = kcat(&old, "orders").as_user(&admin);
     original.write("", "a\nb\nc\n");
-    at_kafka(CONSUMER_GROUPS, "--reset-offsets --group billing --topic orders --to-offset 2 --execute");
+    at_kafka(
+        CONSUMER_GROUPS,
+        "--reset-offsets --group billing --topic orders --to-offset 2 --execute",
+    );
 
     let guide = Guide::open("migrate.md", &cluster).with("KAFKA", &old);
     add_credentials(&mut cluster, guide.blocks("A secured source", "toml")[0]);
-    let (operator, check) = (Operator::of(&cluster), format!("mirror check --source {old}"));
+    let (operator, check) = (
+        Operator::of(&cluster),
+        format!("mirror check --source {old}"),
+    );
     operator.assert_fails(&check, "TLS");
     operator.assert_fails(&format!("{check} --credentials other-ca"), "certificate");
-    operator.assert_fails(&format!("{check} --credentials wrong"), "invalid credentials");
+    operator.assert_fails(
+        &format!("{check} --credentials wrong"),
+        "invalid credentials",
+    );
     assert!(run(&cluster, &format!("{check} --credentials plain")).contains("2 topics"));
 
     let billing = Login::new("billing", &cluster.ca_file());
@@ -104,7 +148,10 @@ fn a_source_with_tls_sasl_and_acls_moves_with_its_acls() {
     assert_same(&original, &copy);
 
     let viewer = Operator::of(&cluster).as_user(&cluster.create_user("viewer", Some("read")));
-    assert_eq!(viewer.chronik("mirror describe kafka")["credentials"], "kafka");
+    assert_eq!(
+        viewer.chronik("mirror describe kafka")["credentials"],
+        "kafka"
+    );
     viewer.assert_fails("mirror failover kafka --yes", "403");
     viewer.assert_fails(&check, "403");
 
@@ -113,11 +160,17 @@ fn a_source_with_tls_sasl_and_acls_moves_with_its_acls() {
     cluster.wait_until_spread();
     copy.write("", "d\n");
     assert_eq!(copy.read("-o stored -X group.id=billing"), "c\nd\n");
-    let denied = Kcat::of(&cluster, "payroll", DEADLINE).as_user(&billing).try_write("", "x\n");
+    let denied = Kcat::of(&cluster, "payroll", DEADLINE)
+        .as_user(&billing)
+        .try_write("", "x\n");
     assert!(denied.stderr.contains("authorization failed"), "{denied:?}");
 
     cluster.stop();
-    let search = tools::run(&mut guide.shell(&format!("grep -rl {PASSWORD} data kafka.password")), "", DEADLINE);
+    let search = tools::run(
+        &mut guide.shell(&format!("grep -rl {PASSWORD} data kafka.password")),
+        "",
+        DEADLINE,
+    );
     assert_eq!(search.stdout, "kafka.password\n");
 }
 
@@ -135,17 +188,35 @@ fn mirror_maker_takes_records_and_a_group_back_to_apache_kafka() {
     let seen = Application::start(&cluster, &["read", &new, "orders", "billing"]).stop_after(20);
     assert_takes_transactions(&cluster);
 
-    let guide = Guide::open("migrate.md", &cluster).with("KAFKA", &old).with("CHRONIK", &new);
+    let guide = Guide::open("migrate.md", &cluster)
+        .with("KAFKA", &old)
+        .with("CHRONIK", &new);
     let blocks = guide.blocks("The way back", "sh");
     guide.run_script(blocks[0]);
     // This Kafka has one broker.
-    let kinds = ["", "checkpoints.topic.", "heartbeats.topic.", "config.storage.", "offset.storage.", "status.storage."];
-    let factors = kinds.map(|kind| format!("{kind}replication.factor = 1\n")).concat();
+    let kinds = [
+        "",
+        "checkpoints.topic.",
+        "heartbeats.topic.",
+        "config.storage.",
+        "offset.storage.",
+        "status.storage.",
+    ];
+    let factors = kinds
+        .map(|kind| format!("{kind}replication.factor = 1\n"))
+        .concat();
     let printed = fs::read_to_string(cluster.file("back.properties")).unwrap();
     save(&cluster, "back.properties", &(printed + &factors));
-    let maker = Talking::spawn("MirrorMaker 2", &mut guide.shell(blocks[1]), &cluster.file("maker.log"));
+    let maker = Talking::spawn(
+        "MirrorMaker 2",
+        &mut guide.shell(blocks[1]),
+        &cluster.file("maker.log"),
+    );
 
-    let (jvm, original) = (KafkaTools::start_at(&cluster, &old), read(&orders(&cluster), COMMITTED));
+    let (jvm, original) = (
+        KafkaTools::start_at(&cluster, &old),
+        read(&orders(&cluster), COMMITTED),
+    );
     wait_quietly_for("records and group at Kafka", DEADLINE, || {
         let end = kcat(&old, "orders").offset_at(-1)?;
         holds(end >= original.len() as i64, end)?;
@@ -153,8 +224,15 @@ fn mirror_maker_takes_records_and_a_group_back_to_apache_kafka() {
         holds(groups.contains("billing"), groups)
     });
     drop(maker);
-    assert_eq!(without_offsets(&read(&kcat(&old, "orders"), COMMITTED)), without_offsets(&original));
+    assert_eq!(
+        without_offsets(&read(&kcat(&old, "orders"), COMMITTED)),
+        without_offsets(&original)
+    );
     let rest = Application::start(&cluster, &["read", &old, "orders", "billing"]).stop_after(1);
     let (_, first) = place(&rest[0]);
-    assert!((1..=seen.len() as u64).contains(&first), "it has read {}, and continues at {first}", seen.len());
+    assert!(
+        (1..=seen.len() as u64).contains(&first),
+        "it has read {}, and continues at {first}",
+        seen.len()
+    );
 }

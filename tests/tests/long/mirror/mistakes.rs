@@ -1,13 +1,16 @@
 //! An operator's mistakes get an error that names the cause, and cost no record.
 
 use chronik_tests::cluster::Options;
+use chronik_tests::guide::Guide;
 use chronik_tests::mirror::{Application, quick};
 use chronik_tests::numbered;
-use chronik_tests::guide::Guide;
 use chronik_tests::operator::Operator;
 use chronik_tests::ports::Ports;
 
-use super::{assert_catches_up, assert_read_only, create_mirror, create_topic, kill_all, reverse, run, start_all, start_pair, wait_until_shown};
+use super::{
+    assert_catches_up, assert_read_only, create_mirror, create_topic, kill_all, reverse, run,
+    start_all, start_pair, wait_until_shown,
+};
 
 #[test]
 fn wrong_commands_change_nothing() {
@@ -24,7 +27,10 @@ fn wrong_commands_change_nothing() {
         (&format!("{source} --config no.such=1"), "no.such"),
         (&format!("{source} --config retention.ms=1"), "retention.ms"),
     ] {
-        operator.assert_fails(&format!("mirror create standby --topics * --source {given}"), cause);
+        operator.assert_fails(
+            &format!("mirror create standby --topics * --source {given}"),
+            cause,
+        );
     }
     assert!(!run(&west, "mirror list").contains("standby"));
 
@@ -44,12 +50,24 @@ fn wrong_commands_change_nothing() {
         ("mirror failover standby --yes --topics=", "topics"),
         ("mirror delete standby", "promote"),
         ("mirror alter standby", "required"),
-        ("topic alter-config orders --set cleanup.policy=compact --yes", "mirror"),
-        ("topic add-partitions orders --partitions 2", "mirror"),
-        (&format!("mirror create standby --topics x --source {source}"), "exists"),
-        (&format!("mirror alter standby --source {}", third.bootstrap()), "cluster"),
+        (
+            "topic alter-config orders --set cleanup.policy=compact",
+            "mirror",
+        ),
+        ("topic add-partitions orders --total 2", "mirror"),
+        (
+            &format!("mirror create standby --topics x --source {source}"),
+            "exists",
+        ),
+        (
+            &format!("mirror alter standby --source {}", third.bootstrap()),
+            "cluster",
+        ),
         (&reverse(&east, &west), "--yes"),
-        (&format!("{} --yes", reverse(&third, &west)), "but the mirror copies"),
+        (
+            &format!("{} --yes", reverse(&third, &west)),
+            "but the mirror copies",
+        ),
         (&format!("{} --yes", reverse(&east, &third)), "cluster"),
     ] {
         operator.assert_fails(line, cause);
@@ -67,7 +85,10 @@ fn a_source_that_is_in_use_or_gone_is_not_promoted() {
     create_mirror(&east, &west, "--topics *");
     let assert_refused = |cause: &str| {
         for flag in ["--dry-run", "--yes"] {
-            Operator::of(&west).assert_fails(&format!("mirror promote standby {flag} --timeout-ms 2000"), cause);
+            Operator::of(&west).assert_fails(
+                &format!("mirror promote standby {flag} --timeout-ms 2000"),
+                cause,
+            );
         }
         assert_read_only(&west);
     };
@@ -82,7 +103,10 @@ fn a_source_that_is_in_use_or_gone_is_not_promoted() {
 
     run(&west, "mirror failover standby --yes");
     start_all(&mut east);
-    Operator::of(&west).assert_fails(&format!("{} --yes", reverse(&east, &west)), "none of these topics");
+    Operator::of(&west).assert_fails(
+        &format!("{} --yes", reverse(&east, &west)),
+        "none of these topics",
+    );
 }
 
 #[test]
@@ -94,23 +118,31 @@ fn a_deleted_or_recreated_original_leaves_its_copy_readable() {
     }
     create_mirror(&east, &west, "--topics *");
     run(&west, "mirror wait standby");
-    run(&east, "topic delete deleted --yes");
-    run(&east, "topic delete recreated --yes");
+    run(&east, "topic delete deleted");
+    run(&east, "topic delete recreated");
     create_topic(&east, "recreated", 1);
     numbered::write(&east, "recreated", 100, 5);
     for topic in ["deleted", "recreated"] {
         wait_until_shown(&west, &format!("mirror topics standby {topic}"), "failed: ");
         assert_eq!(numbered::read(&west, topic), [0, 1, 2]);
     }
-    for line in ["mirror wait standby", "mirror promote standby --yes", &reverse(&east, &west)] {
+    for line in [
+        "mirror wait standby",
+        "mirror promote standby --yes",
+        &reverse(&east, &west),
+    ] {
         Operator::of(&west).assert_fails(line, "recreated");
     }
 
     run(&west, "mirror failover standby --topics deleted --yes");
     numbered::write(&west, "deleted", 3, 1);
     assert_eq!(numbered::read(&west, "deleted"), [0, 1, 2, 3]);
-    run(&west, "topic delete recreated --yes");
-    wait_until_shown(&west, "mirror topics standby --partitions", "recreated 0 copying 5 5");
+    run(&west, "topic delete recreated");
+    wait_until_shown(
+        &west,
+        "mirror topics standby --partitions",
+        "recreated 0 copying 5 5",
+    );
     numbered::write(&east, "orders", 0, 1);
     assert_catches_up(&east, &west);
     assert_eq!(numbered::read(&west, "recreated"), Vec::from_iter(100..105));

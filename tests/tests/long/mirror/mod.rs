@@ -28,7 +28,13 @@ fn create_topic(cluster: &Cluster, name: &str, partitions: u32) {
 }
 
 fn create_mirror(east: &Cluster, west: &Cluster, flags: &str) {
-    run(west, &format!("mirror create standby --source {} {flags}", east.bootstrap()));
+    run(
+        west,
+        &format!(
+            "mirror create standby --source {} {flags}",
+            east.bootstrap()
+        ),
+    );
     west.wait_until_spread();
 }
 
@@ -44,7 +50,9 @@ fn orders(cluster: &Cluster) -> Kcat {
 
 /// Runs a command that must succeed, and returns its text.
 fn run(cluster: &Cluster, line: &str) -> String {
-    Operator::with_deadline(cluster, DEADLINE).run(line).output_of_success(line)
+    Operator::with_deadline(cluster, DEADLINE)
+        .run(line)
+        .output_of_success(line)
 }
 
 /// Repeats a command until it prints this text, with single spaces between its columns.
@@ -73,7 +81,10 @@ fn crash(cluster: &mut Cluster) {
 }
 
 fn service_names(cluster: &Cluster) -> Vec<String> {
-    cluster.services().map(|service| service.name.clone()).collect()
+    cluster
+        .services()
+        .map(|service| service.name.clone())
+        .collect()
 }
 
 fn kill_all(cluster: &mut Cluster) {

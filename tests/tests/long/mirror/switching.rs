@@ -1,15 +1,18 @@
 //! Crashes in the middle of a promotion, a failover and a reversal.
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::tools::run_ok;
 use chronik_tests::mirror::{Application, DEADLINE, assert_takes_transactions};
 use chronik_tests::numbered;
 use chronik_tests::operator::Operator;
 use chronik_tests::process::Talking;
+use chronik_tests::tools::run_ok;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
-use super::{assert_catches_up, assert_read_only, crash, create_mirror, create_topic, kill_all, orders, reverse, run, start_pair, wait_until_shown};
+use super::{
+    assert_catches_up, assert_read_only, crash, create_mirror, create_topic, kill_all, orders,
+    reverse, run, start_pair, wait_until_shown,
+};
 
 const TOPIC_COUNT: usize = 2000;
 const PATIENTLY: &str = "--yes --timeout-ms 150000";
@@ -24,7 +27,8 @@ fn thousands_of_topics_are_reversed_and_then_promoted_through_a_crash() {
     let (mut east, west) = start_pair("thousands", Options::smallest());
     let rest = east.rest();
     for number in 1..TOPIC_COUNT {
-        let topic = json!({"name": format!("topic-{number}"), "partition_count": 1, "timeout_ms": 0});
+        let topic =
+            json!({"name": format!("topic-{number}"), "partition_count": 1, "timeout_ms": 0});
         rest.create_topic_in_the_end(&topic, DEADLINE);
     }
     east.wait_until_spread();
@@ -43,7 +47,11 @@ fn thousands_of_topics_are_reversed_and_then_promoted_through_a_crash() {
     });
     crash(&mut east);
     assert_eq!(promotion.finish(DEADLINE).last(), Some(&done));
-    wait_until_shown(&east, "mirror describe standby", &format!("{TOPIC_COUNT} switched"));
+    wait_until_shown(
+        &east,
+        "mirror describe standby",
+        &format!("{TOPIC_COUNT} switched"),
+    );
     numbered::write(&east, "topic-1999", 2, 1);
     assert_eq!(numbered::read(&east, "topic-1999"), [0, 1, 2]);
     east.assert_no_panic();
@@ -52,7 +60,7 @@ fn thousands_of_topics_are_reversed_and_then_promoted_through_a_crash() {
 #[test]
 fn a_failover_that_a_crash_interrupts_completes_by_itself() {
     let (mut east, mut west) = start_pair("halfway", Options::one_controller());
-    run(&east, "topic add-partitions orders --partitions 3");
+    run(&east, "topic add-partitions orders --total 3");
     east.wait_until_spread();
     assert_takes_transactions(&east);
     let mut holder = Application::start(&east, &["hold", &east.bootstrap(), "orders"]);
@@ -62,8 +70,14 @@ fn a_failover_that_a_crash_interrupts_completes_by_itself() {
     kill_all(&mut east);
 
     // The partition with the open transaction cannot stop yet.
-    west.kill_9(&format!("broker-{}", west.rest().wait_for_leader("orders", 0)));
-    Operator::of(&west).assert_fails("mirror failover standby --yes --timeout-ms 1000", "take no writes yet");
+    west.kill_9(&format!(
+        "broker-{}",
+        west.rest().wait_for_leader("orders", 0)
+    ));
+    Operator::of(&west).assert_fails(
+        "mirror failover standby --yes --timeout-ms 1000",
+        "take no writes yet",
+    );
     wait_until_shown(&west, "mirror describe standby", "2 switched");
     crash(&mut west);
     wait_until_shown(&west, "mirror topics standby", "orders stopped");
@@ -105,7 +119,10 @@ fn secured_clusters_are_reversed_with_a_login_for_each() {
     let mut east = Cluster::start_with("logins-east", Options::secure());
     let mut west = east.start_another("logins-west", Options::secure());
     let (of_east, of_west) = (east.data_dir(), west.data_dir());
-    for (cluster, other) in [(&mut east, of_west.display()), (&mut west, of_east.display())] {
+    for (cluster, other) in [
+        (&mut east, of_west.display()),
+        (&mut west, of_east.display()),
+    ] {
         let table = format!(
             "[mirror-credentials.other]\nprotocol = 'SASL_SSL'\nca-file = '{other}/certs/ca.crt'\n\
              username = 'admin'\npassword-file = '{other}/admin.password'\n"
@@ -120,7 +137,8 @@ fn secured_clusters_are_reversed_with_a_login_for_each() {
     create_mirror(&east, &west, "--topics * --credentials other");
 
     let (profile, new) = (of_east.join("profile.toml"), west.bootstrap());
-    let line = format!("mirror reverse standby --new-source {new} --new-credentials other {PATIENTLY}");
+    let line =
+        format!("mirror reverse standby --new-source {new} --new-credentials other {PATIENTLY}");
     let mut command = Operator::of(&west).command(&line);
     // The variable overrides the password of this cluster's profile, but not that of the source's.
     command.env("CHRONIK_PASSWORD", west.admin().password);
