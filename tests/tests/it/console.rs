@@ -8,7 +8,8 @@ use chronik_tests::ports::Ports;
 use chronik_tests::process::Talking;
 use chronik_tests::rest::Rest;
 use chronik_tests::wait::wait_for;
-use chronik_tests::{bin_dir, project_root, tools};
+use chronik_tests::{bin_dir, numbered, project_root, tools};
+use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(300);
 
@@ -22,7 +23,6 @@ fn node(script: &str) -> Command {
     command
 }
 
-/// Runs `console/test/NAME.ts`, and carries out the orders that it prints.
 fn assert_steps_pass(name: &str, options: Options) {
     let mut command = node("test/run.js");
     command.envs(options.environment.clone());
@@ -33,6 +33,11 @@ fn assert_steps_pass(name: &str, options: Options) {
             0,
         );
     let mut cluster = Cluster::start_with(&format!("console-{name}"), options);
+    run_steps(name, command, &mut cluster);
+}
+
+/// Runs `console/test/NAME.ts`, and carries out the orders that it prints.
+fn run_steps(name: &str, mut command: Command, cluster: &mut Cluster) {
     let controller = format!("https://{}", cluster.rest_addresses()[0]);
     command
         .args([name, &cluster.console_url(), &controller])
@@ -79,6 +84,20 @@ fn markup_stays_text_and_numbers_stay_exact() {
 #[test]
 fn roles_keyboard_themes_and_narrow_screens_work() {
     assert_steps_pass("access", Options::secure());
+}
+
+#[test]
+fn a_mirror_is_created_switched_and_deleted() {
+    let mut command = node("test/run.js");
+    let mut cluster = Cluster::start_with("console-mirrors", Options::secure());
+    let source = cluster.start_another("console-source", Options::smallest());
+    for topic in ["orders", "prices"] {
+        source.rest().create_topic(topic, 1, 1, json!({}));
+    }
+    source.wait_until_spread();
+    numbered::write(&source, "orders", 0, 3);
+    command.env("CHRONIK_TEST_SOURCE", source.bootstrap());
+    run_steps("mirrors", command, &mut cluster);
 }
 
 #[test]

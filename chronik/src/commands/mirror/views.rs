@@ -169,9 +169,15 @@ pub fn switch(switch: &MirrorSwitch) -> String {
         "ready" => "ready to switch",
         other => other,
     };
+    // The plan of a reversal names only topics.
+    let view = if each_partition(&switch.topics).next().is_some() {
+        partitions
+    } else {
+        topics
+    };
     format!(
         "{}{}\n{}: {}\n",
-        partitions(&switch.topics),
+        view(&switch.topics),
         findings(&switch.findings),
         cell(&verdict),
         counted(switch.topics.len(), "topic")
