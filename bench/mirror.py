@@ -195,7 +195,10 @@ def compare(copiers: tuple[Copier, Copier], deadline: float, args: argparse.Name
     columns = [{name: median(one[at][name] for one in rounds) for name in rounds[0][at]} for at in (0, 1)]
     for copier, column in zip(copiers, columns, strict=True):
         column |= measure_lag(copier, column["peak MB/s"] / 2, args.lag_seconds)
-    lines = [f"| Medians of {len(rounds)} rounds | {copiers[0].title} | {copiers[1].title} | ratio |", "| --- " * 4 + "|"]
+    lines = [
+        f"| Medians of {len(rounds)} rounds | {copiers[0].title} | {copiers[1].title} | ratio |",
+        "| --- " * 4 + "|",
+    ]
     for name, theirs in columns[0].items():
         ours = columns[1][name]
         ratio = f"{ours / theirs:.2f}x" if ours and theirs else "-"

@@ -1,8 +1,8 @@
 """Applications that move from one cluster to another. Each runs until its standard input ends.
 
-    moving.py write BOOTSTRAP TOPIC...    writes transactions, aborts every third, and prints `committed` for the others
-    moving.py hold BOOTSTRAP TOPIC        writes `held` to partition 0, prints `open`, and commits at the end
-    moving.py read BOOTSTRAP TOPIC GROUP  prints partition and offset of each committed record
+moving.py write BOOTSTRAP TOPIC...    writes transactions, aborts every third, and prints `committed` for the others
+moving.py hold BOOTSTRAP TOPIC        writes `held` to partition 0, prints `open`, and commits at the end
+moving.py read BOOTSTRAP TOPIC GROUP  prints partition and offset of each committed record
 """
 
 import os
