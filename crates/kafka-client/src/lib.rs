@@ -3,14 +3,25 @@
 //! Invariant: every call is bounded in time and memory, whatever the source sends. Records are returned as the source
 //! stores them.
 
+/// `message!(Type { field: value })`: the codec's structs can only be built from their defaults.
+macro_rules! message {
+    ($type:ty { $($field:ident : $value:expr),* $(,)? }) => {{
+        let mut message = <$type>::default();
+        $(message.$field = $value;)*
+        message
+    }};
+}
+
 mod credentials;
 mod error;
 
 mod connection;
 mod sasl;
 
+mod admin;
 mod client;
 mod fetch;
+mod groups;
 mod list_offsets;
 mod metadata;
 
@@ -19,10 +30,12 @@ mod connection_test;
 #[cfg(test)]
 mod fuzz_test;
 
+pub use admin::SourceConfigs;
 pub use client::Client;
 pub use credentials::{Credentials, Mechanism, check_credentials};
 pub use error::{Error, ErrorCode};
 pub use fetch::{FetchLimits, FetchPosition, FetchSession, Fetched, Records};
+pub use groups::{Group, GroupOffset};
 pub use list_offsets::Position;
 pub(crate) use metadata::address;
 pub use metadata::{Metadata, PartitionMetadata, TopicMetadata};
