@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::decision::Decision;
+use crate::mirror::command::MirrorCommand;
 
 /// One change of the metadata. Stored in the Raft log as JSON, and applied by every controller.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -89,6 +90,7 @@ pub enum Command {
     Decide {
         decision: Decision,
     },
+    ChangeMirror(MirrorCommand),
     /// Stores users, ACLs and quotas if `security_revision` is still `based_on`. Needs `ClusterLevel::V0_2`.
     ChangeSecurity {
         based_on: u64,

@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use chronik_kafka_client::Credentials;
 use chronik_telemetry::build::version_and_commit;
 use chronik_telemetry::config::{TelemetryConfig, settings_help};
 use chronik_telemetry::settings;
@@ -104,6 +105,8 @@ settings! {
         bucket_interval_ms: u64 = 60_000, at_least 1;
         /// Time between two samples of rates, sizes and lag. The history has 360 of them, or an hour.
         sample_interval_ms: u64 = 10_000, at_least 100;
+        /// Time between two syncs of a mirror's topics, configs, group offsets and ACLs.
+        mirror_sync_interval_ms: u64 = 5000, at_least 50;
         /// Number of metadata changes kept for brokers and gateways that reconnect.
         watch_history_max: usize = 10_000, at_least 1;
         /// Memory of this process, at least 48 MiB. Pools and caches get shares of it. Not set: three quarters of the
@@ -120,6 +123,9 @@ settings! {
         service_tls: ServiceTlsConfig = ServiceTlsConfig::default();
         http_tls: HttpTlsConfig = HttpTlsConfig::default();
         telemetry: TelemetryConfig = TelemetryConfig::default();
+    }
+    named_tables {
+        mirror_credentials: Credentials;
     }
 }
 

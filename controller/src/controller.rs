@@ -25,6 +25,7 @@ use crate::config::Config;
 use crate::image_feed::ImageFeed;
 use crate::liveness::Liveness;
 use crate::metrics::Metrics;
+use crate::mirror::Syncs;
 use crate::peers::Peers;
 use crate::placement::moves::Moves;
 use crate::raft::{ProposeError, RaftNode};
@@ -76,6 +77,8 @@ struct Inner {
     caught_up: Mutex<CaughtUp>,
     /// Held while the cluster's settings are read, changed and written, so that no change undoes another.
     settings: tokio::sync::Mutex<()>,
+    /// Held while changes of mirror topics are planned and proposed.
+    mirror_turn: tokio::sync::Mutex<()>,
     /// All controllers know the rules of this release. Only of use while this controller leads.
     rules_known: AtomicBool,
     role: watch::Sender<Role>,
@@ -122,6 +125,7 @@ impl Controller {
             caught_up: Mutex::default(),
             admission: tokio::sync::RwLock::default(),
             settings: tokio::sync::Mutex::default(),
+            mirror_turn: tokio::sync::Mutex::default(),
             rules_known: AtomicBool::new(false),
             role,
             metrics,
@@ -208,6 +212,14 @@ impl Controller {
 
     pub async fn settings(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.inner.settings.lock().await
+    }
+
+    pub async fn mirror_turn(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.inner.mirror_turn.lock().await
+    }
+
+    pub fn mirror_syncs(&self) -> &Syncs {
+        &self.inner.metrics.mirror_syncs
     }
 
     pub fn set_rules_known(&self, are_known: bool) {

@@ -99,6 +99,7 @@ async fn lead(controller: &Controller, term: Option<u64>) {
         placement::run::run(controller),
         watch_progress(controller),
         crate::tier::run(controller),
+        crate::mirror::run(controller),
         rules::watch(controller, unsure)
     );
 }

@@ -27,6 +27,7 @@ mod peers;
 pub mod admin;
 mod decision;
 pub mod metrics;
+pub mod mirror;
 mod recovery;
 pub mod rest;
 pub mod rpc;

@@ -20,6 +20,7 @@ use self::node::NodeMetrics;
 use crate::command::Outcome;
 use crate::controller::{Controller, Role, now};
 use crate::events::{EventCounts, EventLog};
+use crate::mirror::Syncs;
 use crate::raft::ProposeError;
 use crate::rest::{PartitionState, is_partition_in};
 use crate::sample::metrics::SampleMetrics;
@@ -84,6 +85,7 @@ pub struct Metrics {
     pub sample: SampleMetrics,
     pub security: SecurityMetrics,
     pub rest: RestMetrics,
+    pub mirror_syncs: Syncs,
     is_leader: NumberGauge,
     revision: NumberGauge,
     brokers: Family<StateLabel, NumberGauge>,
@@ -174,6 +176,7 @@ impl Metrics {
         );
         metrics.sample.register(&mut registry);
         metrics.security.register(&mut registry);
+        metrics.mirror_syncs.register(&mut registry);
         metrics
             .rest
             .register(&mut registry, "controller", "/v1/cluster");
@@ -191,6 +194,7 @@ impl Metrics {
                 .inc();
         }
         metrics.sample.add_examples();
+        metrics.mirror_syncs.add_examples();
         metrics.broker_heartbeat();
         metrics.gateway_heartbeat();
         chronik_tier::bucket::add_examples(&metrics.bucket_requests);

@@ -69,6 +69,7 @@ async fn alter(
         };
         let checked = altered(&image.resource_configs, &topic.configs, &changes.changes).and_then(
             |configs| {
+                crate::mirror::configs::check_change(&image, topic, &configs)?;
                 crate::tier::check_configs(
                     controller.config(),
                     &image,

@@ -188,7 +188,7 @@ fn created_topic(
 }
 
 /// Checks and places the topics of one request, one after the other.
-struct Planner<'a> {
+pub struct Planner<'a> {
     config: &'a Config,
     image: &'a ClusterImage,
     candidates: Vec<Candidate>,
@@ -198,7 +198,7 @@ struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    fn new(config: &'a Config, image: &'a ClusterImage) -> Self {
+    pub fn new(config: &'a Config, image: &'a ClusterImage) -> Self {
         let budget = usize::try_from(config.partitions_per_request_max).unwrap_or(usize::MAX);
         Self {
             config,
@@ -233,7 +233,11 @@ impl<'a> Planner<'a> {
         let mut results = Vec::with_capacity(topics.len());
         for topic in topics {
             let result = if seen.insert(topic.name.as_str()) {
-                self.partitions(topic)
+                let present = self.image.topic_by_name(&topic.name);
+                let allowed = present.map_or(Ok(()), |present| {
+                    crate::mirror::configs::check_growth(self.image, present)
+                });
+                allowed.and_then(|()| self.partitions(topic))
             } else {
                 Err(topic_named_twice())
             };
@@ -242,7 +246,7 @@ impl<'a> Planner<'a> {
         results
     }
 
-    fn topic(&mut self, topic: &v1::NewTopic) -> Result<TopicPlan, Refused> {
+    pub fn topic(&mut self, topic: &v1::NewTopic) -> Result<TopicPlan, Refused> {
         topic_name::check(&topic.name).map_err(|why| Refused::new(E::InvalidTopicName, why))?;
         self.names.check(self.image, &topic.name)?;
         let invalid = |error: InvalidConfig| Refused::new(E::InvalidConfig, error.to_string());
@@ -285,7 +289,7 @@ impl<'a> Planner<'a> {
         })
     }
 
-    fn partitions(&mut self, topic: &v1::NewPartitions) -> Result<PartitionsPlan, Refused> {
+    pub fn partitions(&mut self, topic: &v1::NewPartitions) -> Result<PartitionsPlan, Refused> {
         let present = self
             .image
             .topic_by_name(&topic.name)

@@ -25,7 +25,8 @@ use tonic::Status;
 
 pub use brokers::{alter_cluster_settings, set_broker_drain, unregister_broker};
 pub use configs::alter_topic_configs;
-pub use create::{create_partitions, create_planned, create_topics, plan_topics};
+pub use create::{Planner, create_partitions, create_planned, create_topics, plan_topics};
+pub use internal_topics::ensure_offsets_topic;
 pub use leaders::elect_leaders;
 pub use quorum::describe_quorum;
 pub use reassignments::{alter_reassignments, list_reassignments};

@@ -6,6 +6,7 @@
 mod brokers;
 mod decisions;
 mod former_folders;
+mod mirrors;
 mod reassignment;
 mod reports;
 mod restore;
@@ -45,6 +46,7 @@ pub fn apply_observed(
         ..Default::default()
     };
     let outcome = run(state, command, &mut change);
+    mirrors::forget_deleted(&state.image, &mut change);
     decisions::record_deletions(&state.image, &mut change);
     if is_empty(&change) {
         return (outcome, None);
@@ -70,7 +72,9 @@ fn run(state: &mut State, command: Command, change: &mut ImageChange) -> Outcome
         Command::DeleteTopics { topic_ids, purges } => {
             topics::delete(state, &topic_ids, purges, change)
         }
-        Command::CreatePartitions { topics } => topics::create_partitions(state, topics, change),
+        Command::CreatePartitions { topics } => {
+            topics::create_partitions(state, topics, None, change)
+        }
         Command::SetTopicConfigs(command) => topics::set_configs(state, command, change),
         Command::AllocateProducerIds { count } => allocate_producer_ids(state, count),
         Command::RaiseProducerIds { floor } => {
@@ -99,6 +103,7 @@ fn run(state: &mut State, command: Command, change: &mut ImageChange) -> Outcome
             decisions::set_resource(&state.image, resource, change);
             Outcome::Done
         }
+        Command::ChangeMirror(command) => mirrors::apply(state, command, change),
         Command::BeginAfterRestore { floor } => restore::begin(state, floor, change),
         Command::ChangeSecurity {
             based_on,

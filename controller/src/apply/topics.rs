@@ -14,6 +14,7 @@ use chronik_types::topic_name::TRANSACTION_STATE;
 
 use super::TopicNames;
 use crate::command::{Outcome, PartitionsPlan, SetTopicConfigs, TopicPlan, TopicRefusal};
+use crate::mirror::configs::check_change;
 use crate::rules;
 use crate::state::State;
 
@@ -79,9 +80,11 @@ pub fn delete(
     Outcome::Topics(results)
 }
 
+/// Only its own `mirror` can add partitions to a mirror topic.
 pub fn create_partitions(
     state: &mut State,
     plans: Vec<PartitionsPlan>,
+    mirror: Option<&str>,
     change: &mut ImageChange,
 ) -> Outcome {
     let mut results = Vec::with_capacity(plans.len());
@@ -92,6 +95,7 @@ pub fn create_partitions(
             Some(topic)
                 if topic.partitions.len() != plan.present_count
                     || has_other_factor(&state.image, &topic, &plan)
+                    || state.image.mirrored_by(plan.topic_id) != mirror
                     || grown_ids.contains(&topic.topic_id) =>
             {
                 Err(TopicRefusal::Changed)
@@ -113,7 +117,20 @@ pub fn create_partitions(
 }
 
 pub fn set_configs(state: &State, command: SetTopicConfigs, change: &mut ImageChange) -> Outcome {
-    let result = match state.image.topic(command.topic_id) {
+    let topic = state.image.topic(command.topic_id);
+    if topic.is_some_and(|topic| check_change(&state.image, topic, &command.configs).is_err()) {
+        return Outcome::Topics(vec![Err(TopicRefusal::Changed)]);
+    }
+    Outcome::Topics(vec![replace_configs(state, command, change)])
+}
+
+/// Also those that a mirror copies.
+pub fn replace_configs(
+    state: &State,
+    command: SetTopicConfigs,
+    change: &mut ImageChange,
+) -> Result<TopicId, TopicRefusal> {
+    match state.image.topic(command.topic_id) {
         None => Err(TopicRefusal::Unknown),
         Some(topic) if topic.configs != command.expected => Err(TopicRefusal::Changed),
         Some(topic) => {
@@ -126,8 +143,7 @@ pub fn set_configs(state: &State, command: SetTopicConfigs, change: &mut ImageCh
             }
             Ok(command.topic_id)
         }
-    };
-    Outcome::Topics(vec![result])
+    }
 }
 
 /// Whether the topic's number of replicas was changed after the new partitions were planned.

@@ -30,6 +30,7 @@ impl Config {
             self.bucket.location().map(drop),
             self.raft.validate(),
             self.security.validate(),
+            chronik_kafka_client::check_credentials(&self.mirror_credentials),
             chronik_rest::console::check_folder(self.console_dir.as_deref()),
             self.validate_times(),
             self.load_tls().map(drop),

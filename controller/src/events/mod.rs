@@ -5,6 +5,7 @@
 
 mod log;
 mod members;
+mod mirrors;
 mod resources;
 #[cfg(test)]
 mod tests;

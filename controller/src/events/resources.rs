@@ -91,8 +91,14 @@ fn of_resource(image: &ClusterImage, resource: &Resource) -> Option<Draft> {
             let message = format!("quotas of {name}: {}", changes()?);
             Some(Subject::new(SECURITY, name).info("quotas-changed", message))
         }
-        ResourceKind::Acl => {
-            let acl: Acl = changes().and_then(|_| serde_json::from_str(name).ok())?;
+        ResourceKind::Mirror => super::mirrors::of_mirror(image, resource),
+        ResourceKind::MirrorTopic => super::mirrors::of_topic(image, resource),
+        // Its value only says which mirror has added it.
+        ResourceKind::Acl
+            if image.resource_configs.get(resource.kind, name).is_empty()
+                != resource.configs.is_empty() =>
+        {
+            let acl: Acl = serde_json::from_str(name).ok()?;
             let (kind, what) = if resource.configs.is_empty() {
                 ("acl-removed", "removed")
             } else {

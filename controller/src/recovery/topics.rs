@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
 use chronik_types::forgotten::Forgotten;
-use chronik_types::resource_configs::ResourceKind;
+use chronik_types::mirror::{Mirror, MirrorTopic};
+use chronik_types::resource_configs::{Resource, ResourceKind};
 
 use super::Holdings;
 use crate::decision::{NEW_INCARNATION, TopicRecovery};
@@ -49,6 +50,29 @@ impl ForgottenTopic<'_> {
         indexes.filter_map(|index| self.topic.partition(*index))
     }
 
+    /// The logs of a mirror topic stay read-only until its record says otherwise.
+    fn mirror_records(&self, image: &ClusterImage) -> Vec<Resource> {
+        let topic_id = self.topic.topic_id;
+        let is_newer = |record: &MirrorTopic| {
+            image
+                .mirror_topic(topic_id)
+                .is_none_or(|present| present.epoch < record.epoch)
+        };
+        let Some(record) = self.before.mirror_topic(topic_id).filter(is_newer) else {
+            return Vec::new();
+        };
+        let mirror = self.before.mirror(record.mirror).filter(|_| {
+            image
+                .mirror(record.mirror)
+                .is_none_or(|present| present.is_stopped)
+        });
+        mirror
+            .iter()
+            .map(Mirror::resource)
+            .chain([record.resource(topic_id)])
+            .collect()
+    }
+
     /// `holdings` must have been asked for the logs of `partitions`.
     pub fn recovery(&self, image: &ClusterImage, holdings: &Holdings, name: &str) -> TopicRecovery {
         let mut partitions: Vec<Partition> = self.partitions().cloned().collect();
@@ -71,6 +95,7 @@ impl ForgottenTopic<'_> {
                     .resource(ResourceKind::Partition, group.to_string()),
             );
         }
+        resources.extend(self.mirror_records(image));
         // A forgotten default becomes the topic's own value, because other topics may rely on the present default.
         let mut configs = self.topic.configs.clone();
         configs.extend(self.forgotten.configs.clone());

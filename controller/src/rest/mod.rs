@@ -12,6 +12,7 @@ mod events;
 mod groups;
 mod guard;
 mod health;
+mod mirrors;
 mod offsets;
 mod operations;
 mod page;

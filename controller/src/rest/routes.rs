@@ -16,8 +16,9 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::{
-    Api, acls, backup, cluster, events, groups, health, offsets, openapi, operations, placement,
-    quotas, recovery, security, session, stats, tier, topics, transactions, upgrade, users,
+    Api, acls, backup, cluster, events, groups, health, mirrors, offsets, openapi, operations,
+    placement, quotas, recovery, security, session, stats, tier, topics, transactions, upgrade,
+    users,
 };
 
 /// The need of each route, by its method in lower case and its path template.
@@ -40,6 +41,7 @@ pub struct Needs(HashMap<(String, String), Need>);
         (name = "placement", description = "Placement of replicas and leaders, and moves of replicas"),
         (name = "recovery", description = "Ways out of a loss of replicas or metadata"),
         (name = "tier", description = "The S3 tier, and topics that come from its bucket"),
+        (name = "mirrors", description = "Copies of the topics of other clusters"),
         (name = "security", description = "Users, ACLs, quotas")
     )
 )]
@@ -128,6 +130,9 @@ fn read() -> OpenApiRouter<Api> {
         .routes(routes!(placement::list_reassignments))
         .routes(routes!(upgrade::describe_upgrade))
         .routes(routes!(tier::describe_tier))
+        .routes(routes!(mirrors::list_mirrors))
+        .routes(routes!(mirrors::describe_mirror))
+        .routes(routes!(mirrors::list_mirror_topics))
         .routes(routes!(quotas::list_quotas))
 }
 
@@ -157,6 +162,8 @@ fn operate() -> OpenApiRouter<Api> {
         .routes(routes!(recovery::groups::list_forgotten_groups))
         .routes(routes!(recovery::set_aside::list_set_aside))
         .routes(routes!(recovery::kept_logs::list_kept_logs))
+        .routes(routes!(mirrors::promote_mirror))
+        .routes(routes!(mirrors::fail_over_mirror))
         .routes(routes!(tier::check_tier))
 }
 
@@ -182,6 +189,10 @@ fn administer() -> OpenApiRouter<Api> {
         .routes(routes!(recovery::groups::recover_groups))
         .routes(routes!(recovery::set_aside::delete_set_aside))
         .routes(routes!(recovery::kept_logs::delete_kept_logs))
+        .routes(routes!(mirrors::create_mirror))
+        .routes(routes!(mirrors::alter_mirror, mirrors::delete_mirror))
+        .routes(routes!(mirrors::reverse_mirror))
+        .routes(routes!(mirrors::check_mirror_source))
         .routes(routes!(tier::list_bucket))
         .routes(routes!(tier::mount_topic))
         .routes(routes!(tier::restore_cluster))

@@ -15,6 +15,7 @@ use chronik_proto::MESSAGE_SIZE_MAX;
 use chronik_proto::v1::admin_server::AdminServer;
 use chronik_proto::v1::controller_raft_server::ControllerRaftServer;
 use chronik_proto::v1::decisions_server::DecisionsServer;
+use chronik_proto::v1::mirror_admin_server::MirrorAdminServer;
 use chronik_proto::v1::rest_server::RestServer;
 use chronik_proto::v1::samples_server::SamplesServer;
 use chronik_proto::v1::security_admin_server::SecurityAdminServer;
@@ -28,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::admin::limits::REQUEST_BYTES_MAX;
 use crate::controller::Controller;
+use crate::mirror::MirrorRpc;
 use crate::raft::RaftRpc;
 use crate::sample::SamplesRpc;
 
@@ -46,6 +48,7 @@ pub async fn serve(
     let decisions = decisions::DecisionsRpc(controller.clone());
     let security = security::SecurityRpc(controller.clone());
     let samples = SamplesRpc(controller.clone());
+    let mirrors = MirrorRpc(controller.clone());
     let tier = tier::TierRpc(controller.clone());
     let rest = rest::RestRpc {
         controller: controller.clone(),
@@ -72,6 +75,7 @@ pub async fn serve(
             SecurityAdminServer::new(security).max_decoding_message_size(REQUEST_BYTES_MAX),
         )
         .add_service(RestServer::new(rest).max_decoding_message_size(REQUEST_BYTES_MAX))
+        .add_service(MirrorAdminServer::new(mirrors).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(SamplesServer::new(samples))
         .add_service(SettingsServer::new(settings))
         .add_service(TierAdminServer::new(tier))

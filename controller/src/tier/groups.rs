@@ -1,4 +1,5 @@
 //! Reads the offsets of all groups from their coordinators for a backup, and commits them in a restored cluster.
+//! Mirrors use the same calls.
 //!
 //! Invariant: a group whose coordinator does not answer keeps the offsets that it has in the last backup.
 
@@ -87,7 +88,7 @@ pub async fn read(
         .await
 }
 
-async fn read_one(
+pub async fn read_one(
     controller: &Controller,
     image: &ClusterImage,
     id: &str,
@@ -168,7 +169,8 @@ pub async fn write(
         .unwrap_or_else(|_| Err(format!("the coordinator of group '{id}' does not answer")))
 }
 
-async fn write_once(
+/// `None`: the coordinator does not answer.
+pub async fn write_once(
     controller: &Controller,
     id: &str,
     is_share_group: bool,

@@ -7,7 +7,7 @@ mod adopt;
 mod backup;
 pub mod contents;
 mod defaults;
-mod groups;
+pub(crate) mod groups;
 pub mod health;
 mod heartbeat;
 mod mount;

@@ -156,7 +156,7 @@ pub async fn when_mounted(controller: &Controller, ids: &[TopicId]) -> Result<Pa
 }
 
 /// The answers of the live brokers that give one.
-pub(super) async fn ask_all<T, F>(
+pub(crate) async fn ask_all<T, F>(
     controller: &Controller,
     image: &ClusterImage,
     call: impl Fn(Channel) -> F,

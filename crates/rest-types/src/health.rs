@@ -62,6 +62,8 @@ pub enum ProblemKind {
     ReplicasIncomplete,
     PartitionsTooFewReplicas,
     FilesSetAside,
+    MirrorsFailed,
+    MirrorsIncomplete,
     TierFailing,
     BackupsFailing,
     ObjectsKept,

@@ -26,6 +26,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "controller",
         &[
+            "kafka-client",
             "client",
             "openraft",
             "proto",

@@ -8,11 +8,9 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::State;
 use chronik_proto::uuid_bytes;
-use chronik_proto::v1::admin_server::Admin as _;
-use chronik_proto::v1::{self, AdminError};
+use chronik_proto::v1;
 use chronik_rest_types::{IdQuery, Problem};
 use chronik_types::id::TopicId;
-use chronik_types::topic_name::CONSUMER_OFFSETS;
 
 use super::coordinator::{self, Change};
 use super::plan::{Log, Target};
@@ -22,10 +20,6 @@ use crate::rest::broker_calls::{HIGH_WATERMARK, LOG_START, conflict, offsets_at,
 use crate::rest::error::{ApiError, JsonBody};
 use crate::rest::parameters::{AnyId, one_of};
 use crate::rest::{Api, dto};
-
-/// The segment size with which gateways create `__consumer_offsets`.
-const SEGMENT_BYTES: &str = "104857600";
-const CREATE_TIMEOUT_MS: u32 = 20_000;
 
 type Plan = Vec<(TopicId, dto::ResetPartition)>;
 
@@ -68,7 +62,7 @@ pub async fn reset_group(
     let plan =
         retried(|| plan(&api.controller, &target, body.topics.as_deref(), &positions)).await?;
     if !body.dry_run {
-        ensure_offsets_topic(&api).await?;
+        crate::admin::ensure_offsets_topic(&api.controller).await?;
         coordinator::change(&api.controller, &id, change(&plan, is_share_group)).await?;
     }
     Ok(Json(dto::OffsetReset {
@@ -135,40 +129,4 @@ fn change(plan: &Plan, is_share_group: bool) -> Change {
         metadata: String::new(),
     });
     Change::SetOffsets(offsets.collect())
-}
-
-/// Gateways create the topic for the first consumer, but offsets may be imported before there is one.
-async fn ensure_offsets_topic(api: &Api) -> Result<(), ApiError> {
-    if api
-        .controller
-        .image()
-        .topic_by_name(CONSUMER_OFFSETS)
-        .is_some()
-    {
-        return Ok(());
-    }
-    let topics = vec![v1::NewTopic {
-        name: CONSUMER_OFFSETS.to_owned(),
-        partition_count: -1,
-        replication_factor: -1,
-        configs: [("segment.bytes".to_owned(), SEGMENT_BYTES.to_owned())].into(),
-        ..Default::default()
-    }];
-    let request = v1::CreateTopicsRequest {
-        topics,
-        timeout_ms: CREATE_TIMEOUT_MS,
-        validate_only: false,
-    };
-    let response = api
-        .admin
-        .create_topics(tonic::Request::new(request))
-        .await?;
-    let created = response.into_inner().topics.pop().unwrap_or_default();
-    match created.error() {
-        AdminError::None | AdminError::TopicAlreadyExists | AdminError::TimedOut => Ok(()),
-        _ => Err(conflict(format!(
-            "cannot create {CONSUMER_OFFSETS}: {}",
-            created.error_message
-        ))),
-    }
 }

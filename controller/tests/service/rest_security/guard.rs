@@ -70,9 +70,12 @@ fn readers_change_nothing_and_only_administrators_get_around_acls() {
         "POST /v1/tier/",
         "/tier/contents",
         "POST /v1/recovery/",
+        // These can have credentials sent to any address.
+        "/v1/mirror-",
+        "PATCH /v1/mirrors/",
     ];
     for (route, role) in routes() {
-        if reserved.iter().any(|part| route.contains(part)) {
+        if reserved.iter().any(|part| route.contains(part)) || route == "POST /v1/mirrors" {
             assert_eq!(role, "administer", "{route}");
         }
         assert!(

@@ -1,0 +1,110 @@
+//! Requests about mirrors that the leader answers, and the service `MirrorAdmin` that brings them there.
+
+use std::time::Duration;
+
+use chronik_client::rpc;
+use chronik_proto::v1;
+use chronik_proto::v1::mirror_admin_server::MirrorAdmin;
+use chronik_rest_types as dto;
+use chronik_telemetry::config::shortened;
+use chronik_telemetry::rpc::server_step;
+use chronik_types::cluster_level::ClusterLevel;
+use serde::{Deserialize, Serialize};
+use tonic::{Request, Response, Status};
+
+use super::stop::{Switch, timeout_of};
+use super::{check, promote, reverse, settings};
+use crate::admin::limits::MESSAGE_BYTES_MAX;
+use crate::controller::{Controller, Route};
+use crate::rpc::error;
+
+/// For reading the source, besides the waits that a request asks for.
+const TIME_MAX: Duration = Duration::from_secs(60);
+
+/// Controllers of different releases exchange this as JSON.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Ask {
+    Syncs,
+    Create(dto::NewMirror),
+    Alter(String, dto::MirrorChange),
+    Delete(String),
+    Promote(String, dto::NewMirrorSwitch),
+    FailOver(String, dto::NewMirrorSwitch),
+    Reverse(dto::NewMirrorReversal),
+    Check(dto::NewMirrorCheck),
+}
+
+pub struct MirrorRpc(pub Controller);
+
+/// On any controller.
+pub async fn ask(
+    controller: &Controller,
+    ask: &Ask,
+) -> Result<Response<v1::MirrorAdminResponse>, Status> {
+    let request = Request::new(v1::MirrorAdminRequest { ask: json(ask)? });
+    MirrorRpc(controller.clone()).ask_leader(request).await
+}
+
+#[tonic::async_trait]
+impl MirrorAdmin for MirrorRpc {
+    async fn ask_leader(
+        &self,
+        request: Request<v1::MirrorAdminRequest>,
+    ) -> Result<Response<v1::MirrorAdminResponse>, Status> {
+        let ask: Ask = serde_json::from_str(&request.get_ref().ask).map_err(error::invalid)?;
+        let wait = match &ask {
+            Ask::Promote(_, switch) | Ask::FailOver(_, switch) => timeout_of(switch.timeout_ms)?,
+            Ask::Reverse(reversal) => timeout_of(reversal.timeout_ms)?,
+            _ => Duration::ZERO,
+        };
+        let limit = TIME_MAX + 2 * wait;
+        let route = self.0.route(&request, limit).await?;
+        let allowed = self.0.image().require_level(ClusterLevel::V0_2, "a mirror");
+        let allowed = allowed.map_err(|too_low| Status::failed_precondition(too_low.to_string()));
+        if let Route::Remote(remote) = route {
+            let call =
+                |channel, request| async { rpc::mirror_admin(channel).ask_leader(request).await };
+            return match remote.call(request, call).await {
+                // The leader is of an earlier release.
+                Err(status) if status.code() == tonic::Code::Unimplemented => {
+                    allowed.and(Err(status))
+                }
+                answer => answer,
+            };
+        }
+        allowed?;
+        let step = server_step(&request, "controller.mirror");
+        match tokio::time::timeout(limit, step.run(Box::pin(answer(&self.0, ask)))).await {
+            Ok(Ok(answer)) => Ok(self.0.respond(v1::MirrorAdminResponse { answer })),
+            // A status travels in a header, whose size is limited.
+            Ok(Err(status)) => Err(Status::new(
+                status.code(),
+                shortened(status.message(), MESSAGE_BYTES_MAX),
+            )),
+            Err(_) => Err(error::unknown_outcome()),
+        }
+    }
+}
+
+async fn answer(controller: &Controller, ask: Ask) -> Result<String, Status> {
+    match ask {
+        Ask::Syncs => json(&controller.mirror_syncs().all()),
+        Ask::Create(request) => json(&settings::create(controller, request).await?),
+        Ask::Alter(name, change) => json(&settings::alter(controller, &name, change).await?),
+        Ask::Delete(name) => json(&settings::delete(controller, &name).await?),
+        Ask::Promote(name, request) => {
+            let switch = Switch::new(controller, &name, request)?;
+            json(&promote::promote(&switch).await?)
+        }
+        Ask::FailOver(name, request) => {
+            let switch = Switch::new(controller, &name, request)?;
+            json(&switch.fail_over().await?)
+        }
+        Ask::Reverse(request) => json(&reverse::reverse(controller, request).await?),
+        Ask::Check(request) => json(&check::check(controller, request).await?),
+    }
+}
+
+fn json(value: &impl Serialize) -> Result<String, Status> {
+    serde_json::to_string(value).map_err(|error| Status::internal(error.to_string()))
+}

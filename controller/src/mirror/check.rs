@@ -1,0 +1,335 @@
+//! Reads a source cluster, and lists what a mirror would not carry over.
+//!
+//! Invariant: it changes nothing in either cluster. What it may not read is reported as not checked.
+
+use std::collections::BTreeSet;
+
+use chronik_kafka_client::{Error, Group, Metadata, SourceConfigs};
+use chronik_rest_types as dto;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::mirror::Mirror;
+use chronik_types::resource_configs::Configs;
+use chronik_types::{broker_config, topic_config};
+use tonic::Status;
+
+use super::acls::{USERS_MISSING, is_for_clients, lacks_user};
+use super::configs::{COPIED, TIMESTAMP_DIFFERENCE};
+use super::findings::Findings;
+use super::findings::Severity::{Blocker, Info, Warning};
+use super::source::Source;
+use super::topics::{self, Plan};
+use super::{patterns, settings};
+use crate::controller::Controller;
+
+/// Settings of a broker that clients notice.
+const NOTICED: [&str; 10] = [
+    "allow.everyone.if.no.acl.found",
+    "auto.create.topics.enable",
+    "default.replication.factor",
+    "group.max.session.timeout.ms",
+    "group.min.session.timeout.ms",
+    "num.partitions",
+    "offsets.retention.minutes",
+    "ssl.principal.mapping.rules",
+    "transaction.max.timeout.ms",
+    "transactional.id.expiration.ms",
+];
+const RECORD_FORMAT: &str = "message.format.version";
+
+pub async fn check(
+    controller: &Controller,
+    request: dto::NewMirrorCheck,
+) -> Result<dto::MirrorCheck, Status> {
+    let mirror = Mirror {
+        source: request.source,
+        credentials: request.credentials,
+        topics: request.topics.unwrap_or_else(patterns::all),
+        exclude_topics: request.exclude_topics,
+        groups: patterns::all(),
+        ..Mirror::default()
+    };
+    let (source, image) = (
+        Source::new(controller, settings::checked(controller, mirror)?)?,
+        controller.image(),
+    );
+    let metadata = source.followed(&image).await?;
+    let mut findings = check_topics(controller, &source, &metadata).await?;
+    if metadata.cluster_id == image.cluster_id {
+        findings.add(
+            Blocker,
+            "same-cluster",
+            "the source has this cluster's own id",
+            "",
+        );
+    }
+    let groups = source.groups(&metadata, &mut findings).await;
+    groups
+        .iter()
+        .for_each(|group| check_group(group, &mut findings));
+    let acl_count = check_rights(&source, &image, &mut findings).await;
+    if let Some((id, address)) = metadata.brokers.first_key_value() {
+        let configs = source.client.broker_configs(*id, address).await;
+        check_broker(
+            &or_unchecked(configs, "the brokers' settings", &mut findings),
+            &mut findings,
+        );
+    }
+    Ok(dto::MirrorCheck {
+        broker_count: metadata.brokers.len(),
+        topic_count: metadata.topics.len(),
+        partition_count: metadata
+            .topics
+            .iter()
+            .map(|topic| topic.partitions.len())
+            .sum(),
+        source_cluster_id: metadata.cluster_id,
+        group_count: groups.len(),
+        acl_count,
+        findings: findings.list(),
+    })
+}
+
+async fn check_topics(
+    controller: &Controller,
+    source: &Source,
+    metadata: &Metadata,
+) -> Result<Findings, Status> {
+    let (described, image) = (
+        topics::describe(source, metadata, None).await?,
+        controller.image(),
+    );
+    let mut new = metadata.clone();
+    let copied = BTreeSet::from_iter(
+        image
+            .mirror_topics()
+            .map(|(_, record)| record.source_topic_id),
+    );
+    new.topics.retain(|topic| !copied.contains(&topic.topic_id));
+    let defaults = image
+        .resource_configs
+        .with_defaults(&Configs::new(), broker_config::ALL_BROKERS);
+    let mut findings = Plan::new(controller, image, &source.mirror, &new, described.clone())
+        .await?
+        .findings;
+    if metadata.topics.is_empty() {
+        findings.add(Warning, "no-topics", topics::NONE_MATCHES, "");
+    }
+    let factor = controller.config().topic_defaults.replication_factor;
+    for topic in &metadata.topics {
+        if let Some(Ok(configs)) = described.get(&topic.name) {
+            check_configs(&topic.name, configs, &defaults, &mut findings);
+        }
+        if topic
+            .partitions
+            .iter()
+            .any(|partition| partition.leader.is_none())
+        {
+            findings.add(
+                Warning,
+                "source-offline",
+                "a partition has no leader at the source",
+                &topic.name,
+            );
+        }
+        if let Some(first) = topic
+            .partitions
+            .first()
+            .filter(|first| i32::try_from(first.replica_count) != Ok(factor))
+        {
+            let message = format!(
+                "the replication factor is {} at the source, and {factor} here by default",
+                first.replica_count
+            );
+            findings.add(Info, "replication-factor", message, &topic.name);
+        }
+    }
+    Ok(findings)
+}
+
+fn check_configs(
+    topic: &str,
+    configs: &SourceConfigs,
+    defaults: &Configs,
+    findings: &mut Findings,
+) {
+    for name in configs.set.iter().map(String::as_str) {
+        let value = &configs.effective[name];
+        let (severity, kind, what) = match topic_config::key(name) {
+            _ if COPIED.contains(&name) || name == TIMESTAMP_DIFFERENCE => continue,
+            None if name == RECORD_FORMAT
+                && ["0.8", "0.9", "0.10"]
+                    .iter()
+                    .any(|old| value.starts_with(old)) =>
+            {
+                (
+                    Blocker,
+                    "record-format",
+                    "cannot be copied: records need the format of Kafka 0.11 or later",
+                )
+            }
+            None if name == RECORD_FORMAT => continue,
+            None => (Warning, "config-unknown", "does not exist here"),
+            Some(_) if topic_config::effective(defaults, name) == value => continue,
+            Some(key) if key.has_effect => (
+                Warning,
+                "config-local",
+                "is not copied: set it here if you need it",
+            ),
+            Some(_) => (
+                Info,
+                "config-without-effect",
+                "is not copied, and would have no effect here",
+            ),
+        };
+        findings.add(severity, kind, format!("{name}={value} {what}"), topic);
+    }
+}
+
+fn check_group(group: &Group, findings: &mut Findings) {
+    if group.is_share_group() {
+        let message =
+            "only a share group's start offsets are copied: later records are delivered again";
+        findings.add(Warning, "share-group", message, &group.id);
+    } else if group.group_type == "streams" {
+        let message = "there are no streams groups here: the offsets are copied, but set group.protocol=classic";
+        findings.add(Warning, "streams-group", message, &group.id);
+    }
+}
+
+/// Returns the number of ACLs.
+async fn check_rights(source: &Source, image: &ClusterImage, findings: &mut Findings) -> usize {
+    let client = &source.client;
+    let (acls, users, quotas) =
+        tokio::join!(client.acls(), client.scram_users(), client.quota_entities());
+    let acls = or_unchecked(acls, "ACLs", findings).unwrap_or_default();
+    if !acls.is_empty() {
+        findings.add(
+            Info,
+            "acls",
+            "the source has ACLs, which a mirror copies only on request",
+            "",
+        );
+    }
+    for acl in acls.iter().filter(|acl| !is_for_clients(acl)) {
+        let message = "ACLs for the cluster, for users and for delegation tokens are not copied";
+        findings.add(Warning, "acl-not-copied", message, &acl.to_string());
+    }
+    let users = or_unchecked(users, "users", findings)
+        .into_iter()
+        .map(|name| format!("User:{name}"));
+    for principal in BTreeSet::from_iter(users.chain(acls.iter().map(|acl| acl.principal.clone())))
+    {
+        if !principal.starts_with("User:") {
+            findings.add(
+                Warning,
+                "principal-type",
+                "only principals of the type User match a client here",
+                &principal,
+            );
+        } else if lacks_user(image, &principal) {
+            findings.add(Warning, "users-missing", USERS_MISSING, &principal);
+        }
+    }
+    for entity in or_unchecked(quotas, "quotas", findings) {
+        findings.add(
+            Warning,
+            "quota",
+            "quotas are not copied: see `chronik quota`",
+            &entity,
+        );
+    }
+    acls.len()
+}
+
+fn check_broker(configs: &SourceConfigs, findings: &mut Findings) {
+    for name in &configs.set {
+        let value = &configs.effective[name];
+        let is_class =
+            name.ends_with(".class") || name.ends_with(".class.name") || name == "metric.reporters";
+        let is_built_in = value.is_empty()
+            || value.starts_with("org.apache.kafka.")
+            || value.starts_with("kafka.");
+        let (severity, kind, message) = if is_class && !is_built_in {
+            (Warning, "plug-in", "Java plug-ins do not run here")
+        } else if name.ends_with("sasl.enabled.mechanisms") && value.contains("GSSAPI") {
+            (
+                Warning,
+                "kerberos",
+                "there is no Kerberos here: clients need another way to log in",
+            )
+        } else if NOTICED.contains(&name.as_str()) {
+            (
+                Info,
+                "broker-setting",
+                "settings of brokers are not copied, and clients may rely on these",
+            )
+        } else {
+            continue;
+        };
+        findings.add(severity, kind, message, &format!("{name}={value}"));
+    }
+}
+
+fn or_unchecked<T: Default>(result: Result<T, Error>, what: &str, findings: &mut Findings) -> T {
+    result.unwrap_or_else(|error| {
+        findings.add(
+            Warning,
+            "not-checked",
+            format!("cannot check {what}: {error}"),
+            "",
+        );
+        T::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_settings_that_do_not_carry_over_are_listed() {
+        let of_topic = |configs: &SourceConfigs, findings: &mut Findings| {
+            check_configs("t", configs, &Configs::new(), findings)
+        };
+        let (topic, broker): (fn(&_, &mut _), fn(&_, &mut _)) = (of_topic, check_broker);
+        for (check, name, value, expected) in [
+            (topic, "retention.ms", "5", ""),
+            (topic, "min.insync.replicas", "1", ""),
+            (topic, "min.insync.replicas", "2", "config-local"),
+            (topic, "flush.ms", "5", "config-without-effect"),
+            (topic, "vendor.feature", "true", "config-unknown"),
+            (topic, RECORD_FORMAT, "0.10.2-IV0", "record-format"),
+            (topic, RECORD_FORMAT, "0.11.0-IV2", ""),
+            (
+                broker,
+                "authorizer.class.name",
+                "kafka.security.authorizer.AclAuthorizer",
+                "",
+            ),
+            (
+                broker,
+                "authorizer.class.name",
+                "com.example.Authorizer",
+                "plug-in",
+            ),
+            (
+                broker,
+                "sasl.enabled.mechanisms",
+                "PLAIN,GSSAPI",
+                "kerberos",
+            ),
+        ] {
+            let configs = SourceConfigs {
+                effective: crate::testing::configs(&[(name, value)]),
+                set: vec![name.to_owned()],
+            };
+            let mut findings = Findings::default();
+            check(&configs, &mut findings);
+            assert_eq!(
+                String::from_iter(findings.list().into_iter().map(|one| one.kind)),
+                expected,
+                "{name}={value}"
+            );
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! The command that changes a mirror and its topics. It came with `ClusterLevel::V0_2`.
+//!
+//! Invariant: it names the state that it was planned on, and is `Outdated` if that has changed. A switch of any number
+//! of topics is one command, so no crash leaves some of them switched.
+
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::id::TopicId;
+use chronik_types::mirror::{Mirror, MirrorState};
+use chronik_types::resource_configs::{Configs, ResourceKind};
+use serde::{Deserialize, Serialize};
+use tonic::Status;
+
+use super::Member;
+use crate::command::{Command, Outcome, PartitionsPlan, SetTopicConfigs, TopicPlan};
+use crate::controller::Controller;
+use crate::rpc::error;
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct MirrorCommand {
+    pub name: String,
+    /// The mirror's resource when the command was planned; empty if there was none.
+    pub expected: Configs,
+    pub action: Action,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Action {
+    /// Replaces the mirror's resource, and changes the states of topics: all of it, or nothing.
+    Store {
+        settings: Configs,
+        steps: Vec<Step>,
+    },
+    /// Its topics and ACLs stay, as ordinary ones.
+    Delete,
+    /// Each with its id at the source.
+    CreateTopics(Vec<(TopicPlan, TopicId)>),
+    CreatePartitions(Vec<PartitionsPlan>),
+    SetConfigs(Vec<SetTopicConfigs>),
+}
+
+/// The next state of a topic.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Step {
+    pub topic_id: TopicId,
+    /// When the step was planned. `None`: the topic belonged to no mirror.
+    pub epoch: Option<u64>,
+    pub partition_count: usize,
+    pub source_topic_id: TopicId,
+    pub state: MirrorState,
+}
+
+impl Step {
+    pub fn to(state: MirrorState, (topic, record): &Member) -> Self {
+        Self {
+            topic_id: topic.topic_id,
+            epoch: Some(record.epoch),
+            partition_count: topic.partitions.len(),
+            source_topic_id: record.source_topic_id,
+            state,
+        }
+    }
+}
+
+impl Action {
+    pub fn store(mirror: &Mirror, steps: Vec<Step>) -> Self {
+        Self::Store {
+            settings: mirror.resource().configs,
+            steps,
+        }
+    }
+
+    pub fn planned_on(self, image: &ClusterImage, name: &str) -> Command {
+        Command::ChangeMirror(MirrorCommand {
+            name: name.to_owned(),
+            expected: image
+                .resource_configs
+                .get(ResourceKind::Mirror, name)
+                .clone(),
+            action: self,
+        })
+    }
+
+    /// ABORTED: another command came first.
+    pub async fn propose(
+        self,
+        controller: &Controller,
+        image: &ClusterImage,
+        name: &str,
+    ) -> Result<(), Status> {
+        match controller
+            .propose(self.planned_on(image, name))
+            .await
+            .map_err(error::proposal)?
+        {
+            Outcome::Done => Ok(()),
+            Outcome::Topics(results) if results.iter().all(Result::is_ok) => Ok(()),
+            Outcome::Topics(_) | Outcome::Outdated => Err(outdated()),
+            _ => Err(error::unexpected("ChangeMirror")),
+        }
+    }
+}
+
+pub fn outdated() -> Status {
+    Status::aborted("another request has changed the mirror or its topics: try again")
+}

@@ -1,0 +1,125 @@
+//! Collects what is not copied or stands in the way of a switch: one finding for all subjects with the same cause.
+//!
+//! Invariant: its size is bounded, whatever a source sends. No kind of finding is dropped for that.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use chronik_rest_types::MirrorFinding;
+use chronik_telemetry::config::shortened;
+use tonic::Status;
+
+pub const BLOCKER: &str = "blocker";
+const FINDINGS_MAX: usize = 100;
+const SUBJECTS_MAX: usize = 20;
+/// In a line of text.
+const SUBJECTS_SHOWN: usize = 3;
+const TEXT_BYTES_MAX: usize = 500;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    Blocker,
+    /// A blocker that may pass by itself, so a switch waits.
+    Delay,
+    Warning,
+    Info,
+}
+
+#[derive(Debug, Default)]
+pub struct Findings(BTreeMap<(Severity, &'static str, String), (Vec<String>, usize)>);
+
+impl Findings {
+    /// An empty `subject` is counted, but not shown.
+    pub fn add(
+        &mut self,
+        severity: Severity,
+        kind: &'static str,
+        message: impl Display,
+        subject: &str,
+    ) {
+        self.add_text(severity, kind, &message.to_string(), subject);
+    }
+
+    fn add_text(&mut self, severity: Severity, kind: &'static str, message: &str, subject: &str) {
+        let mut key = (severity, kind, shortened(message, TEXT_BYTES_MAX));
+        if self.0.len() >= FINDINGS_MAX && !self.0.contains_key(&key) {
+            key.2 = format!("more of the kind {kind}");
+        }
+        let (subjects, count) = self.0.entry(key).or_default();
+        *count += 1;
+        if subjects.len() < SUBJECTS_MAX && !subject.is_empty() {
+            subjects.push(shortened(subject, TEXT_BYTES_MAX));
+        }
+    }
+
+    pub fn has(&self, severity: Severity) -> bool {
+        self.0.keys().any(|key| key.0 == severity)
+    }
+
+    pub fn blocks(&self) -> bool {
+        self.has(Severity::Blocker) || self.has(Severity::Delay)
+    }
+
+    /// Blockers first.
+    pub fn list(&self) -> Vec<MirrorFinding> {
+        let listed =
+            self.0.iter().map(
+                |((severity, kind, message), (subjects, count))| MirrorFinding {
+                    severity: match severity {
+                        Severity::Blocker | Severity::Delay => BLOCKER,
+                        Severity::Warning => "warning",
+                        Severity::Info => "info",
+                    }
+                    .to_owned(),
+                    kind: (*kind).to_owned(),
+                    message: message.clone(),
+                    subjects: subjects.clone(),
+                    count: *count,
+                },
+            );
+        listed.collect()
+    }
+
+    /// An error that names the blockers.
+    pub fn refusal(&self, result: &str) -> Status {
+        Status::failed_precondition(format!("{result}: {}", blockers(&self.list()).join("; ")))
+    }
+}
+
+/// A line for each.
+pub fn blockers(findings: &[MirrorFinding]) -> Vec<String> {
+    let line = |finding: &MirrorFinding| {
+        let shown = &finding.subjects[..finding.subjects.len().min(SUBJECTS_SHOWN)];
+        match finding.count - shown.len() {
+            _ if shown.is_empty() => finding.message.clone(),
+            0 => format!("{} ({})", finding.message, shown.join(", ")),
+            more => format!("{} ({} and {more} more)", finding.message, shown.join(", ")),
+        }
+    };
+    findings
+        .iter()
+        .filter(|finding| finding.severity == BLOCKER)
+        .map(line)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_findings_stay_small_and_hide_no_blocker() {
+        let mut findings = Findings::default();
+        for number in 0..1000 {
+            findings.add(Severity::Warning, "odd", number, "t");
+        }
+        findings.add(Severity::Blocker, "late", "last", "t");
+        let listed = findings.list();
+        assert_eq!(
+            (listed.len(), listed[0].kind.as_str()),
+            (FINDINGS_MAX + 2, "late")
+        );
+        assert_eq!(listed.iter().map(|one| one.count).sum::<usize>(), 1001);
+        assert!(findings.blocks() && listed.iter().all(|one| one.subjects.len() <= SUBJECTS_MAX));
+    }
+}

@@ -1,0 +1,59 @@
+//! The controllers' part of mirrors: the sync of topics, configs, group offsets and ACLs, the switches, and the status.
+//! Brokers copy the records.
+//!
+//! Invariant: only the leader contacts a source, and it only reads there. Nothing that a source says deletes a topic,
+//! or changes one that has been switched.
+
+mod acls;
+mod ask;
+mod check;
+pub mod command;
+pub mod configs;
+mod findings;
+mod groups;
+pub mod patterns;
+mod promote;
+mod reverse;
+mod settings;
+mod source;
+pub mod status;
+mod stop;
+pub mod survey;
+mod sync;
+mod topics;
+
+#[cfg(test)]
+mod mirror_test;
+
+pub use ask::{Ask, MirrorRpc, ask};
+pub use sync::{Syncs, run};
+
+use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::mirror::{Mirror, MirrorTopic};
+use tonic::Status;
+
+/// A topic of a mirror.
+pub type Member<'a> = (&'a Topic, MirrorTopic<'a>);
+
+pub fn find(image: &ClusterImage, name: &str) -> Result<Mirror, Status> {
+    image
+        .mirror(name)
+        .ok_or_else(|| Status::not_found(format!("there is no mirror '{name}'")))
+}
+
+/// By name.
+pub fn members<'a>(image: &'a ClusterImage, mirror: &str) -> Vec<Member<'a>> {
+    let own = image
+        .mirror_topics()
+        .filter(|(_, record)| record.mirror == mirror);
+    let mut members =
+        Vec::from_iter(own.filter_map(|(id, record)| Some((&**image.topic(id)?, record))));
+    members.sort_unstable_by(|one, other| one.0.name.cmp(&other.0.name));
+    members
+}
+
+fn member<'a>(image: &'a ClusterImage, mirror: &str, topic: &str) -> Option<Member<'a>> {
+    let topic = image.topic_by_name(topic)?;
+    let record = image.mirror_topic(topic.topic_id)?;
+    (record.mirror == mirror).then_some((&**topic, record))
+}

@@ -1,0 +1,160 @@
+//! Patterns for names of topics and groups: `*` matches any text, and every other character matches itself.
+//!
+//! Invariant: a match takes time in proportion to the name, however many plain names a list has.
+
+use std::collections::BTreeSet;
+use std::ops::Bound::{Included, Unbounded};
+
+use tonic::Status;
+
+use crate::admin::limits::{TOPICS_MAX, check_count};
+
+const WILDCARDS_MAX: usize = 100;
+const PATTERN_BYTES_MAX: usize = 255;
+
+#[derive(Debug, Clone)]
+pub struct Patterns {
+    names: BTreeSet<String>,
+    wildcards: Vec<String>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Filter {
+    included: Patterns,
+    excluded: Patterns,
+}
+
+impl Patterns {
+    pub fn new(list: &[String]) -> Self {
+        let (wildcards, names): (Vec<_>, _) =
+            list.iter().cloned().partition(|one| one.contains('*'));
+        Self {
+            names: names.into_iter().collect(),
+            wildcards,
+        }
+    }
+
+    pub fn matches(&self, name: &str) -> bool {
+        self.names.contains(name) || self.wildcards.iter().any(|pattern| matches(pattern, name))
+    }
+}
+
+impl Filter {
+    pub fn new(included: &[String], excluded: &[String]) -> Self {
+        Self {
+            included: Patterns::new(included),
+            excluded: Patterns::new(excluded),
+        }
+    }
+
+    pub fn takes(&self, name: &str) -> bool {
+        self.included.matches(name) && !self.excluded.matches(name)
+    }
+
+    /// Whether it may take a name that begins with `prefix`.
+    pub fn overlaps(&self, prefix: &str) -> bool {
+        let mut later_names = self
+            .included
+            .names
+            .range::<str, _>((Included(prefix), Unbounded));
+        let mut heads = self
+            .included
+            .wildcards
+            .iter()
+            .filter_map(|pattern| pattern.split('*').next());
+        let excludes_all = |pattern: &String| pattern.ends_with('*') && matches(pattern, prefix);
+        (later_names
+            .next()
+            .is_some_and(|name| name.starts_with(prefix))
+            || heads.any(|head| head.starts_with(prefix) || prefix.starts_with(head)))
+            && !self.excluded.wildcards.iter().any(excludes_all)
+    }
+}
+
+pub fn all() -> Vec<String> {
+    vec!["*".to_owned()]
+}
+
+pub fn matches(pattern: &str, name: &str) -> bool {
+    let Some((head, rest)) = pattern.split_once('*') else {
+        return pattern == name;
+    };
+    let (middle, tail) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let inner = name
+        .strip_prefix(head)
+        .and_then(|name| name.strip_suffix(tail));
+    inner.is_some_and(|inner| {
+        middle
+            .split('*')
+            .try_fold(inner, |left, part| Some(left.split_once(part)?.1))
+            .is_some()
+    })
+}
+
+pub fn check(field: &str, list: &[String]) -> Result<(), Status> {
+    check_count("patterns", list.len(), TOPICS_MAX)?;
+    check_count(
+        "patterns with '*'",
+        list.iter().filter(|one| one.contains('*')).count(),
+        WILDCARDS_MAX,
+    )?;
+    if list.iter().any(|one| {
+        one.is_empty() || one.len() > PATTERN_BYTES_MAX || one.contains(char::is_control)
+    }) {
+        return Err(Status::invalid_argument(format!(
+            "{field}: a pattern has 1 to {PATTERN_BYTES_MAX} bytes, and no control character"
+        )));
+    }
+    Ok(())
+}
+
+/// Also refuses what is likely to be meant as a regular expression.
+pub fn check_topics(field: &str, list: &[String]) -> Result<(), Status> {
+    check(field, list)?;
+    let is_odd = |one: &&String| {
+        *one == ".*" || chronik_types::topic_name::check(&one.replace('*', "x")).is_err()
+    };
+    list.iter().find(is_odd).map_or(Ok(()), |pattern| {
+        Err(Status::invalid_argument(format!(
+            "{field}: '{pattern}' is no pattern of topics: write a name, with '*' for any text"
+        )))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn list(text: &str) -> Vec<String> {
+        text.split(' ').map(str::to_owned).collect()
+    }
+
+    proptest! {
+        #[test]
+        fn a_pattern_matches_what_its_regular_expression_does(pattern in "[aü.*]{0,6}", name in "[aü.]{0,6}") {
+            use chronik_types::re2::{Alphabet, compile};
+            let regex = compile(&pattern.replace('.', r"\.").replace('*', ".*"), Alphabet::Unicode).unwrap();
+            prop_assert_eq!(matches(&pattern, &name), regex.is_match(&name));
+        }
+    }
+
+    #[test]
+    fn a_prefix_overlaps_unless_all_its_names_are_left_out() {
+        let filter = Filter::new(&list("orders shop.*"), &list("shop.test*"));
+        let prefixes = ["", "ord", "orders2", "sh", "shop.eu", "shop.test.1", "x"];
+        assert_eq!(
+            prefixes.map(|one| filter.overlaps(one)),
+            [true, true, false, true, true, false, false]
+        );
+    }
+
+    #[test]
+    fn regular_expressions_and_line_breaks_are_refused() {
+        assert!(check_topics("topics", &list("* shop.* a_b-c")).is_ok());
+        for pattern in [".*", "a|b", "a,b", "", "a\nb"] {
+            assert!(check_topics("topics", &list(pattern)).is_err(), "{pattern}");
+        }
+    }
+}

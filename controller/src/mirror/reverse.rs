@@ -1,0 +1,241 @@
+//! The old source's half of a reversal: its topics become mirrors of their copies, which are promoted afterwards.
+//!
+//! 1. One command holds the topics. Their leaders commit that, and refuse records from then on.
+//! 2. Open transactions end, and the copies catch up.
+//! 3. If both ends are equal in all partitions, one command lets the topics copy from there on.
+//!
+//! Invariant: at no time do both clusters take writes for a topic. A repeated request goes on where the last one ended.
+
+use std::collections::{BTreeSet, HashMap};
+
+use chronik_kafka_client::{Metadata, TopicMetadata};
+use chronik_proto::v1::MirrorPhase;
+use chronik_rest_types as dto;
+use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::id::TopicId;
+use chronik_types::mirror::MirrorState;
+use chronik_types::topic_config::tier::TierConfig;
+use tokio::time::{Instant, sleep};
+use tonic::{Code, Status};
+
+use super::command::{Action, Step};
+use super::findings::Findings;
+use super::findings::Severity::{Blocker, Delay};
+use super::source::{Ends, Source};
+use super::stop::{POLL, dry_answer, timeout_of};
+use super::survey::{Survey, partition_name};
+use super::{Member, find, members, settings};
+use crate::controller::Controller;
+
+const STILL_HELD: &str = "the topics are now read-only in both clusters; repeat the reversal, or undo it with \
+                          `chronik mirror failover` at the old source. It has stopped because";
+
+struct Reversal<'a> {
+    controller: &'a Controller,
+    source: Source,
+    topic_ids: BTreeSet<TopicId>,
+}
+
+pub async fn reverse(
+    controller: &Controller,
+    request: dto::NewMirrorReversal,
+) -> Result<dto::MirrorSwitch, Status> {
+    let deadline = Instant::now() + timeout_of(request.timeout_ms)?;
+    if request.topic_ids.is_empty() || request.source_cluster_id.is_empty() {
+        return Err(Status::invalid_argument(
+            "topic_ids and source_cluster_id must not be empty",
+        ));
+    }
+    let mut mirror = settings::from_request(controller, request.mirror)?;
+    mirror.source_cluster_id = request.source_cluster_id;
+    let reversal = Reversal {
+        controller,
+        source: Source::new(controller, mirror)?,
+        topic_ids: request.topic_ids.into_iter().map(TopicId).collect(),
+    };
+    let (metadata, mirror) = (
+        reversal.source.metadata(None).await?,
+        &reversal.source.mirror,
+    );
+    let image = controller.image();
+    settings::check_place(&image, mirror)?;
+    let (steps, findings) = reversal.plan(&image, &metadata);
+    if request.dry_run {
+        let topics = steps.iter().filter_map(|step| planned(&image, step));
+        return Ok(dry_answer(&findings, topics.collect()));
+    }
+    if findings.blocks() {
+        return Err(findings.refusal("nothing was reversed"));
+    }
+    Action::store(mirror, steps)
+        .propose(controller, &image, &mirror.name)
+        .await?;
+    let mut poll = POLL;
+    loop {
+        let findings = match reversal.try_to_copy().await {
+            Ok(findings) if !findings.blocks() => break,
+            Ok(findings) => findings,
+            Err(status) if matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) => {
+                return Err(Status::deadline_exceeded(format!(
+                    "{STILL_HELD}: {}",
+                    status.message()
+                )));
+            }
+            Err(status) if status.code() == Code::NotFound => return Err(status),
+            Err(status) => super::sync::failure(&status),
+        };
+        if Instant::now() >= deadline {
+            return Err(findings.refusal(STILL_HELD));
+        }
+        sleep(poll.next_delay()).await;
+    }
+    let survey = Survey::take(controller, controller.image()).await;
+    let topics = survey.topics(&reversal.members(&survey.image));
+    Ok(dto::MirrorSwitch {
+        outcome: "done".to_owned(),
+        findings: Vec::new(),
+        topics,
+    })
+}
+
+impl Reversal<'_> {
+    fn members<'i>(&self, image: &'i ClusterImage) -> Vec<Member<'i>> {
+        let mut members = members(image, &self.source.mirror.name);
+        members.retain(|(topic, record)| {
+            self.topic_ids.contains(&topic.topic_id) && record.state < MirrorState::Stopping
+        });
+        members
+    }
+
+    fn plan(&self, image: &ClusterImage, metadata: &Metadata) -> (Vec<Step>, Findings) {
+        let copies: HashMap<_, _> = metadata
+            .topics
+            .iter()
+            .map(|copy| (copy.name.as_str(), copy))
+            .collect();
+        let (mut steps, mut findings) = (Vec::new(), Findings::default());
+        for id in &self.topic_ids {
+            let Some(topic) = image.topic(*id) else {
+                findings.add(
+                    Blocker,
+                    "topic-unknown",
+                    "the old source has no topic with this id",
+                    &id.to_string(),
+                );
+                continue;
+            };
+            match self.hold(image, topic, copies.get(&*topic.name).copied()) {
+                Ok(step) => steps.extend(step),
+                Err(message) => findings.add(Blocker, "topic-refused", message, &topic.name),
+            }
+        }
+        steps.sort_by_key(|step| image.topic(step.topic_id).map(|topic| &topic.name));
+        (steps, findings)
+    }
+
+    /// `None`: an earlier request has done it.
+    fn hold(
+        &self,
+        image: &ClusterImage,
+        topic: &Topic,
+        copy: Option<&TopicMetadata>,
+    ) -> Result<Option<Step>, &'static str> {
+        let copy = copy.ok_or("the copy does not exist, or the credentials may not describe it")?;
+        let record = image.mirror_topic(topic.topic_id);
+        if let Some(record) = record.filter(|record| record.state != MirrorState::Stopped) {
+            let is_own =
+                record.mirror == self.source.mirror.name && record.source_topic_id == copy.topic_id;
+            let is_begun = is_own && record.state != MirrorState::Stopping;
+            return is_begun
+                .then_some(None)
+                .ok_or("the topic is itself a mirror at the old source");
+        }
+        if topic.is_internal() || TierConfig::new(&topic.configs).is_read_only() {
+            return Err("an internal or read-only topic cannot become a mirror");
+        }
+        if copy.partitions.len() != topic.partitions.len() {
+            return Err("the copy has another number of partitions");
+        }
+        Ok(Some(Step {
+            topic_id: topic.topic_id,
+            epoch: record.map(|record| record.epoch),
+            partition_count: topic.partitions.len(),
+            source_topic_id: copy.topic_id,
+            state: MirrorState::Held,
+        }))
+    }
+
+    /// Without a blocker, all topics copy now. NOT_FOUND: another request has released or deleted some.
+    async fn try_to_copy(&self) -> Result<Findings, Status> {
+        let survey = Survey::take(self.controller, self.controller.image()).await;
+        let (mut held, mut findings) = (self.members(&survey.image), Findings::default());
+        if held.len() != self.topic_ids.len() {
+            return Err(Status::not_found(
+                "another request has released or deleted some of the topics",
+            ));
+        }
+        held.retain(|(_, record)| record.state == MirrorState::Held);
+        let names = Vec::from_iter(held.iter().map(|(topic, _)| &*topic.name));
+        let ends = self
+            .source
+            .ends(&self.source.metadata(Some(&names)).await?)
+            .await;
+        for member in &held {
+            compare(&survey, member, &ends, &mut findings);
+        }
+        if !findings.blocks() {
+            let mirror = find(&survey.image, &self.source.mirror.name)?;
+            let steps = held
+                .iter()
+                .map(|member| Step::to(MirrorState::Copying, member))
+                .collect();
+            Action::store(&mirror, steps)
+                .propose(self.controller, &survey.image, &mirror.name)
+                .await?;
+        }
+        Ok(findings)
+    }
+}
+
+/// A topic that a dry run would hold.
+fn planned(image: &ClusterImage, step: &Step) -> Option<dto::MirrorTopic> {
+    Some(dto::MirrorTopic {
+        name: image.topic(step.topic_id)?.name.to_string(),
+        source_topic_id: step.source_topic_id.0,
+        state: step.state.name().to_owned(),
+        progress: dto::MirrorProgress {
+            partition_count: step.partition_count,
+            ..Default::default()
+        },
+        partitions: Vec::new(),
+    })
+}
+
+pub(super) fn compare(
+    survey: &Survey,
+    (topic, record): &Member,
+    ends: &Ends,
+    findings: &mut Findings,
+) {
+    for partition in &topic.partitions {
+        let there = ends.get(&(record.source_topic_id, partition.partition));
+        let (kind, message) = match (
+            survey.in_phase(record, partition, MirrorPhase::Sealed),
+            there,
+        ) {
+            (None, _) => ("not-held", "no leader has made the partition read-only yet"),
+            (Some(here), _) if here.open_transaction_count > 0 => {
+                ("transaction-open", "a transaction is still open")
+            }
+            (_, None) => ("copy-end-unknown", "the copy does not report where it ends"),
+            (Some(here), Some(end)) if *end < here.high_watermark => {
+                ("copy-behind", "the copy has not caught up")
+            }
+            (Some(here), Some(end)) if *end > here.high_watermark => {
+                ("copy-ahead", "the copy has records of its own")
+            }
+            (Some(_), Some(_)) => continue,
+        };
+        findings.add(Delay, kind, message, &partition_name(topic, partition));
+    }
+}

@@ -1,0 +1,215 @@
+//! Creates, changes and deletes mirrors.
+//!
+//! Invariant: a mirror is stored with an address only after its source cluster has answered there.
+
+use chronik_proto::v1::MirrorPhase;
+use chronik_rest_types as dto;
+use chronik_telemetry::config::address::Address;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::mirror::{Mirror, MirrorState};
+use chronik_types::resource_configs::{Configs, ResourceKind};
+use chronik_types::{topic_config, topic_name};
+use tonic::Status;
+
+use super::command::{Action, Step};
+use super::configs::COPIED;
+use super::source::Source;
+use super::survey::Survey;
+use super::{find, members, patterns};
+use crate::controller::Controller;
+use crate::rpc::error::invalid;
+
+/// Each has its own series of metrics.
+const MIRRORS_MAX: usize = 100;
+const NAME_BYTES_MAX: usize = 64;
+const ADDRESSES_MAX: usize = 32;
+const ADDRESS_BYTES_MAX: usize = 300;
+
+pub async fn create(controller: &Controller, request: dto::NewMirror) -> Result<(), Status> {
+    let mut mirror = from_request(controller, request)?;
+    let image = controller.image();
+    if image.mirror(&mirror.name).is_some() {
+        return Err(Status::already_exists(format!(
+            "mirror '{}' exists",
+            mirror.name
+        )));
+    }
+    mirror.source_cluster_id = reach(controller, &mirror).await?;
+    check_place(&controller.image(), &mirror)?;
+    Action::store(&mirror, Vec::new())
+        .propose(controller, &image, &mirror.name)
+        .await?;
+    controller
+        .mirror_syncs()
+        .reach(&mirror.name, image.revision + 1)
+        .await;
+    Ok(())
+}
+
+pub async fn alter(
+    controller: &Controller,
+    name: &str,
+    change: dto::MirrorChange,
+) -> Result<(), Status> {
+    let image = controller.image();
+    let (before, retries) = (find(&image, name)?, change.retry);
+    if before.is_stopped {
+        return Err(Status::failed_precondition(format!(
+            "mirror '{name}' has stopped: to copy more topics, create another"
+        )));
+    }
+    let mirror = checked(controller, changed(before.clone(), change))?;
+    if (&mirror.source, &mirror.credentials) != (&before.source, &before.credentials) {
+        reach(controller, &mirror).await?;
+    }
+    let mut steps = Vec::new();
+    if retries {
+        let (survey, mut failed) = (
+            Survey::take(controller, image.clone()).await,
+            members(&image, name),
+        );
+        failed.retain(|one| {
+            one.1.state == MirrorState::Copying && survey.count(one, MirrorPhase::Failed) > 0
+        });
+        steps.extend(
+            failed
+                .iter()
+                .map(|member| Step::to(MirrorState::Copying, member)),
+        );
+    }
+    Action::store(&mirror, steps)
+        .propose(controller, &image, name)
+        .await
+}
+
+pub async fn delete(controller: &Controller, name: &str) -> Result<(), Status> {
+    let image = controller.image();
+    find(&image, name)?;
+    if let Some((topic, record)) = members(&image, name)
+        .iter()
+        .find(|(_, record)| record.state != MirrorState::Stopped)
+    {
+        return Err(Status::failed_precondition(format!(
+            "topic '{}' is still {}: run `chronik mirror promote` or `chronik mirror failover` first",
+            topic.name,
+            record.state.name()
+        )));
+    }
+    Action::Delete.propose(controller, &image, name).await
+}
+
+/// Without the id of the source.
+pub fn from_request(controller: &Controller, request: dto::NewMirror) -> Result<Mirror, Status> {
+    if request.name.len() > NAME_BYTES_MAX || topic_name::check(&request.name).is_err() {
+        return Err(invalid(format!(
+            "the name of a mirror has 1 to {NAME_BYTES_MAX} ASCII letters, digits, '.', '_' and '-'"
+        )));
+    }
+    let mirror = Mirror {
+        name: request.name,
+        source: request.source,
+        credentials: request.credentials,
+        topics: request.topics,
+        exclude_topics: request.exclude_topics,
+        groups: request.groups.unwrap_or_else(patterns::all),
+        exclude_groups: request.exclude_groups,
+        copies_acls: request.acls,
+        bytes_per_second: request.bytes_per_second,
+        replication_factor: request.replication_factor,
+        topic_configs: request.topic_configs,
+        ..Mirror::default()
+    };
+    checked(controller, mirror)
+}
+
+/// Whether the cluster can store this mirror under its name.
+pub fn check_place(image: &ClusterImage, mirror: &Mirror) -> Result<(), Status> {
+    let why = match image.mirror(&mirror.name) {
+        _ if mirror.source_cluster_id == image.cluster_id => {
+            format!(
+                "the source has this cluster's own id '{}'",
+                image.cluster_id
+            )
+        }
+        Some(present) if present.source_cluster_id != mirror.source_cluster_id => {
+            format!("mirror '{}' exists, with another source", mirror.name)
+        }
+        None if image.resource_configs.of(ResourceKind::Mirror).len() >= MIRRORS_MAX => {
+            format!("a cluster has at most {MIRRORS_MAX} mirrors")
+        }
+        _ => return Ok(()),
+    };
+    Err(Status::failed_precondition(why))
+}
+
+/// Returns the mirror in the form that is stored.
+pub fn checked(controller: &Controller, mut mirror: Mirror) -> Result<Mirror, Status> {
+    if !(1..=ADDRESSES_MAX).contains(&mirror.source.len()) {
+        return Err(invalid(format!(
+            "source needs 1 to {ADDRESSES_MAX} addresses"
+        )));
+    }
+    for address in &mirror.source {
+        // Not quoted: it could be a URL with a password.
+        if address.len() > ADDRESS_BYTES_MAX
+            || address.contains(|one: char| one == '@' || one.is_control())
+        {
+            return Err(invalid("source takes only host:port"));
+        }
+        Address::to_connect("source", address).map_err(invalid)?;
+    }
+    if mirror.topics.is_empty() {
+        return Err(invalid("topics needs a pattern; '*' matches all topics"));
+    }
+    patterns::check_topics("topics", &mirror.topics)?;
+    patterns::check_topics("exclude_topics", &mirror.exclude_topics)?;
+    patterns::check("groups", &mirror.groups)?;
+    patterns::check("exclude_groups", &mirror.exclude_groups)?;
+    mirror.credentials.take_if(|name| name.is_empty());
+    mirror.bytes_per_second.take_if(|limit| *limit == 0);
+    mirror.replication_factor.take_if(|factor| *factor == -1);
+    if mirror.replication_factor.is_some_and(|factor| factor < 1) {
+        return Err(invalid(
+            "replication_factor must be 1 or more, or -1 for the default",
+        ));
+    }
+    for (name, value) in &mut mirror.topic_configs {
+        if COPIED.contains(&name.as_str()) {
+            return Err(invalid(format!(
+                "topic_configs cannot have {name}, which is copied from the source"
+            )));
+        }
+        *value = topic_config::canonical(name, value).map_err(invalid)?;
+    }
+    crate::tier::check_configs(
+        controller.config(),
+        &controller.image(),
+        "",
+        &Configs::new(),
+        &mirror.topic_configs,
+    )
+    .map_err(|refused| invalid(refused.message))?;
+    Ok(mirror)
+}
+
+fn changed(mirror: Mirror, change: dto::MirrorChange) -> Mirror {
+    Mirror {
+        source: change.source.unwrap_or(mirror.source),
+        credentials: change.credentials.or(mirror.credentials),
+        topics: change.topics.unwrap_or(mirror.topics),
+        exclude_topics: change.exclude_topics.unwrap_or(mirror.exclude_topics),
+        groups: change.groups.unwrap_or(mirror.groups),
+        exclude_groups: change.exclude_groups.unwrap_or(mirror.exclude_groups),
+        copies_acls: change.acls.unwrap_or(mirror.copies_acls),
+        bytes_per_second: change.bytes_per_second.or(mirror.bytes_per_second),
+        replication_factor: change.replication_factor.or(mirror.replication_factor),
+        topic_configs: change.topic_configs.unwrap_or(mirror.topic_configs),
+        ..mirror
+    }
+}
+
+/// Returns the source's cluster id.
+async fn reach(controller: &Controller, mirror: &Mirror) -> Result<String, Status> {
+    let source = Source::new(controller, mirror.clone())?;
+    Ok(source.metadata(Some(&[])).await?.cluster_id)
+}

@@ -1,0 +1,124 @@
+//! Describes mirrors for operators, on any controller.
+//!
+//! Invariant: it does not contact a source. The brokers and the leading controller report what they found last.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_rest_types as dto;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::mirror::{Mirror, MirrorState};
+use tokio::time::timeout;
+
+use super::findings::blockers;
+use super::survey::{FAILED, Survey, progress};
+use super::sync::LastSync;
+use super::{Ask, ask, members};
+use crate::controller::Controller;
+
+/// A broker or controller that takes longer is a problem of its own.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A partition whose fetches fail is reported once it is this far behind.
+const STALLED_SECONDS: f64 = 30.0;
+
+/// The mirrors' part of the cluster's health.
+#[derive(Debug, Default)]
+pub struct Health {
+    /// Partitions, with the reasons.
+    pub failed: Vec<String>,
+    /// Mirrors and partitions, with the causes.
+    pub incomplete: Vec<String>,
+}
+
+pub async fn describe(
+    controller: &Controller,
+    image: Arc<ClusterImage>,
+    mirrors: Vec<Mirror>,
+) -> Vec<dto::Mirror> {
+    if mirrors.is_empty() {
+        return Vec::new();
+    }
+    let (survey, mut syncs) = tokio::join!(Survey::take(controller, image), syncs(controller));
+    let described = mirrors.into_iter().map(|mirror| {
+        let topics = survey.topics(&members(&survey.image, &mirror.name));
+        let last = syncs.remove(&mirror.name).unwrap_or_default();
+        dto::Mirror {
+            name: mirror.name,
+            state: if mirror.is_stopped {
+                "stopped"
+            } else {
+                "active"
+            }
+            .to_owned(),
+            source: mirror.source,
+            source_cluster_id: mirror.source_cluster_id,
+            credentials: mirror.credentials,
+            topics: mirror.topics,
+            exclude_topics: mirror.exclude_topics,
+            groups: mirror.groups,
+            exclude_groups: mirror.exclude_groups,
+            acls: mirror.copies_acls,
+            bytes_per_second: mirror.bytes_per_second,
+            replication_factor: mirror.replication_factor,
+            topic_configs: mirror.topic_configs,
+            topic_count: topics.len(),
+            progress: progress(topics.iter().flat_map(|topic| &topic.partitions)),
+            synced_ms: last.synced_ms,
+            findings: last.findings,
+        }
+    });
+    described.collect()
+}
+
+pub async fn health(controller: &Controller) -> Health {
+    let (image, mut health) = (controller.image(), Health::default());
+    let active = Vec::from_iter(image.mirrors().filter(|mirror| !mirror.is_stopped));
+    if active.is_empty() {
+        return health;
+    }
+    let (survey, syncs) = tokio::join!(
+        timeout(ANSWER_TIMEOUT, Survey::take(controller, image.clone())),
+        syncs(controller)
+    );
+    let survey = survey.unwrap_or_else(|_| Survey::new(image, Vec::new()));
+    for (name, last) in syncs {
+        health.incomplete.extend(
+            blockers(&last.findings)
+                .first()
+                .map(|line| format!("{name}: {line}")),
+        );
+    }
+    for topic in active
+        .iter()
+        .flat_map(|mirror| survey.topics(&members(&survey.image, &mirror.name)))
+    {
+        if topic.state == MirrorState::Held.name() {
+            health
+                .incomplete
+                .push(format!("{}: read-only for a reversal", topic.name));
+        }
+        for one in topic.partitions {
+            let line = one
+                .reason
+                .map(|reason| format!("{}-{}: {reason}", topic.name, one.partition));
+            if one.state == FAILED {
+                health.failed.extend(line);
+            } else if one.lag_seconds > Some(STALLED_SECONDS) {
+                health.incomplete.extend(line);
+            }
+        }
+    }
+    health
+}
+
+/// Empty if no leader answers.
+async fn syncs(controller: &Controller) -> BTreeMap<String, LastSync> {
+    let response = timeout(ANSWER_TIMEOUT, ask(controller, &Ask::Syncs))
+        .await
+        .ok()
+        .and_then(Result::ok);
+    response
+        .and_then(|response| serde_json::from_str(&response.get_ref().answer).ok())
+        .unwrap_or_default()
+}

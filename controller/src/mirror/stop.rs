@@ -1,0 +1,348 @@
+//! Ends the copying of topics: a failover, and the last step of a promotion.
+//!
+//! Invariant: one command decides, and needs neither the source nor a broker. From then on the leaders of the
+//! partitions and any leading controller complete the switch, also without the request.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use chronik_proto::v1::MirrorPhase;
+use chronik_rest_types as dto;
+use chronik_types::backoff::Backoff;
+use chronik_types::clock::now_ms;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::mirror::{Mirror, MirrorState};
+use tokio::time::{Instant, sleep};
+use tonic::{Code, Status};
+
+use super::command::{Action, Step};
+use super::findings::Severity::{Info, Warning};
+use super::findings::{Findings, blockers};
+use super::patterns::{self, Patterns};
+use super::survey::Survey;
+use super::{Member, find, member, members};
+use crate::controller::{Controller, Role};
+
+pub const HELD: &str = "the topic is read-only for a reversal: repeat `chronik mirror reverse`, or undo it with \
+                        `chronik mirror failover` in this cluster";
+pub const POLL: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
+const TIMEOUT_MS: u64 = 30_000;
+const TIMEOUT_MS_MAX: u64 = 600_000;
+/// A command is planned again if another one came first.
+const ATTEMPTS: usize = 5;
+
+/// A valid request for a promotion or a failover.
+pub struct Switch<'a> {
+    pub controller: &'a Controller,
+    pub name: &'a str,
+    pub chosen: Patterns,
+    pub dry_run: bool,
+    pub timeout: Duration,
+}
+
+pub fn timeout_of(timeout_ms: Option<u64>) -> Result<Duration, Status> {
+    match timeout_ms.unwrap_or(TIMEOUT_MS) {
+        ms @ ..=TIMEOUT_MS_MAX => Ok(Duration::from_millis(ms)),
+        _ => Err(Status::invalid_argument(format!(
+            "timeout_ms is at most {TIMEOUT_MS_MAX}"
+        ))),
+    }
+}
+
+pub fn dry_answer(findings: &Findings, topics: Vec<dto::MirrorTopic>) -> dto::MirrorSwitch {
+    let outcome = if findings.blocks() {
+        "blocked"
+    } else {
+        "ready"
+    };
+    dto::MirrorSwitch {
+        outcome: outcome.to_owned(),
+        findings: findings.list(),
+        topics,
+    }
+}
+
+impl<'a> Switch<'a> {
+    pub fn new(
+        controller: &'a Controller,
+        name: &'a str,
+        request: dto::NewMirrorSwitch,
+    ) -> Result<Self, Status> {
+        let image = controller.image();
+        find(&image, name)?;
+        if let Some(list) = &request.topics {
+            patterns::check_topics("topics", list)?;
+            if list.is_empty() {
+                return Err(Status::invalid_argument(
+                    "topics is empty: leave it out to switch all topics",
+                ));
+            }
+            let members = members(&image, name);
+            let is_unused = |pattern: &&String| {
+                member(&image, name, pattern).is_none()
+                    && !members
+                        .iter()
+                        .any(|(topic, _)| patterns::matches(pattern, &topic.name))
+            };
+            if let Some(pattern) = list.iter().find(is_unused) {
+                return Err(Status::not_found(format!(
+                    "no topic of mirror '{name}' matches '{pattern}'"
+                )));
+            }
+        }
+        Ok(Self {
+            controller,
+            name,
+            chosen: Patterns::new(&request.topics.unwrap_or_else(patterns::all)),
+            dry_run: request.dry_run,
+            timeout: timeout_of(request.timeout_ms)?,
+        })
+    }
+
+    pub fn members<'i>(&self, image: &'i ClusterImage) -> Vec<Member<'i>> {
+        let mut members = members(image, self.name);
+        members.retain(|(topic, _)| self.chosen.matches(&topic.name));
+        members
+    }
+
+    pub async fn survey(&self) -> Survey {
+        Survey::take(self.controller, self.controller.image()).await
+    }
+
+    pub fn topics(&self, survey: &Survey) -> Vec<dto::MirrorTopic> {
+        survey.topics(&self.members(&survey.image))
+    }
+
+    pub async fn fail_over(&self) -> Result<dto::MirrorSwitch, Status> {
+        let before = self.topics(&self.survey().await);
+        let mut findings = Findings::default();
+        self.add_unsynced(&before, &mut findings);
+        if self.dry_run {
+            add_losses(&before, &mut findings);
+            return Ok(dry_answer(&findings, before));
+        }
+        let turn = self.controller.mirror_turn().await;
+        for attempt in 1.. {
+            match self.decide(&self.controller.image()).await {
+                Err(status) if status.code() == Code::Aborted && attempt < ATTEMPTS => {}
+                Err(status) => return Err(status),
+                Ok(()) => break,
+            }
+        }
+        drop(turn);
+        let mut topics = self.complete().await;
+        keep_last_contact(&before, &mut topics);
+        let held: HashSet<_> = before
+            .iter()
+            .filter(|one| one.state == MirrorState::Held.name())
+            .map(|one| &one.name)
+            .collect();
+        add_losses(
+            topics.iter().filter(|topic| !held.contains(&topic.name)),
+            &mut findings,
+        );
+        Ok(answer(findings, topics))
+    }
+
+    /// ABORTED if the topics are no longer as in `image`.
+    pub async fn decide(&self, image: &ClusterImage) -> Result<(), Status> {
+        let mut chosen = self.members(image);
+        chosen.retain(|(_, record)| record.state < MirrorState::Stopping);
+        stop(image, &find(image, self.name)?, &chosen)
+            .propose(self.controller, image, self.name)
+            .await
+    }
+
+    /// Waits until all chosen topics take writes, or the time is up.
+    pub async fn complete(&self) -> Vec<dto::MirrorTopic> {
+        let (deadline, mut poll) = (Instant::now() + self.timeout, POLL);
+        loop {
+            let mut survey = self.survey().await;
+            if let Some(mirror) = survey.image.mirror(self.name) {
+                // The switch is decided, so a failure here only leaves it pending.
+                let _ = settle(self.controller, &survey, &mirror).await;
+            }
+            survey.image = self.controller.image();
+            let is_done = self
+                .members(&survey.image)
+                .iter()
+                .all(|(_, record)| record.state != MirrorState::Stopping);
+            if is_done || Instant::now() >= deadline || !self.leads() {
+                return self.topics(&survey);
+            }
+            sleep(poll.next_delay()).await;
+        }
+    }
+
+    pub fn leads(&self) -> bool {
+        *self.controller.role().borrow() == Role::Leader
+    }
+
+    fn add_unsynced(&self, topics: &[dto::MirrorTopic], findings: &mut Findings) {
+        let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+        if let Some(seconds) = partitions
+            .filter_map(|one| one.contact_seconds)
+            .reduce(f64::max)
+        {
+            let message = format!(
+                "what the source took after the last contact, up to {seconds:.0} s ago, is missing"
+            );
+            findings.add(Warning, "last-contact", message, "");
+        }
+        let Some(last) = self.controller.mirror_syncs().all().remove(self.name) else {
+            return;
+        };
+        let when = last
+            .synced_ms
+            .map_or("at an unknown time".to_owned(), |ms| {
+                format!("{} s ago", (now_ms() - ms) / 1000)
+            });
+        let message = format!(
+            "topics and group offsets were last copied in full {when}: groups may read records again"
+        );
+        findings.add(Warning, "last-sync", message, "");
+        for line in blockers(&last.findings) {
+            findings.add(Warning, "not-synced", line, "");
+        }
+    }
+}
+
+/// The mirror stops with its last topic.
+pub(super) fn stop(image: &ClusterImage, mirror: &Mirror, chosen: &[Member]) -> Action {
+    let running = image
+        .mirror_topics()
+        .filter(|(_, one)| one.mirror == mirror.name && one.state < MirrorState::Stopping);
+    let mirror = Mirror {
+        is_stopped: running.count() == chosen.len(),
+        ..mirror.clone()
+    };
+    Action::store(
+        &mirror,
+        chosen
+            .iter()
+            .map(|member| Step::to(MirrorState::Stopping, member))
+            .collect(),
+    )
+}
+
+pub fn answer(mut findings: Findings, topics: Vec<dto::MirrorTopic>) -> dto::MirrorSwitch {
+    let message = "restart the clients that move here: they hold producer ids and leader epochs of the source";
+    findings.add(Info, "restart-clients", message, "");
+    let is_done = topics
+        .iter()
+        .all(|topic| topic.state != MirrorState::Stopping.name());
+    dto::MirrorSwitch {
+        outcome: if is_done { "done" } else { "pending" }.to_owned(),
+        findings: findings.list(),
+        topics,
+    }
+}
+
+/// Records which topics take writes in all their partitions.
+pub async fn settle(
+    controller: &Controller,
+    survey: &Survey,
+    mirror: &Mirror,
+) -> Result<(), Status> {
+    let mut ended = members(&survey.image, &mirror.name);
+    ended.retain(|one| {
+        one.1.state == MirrorState::Stopping
+            && survey.count(one, MirrorPhase::Stopped) == one.0.partitions.len()
+    });
+    if ended.is_empty() {
+        return Ok(());
+    }
+    let steps = ended
+        .iter()
+        .map(|member| Step::to(MirrorState::Stopped, member))
+        .collect();
+    Action::store(mirror, steps)
+        .propose(controller, &survey.image, &mirror.name)
+        .await
+}
+
+/// Controllers that were restored from a backup may have forgotten a switch, which the logs still have. Fails until it
+/// is safe to take anything from the source.
+pub async fn catch_up_after_restore(controller: &Controller, name: &str) -> Result<(), Status> {
+    let image = controller.image();
+    if image.restores.is_empty() {
+        return Ok(());
+    }
+    let mut older = members(&image, name);
+    older.retain(|(_, record)| {
+        record.state < MirrorState::Stopping && record.epoch < image.restored_at()
+    });
+    if older.is_empty() {
+        return Ok(());
+    }
+    let survey = Survey::take(controller, image.clone()).await;
+    if older
+        .iter()
+        .flat_map(|(topic, _)| &topic.partitions)
+        .all(|partition| survey.report(partition).is_none())
+    {
+        return Err(Status::unavailable(
+            "no leader of the mirror's partitions answers",
+        ));
+    }
+    older.retain(|one| {
+        survey.count(one, MirrorPhase::Stopping) + survey.count(one, MirrorPhase::Stopped) > 0
+    });
+    if older.is_empty() {
+        return Ok(());
+    }
+    stop(&image, &find(&image, name)?, &older)
+        .propose(controller, &image, name)
+        .await?;
+    Err(Status::aborted(
+        "topics were switched after the controllers' backup was made",
+    ))
+}
+
+/// A stopped partition no longer measures its lag. Both lists are by name.
+fn keep_last_contact(before: &[dto::MirrorTopic], after: &mut [dto::MirrorTopic]) {
+    for topic in after {
+        let Ok(at) = before.binary_search_by(|one| one.name.cmp(&topic.name)) else {
+            continue;
+        };
+        for (now, then) in topic.partitions.iter_mut().zip(&before[at].partitions) {
+            (now.lag_seconds, now.contact_seconds) = (then.lag_seconds, then.contact_seconds);
+            now.source_end_offset = now.source_end_offset.max(then.source_end_offset);
+            now.lag_offsets = now
+                .source_end_offset
+                .zip(now.end_offset)
+                .map(|(there, end)| there.saturating_sub(end).max(0));
+            now.reason = now.reason.take().or_else(|| then.reason.clone());
+        }
+    }
+}
+
+fn add_losses<'a>(topics: impl IntoIterator<Item = &'a dto::MirrorTopic>, findings: &mut Findings) {
+    for topic in topics
+        .into_iter()
+        .filter(|topic| topic.state != MirrorState::Held.name())
+    {
+        for one in &topic.partitions {
+            let name = format!("{}-{}", topic.name, one.partition);
+            match one.lag_offsets {
+                Some(0) => {}
+                Some(_) => findings.add(
+                    Warning,
+                    "records-missing",
+                    "the source had records that are not copied",
+                    &name,
+                ),
+                None => findings.add(
+                    Warning,
+                    "lag-unknown",
+                    "it is unknown how many records are not copied",
+                    &name,
+                ),
+            }
+            if one.open_transaction_count > 0 {
+                let message = "open transactions are aborted, although other partitions may have them as committed";
+                findings.add(Warning, "transaction-aborted", message, &name);
+            }
+        }
+    }
+}

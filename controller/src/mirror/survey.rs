@@ -1,0 +1,187 @@
+//! Asks the brokers for the state and lag of the mirror partitions that they lead.
+//!
+//! Invariant: what no leader has reported is unknown, never 0. A phase counts only in the topic's present epoch.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_client::rpc;
+use chronik_proto::v1::{self, MirrorPhase};
+use chronik_rest_types as dto;
+use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
+use chronik_types::mirror::{MirrorState, MirrorTopic};
+
+use super::Member;
+use crate::controller::Controller;
+use crate::tier::status::ask_all;
+
+pub const FAILED: &str = "failed";
+const STARTING: &str = "starting";
+const UNKNOWN: &str = "unknown";
+
+pub struct Survey {
+    pub image: Arc<ClusterImage>,
+    /// By Raft group.
+    reports: HashMap<u64, v1::MirrorPartition>,
+}
+
+impl Survey {
+    pub async fn take(controller: &Controller, image: Arc<ClusterImage>) -> Self {
+        if image.mirror_topics().next().is_none() {
+            return Self::new(image, Vec::new());
+        }
+        let call = |channel| async {
+            rpc::broker_mirrors(channel)
+                .describe_mirror_partitions(v1::DescribeMirrorPartitionsRequest {})
+                .await
+        };
+        let answers = ask_all(controller, &image, call).await;
+        Self::new(
+            image,
+            answers
+                .into_iter()
+                .flat_map(|answer| answer.partitions)
+                .collect(),
+        )
+    }
+
+    pub fn new(image: Arc<ClusterImage>, mut reports: Vec<v1::MirrorPartition>) -> Self {
+        reports.sort_unstable_by_key(|report| report.leader_epoch);
+        Self {
+            image,
+            reports: reports
+                .into_iter()
+                .map(|report| (report.raft_group_id, report))
+                .collect(),
+        }
+    }
+
+    /// Ignores a leader that is known to be replaced.
+    pub fn report(&self, partition: &Partition) -> Option<&v1::MirrorPartition> {
+        self.reports
+            .get(&partition.raft_group_id.0)
+            .filter(|report| report.leader_epoch >= partition.leader_epoch.0)
+    }
+
+    pub fn in_phase(
+        &self,
+        record: &MirrorTopic,
+        partition: &Partition,
+        phase: MirrorPhase,
+    ) -> Option<&v1::MirrorPartition> {
+        self.report(partition)
+            .filter(|report| report.epoch >= record.epoch && report.phase() == phase)
+    }
+
+    pub fn count(&self, (topic, record): &Member, phase: MirrorPhase) -> usize {
+        topic
+            .partitions
+            .iter()
+            .filter_map(|partition| self.in_phase(record, partition, phase))
+            .count()
+    }
+
+    pub fn topics(&self, members: &[Member]) -> Vec<dto::MirrorTopic> {
+        let described = members.iter().map(|(topic, record)| {
+            let partitions = Vec::from_iter(
+                topic
+                    .partitions
+                    .iter()
+                    .map(|partition| self.partition(record, partition)),
+            );
+            dto::MirrorTopic {
+                name: topic.name.to_string(),
+                source_topic_id: record.source_topic_id.0,
+                state: record.state.name().to_owned(),
+                progress: progress(&partitions),
+                partitions,
+            }
+        });
+        described.collect()
+    }
+
+    fn partition(&self, record: &MirrorTopic, partition: &Partition) -> dto::MirrorPartition {
+        let report = self.report(partition);
+        let mut described = dto::MirrorPartition {
+            partition: partition.partition.0,
+            state: state(record, report).to_owned(),
+            ..Default::default()
+        };
+        if let Some(report) = report {
+            let seconds = |ms| Duration::from_millis(ms).as_secs_f64();
+            let is_sealed = report.phase() == MirrorPhase::Sealed;
+            let end = if is_sealed {
+                report.high_watermark
+            } else {
+                report.copied_end_offset
+            };
+            described.reason = Some(report.reason.clone()).filter(|reason| !reason.is_empty());
+            described.end_offset = Some(end);
+            described.lost_offsets = i64::try_from(report.lost_offset_count).unwrap_or(i64::MAX);
+            described.open_transaction_count = report.open_transaction_count;
+            if !is_sealed {
+                described.source_end_offset = report.source_end_offset;
+                described.lag_offsets = report
+                    .source_end_offset
+                    .map(|there| there.saturating_sub(end).max(0));
+            }
+            if record.state == MirrorState::Copying {
+                described.lag_seconds = Some(seconds(report.lag_ms));
+                described.contact_seconds = report.contact_age_ms.map(seconds);
+            }
+        }
+        described
+    }
+}
+
+fn state(record: &MirrorTopic, report: Option<&v1::MirrorPartition>) -> &'static str {
+    let phase = match report {
+        _ if record.state == MirrorState::Stopped => MirrorPhase::Stopped,
+        None => return UNKNOWN,
+        Some(report) if report.epoch >= record.epoch => report.phase(),
+        Some(_) if record.state == MirrorState::Stopping => MirrorPhase::Stopping,
+        Some(_) => MirrorPhase::Starting,
+    };
+    match phase {
+        MirrorPhase::Starting => STARTING,
+        MirrorPhase::Failed => FAILED,
+        MirrorPhase::Copying => MirrorState::Copying.name(),
+        MirrorPhase::Stopping => MirrorState::Stopping.name(),
+        MirrorPhase::Stopped => MirrorState::Stopped.name(),
+        MirrorPhase::Sealed => MirrorState::Held.name(),
+    }
+}
+
+pub fn progress<'a>(
+    partitions: impl IntoIterator<Item = &'a dto::MirrorPartition>,
+) -> dto::MirrorProgress {
+    let mut total = dto::MirrorProgress {
+        lag_offsets: Some(0),
+        lag_seconds: Some(0.0),
+        ..Default::default()
+    };
+    for one in partitions {
+        total.partition_count += 1;
+        total.failed_count += usize::from(one.state == FAILED);
+        total.unknown_count += usize::from(one.state == UNKNOWN);
+        total.lost_offsets = total.lost_offsets.saturating_add(one.lost_offsets);
+        if one.state == MirrorState::Stopped.name() {
+            total.stopped_count += 1;
+        } else {
+            total.lag_offsets = total
+                .lag_offsets
+                .zip(one.lag_offsets)
+                .map(|(sum, lag)| sum.saturating_add(lag));
+            total.lag_seconds = total
+                .lag_seconds
+                .zip(one.lag_seconds)
+                .map(|(max, lag)| max.max(lag));
+        }
+    }
+    total
+}
+
+pub fn partition_name(topic: &Topic, partition: &Partition) -> String {
+    format!("{}-{}", topic.name, partition.partition)
+}

@@ -1,0 +1,283 @@
+//! The leader's loop for each mirror, and what it found last.
+//!
+//! Invariant: a sync starts from the image and the source alone, so any leader can repeat it. A source that hangs
+//! delays neither other mirrors nor a switch. A stopped mirror does not contact its source.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_rest_types::MirrorFinding;
+use chronik_telemetry::metrics::on_scrape;
+use chronik_types::clock::now_ms;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::mirror::{Mirror, MirrorState};
+use chronik_types::resource_configs::ResourceKind;
+use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt};
+use prometheus_client::registry::Registry;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tonic::{Code, Status};
+
+use super::findings::{BLOCKER, Findings, Severity, blockers};
+use super::groups::Purpose;
+use super::source::Source;
+use super::survey::Survey;
+use super::{acls, groups, members, stop, topics};
+use crate::controller::Controller;
+
+/// Far below the time for which offsets are kept, so that some refreshes may fail.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
+const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
+const FIRST_SYNC_WAIT: Duration = Duration::from_secs(20);
+
+/// The last sync of each active mirror. Empty unless this controller leads. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct Syncs(watch::Sender<BTreeMap<String, LastSync>>);
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct LastSync {
+    /// When this leader took up the mirror.
+    since_ms: i64,
+    /// Of the image that the last sync began with.
+    revision: u64,
+    /// When the last sync without a blocker began.
+    pub synced_ms: Option<i64>,
+    pub findings: Vec<MirrorFinding>,
+}
+
+/// Removes a mirror from the `Syncs` when its loop ends, or is dropped with the leadership.
+struct Entry<'a>(&'a Syncs, &'a str);
+
+impl Syncs {
+    pub fn all(&self) -> BTreeMap<String, LastSync> {
+        self.0.borrow().clone()
+    }
+
+    /// Waits a while for a sync that has seen this revision.
+    pub(super) async fn reach(&self, name: &str, revision: u64) {
+        let mut syncs = self.0.subscribe();
+        let reached =
+            syncs.wait_for(|all| all.get(name).is_some_and(|last| last.revision >= revision));
+        drop(timeout(FIRST_SYNC_WAIT, reached).await);
+    }
+
+    pub fn register(&self, registry: &mut Registry) {
+        let syncs = self.clone();
+        on_scrape(registry, move |scrape| {
+            let all = syncs.all();
+            let age = |last: &LastSync| {
+                (now_ms() - last.synced_ms.unwrap_or(last.since_ms)).max(0) as f64 / 1000.0
+            };
+            scrape.gauges(
+                "chronik_controller_mirror_sync_age_seconds",
+                "Time since a mirror last copied all topics, configs, group offsets and ACLs; only on the leader",
+                "mirror",
+                all.iter().map(|(name, last)| (name.as_str(), age(last))),
+            )?;
+            let count = |last: &LastSync| {
+                let blockers = last.findings.iter().filter(|one| one.severity == BLOCKER);
+                blockers.map(|one| one.count as u64).sum::<u64>()
+            };
+            scrape.gauges(
+                "chronik_controller_mirror_blockers",
+                "Topics, groups and listings that a mirror's last sync could not copy; only on the leader",
+                "mirror",
+                all.iter().map(|(name, last)| (name.as_str(), count(last))),
+            )
+        });
+    }
+
+    pub fn add_examples(&self) {
+        self.update("east", |_| {});
+    }
+
+    fn update(&self, name: &str, change: impl FnOnce(&mut LastSync)) {
+        self.0
+            .send_modify(|all| change(all.entry(name.to_owned()).or_default()));
+    }
+}
+
+impl Drop for Entry<'_> {
+    fn drop(&mut self) {
+        self.0.0.send_modify(|all| drop(all.remove(self.1)));
+    }
+}
+
+/// The leader's work. Never returns.
+pub async fn run(controller: &Controller) {
+    tokio::join!(sync_all(controller), settle_all(controller));
+}
+
+async fn sync_all(controller: &Controller) {
+    let (mut loops, mut running) = (FuturesUnordered::new(), Vec::new());
+    loop {
+        let image = controller.image();
+        for mirror in image.mirrors() {
+            if !mirror.is_stopped && !running.contains(&mirror.name) {
+                running.push(mirror.name.clone());
+                loops.push(while_active(controller, mirror.name));
+            }
+        }
+        tokio::select! {
+            Some(ended) = loops.next() => running.retain(|name| *name != ended),
+            () = mirrors_change(controller, image) => {}
+        }
+    }
+}
+
+async fn mirrors_change(controller: &Controller, known: Arc<ClusterImage>) {
+    let (mut images, resources) = (
+        controller.feed().subscribe(),
+        known.resource_configs.clone(),
+    );
+    drop(known);
+    // The controller has the sender.
+    drop(
+        images
+            .wait_for(|image| {
+                !image
+                    .resource_configs
+                    .has_same(ResourceKind::Mirror, &resources)
+            })
+            .await,
+    );
+}
+
+/// Returns the name once the mirror is stopped or deleted.
+async fn while_active(controller: &Controller, name: String) -> String {
+    let entry = Entry(controller.mirror_syncs(), &name);
+    entry.0.update(&name, |last| last.since_ms = now_ms());
+    loop {
+        let image = controller.image();
+        let Some(mirror) = image.mirror(&name).filter(|mirror| !mirror.is_stopped) else {
+            return name.clone();
+        };
+        tokio::select! {
+            biased;
+            () = mirrors_change(controller, image) => {}
+            () = keep_in_sync(controller, &mirror) => {}
+        }
+    }
+}
+
+async fn keep_in_sync(controller: &Controller, mirror: &Mirror) {
+    let interval = Duration::from_millis(controller.config().mirror_sync_interval_ms);
+    let (source, mut refresh_at) = (Source::new(controller, mirror.clone()), Instant::now());
+    loop {
+        let (begun, begun_ms, revision) = (Instant::now(), now_ms(), controller.image().revision);
+        let mut purpose = Purpose::Sync;
+        if begun >= refresh_at {
+            (purpose, refresh_at) = (Purpose::Refresh, begun + REFRESH_INTERVAL);
+        }
+        let synced = match &source {
+            Ok(source) => sync(controller, source, purpose).await,
+            Err(status) => Err(status.clone()),
+        };
+        let findings = synced.unwrap_or_else(|status| failure(&status));
+        controller.mirror_syncs().update(&mirror.name, |last| {
+            let was_blocked = !blockers(&last.findings).is_empty();
+            (last.revision, last.findings) = (revision, findings.list());
+            if !findings.blocks() {
+                last.synced_ms = Some(begun_ms);
+            } else if !was_blocked {
+                let causes = blockers(&last.findings);
+                tracing::warn!(
+                    mirror = mirror.name,
+                    ?causes,
+                    "a mirror's sync is incomplete"
+                );
+            }
+        });
+        // A large sync leaves the controller and the source a pause, too.
+        sleep_until((begun + interval).max(Instant::now() + interval / 2)).await;
+    }
+}
+
+async fn sync(
+    controller: &Controller,
+    source: &Source,
+    purpose: Purpose,
+) -> Result<Findings, Status> {
+    let name = &source.mirror.name;
+    stop::catch_up_after_restore(controller, name).await?;
+    let metadata = source.followed(&controller.image()).await?;
+    let mut findings = topics::follow(controller, source, &metadata, false)
+        .await
+        .unwrap_or_else(|status| failure(&status));
+    let survey = Survey::take(controller, controller.image()).await;
+    groups::copy(
+        controller,
+        source,
+        &metadata,
+        &survey,
+        purpose,
+        &mut findings,
+    )
+    .await;
+    acls::copy(controller, source, false, &mut findings).await;
+    let members = members(&survey.image, name);
+    for (topic, _) in members
+        .iter()
+        .filter(|(_, record)| record.state == MirrorState::Held)
+    {
+        findings.add(Severity::Warning, "topic-held", stop::HELD, &topic.name);
+    }
+    if members.is_empty() && metadata.topics.is_empty() {
+        findings.add(Severity::Warning, "no-topics", topics::NONE_MATCHES, "");
+    }
+    Ok(findings)
+}
+
+/// The finding for an attempt that did not get to its end.
+pub(super) fn failure(status: &Status) -> Findings {
+    let mut findings = Findings::default();
+    if matches!(
+        status.code(),
+        Code::FailedPrecondition | Code::InvalidArgument
+    ) {
+        findings.add(Severity::Blocker, "source-unreadable", status.message(), "");
+    } else {
+        findings.add(Severity::Delay, "sync-interrupted", status.message(), "");
+    }
+    findings
+}
+
+/// Completes the switches whose request has ended, or was made to an earlier leader.
+async fn settle_all(controller: &Controller) {
+    let mut images = controller.feed().subscribe();
+    loop {
+        let image = controller.image();
+        if image
+            .mirror_topics()
+            .any(|(_, record)| record.state == MirrorState::Stopping)
+        {
+            let (mirrors, survey) = (
+                Vec::from_iter(image.mirrors()),
+                Survey::take(controller, image.clone()).await,
+            );
+            // What fails is tried again in the next round.
+            join_all(Vec::from_iter(
+                mirrors
+                    .iter()
+                    .map(|mirror| stop::settle(controller, &survey, mirror)),
+            ))
+            .await;
+        } else {
+            let known = image.resource_configs.clone();
+            drop(image);
+            drop(
+                images
+                    .wait_for(|image| {
+                        !image
+                            .resource_configs
+                            .has_same(ResourceKind::MirrorTopic, &known)
+                    })
+                    .await,
+            );
+        }
+        sleep(SETTLE_INTERVAL).await;
+    }
+}
