@@ -6,7 +6,6 @@ TOOLS := $(or $(CHRONIK_TEST_CACHE),$(HOME)/.cache/chronik-tests)
 
 .PHONY: help run test test-all figures check-consistency compare-kafka test-librdkafka test-franz-go
 .PHONY: test-kubernetes check audit bench bench-lists bench-security packages dashboards console fix
-.PHONY: check audit bench bench-lists bench-security packages dashboards console fix
 .PHONY: test-mirror bench-mirror
 
 help: ## show this list
@@ -47,6 +46,7 @@ test-kubernetes: ## the Helm chart in a real Kubernetes of three nodes, with cli
 	$(if $(CHRONIK_BIN_DIR),,cargo build --release --locked -p chronik)
 	scripts/install-test-tools.sh kubernetes
 	"$(TOOLS)/chart-python/bin/python" tests/kubernetes/run.py $(ARGS)
+
 test-mirror: ## the migration guide against Apache Kafka, mirrors through faults and switches, one cluster over three sites
 	scripts/test-mirror.sh
 
