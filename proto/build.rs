@@ -29,6 +29,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     tonic_prost_build::configure()
         .bytes(".")
         .codec_path("crate::codec::Codec")
+        .extern_path(".chronik.v1.WatchEvent", "crate::watch::WatchEvent")
         // See `src/hidden.rs`.
         .skip_debug([
             ".chronik.v1.ChangeSecurityRequest",

@@ -52,7 +52,7 @@ fn topic(name: &str, id: u128, group: RaftGroupId) -> Arc<Topic> {
         topic_id: TopicId(Uuid::from_u128(id)),
         name: name.into(),
         configs: BTreeMap::new(),
-        partitions: vec![partition],
+        partitions: vec![partition].into(),
     })
 }
 

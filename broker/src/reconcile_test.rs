@@ -176,7 +176,7 @@ fn logs_forgotten_by_a_restore_are_kept() {
 
 fn elect(image: &mut ClusterImage, leader_epoch: i32) {
     for topic in image.topics.values_mut() {
-        for partition in &mut Arc::make_mut(topic).partitions {
+        for partition in Arc::make_mut(topic).partitions.iter_mut() {
             partition.leader = Some(partition.replicas[0].broker_id);
             partition.leader_epoch = LeaderEpoch(leader_epoch);
         }

@@ -4,14 +4,17 @@
 //! no queue here: a watcher names its revision and gets the changes since then, or a full image.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use chronik_client::ChangeTraces;
+use chronik_proto::v1::{self, WatchEvent};
 use chronik_types::cluster_image::{ClusterImage, ImageChange};
+use chronik_types::resource_configs::ResourceKind;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
+use crate::admin::limits::off_thread;
 use crate::events::EventLog;
 
 /// Most changes that one read returns.
@@ -24,6 +27,8 @@ pub struct ImageFeed {
     image: watch::Sender<Arc<ClusterImage>>,
     /// True while readers must not see the image yet.
     held_back: Arc<AtomicBool>,
+    /// The last image that was encoded, without and with credentials.
+    encoded: Arc<[tokio::sync::Mutex<Option<EncodedImage>>; 2]>,
     events: EventLog,
     pub traces: ChangeTraces,
 }
@@ -33,13 +38,50 @@ pub struct ImageFeed {
 pub enum Missing {
     Nothing,
     /// In order; the first change follows the watcher's revision.
-    Changes(Vec<Arc<ImageChange>>),
+    Changes(Vec<Arc<Published>>),
     Image(Arc<ClusterImage>),
 }
 
+/// A change in the history. It is encoded once for all watchers.
+#[derive(Debug, PartialEq)]
+pub struct Published {
+    change: ImageChange,
+    /// Without and with credentials.
+    events: [OnceLock<WatchEvent>; 2],
+}
+
+impl Published {
+    pub fn revision(&self) -> u64 {
+        self.change.revision
+    }
+
+    pub fn event(&self, with_credentials: bool, traces: &ChangeTraces) -> WatchEvent {
+        let mut kinds = self.change.resources.iter().map(|resource| resource.kind);
+        let with_credentials =
+            with_credentials && kinds.any(|kind| kind == ResourceKind::Credentials);
+        let encode = || {
+            let mut shown = v1::ImageChange::from(&self.change);
+            shown
+                .resources
+                .retain(|one| with_credentials || one.kind() != v1::ResourceKind::Credentials);
+            WatchEvent::delta(&v1::ImageDelta {
+                base_revision: self.revision() - 1,
+                change: Some(shown),
+                traceparent: traces.traceparent(self.revision()),
+            })
+        };
+        self.events[usize::from(with_credentials)]
+            .get_or_init(encode)
+            .clone()
+    }
+}
+
+/// An image's revision and event.
+type EncodedImage = (u64, WatchEvent);
+
 #[derive(Debug)]
 struct History {
-    changes: VecDeque<Arc<ImageChange>>,
+    changes: VecDeque<Arc<Published>>,
     changes_max: usize,
     /// Entries in all changes together, so that a large change counts for more than a small one.
     entry_count: usize,
@@ -58,6 +100,7 @@ impl ImageFeed {
             history: Arc::new(Mutex::new(history)),
             image: watch::Sender::new(image),
             held_back: Arc::default(),
+            encoded: Arc::default(),
             events: EventLog::default(),
             traces: ChangeTraces::default(),
         }
@@ -95,7 +138,7 @@ impl ImageFeed {
         }
         let mut history = self.lock();
         for change in changes {
-            history.push(Arc::new(change));
+            history.push(change);
         }
         self.image.send_replace(image);
     }
@@ -116,7 +159,7 @@ impl ImageFeed {
         if revision == image.revision && revision != 0 {
             return Missing::Nothing;
         }
-        let Some(first) = history.changes.front().map(|change| change.revision) else {
+        let Some(first) = history.changes.front().map(|change| change.revision()) else {
             return Missing::Image(image);
         };
         let next = revision + 1;
@@ -132,6 +175,31 @@ impl ImageFeed {
         Missing::Changes(changes.cloned().collect())
     }
 
+    /// Encodes the image at `wanted` or a later revision. All watchers that wait meanwhile share the next result, so
+    /// any number of them that connect at once cost two encodings. `None` if this controller is stopping.
+    pub async fn image_event(
+        &self,
+        wanted: Arc<ClusterImage>,
+        with_credentials: bool,
+    ) -> Option<EncodedImage> {
+        let mut encoded = self.encoded[usize::from(with_credentials)].lock().await;
+        if encoded
+            .as_ref()
+            .is_none_or(|(revision, _)| *revision < wanted.revision)
+        {
+            let image = std::cmp::max_by_key(wanted, self.image(), |image| image.revision);
+            let encode = if with_credentials {
+                WatchEvent::image
+            } else {
+                WatchEvent::image_without_credentials
+            };
+            *encoded = off_thread(move || (image.revision, encode(&image)))
+                .await
+                .ok();
+        }
+        encoded.clone()
+    }
+
     fn lock(&self) -> MutexGuard<'_, History> {
         self.history.lock()
     }
@@ -143,16 +211,19 @@ impl History {
         self.entry_count = 0;
     }
 
-    fn push(&mut self, change: Arc<ImageChange>) {
+    fn push(&mut self, change: ImageChange) {
         self.entry_count = self.entry_count.saturating_add(entry_count(&change));
-        self.changes.push_back(change);
+        self.changes.push_back(Arc::new(Published {
+            change,
+            events: Default::default(),
+        }));
         while self.changes.len() > self.changes_max
             || (self.entry_count > self.entries_max && self.changes.len() > 1)
         {
             let Some(oldest) = self.changes.pop_front() else {
                 break;
             };
-            self.entry_count -= entry_count(&oldest);
+            self.entry_count -= entry_count(&oldest.change);
         }
     }
 }
@@ -189,7 +260,7 @@ mod tests {
 
     fn revisions(missing: Missing) -> Vec<u64> {
         match missing {
-            Missing::Changes(changes) => changes.iter().map(|change| change.revision).collect(),
+            Missing::Changes(changes) => changes.iter().map(|change| change.revision()).collect(),
             other => panic!("expected changes, got {other:?}"),
         }
     }

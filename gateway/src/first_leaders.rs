@@ -101,7 +101,7 @@ mod tests {
             topic_id: TOPIC,
             name: "t".into(),
             configs: Default::default(),
-            partitions: epochs.map(partition).to_vec(),
+            partitions: epochs.into_iter().map(partition).collect(),
         }));
         image
     }

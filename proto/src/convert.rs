@@ -23,6 +23,8 @@ pub enum InvalidMessage {
     Missing(&'static str),
     #[error("port {0} is out of range")]
     InvalidPort(u32),
+    #[error(transparent)]
+    Undecodable(#[from] prost::DecodeError),
 }
 
 /// A UUID from its 16 bytes.

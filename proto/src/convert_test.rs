@@ -73,7 +73,7 @@ pub fn sample() -> image::ClusterImage {
             topic_id: TopicId(Uuid::from_u128(1)),
             name: "t".into(),
             configs: [("retention.ms".to_owned(), "1".to_owned())].into(),
-            partitions: vec![partition],
+            partitions: vec![partition].into(),
         })],
         settings: Some(image::ClusterSettings {
             reassignment_parallel_max: 3,

@@ -18,9 +18,7 @@ fn image_bytes(_: &mut Random) -> Vec<u8> {
 }
 
 fn read_image(input: &[u8]) {
-    if let Ok(wire) = v1::ClusterImage::decode(input)
-        && let Ok(image) = image::ClusterImage::try_from(wire)
-    {
+    if let Ok(image) = crate::decode_image(Bytes::copy_from_slice(input)) {
         let _ = image.transaction_version();
     }
 }

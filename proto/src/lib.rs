@@ -4,6 +4,8 @@
 /// Generated from `proto/chronik/*.proto`.
 #[allow(clippy::all, clippy::unwrap_used)]
 pub mod v1 {
+    pub use crate::watch::WatchEvent;
+
     tonic::include_proto!("chronik.v1");
 }
 
@@ -13,12 +15,14 @@ mod hidden;
 pub mod otlp;
 pub mod settings;
 mod splice;
+mod watch;
 
 #[cfg(test)]
 mod fuzz_test;
 
 pub use convert::{InvalidMessage, resource_kind, uuid, uuid_bytes};
 pub use splice::splice;
+pub use watch::{decode_image, encode_image};
 
 /// Before each gRPC message: a flag for compression, and the length.
 pub const MESSAGE_PREFIX_SIZE: usize = 5;

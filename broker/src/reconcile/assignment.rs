@@ -3,13 +3,14 @@
 //! Invariant: `wanted` is exactly what the last applied image assigns to this broker.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId, TopicId};
+use chronik_types::partition_list::PartitionList;
 use chronik_types::recovery::{Recovery, RecoverySource};
-use chronik_types::resource_configs::{Configs, ResourceKind};
+use chronik_types::resource_configs::ResourceKind;
 use chronik_types::topic_config::tier::Mount;
 
 use crate::leadership::Assigned;
@@ -88,9 +89,8 @@ impl Wanted {
 #[derive(Debug)]
 pub struct Assignment {
     broker_id: BrokerId,
-    topics: HashMap<TopicId, Arc<Topic>>,
-    /// The configs that are set for brokers. Topics take their defaults from them.
-    broker_configs: BTreeMap<String, Configs>,
+    /// The last applied image.
+    image: ClusterImage,
     /// Topics whose configs are from an outdated backup.
     outdated: BTreeSet<TopicId>,
     pub(super) wanted: BTreeMap<RaftGroupId, Wanted>,
@@ -113,8 +113,7 @@ impl Assignment {
     pub fn new(broker_id: BrokerId) -> Self {
         Self {
             broker_id,
-            topics: HashMap::new(),
-            broker_configs: BTreeMap::new(),
+            image: ClusterImage::default(),
             outdated: BTreeSet::new(),
             wanted: BTreeMap::new(),
             peers: BTreeSet::new(),
@@ -126,14 +125,14 @@ impl Assignment {
     }
 
     pub fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
-        self.topics.values()
+        self.image.topics.values()
     }
 
     pub fn has_leader(&self, group: RaftGroupId) -> bool {
         let leader = |wanted: &Wanted| {
             let place = wanted.state.log.place;
-            self.topics
-                .get(&place.topic_id)?
+            self.image
+                .topic(place.topic_id)?
                 .partition(place.partition)?
                 .leader
         };
@@ -149,46 +148,41 @@ impl Assignment {
     /// Applies an image. Skips topics that it shares with the previous one.
     pub fn apply(&mut self, image: &ClusterImage, outdated: BTreeSet<TopicId>) -> AssignmentChange {
         let mut change = AssignmentChange::default();
-        let broker_configs = image.resource_configs.of(ResourceKind::Broker);
-        let same_defaults = self.broker_configs == *broker_configs && self.outdated == outdated;
+        let before = std::mem::replace(&mut self.image, image.clone());
+        let same_defaults = self.outdated == outdated
+            && image
+                .resource_configs
+                .has_same(ResourceKind::Broker, &before.resource_configs);
         self.outdated = outdated;
-        if !same_defaults {
-            self.broker_configs.clone_from(broker_configs);
-        }
-        for (topic_id, topic) in &image.topics {
-            let before = self.topics.get(topic_id).cloned();
-            let unchanged = before.as_ref().filter(|_| same_defaults);
-            if unchanged.is_some_and(|before| Arc::ptr_eq(before, topic)) {
-                continue;
-            }
-            let same_configs = unchanged.is_some_and(|before| before.configs == topic.configs);
-            let with_defaults = match image.configs_of(topic, Some(self.broker_id)) {
-                Cow::Borrowed(_) => topic.clone(),
-                Cow::Owned(configs) => Arc::new(Topic {
-                    configs,
-                    ..Topic::clone(topic)
-                }),
-            };
-            self.apply_topic(
-                image,
-                before.as_deref(),
-                &with_defaults,
-                same_configs,
-                &mut change,
-            );
-            self.topics.insert(*topic_id, topic.clone());
-        }
-        if self.topics.len() > image.topics.len() {
-            let wanted = &mut self.wanted;
-            self.topics.retain(|topic_id, topic| {
-                let stays = image.topics.contains_key(topic_id);
-                if !stays {
-                    for partition in &topic.partitions {
-                        change.moved |= wanted.remove(&partition.raft_group_id).is_some();
-                    }
+        for (old, now) in image.changed_topics(&before) {
+            let [old_list, list] = [old, now].map(|topic| topic.map(|topic| &topic.partitions));
+            let changes = || PartitionList::changes(old_list, list);
+            for (old, now) in changes() {
+                let stays = |group| {
+                    now.is_some_and(|now| {
+                        now.raft_group_id == group && now.replica_on(self.broker_id).is_some()
+                    })
+                };
+                if let Some(old) = old.filter(|old| !stays(old.raft_group_id)) {
+                    change.moved |= self.wanted.remove(&old.raft_group_id).is_some();
                 }
-                stays
-            });
+            }
+            let Some(topic) = now else { continue };
+            if old.is_some_and(|old| old.configs == topic.configs) {
+                self.update(topic, changes().filter_map(|(_, now)| now), &mut change);
+            } else {
+                self.update(topic, topic.partitions.iter(), &mut change);
+            }
+        }
+        if !same_defaults {
+            let own: BTreeSet<TopicId> = self
+                .wanted
+                .values()
+                .map(|wanted| wanted.state.log.place.topic_id)
+                .collect();
+            for topic in own.into_iter().filter_map(|id| image.topic(id)) {
+                self.update(topic, topic.partitions.iter(), &mut change);
+            }
         }
         if change.moved || change.placed {
             let mut peers = BTreeSet::new();
@@ -201,34 +195,29 @@ impl Assignment {
         change
     }
 
-    fn apply_topic(
+    /// Updates those of the topic's `partitions` that have a replica on this broker.
+    fn update<'a>(
         &mut self,
-        image: &ClusterImage,
-        before: Option<&Topic>,
         topic: &Topic,
-        same_configs: bool,
+        partitions: impl Iterator<Item = &'a Partition>,
         change: &mut AssignmentChange,
     ) {
-        let mut old = before
-            .map(|before| before.partitions.as_slice())
-            .unwrap_or_default()
-            .iter();
-        for partition in &topic.partitions {
-            let old = old.next();
-            if same_configs && old == Some(partition) {
-                continue;
-            }
-            if let Some(old) = old
-                && old.raft_group_id != partition.raft_group_id
-            {
-                change.moved |= self.wanted.remove(&old.raft_group_id).is_some();
-            }
-            let group = partition.raft_group_id;
+        let mut with_defaults = None;
+        for partition in partitions {
             let Some(replica_id) = partition.replica_on(self.broker_id) else {
-                change.moved |= self.wanted.remove(&group).is_some();
                 continue;
             };
-            let mut wanted = Wanted::new(image, topic, partition, replica_id);
+            let topic = with_defaults.get_or_insert_with(|| {
+                match self.image.configs_of(topic, Some(self.broker_id)) {
+                    Cow::Borrowed(_) => Cow::Borrowed(topic),
+                    Cow::Owned(configs) => Cow::Owned(Topic {
+                        configs,
+                        ..topic.clone()
+                    }),
+                }
+            });
+            let group = partition.raft_group_id;
+            let mut wanted = Wanted::new(&self.image, topic, partition, replica_id);
             if self.outdated.contains(&topic.topic_id) {
                 wanted.pause_deletions();
             }
@@ -245,10 +234,6 @@ impl Assignment {
                     self.wanted.insert(group, wanted);
                 }
             }
-        }
-        // A restored backup may have fewer partitions.
-        for gone in old {
-            change.moved |= self.wanted.remove(&gone.raft_group_id).is_some();
         }
     }
 }

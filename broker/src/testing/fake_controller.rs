@@ -162,7 +162,7 @@ fn fence(image: &mut ClusterImage, broker_id: BrokerId) {
         broker.fenced = true;
     }
     for topic in image.topics.values_mut() {
-        for partition in &mut Arc::make_mut(topic).partitions {
+        for partition in Arc::make_mut(topic).partitions.iter_mut() {
             if partition.isr.len() > 1 {
                 partition.isr.retain(|id| *id != broker_id);
             }
@@ -309,12 +309,7 @@ impl Watch for FakeController {
     ) -> Result<Response<Self::WatchImageStream>, Status> {
         let revisions = tokio_stream::wrappers::WatchStream::new(self.revision.subscribe());
         let controller = self.clone();
-        let events = revisions.map(move |_| {
-            let image = v1::ClusterImage::from(&controller.image());
-            Ok(v1::WatchEvent {
-                event: Some(v1::watch_event::Event::Image(image)),
-            })
-        });
+        let events = revisions.map(move |_| Ok(v1::WatchEvent::image(&controller.image())));
         Ok(Response::new(events.boxed()))
     }
 }

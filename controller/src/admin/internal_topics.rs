@@ -157,7 +157,7 @@ mod tests {
             topic_id: topic_id(1),
             name: CONSUMER_OFFSETS.into(),
             configs: configs(&[policy]),
-            partitions: Vec::new(),
+            partitions: Default::default(),
         };
         assert!(checked_configs(&topic, configs(&[policy, small])).is_ok());
         assert!(checked_configs(&topic, configs(&[policy, ("max.message.bytes", "9")])).is_err());

@@ -2,8 +2,6 @@
 //!
 //! Invariant: all stored values are valid.
 
-use std::collections::BTreeMap;
-
 use chronik_proto::v1;
 use chronik_proto::v1::AdminError as E;
 use chronik_types::broker_config::{self, ALL_BROKERS};
@@ -12,7 +10,7 @@ use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::group_config::{self, Ranges};
 use chronik_types::id::BrokerId;
-use chronik_types::resource_configs::{Configs, Resource, ResourceKind};
+use chronik_types::resource_configs::{Configs, Resource, ResourceKind, Resources};
 use tonic::Status;
 
 use super::Refused;
@@ -193,7 +191,7 @@ fn check_broker(image: &ClusterImage, name: &str, configs: &Configs) -> Result<(
 /// The configs of a resource after the changes.
 fn altered(
     rules: &Rules,
-    all: &BTreeMap<String, Configs>,
+    all: &Resources,
     name: &str,
     changes: &[v1::ConfigChange],
 ) -> Result<Configs, Refused> {
@@ -238,6 +236,8 @@ fn canonical(name: &str, value: &str) -> Result<String, Refused> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use v1::config_change::Operation;
 
     use super::*;
@@ -253,7 +253,13 @@ mod tests {
             operation: operation.into(),
             value: value.to_owned(),
         };
-        altered(&CLIENT_METRICS, all, name, &[change]).map_err(|refused| refused.error)
+        altered(
+            &CLIENT_METRICS,
+            &all.clone().into_iter().collect(),
+            name,
+            &[change],
+        )
+        .map_err(|refused| refused.error)
     }
 
     #[test]
@@ -291,7 +297,7 @@ mod tests {
                 value: (*value).to_owned(),
             };
             let changes: Vec<_> = configs.iter().map(change).collect();
-            let altered = altered(rules, &BTreeMap::new(), "g", &changes);
+            let altered = altered(rules, &Resources::default(), "g", &changes);
             altered
                 .map(|configs| configs.len())
                 .map_err(|refused| refused.error)

@@ -180,15 +180,13 @@ fn recover_topics(
     plans: Vec<TopicRecovery>,
     change: &mut ImageChange,
 ) -> Result<(), String> {
-    let mut names: BTreeSet<String> = state
-        .image
-        .topic_ids
-        .keys()
-        .map(|name| collision_key(name))
-        .collect();
+    let mut names = BTreeSet::new();
     let mut topics = Vec::with_capacity(plans.len());
     for plan in &plans {
-        if plan.expected.is_none() && !names.insert(collision_key(&plan.name)) {
+        if plan.expected.is_none()
+            && (state.image.colliding_name(&plan.name).is_some()
+                || !names.insert(collision_key(&plan.name)))
+        {
             return Err(format!("another topic has the name '{}'", plan.name));
         }
         topics.push(recovered(&state.image, plan, change.revision)?);
@@ -219,7 +217,9 @@ fn recovered(image: &ClusterImage, plan: &TopicRecovery, revision: u64) -> Resul
     if present.map(|present| &present.configs) != plan.expected.as_ref() {
         return Err(changed());
     }
-    let mut partitions = present.map_or_else(Vec::new, |present| present.partitions.clone());
+    let mut partitions = present
+        .map(|present| present.partitions.clone())
+        .unwrap_or_default();
     for partition in &plan.partitions {
         check_brokers(image, &partition.brokers().collect::<Vec<_>>())?;
         let mut next = partition.clone();

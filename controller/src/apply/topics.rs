@@ -179,16 +179,12 @@ fn unknown_broker(image: &ClusterImage, assignments: &[Vec<BrokerId>]) -> Option
 
 fn grown(state: &mut State, topic: &Topic, plan: &PartitionsPlan, revision: u64) -> Topic {
     let mut topic = topic.clone();
-    for brokers in &plan.assignments {
-        let index = topic.partitions.len();
-        topic.partitions.push(new_partition(
-            state,
-            topic.topic_id,
-            index,
-            brokers,
-            revision,
-        ));
-    }
+    let added = (topic.partitions.len()..).zip(&plan.assignments);
+    topic
+        .partitions
+        .extend(added.map(|(index, brokers)| {
+            new_partition(state, topic.topic_id, index, brokers, revision)
+        }));
     topic
 }
 

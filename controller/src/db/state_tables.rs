@@ -399,15 +399,13 @@ async fn load_topics(connection: &mut SqliteConnection) -> Result<Vec<Arc<Topic>
     let mut partitions = load_partitions(connection).await?.into_iter().peekable();
     let mut topics = Vec::with_capacity(rows.len());
     for (topic_id, name, configs) in rows {
-        let mut topic = Topic {
+        let own = std::iter::from_fn(|| partitions.next_if(|(id, _)| *id == topic_id));
+        let topic = Topic {
             topic_id: TopicId(uuid(&topic_id)?),
             name: name.into(),
             configs: json("configs", &configs)?,
-            partitions: Vec::new(),
+            partitions: own.map(|(_, partition)| partition).collect(),
         };
-        while let Some((_, partition)) = partitions.next_if(|(id, _)| *id == topic_id) {
-            topic.partitions.push(partition);
-        }
         topics.push(Arc::new(topic));
     }
     Ok(topics)

@@ -50,8 +50,12 @@ impl History {
         assert_eq!(self.apply(command).join("\n"), expected);
     }
 
-    fn partitions(&self) -> &[Partition] {
-        &self.0.image.topics[&topic_id(1)].partitions
+    fn partitions(&self) -> Vec<Partition> {
+        self.0.image.topics[&topic_id(1)]
+            .partitions
+            .iter()
+            .cloned()
+            .collect()
     }
 
     fn session(&self) -> BrokerSession {
@@ -64,7 +68,8 @@ impl History {
 
     /// Broker 1 leads these partitions, and all their replicas have caught up.
     fn report(&self, range: std::ops::Range<usize>) -> Command {
-        let reports = self.partitions()[range].iter().map(|one| PartitionReport {
+        let partitions = self.partitions();
+        let reports = partitions[range].iter().map(|one| PartitionReport {
             raft_group_id: one.raft_group_id,
             leader_epoch: LeaderEpoch(1),
             partition_epoch: one.partition_epoch,

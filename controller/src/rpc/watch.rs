@@ -75,41 +75,25 @@ async fn feed_watcher(
     let has_cluster = images.wait_for(|image| !image.cluster_id.is_empty());
     has_cluster.await.ok()?;
     let mut revision = first_revision(&mut images, &request).await;
-    let is_shown = |resource: &v1::Resource| {
-        request.with_credentials || resource.kind() != v1::ResourceKind::Credentials
-    };
     loop {
         images.borrow_and_update();
         match feed.missing_since(revision) {
             Missing::Nothing => images.changed().await.ok()?,
             Missing::Image(image) => {
+                let (sent, event) = feed.image_event(image, request.with_credentials).await?;
                 controller.metrics().full_images.inc();
-                revision = image.revision;
-                let mut image = v1::ClusterImage::from(&*image);
-                image.resources.retain(is_shown);
-                send(events, v1::watch_event::Event::Image(image)).await?;
+                revision = sent;
+                events.send(Ok(event)).await.ok()?;
             }
             Missing::Changes(changes) => {
                 for change in changes {
-                    let mut shown = v1::ImageChange::from(&*change);
-                    shown.resources.retain(is_shown);
-                    let delta = v1::ImageDelta {
-                        base_revision: revision,
-                        change: Some(shown),
-                        traceparent: feed.traces.traceparent(change.revision),
-                    };
-                    revision = change.revision;
-                    send(events, v1::watch_event::Event::Delta(delta)).await?;
+                    revision = change.revision();
+                    let event = change.event(request.with_credentials, &feed.traces);
+                    events.send(Ok(event)).await.ok()?;
                 }
             }
         }
     }
-}
-
-/// `None` if the watcher is gone.
-async fn send(events: &Events, event: v1::watch_event::Event) -> Option<()> {
-    let event = v1::WatchEvent { event: Some(event) };
-    events.send(Ok(event)).await.ok()
 }
 
 /// The revision from which the stream starts: the watcher's, if it exists here. A watcher that

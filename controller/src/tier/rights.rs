@@ -28,7 +28,10 @@ pub struct SavedRights {
 
 impl SavedRights {
     pub fn of(resources: &ResourceConfigs) -> Self {
-        let quotas = resources.of(ResourceKind::Quota).clone().into_iter();
+        let quotas = resources
+            .of(ResourceKind::Quota)
+            .iter()
+            .map(|(entity, values)| (entity.clone(), values.clone()));
         Self {
             acls: Acl::all(resources).collect(),
             quotas: quotas

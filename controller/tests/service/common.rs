@@ -476,17 +476,14 @@ impl Watcher {
     pub async fn until(&mut self, what: &str, wanted: impl Fn(&ClusterImage) -> bool) {
         while !wanted(&self.image) {
             let event = within(what, self.stream.message()).await.unwrap().unwrap();
-            match event.event.unwrap() {
-                v1::watch_event::Event::Image(image) => {
-                    self.image = image.try_into().unwrap();
-                    self.full_image_count += 1;
-                }
-                v1::watch_event::Event::Delta(delta) => {
-                    assert_eq!(delta.base_revision, self.image.revision, "no gap");
-                    let change: ImageChange = delta.change.unwrap().try_into().unwrap();
-                    assert!(change.revision > self.image.revision);
-                    self.image.apply(change);
-                }
+            if let Some(delta) = event.decode_delta().unwrap() {
+                assert_eq!(delta.base_revision, self.image.revision, "no gap");
+                let change: ImageChange = delta.change.unwrap().try_into().unwrap();
+                assert!(change.revision > self.image.revision);
+                self.image.apply(change);
+            } else {
+                self.image = chronik_proto::decode_image(event.image.unwrap()).unwrap();
+                self.full_image_count += 1;
             }
         }
     }

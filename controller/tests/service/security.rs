@@ -359,13 +359,12 @@ async fn a_brokers_certificate_gets_no_credentials_even_if_it_asks() {
             .unwrap()
             .into_inner()
             .into_inner();
-        let Some(v1::watch_event::Event::Image(image)) =
-            events.recv().await.unwrap().unwrap().event
-        else {
-            panic!("the first event is no image");
-        };
+        let image = events.recv().await.unwrap().unwrap().image.unwrap();
         assert_eq!(
-            count(&image.try_into().unwrap(), ResourceKind::Credentials),
+            count(
+                &chronik_proto::decode_image(image).unwrap(),
+                ResourceKind::Credentials
+            ),
             expected
         );
     }

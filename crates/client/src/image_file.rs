@@ -9,11 +9,10 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use chronik_proto::v1;
+use chronik_proto::{decode_image, encode_image};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::record_batch::crc32c;
-use prost::Message;
 
 const IMAGE_FILE: &str = "cluster-image";
 /// File of gateways of the first release: the checksum, then the image.
@@ -138,7 +137,7 @@ pub fn save_ids(folder: &Path, cluster_id: &str, founding_id: &str) -> io::Resul
 }
 
 fn encode(image: &ClusterImage) -> Vec<u8> {
-    let body = v1::ClusterImage::from(image).encode_to_vec();
+    let body = encode_image(image);
     let mut bytes = Vec::with_capacity(HEADER_SIZE.saturating_add(body.len()));
     bytes.extend_from_slice(MAGIC);
     bytes.extend_from_slice(&crc32c(&body).to_be_bytes());
@@ -179,8 +178,7 @@ fn check_and_parse(expected_crc: u32, body: &[u8]) -> Result<ClusterImage, Strin
     if crc32c(body) != expected_crc {
         return Err("its checksum does not match".to_owned());
     }
-    let wire = v1::ClusterImage::decode(body).map_err(|error| error.to_string())?;
-    ClusterImage::try_from(wire).map_err(|error| error.to_string())
+    decode_image(body.to_vec().into()).map_err(|error| error.to_string())
 }
 
 /// Replaces a small file as a whole. Blocks on the disk.
@@ -243,7 +241,7 @@ mod tests {
     #[test]
     fn an_image_in_the_old_format_is_loaded_until_it_is_replaced() {
         let folder = tempfile::tempdir().unwrap();
-        let body = v1::ClusterImage::from(&image()).encode_to_vec();
+        let body = encode_image(&image());
         let mut old = crc32c(&body).to_be_bytes().to_vec();
         old.extend_from_slice(&body);
         fs::write(folder.path().join(OLD_GATEWAY_FILE), &old).unwrap();

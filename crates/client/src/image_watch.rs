@@ -4,10 +4,11 @@
 
 use std::sync::Arc;
 
-use chronik_proto::{InvalidMessage, v1};
+use chronik_proto::{InvalidMessage, decode_image, v1};
 use chronik_types::backoff::Backoff;
 use chronik_types::cluster_image::{ClusterImage, ImageChange};
 use futures::FutureExt;
+use prost::bytes::Bytes;
 use tokio::time::{sleep, timeout};
 use tonic::{Status, Streaming};
 use tracing::{debug, info, warn};
@@ -17,6 +18,7 @@ use crate::{CALL_TIMEOUT, ClusterView, ControllerClient, RETRY_MAX, RETRY_MIN, r
 
 /// Most changes that are applied before the image is published.
 const CHANGES_AT_ONCE_MAX: usize = 64;
+const SMALL_IMAGE_BYTES: usize = 64 << 10;
 
 /// Why a watch ended.
 #[derive(Debug, thiserror::Error)]
@@ -53,7 +55,6 @@ pub async fn image_at(
     known: ClusterImage,
     revision: u64,
 ) -> Result<ClusterImage, WatchError> {
-    use v1::watch_event::Event;
     let request = v1::WatchRequest {
         from_revision: known.revision,
         cluster_id: known.cluster_id.clone(),
@@ -63,13 +64,25 @@ pub async fn image_at(
     let (mut image, mut stream) = (known, response.into_inner());
     while image.revision < revision {
         let event = stream.message().await?.ok_or(WatchError::Ended)?;
-        match event.event {
-            Some(Event::Image(whole)) => image = ClusterImage::try_from(whole)?,
-            Some(Event::Delta(delta)) => apply_delta(&mut image, delta)?,
-            None => {}
+        if let Some(delta) = event.decode_delta()? {
+            apply_delta(&mut image, delta)?;
+        } else if let Some(whole) = event.image {
+            image = successor(image, whole).await?;
         }
     }
     Ok(image)
+}
+
+/// Decodes a whole image, off the worker thread if it is large. It shares with `known` what has not changed.
+async fn successor(known: ClusterImage, whole: Bytes) -> Result<ClusterImage, WatchError> {
+    let is_small = whole.len() <= SMALL_IMAGE_BYTES;
+    let decode = move || Ok(decode_image(whole)?.sharing_with(&known));
+    if is_small {
+        return decode();
+    }
+    tokio::task::spawn_blocking(decode)
+        .await
+        .unwrap_or(Err(WatchError::Ended))
 }
 
 /// Watches until dropped.
@@ -164,20 +177,19 @@ async fn watch(
 }
 
 /// Applies one event, together with the changes after it that have already arrived: each published version
-/// of a large image copies the topics that change. Returns an event that arrived after these changes.
+/// wakes all readers. Returns an event that arrived after these changes.
 async fn take(
     client: &ControllerClient,
     event: v1::WatchEvent,
     stream: &mut Streaming<v1::WatchEvent>,
 ) -> Result<Option<v1::WatchEvent>, WatchError> {
-    use v1::watch_event::Event;
     let mut next = None;
-    let image = match event.event {
-        None => return Ok(None),
-        Some(Event::Image(image)) => {
-            let image = ClusterImage::try_from(image)?;
-            client.admit(&image).await?;
+    let image = match (event.decode_delta()?, event.image) {
+        (None, None) => return Ok(None),
+        (None, Some(whole)) => {
             let ours = client.view_sender().borrow().image.clone();
+            let image = successor(ClusterImage::clone(&ours), whole).await?;
+            client.admit(&image).await?;
             if ClusterIdentity::of(&image) == ClusterIdentity::of(&ours)
                 && image.revision < ours.revision
             {
@@ -188,7 +200,7 @@ async fn take(
             }
             image
         }
-        Some(Event::Delta(delta)) => {
+        (Some(delta), _) => {
             let mut image = ClusterImage::clone(&client.view_sender().borrow().image);
             client.traces().note(&delta);
             apply_delta(&mut image, delta)?;
@@ -197,7 +209,7 @@ async fn take(
                 let Some(Ok(Some(ready))) = stream.message().now_or_never() else {
                     break;
                 };
-                let Some(Event::Delta(delta)) = ready.event else {
+                let Some(delta) = ready.decode_delta()? else {
                     next = Some(ready);
                     break;
                 };
@@ -260,13 +272,12 @@ mod tests {
         ) -> Result<Response<Self::WatchImageStream>, Status> {
             let images = self.0.lock().pop().unwrap_or_default();
             let events = images.into_iter().map(|(cluster_id, revision)| {
-                let image = v1::ClusterImage {
+                let image = ClusterImage {
                     cluster_id: cluster_id.to_owned(),
                     revision,
                     ..Default::default()
                 };
-                let event = Some(v1::watch_event::Event::Image(image));
-                Ok(v1::WatchEvent { event })
+                Ok(v1::WatchEvent::image(&image))
             });
             let events = futures::stream::iter(events).chain(futures::stream::pending());
             Ok(Response::new(events.boxed()))

@@ -191,7 +191,7 @@ mod tests {
                 topic_id: TopicId::default(),
                 name: name.into(),
                 configs: configs(own),
-                partitions: Vec::new(),
+                partitions: Default::default(),
             };
             let found = image.configs_of(&topic, broker.map(BrokerId));
             assert_eq!(*found, configs(&format!("{own} {inherited}")), "{own}");

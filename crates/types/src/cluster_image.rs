@@ -1,9 +1,9 @@
 //! The cluster's metadata at one revision, as the controllers publish it to brokers and gateways.
 //!
 //! Invariant: an image is immutable. A change makes a new image with a higher revision, which
-//! shares all unchanged topics with the old one.
+//! shares all unchanged topics, partitions and resources with the old one.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,9 @@ use uuid::Uuid;
 use crate::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
 use crate::id::{BrokerId, ControllerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
 use crate::listener::NamedListener;
+use crate::partition_list::PartitionList;
 use crate::resource_configs::{Configs, Resource, ResourceConfigs};
+use crate::shared_map::SharedMap;
 use crate::topic_config::{MIN_INSYNC_REPLICAS, effective_number};
 use crate::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
@@ -255,7 +257,7 @@ pub struct Topic {
     pub name: Arc<str>,
     /// Only its own values. `ClusterImage::configs_of` adds the defaults that are set for brokers.
     pub configs: BTreeMap<String, String>,
-    pub partitions: Vec<Partition>,
+    pub partitions: PartitionList,
 }
 
 impl Topic {
@@ -298,8 +300,8 @@ pub struct ClusterImage {
     pub controllers: BTreeMap<ControllerId, Controller>,
     pub brokers: BTreeMap<BrokerId, Broker>,
     pub gateways: BTreeMap<String, Gateway>,
-    pub topics: HashMap<TopicId, Arc<Topic>>,
-    pub topic_ids: HashMap<Arc<str>, TopicId>,
+    pub topics: SharedMap<TopicId, Arc<Topic>>,
+    pub topic_ids: SharedMap<Arc<str>, TopicId>,
     pub settings: ClusterSettings,
     pub resource_configs: ResourceConfigs,
     /// Oldest first. A change never adds one: after a restore, brokers and gateways get a full image instead.

@@ -26,7 +26,7 @@ fn check(min: &str, replicas: &[i32], moving: Option<(&[i32], &[i32])>, expected
         topic_id: TopicId(Uuid::nil()),
         name: "t".into(),
         configs: BTreeMap::from([(MIN_INSYNC_REPLICAS.to_owned(), min.to_owned())]),
-        partitions: Vec::new(),
+        partitions: Default::default(),
     };
     let needed = partition.min_insync_replicas(&topic.configs);
     assert_eq!(needed, expected, "{min} {replicas:?} {moving:?}");

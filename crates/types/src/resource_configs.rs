@@ -5,9 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Deref;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 
 /// The only config of a resource that is a single value.
@@ -89,9 +91,41 @@ impl fmt::Debug for Resource {
     }
 }
 
-/// Part of the cluster image. Cheap to clone; a change copies only the resources of its kind.
+/// The resources of one kind, by name. Its versions share what has not changed.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct ResourceConfigs(Arc<BTreeMap<ResourceKind, Arc<BTreeMap<String, Configs>>>>);
+pub struct Resources(RedBlackTreeMapSync<String, Configs>);
+
+impl Resources {
+    pub fn len(&self) -> usize {
+        self.0.size()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl Deref for Resources {
+    type Target = RedBlackTreeMapSync<String, Configs>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl FromIterator<(String, Configs)> for Resources {
+    fn from_iter<I: IntoIterator<Item = (String, Configs)>>(all: I) -> Self {
+        Self(all.into_iter().collect())
+    }
+}
+
+/// Part of the cluster image. Cheap to clone and to change.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct ResourceConfigs {
+    kinds: Arc<BTreeMap<ResourceKind, Resources>>,
+    /// Stands in for a kind without resources.
+    none: Resources,
+}
 
 impl fmt::Debug for ResourceConfigs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -101,14 +135,13 @@ impl fmt::Debug for ResourceConfigs {
 
 impl ResourceConfigs {
     /// The resources of a kind, by name.
-    pub fn of(&self, kind: ResourceKind) -> &BTreeMap<String, Configs> {
-        static NONE: BTreeMap<String, Configs> = BTreeMap::new();
-        self.0.get(&kind).map_or(&NONE, |resources| resources)
+    pub fn of(&self, kind: ResourceKind) -> &Resources {
+        self.kinds.get(&kind).unwrap_or(&self.none)
     }
 
     /// Whether both have the same resources of a kind. Quick if no change of that kind lies between them.
     pub fn has_same(&self, kind: ResourceKind, other: &Self) -> bool {
-        std::ptr::eq(self.of(kind), other.of(kind)) || self.of(kind) == other.of(kind)
+        self.of(kind).ptr_eq(other.of(kind)) || self.of(kind) == other.of(kind)
     }
 
     /// Empty if the resource has no configs.
@@ -138,7 +171,7 @@ impl ResourceConfigs {
 
     pub fn all(&self) -> Vec<Resource> {
         let mut all = Vec::new();
-        for (kind, resources) in &*self.0 {
+        for (kind, resources) in &*self.kinds {
             all.extend(resources.iter().map(|(name, configs)| Resource {
                 kind: *kind,
                 name: name.clone(),
@@ -149,12 +182,17 @@ impl ResourceConfigs {
     }
 
     pub fn set(&mut self, resource: Resource) {
-        let kinds = Arc::make_mut(&mut self.0);
-        let resources = Arc::make_mut(kinds.entry(resource.kind).or_default());
-        match resource.configs.is_empty() {
-            true => resources.remove(&resource.name),
-            false => resources.insert(resource.name, resource.configs),
-        };
+        let kinds = Arc::make_mut(&mut self.kinds);
+        let Resources(resources) = kinds.entry(resource.kind).or_default();
+        if resource.configs.is_empty() {
+            resources.remove_mut(&resource.name);
+        } else {
+            resources.insert_mut(resource.name, resource.configs);
+        }
         kinds.retain(|_, resources| !resources.is_empty());
+    }
+
+    pub fn remove_all(&mut self, kind: ResourceKind) {
+        Arc::make_mut(&mut self.kinds).remove(&kind);
     }
 }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_types::client_metrics::{ALL_METRICS, INTERVAL_MS_DEFAULT, Labels, Subscription};
 use chronik_types::record_batch::crc32c;
+use chronik_types::resource_configs::Resources;
 use tracing::warn;
 use uuid::Uuid;
 
@@ -25,7 +26,7 @@ pub struct Requested {
 
 impl Subscriptions {
     /// `configs` are those of each subscription, by name.
-    pub fn new(configs: &BTreeMap<String, BTreeMap<String, String>>) -> Self {
+    pub fn new(configs: &Resources) -> Self {
         let subscriptions = configs.iter();
         let subscriptions = subscriptions.filter_map(|(name, configs)| {
             match Subscription::new(configs) {

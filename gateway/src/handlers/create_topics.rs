@@ -200,7 +200,7 @@ fn result(
             topic_id: TopicId(topic_id),
             name: topic.name.into(),
             configs: topic.configs.into_iter().collect(),
-            partitions: Vec::new(),
+            partitions: Default::default(),
         };
         let configs = configs_of_topic(image, &created).into_iter().map(|config| {
             message!(CreatableTopicConfigs {

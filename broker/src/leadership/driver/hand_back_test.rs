@@ -60,7 +60,7 @@ fn image(partition: Partition, drained: &[BrokerId]) -> ClusterImage {
         topic_id: PLACE.topic_id,
         name: "t".into(),
         configs: Default::default(),
-        partitions: vec![partition],
+        partitions: vec![partition].into(),
     }));
     image
 }

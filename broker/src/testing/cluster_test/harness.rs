@@ -10,6 +10,7 @@ use chronik_storage::disk::FaultyDisk;
 use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::offset::Offset;
+use chronik_types::partition_list::PartitionList;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -246,7 +247,7 @@ impl Cluster {
 }
 
 /// The partitions of the topic `t`, which all tests use.
-fn partitions(image: &ClusterImage) -> &[Partition] {
+fn partitions(image: &ClusterImage) -> &PartitionList {
     &image.topic_by_name("t").unwrap().partitions
 }
 

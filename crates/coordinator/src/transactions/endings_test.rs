@@ -119,7 +119,7 @@ fn image(revision: u64) -> ClusterImage {
         topic_id: TopicId(Uuid::from_u128(1)),
         name: "t".into(),
         configs: BTreeMap::new(),
-        partitions: vec![partition(0), partition(1)],
+        partitions: vec![partition(0), partition(1)].into(),
     }));
     image
 }

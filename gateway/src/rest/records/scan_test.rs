@@ -57,7 +57,7 @@ fn topic(partition_count: usize) -> Topic {
         topic_id: TopicId(uuid::Uuid::nil()),
         name: "t".into(),
         configs: Default::default(),
-        partitions: vec![Partition::default(); partition_count],
+        partitions: vec![Partition::default(); partition_count].into(),
     }
 }
 

@@ -96,7 +96,7 @@ async fn a_new_topic_is_shown_with_its_leaders() {
                 topic_id: young,
                 name: "young".into(),
                 configs: Default::default(),
-                partitions: vec![partition],
+                partitions: vec![partition].into(),
             }));
         });
     };

@@ -15,7 +15,7 @@ impl Cluster {
         self.controller.change_image(|image| {
             for name in [CONSUMER_OFFSETS, TRANSACTION_STATE] {
                 let mut topic = (**image.topic_by_name(name).unwrap()).clone();
-                for partition in &mut topic.partitions {
+                for partition in topic.partitions.iter_mut() {
                     (partition.leader, partition.leader_epoch) =
                         (Some(BrokerId(2)), LeaderEpoch(2));
                 }
