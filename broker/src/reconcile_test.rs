@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use chronik_types::cluster_image::{Broker, ClusterImage, Partition, Restore, Topic};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::{BrokerEpoch, LeaderEpoch};
+use chronik_types::group_index::GroupIndex;
 use chronik_types::id::{PartitionIndex, TopicId};
 use chronik_types::recovery::{Recovery, RecoverySource};
 use chronik_types::resource_configs::{Resource, ResourceKind};
@@ -62,8 +63,9 @@ fn check(
         .collect();
     let log = |group| (group, running.get(&group).map(|id| id.incarnation));
     let on_disk = groups(on_disk).into_iter().map(log).collect();
-    plan(
-        image,
+    let mut index = GroupIndex::default();
+index.follow(image);
+plan(&index,
         &wanted(image, BrokerId(1)),
         &running,
         &on_disk,

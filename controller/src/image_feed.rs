@@ -45,7 +45,7 @@ pub enum Missing {
 /// A change in the history. It is encoded once for all watchers.
 #[derive(Debug, PartialEq)]
 pub struct Published {
-    change: ImageChange,
+    pub change: ImageChange,
     /// Without and with credentials.
     events: [OnceLock<WatchEvent>; 2],
 }

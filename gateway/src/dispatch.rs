@@ -24,6 +24,7 @@ use crate::protocol::produce::{ProduceRequest, VERSION_MIN, refuse_old_version};
 use crate::protocol::{Api, ErrorCodes, Malformed, Response};
 use crate::quotas::ThrottleTime;
 use crate::services::Context;
+use crate::whole_cluster::concerns_all_topics;
 use crate::{expansion, handlers};
 
 /// How the gateway answers a request.
@@ -90,6 +91,14 @@ pub fn other(api: Api, context: Context, body: Bytes) -> BoxFuture<'static, Repl
     if let Err(error) = expansion::check(api, body.clone(), context.version) {
         return std::future::ready(Reply::Malformed(error)).boxed();
     }
+    if concerns_all_topics(api, context.version, &body) && context.services.cache.load().image.is_large() {
+let (lane, reply) = (context.services.lane.clone(), to_handler(api, context, body));
+return async move { lane.run(|| true, reply).await }.boxed();
+}
+to_handler(api, context, body)
+}
+
+fn to_handler(api: Api, context: Context, body: Bytes) -> BoxFuture<'static, Reply> {
     macro_rules! answer {
         (produce {; $($later:tt)*}) => {
             std::future::ready(Reply::Close("produce is not dispatched here")).boxed()

@@ -38,6 +38,7 @@ mod share_sessions;
 mod trace_header;
 
 mod services;
+mod whole_cluster;
 
 mod authorization;
 mod handlers;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use chronik_proto::v1;
 use chronik_security::audit::AuditLog;
 use chronik_security::principal::{Principal, host_text};
+use chronik_telemetry::lane::Lane;
 use chronik_telemetry::trace::Sampler;
 use chronik_types::cluster_image::Endpoint;
 use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
@@ -69,6 +70,8 @@ pub struct Services {
     pub share_session_ids: AtomicU64,
     pub memory: Memory,
     pub first_leaders: FirstLeaders,
+/// For the requests of `whole_cluster`. With one thread, only one such answer is built at a time.
+pub lane: Lane,
     pub misdirected: Misdirected,
     pub budgets: Budgets,
     pub sampler: Sampler,
@@ -195,7 +198,8 @@ impl Services {
             share_session_ids: AtomicU64::new(0),
             memory,
             first_leaders: FirstLeaders::new(FIRST_LEADERS_WAIT),
-            misdirected: Misdirected::default(),
+            lane: Lane::new(1),
+misdirected: Misdirected::default(),
             budgets: Budgets::new(metrics.quotas.budgets.clone()),
             sampler,
             metrics,

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
+use chronik_types::group_index::GroupIndex;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId, TopicId};
 use chronik_types::partition_list::PartitionList;
 use chronik_types::recovery::{Recovery, RecoverySource};
@@ -90,7 +91,7 @@ impl Wanted {
 pub struct Assignment {
     broker_id: BrokerId,
     /// The last applied image.
-    image: ClusterImage,
+    groups: GroupIndex,
     /// Topics whose configs are from an outdated backup.
     outdated: BTreeSet<TopicId>,
     pub(super) wanted: BTreeMap<RaftGroupId, Wanted>,
@@ -113,7 +114,7 @@ impl Assignment {
     pub fn new(broker_id: BrokerId) -> Self {
         Self {
             broker_id,
-            image: ClusterImage::default(),
+            groups: GroupIndex::default(),
             outdated: BTreeSet::new(),
             wanted: BTreeMap::new(),
             peers: BTreeSet::new(),
@@ -125,18 +126,13 @@ impl Assignment {
     }
 
     pub fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
-        self.image.topics.values()
-    }
+        self.groups.image().topics.values()
+}
+
+pub fn groups(&self) -> &GroupIndex { &self.groups }
 
     pub fn has_leader(&self, group: RaftGroupId) -> bool {
-        let leader = |wanted: &Wanted| {
-            let place = wanted.state.log.place;
-            self.image
-                .topic(place.topic_id)?
-                .partition(place.partition)?
-                .leader
-        };
-        self.wanted.get(&group).and_then(leader).is_some()
+        self.wanted.contains_key(&group) && self.groups.partition(group).is_some_and(|one| one.leader.is_some())
     }
 
     /// Addresses of the brokers that share a partition with this one.
@@ -148,7 +144,8 @@ impl Assignment {
     /// Applies an image. Skips topics that it shares with the previous one.
     pub fn apply(&mut self, image: &ClusterImage, outdated: BTreeSet<TopicId>) -> AssignmentChange {
         let mut change = AssignmentChange::default();
-        let before = std::mem::replace(&mut self.image, image.clone());
+        let before = self.groups.image().clone();
+self.groups.follow(image);
         let same_defaults = self.outdated == outdated
             && image
                 .resource_configs
@@ -208,7 +205,7 @@ impl Assignment {
                 continue;
             };
             let topic = with_defaults.get_or_insert_with(|| {
-                match self.image.configs_of(topic, Some(self.broker_id)) {
+                match self.groups.image().configs_of(topic, Some(self.broker_id)) {
                     Cow::Borrowed(_) => Cow::Borrowed(topic),
                     Cow::Owned(configs) => Cow::Owned(Topic {
                         configs,
@@ -217,7 +214,7 @@ impl Assignment {
                 }
             });
             let group = partition.raft_group_id;
-            let mut wanted = Wanted::new(&self.image, topic, partition, replica_id);
+            let mut wanted = Wanted::new(self.groups.image(), topic, partition, replica_id);
             if self.outdated.contains(&topic.topic_id) {
                 wanted.pause_deletions();
             }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::group_index::GroupIndex;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use chronik_types::recovery::RecoverySource;
 use uuid::Uuid;
@@ -61,8 +62,7 @@ pub fn trust(view: &ClusterView, broker_id: BrokerId, incarnation: Uuid) -> Trus
 }
 
 /// Compares what should run with what runs and what is on disk.
-pub fn plan(
-    image: &ClusterImage,
+pub fn plan(groups: &GroupIndex,
     wanted: &BTreeMap<RaftGroupId, Wanted>,
     running: &HashMap<RaftGroupId, ReplicaId>,
     logs: &Logs,
@@ -74,7 +74,7 @@ pub fn plan(
     }
     let trusted = trust == Trust::Full;
     if trusted {
-        plan_unassigned(image, wanted, logs, &mut plan);
+        plan_unassigned(groups, wanted, logs, &mut plan);
         for (group, replica_id) in running {
             if wanted
                 .get(group)
@@ -92,7 +92,7 @@ pub fn plan(
         }
         // An image that does not list this process may name a replica whose log was lost with its disk. Opened under
         // its old id, it would vote again, now with an empty log.
-        if logs.contains_key(group) || trusted && may_start_empty(image, wanted) {
+        if logs.contains_key(group) || trusted && may_start_empty(groups.image(), wanted) {
             plan.open.push(*group);
         } else if trusted {
             plan.lost.insert(*group);
@@ -110,24 +110,14 @@ fn may_start_empty(image: &ClusterImage, wanted: &Wanted) -> bool {
     !is_last_copy && wanted.replica_id.incarnation >= image.restored_at()
 }
 
-fn plan_unassigned(
-    image: &ClusterImage,
+fn plan_unassigned(groups: &GroupIndex,
     wanted: &BTreeMap<RaftGroupId, Wanted>,
     logs: &Logs,
     plan: &mut Plan,
 ) {
     let unassigned = logs.keys().filter(|group| !wanted.contains_key(group));
-    let mut unassigned: BTreeMap<_, _> = unassigned.map(|group| (*group, None)).collect();
-    if unassigned.is_empty() {
-        return;
-    }
-    for partition in image.topics.values().flat_map(|topic| &topic.partitions) {
-        if let Some(found) = unassigned.get_mut(&partition.raft_group_id) {
-            *found = Some(partition);
-        }
-    }
-    for (group, partition) in unassigned {
-        if let Some(reason) = reason_to_delete(image, group, partition, logs[&group]) {
+    for group in unassigned.copied() {
+if let Some(reason) = reason_to_delete(groups.image(), group, groups.partition(group), logs[&group]) {
             plan.delete.push((group, reason));
         } else {
             plan.kept.insert(group);

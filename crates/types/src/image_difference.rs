@@ -9,6 +9,9 @@ use crate::cluster_image::{ClusterImage, Partition, Topic};
 use crate::id::TopicId;
 use crate::partition_list::PartitionList;
 
+const LARGE_TOPIC_COUNT: usize = 1_000;
+const LARGE_PARTITION_COUNT: usize = 5_000;
+
 impl ClusterImage {
     /// The topics that differ, as they were in `before` and as they are here. Removed topics come first.
     pub fn changed_topics<'a>(
@@ -66,7 +69,13 @@ impl ClusterImage {
         self.topics.values().flat_map(|topic| &topic.partitions)
     }
 
-    /// The name of a topic that is the same as `name` if '.' is read as '_'.
+    /// Whether a pass over all partitions takes milliseconds.
+pub fn is_large(&self) -> bool {
+let counts = self.topics.values().map(|topic| topic.partitions.len());
+self.topics.len() >= LARGE_TOPIC_COUNT || counts.sum::<usize>() >= LARGE_PARTITION_COUNT
+}
+
+/// The name of a topic that is the same as `name` if '.' is read as '_'.
     pub fn colliding_name<'a>(&'a self, name: &'a str) -> Option<&'a Arc<str>> {
         let mut names = self.topic_ids.with_hash_of(name).map(|(name, _)| name);
         names.find(|other| other.split(['.', '_']).eq(name.split(['.', '_'])))

@@ -19,6 +19,7 @@ pub mod cluster_level;
 pub mod deleted_groups;
 pub mod forgotten;
 pub mod group_config;
+pub mod group_index;
 mod image_difference;
 pub mod listener;
 pub mod members;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: all gateways give the same client the same subscription id, as long as they have the same image.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use chronik_types::client_metrics::{ALL_METRICS, INTERVAL_MS_DEFAULT, Labels, Subscription};
 use chronik_types::record_batch::crc32c;
@@ -76,6 +76,8 @@ fn folded(id: Uuid) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use chronik_types::resource_configs::Configs;
+
     use chronik_types::client_metrics::{
         CLIENT_ID, INSTANCE_ID, SOFTWARE_NAME, SOFTWARE_VERSION, SOURCE_ADDRESS, SOURCE_PORT,
     };
@@ -96,7 +98,7 @@ mod tests {
 
     /// Subscriptions with these metrics, intervals and matches.
     fn subscriptions(all: &[(&str, &str, &str)]) -> Subscriptions {
-        let configs = |(metrics, interval, matches): &(&str, &str, &str)| -> BTreeMap<_, _> {
+        let configs = |(metrics, interval, matches): &(&str, &str, &str)| -> Configs {
             let pairs = [
                 ("metrics", *metrics),
                 ("interval.ms", *interval),

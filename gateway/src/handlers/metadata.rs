@@ -230,7 +230,7 @@ async fn create_missing(
 
 fn all_topics(snapshot: &Snapshot) -> Vec<&Arc<Topic>> {
     let mut topics: Vec<&Arc<Topic>> = snapshot.image.topics.values().collect();
-    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    topics.sort_by_cached_key(|&topic| &*topic.name);
     topics
 }
 

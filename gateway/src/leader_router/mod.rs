@@ -20,6 +20,7 @@ use chronik_proto::v1::data_client::DataClient;
 use chronik_proto::v1::groups_client::GroupsClient;
 use chronik_proto::v1::transactions_client::TransactionsClient;
 use chronik_types::cluster_image::{Broker, ClusterImage, Partition};
+use chronik_types::group_index::GroupIndex;
 use chronik_types::id::BrokerId;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -190,6 +191,7 @@ pub struct LeaderRouter {
     /// Leaders that brokers reported and that the image does not show yet, by Raft group.
     hints: RwLock<HashMap<u64, LeaderHint>>,
     inquiries: Mutex<inquiry::Inquiries>,
+groups: parking_lot::Mutex<GroupIndex>,
     produce_bytes_max: usize,
     /// Numbers the streams. If each link began again at 1, the first stream of a new link would be taken for that of
     /// the link that it replaces.
@@ -207,6 +209,7 @@ impl LeaderRouter {
             links: ArcSwap::default(),
             hints: RwLock::default(),
             inquiries: Mutex::default(),
+groups: Default::default(),
             produce_bytes_max,
             streams: Arc::default(),
             metrics,
@@ -366,30 +369,13 @@ impl LeaderRouter {
 
     /// Drops hints that are not newer than the image, and those of deleted partitions.
     fn forget_known_hints(&self, image: &ClusterImage) {
-        if self.read_hints().is_empty() {
-            return;
-        }
-        let epochs: HashMap<u64, i32> = image
-            .topics
-            .values()
-            .flat_map(|topic| &topic.partitions)
-            .map(|partition| {
-                // If the image shows no leader, a hint with the same epoch is still newer.
-                let epoch = partition.leader_epoch.0;
-                let known = if partition.leader.is_some() {
-                    epoch
-                } else {
-                    epoch.saturating_sub(1)
-                };
-                (partition.raft_group_id.0, known)
-            })
-            .collect();
-        let mut hints = self.hints.write();
-        hints.retain(|group, hint| {
-            epochs
-                .get(group)
-                .is_some_and(|known| hint.leader_epoch > *known)
-        });
+        let mut groups = self.groups.lock();
+groups.follow(image);
+self.hints.write().retain(|group, hint| groups.partition((*group).into()).is_some_and(|partition| {
+// If the image shows no leader, a hint with the same epoch is still newer.
+let epoch = partition.leader_epoch.0;
+hint.leader_epoch > epoch || (hint.leader_epoch == epoch && partition.leader.is_none())
+}));
     }
 }
 

@@ -166,19 +166,8 @@ impl LedTable {
             self.stale.extend(self.led.keys());
         }
         let before = std::mem::replace(&mut self.image, image);
-        for (id, topic) in &self.image.topics {
-            let old = before.topics.get(id);
-            if old.is_some_and(|old| Arc::ptr_eq(old, topic)) {
-                continue;
-            }
-            for (place, partition) in topic.partitions.iter().enumerate() {
-                let group = partition.raft_group_id;
-                let same = old.and_then(|old| old.partitions.get(place)) == Some(partition);
-                if !same && self.led.contains_key(&group) {
-                    self.stale.insert(group);
-                }
-            }
-        }
+        let changed = self.image.changed_partitions(&before).filter_map(|(_, _, now)| Some(now?.raft_group_id));
+self.stale.extend(changed.filter(|group| self.led.contains_key(group)));
     }
 
     /// The group's log has grown since the group was settled.

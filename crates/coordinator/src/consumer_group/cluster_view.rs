@@ -42,22 +42,17 @@ impl ClusterView {
     /// The view after the image has changed.
     pub fn next(&self, image: Arc<ClusterImage>, now_ms: i64) -> ClusterView {
         let mut deleted = self.deleted.clone();
-        let mut has_changed = image.topics.len() != self.image.topics.len();
-        for (id, before) in &self.image.topics {
-            let now = image.topic(*id);
-            has_changed |= now.is_none_or(|now| now.partitions.len() != before.partitions.len());
-            if now.is_none() && self.was_deleted(before, &image) {
+        let mut has_changed = false;
+for (before, now) in image.changed_topics(&self.image) {
+has_changed |= before.map(|topic| topic.partitions.len()) != now.map(|topic| topic.partitions.len());
+// A topic that is mounted from the bucket again has its old id.
+if let Some(now) = now.filter(|now| deleted.by_id.contains_key(&now.topic_id)) { Arc::make_mut(&mut deleted).by_id.remove(&now.topic_id); }
+            if let (Some(before), None) = (before, now) && self.was_deleted(before, &image) {
                 let deleted = Arc::make_mut(&mut deleted);
                 deleted.version += 1;
-                deleted.by_id.insert(*id, now_ms);
+                deleted.by_id.insert(before.topic_id, now_ms);
                 deleted.by_name.insert(before.name.clone(), now_ms);
             }
-        }
-        // A topic that is mounted from the bucket again has its old id.
-        if deleted.by_id.keys().any(|id| image.topic(*id).is_some()) {
-            Arc::make_mut(&mut deleted)
-                .by_id
-                .retain(|id, _| image.topic(*id).is_none());
         }
         if deleted.version != self.deleted.version {
             let deleted = Arc::make_mut(&mut deleted);

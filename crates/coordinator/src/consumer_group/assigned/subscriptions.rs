@@ -5,11 +5,13 @@
 //! epoch follows it, so no change is missed over a failover.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
 use chronik_proto::v1;
 use chronik_security::access::Caller;
 use chronik_security::acl::{Operation, ResourceType};
 use chronik_security::principal::Principal;
+use chronik_types::shared_map::SharedMap;
 use chronik_types::id::TopicId;
 use chronik_types::re2::{self, Alphabet};
 use regex::Regex;
@@ -32,8 +34,9 @@ pub struct Subscriptions {
 /// The members that subscribe to one regular expression.
 #[derive(Debug, Default)]
 struct Pattern {
-    /// The topics that it matches in `topics_version`. None: not looked up yet.
-    matches: Option<Vec<TopicId>>,
+    /// The names that were looked at last, and the topics among them that it matches.
+names: SharedMap<Arc<str>, TopicId>,
+matches: Vec<TopicId>,
     by_caller: HashMap<Option<v1::MemberCaller>, Subscribers>,
 }
 
@@ -160,27 +163,29 @@ impl Subscriptions {
 
 impl Pattern {
     fn forget_topics(&mut self) {
-        self.matches = None;
         for subscribers in self.by_caller.values_mut() {
             subscribers.topics = None;
         }
     }
 
-    /// Looks up the topics that are not known, and returns a hash of who gets which.
+    /// Tests only the names that are new since the last look.
+fn update_matches(&mut self, regex: &str, view: &ClusterView) {
+let names = &view.image.topic_ids;
+let before = std::mem::replace(&mut self.names, names.clone());
+self.matches.retain(|id| view.image.topic(*id).is_some_and(|topic| before.get(&topic.name) == Some(id)));
+let mut new = names.unshared(&before).filter(|(name, id)| before.get(*name) != Some(*id)).peekable();
+if let Some(regex) = new.peek().and_then(|_| compile(regex)) {
+self.matches.extend(new.filter(|(name, _)| regex.is_match(name)).map(|(_, id)| *id));
+}
+}
+
+/// Looks up the topics that are not known, and returns a hash of who gets which.
     fn hash(&mut self, regex: &str, view: &ClusterView) -> u64 {
-        let matches = self.matches.get_or_insert_with(|| {
-            let regex = compile(regex);
-            let is_match = |name: &str| regex.as_ref().is_some_and(|regex| regex.is_match(name));
-            let topics = view.image.topic_ids.iter();
-            topics
-                .filter(|(name, _)| is_match(name))
-                .map(|(_, id)| *id)
-                .collect()
-        });
+        self.update_matches(regex, view);
         let mut sum = 0u64;
         for (caller, subscribers) in &mut self.by_caller {
             if subscribers.topics.is_none() {
-                let topics = describable(matches, caller.as_ref(), view);
+                let topics = describable(&self.matches, caller.as_ref(), view);
                 subscribers.topics_hash = hash_topics(topics.iter().copied(), view);
                 subscribers.topics = Some(topics);
             }

@@ -1,0 +1,38 @@
+//! Finds the partition of a Raft group without a pass over the image.
+//!
+//! Invariant: the index has exactly the partitions of the image that it followed last.
+
+use std::collections::HashMap;
+
+use crate::cluster_image::{ClusterImage, Partition};
+use crate::id::{PartitionIndex, RaftGroupId, TopicId};
+
+/// An image and its index. Owned by one reader of images.
+#[derive(Debug, Default)]
+pub struct GroupIndex {
+    image: ClusterImage,
+    places: HashMap<RaftGroupId, (TopicId, PartitionIndex)>,
+}
+
+impl GroupIndex {
+    pub fn follow(&mut self, image: &ClusterImage) {
+        let before = std::mem::replace(&mut self.image, image.clone());
+        for (topic_id, old, now) in image.changed_partitions(&before) {
+            if let Some(old) = old && self.places.get(&old.raft_group_id) == Some(&(topic_id, old.partition)) {
+                self.places.remove(&old.raft_group_id);
+            }
+            if let Some(now) = now {
+                self.places.insert(now.raft_group_id, (topic_id, now.partition));
+            }
+        }
+    }
+
+    pub fn image(&self) -> &ClusterImage {
+        &self.image
+    }
+
+    pub fn partition(&self, group: RaftGroupId) -> Option<&Partition> {
+        let (topic_id, index) = self.places.get(&group)?;
+        self.image.topic(*topic_id)?.partition(*index)
+    }
+}
