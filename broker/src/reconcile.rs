@@ -187,7 +187,13 @@ impl Reconciler {
             .map(|(group, running)| (*group, running.replica_id));
         let wanted = self.assignment.wanted();
         let running = running.collect();
-        let plan = plan(self.assignment.groups(), wanted, &running, &self.logs, trust);
+        let plan = plan(
+            self.assignment.groups(),
+            wanted,
+            &running,
+            &self.logs,
+            trust,
+        );
         self.close(&plan).await;
         for (group, reason) in &plan.delete {
             self.delete(*group, reason);

@@ -64,8 +64,9 @@ fn check(
     let log = |group| (group, running.get(&group).map(|id| id.incarnation));
     let on_disk = groups(on_disk).into_iter().map(log).collect();
     let mut index = GroupIndex::default();
-index.follow(image);
-plan(&index,
+    index.follow(image);
+    plan(
+        &index,
         &wanted(image, BrokerId(1)),
         &running,
         &on_disk,

@@ -23,6 +23,7 @@ use crate::admin::quorum::CaughtUp;
 use crate::command::{Command, Outcome};
 use crate::config::Config;
 use crate::image_feed::ImageFeed;
+use crate::lanes::Lanes;
 use crate::liveness::Liveness;
 use crate::metrics::Metrics;
 use crate::mirror::Syncs;
@@ -69,6 +70,7 @@ struct Inner {
     bucket: Option<Bucket>,
     tier: TierWork,
     samples: Samples,
+    lanes: Lanes,
     security: Security,
     liveness: Mutex<Liveness>,
     member_levels: Mutex<MemberLevels>,
@@ -118,6 +120,7 @@ impl Controller {
             bucket,
             tier: TierWork::default(),
             samples: Samples::default(),
+            lanes: Lanes::default(),
             security,
             liveness,
             member_levels: Mutex::default(),
@@ -170,6 +173,10 @@ impl Controller {
 
     pub fn samples(&self) -> &Samples {
         &self.inner.samples
+    }
+
+    pub(crate) fn lanes(&self) -> &Lanes {
+        &self.inner.lanes
     }
 
     pub fn security(&self) -> &Security {

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use arc_swap::ArcSwap;
 use chronik_client::ChangeTraces;
 use chronik_proto::v1::{self, WatchEvent};
 use chronik_types::cluster_image::{ClusterImage, ImageChange};
@@ -15,6 +16,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::admin::limits::off_thread;
+use crate::census::Census;
 use crate::events::EventLog;
 
 /// Most changes that one read returns.
@@ -25,6 +27,7 @@ const CHANGES_PER_READ_MAX: usize = 256;
 pub struct ImageFeed {
     history: Arc<Mutex<History>>,
     image: watch::Sender<Arc<ClusterImage>>,
+    census: Arc<ArcSwap<Census>>,
     /// True while readers must not see the image yet.
     held_back: Arc<AtomicBool>,
     /// The last image that was encoded, without and with credentials.
@@ -99,6 +102,7 @@ impl ImageFeed {
         Self {
             history: Arc::new(Mutex::new(history)),
             image: watch::Sender::new(image),
+            census: Arc::default(),
             held_back: Arc::default(),
             encoded: Arc::default(),
             events: EventLog::default(),
@@ -109,6 +113,19 @@ impl ImageFeed {
     /// The image after the last applied command.
     pub fn image(&self) -> Arc<ClusterImage> {
         self.image.borrow().clone()
+    }
+
+    /// Its image is at least as new as the one that `image` returned before.
+    pub fn census(&self) -> Arc<Census> {
+        if self.is_held_back() {
+            return Arc::default();
+        }
+        self.census.load_full()
+    }
+
+    /// Call it before the image is published.
+    pub fn set_census(&self, census: Arc<Census>) {
+        self.census.store(census);
     }
 
     pub fn events(&self) -> &EventLog {
@@ -228,7 +245,7 @@ impl History {
     }
 }
 
-fn entry_count(change: &ImageChange) -> usize {
+pub(crate) fn entry_count(change: &ImageChange) -> usize {
     let in_topics: usize = change
         .topics
         .iter()
@@ -263,6 +280,27 @@ mod tests {
             Missing::Changes(changes) => changes.iter().map(|change| change.revision()).collect(),
             other => panic!("expected changes, got {other:?}"),
         }
+    }
+
+    #[tokio::test]
+    async fn watchers_share_the_bytes_of_an_event_but_get_no_outdated_image() {
+        let feed = feed(10, 5);
+        let delta = || match feed.missing_since(4) {
+            Missing::Changes(changes) => changes[0].event(false, &feed.traces).delta.unwrap(),
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(delta().as_ptr(), delta().as_ptr());
+        let whole = async || feed.image_event(feed.image(), false).await.unwrap();
+        let ((_, one), (_, other)) = tokio::join!(whole(), whole());
+        assert_eq!(one.image.unwrap().as_ptr(), other.image.unwrap().as_ptr());
+        feed.publish(
+            Arc::new(ClusterImage {
+                revision: 6,
+                ..Default::default()
+            }),
+            vec![change(6)],
+        );
+        assert_eq!(whole().await.0, 6);
     }
 
     #[test]

@@ -6,6 +6,7 @@
 
 pub mod config;
 
+pub mod census;
 pub mod command;
 pub mod state;
 
@@ -21,8 +22,10 @@ pub mod image_feed;
 pub mod raft;
 
 pub mod controller;
+mod lanes;
 pub mod leader;
 mod peers;
+mod stalls;
 
 pub mod admin;
 mod decision;
@@ -198,7 +201,14 @@ async fn start_parts(
     });
     tasks.spawn(
         "sample",
-        sample::run(controller.clone(), stop.clone()).map(Ok),
+        lanes::run(&controller, lanes::Kind::Upkeep, |own| {
+            sample::run(own, stop.clone())
+        })
+        .map(Ok),
+    );
+    tasks.spawn(
+        "stalls",
+        stalls::watch(controller.clone(), stop.clone()).map(Ok),
     );
     let (own, admin_stop) = (controller.clone(), stop.clone());
     tasks.spawn("first-admin", async move {
@@ -282,6 +292,7 @@ impl Running {
             }
         }
         controller.node().shut_down().await;
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, controller.lanes().close()).await;
         controller.audit().flush();
         drop(controller);
         if tokio::time::timeout(DRAIN_TIMEOUT, db_worker)

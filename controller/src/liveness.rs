@@ -1,7 +1,8 @@
 //! Sessions of brokers and gateways: decides from heartbeats and the time which sessions have expired.
 //! Pure, and only in the memory of the leading controller, so a heartbeat costs no transaction.
 //!
-//! Invariant: a session that was renewed within the timeout does not expire; any other expires exactly once.
+//! Invariant: a session that was renewed within the timeout does not expire; any other expires exactly once. Time
+//! in which this controller did not run does not count, because it read no heartbeats then.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -13,8 +14,13 @@ use uuid::Uuid;
 
 use crate::command::{BrokerSession, GatewaySession};
 
+/// Time between two calls of `Liveness::pulse`.
+pub const PULSE_INTERVAL: Duration = Duration::from_millis(200);
+
 #[derive(Debug)]
 pub struct Liveness {
+    /// Any time after this and before the next pulse is a stall.
+    pulse_due: Option<Instant>,
     timeout: Duration,
     brokers: HashMap<BrokerId, (BrokerEpoch, Instant)>,
     gateways: HashMap<String, (Uuid, Instant)>,
@@ -36,6 +42,7 @@ impl Liveness {
             brokers: HashMap::new(),
             gateways: HashMap::new(),
             lost_ids: HashMap::new(),
+            pulse_due: None,
         }
     }
 
@@ -109,8 +116,22 @@ impl Liveness {
         until.is_some_and(|until| now < *until)
     }
 
+    /// Notes that this controller runs. If it has stalled, the sessions get that time back.
+    pub fn pulse(&mut self, now: Instant) {
+        let due = self.pulse_due.replace(now + PULSE_INTERVAL);
+        let stall = now.saturating_duration_since(due.unwrap_or(now));
+        let brokers = self.brokers.values_mut().map(|(_, deadline)| deadline);
+        for deadline in brokers.chain(self.gateways.values_mut().map(|(_, deadline)| deadline)) {
+            *deadline = (*deadline + stall).min(now + self.timeout).max(*deadline);
+        }
+    }
+
     /// Removes and returns the sessions that have expired.
     pub fn expire(&mut self, now: Instant) -> Expired {
+        // After a stall, this may run before the pulse does.
+        if self.pulse_due.is_some() {
+            self.pulse(now);
+        }
         self.lost_ids.retain(|_, until| now < *until);
         let mut expired = Expired::default();
         self.brokers.retain(|broker_id, (broker_epoch, deadline)| {
@@ -188,6 +209,20 @@ mod tests {
             broker_id: BrokerId(broker_id),
             broker_epoch: BrokerEpoch(epoch),
         }
+    }
+
+    #[test]
+    fn a_stall_of_the_controller_does_not_count_against_sessions() {
+        let start = Instant::now();
+        let mut liveness = Liveness::new(TIMEOUT);
+        liveness.pulse(start);
+        liveness.renew_broker(session(1, 5), start);
+        let resumed = start + 10 * TIMEOUT;
+        liveness.renew_broker(session(2, 6), resumed);
+        let mut times = (0..100).map(|count| count * PULSE_INTERVAL);
+        let mut next_expiry = || times.find(|after| !liveness.expire(resumed + *after).is_empty());
+        assert_eq!(next_expiry(), Some(TIMEOUT - PULSE_INTERVAL));
+        assert_eq!(next_expiry(), Some(TIMEOUT));
     }
 
     #[test]

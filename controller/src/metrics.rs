@@ -9,7 +9,6 @@ use chronik_rest::observe::RestMetrics;
 use chronik_telemetry::metrics::ProposalFailure;
 use chronik_telemetry::tls::ProcessTls;
 use chronik_tier::bucket::Requests;
-use chronik_types::cluster_image::ClusterImage;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -17,12 +16,13 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use self::node::NodeMetrics;
+use crate::census::{Census, STATES};
 use crate::command::Outcome;
 use crate::controller::{Controller, Role, now};
 use crate::events::{EventCounts, EventLog};
 use crate::mirror::Syncs;
 use crate::raft::ProposeError;
-use crate::rest::{PartitionState, is_partition_in};
+use crate::rest::PartitionState;
 use crate::sample::metrics::SampleMetrics;
 use crate::security::metrics::SecurityMetrics;
 
@@ -201,10 +201,7 @@ impl Metrics {
         for state in ["active", "fenced"] {
             set_count(&metrics.brokers, state, 0);
         }
-        metrics.observe_attention(&ClusterImage::default());
-        for state in ["led", "leaderless"] {
-            set_count(&metrics.partitions, state, 0);
-        }
+        metrics.observe_partitions(&Census::default());
         metrics.node.add_examples();
         EventLog::default().count_in(&metrics.events);
         Arc::into_inner(registry).expect("no other owner")
@@ -252,37 +249,29 @@ impl Metrics {
         set_count(&self.brokers, "active", image.brokers.len() - fenced);
         self.gateways.set(image.gateways.len() as u64);
         self.topics.set(image.topics.len() as u64);
-        let partitions = || image.topics.values().flat_map(|topic| &topic.partitions);
-        let led = partitions().filter(|one| one.leader.is_some()).count();
-        set_count(&self.partitions, "led", led);
-        set_count(&self.partitions, "leaderless", partitions().count() - led);
-        self.observe_attention(&image);
+        self.observe_partitions(&controller.feed().census());
         self.reassignment_lag
             .set(controller.moves().total_lag(now()));
         self.node.observe(controller);
     }
 
-    /// Counts the partitions that need attention, by the same rules as `GET /v1/partitions`.
-    fn observe_attention(&self, image: &ClusterImage) {
-        for (label, state) in [
-            ("under_replicated", PartitionState::UnderReplicated),
-            ("under_min_isr", PartitionState::UnderMinIsr),
-            ("at_min_isr", PartitionState::AtMinIsr),
-            ("offline", PartitionState::Offline),
-            ("reassigning", PartitionState::Reassigning),
-            ("not_preferred_leader", PartitionState::NotPreferredLeader),
-        ] {
-            let topics = image.topics.values();
-            let partitions = topics.flat_map(|t| t.partitions.iter().map(move |p| (t, p)));
-            let found = partitions.filter(|(t, p)| is_partition_in(image, t, p, state));
-            set_count(&self.partitions, label, found.count());
+    fn observe_partitions(&self, census: &Census) {
+        set_count(
+            &self.partitions,
+            "led",
+            census.partition_count - census.leaderless_count,
+        );
+        set_count(&self.partitions, "leaderless", census.leaderless_count);
+        for (label, state) in STATES {
+            set_count(&self.partitions, label, census.count_in(state));
         }
-        let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
-        let moving = partitions.filter(|p| p.reassignment.is_some());
-        let (active, waiting): (Vec<_>, Vec<_>) =
-            moving.partition(|p| p.active_reassignment().is_some());
-        set_count(&self.reassignments, "active", active.len());
-        set_count(&self.reassignments, "waiting", waiting.len());
+        let moving = census.count_in(PartitionState::Reassigning);
+        set_count(&self.reassignments, "active", census.active_move_count);
+        set_count(
+            &self.reassignments,
+            "waiting",
+            moving - census.active_move_count,
+        );
     }
 }
 

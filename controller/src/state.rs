@@ -14,6 +14,7 @@ use chronik_types::resource_configs::Resource;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::census::{Census, Tally};
 use crate::command::PartitionKey;
 
 /// Version of the tables and of `StateDump`. A snapshot with a higher version is refused.
@@ -30,6 +31,8 @@ pub struct State {
     pub groups: HashMap<RaftGroupId, PartitionKey>,
     /// The backup that this state was restored from, until a leader resumes from it.
     pub pending_restore: Option<PendingRestore>,
+    /// It has to `follow` the image before each use.
+    pub tally: Tally,
 }
 
 /// A restored backup from which no leader has resumed yet.
@@ -55,6 +58,7 @@ impl Default for State {
             next_producer_id: 0,
             groups: HashMap::new(),
             pending_restore: None,
+            tally: Tally::default(),
         }
     }
 }
@@ -62,6 +66,23 @@ impl Default for State {
 impl State {
     pub fn next_revision(&self) -> u64 {
         self.image.revision + 1
+    }
+
+    pub fn census(&mut self) -> Arc<Census> {
+        self.tally.follow(&self.image);
+        self.tally.census().clone()
+    }
+
+    /// A cheap copy that lacks the indexes, and is only good for a `StateDump`.
+    pub fn for_dump(&self) -> Self {
+        Self {
+            image: self.image.clone(),
+            storage_ids: self.storage_ids.clone(),
+            pending_restore: self.pending_restore.clone(),
+            groups: HashMap::new(),
+            tally: Tally::default(),
+            ..*self
+        }
     }
 
     pub fn commit(&mut self, change: &ImageChange) {
@@ -108,7 +129,7 @@ impl From<&State> for StateDump {
     fn from(state: &State) -> Self {
         let image = &state.image;
         let mut topics: Vec<_> = image.topics.values().cloned().collect();
-        topics.sort_unstable_by_key(|topic| topic.topic_id);
+        topics.sort_by_cached_key(|topic| topic.topic_id);
         Self {
             schema_version: SCHEMA_VERSION,
             cluster_id: image.cluster_id.clone(),
@@ -172,6 +193,7 @@ impl From<StateDump> for State {
             next_producer_id: dump.next_producer_id,
             groups,
             pending_restore: dump.pending_restore,
+            tally: Tally::default(),
         }
     }
 }

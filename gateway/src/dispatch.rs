@@ -91,11 +91,16 @@ pub fn other(api: Api, context: Context, body: Bytes) -> BoxFuture<'static, Repl
     if let Err(error) = expansion::check(api, body.clone(), context.version) {
         return std::future::ready(Reply::Malformed(error)).boxed();
     }
-    if concerns_all_topics(api, context.version, &body) && context.services.cache.load().image.is_large() {
-let (lane, reply) = (context.services.lane.clone(), to_handler(api, context, body));
-return async move { lane.run(|| true, reply).await }.boxed();
-}
-to_handler(api, context, body)
+    if concerns_all_topics(api, context.version, &body)
+        && context.services.cache.load().image.is_large()
+    {
+        let (lane, reply) = (
+            context.services.lane.clone(),
+            to_handler(api, context, body),
+        );
+        return async move { lane.run(|| true, reply).await }.boxed();
+    }
+    to_handler(api, context, body)
 }
 
 fn to_handler(api: Api, context: Context, body: Bytes) -> BoxFuture<'static, Reply> {

@@ -70,8 +70,8 @@ pub struct Services {
     pub share_session_ids: AtomicU64,
     pub memory: Memory,
     pub first_leaders: FirstLeaders,
-/// For the requests of `whole_cluster`. With one thread, only one such answer is built at a time.
-pub lane: Lane,
+    /// For the requests of `whole_cluster`. With one thread, only one such answer is built at a time.
+    pub lane: Lane,
     pub misdirected: Misdirected,
     pub budgets: Budgets,
     pub sampler: Sampler,
@@ -199,7 +199,7 @@ impl Services {
             memory,
             first_leaders: FirstLeaders::new(FIRST_LEADERS_WAIT),
             lane: Lane::new(1),
-misdirected: Misdirected::default(),
+            misdirected: Misdirected::default(),
             budgets: Budgets::new(metrics.quotas.budgets.clone()),
             sampler,
             metrics,

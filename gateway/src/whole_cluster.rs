@@ -14,9 +14,15 @@ pub fn concerns_all_topics(api: Api, version: i16, body: &Bytes) -> bool {
     }
     match api {
         Api::Metadata => is(body, version, |request: m::MetadataRequest| {
-            request.topics.is_none_or(|topics| version == 0 && topics.is_empty())
+            request
+                .topics
+                .is_none_or(|topics| version == 0 && topics.is_empty())
         }),
-        Api::DescribeTopicPartitions => is(body, version, |request: m::DescribeTopicPartitionsRequest| request.topics.is_empty()),
+        Api::DescribeTopicPartitions => is(
+            body,
+            version,
+            |request: m::DescribeTopicPartitionsRequest| request.topics.is_empty(),
+        ),
         Api::DescribeLogDirs | Api::ListConfigResources | Api::ListPartitionReassignments => true,
         _ => false,
     }

@@ -127,12 +127,18 @@ impl Assignment {
 
     pub fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.groups.image().topics.values()
-}
+    }
 
-pub fn groups(&self) -> &GroupIndex { &self.groups }
+    pub fn groups(&self) -> &GroupIndex {
+        &self.groups
+    }
 
     pub fn has_leader(&self, group: RaftGroupId) -> bool {
-        self.wanted.contains_key(&group) && self.groups.partition(group).is_some_and(|one| one.leader.is_some())
+        self.wanted.contains_key(&group)
+            && self
+                .groups
+                .partition(group)
+                .is_some_and(|one| one.leader.is_some())
     }
 
     /// Addresses of the brokers that share a partition with this one.
@@ -145,7 +151,7 @@ pub fn groups(&self) -> &GroupIndex { &self.groups }
     pub fn apply(&mut self, image: &ClusterImage, outdated: BTreeSet<TopicId>) -> AssignmentChange {
         let mut change = AssignmentChange::default();
         let before = self.groups.image().clone();
-self.groups.follow(image);
+        self.groups.follow(image);
         let same_defaults = self.outdated == outdated
             && image
                 .resource_configs

@@ -62,7 +62,8 @@ pub fn trust(view: &ClusterView, broker_id: BrokerId, incarnation: Uuid) -> Trus
 }
 
 /// Compares what should run with what runs and what is on disk.
-pub fn plan(groups: &GroupIndex,
+pub fn plan(
+    groups: &GroupIndex,
     wanted: &BTreeMap<RaftGroupId, Wanted>,
     running: &HashMap<RaftGroupId, ReplicaId>,
     logs: &Logs,
@@ -110,14 +111,17 @@ fn may_start_empty(image: &ClusterImage, wanted: &Wanted) -> bool {
     !is_last_copy && wanted.replica_id.incarnation >= image.restored_at()
 }
 
-fn plan_unassigned(groups: &GroupIndex,
+fn plan_unassigned(
+    groups: &GroupIndex,
     wanted: &BTreeMap<RaftGroupId, Wanted>,
     logs: &Logs,
     plan: &mut Plan,
 ) {
     let unassigned = logs.keys().filter(|group| !wanted.contains_key(group));
     for group in unassigned.copied() {
-if let Some(reason) = reason_to_delete(groups.image(), group, groups.partition(group), logs[&group]) {
+        if let Some(reason) =
+            reason_to_delete(groups.image(), group, groups.partition(group), logs[&group])
+        {
             plan.delete.push((group, reason));
         } else {
             plan.kept.insert(group);

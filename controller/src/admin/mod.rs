@@ -196,16 +196,22 @@ async fn await_leaders(
     topic_ids: &[TopicId],
     timeout_ms: u32,
 ) -> HashSet<TopicId> {
-    let leaderless = |image: &ClusterImage| -> HashSet<TopicId> {
-        let topics = topic_ids.iter().filter_map(|id| image.topic(*id));
-        let waiting = topics.filter(|topic| topic.partitions.iter().any(|p| p.leader.is_none()));
-        waiting.map(|topic| topic.topic_id).collect()
+    let lacks_leader = |image: &ClusterImage, id: &TopicId| {
+        image
+            .topic(*id)
+            .is_some_and(|topic| topic.partitions.iter().any(|p| p.leader.is_none()))
     };
+    let mut waiting = topic_ids.to_vec();
     let mut images = controller.feed().subscribe();
-    let all_led = images.wait_for(|image| leaderless(image).is_empty());
+    let all_led = images.wait_for(|image| {
+        while waiting.pop_if(|id| !lacks_leader(image, id)).is_some() {}
+        waiting.is_empty()
+    });
     let limit = Duration::from_millis(u64::from(timeout_ms)).min(WAIT_MAX);
-    match tokio::time::timeout(limit, all_led).await {
-        Ok(_) => HashSet::new(),
-        Err(_) => leaderless(&controller.image()),
-    }
+    drop(tokio::time::timeout(limit, all_led).await);
+    let image = controller.image();
+    waiting
+        .into_iter()
+        .filter(|id| lacks_leader(&image, id))
+        .collect()
 }

@@ -73,7 +73,15 @@ pub async fn list_reassignments(
     let image = controller.image();
     let mut reassignments = Vec::new();
     if request.partitions.is_empty() {
-        let mut topics: Vec<_> = image.topics.values().collect();
+        let all = image.topics.values();
+        let mut topics: Vec<_> = all
+            .filter(|topic| {
+                topic
+                    .partitions
+                    .iter()
+                    .any(|one| one.reassignment.is_some())
+            })
+            .collect();
         topics.sort_unstable_by(|a, b| a.name.cmp(&b.name));
         for topic in topics {
             let states = topic.partitions.iter();

@@ -14,12 +14,14 @@ use chronik_types::topic_config::tier::TierConfig;
 use chronik_types::topic_name::TRANSACTION_STATE;
 
 use super::{former_folders, restore};
+use crate::census::Tally;
 use crate::command::{BrokerRefusal, BrokerSession, Outcome, RegisterBroker};
 use crate::rules;
 use crate::state::State;
 
 /// Starts a session. The broker epoch is the revision, so it is higher than all earlier ones.
 pub fn register(state: &mut State, command: RegisterBroker, change: &mut ImageChange) -> Outcome {
+    state.tally.follow(&state.image);
     let broker_id = command.broker_id;
     let is_new = |topic: &Arc<Topic>| {
         *topic.name == *TRANSACTION_STATE || TierConfig::new(&topic.configs).is_enabled
@@ -94,7 +96,7 @@ pub fn register(state: &mut State, command: RegisterBroker, change: &mut ImageCh
             }
         }
     };
-    take_out_of_service(&state.image, &replaced, incarnation, change);
+    take_out_of_service(&state.tally, &replaced, incarnation, change);
     change.resources.extend(records);
     let broker_epoch = BrokerEpoch(change.revision);
     change.brokers.push(Broker {
@@ -115,7 +117,7 @@ pub fn register(state: &mut State, command: RegisterBroker, change: &mut ImageCh
 }
 
 /// Fences the brokers that are still in the given sessions.
-pub fn fence(state: &State, sessions: &[BrokerSession], change: &mut ImageChange) -> Outcome {
+pub fn fence(state: &mut State, sessions: &[BrokerSession], change: &mut ImageChange) -> Outcome {
     let mut fenced = BTreeSet::new();
     for session in sessions {
         let Some(broker) = state.image.brokers.get(&session.broker_id) else {
@@ -132,7 +134,8 @@ pub fn fence(state: &State, sessions: &[BrokerSession], change: &mut ImageChange
         }
     }
     if !fenced.is_empty() {
-        take_out_of_service(&state.image, &fenced, |_| None, change);
+        state.tally.follow(&state.image);
+        take_out_of_service(&state.tally, &fenced, |_| None, change);
     }
     Outcome::Done
 }
@@ -235,41 +238,37 @@ pub fn unregister(state: &mut State, broker_id: BrokerId, change: &mut ImageChan
 /// example after it lost its disk: an empty replica with an old Raft id could vote twice.
 /// The partition's leader then replaces the old replica with the new one in the Raft group.
 fn take_out_of_service(
-    image: &ClusterImage,
+    tally: &Tally,
     brokers: &BTreeSet<BrokerId>,
     mut incarnation: impl FnMut(&Partition) -> Option<u64>,
     change: &mut ImageChange,
 ) {
-    let mut topics: Vec<&Arc<_>> = image.topics.values().collect();
-    topics.sort_unstable_by_key(|topic| topic.topic_id);
-    for topic in topics {
-        for partition in &topic.partitions {
-            let mut next = partition.clone();
-            if next.leader.is_some_and(|leader| brokers.contains(&leader)) {
-                next.leader = None;
+    for (topic, partition) in tally.naming(brokers) {
+        let mut next = partition.clone();
+        if next.leader.is_some_and(|leader| brokers.contains(&leader)) {
+            next.leader = None;
+        }
+        if next
+            .wanted_leader
+            .is_some_and(|wanted| brokers.contains(&wanted))
+        {
+            next.wanted_leader = None;
+        }
+        for broker_id in brokers {
+            if next.isr.len() > 1 {
+                next.isr.retain(|id| id != broker_id);
             }
-            if next
-                .wanted_leader
-                .is_some_and(|wanted| brokers.contains(&wanted))
-            {
-                next.wanted_leader = None;
-            }
-            for broker_id in brokers {
-                if next.isr.len() > 1 {
-                    next.isr.retain(|id| id != broker_id);
+        }
+        if let Some(incarnation) = incarnation(partition) {
+            for replica in &mut next.replicas {
+                if brokers.contains(&replica.broker_id) {
+                    replica.incarnation = incarnation;
                 }
             }
-            if let Some(incarnation) = incarnation(partition) {
-                for replica in &mut next.replicas {
-                    if brokers.contains(&replica.broker_id) {
-                        replica.incarnation = incarnation;
-                    }
-                }
-            }
-            if next != *partition {
-                next.partition_epoch = following(partition);
-                change.partitions.push((topic.topic_id, next));
-            }
+        }
+        if next != *partition {
+            next.partition_epoch = following(partition);
+            change.partitions.push((topic.topic_id, next));
         }
     }
 }

@@ -23,7 +23,7 @@ mod tests;
 use std::sync::Arc;
 
 use chronik_security::change::{security_revision, security_revision_resource};
-use chronik_types::cluster_image::{ClusterImage, ImageChange};
+use chronik_types::cluster_image::ImageChange;
 use chronik_types::cluster_level::founding_resource;
 use chronik_types::resource_configs::Resource;
 
@@ -35,11 +35,11 @@ pub fn apply(state: &mut State, command: Command) -> (Outcome, Option<ImageChang
     apply_observed(state, command, &mut |_, _, _| {})
 }
 
-/// Like `apply`. `observe` sees a change before the image has it: keeping the old image would copy it for each command.
+/// Like `apply`. `observe` sees a change before the image has it.
 pub fn apply_observed(
     state: &mut State,
     command: Command,
-    observe: &mut dyn FnMut(&ClusterImage, &ImageChange, &Outcome),
+    observe: &mut dyn FnMut(&State, &ImageChange, &Outcome),
 ) -> (Outcome, Option<ImageChange>) {
     let mut change = ImageChange {
         revision: state.next_revision(),
@@ -51,7 +51,7 @@ pub fn apply_observed(
     if is_empty(&change) {
         return (outcome, None);
     }
-    observe(&state.image, &change, &outcome);
+    observe(state, &change, &outcome);
     state.commit(&change);
     (outcome, Some(change))
 }

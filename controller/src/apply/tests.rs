@@ -1,6 +1,7 @@
 //! Tests of the state machine's rules, one file per subject, and what they share.
 
 mod brokers;
+mod cost;
 mod determinism;
 mod last_copy;
 mod leadership;

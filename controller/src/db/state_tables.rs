@@ -84,13 +84,11 @@ pub async fn save(connection: &mut SqliteConnection, rows: &StateRows) -> Result
     put(connection, PUT_CONTROLLERS, &rows.controllers).await?;
     put(connection, PUT_BROKERS, &rows.brokers).await?;
     put(connection, PUT_GATEWAYS, &rows.gateways).await?;
-    put_topics(connection, &rows.topics).await?;
-    if !rows.resources.is_empty() {
-        put(connection, PUT_RESOURCES, &rows.resources).await?;
-        sqlx::query("DELETE FROM resource_configs WHERE configs = '{}'")
-            .execute(&mut *connection)
-            .await?;
+    for topics in rows.topics.chunks(ROWS_PER_STATEMENT) {
+        put_topics(connection, topics).await?;
     }
+    put(connection, PUT_RESOURCES, &rows.resources).await?;
+    put(connection, DELETE_EMPTY_RESOURCES, &rows.resources).await?;
     let partitions: Vec<_> = rows.partitions.iter().map(|(id, p)| (id, p)).collect();
     put(connection, PUT_PARTITIONS, &partitions).await
 }
@@ -193,13 +191,14 @@ const PUT_GATEWAYS: &str = "INSERT OR REPLACE INTO gateways
 const PUT_TOPICS: &str = "INSERT OR REPLACE INTO topics
     SELECT value->>'topic_id', value->>'name', value->'configs' FROM json_each(?)";
 const PUT_PARTITIONS: &str = "INSERT OR REPLACE INTO partitions
-    SELECT value->>0, value->1->>'partition', value->1->>'raft_group_id', value->1->'replicas',
-           value->1->'isr', value->1->>'leader', value->1->>'leader_epoch',
-           value->1->>'partition_epoch',
-           value->1->>'reassignment', value->1->>'wanted_leader'
+    SELECT value->>0, value->>'$[1].partition', value->>'$[1].raft_group_id', value->'$[1].replicas',
+           value->'$[1].isr', value->>'$[1].leader', value->>'$[1].leader_epoch', value->>'$[1].partition_epoch',
+           value->>'$[1].reassignment', value->>'$[1].wanted_leader'
     FROM json_each(?)";
 const PUT_RESOURCES: &str = "INSERT OR REPLACE INTO resource_configs
     SELECT value->>'kind', value->>'name', value->'configs' FROM json_each(?) ORDER BY key";
+const DELETE_EMPTY_RESOURCES: &str = "DELETE FROM resource_configs WHERE configs = '{}'
+    AND (kind, name) IN (SELECT value->>'kind', value->>'name' FROM json_each(?))";
 /// Most rows in one statement; bounds the JSON text in memory.
 const ROWS_PER_STATEMENT: usize = 5000;
 

@@ -1,16 +1,13 @@
 //! Events of controllers, brokers and gateways.
 
-use chronik_types::cluster_image::{Broker, ClusterImage, Drain, ImageChange};
+use chronik_types::cluster_image::{Broker, Drain, ImageChange};
 
 use super::{BROKER, CONTROLLER, Draft, GATEWAY, Subject, counted};
 use crate::command::Outcome;
+use crate::state::State;
 
-pub fn derive(
-    image: &ClusterImage,
-    change: &ImageChange,
-    outcome: &Outcome,
-    drafts: &mut Vec<Draft>,
-) {
+pub fn derive(state: &State, change: &ImageChange, outcome: &Outcome, drafts: &mut Vec<Draft>) {
+    let image = &state.image;
     if let Some(Some(id)) = change.controller_leader {
         if image.revision == 0 {
             drafts.push(Subject::CLUSTER.info(
@@ -25,7 +22,7 @@ pub fn derive(
         change
             .brokers
             .iter()
-            .filter_map(|broker| of_broker(image, broker, outcome)),
+            .filter_map(|broker| of_broker(state, broker, outcome)),
     );
     for id in &change.removed_brokers {
         let message = format!("broker {id} was removed from the cluster");
@@ -46,10 +43,10 @@ pub fn derive(
     }
 }
 
-fn of_broker(image: &ClusterImage, broker: &Broker, outcome: &Outcome) -> Option<Draft> {
+fn of_broker(state: &State, broker: &Broker, outcome: &Outcome) -> Option<Draft> {
     let id = broker.broker_id;
     let subject = Subject::new(BROKER, &id);
-    let Some(old) = image.brokers.get(&id) else {
+    let Some(old) = state.image.brokers.get(&id) else {
         return Some(subject.info(
             "broker-joined",
             format!("broker {id} joined at {}", broker.rpc_address),
@@ -61,13 +58,8 @@ fn of_broker(image: &ClusterImage, broker: &Broker, outcome: &Outcome) -> Option
             format!("broker {id} is back with another data folder"),
         )
     } else if broker.fenced && !old.fenced {
-        let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
-        let replicas = counted(
-            partitions
-                .filter(|one| one.replica_on(id).is_some())
-                .count(),
-            "replica",
-        );
+        // Fencing has brought the tally up to date.
+        let replicas = counted(state.tally.census().broker(id).replica_count, "replica");
         subject.warning(
             "broker-fenced",
             format!("broker {id} stopped or is unreachable; it holds {replicas}"),

@@ -18,9 +18,10 @@ use std::fmt::Display;
 
 use chronik_rest_types::Event;
 use chronik_telemetry::config::shortened;
-use chronik_types::cluster_image::{ClusterImage, ImageChange};
+use chronik_types::cluster_image::ImageChange;
 
 use crate::command::Outcome;
+use crate::state::State;
 
 const CLUSTER: &str = "cluster";
 const CONTROLLER: &str = "controller";
@@ -57,14 +58,9 @@ struct Draft {
     message: String,
 }
 
-/// The events of one command. `image` does not have its change yet.
-pub fn derive(
-    image: &ClusterImage,
-    change: &ImageChange,
-    outcome: &Outcome,
-    time_ms: i64,
-) -> Vec<Event> {
-    let mut drafts = Vec::new();
+/// The events of one command. `state` does not have its change yet.
+pub fn derive(state: &State, change: &ImageChange, outcome: &Outcome, time_ms: i64) -> Vec<Event> {
+    let (image, mut drafts) = (&state.image, Vec::new());
     if let Some(restore) = image
         .restores
         .last()
@@ -76,7 +72,7 @@ pub fn derive(
         );
         drafts.push(Subject::CLUSTER.warning("cluster-restored", message));
     } else {
-        members::derive(image, change, outcome, &mut drafts);
+        members::derive(state, change, outcome, &mut drafts);
         topics::derive(image, change, outcome, &mut drafts);
         resources::derive(image, change, &mut drafts);
     }

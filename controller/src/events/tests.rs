@@ -39,8 +39,8 @@ impl History {
 
     fn apply(&mut self, command: Command) -> Vec<String> {
         let mut events = Vec::new();
-        apply_observed(&mut self.0, command, &mut |image, change, outcome| {
-            events = derive(image, change, outcome, 0)
+        apply_observed(&mut self.0, command, &mut |state, change, outcome| {
+            events = derive(state, change, outcome, 0)
         });
         events.into_iter().map(|event| event.message).collect()
     }

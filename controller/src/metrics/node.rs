@@ -7,6 +7,7 @@ use std::sync::Arc;
 use chronik_telemetry::metrics::{RaftMetrics, RaftState, disk_space, on_scrape};
 use chronik_types::id::BrokerId;
 use parking_lot::Mutex;
+use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
 use crate::controller::{Controller, Role};
@@ -14,8 +15,9 @@ use crate::controller::{Controller, Role};
 const PREFIX: &str = "chronik_controller";
 
 /// Cheap to clone; all clones feed the same metrics.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct NodeMetrics {
+    pub stall_seconds: Histogram,
     pub raft: Arc<RaftMetrics>,
     /// The revisions that each broker had not acted on at its last heartbeat.
     watch_lags: Arc<Mutex<HashMap<BrokerId, u64>>>,
@@ -27,6 +29,17 @@ struct Observed {
     raft: RaftState,
     watch_lag: u64,
     data_dir: PathBuf,
+}
+
+impl Default for NodeMetrics {
+    fn default() -> Self {
+        Self {
+            stall_seconds: Histogram::new([0.01, 0.05, 0.1, 0.25, 0.5, 1.0, 3.0]),
+            raft: Arc::default(),
+            watch_lags: Arc::default(),
+            observed: Arc::default(),
+        }
+    }
 }
 
 impl NodeMetrics {
@@ -49,11 +62,18 @@ impl NodeMetrics {
             )?;
             shown.raft.write(scrape, PREFIX)
         });
-        NodeMetrics {
+        let metrics = NodeMetrics {
             raft: Arc::new(RaftMetrics::register(registry, PREFIX)),
-            watch_lags: Arc::default(),
             observed,
-        }
+            ..Self::default()
+        };
+        let help = "How late the worker thread ran a timer that is due five times a second";
+        registry.register(
+            "chronik_controller_stall_seconds",
+            help,
+            metrics.stall_seconds.clone(),
+        );
+        metrics
     }
 
     /// Call it only for a registered broker.

@@ -29,6 +29,7 @@ use super::introduction;
 use super::node::{ControllersRaft, RaftNode};
 use super::state_machine::Snapshot;
 use super::type_config::{RaftVote, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::admin::limits::off_thread;
 use crate::peers::Peers;
 use crate::raft::founding::NodeId;
 use crate::state::{SCHEMA_VERSION, StateDump};
@@ -161,7 +162,10 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let chunks = snapshot_chunks(self.target, &vote, snapshot)
+        let target = self.target;
+        let chunks = off_thread(move || snapshot_chunks(target, &vote, snapshot))
+            .await
+            .map_err(network_error::<StreamingError<TypeConfig>>)?
             .map_err(network_error::<StreamingError<TypeConfig>>)?;
         let mut client = self.client()?;
         let send = client.install_snapshot(futures::stream::iter(chunks));
@@ -387,8 +391,8 @@ impl ControllerRaft for RaftRpc {
             }
             data.extend_from_slice(&chunk.data);
         }
-        let (vote, snapshot) = snapshot_from_wire(header, &data)?;
         self.node.metrics().snapshot_bytes.set(data.len() as i64);
+        let (vote, snapshot) = off_thread(move || snapshot_from_wire(header, &data)).await??;
         let response = raft
             .install_full_snapshot(vote, snapshot)
             .await

@@ -4,7 +4,7 @@
 //! change and its log id is synced. The snapshot is the state after the last applied entry; the tables hold
 //! it durably, so no second copy is kept. A restored state stays hidden until a leader resumes from it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::time::Instant;
@@ -13,13 +13,14 @@ use chronik_rest_types::Event;
 use chronik_telemetry::metrics::RaftMetrics;
 use chronik_telemetry::step::Step;
 use chronik_types::clock::now_ms;
-use chronik_types::cluster_image::ImageChange;
+use chronik_types::cluster_image::{ClusterImage, ImageChange};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, ControllerId, TopicId};
 use chronik_types::resource_configs::Resource;
 use futures::{FutureExt, Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
+use tokio::task::spawn_blocking;
 
 use super::codec;
 use super::type_config::{LogId, SnapshotMeta, StoredMembership, TypeConfig};
@@ -27,11 +28,13 @@ use crate::apply::apply_observed;
 use crate::command::{Outcome, PartitionKey};
 use crate::db::{ClusterRow, Contents, Db, DbError, StateRows};
 use crate::events;
-use crate::image_feed::ImageFeed;
+use crate::image_feed::{ImageFeed, entry_count};
 use crate::state::{State, StateDump, broker_row};
 
 /// Most entries in one transaction.
 const BATCH_ENTRIES_MAX: usize = 512;
+/// A transaction takes no further entry after so many rows, because appends to the log wait for it.
+const BATCH_ROWS_MAX: usize = 5_000;
 
 pub type Snapshot = openraft::alias::SnapshotOf<TypeConfig, StateDump>;
 
@@ -59,7 +62,7 @@ impl StateMachine {
         contents: &mut Contents,
         watch_history_max: usize,
     ) -> Result<(Self, ImageFeed), DbError> {
-        let state = contents.state.take().map(State::from).unwrap_or_default();
+        let mut state = contents.state.take().map(State::from).unwrap_or_default();
         if state.image.level() > ClusterLevel::TOP {
             return Err(DbError::LevelTooHigh(state.image.level()));
         }
@@ -68,6 +71,7 @@ impl StateMachine {
             None => Default::default(),
         };
         let feed = ImageFeed::new(state.image.clone(), watch_history_max);
+        feed.set_census(state.census());
         feed.events().append(std::mem::take(&mut contents.events));
         if state.pending_restore.is_some() {
             feed.hold_back();
@@ -89,6 +93,40 @@ impl StateMachine {
             last_log_id: self.applied,
             last_membership: self.membership.clone(),
         }
+    }
+
+    /// Runs `work` on a blocking thread, because one command can change thousands of partitions. Raft stops after an
+    /// error, so it does not matter that the state may then be gone.
+    async fn off_worker<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let mut moved = Self {
+            state: std::mem::take(&mut self.state),
+            applied: self.applied,
+            membership: self.membership.clone(),
+            db: self.db.clone(),
+            feed: self.feed.clone(),
+        };
+        let result;
+        (result, *self) = spawn_blocking(move || (work(&mut moved), moved)).await?;
+        result
+    }
+
+    /// Applies the first of the entries in memory, as many as fit into a transaction.
+    fn apply_batch(
+        &mut self,
+        entries: &mut VecDeque<EntryResponder<TypeConfig>>,
+    ) -> io::Result<(StateRows, Batch)> {
+        let mut batch = Batch::default();
+        while batch.row_count < BATCH_ROWS_MAX
+            && let Some(entry) = entries.pop_front()
+        {
+            self.apply_entry(entry, &mut batch)?;
+        }
+        self.state.tally.follow(&self.state.image);
+        let rows = std::mem::take(&mut batch.touched).rows(self, batch.events.clone())?;
+        Ok((rows, batch))
     }
 
     /// Applies one entry in memory.
@@ -114,11 +152,11 @@ impl StateMachine {
                 step.number("log_index", log_id.index);
                 let was_pending = self.state.pending_restore.is_some();
                 let (outcome, change) =
-                    apply_observed(&mut self.state, command, &mut |image, change, outcome| {
+                    apply_observed(&mut self.state, command, &mut |state, change, outcome| {
                         let time_ms = proposal.time_ms().unwrap_or_else(now_ms);
                         batch
                             .events
-                            .extend(events::derive(image, change, outcome, time_ms));
+                            .extend(events::derive(state, change, outcome, time_ms));
                     });
                 batch.resets_image |= was_pending && self.state.pending_restore.is_none();
                 if let Some(change) = change {
@@ -126,6 +164,7 @@ impl StateMachine {
                         self.feed.traces.add(change.revision, trace.clone());
                     }
                     batch.touched.add(&change);
+                    batch.row_count += entry_count(&change);
                     batch.changes.push(change);
                 }
                 batch.steps.push(step);
@@ -139,10 +178,10 @@ impl StateMachine {
         Ok(())
     }
 
-    async fn finish(&mut self, batch: Batch) -> io::Result<()> {
-        let rows = batch.touched.rows(self, batch.events.clone())?;
+    async fn finish(&mut self, rows: StateRows, batch: Batch) -> io::Result<()> {
         self.db.save_state(rows).await?;
         self.feed.events().append(batch.events);
+        self.feed.set_census(self.state.census());
         if batch.resets_image {
             self.feed.reset(self.state.image.clone());
         } else if !batch.changes.is_empty() {
@@ -171,22 +210,27 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
         while let Some(first) = entries.next().await {
-            let mut batch = Batch::default();
-            self.apply_entry(first?, &mut batch)?;
+            let mut ready = VecDeque::from([first?]);
             for _ in 1..BATCH_ENTRIES_MAX {
                 let Some(Some(next)) = entries.next().now_or_never() else {
                     break;
                 };
-                self.apply_entry(next?, &mut batch)?;
+                ready.push_back(next?);
             }
-            self.finish(batch).await?;
+            while !ready.is_empty() {
+                let ((rows, batch), left) = self
+                    .off_worker(move |machine| Ok((machine.apply_batch(&mut ready)?, ready)))
+                    .await?;
+                ready = left;
+                self.finish(rows, batch).await?;
+            }
         }
         Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         SnapshotBuilder {
-            state: self.state.clone(),
+            state: self.state.for_dump(),
             meta: self.meta(),
             metrics: self.db.metrics().clone(),
         }
@@ -197,18 +241,31 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let applied = codec::applied_row(meta.last_log_id.as_ref(), &meta.last_membership)?;
         self.db.replace_state(dump.clone(), applied).await?;
         let events = events::missed(self.state.image.revision, dump.revision, now_ms());
-        self.state = State::from(dump);
-        self.applied = meta.last_log_id;
-        self.membership = meta.last_membership.clone();
-        self.finish(Batch {
-            events,
-            ..Batch::default()
+        self.off_worker(|machine| {
+            let state = &mut machine.state;
+            let before = std::mem::replace(state, State::from(dump));
+            // Readers of the image then find the differences quickly.
+            state.image = Arc::new(ClusterImage::clone(&state.image).sharing_with(&before.image));
+            state.tally = before.tally;
+            state.tally.follow(&state.image);
+            Ok(())
         })
         .await?;
-        match self.state.pending_restore {
-            None => self.feed.reset(self.state.image.clone()),
-            Some(_) => self.feed.hold_back(),
+        self.applied = meta.last_log_id;
+        self.membership = meta.last_membership.clone();
+        let rows = Touched::default().rows(self, events.clone())?;
+        if self.state.pending_restore.is_some() {
+            self.feed.hold_back();
         }
+        self.finish(
+            rows,
+            Batch {
+                resets_image: self.state.pending_restore.is_none(),
+                events,
+                ..Batch::default()
+            },
+        )
+        .await?;
         let took = began.elapsed().as_secs_f64();
         self.db.metrics().snapshot_install_seconds.observe(took);
         Ok(())
@@ -220,7 +277,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
         Ok(Some(Snapshot {
             meta: self.meta(),
-            snapshot: StateDump::from(&self.state),
+            snapshot: dump(&self.state).await?,
         }))
     }
 }
@@ -230,7 +287,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let began = Instant::now();
-        let snapshot = StateDump::from(&self.state);
+        let snapshot = dump(&self.state).await?;
         self.metrics.snapshot_created(began.elapsed());
         Ok(Snapshot {
             meta: self.meta.clone(),
@@ -239,10 +296,16 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     }
 }
 
+async fn dump(state: &State) -> io::Result<StateDump> {
+    let state = state.for_dump();
+    Ok(spawn_blocking(move || StateDump::from(&state)).await?)
+}
+
 /// Entries that are applied in memory and not yet written to the tables.
 #[derive(Default)]
 struct Batch {
     touched: Touched,
+    row_count: usize,
     changes: Vec<ImageChange>,
     events: Vec<Event>,
     /// The batch contains the first image after a restore, which does not follow from the previous one.

@@ -1,8 +1,6 @@
 //! Routes that describe the cluster, its controllers, brokers and gateways, from the applied image. Which controllers
 //! are up, and the versions and disks of brokers, are asked for at each request.
 
-use std::collections::HashMap;
-
 use axum::Json;
 use axum::extract::State;
 use chronik_rest_types::{PageQuery, Problem};
@@ -14,14 +12,13 @@ use super::dto;
 use super::error::{ApiError, PathOf, QueryOf};
 use super::health::{self, survey::Survey};
 use super::page::page_of;
-use crate::placement::assign::{Candidate, candidates};
 
 /// Overview of the cluster.
 #[utoipa::path(get, path = "/v1/cluster", tag = "cluster",
     responses((status = 200, body = dto::Cluster)))]
 pub async fn describe_cluster(State(api): State<Api>) -> Json<dto::Cluster> {
-    let image = api.controller.image();
-    let partitions = || image.topics.values().flat_map(|topic| &topic.partitions);
+    let census = api.controller.feed().census();
+    let image = &census.image;
     Json(dto::Cluster {
         cluster_id: image.cluster_id.clone(),
         revision: image.revision,
@@ -35,10 +32,10 @@ pub async fn describe_cluster(State(api): State<Api>) -> Json<dto::Cluster> {
             .count(),
         gateway_count: image.gateways.len(),
         topic_count: image.topics.len(),
-        partition_count: partitions().count(),
-        leaderless_partition_count: partitions().filter(|p| p.leader.is_none()).count(),
-        under_replicated_partition_count: partitions().filter(|p| p.is_under_replicated()).count(),
-        reassigning_partition_count: partitions().filter(|p| p.reassignment.is_some()).count(),
+        partition_count: census.partition_count,
+        leaderless_partition_count: census.leaderless_count,
+        under_replicated_partition_count: census.count_in(dto::PartitionState::UnderReplicated),
+        reassigning_partition_count: census.count_in(dto::PartitionState::Reassigning),
     })
 }
 
@@ -81,7 +78,7 @@ pub async fn list_brokers(
     State(api): State<Api>,
     QueryOf(query): QueryOf<PageQuery>,
 ) -> Result<Json<dto::Brokers>, ApiError> {
-    let brokers = brokers(&Survey::of_versions(&api.controller).await);
+    let brokers = brokers(&api, &Survey::of_versions(&api.controller).await);
     let page = page_of(&query, brokers, |one| (String::new(), one.broker_id.into()))?;
     Ok(Json(dto::Brokers {
         brokers: page.items,
@@ -99,7 +96,7 @@ pub async fn describe_broker(
     PathOf(broker_id): PathOf<i32>,
 ) -> Result<Json<dto::Broker>, ApiError> {
     let survey = Survey::of_broker(&api.controller, BrokerId(broker_id)).await;
-    let broker = brokers(&survey)
+    let broker = brokers(&api, &survey)
         .into_iter()
         .find(|broker| broker.broker_id == broker_id);
     let broker = broker
@@ -141,21 +138,10 @@ pub async fn list_gateways(
     }))
 }
 
-fn brokers(survey: &Survey) -> Vec<dto::Broker> {
-    let image = &survey.image;
-    let loads = candidates(image);
-    let replica_count = |broker_id: BrokerId| {
-        loads
-            .iter()
-            .find(|candidate: &&Candidate| candidate.broker_id == broker_id)
-            .map_or(0, |candidate| candidate.replica_count)
-    };
-    let mut leader_counts: HashMap<BrokerId, usize> = HashMap::new();
-    let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
-    for leader in partitions.filter_map(|partition| partition.leader) {
-        *leader_counts.entry(leader).or_default() += 1;
-    }
-    image
+fn brokers(api: &Api, survey: &Survey) -> Vec<dto::Broker> {
+    let census = api.controller.feed().census();
+    census
+        .image
         .brokers
         .values()
         .map(|broker| dto::Broker {
@@ -166,8 +152,8 @@ fn brokers(survey: &Survey) -> Vec<dto::Broker> {
             drain: convert::drain_kind(broker.drain).into(),
             broker_epoch: broker.broker_epoch.0,
             incarnation_id: broker.incarnation_id.to_string(),
-            leader_count: leader_counts.get(&broker.broker_id).copied().unwrap_or(0),
-            replica_count: replica_count(broker.broker_id),
+            leader_count: census.broker(broker.broker_id).leader_count,
+            replica_count: census.broker(broker.broker_id).replica_count,
             version: survey
                 .reports
                 .get(&broker.broker_id)

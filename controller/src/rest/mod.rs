@@ -51,6 +51,7 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use crate::controller::Controller;
+use crate::lanes;
 use crate::rpc::admin::AdminRpc;
 use error::ApiError;
 use guard::{Caller, Guard};
@@ -136,6 +137,7 @@ pub fn router(
     let document = Arc::new(document);
     Ok(router
         .with_state(api)
+        .layer(middleware::from_fn_with_state(controller.clone(), in_lane))
         .layer(checked)
         .route(
             "/openapi.json",
@@ -154,6 +156,10 @@ pub fn router(
             controller.metrics().rest.clone(),
             chronik_rest::observe::observe,
         )))
+}
+
+async fn in_lane(State(controller): State<Controller>, request: Request, next: Next) -> Response {
+    lanes::run(&controller, lanes::Kind::Rest, |_| next.run(request)).await
 }
 
 /// Updates the gauges before `/metrics` is answered.

@@ -22,18 +22,18 @@ pub struct Page<T> {
 /// Sorts a list and returns the requested part of it.
 pub fn page_of<T>(
     query: &PageQuery,
-    mut items: Vec<T>,
+    items: Vec<T>,
     place: impl Fn(&T) -> Place,
 ) -> Result<Page<T>, ApiError> {
-    items.sort_by_cached_key(&place);
+    let mut items: Vec<(Place, T)> = items.into_iter().map(|item| (place(&item), item)).collect();
+    let order = |one: &(Place, T), other: &(Place, T)| one.0.cmp(&other.0);
     if let Some(token) = &query.page_token {
         let before = parse(token).ok_or_else(|| {
             refuse(format!(
                 "page_token '{token}' is not from an answer of this list"
             ))
         })?;
-        let start = items.partition_point(|item| place(item) <= before);
-        items.drain(..start);
+        items.retain(|(place, _)| *place > before);
     }
     let mut next_page_token = None;
     if let Some(size) = query.page_size {
@@ -42,12 +42,14 @@ pub fn page_of<T>(
             return Err(refuse("page_size must be 1 or more".to_owned()));
         }
         if size < items.len() {
+            let (_, (last, _), _) = items.select_nth_unstable_by(size - 1, order);
+            next_page_token = Some(token(last));
             items.truncate(size);
-            next_page_token = items.last().map(|last| token(&place(last)));
         }
     }
+    items.sort_by(order);
     Ok(Page {
-        items,
+        items: items.into_iter().map(|(_, item)| item).collect(),
         next_page_token,
     })
 }

@@ -28,15 +28,15 @@ pub async fn list_topics(
     QueryOf(query): QueryOf<PageQuery>,
 ) -> Result<Json<dto::Topics>, ApiError> {
     let image = api.controller.image();
-    let topics = image
-        .topics
-        .values()
-        .map(|topic| convert::topic_summary(topic));
-    let page = page_of(&query, topics.collect(), |one: &dto::TopicSummary| {
-        (one.name.clone(), 0)
+    let page = page_of(&query, image.topics.values().collect(), |one| {
+        (one.name.to_string(), 0)
     })?;
     Ok(Json(dto::Topics {
-        topics: page.items,
+        topics: page
+            .items
+            .into_iter()
+            .map(|topic| convert::topic_summary(topic))
+            .collect(),
         next_page_token: page.next_page_token,
     }))
 }

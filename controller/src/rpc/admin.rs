@@ -12,6 +12,7 @@ use tonic::{Request, Response, Status};
 
 use crate::admin;
 use crate::controller::{Controller, Route};
+use crate::lanes::{self, Kind};
 
 #[derive(Clone)]
 pub struct AdminRpc {
@@ -51,7 +52,9 @@ macro_rules! decided_by_leader {
                 let extra = Duration::from_millis(u64::from(timeout(request.get_ref())));
                 match self.controller.route(&request, extra).await? {
                     Route::Local => {
-                        let response = admin::$name(&self.controller, request.into_inner()).await?;
+                        let request = request.into_inner();
+                        let work = |own| async move { admin::$name(&own, request).await };
+                        let response = lanes::run(&self.controller, Kind::Calls, work).await?;
                         Ok(self.controller.respond(response))
                     }
                     Route::Remote(remote) => {

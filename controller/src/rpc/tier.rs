@@ -9,6 +9,7 @@ use chronik_telemetry::rpc::server_step;
 use tonic::{Request, Response, Status};
 
 use crate::controller::{Controller, Route};
+use crate::lanes::{self, Kind};
 use crate::tier::{mount_topic, repair_bucket, restore_cluster};
 
 /// Each partition takes a few requests to the bucket.
@@ -26,7 +27,9 @@ impl TierAdmin for TierRpc {
         match self.0.route(&request, TIME_MAX).await? {
             Route::Local => Ok(self.0.respond(
                 server_step(&request, "controller.mount_topic")
-                    .run(mount_topic(&self.0, request.into_inner()))
+                    .run(lanes::run(&self.0, Kind::Upkeep, |own| async move {
+                        mount_topic(&own, request.into_inner()).await
+                    }))
                     .await?,
             )),
             Route::Remote(remote) => {
@@ -51,7 +54,9 @@ impl TierAdmin for TierRpc {
         match self.0.route(&request, TIME_MAX).await? {
             Route::Local => Ok(self.0.respond(
                 server_step(&request, "controller.restore_cluster")
-                    .run(restore_cluster(&self.0, request.into_inner()))
+                    .run(lanes::run(&self.0, Kind::Upkeep, |own| async move {
+                        restore_cluster(&own, request.into_inner()).await
+                    }))
                     .await?,
             )),
             Route::Remote(remote) => {
@@ -90,7 +95,9 @@ impl TierAdmin for TierRpc {
         match self.0.route(&request, TIME_MAX).await? {
             Route::Local => Ok(Response::new(
                 server_step(&request, "controller.repair_bucket")
-                    .run(repair_bucket(&self.0, request.into_inner()))
+                    .run(lanes::run(&self.0, Kind::Upkeep, |own| async move {
+                        repair_bucket(&own, request.into_inner()).await
+                    }))
                     .await,
             )),
             Route::Remote(remote) => {

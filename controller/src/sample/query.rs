@@ -14,6 +14,7 @@ use tonic::{Code, Request, Response, Status};
 use super::brokers::ANSWER_TIMEOUT;
 use super::{Subject, View, lists, overview};
 use crate::controller::{Controller, Role};
+use crate::lanes::{self, Kind};
 
 /// Longer than the sample in progress and the next one take together.
 const SAMPLE_WAIT: Duration = ANSWER_TIMEOUT.saturating_mul(5);
@@ -72,6 +73,13 @@ impl v1::samples_server::Samples for SamplesRpc {
 }
 
 async fn answer(controller: &Controller, query: Query) -> Result<String, Status> {
+    lanes::run(controller, Kind::Calls, |own| async move {
+        evaluate(&own, query).await
+    })
+    .await
+}
+
+async fn evaluate(controller: &Controller, query: Query) -> Result<String, Status> {
     let samples = controller.samples();
     match query {
         Query::Stats => json(&overview::stats(controller, &view(controller).await?)),

@@ -35,6 +35,7 @@ pub use restore::restore_cluster;
 use crate::admin::Refused;
 use crate::config::Config;
 use crate::controller::Controller;
+use crate::lanes;
 
 pub const NO_BUCKET: &str =
     "the cluster has no bucket: set bucket.url for all controllers and brokers";
@@ -79,6 +80,13 @@ pub fn check_configs(
 
 /// The leader's work. Never returns.
 pub async fn run(controller: &Controller) {
+    lanes::run(controller, lanes::Kind::Upkeep, |own| async move {
+        keep_bucket(&own).await
+    })
+    .await;
+}
+
+async fn keep_bucket(controller: &Controller) {
     if let Some(bucket) = controller.bucket() {
         *controller.tier().health() = v1::BucketHealth::default();
         tokio::join!(

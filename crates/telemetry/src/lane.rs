@@ -32,18 +32,25 @@ impl Wake for Woken {
 
 impl Lane {
     pub fn new(thread_count: u16) -> Self {
-        Self { threads: Arc::new(Semaphore::new(thread_count.into())), thread_count }
+        Self {
+            threads: Arc::new(Semaphore::new(thread_count.into())),
+            thread_count,
+        }
     }
 
     /// Polls `work` in this lane whenever `is_heavy`, and otherwise on the caller's thread. `work` must not use the
     /// same lane itself: it would be given a turn that it needs another turn to take.
     pub async fn run<T: Send + 'static>(&self, is_heavy: impl Fn() -> bool, work: Work<T>) -> T {
         let mut work = Box::pin(rpc::within(rpc::current(), work.in_current_span()));
-let woken = Arc::new(Woken::default());
+        let woken = Arc::new(Woken::default());
         loop {
             let waker = Waker::from(woken.clone());
             let poll = move || (work.as_mut().poll(&mut Context::from_waker(&waker)), work);
-            let polled = if is_heavy() { self.in_turn(poll).await } else { poll() };
+            let polled = if is_heavy() {
+                self.in_turn(poll).await
+            } else {
+                poll()
+            };
             match polled {
                 (Poll::Ready(output), _) => return output,
                 (Poll::Pending, unfinished) => work = unfinished,
@@ -99,12 +106,16 @@ mod tests {
     async fn work_that_waits_takes_no_thread() {
         let (lane, (sender, receiver)) = (Lane::new(1), oneshot::channel());
         let sends = lane.run(|| true, Box::pin(async { sender.send(7) }));
-        assert_eq!(tokio::join!(lane.run(|| true, Box::pin(receiver)), sends), (Ok(7), Ok(())));
+        assert_eq!(
+            tokio::join!(lane.run(|| true, Box::pin(receiver)), sends),
+            (Ok(7), Ok(()))
+        );
     }
 
     #[tokio::test]
     async fn work_ends_with_its_caller() {
-        let (lane, (started, has_started), (held, ended)) = (Lane::new(1), oneshot::channel(), oneshot::channel::<()>());
+        let (lane, (started, has_started), (held, ended)) =
+            (Lane::new(1), oneshot::channel(), oneshot::channel::<()>());
         let work = Box::pin(async {
             let _held = (held, started.send(()));
             std::future::pending::<()>().await;

@@ -14,6 +14,7 @@ pub mod collector;
 mod exposition;
 pub mod http;
 pub mod http_guard;
+pub mod lane;
 pub mod latency;
 pub mod memory;
 pub mod metrics;

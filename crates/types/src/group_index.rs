@@ -18,11 +18,14 @@ impl GroupIndex {
     pub fn follow(&mut self, image: &ClusterImage) {
         let before = std::mem::replace(&mut self.image, image.clone());
         for (topic_id, old, now) in image.changed_partitions(&before) {
-            if let Some(old) = old && self.places.get(&old.raft_group_id) == Some(&(topic_id, old.partition)) {
+            if let Some(old) = old
+                && self.places.get(&old.raft_group_id) == Some(&(topic_id, old.partition))
+            {
                 self.places.remove(&old.raft_group_id);
             }
             if let Some(now) = now {
-                self.places.insert(now.raft_group_id, (topic_id, now.partition));
+                self.places
+                    .insert(now.raft_group_id, (topic_id, now.partition));
             }
         }
     }

@@ -70,12 +70,12 @@ impl ClusterImage {
     }
 
     /// Whether a pass over all partitions takes milliseconds.
-pub fn is_large(&self) -> bool {
-let counts = self.topics.values().map(|topic| topic.partitions.len());
-self.topics.len() >= LARGE_TOPIC_COUNT || counts.sum::<usize>() >= LARGE_PARTITION_COUNT
-}
+    pub fn is_large(&self) -> bool {
+        let counts = self.topics.values().map(|topic| topic.partitions.len());
+        self.topics.len() >= LARGE_TOPIC_COUNT || counts.sum::<usize>() >= LARGE_PARTITION_COUNT
+    }
 
-/// The name of a topic that is the same as `name` if '.' is read as '_'.
+    /// The name of a topic that is the same as `name` if '.' is read as '_'.
     pub fn colliding_name<'a>(&'a self, name: &'a str) -> Option<&'a Arc<str>> {
         let mut names = self.topic_ids.with_hash_of(name).map(|(name, _)| name);
         names.find(|other| other.split(['.', '_']).eq(name.split(['.', '_'])))

@@ -63,11 +63,14 @@ pub async fn handle(
         let all = image.topic_ids.keys();
         let shown = all.filter(|name| ***name >= *first_topic && context.may(DESCRIBE_TOPIC, name));
         let mut shown: Vec<&str> = shown.map(|name| &**name).collect();
-// The cursor's topic may have no partition left, and the topic after the page is the next cursor.
-let needed = PARTITIONS_MAX + 2;
-if shown.len() > needed { shown.select_nth_unstable(needed); shown.truncate(needed); }
-shown.sort_unstable();
-named = shown.into_iter().map(str::to_owned).collect();
+        // The cursor's topic may have no partition left, and the topic after the page is the next cursor.
+        let needed = PARTITIONS_MAX + 2;
+        if shown.len() > needed {
+            shown.select_nth_unstable(needed);
+            shown.truncate(needed);
+        }
+        shown.sort_unstable();
+        named = shown.into_iter().map(str::to_owned).collect();
     }
     // At least one, so that a client that goes on with the cursor gets to the end.
     let requested = usize::try_from(request.response_partition_limit).unwrap_or(0);

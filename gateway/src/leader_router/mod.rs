@@ -191,7 +191,7 @@ pub struct LeaderRouter {
     /// Leaders that brokers reported and that the image does not show yet, by Raft group.
     hints: RwLock<HashMap<u64, LeaderHint>>,
     inquiries: Mutex<inquiry::Inquiries>,
-groups: parking_lot::Mutex<GroupIndex>,
+    groups: Mutex<GroupIndex>,
     produce_bytes_max: usize,
     /// Numbers the streams. If each link began again at 1, the first stream of a new link would be taken for that of
     /// the link that it replaces.
@@ -209,7 +209,7 @@ impl LeaderRouter {
             links: ArcSwap::default(),
             hints: RwLock::default(),
             inquiries: Mutex::default(),
-groups: Default::default(),
+            groups: Mutex::default(),
             produce_bytes_max,
             streams: Arc::default(),
             metrics,
@@ -370,12 +370,15 @@ groups: Default::default(),
     /// Drops hints that are not newer than the image, and those of deleted partitions.
     fn forget_known_hints(&self, image: &ClusterImage) {
         let mut groups = self.groups.lock();
-groups.follow(image);
-self.hints.write().retain(|group, hint| groups.partition((*group).into()).is_some_and(|partition| {
-// If the image shows no leader, a hint with the same epoch is still newer.
-let epoch = partition.leader_epoch.0;
-hint.leader_epoch > epoch || (hint.leader_epoch == epoch && partition.leader.is_none())
-}));
+        groups.follow(image);
+        self.hints.write().retain(|group, hint| {
+            groups.partition((*group).into()).is_some_and(|partition| {
+                // If the image shows no leader, a hint with the same epoch is still newer.
+                let epoch = partition.leader_epoch.0;
+                hint.leader_epoch > epoch
+                    || (hint.leader_epoch == epoch && partition.leader.is_none())
+            })
+        });
     }
 }
 

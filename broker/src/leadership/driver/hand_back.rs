@@ -67,9 +67,14 @@ impl Driver {
             return;
         }
         let image = self.options.view.borrow().image.clone();
-        let led = self.groups.iter().filter(|(_, group)| group.leadership.is_leader || group.surveying.is_some());
-let mut partitions: Vec<&Partition> = led.filter_map(|(id, group)| group.place.find(&image, *id)).collect();
-partitions.sort_unstable_by_key(|partition| partition.raft_group_id);
+        let led = self
+            .groups
+            .iter()
+            .filter(|(_, group)| group.leadership.is_leader || group.surveying.is_some());
+        let mut partitions: Vec<&Partition> = led
+            .filter_map(|(id, group)| group.place.find(&image, *id))
+            .collect();
+        partitions.sort_unstable_by_key(|partition| partition.raft_group_id);
         let mut count = 0usize;
         let is_full = self.options.peers.folder().is_full();
         for partition in partitions {

@@ -166,8 +166,12 @@ impl LedTable {
             self.stale.extend(self.led.keys());
         }
         let before = std::mem::replace(&mut self.image, image);
-        let changed = self.image.changed_partitions(&before).filter_map(|(_, _, now)| Some(now?.raft_group_id));
-self.stale.extend(changed.filter(|group| self.led.contains_key(group)));
+        let changed = self
+            .image
+            .changed_partitions(&before)
+            .filter_map(|(_, _, now)| Some(now?.raft_group_id));
+        self.stale
+            .extend(changed.filter(|group| self.led.contains_key(group)));
     }
 
     /// The group's log has grown since the group was settled.

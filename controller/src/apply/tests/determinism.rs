@@ -207,6 +207,8 @@ proptest! {
             prop_assert_eq!(StateDump::from(&one), StateDump::from(&other));
             prop_assert_eq!(&watched, &*one.image, "a watcher of changes sees the same image");
             check_invariants(&one);
+            prop_assert_eq!(one.census(), other.census(), "counting the changes equals counting all");
+            prop_assert_eq!(&one.tally, &other.tally);
         }
     }
 }

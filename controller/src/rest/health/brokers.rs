@@ -106,6 +106,9 @@ fn replicas(survey: &Survey, list: fn(&Report) -> &[u64]) -> Vec<String> {
             holders.entry(*group).or_default().push(*broker);
         }
     }
+    if holders.is_empty() {
+        return Vec::new();
+    }
     let mut names = Vec::new();
     for topic in survey.image.topics.values() {
         for partition in &topic.partitions {

@@ -43,11 +43,16 @@ impl ClusterView {
     pub fn next(&self, image: Arc<ClusterImage>, now_ms: i64) -> ClusterView {
         let mut deleted = self.deleted.clone();
         let mut has_changed = false;
-for (before, now) in image.changed_topics(&self.image) {
-has_changed |= before.map(|topic| topic.partitions.len()) != now.map(|topic| topic.partitions.len());
-// A topic that is mounted from the bucket again has its old id.
-if let Some(now) = now.filter(|now| deleted.by_id.contains_key(&now.topic_id)) { Arc::make_mut(&mut deleted).by_id.remove(&now.topic_id); }
-            if let (Some(before), None) = (before, now) && self.was_deleted(before, &image) {
+        for (before, now) in image.changed_topics(&self.image) {
+            has_changed |= before.map(|topic| topic.partitions.len())
+                != now.map(|topic| topic.partitions.len());
+            // A topic that is mounted from the bucket again has its old id.
+            if let Some(now) = now.filter(|now| deleted.by_id.contains_key(&now.topic_id)) {
+                Arc::make_mut(&mut deleted).by_id.remove(&now.topic_id);
+            }
+            if let (Some(before), None) = (before, now)
+                && self.was_deleted(before, &image)
+            {
                 let deleted = Arc::make_mut(&mut deleted);
                 deleted.version += 1;
                 deleted.by_id.insert(before.topic_id, now_ms);

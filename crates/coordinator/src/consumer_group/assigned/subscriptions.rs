@@ -11,9 +11,9 @@ use chronik_proto::v1;
 use chronik_security::access::Caller;
 use chronik_security::acl::{Operation, ResourceType};
 use chronik_security::principal::Principal;
-use chronik_types::shared_map::SharedMap;
 use chronik_types::id::TopicId;
 use chronik_types::re2::{self, Alphabet};
+use chronik_types::shared_map::SharedMap;
 use regex::Regex;
 
 use super::member::Profile;
@@ -35,8 +35,8 @@ pub struct Subscriptions {
 #[derive(Debug, Default)]
 struct Pattern {
     /// The names that were looked at last, and the topics among them that it matches.
-names: SharedMap<Arc<str>, TopicId>,
-matches: Vec<TopicId>,
+    names: SharedMap<Arc<str>, TopicId>,
+    matches: Vec<TopicId>,
     by_caller: HashMap<Option<v1::MemberCaller>, Subscribers>,
 }
 
@@ -169,17 +169,27 @@ impl Pattern {
     }
 
     /// Tests only the names that are new since the last look.
-fn update_matches(&mut self, regex: &str, view: &ClusterView) {
-let names = &view.image.topic_ids;
-let before = std::mem::replace(&mut self.names, names.clone());
-self.matches.retain(|id| view.image.topic(*id).is_some_and(|topic| before.get(&topic.name) == Some(id)));
-let mut new = names.unshared(&before).filter(|(name, id)| before.get(*name) != Some(*id)).peekable();
-if let Some(regex) = new.peek().and_then(|_| compile(regex)) {
-self.matches.extend(new.filter(|(name, _)| regex.is_match(name)).map(|(_, id)| *id));
-}
-}
+    fn update_matches(&mut self, regex: &str, view: &ClusterView) {
+        let names = &view.image.topic_ids;
+        let before = std::mem::replace(&mut self.names, names.clone());
+        self.matches.retain(|id| {
+            view.image
+                .topic(*id)
+                .is_some_and(|topic| before.get(&topic.name) == Some(id))
+        });
+        let mut new = names
+            .unshared(&before)
+            .filter(|(name, id)| before.get(*name) != Some(*id))
+            .peekable();
+        if let Some(regex) = new.peek().and_then(|_| compile(regex)) {
+            self.matches.extend(
+                new.filter(|(name, _)| regex.is_match(name))
+                    .map(|(_, id)| *id),
+            );
+        }
+    }
 
-/// Looks up the topics that are not known, and returns a hash of who gets which.
+    /// Looks up the topics that are not known, and returns a hash of who gets which.
     fn hash(&mut self, regex: &str, view: &ClusterView) -> u64 {
         self.update_matches(regex, view);
         let mut sum = 0u64;

@@ -1,0 +1,58 @@
+//! Keeps work that grows with the cluster off the worker thread, which serves Raft, sessions and watches.
+//!
+//! Invariant: work in one lane may wait for a later lane, but never for its own or an earlier one.
+
+use chronik_telemetry::lane::{Lane, Work};
+
+use crate::controller::Controller;
+
+/// In a smaller cluster, a change of threads would cost more than most of the work.
+const LARGE_PARTITION_COUNT: usize = 5_000;
+/// For each lane. With several, a long list does not hold up a short request.
+const THREAD_COUNT: u16 = 4;
+
+#[derive(Clone, Copy)]
+pub enum Kind {
+    /// The routes below `/v1`.
+    Rest,
+    /// The sample and the S3 tier.
+    Upkeep,
+    /// Administrative requests, and queries of the sample.
+    Calls,
+}
+
+/// One lane of each kind. Owned by the controller.
+pub struct Lanes([Lane; 3]);
+
+impl Default for Lanes {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| Lane::new(THREAD_COUNT)))
+    }
+}
+
+impl Lanes {
+    pub async fn close(&self) {
+        for lane in &self.0 {
+            lane.close().await;
+        }
+    }
+}
+
+pub fn run<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+    controller: &Controller,
+    kind: Kind,
+    work: impl FnOnce(Controller) -> F,
+) -> Work<T> {
+    Box::pin(run_boxed(
+        controller.clone(),
+        kind,
+        Box::pin(work(controller.clone())),
+    ))
+}
+
+async fn run_boxed<T: Send + 'static>(controller: Controller, kind: Kind, work: Work<T>) -> T {
+    let is_large = || controller.feed().census().partition_count >= LARGE_PARTITION_COUNT;
+    controller.lanes().0[kind as usize]
+        .run(is_large, work)
+        .await
+}

@@ -1,0 +1,28 @@
+//! Notices when this controller has not run: its worker was busy, or the process got no CPU time.
+
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use crate::controller::{Controller, now};
+use crate::liveness::PULSE_INTERVAL;
+
+/// Runs until `stop`.
+pub async fn watch(controller: Controller, stop: CancellationToken) {
+    loop {
+        let last = now();
+        controller.liveness().pulse(last);
+        if stop
+            .run_until_cancelled(sleep(PULSE_INTERVAL))
+            .await
+            .is_none()
+        {
+            return;
+        }
+        let stall = last.elapsed().saturating_sub(PULSE_INTERVAL);
+        controller
+            .metrics()
+            .node
+            .stall_seconds
+            .observe(stall.as_secs_f64());
+    }
+}
