@@ -6,7 +6,7 @@ TOOLS := $(or $(CHRONIK_TEST_CACHE),$(HOME)/.cache/chronik-tests)
 
 .PHONY: help run test test-all figures check-consistency compare-kafka test-librdkafka test-franz-go
 .PHONY: test-kubernetes check audit bench bench-lists bench-security packages dashboards console fix
-.PHONY: test-mirror bench-mirror
+.PHONY: test-mirror bench-mirror bench-scale
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1	/p' $(MAKEFILE_LIST)
@@ -71,6 +71,10 @@ bench-mirror: ## a mirror beside MirrorMaker 2: MB/s, CPU per MB and lag; under 
 	scripts/install-test-tools.sh
 	scripts/install-test-tools.sh apps
 	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/mirror.py $(ARGS)
+
+bench-scale: ## three controllers with 100 simulated brokers and 200,000 partitions: stalls, memory, cost of a change
+	cargo build --release --locked --workspace --bin chronik --bin chronik-scale
+	CHRONIK_BIN_DIR=$(abspath $(TARGET))/release $(TARGET)/release/chronik-scale $(ARGS)
 
 bench-security: ## the cost of TLS beside Apache Kafka's, and of 10,000 ACLs; ARGS=--quick takes under 4 minutes
 	scripts/install-test-tools.sh

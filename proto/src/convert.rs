@@ -487,7 +487,7 @@ impl TryFrom<v1::ImageChange> for image::ImageChange {
             let partition = change
                 .partition
                 .ok_or(InvalidMessage::Missing("partition"))?;
-            Ok((topic_id, partition.into()))
+            Ok::<_, InvalidMessage>((topic_id, partition.into()))
         };
         Ok(Self {
             revision: wire.revision,

@@ -26,20 +26,20 @@ pub struct WatchEvent {
 }
 
 impl WatchEvent {
-    pub fn image(image: &ClusterImage) -> Self {
+    pub fn of_image(image: &ClusterImage) -> Self {
         Self {
             image: Some(encode_image(image).into()),
             delta: None,
         }
     }
 
-    pub fn image_without_credentials(image: &ClusterImage) -> Self {
+    pub fn of_image_without_credentials(image: &ClusterImage) -> Self {
         let mut image = image.clone();
         image.resource_configs.remove_all(ResourceKind::Credentials);
-        Self::image(&image)
+        Self::of_image(&image)
     }
 
-    pub fn delta(delta: &v1::ImageDelta) -> Self {
+    pub fn of_delta(delta: &v1::ImageDelta) -> Self {
         Self {
             image: None,
             delta: Some(delta.encode_to_vec().into()),

@@ -7,6 +7,7 @@ mod common;
 mod disk;
 mod growth;
 mod lagging;
+mod large;
 mod limits;
 mod metrics;
 mod races;

@@ -1,8 +1,8 @@
-//! The metrics of a controller that need a misbehaving caller.
+//! The metrics of a controller that are easiest to move in its own process.
 
 use chronik_controller::command::Command;
 
-use crate::common::{FakeBroker, Group, heartbeat};
+use crate::common::{FakeBroker, Group, heartbeat, until};
 
 async fn assert_shows(group: &Group, series: &str) {
     let page = group.http_get(0, "/metrics").await;
@@ -44,4 +44,18 @@ async fn a_controller_without_a_leader_counts_its_failed_proposals() {
         r#"chronik_controller_raft_groups{role="leaderless"} 1"#,
     )
     .await;
+}
+
+#[tokio::test]
+async fn the_worker_thread_is_checked_for_stalls() {
+    let group = Group::start(1).await;
+    let count: u64 = until("the first check", async || {
+        let page = group.http_get(0, "/metrics").await;
+        let count = page
+            .lines()
+            .find_map(|line| line.strip_prefix("chronik_controller_stall_seconds_count "))?;
+        (count != "0").then(|| count.parse().unwrap())
+    })
+    .await;
+    assert!(count > 0);
 }

@@ -63,6 +63,10 @@ pub fn save(folder: &Path, image: &ClusterImage) -> io::Result<()> {
     replace_with_mode(folder, IMAGE_FILE, &encode(image), 0o600)
 }
 
+pub(crate) fn size_bytes(folder: &Path) -> io::Result<u64> {
+    Ok(fs::metadata(folder.join(IMAGE_FILE))?.len())
+}
+
 /// The cluster to which the data belongs; `None` if the broker has never received an image.
 pub fn load_cluster_id(folder: &Path) -> io::Result<Option<String>> {
     load_id(&folder.join(CLUSTER_ID_FILE))

@@ -96,6 +96,8 @@ fn tests_sleep_only_between_two_checks() {
         "controller/tests/service/common.rs",
         "crates/coordinator/src/testing/wait.rs",
         "tests/src/wait.rs",
+        // Paces simulated brokers.
+        "tests/src/bin/chronik-scale/main.rs",
         // Simulates a slow link.
         "tests/src/checker/network.rs",
     ];

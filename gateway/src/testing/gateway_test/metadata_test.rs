@@ -275,3 +275,44 @@ async fn partitions_are_described_in_pages() {
         assert_eq!(code, ErrorCode::InvalidRequest.code(), "{name}");
     }
 }
+
+#[tokio::test]
+async fn a_large_cluster_is_listed_whole_and_in_pages() {
+    let cluster = Cluster::start(1).await;
+    let names = Vec::from_iter((1_000..3_100).map(|number| format!("0-{number}")));
+    cluster.controller.change_image(|image| {
+        for (number, name) in (1_000..).zip(&names) {
+            let partition = Partition {
+                raft_group_id: RaftGroupId(number),
+                leader: Some(BrokerId(1)),
+                ..Partition::default()
+            };
+            image.put_topic(Arc::new(Topic {
+                topic_id: TopicId(Uuid::from_u128(number.into())),
+                name: name.as_str().into(),
+                configs: Default::default(),
+                partitions: vec![partition].into(),
+            }));
+        }
+    });
+    let mut client = cluster.client(0).await;
+    until("metadata has all topics in order", async || {
+        let topics = client.call(&all_topics(), 12).await.topics;
+        topics
+            .iter()
+            .filter_map(|topic| topic.name.as_deref())
+            .take(names.len())
+            .eq(&names)
+    })
+    .await;
+    let mut request = k::DescribeTopicPartitionsRequest::default();
+    request.response_partition_limit = 5_000;
+    let page = client.call(&request, 0).await;
+    assert!(
+        page.topics
+            .iter()
+            .filter_map(|topic| topic.name.as_deref())
+            .eq(&names[..2_000])
+    );
+    assert_eq!(*page.next_cursor.unwrap().topic_name, *names[2_000]);
+}

@@ -1,0 +1,90 @@
+//! Saves the images that controllers send, and the last one when the process stops.
+//!
+//! Invariant: changes of topics and members cause about `BYTES_PER_SECOND` of writes at most, however many there are.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::resource_configs::ResourceKind::{Acl, Credentials, Role};
+use tokio::time::{Instant, sleep, timeout_at};
+use tracing::warn;
+
+use crate::{ClusterView, Inner, Joins, image_file};
+
+/// Time from a change of the image until it is saved, so that several changes take one write.
+const SAVE_DELAY: Duration = Duration::from_millis(200);
+const BYTES_PER_SECOND: u64 = 500_000;
+
+pub(crate) async fn save_images(inner: Arc<Inner>) {
+    let mut view = inner.view.subscribe();
+    // With the level, because a complete image can replace an incomplete one of the same revision.
+    let version_of = |image: &ClusterImage| (image.revision, image.level());
+    let (mut saved, mut due) = (view.borrow().image.clone(), Instant::now());
+    while !inner.stop.is_cancelled() {
+        let is_new = |view: &ClusterView| view.live && version_of(&view.image) != version_of(&saved);
+        let next = async {
+            drop(view.wait_for(is_new).await);
+            drop(timeout_at(due, view.wait_for(|view| is_urgent(&saved, &view.image))).await);
+            sleep(SAVE_DELAY).await;
+        };
+        inner.stop.run_until_cancelled(next).await;
+        let last = inner.view.borrow().clone();
+        if !is_new(&last) {
+            continue;
+        }
+        // After a failed save, the next image is saved instead of trying again.
+        saved = last.image.clone();
+        let (folder, has_data) = (inner.data_dir.clone(), inner.joins == Joins::ClusterOfData);
+        let save = move || {
+            if has_data {
+                image_file::raise_level(&folder, &last.image)?;
+            }
+            image_file::save(&folder, &last.image)?;
+            image_file::size_bytes(&folder)
+        };
+        match tokio::task::spawn_blocking(save).await {
+            Ok(Ok(size_bytes)) => due = Instant::now() + pause_after(size_bytes),
+            Ok(Err(error)) => warn!(%error, "cannot save the cluster image; check data-dir"),
+            Err(_) => {}
+        }
+    }
+}
+
+fn pause_after(size_bytes: u64) -> Duration {
+    Duration::from_millis(size_bytes * 1000 / BYTES_PER_SECOND).saturating_sub(SAVE_DELAY)
+}
+
+/// Whether a start from `saved` could grant revoked rights, miss the controllers, or misjudge the data folder.
+fn is_urgent(saved: &ClusterImage, now: &ClusterImage) -> bool {
+    let has_changed = |kind| !now.resource_configs.has_same(kind, &saved.resource_configs);
+    now.level() != saved.level()
+        || now.restores != saved.restores
+        || now.controllers != saved.controllers
+        || [Acl, Credentials, Role].into_iter().any(has_changed)
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::cluster_level::ClusterLevel;
+    use chronik_types::resource_configs::Resource;
+
+    use super::*;
+
+    #[test]
+    fn only_a_large_image_is_followed_by_a_pause() {
+        assert_eq!(pause_after(100_000), Duration::ZERO);
+        assert_eq!(pause_after(10_000_000) + SAVE_DELAY, Duration::from_secs(20));
+    }
+
+    #[test]
+    fn rights_and_the_level_do_not_wait_for_the_pause() {
+        let saved = ClusterImage::default();
+        assert!(!is_urgent(&saved, &ClusterImage { revision: 9, ..saved.clone() }));
+        for resource in [ClusterLevel::V0_2.resource(), Resource::with_value(Role, "reader", "read")] {
+            let mut now = saved.clone();
+            now.resource_configs.set(resource);
+            assert!(is_urgent(&saved, &now));
+        }
+    }
+}
