@@ -67,7 +67,7 @@ impl Published {
             shown
                 .resources
                 .retain(|one| with_credentials || one.kind() != v1::ResourceKind::Credentials);
-            WatchEvent::delta(&v1::ImageDelta {
+            WatchEvent::of_delta(&v1::ImageDelta {
                 base_revision: self.revision() - 1,
                 change: Some(shown),
                 traceparent: traces.traceparent(self.revision()),
@@ -206,9 +206,9 @@ impl ImageFeed {
         {
             let image = std::cmp::max_by_key(wanted, self.image(), |image| image.revision);
             let encode = if with_credentials {
-                WatchEvent::image
+                WatchEvent::of_image
             } else {
-                WatchEvent::image_without_credentials
+                WatchEvent::of_image_without_credentials
             };
             *encoded = off_thread(move || (image.revision, encode(&image)))
                 .await

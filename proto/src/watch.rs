@@ -105,7 +105,7 @@ mod tests {
     #[test]
     fn generated_code_reads_and_writes_the_same_events() {
         let image = sample();
-        let generated = Generated::decode(&*WatchEvent::image(&image).encode_to_vec()).unwrap();
+        let generated = Generated::decode(&*WatchEvent::of_image(&image).encode_to_vec()).unwrap();
         assert_eq!(
             generated.image.clone().unwrap().try_into(),
             Ok(image.clone())

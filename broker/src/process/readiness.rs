@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_telemetry::http::Health;
+use chronik_telemetry::lane::Lane;
 use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::BrokerId;
 use tokio::sync::watch;
@@ -39,7 +40,12 @@ pub(super) struct Readiness {
 
 impl Readiness {
     pub(super) async fn run(self, stop: CancellationToken) {
-        stop.run_until_cancelled(self.wait_until_ready()).await;
+        // Each check passes over all partitions of the cluster.
+        let (view, lane) = (self.view.clone(), Lane::new(1));
+        let checks = Box::pin(async move { self.wait_until_ready().await });
+        stop.run_until_cancelled(lane.run(|| view.borrow().image.is_large(), checks))
+            .await;
+        lane.close().await;
         stop.cancelled().await;
     }
 

@@ -309,7 +309,7 @@ impl Watch for FakeController {
     ) -> Result<Response<Self::WatchImageStream>, Status> {
         let revisions = tokio_stream::wrappers::WatchStream::new(self.revision.subscribe());
         let controller = self.clone();
-        let events = revisions.map(move |_| Ok(v1::WatchEvent::image(&controller.image())));
+        let events = revisions.map(move |_| Ok(v1::WatchEvent::of_image(&controller.image())));
         Ok(Response::new(events.boxed()))
     }
 }

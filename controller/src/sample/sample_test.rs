@@ -20,7 +20,7 @@ fn cluster() -> ClusterImage {
     let mut image = image(2, &[&[1, 2], &[2, 1]]);
     let mut offsets = topic_mut(&mut image).clone();
     (offsets.topic_id, offsets.name) = (topic_id(2), CONSUMER_OFFSETS.into());
-    offsets.partitions.truncate(1);
+    offsets.partitions = vec![offsets.partitions[0].clone()].into();
     offsets.partitions[0].raft_group_id = RaftGroupId(COORDINATOR);
     image.put_topic(Arc::new(offsets));
     image

@@ -22,7 +22,8 @@ pub(crate) async fn save_images(inner: Arc<Inner>) {
     let version_of = |image: &ClusterImage| (image.revision, image.level());
     let (mut saved, mut due) = (view.borrow().image.clone(), Instant::now());
     while !inner.stop.is_cancelled() {
-        let is_new = |view: &ClusterView| view.live && version_of(&view.image) != version_of(&saved);
+        let is_new =
+            |view: &ClusterView| view.live && version_of(&view.image) != version_of(&saved);
         let next = async {
             drop(view.wait_for(is_new).await);
             drop(timeout_at(due, view.wait_for(|view| is_urgent(&saved, &view.image))).await);
@@ -74,14 +75,26 @@ mod tests {
     #[test]
     fn only_a_large_image_is_followed_by_a_pause() {
         assert_eq!(pause_after(100_000), Duration::ZERO);
-        assert_eq!(pause_after(10_000_000) + SAVE_DELAY, Duration::from_secs(20));
+        assert_eq!(
+            pause_after(10_000_000) + SAVE_DELAY,
+            Duration::from_secs(20)
+        );
     }
 
     #[test]
     fn rights_and_the_level_do_not_wait_for_the_pause() {
         let saved = ClusterImage::default();
-        assert!(!is_urgent(&saved, &ClusterImage { revision: 9, ..saved.clone() }));
-        for resource in [ClusterLevel::V0_2.resource(), Resource::with_value(Role, "reader", "read")] {
+        assert!(!is_urgent(
+            &saved,
+            &ClusterImage {
+                revision: 9,
+                ..saved.clone()
+            }
+        ));
+        for resource in [
+            ClusterLevel::V0_2.resource(),
+            Resource::with_value(Role, "reader", "read"),
+        ] {
             let mut now = saved.clone();
             now.resource_configs.set(resource);
             assert!(is_urgent(&saved, &now));

@@ -277,7 +277,7 @@ mod tests {
                     revision,
                     ..Default::default()
                 };
-                Ok(v1::WatchEvent::image(&image))
+                Ok(v1::WatchEvent::of_image(&image))
             });
             let events = futures::stream::iter(events).chain(futures::stream::pending());
             Ok(Response::new(events.boxed()))

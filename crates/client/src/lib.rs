@@ -7,6 +7,7 @@ mod admin;
 mod change_traces;
 mod controllers;
 mod image_file;
+mod image_saver;
 mod image_watch;
 mod message_starts;
 mod process_sample;
@@ -25,7 +26,6 @@ use chronik_telemetry::tls::ProcessTls;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
 use tokio::sync::watch;
-use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
@@ -45,8 +45,6 @@ pub use session::{Member, Registered, Session, Sessions};
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(1);
-/// Time from a change of the image until it is saved, so that several changes take one write.
-const SAVE_DELAY: Duration = Duration::from_millis(200);
 /// These files have no checksum.
 const DAMAGED_IDS: &str =
     "if the file cluster-id or founding-id is damaged, set it aside: the saved image has both ids";
@@ -177,7 +175,8 @@ impl ControllerClient {
         let follow = image_watch::follow(self.clone(), M::CHECKS_PASSWORDS);
         self.tasks
             .spawn(stop.clone().run_until_cancelled_owned(follow));
-        self.tasks.spawn(save_images(self.inner.clone()));
+        self.tasks
+            .spawn(image_saver::save_images(self.inner.clone()));
     }
 
     /// The current image, and all later ones.
@@ -271,44 +270,6 @@ fn saved_view(folder: &Path) -> ClusterView {
         ),
     }
     ClusterView::default()
-}
-
-/// Saves the images that controllers send, with a delay that combines several changes, and the last
-/// one when the process stops.
-async fn save_images(inner: Arc<Inner>) {
-    let mut view = inner.view.subscribe();
-    // With the level, because a complete image can replace an incomplete one of the same revision.
-    let version_of = |view: &ClusterView| (view.image.revision, view.image.level());
-    let mut saved = version_of(&view.borrow());
-    while !inner.stop.is_cancelled() {
-        let is_new = |view: &ClusterView| view.live && version_of(view) != saved;
-        let next = async {
-            drop(view.wait_for(is_new).await);
-            sleep(SAVE_DELAY).await;
-        };
-        tokio::select! {
-            () = next => {}
-            () = inner.stop.cancelled() => {}
-        }
-        let last = inner.view.borrow().clone();
-        if !is_new(&last) {
-            continue;
-        }
-        let folder = inner.data_dir.clone();
-        let version = version_of(&last);
-        let has_data = inner.joins == Joins::ClusterOfData;
-        let save = move || {
-            if has_data {
-                image_file::raise_level(&folder, &last.image)?;
-            }
-            image_file::save(&folder, &last.image)
-        };
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(save).await {
-            warn!(%error, "cannot save the cluster image; check data-dir");
-        }
-        // After a failed save, the next image is saved instead of trying again.
-        saved = version;
-    }
 }
 
 /// What this process reports about its program.
