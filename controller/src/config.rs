@@ -109,7 +109,7 @@ settings! {
         mirror_sync_interval_ms: u64 = 5000, at_least 50;
         /// Number of metadata changes kept for brokers and gateways that reconnect.
         watch_history_max: usize = 10_000, at_least 1;
-        /// Memory of this process, at least 48 MiB. Pools and caches get shares of it. Not set: three quarters of the
+        /// Memory of this process, at least 96 MiB. Pools and caches get shares of it. Not set: three quarters of the
         /// container's limit, or of the machine's memory.
         memory_budget_bytes: Option<usize> = None;
         /// Worker threads. 1 needs the least CPU time; 0: one per core.

@@ -456,6 +456,7 @@ export interface components {
       certificate_expiry_ms?: Int | null;
       clock_offset_ms?: Int | null;
       cpu_cores?: number | null;
+      memory_budget_bytes?: Int | null;
       memory_bytes?: Int | null;
       open_files?: Int | null;
       open_files_max?: Int | null;

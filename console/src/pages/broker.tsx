@@ -69,6 +69,7 @@ function Numbers({ broker, stats }: { broker: Api["Broker"]; stats?: Api["Broker
           Epoch: exact(broker.broker_epoch),
           "Disk size": bytes(disk?.total_bytes),
           Reserve: bytes(disk?.reserve_bytes),
+          "Memory budget": bytes(usage?.memory_budget_bytes),
           "Open files": count(usage?.open_files),
         }}
       />

@@ -24,6 +24,15 @@ function diskBar({ total_bytes: total, available_bytes: free, reserve_bytes: res
   );
 }
 
+function memory(usage?: Api["ProcessUsage"] | null) {
+  const budget = usage?.memory_budget_bytes;
+  return (
+    <>
+      {bytes(usage?.memory_bytes)} {budget != null && <small>of {bytes(budget)}</small>}
+    </>
+  );
+}
+
 const BROKERS: Column<Api["Broker"] & { stats?: Api["BrokerStats"] }>[] = [
   { title: "Broker", cell: (broker) => brokerLink(broker.broker_id) },
   { title: "State", cell: brokerState },
@@ -34,6 +43,7 @@ const BROKERS: Column<Api["Broker"] & { stats?: Api["BrokerStats"] }>[] = [
   { title: "In", style: "number", cell: ({ stats }) => byteRate(stats?.bytes_in_per_second) },
   { title: "Out", style: "number", cell: ({ stats }) => byteRate(stats?.bytes_out_per_second) },
   { title: "Size", style: "number", cell: ({ stats }) => bytes(stats?.disk_bytes) },
+  { title: "Memory", style: "number", cell: ({ stats }) => memory(stats?.process) },
   { title: "Disk", cell: ({ stats }) => stats?.disk && diskBar(stats.disk) },
 ];
 
@@ -53,6 +63,7 @@ const GATEWAYS: Column<Api["Gateway"] & { stats?: Api["GatewayStats"] }>[] = [
   { title: "Requests", style: "number", cell: ({ stats }) => rate(stats?.requests_per_second) },
   { title: "In", style: "number", cell: ({ stats }) => byteRate(stats?.bytes_in_per_second) },
   { title: "Out", style: "number", cell: ({ stats }) => byteRate(stats?.bytes_out_per_second) },
+  { title: "Memory", style: "number", cell: ({ stats }) => memory(stats?.process) },
 ];
 
 const CONTROLLERS: Column<Api["Controller"]>[] = [

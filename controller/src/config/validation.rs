@@ -15,8 +15,8 @@ use super::{Config, RaftSettings};
 use crate::raft::founding::CONTROLLER_ID_MAX;
 
 const MEMORY_NEEDS: Needs = Needs {
-    least_bytes: 48 * MIB,
-    base_bytes: 32 * MIB,
+    least_bytes: 96 * MIB,
+    base_bytes: 64 * MIB,
 };
 
 impl Config {

@@ -149,6 +149,18 @@ DASHBOARD = page(
                 {"{{instance}}": f"process_resident_memory_bytes{OURS}"},
             ),
             chart(
+                "Memory budget",
+                "Resident memory as a share of the budget. Peaks up to 125% are expected.",
+                "percentunit",
+                {"{{instance}}": f"process_resident_memory_bytes{OURS} / chronik_memory_budget_bytes{OURS}"},
+            ),
+            chart(
+                "Memory pools",
+                "The fullest pool of each kind. While one is full, its work waits or takes smaller steps.",
+                "percentunit",
+                {"{{pool}}": "max by (pool) (chronik_memory_pool_used_bytes / chronik_memory_pool_size_bytes)"},
+            ),
+            chart(
                 "Open files",
                 "Files and connections, as a share of the limit.",
                 "percentunit",

@@ -11,7 +11,7 @@ const DEADLINE: Duration = Duration::from_secs(120);
 const BUDGETS: [(&str, u64); 3] = [
     ("broker", 192 << 20),
     ("gateway", 128 << 20),
-    ("controller", 48 << 20),
+    ("controller", 96 << 20),
 ];
 
 #[test]
@@ -35,12 +35,17 @@ fn the_smallest_budgets_are_shown_and_pass_a_record_above_every_share() {
     rest.create_topic("large", 1, 2, json!({"max.message.bytes": "50000000"}));
     rest.wait_until_healthy("large", DEADLINE);
     let kcat = Kcat::of(&cluster, "large", DEADLINE);
-    let lines = format!("a\n{}\nbc\n", "x".repeat(34_000_000));
+    let file = cluster.file("record");
+    std::fs::write(&file, vec![b'x'; 34_000_000]).unwrap();
     kcat.write(
-        "-X message.max.bytes=50000000 -X enable.idempotence=true",
-        &lines,
+        &format!(
+            "-X message.max.bytes=50000000 -X enable.idempotence=true {}",
+            file.display()
+        ),
+        "",
     );
-    assert_eq!(kcat.read("-o beginning -f %S,"), "1,34000000,2,");
+    kcat.write("-X enable.idempotence=true", "bc\n");
+    assert_eq!(kcat.read("-o beginning -f %S,"), "34000000,2,");
 
     for (service, bytes) in BUDGETS {
         let shown = format!(
@@ -63,5 +68,31 @@ fn the_smallest_budgets_are_shown_and_pass_a_record_above_every_share() {
         });
     }
     cluster.assert_no_panic();
+    cluster.stop();
+}
+
+#[test]
+fn partitions_that_a_full_answer_leaves_on_the_disk_are_read_later() {
+    let mut cluster = Cluster::start_with("full-answers", Options::smallest());
+    cluster.rest().create_topic("wide", 8, 1, json!({}));
+    cluster.rest().wait_until_healthy("wide", DEADLINE);
+    let kcat = Kcat::of(&cluster, "wide", DEADLINE);
+    let lines: String = (0..200)
+        .map(|key| format!("{key:03}:{}\n", "x".repeat(1000)))
+        .collect();
+    kcat.write(
+        "-K: -X batch.num.messages=4 -X enable.idempotence=true",
+        &lines,
+    );
+    cluster.restart("broker-1");
+    cluster.rest().wait_until_healthy("wide", DEADLINE);
+    let read = kcat.read("-o beginning -K: -X message.max.bytes=10000 -X fetch.max.bytes=10000");
+    let mut read = Vec::from_iter(read.lines());
+    read.sort_unstable();
+    assert!(
+        read.iter().copied().eq(lines.lines()),
+        "{} records were read",
+        read.len()
+    );
     cluster.stop();
 }

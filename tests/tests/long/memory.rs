@@ -11,7 +11,7 @@ use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};
 
 const DEADLINE: Duration = Duration::from_secs(300);
-const BUDGETS_MIB: [(&str, u32); 3] = [("broker", 192), ("gateway", 128), ("controller", 48)];
+const BUDGETS_MIB: [(&str, u32); 3] = [("broker", 192), ("gateway", 128), ("controller", 96)];
 const PEAK_MAX: f64 = 1.25;
 const PARTITIONS: u32 = 48;
 /// Of 10 KB each: more than three times a broker's budget.
@@ -79,6 +79,7 @@ fn peaks_stay_within_the_budget_with_uploads_and_readers_of_the_tier() {
     let load = bulk_load(&cluster, 2 * RECORDS);
     load.wait_until_acked(RECORDS, DEADLINE);
     load.finish(DEADLINE).assert_at_least_acked(RECORDS);
+    check_peaks(&cluster, "with uploads");
     cluster.expect_metrics("broker", "tier_uploaded_bytes_total > 3e8");
     wait_for("reads from the bucket", DEADLINE, || {
         read_at_once(&cluster);
