@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use chronik_coordinator::consumer_group::GroupConfig;
 use chronik_coordinator::transactions::TransactionConfig;
+use chronik_kafka_client::Credentials;
 use chronik_telemetry::build::version_and_commit;
 use chronik_telemetry::config::{TelemetryConfig, settings_help};
 use chronik_telemetry::settings;
@@ -18,6 +19,7 @@ use chronik_tier::BucketConfig;
 use clap::Parser;
 
 use crate::leadership::CampaignTiming;
+use crate::mirror::MirrorSettings;
 use crate::peers::LinkTiming;
 use crate::replica::raft_config::RaftTiming;
 use crate::resting::RestTiming;
@@ -171,6 +173,7 @@ settings! {
         log: LogSettings = LogSettings::default();
         bucket: BucketConfig = BucketConfig::default();
         tier: TierSettings = TierSettings::default();
+        mirror: MirrorSettings = MirrorSettings::default();
         consumer_groups: GroupConfig = GroupConfig::default();
         transactions: TransactionConfig = TransactionConfig::default();
         service_tls: ServiceTlsConfig = ServiceTlsConfig::default();
@@ -180,6 +183,9 @@ settings! {
             log_filter: "info,openraft=error".to_owned(),
             ..TelemetryConfig::default()
         };
+    }
+    named_tables {
+        mirror_credentials: Credentials;
     }
 }
 

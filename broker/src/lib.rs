@@ -31,6 +31,7 @@ mod coordinator_log;
 #[cfg(test)]
 mod coordinator_log_test;
 
+pub mod mirror;
 pub mod share;
 
 pub mod rpc;

@@ -259,6 +259,7 @@ pub fn examples() -> Registry {
     BrokerMetrics::register(&mut registry);
     ReplicaGauges::register_examples(&mut registry);
     TierMetrics::examples(&mut registry);
+    crate::mirror::metrics::register_examples(&mut registry);
     registry
 }
 

@@ -126,6 +126,7 @@ pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Run
         groups: &parts.groups,
         shares: &parts.shares,
         tier: parts.tier.clone(),
+        mirrors: parts.mirrors.status(),
         transactions: &parts.transactions,
         peers: &parts.peers,
         storage: &parts.storage,

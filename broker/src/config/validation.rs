@@ -22,6 +22,7 @@ impl Config {
             self.replication.validate(),
             self.bucket.location().map(drop),
             self.consumer_groups.validate(),
+            chronik_kafka_client::check_credentials(&self.mirror_credentials),
             self.load_tls().map(drop),
             self.telemetry.validate(),
         ];

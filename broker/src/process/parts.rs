@@ -49,7 +49,7 @@ use crate::throttle::Throttle;
 use crate::upkeep::catch_up::{CatchUpOptions, CopiesInProgress, run_catch_up};
 use crate::upkeep::log_life::{CompactionLimits, LogLifeOptions, run_log_life};
 use crate::upkeep::tier::{Tier, TierMetrics};
-use crate::{memory_watch, resting};
+use crate::{memory_watch, mirror, resting};
 
 /// Queued requests to copy a leader's log. Leaders repeat those that do not fit.
 const BEHIND_MAX: usize = 1024;
@@ -83,6 +83,7 @@ pub(super) struct Parts {
     pub(super) groups: Arc<ConsumerGroups>,
     pub(super) shares: Arc<SharePartitions>,
     pub(super) tier: Option<Arc<Tier>>,
+    pub(super) mirrors: mirror::Supervisor,
     pub(super) transactions: Arc<Transactions>,
 }
 
@@ -237,6 +238,8 @@ impl Parts {
             Arc::new(GrpcTransport::new(client.cluster())),
             stop.child_token(),
         ));
+        let mirrors = mirror::Supervisor::new(config, replicas.clone(), memory.mirror.clone());
+        mirror::metrics::register(&mut registry, mirrors.status());
         Ok(Parts {
             broker_id,
             incarnation,
@@ -262,6 +265,7 @@ impl Parts {
             groups,
             shares,
             tier,
+            mirrors,
             transactions,
         })
     }
@@ -384,6 +388,8 @@ impl Parts {
         if let Some(tier) = self.tier {
             tasks.spawn(named("tier", tier.run(self.stop.clone())));
         }
+        let mirrors = self.mirrors.run(self.client.view(), self.stop.clone());
+        tasks.spawn(named("mirrors", mirrors));
         tasks.spawn(named("leadership", run_driver(driver)));
         tasks.spawn(named("reporter", run_reporter(reporter)));
         let rest = resting::run(

@@ -13,6 +13,7 @@ use chronik_proto::MESSAGE_SIZE_MAX;
 use chronik_proto::settings::SettingsService;
 use chronik_proto::v1::assigned_groups_server::AssignedGroupsServer;
 use chronik_proto::v1::broker_health_server::BrokerHealthServer;
+use chronik_proto::v1::broker_mirrors_server::BrokerMirrorsServer;
 use chronik_proto::v1::broker_samples_server::BrokerSamplesServer;
 use chronik_proto::v1::data_server::DataServer;
 use chronik_proto::v1::groups_server::GroupsServer;
@@ -27,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::memory::Memory;
 use crate::metrics::BrokerMetrics;
+use crate::mirror::MirrorStatus;
 use crate::peers::Peers;
 use crate::replicas::Replicas;
 use crate::rpc::assigned_groups::AssignedGroupsService;
@@ -34,6 +36,7 @@ use crate::rpc::data::DataService;
 use crate::rpc::groups::GroupsService;
 use crate::rpc::health::HealthService;
 use crate::rpc::holdings::HoldingsService;
+use crate::rpc::mirrors::MirrorsService;
 use crate::rpc::samples::SamplesService;
 use crate::rpc::segments::SegmentsService;
 use crate::rpc::tier::TierService;
@@ -47,6 +50,7 @@ pub(super) struct Services<'a> {
     pub(super) groups: &'a Arc<ConsumerGroups>,
     pub(super) shares: &'a Arc<SharePartitions>,
     pub(super) tier: Option<Arc<Tier>>,
+    pub(super) mirrors: MirrorStatus,
     pub(super) transactions: &'a Arc<Transactions>,
     pub(super) peers: &'a Peers,
     pub(super) storage: &'a Storage,
@@ -105,6 +109,7 @@ pub(super) fn serve_rpc(
     let router = rpc::server(&services.cluster)
         .add_service(assigned)
         .add_service(BrokerHealthServer::new(services.health))
+        .add_service(BrokerMirrorsServer::new(MirrorsService(services.mirrors)))
         .add_service(BrokerSamplesServer::new(samples))
         .add_service(data)
         .add_service(groups)

@@ -38,6 +38,7 @@ impl Wanted {
     ) -> Self {
         let recovery = image.recovery(partition.raft_group_id);
         let mut state = PartitionState::new(topic, partition);
+        state.log.mirror = image.mirror_topic(topic.topic_id).map(Into::into);
         if recovery.is_some_and(|recovery| recovery.source == RecoverySource::Bucket) {
             state.log.tier.mount.get_or_insert(Mount::TakenOver);
         }
@@ -147,6 +148,17 @@ impl Assignment {
         self.peers.iter().filter_map(address).collect()
     }
 
+    /// A topic's state in a mirror changes without the topic.
+    fn follow_mirrors(&mut self, image: &ClusterImage, change: &mut AssignmentChange) {
+        for (group, wanted) in &mut self.wanted {
+            let log = &mut wanted.state.log;
+            let goal = image.mirror_topic(log.place.topic_id).map(Into::into);
+            if std::mem::replace(&mut log.mirror, goal) != goal {
+                change.updated.push(*group);
+            }
+        }
+    }
+
     /// Applies an image. Skips topics that it shares with the previous one.
     pub fn apply(&mut self, image: &ClusterImage, outdated: BTreeSet<TopicId>) -> AssignmentChange {
         let mut change = AssignmentChange::default();
@@ -186,6 +198,12 @@ impl Assignment {
             for topic in own.into_iter().filter_map(|id| image.topic(id)) {
                 self.update(topic, topic.partitions.iter(), &mut change);
             }
+        }
+        if !image
+            .resource_configs
+            .has_same(ResourceKind::MirrorTopic, &before.resource_configs)
+        {
+            self.follow_mirrors(image, &mut change);
         }
         if change.moved || change.placed {
             let mut peers = BTreeSet::new();

@@ -4,6 +4,7 @@
 //! the header.
 
 use chronik_storage::producer_state::{Confirmation, Marker, Sequence};
+use chronik_types::offset::Offset;
 use chronik_types::record_batch::{BatchHeader, InvalidBatch};
 
 use super::contents::Contents;
@@ -16,11 +17,17 @@ pub enum Source {
     Unknown,
     Producer(Sequence, Option<Confirmation>),
     Coordinator(Marker),
+    /// Batches of another cluster, which have to get this offset. They may have fewer records than offsets.
+    Mirror {
+        base_offset: Offset,
+        record_count: u64,
+    },
 }
 
 /// What the sequencer needs from an accepted batch.
 #[derive(Debug)]
 pub struct Admitted {
+    /// The offsets that it takes.
     pub record_count: i64,
     pub source: Source,
     pub contents: Contents,
@@ -103,8 +110,6 @@ pub fn is_corrupt(invalid: &InvalidBatch) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use chronik_types::offset::Offset;
-
     use super::*;
     use crate::testing::batches::{Spec, batch, idempotent, value};
 

@@ -21,7 +21,7 @@ use super::{Acks, AppendError, AppendFuture, ProduceItem, Replica, proposer};
 /// How long a marker waits for its commit.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(5);
 /// In place of no limit. Coordinators have to know the outcome of their appends.
-const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+pub(super) const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 impl Replica {
     /// Stage 1 is this call: it checks the item and queues it, synchronously and in order. Stage 2 is the returned
@@ -106,7 +106,7 @@ impl Replica {
         Ok(appended.until(deadline).await?.base_offset)
     }
 
-    fn check_may_append(
+    pub(super) fn check_may_append(
         &self,
         leader_epoch: Option<LeaderEpoch>,
         size_bytes: usize,
@@ -137,7 +137,7 @@ impl Replica {
     }
 
     /// Queues an item, and starts the sequencer if it does not run.
-    fn push(
+    pub(super) fn push(
         self: &Arc<Self>,
         item: ProduceItem,
         admitted: Admitted,
@@ -152,7 +152,7 @@ impl Replica {
     }
 }
 
-fn internal(
+pub(super) fn internal(
     records: Bytes,
     leader_epoch: Option<LeaderEpoch>,
     confirmation: Option<Confirmation>,

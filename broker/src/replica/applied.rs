@@ -10,10 +10,13 @@ use chronik_storage::versioned::{DecodeError, Reader, put_count};
 use chronik_types::offset::Offset;
 
 use super::codec::{self};
+use super::mirror_entry::MirrorEntry;
 use super::raft_config::{LogId, StoredMembership};
 use super::tier_state::TierState;
 use super::watermark::Ends;
 
+/// Only for partitions that are or were part of a mirror.
+const VERSION_WITH_MIRROR: u8 = 4;
 /// Only for partitions that use the tier, so that earlier releases can read the states of all others.
 const VERSION_WITH_TIER: u8 = 3;
 /// Includes the log start offset.
@@ -31,6 +34,7 @@ pub struct Applied {
     pub log_start_offset: Offset,
     pub producers: ProducerTable,
     pub tier: Option<TierState>,
+    pub mirror: Option<MirrorEntry>,
 }
 
 impl Applied {
@@ -47,7 +51,9 @@ impl Applied {
 
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
-        out.put_u8(if self.tier.is_some() {
+        out.put_u8(if self.mirror.is_some() {
+            VERSION_WITH_MIRROR
+        } else if self.tier.is_some() {
             VERSION_WITH_TIER
         } else {
             VERSION
@@ -63,6 +69,10 @@ impl Applied {
             out.put(part);
         }
         out.put_i64(self.log_start_offset.0);
+        if let Some(mirror) = &self.mirror {
+            mirror.put(&mut out);
+            out.put_u8(self.tier.is_some().into());
+        }
         if let Some(tier) = &self.tier {
             tier.put(&mut out);
         }
@@ -70,7 +80,7 @@ impl Applied {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Applied, DecodeError> {
-        let versions = VERSION_WITHOUT_LOG_START..=VERSION_WITH_TIER;
+        let versions = VERSION_WITHOUT_LOG_START..=VERSION_WITH_MIRROR;
         let (mut reader, version) = Reader::with_version("replica state", bytes, versions)?;
         let log_id = read_log_id(&mut reader)?;
         let high_watermark = Offset(reader.i64()?);
@@ -88,7 +98,10 @@ impl Applied {
         {
             return Err(reader.invalid());
         }
-        let tier = (version == VERSION_WITH_TIER)
+        let mirror = (version == VERSION_WITH_MIRROR)
+            .then(|| MirrorEntry::read(&mut reader))
+            .transpose()?;
+        let tier = (version == VERSION_WITH_TIER || mirror.is_some() && reader.u8()? != 0)
             .then(|| TierState::read(&mut reader))
             .transpose()?;
         reader.end()?;
@@ -100,6 +113,7 @@ impl Applied {
             log_start_offset,
             producers,
             tier,
+            mirror,
         })
     }
 }

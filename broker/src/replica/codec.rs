@@ -12,6 +12,7 @@ use chronik_types::id::{BrokerId, ReplicaId};
 use chronik_types::offset::Offset;
 use openraft::vote::RaftLeaderId;
 
+use super::mirror_entry::MirrorEntry;
 use super::raft_config::{CommittedLeaderId, Control, LeaderId, LogId, Membership, Vote};
 use super::tier_state::TierState;
 
@@ -114,6 +115,7 @@ pub fn decode_membership(bytes: &[u8]) -> Result<Membership, DecodeError> {
 
 const CONTROL_LOG_START: u8 = 1;
 const CONTROL_TIER: u8 = 2;
+const CONTROL_MIRROR: u8 = 3;
 
 pub fn encode_control(control: Control) -> Bytes {
     let mut out = BytesMut::with_capacity(10);
@@ -126,6 +128,10 @@ pub fn encode_control(control: Control) -> Bytes {
         Control::Tier(tier) => {
             out.put_u8(CONTROL_TIER);
             tier.put(&mut out);
+        }
+        Control::Mirror(entry) => {
+            out.put_u8(CONTROL_MIRROR);
+            entry.put(&mut out);
         }
     }
     out.freeze()
@@ -142,6 +148,7 @@ pub fn decode_control(bytes: &[u8]) -> Result<Control, DecodeError> {
             Control::LogStart(offset)
         }
         CONTROL_TIER => Control::Tier(TierState::read(&mut reader)?),
+        CONTROL_MIRROR => Control::Mirror(MirrorEntry::read(&mut reader)?),
         _ => return Err(reader.invalid()),
     };
     reader.end()?;

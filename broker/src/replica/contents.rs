@@ -66,7 +66,7 @@ impl Contents {
         Ok(contents)
     }
 
-    /// A marker, which stays as it was written.
+    /// A marker or a copied batch, which stays as it was written.
     pub fn of_marker(timestamp_ms: i64) -> Contents {
         Contents {
             rules: RecordRules::NONE,
@@ -90,7 +90,7 @@ impl Contents {
             return Ok(());
         }
         // For the original records and the rewritten ones.
-        let memory = memory(log, checked.records_bytes.saturating_mul(2)).await;
+        let memory = memory_to_decode(log, checked.records_bytes.saturating_mul(2)).await;
         let original = batch.clone();
         let rewrite = move |_: &PartitionLog| {
             let _memory = memory;
@@ -117,7 +117,8 @@ fn too_large(limit: Limit) -> AppendError {
     }
 }
 
-async fn memory(log: &PartitionLog, bytes: usize) -> Held {
+/// Waits for a share of the memory for decompression.
+pub async fn memory_to_decode(log: &PartitionLog, bytes: usize) -> Held {
     loop {
         match log.hold_to_decode(bytes) {
             Ok(memory) => return memory,
@@ -149,7 +150,7 @@ async fn check_within(
     rules: RecordRules,
     limit: Limit,
 ) -> Result<Checked, AppendError> {
-    let memory = memory(log, limit.memory_bytes()).await;
+    let memory = memory_to_decode(log, limit.memory_bytes()).await;
     let check = move |_: &PartitionLog| {
         let _memory = memory;
         rules.check(&header, &batch, limit)

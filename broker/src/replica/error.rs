@@ -87,6 +87,12 @@ pub enum AppendError {
     Storage,
     #[error("the topic is mounted read-only from the bucket")]
     ReadOnly,
+    #[error(
+        "the topic is a read-only mirror: write to its source, or run `chronik mirror promote`"
+    )]
+    Mirrored,
+    #[error("the topic is read-only, because `chronik mirror reverse` hands it to another cluster")]
+    Sealed,
 }
 
 impl AppendError {

@@ -78,11 +78,13 @@ fn applied(random: &mut Random) -> Applied {
         log_start_offset: Offset(1000),
         producers,
         tier: (random.below(2) == 0).then(TierState::default),
+        mirror: (random.below(2) == 0).then(Default::default),
     }
 }
 
 fn state(random: &mut Random) -> Vec<u8> {
-    let bytes = match random.below(5) {
+    let bytes = match random.below(6) {
+        5 => encode_control(Control::Mirror(Default::default())),
         4 => encode_control(Control::Tier(TierState::default())),
         0 => encode_control(Control::LogStart(Offset(random.number()))),
         1 => encode_membership(&membership(random)),

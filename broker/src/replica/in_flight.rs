@@ -11,6 +11,7 @@ use chronik_types::record_batch;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
+use super::admission::Source;
 use super::error::AppendError;
 use super::queue::{Acks, Queued};
 
@@ -76,6 +77,7 @@ impl InFlight {
             buffer.extend_from_slice(&queued.item.records);
             let batch = &mut buffer[start..];
             match queued.log_append_time_ms {
+                _ if matches!(queued.admitted.source, Source::Mirror { .. }) => {}
                 Some(time) => record_batch::stamp_log_append_time(batch, time),
                 None => {
                     record_batch::stamp_create_time(batch, queued.admitted.contents.max_timestamp())

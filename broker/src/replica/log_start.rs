@@ -34,6 +34,7 @@ impl Replica {
     ) -> Result<Offset, LogStartError> {
         let leadership = self.wait_until_leading(deadline).await?;
         self.check_writable()?;
+        self.gate().refusal.map_or(Ok(()), Err)?;
         let high_watermark = self.high_watermark();
         let offset = offset.unwrap_or(high_watermark);
         // If this leader was replaced unnoticed, the offset may be in range on the new leader.
@@ -46,9 +47,19 @@ impl Replica {
                 high_watermark,
             });
         }
+        Ok(self.commit_log_start(&leadership, offset, deadline).await?)
+    }
+
+    /// Like `raise_log_start`, also in a mirror topic. `offset` is at most the high watermark.
+    pub async fn commit_log_start(
+        &self,
+        leadership: &Leadership,
+        offset: Offset,
+        deadline: Instant,
+    ) -> Result<Offset, AppendError> {
         if offset > self.log_start_offset() {
             let entry = || EntryData::Control(Control::LogStart(offset));
-            self.propose(entry, &leadership, deadline).await?;
+            self.propose(entry, leadership, deadline).await?;
         }
         Ok(self.log_start_offset())
     }

@@ -15,7 +15,10 @@ mod applied;
 mod cause;
 mod contents;
 pub mod engine;
+pub mod filler;
 mod members;
+mod mirror_entry;
+mod mirrored;
 mod producers;
 mod record_rules;
 mod records;
@@ -87,11 +90,14 @@ use watermark::Watermark;
 pub use aborted::AbortedBatches;
 pub use absences::Absences;
 pub use admission::is_corrupt;
+pub use contents::memory_to_decode;
 pub use error::{
     AppendError, InvalidRecordReason, InvalidRecords, LeaderHint, LogStartError, OpenError,
     ReadError, Stopped,
 };
 pub use members::Members;
+pub use mirror_entry::{MirrorEntry, MirrorFailure, MirrorPhase, SourceEpochs};
+pub use mirrored::{MirrorGoal, MirroredBatches};
 pub use offsets::TimestampOffset;
 pub use purge::Upkeep;
 pub use queue::{Acks, AppendFuture, Appended, ProduceItem};
@@ -131,6 +137,8 @@ pub struct LogConfig {
     pub max_compaction_lag_ms: i64,
     pub min_cleanable_dirty_thousandths: i64,
     pub tier: TierConfig,
+    /// None: no mirror has the topic.
+    pub mirror: Option<MirrorGoal>,
     pub place: Place,
 }
 
@@ -157,6 +165,7 @@ impl LogConfig {
                 topic_config::MIN_CLEANABLE_DIRTY_RATIO,
             ),
             tier,
+            mirror: None,
             place: Place {
                 topic_id: topic.topic_id,
                 partition: partition.partition,

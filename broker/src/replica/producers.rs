@@ -30,7 +30,12 @@ impl Replica {
     /// Whether a transaction is open that its coordinator should have ended.
     pub fn has_late_transaction(&self, now_ms: i64) -> bool {
         let since = now_ms.saturating_sub(LATE_AFTER_MS);
+        // The coordinators of copied transactions are in another cluster.
         self.state
             .with_producers(|producers| producers.has_open_since(since))
+            && !self
+                .mirror_entry()
+                .0
+                .is_some_and(|entry| entry.phase.is_copy())
     }
 }

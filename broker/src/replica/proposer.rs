@@ -9,7 +9,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_storage::producer_state::{ProducerError, StagedVerdict, Staging};
+use chronik_storage::producer_state::{ProducerError, ProducerTable, StagedVerdict, Staging};
 use chronik_telemetry::SpanKind;
 use chronik_telemetry::trace::{self, TraceContext};
 use chronik_types::leadership::Leadership;
@@ -23,7 +23,7 @@ use super::admission::Source;
 use super::error::AppendError;
 use super::in_flight::{InFlight, Pending};
 use super::lease::stopped;
-use super::queue::{Acks, Appended, ENTRY_SIZE_MAX, ENTRY_SIZE_MIN, Queued};
+use super::queue::{Acks, Appended, Queued};
 use super::raft_config::{Batches, CommittedLeaderId, EntryData, TypeConfig};
 use super::stand_still::progress;
 use super::{Replica, contents};
@@ -43,9 +43,7 @@ enum Tried {
 /// The sequencer's task. Ends when the queue is empty.
 pub(super) async fn run(replica: Arc<Replica>) {
     loop {
-        let size_max = replica.log.entry_max_bytes();
-        let size_max = size_max.clamp(ENTRY_SIZE_MIN, ENTRY_SIZE_MAX);
-        let items = replica.queue.take(size_max);
+        let items = replica.queue.take(replica.entry_max_bytes());
         if items.is_empty() {
             return;
         }
@@ -65,10 +63,12 @@ async fn propose(replica: &Arc<Replica>, items: Vec<Queued>) {
     let (count, mut bytes, mut records) = (items.len(), 0, 0);
     for queued in &mut items {
         queued.span = None;
-        if !matches!(queued.admitted.source, Source::Coordinator(_)) {
-            bytes += queued.item.records.len() as u64;
-            records += queued.admitted.record_count.unsigned_abs();
-        }
+        records += match queued.admitted.source {
+            Source::Coordinator(_) => continue,
+            Source::Mirror { record_count, .. } => record_count,
+            Source::Unknown | Source::Producer(..) => queued.admitted.record_count.unsigned_abs(),
+        };
+        bytes += queued.item.records.len() as u64;
     }
     let spans = replicate_spans(&items);
     let trace = spans.first().map(trace::Span::context);
@@ -171,6 +171,7 @@ fn sequence(replica: &Arc<Replica>, leadership: &Leadership, items: Vec<Queued>)
     let mut later = Vec::new();
     let mut duplicates = Vec::new();
     let mut refused = Vec::new();
+    let gate = replica.gate();
     replica.state.with_producers(|producers| {
         let mut staging = Staging::new(producers);
         for mut queued in items {
@@ -184,23 +185,15 @@ fn sequence(replica: &Arc<Replica>, leadership: &Leadership, items: Vec<Queued>)
                 queued.answer(Err(AppendError::NotLeader { leader }));
                 continue;
             }
+            if let Some(outcome) = gate.stops(&queued.admitted.source, &accepted, producers) {
+                queued.answer(outcome);
+                continue;
+            }
             if queued.item.acks == Acks::All && in_sync < required {
                 queued.answer(Err(AppendError::NotEnoughReplicas { in_sync, required }));
                 continue;
             }
-            let verdict = match &queued.admitted.source {
-                Source::Producer(batch, confirmation) => {
-                    let is_known = producers.knows(batch.producer_id);
-                    let refusals = &replica.queue.refusals;
-                    let follows = match is_known {
-                        true => Ok(()),
-                        false => refusals.check(batch, Instant::now()),
-                    };
-                    follows.and_then(|()| staging.check(batch, *confirmation))
-                }
-                Source::Coordinator(marker) => staging.check_marker(marker),
-                Source::Unknown => Ok(StagedVerdict::Append),
-            };
+            let verdict = stage(replica, producers, &mut staging, &queued.admitted.source);
             #[cfg(feature = "sabotage")]
             let verdict = if crate::sabotage::is(crate::sabotage::Sabotage::ForgetSequences) {
                 Ok(StagedVerdict::Append)
@@ -233,6 +226,25 @@ fn sequence(replica: &Arc<Replica>, leadership: &Leadership, items: Vec<Queued>)
         answer_duplicate(replica, queued, base_offset);
     }
     accepted
+}
+
+/// Checks an item against the producer state, and adds it to the entry if it may be appended.
+fn stage(
+    replica: &Replica,
+    producers: &ProducerTable,
+    staging: &mut Staging,
+    source: &Source,
+) -> Result<StagedVerdict, ProducerError> {
+    match source {
+        Source::Producer(batch, confirmation) => {
+            if !producers.knows(batch.producer_id) {
+                replica.queue.refusals.check(batch, Instant::now())?;
+            }
+            staging.check(batch, *confirmation)
+        }
+        Source::Coordinator(marker) => staging.check_marker(marker),
+        Source::Unknown | Source::Mirror { .. } => Ok(StagedVerdict::Append),
+    }
 }
 
 /// Rejects batches that do not continue their producer's sequence or transaction, if a majority confirms this leader.

@@ -121,7 +121,11 @@ impl Queued {
 
     /// Whether the sender repeats it after an error. Coordinators do not repeat records of their own log.
     pub fn is_repeated(&self) -> bool {
-        self.item.memory.is_some() || matches!(self.admitted.source, Source::Coordinator(_))
+        self.item.memory.is_some()
+            || matches!(
+                self.admitted.source,
+                Source::Coordinator(_) | Source::Mirror { .. }
+            )
     }
 
     /// Frees the memory of records that are no longer needed here, if the answer takes longer.
@@ -228,6 +232,11 @@ impl Queue {
         for mut queued in rejected {
             queued.answer(Err(AppendError::NoProgress));
         }
+    }
+
+    /// Whether no item waits or is being proposed.
+    pub fn is_idle(&self) -> bool {
+        !self.lock().running
     }
 
     pub fn waiting_count(&self) -> usize {

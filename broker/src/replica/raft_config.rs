@@ -16,6 +16,7 @@ use openraft::impls::leader_id_std;
 use openraft::{OptionalSend, SnapshotPolicy};
 
 use super::in_flight::Pending;
+use super::mirror_entry::MirrorEntry;
 use super::state_machine::StateMachine;
 use super::tier_state::TierState;
 
@@ -74,6 +75,7 @@ impl fmt::Display for EntryData {
             EntryData::Batches(batches) => batches.fmt(f),
             EntryData::Control(Control::LogStart(offset)) => write!(f, "log start {offset}"),
             EntryData::Control(Control::Tier(tier)) => write!(f, "tier up to {}", tier.end_offset),
+            EntryData::Control(Control::Mirror(entry)) => write!(f, "mirror {:?}", entry.phase),
         }
     }
 }
@@ -85,6 +87,8 @@ pub enum Control {
     LogStart(Offset),
     /// Replaces what the replicas know about the bucket.
     Tier(TierState),
+    /// Replaces the partition's state in a mirror.
+    Mirror(MirrorEntry),
 }
 
 /// Record batches v2 of one partition, back to back.

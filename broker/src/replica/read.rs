@@ -10,7 +10,7 @@ use chronik_types::leadership::Leadership;
 use chronik_types::offset::Offset;
 
 use super::watermark::{Ends, Isolation};
-use super::{ReadError, Replica};
+use super::{ReadError, Replica, filler};
 use crate::blocking;
 
 /// In a request: the leader epoch is not checked.
@@ -80,7 +80,7 @@ impl Replica {
         if requested != NO_EPOCH && requested > current {
             return Err(ReadError::UnknownLeaderEpoch { requested, current });
         }
-        if leadership.is_leader && self.is_mounting() {
+        if leadership.is_leader && self.awaits_offsets() {
             Err(ReadError::NotLeader { leader: None })
         } else if leadership.is_leader {
             Ok(leadership)
@@ -94,7 +94,17 @@ impl Replica {
     /// Committed batches for a consumer; leader only. A leader that was replaced unnoticed may report an existing
     /// offset as past its log end: confirm with `leads_still` before you return that error.
     pub async fn read(&self, request: ReadRequest) -> Result<ReadResult, ReadError> {
-        self.check_leader(request.current_leader_epoch)?;
+        let leader_epoch = self
+            .check_leader(request.current_leader_epoch)?
+            .leader_epoch;
+        // The client has records from a later leader, or from a log that this cluster has lost.
+        if request.last_fetched_epoch > leader_epoch {
+            return Err(if Box::pin(self.leads_still(leader_epoch)).await {
+                self.out_of_range(request.offset)
+            } else {
+                ReadError::NotLeader { leader: None }
+            });
+        }
         let ends = self.ends();
         #[cfg(feature = "sabotage")]
         let ends = if crate::sabotage::is(crate::sabotage::Sabotage::ReadUncommitted) {
@@ -125,7 +135,7 @@ impl Replica {
         };
         if (requested != NO_EPOCH && requested != leader_epoch)
             || request.last_fetched_epoch != NO_EPOCH
-            || self.is_mounting()
+            || self.awaits_offsets()
             || !(log_start_offset..=ends.high_watermark).contains(&request.offset)
         {
             return Err(not_leader());
@@ -202,9 +212,11 @@ impl Replica {
     async fn read_local(&self, ends: Ends, request: &ReadRequest) -> Result<ReadResult, ReadError> {
         let mut result = self.empty_result(ends);
         let limit = ends.of(request.isolation);
-        result.records = self
-            .read_below(limit, request.offset, request.max_bytes)
-            .await?;
+        let mut next = Some(request.offset);
+        while let Some(from) = next {
+            result.records = self.read_below(limit, from, request.max_bytes).await?;
+            next = filler::skip(&result.records, limit);
+        }
         if request.isolation == Isolation::ReadCommitted {
             result.aborted = self.aborted_in(&result.records, ends).await?;
         }

@@ -30,6 +30,7 @@ use super::applied::Applied;
 use super::copy::Copies;
 use super::error::OpenError;
 use super::growth::Growth;
+use super::mirror_entry::MirrorEntry;
 use super::purge::{PurgeMarks, Upkeep};
 use super::raft_config::{
     AppendResult, Batches, Control, Entry, EntryData, LogId, Membership, PartitionSnapshot,
@@ -116,6 +117,12 @@ impl ReplicaState {
 
     pub fn tier(&self) -> Option<TierState> {
         *self.tier.lock()
+    }
+
+    /// The last applied mirror entry, and the high watermark of the same moment.
+    pub(super) fn mirror(&self) -> (Option<MirrorEntry>, Offset) {
+        let applied = self.applied();
+        (applied.mirror, applied.high_watermark)
     }
 
     fn set_tier(&self, applied: &mut Applied, entry: TierState) {
@@ -211,6 +218,11 @@ impl ReplicaState {
             }
             EntryPayload::Normal(EntryData::Control(Control::Tier(tier))) => {
                 self.set_tier(&mut applied, *tier)
+            }
+            EntryPayload::Normal(EntryData::Control(Control::Mirror(entry))) => {
+                if entry.forgets_producers(applied.mirror.replace(*entry)) {
+                    applied.producers = ProducerTable::default();
+                }
             }
             EntryPayload::Normal(EntryData::Batches(Batches { bytes, .. })) => {
                 for batch in record_batch::batches(bytes) {

@@ -23,7 +23,7 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::time::Instant;
 
 use super::raft_config::{Batches, Control, EntryData};
-use super::{AppendError, ReadError, ReadRequest, ReadResult, Replica, TierState};
+use super::{AppendError, ReadError, ReadRequest, ReadResult, Replica, TierState, filler};
 
 /// How long a failed read is shown to operators. Later failures of the partition replace it, but are not logged.
 const FAILURE_KEPT: Duration = Duration::from_secs(60);
@@ -179,13 +179,17 @@ impl Replica {
         mut result: ReadResult,
     ) -> Result<ReadResult, ReadError> {
         let (reads, source) = self.tier_source()?;
-        let read = reads
-            .reader
-            .read(source, request.offset.0, request.max_bytes)
-            .await;
-        let read = reads
-            .noted(self, read)?
-            .ok_or_else(|| self.out_of_range(request.offset))?;
+        let mut from = request.offset;
+        let read = loop {
+            let read = reads.reader.read(source, from.0, request.max_bytes).await;
+            let read = reads
+                .noted(self, read)?
+                .ok_or_else(|| self.out_of_range(request.offset))?;
+            match filler::skip(&read.batches, Offset(source.end_offset)) {
+                Some(next) => from = next,
+                None => break read,
+            }
+        };
         reads
             .read_bytes
             .inc_by(read.batches.iter().map(|batch| batch.len() as u64).sum());

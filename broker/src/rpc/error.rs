@@ -128,7 +128,9 @@ impl From<&AppendError> for WireError {
                 PartitionError::InvalidProducerEpoch
             }
             AppendError::Storage => PartitionError::Storage,
-            AppendError::ReadOnly => PartitionError::ReadOnly,
+            AppendError::ReadOnly | AppendError::Mirrored | AppendError::Sealed => {
+                PartitionError::ReadOnly
+            }
         };
         WireError {
             error,

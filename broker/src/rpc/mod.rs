@@ -10,6 +10,7 @@ pub mod groups;
 mod groups_test;
 pub mod health;
 pub mod holdings;
+pub mod mirrors;
 pub mod samples;
 pub mod segments;
 pub mod settings;

@@ -11,6 +11,7 @@ mod cut_off_test;
 mod life_test;
 mod lost_entries_test;
 mod metrics_test;
+mod mirror_test;
 mod rebuild_test;
 mod resting_test;
 mod transactions_test;

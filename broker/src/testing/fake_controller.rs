@@ -82,7 +82,7 @@ impl FakeController {
         self.image.lock()
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut ClusterImage) -> T) -> T {
+    pub fn change<T>(&self, change: impl FnOnce(&mut ClusterImage) -> T) -> T {
         let mut image = self.lock();
         image.revision += 1;
         let result = change(&mut image);

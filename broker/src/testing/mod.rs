@@ -4,6 +4,7 @@ pub mod batches;
 pub mod cluster;
 mod cluster_test;
 pub mod fake_controller;
+pub mod fake_source;
 pub mod raft_log;
 pub mod values;
 pub mod wait;

@@ -4,6 +4,7 @@
 //! Invariant: a new start offset is the end of a segment, above the current one and not above the high watermark.
 
 use chronik_storage::SegmentSummary;
+use chronik_types::mirror::MirrorState;
 use chronik_types::offset::Offset;
 
 use crate::replica::LogConfig;
@@ -36,7 +37,11 @@ impl From<&SegmentSummary> for Extent {
 impl Retention {
     /// That of the whole log.
     pub fn of(config: &LogConfig) -> Retention {
-        match config.deletes && !config.tier.is_read_only() {
+        // A mirror follows the log start of its source.
+        let is_mirror = config
+            .mirror
+            .is_some_and(|goal| goal.state != MirrorState::Stopped);
+        match config.deletes && !config.tier.is_read_only() && !is_mirror {
             true => Retention {
                 ms: config.retention_ms,
                 bytes: config.retention_bytes,
@@ -141,6 +146,21 @@ mod tests {
     ) -> Option<Offset> {
         let extents: Vec<Extent> = log.iter().map(Extent::from).collect();
         Retention::of(config).target(&extents, now_ms, start, end)
+    }
+
+    #[test]
+    fn a_mirror_has_no_retention_of_its_own() {
+        for (state, ms) in [(MirrorState::Copying, -1), (MirrorState::Stopped, 5)] {
+            let mirror = Some(crate::replica::MirrorGoal { state, epoch: 1 });
+            assert_eq!(
+                Retention::of(&LogConfig {
+                    mirror,
+                    ..config(5, -1)
+                })
+                .ms,
+                ms
+            );
+        }
     }
 
     #[test]

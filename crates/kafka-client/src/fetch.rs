@@ -151,7 +151,7 @@ impl FetchSession {
         Ok(fetched)
     }
 
-    async fn connect(&self) -> Result<Connection, Error> {
+    async fn connect(&mut self) -> Result<Connection, Error> {
         let mut connection = self.client.connect(&self.address).await?;
         let answer = connection
             .call(metadata::VERSIONS, &metadata::request(Some(&[])))
@@ -167,7 +167,7 @@ impl FetchSession {
         Ok(connection)
     }
 
-    async fn topic_ids(&self, names: &BTreeSet<String>) -> Result<HashSet<TopicId>, Error> {
+    async fn topic_ids(&mut self, names: &BTreeSet<String>) -> Result<HashSet<TopicId>, Error> {
         let request = metadata::request(Some(&Vec::from_iter(names.iter().map(String::as_str))));
         let answer = self
             .client
@@ -181,7 +181,7 @@ impl FetchSession {
     }
 
     /// Apache Kafka does not say on which side of the log an offset is out of range.
-    async fn find_starts(&self, positions: &[FetchPosition], fetched: &mut [Fetched]) {
+    async fn find_starts(&mut self, positions: &[FetchPosition], fetched: &mut [Fetched]) {
         let mut asked = Vec::new();
         for (position, fetched) in positions.iter().zip(&*fetched) {
             if *fetched == Fetched::Failed(Error::Refused(ErrorCode::OFFSET_OUT_OF_RANGE)) {

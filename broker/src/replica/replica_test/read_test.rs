@@ -64,6 +64,18 @@ async fn fetches_outside_the_log_are_out_of_range() {
     cluster.ack(0, value("a")).await;
     let at_end = cluster.replica(0).read(fetch(1)).await;
     assert!(at_end.unwrap().records.is_empty());
+    let mut from_lost_log = fetch(1);
+    from_lost_log.last_fetched_epoch = LeaderEpoch(99);
+    // The answer is `NotLeader` if the leader is not confirmed in time.
+    let read = async || {
+        Some(cluster.replica(0).read(from_lost_log).await)
+            .filter(|read| !matches!(read, Err(ReadError::NotLeader { .. })))
+    };
+    let read = crate::testing::wait::wait_for("the leader is confirmed", read).await;
+    assert!(
+        matches!(read, Err(ReadError::OffsetOutOfRange { .. })),
+        "{read:?}"
+    );
     for offset in [-1, 2, i64::MAX] {
         let read = cluster.replica(0).read(fetch(offset)).await;
         assert!(

@@ -174,6 +174,7 @@ impl Cluster {
             controllers: vec![self.controller.clone()],
             ..Config::default()
         };
+        config.mirror.fail_after_ms = 0;
         config.storage.wal_file_size_bytes = 4 * 1024 * 1024;
         // No reserve on a real disk: the test must also run on a machine whose disk is nearly full.
         let reserve_bytes = match self.disks.contains_key(&id) {

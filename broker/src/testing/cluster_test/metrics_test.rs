@@ -21,6 +21,12 @@ impl Cluster {
     }
 
     async fn shows(&self, series: &str) -> Option<()> {
+        let page = self.metrics_page().await;
+        page.lines().any(|line| line == series).then_some(())
+    }
+
+    /// That of broker 1.
+    pub async fn metrics_page(&self) -> String {
         let mut http = TcpStream::connect(self.brokers[&1].http_address)
             .await
             .unwrap();
@@ -28,7 +34,7 @@ impl Cluster {
         http.write_all(request).await.unwrap();
         let mut page = String::new();
         http.read_to_string(&mut page).await.unwrap();
-        page.lines().any(|line| line == series).then_some(())
+        page
     }
 }
 

@@ -11,11 +11,12 @@ use chronik_tier::manifest::Manifest;
 use chronik_tier::reader::{Read, Source};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
-use chronik_types::record_batch::{self, BatchHeader, HEADER_SIZE, LENGTH_PREFIX_SIZE, crc32c};
+use chronik_types::record_batch::{self, BatchHeader, crc32c};
 use tokio::time::Instant;
 
 use super::Tier;
 use super::pass::{Pass, PassError};
+use crate::replica::filler;
 
 /// In place of no limit: the batches have their offsets, so they must not be proposed twice in one leader epoch.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
@@ -114,19 +115,9 @@ impl Entry {
         Ok(())
     }
 
-    /// Adds batches without records and timestamps, like those that compaction has emptied.
     fn pad(&mut self, end: Offset) {
-        while self.end < end {
-            let count = i32::try_from(end.0 - self.end.0).unwrap_or(i32::MAX);
-            let mut batch = [0xff; HEADER_SIZE];
-            batch[8..12]
-                .copy_from_slice(&((HEADER_SIZE - LENGTH_PREFIX_SIZE) as i32).to_be_bytes());
-            batch[16] = 2;
-            batch[21..23].fill(0);
-            batch[23..27].copy_from_slice(&(count - 1).to_be_bytes());
-            batch[57..61].fill(0);
-            self.push(&batch, self.end.plus(count.into()));
-        }
+        filler::fill(&mut self.bytes, self.end..end, self.leader_epoch);
+        self.end = self.end.max(end);
     }
 
     /// Adds a batch without its producer. `record_batch` has the layout.

@@ -283,9 +283,9 @@ impl Pass {
         Ok(())
     }
 
-    pub async fn raise_log_start(&self, offset: Offset) -> Result<Offset, LogStartError> {
+    pub async fn raise_log_start(&self, offset: Offset) -> Result<Offset, AppendError> {
         self.replica
-            .raise_log_start(Some(offset), Instant::now() + PROPOSE_TIMEOUT)
+            .commit_log_start(&self.leadership, offset, Instant::now() + PROPOSE_TIMEOUT)
             .await
     }
 }

@@ -12,7 +12,7 @@ use chronik_types::record_batch::BatchHeader;
 
 use super::Tier;
 use super::pass::PassError;
-use crate::replica::Replica;
+use crate::replica::{Replica, filler};
 
 /// Uploads one segment and adds it to the writer, whose manifest the caller has to write. `until` is at most the last
 /// stable offset. Returns whether there was anything to upload.
@@ -81,7 +81,13 @@ fn add_chunk(
     high_watermark: Offset,
     max_bytes: usize,
 ) -> Result<Upload, PassError> {
-    let batches = log.read(Offset(upload.end_offset()), until, max_bytes)?;
+    let mut batches = log.read(Offset(upload.end_offset()), until, max_bytes)?;
+    // A read from the bucket has to find the batch that follows a filler.
+    let mut last = batches.len().saturating_sub(1);
+    while let Some(next) = filler::skip(&batches[last..], until) {
+        last = batches.len();
+        batches.extend(log.read(next, until, 1)?);
+    }
     let transactions = log.transactions_of(&batches, high_watermark)?;
     if let Some((producer_id, offset)) = transactions.open.iter().next() {
         return Err(PassError::Log(format!(

@@ -42,6 +42,8 @@ const TESTS: [(&str, &[&str]); 6] = [
         "",
         &[
             "broker/src/testing/cluster_test/metrics_test.rs",
+            "broker/src/testing/cluster_test/mirror_test/copy_test.rs",
+            "broker/src/testing/cluster_test/mirror_test/fault_test.rs",
             "controller/src/sample/sample_test.rs",
             "controller/tests/service/metrics.rs",
             "tests/tests/it/client_metrics.rs",

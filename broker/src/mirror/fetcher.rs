@@ -1,0 +1,159 @@
+//! Fetches from one broker of the source, for all partitions that it leads there and this broker leads here.
+//!
+//! Invariant: a partition is fetched from its committed end, and not while it appends. One that is slow or has errors
+//! is left out for a while, so it does not hold up the others.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_kafka_client::{Error, ErrorCode, FetchLimits, FetchPosition, FetchSession, Fetched};
+use chronik_types::clock::now_ms;
+use chronik_types::epoch::LeaderEpoch;
+use chronik_types::offset::Offset;
+use futures::FutureExt;
+use futures::future::join_all;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::copy::Answer;
+use super::partition::Led;
+use super::source::Source;
+use crate::replica::{MirrorEntry, MirrorFailure, SourceEpochs};
+
+const LONG_POLL: Duration = Duration::from_millis(500);
+/// Between two fetches without a backlog. Records gather at the source meanwhile, which saves most of the CPU time.
+const INTERVAL: Duration = Duration::from_millis(50);
+/// Each fetch has a cost for each partition, so the interval grows with their number.
+const INTERVAL_PER_PARTITION: Duration = Duration::from_micros(50);
+/// How long the next fetch waits for the appends of the last one.
+const APPEND_WAIT: Duration = Duration::from_millis(250);
+
+/// A partition, and its leader epoch at the source.
+pub type Route = (Arc<Led>, LeaderEpoch);
+
+struct Asked {
+    led: Arc<Led>,
+    entry: MirrorEntry,
+    end: Offset,
+}
+
+/// Runs until it is aborted.
+pub async fn run(
+    source: Arc<Source>,
+    mut session: FetchSession,
+    routes: watch::Receiver<Vec<Route>>,
+) {
+    for round in 0.. {
+        source.rate.paid().await;
+        let (began, asked_ms) = (Instant::now(), now_ms());
+        let (asked, positions, is_complete) = choose(&routes.borrow(), round, began);
+        if asked.is_empty() {
+            sleep(INTERVAL).await;
+            continue;
+        }
+        let limits = FetchLimits {
+            max_bytes: source.fetch_max_bytes(),
+            max_wait: if is_complete { LONG_POLL } else { INTERVAL },
+        };
+        let answers = session.fetch(&positions, limits).await;
+        let answers = answers.unwrap_or_else(|error| vec![Fetched::Failed(error); asked.len()]);
+        let (mut jobs, mut bytes, mut ends) = (Vec::new(), 0, Vec::new());
+        for ((asked, position), fetched) in asked.into_iter().zip(&positions).zip(answers) {
+            if let Fetched::Records(records) = &fetched
+                && !records.batches.is_empty()
+            {
+                bytes += records.batches.len();
+                ends.push((asked.led.clone(), records.high_watermark));
+            }
+            jobs.extend(take(&source, asked, position.offset, asked_ms, fetched));
+        }
+        source.rate.charge(bytes, began);
+        // Jobs that take longer go on by themselves.
+        let _ = timeout(APPEND_WAIT, join_all(jobs)).await;
+        let has_backlog = ends
+            .drain(..)
+            .any(|(led, source_end)| led.replica.high_watermark() < source_end);
+        if !has_backlog && bytes < limits.max_bytes / 2 {
+            sleep_until(
+                began + LONG_POLL.min(INTERVAL + INTERVAL_PER_PARTITION * positions.len() as u32),
+            )
+            .await;
+        }
+    }
+}
+
+/// The partitions to fetch now, and whether those are all. They take turns at the front, where a batch of any size
+/// fits, in case the source grants no session.
+fn choose(routes: &[Route], round: usize, now: Instant) -> (Vec<Asked>, Vec<FetchPosition>, bool) {
+    let (later, first) = routes.split_at(round.checked_rem(routes.len()).unwrap_or(0));
+    let ask = |(led, leader_epoch): &Route| {
+        let (entry, end) = led.copying().filter(|_| !led.is_busy())?;
+        let progress = led.progress.lock();
+        let skip_to = progress.skip_to.filter(|start| *start > end);
+        let position = progress.may_fetch(now).then(|| FetchPosition {
+            topic: led.assigned.topic.clone(),
+            topic_id: led.assigned.source_topic_id,
+            partition: led.assigned.partition,
+            leader_epoch: *leader_epoch,
+            offset: skip_to.unwrap_or(end),
+            last_fetched_epoch: skip_to
+                .map_or(entry.source_epochs.last(end), |_| SourceEpochs::UNKNOWN),
+        })?;
+        Some((
+            Asked {
+                led: led.clone(),
+                entry,
+                end,
+            },
+            position,
+        ))
+    };
+    let (asked, positions): (Vec<_>, _) = first.iter().chain(later).filter_map(ask).unzip();
+    let is_complete = asked.len() == routes.len();
+    (asked, positions, is_complete)
+}
+
+/// Handles the answer for one partition.
+fn take(
+    source: &Arc<Source>,
+    asked: Asked,
+    fetch_offset: Offset,
+    asked_ms: i64,
+    fetched: Fetched,
+) -> Option<JoinHandle<()>> {
+    let Asked { led, entry, end } = asked;
+    // The partition has moved on during the fetch.
+    if led.copying() != Some((entry, end)) {
+        return None;
+    }
+    match fetched {
+        Fetched::Records(records) => {
+            let answer = Answer {
+                source: source.clone(),
+                led: led.clone(),
+                entry,
+                end,
+                fetch_offset,
+                asked_ms,
+                records,
+            };
+            if answer.note() {
+                return led.spawn(answer.copy().boxed());
+            }
+        }
+        Fetched::Nothing => {}
+        Fetched::Diverged => led.progress.lock().verdict = Some(MirrorFailure::Truncated),
+        Fetched::OutOfRange { log_start_offset } => {
+            led.progress.lock().skip_to = Some(log_start_offset);
+            if log_start_offset <= fetch_offset {
+                source.suspect(&led, MirrorFailure::Truncated, None);
+            }
+        }
+        Fetched::Failed(error @ Error::Refused(ErrorCode::CORRUPT_MESSAGE)) => {
+            source.suspect(&led, MirrorFailure::Broken, Some(&error.to_string()));
+        }
+        Fetched::Failed(error) => source.postpone(&led, &error),
+    }
+    None
+}

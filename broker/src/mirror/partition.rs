@@ -1,0 +1,211 @@
+//! A mirror partition that this broker leads, and the steps by which its log follows the image.
+//!
+//! Invariant: one job at a time writes to the log. It begins when the partition's queue is drained, and only the end of
+//! the leadership cuts it short. So each job decides on a log whose end is known.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use chronik_types::clock::now_ms;
+use chronik_types::id::{PartitionIndex, TopicId};
+use chronik_types::leadership::Leadership;
+use chronik_types::mirror::MirrorState;
+use chronik_types::offset::Offset;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use super::progress::Progress;
+use crate::replica::{AppendError, MirrorEntry, MirrorGoal, MirrorPhase, Replica};
+
+const DRAIN_RETRY: Duration = Duration::from_millis(5);
+
+/// What the image says about a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Assigned {
+    pub mirror: Arc<str>,
+    pub topic: Arc<str>,
+    pub source_topic_id: TopicId,
+    pub partition: PartitionIndex,
+    pub goal: MirrorGoal,
+}
+
+/// Replaced when the leadership or the image's state changes.
+pub struct Led {
+    pub assigned: Assigned,
+    pub replica: Arc<Replica>,
+    pub leadership: Leadership,
+    /// This and `turn` last as long as the leadership.
+    pub progress: Arc<Mutex<Progress>>,
+    turn: Arc<tokio::sync::Mutex<()>>,
+    is_settled: AtomicBool,
+}
+
+impl Led {
+    /// `before`: the same replica in the same leadership.
+    pub fn new(
+        assigned: Assigned,
+        replica: Arc<Replica>,
+        leadership: Leadership,
+        before: Option<&Led>,
+    ) -> Led {
+        let (progress, turn) = before
+            .map(|led| (led.progress.clone(), led.turn.clone()))
+            .unwrap_or_default();
+        Led {
+            assigned,
+            replica,
+            leadership,
+            progress,
+            turn,
+            is_settled: AtomicBool::new(false),
+        }
+    }
+
+    /// Whether the log has followed the image, and nothing from before that is in flight.
+    pub fn is_settled(&self) -> bool {
+        self.is_settled.load(Ordering::Acquire)
+    }
+
+    pub fn is_busy(&self) -> bool {
+        self.turn.try_lock().is_err()
+    }
+
+    /// The committed entry and the log's end, if the partition copies from the source that the image names.
+    pub fn copying(&self) -> Option<(MirrorEntry, Offset)> {
+        let (entry, end) = self.replica.mirror_entry();
+        let entry = entry
+            .filter(|entry| entry.epoch == self.assigned.goal.epoch && entry.phase.fetches())?;
+        self.is_settled().then_some((entry, end))
+    }
+
+    /// Starts a job, unless one runs.
+    pub fn spawn(
+        self: &Arc<Self>,
+        job: BoxFuture<'static, Result<(), AppendError>>,
+    ) -> Option<JoinHandle<()>> {
+        let (turn, led) = (self.turn.clone().try_lock_owned().ok()?, self.clone());
+        Some(tokio::spawn(async move {
+            let mut leadership = led.replica.leadership();
+            let lost = async { drop(leadership.wait_for(|now| *now != led.leadership).await) };
+            let work = async {
+                while !led.replica.is_drained() {
+                    sleep(DRAIN_RETRY).await;
+                }
+                if let Err(error) = job.await {
+                    let problem = format!("this cluster cannot append to the partition: {error}");
+                    led.progress.lock().postpone(problem, Instant::now());
+                }
+            };
+            tokio::select! {
+                biased;
+                () = lost => {}
+                () = work => {}
+            }
+            drop(turn);
+        }))
+    }
+
+    /// Starts the steps that are due.
+    pub fn follow(self: &Arc<Self>) -> Option<JoinHandle<()>> {
+        let is_due = !self.is_settled() || self.progress.lock().verdict.is_some();
+        // Until the replica has the same image, it may take clients' records.
+        if !is_due
+            || self.replica.mirror_goal() != Some(self.assigned.goal)
+            || self.replica.is_mounting()
+        {
+            return None;
+        }
+        self.spawn(self.clone().take_steps().boxed())
+    }
+
+    async fn take_steps(self: Arc<Self>) -> Result<(), AppendError> {
+        let (goal, replica) = (self.assigned.goal, &self.replica);
+        let partition = replica.log().name();
+        loop {
+            let (entry, end) = replica.mirror_entry();
+            let is_copy = entry.is_some_and(|entry| entry.phase.is_copy());
+            let next = if let Some(entry) =
+                entry.filter(|entry| entry.phase == MirrorPhase::Stopping)
+            {
+                replica.abort_mirrored(&self.leadership).await?;
+                info!(%partition, end_offset = %entry.end_offset, aborted = entry.aborted_count, "mirror partition stops");
+                MirrorEntry {
+                    phase: MirrorPhase::Stopped,
+                    ..entry
+                }
+            } else if goal.is_met_by(entry) {
+                break;
+            } else if !is_copy
+                && goal.state == MirrorState::Copying
+                && !replica.open_transactions().is_empty()
+            {
+                self.progress.lock().problem =
+                    Some("a transaction of this cluster is still open".to_owned());
+                return Ok(());
+            } else {
+                let mut seen = std::mem::take(&mut *self.progress.lock());
+                let copy = entry
+                    .filter(|_| is_copy)
+                    .map(|entry| seen.update(entry, end));
+                next_entry(goal, copy, end, replica.open_transactions().len())
+            };
+            replica.publish_mirror(&self.leadership, next).await?;
+        }
+        self.is_settled.store(true, Ordering::Release);
+        let verdict = self.progress.lock().verdict;
+        if let Some((failure, (entry, end))) = verdict.zip(self.copying()) {
+            let failed = MirrorEntry {
+                phase: MirrorPhase::Failed(failure),
+                ..self.progress.lock().update(entry, end)
+            };
+            replica.publish_mirror(&self.leadership, failed).await?;
+            let (mirror, seen) = (&self.assigned.mirror, self.progress.lock().problem.take());
+            let reason = seen.unwrap_or_else(|| failure.to_string());
+            warn!(%mirror, %partition, end_offset = %end, reason, "mirror partition failed; its records stay readable");
+        }
+        let mut progress = self.progress.lock();
+        progress.verdict = None;
+        progress.succeeded(true);
+        Ok(())
+    }
+}
+
+/// The next step to a goal that is newer than the log. `copy`: the last entry, if the log is a copy.
+fn next_entry(
+    goal: MirrorGoal,
+    copy: Option<MirrorEntry>,
+    end: Offset,
+    open_count: usize,
+) -> MirrorEntry {
+    let fresh = MirrorEntry {
+        synced_ms: now_ms(),
+        end_offset: end,
+        ..MirrorEntry::default()
+    };
+    let mut next = MirrorEntry {
+        epoch: goal.epoch,
+        ..copy.unwrap_or(fresh)
+    };
+    next.phase = match (goal.state, copy) {
+        (MirrorState::Copying, Some(copy)) if copy.phase.fetches() => copy.phase,
+        (MirrorState::Copying, _) if end == Offset::ZERO => MirrorPhase::Starting,
+        (MirrorState::Copying, _) => MirrorPhase::Copying,
+        (MirrorState::Held, None) => MirrorPhase::Sealed,
+        (MirrorState::Stopping | MirrorState::Stopped, None) => MirrorPhase::Stopped,
+        (state, Some(copy)) => {
+            // A copy has to end before it is sealed, so that goal stays unmet.
+            if state == MirrorState::Held {
+                next.epoch = copy.epoch;
+            }
+            (next.end_offset, next.aborted_count) =
+                (end, open_count.try_into().unwrap_or(u16::MAX));
+            MirrorPhase::Stopping
+        }
+    };
+    next
+}

@@ -1,0 +1,171 @@
+//! What a leader has seen of a partition's source: how far behind the copy is, and what goes wrong.
+//!
+//! Invariant: no I/O, and times are inputs. Lag is measured on this cluster's clock, never by records' timestamps.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use chronik_types::backoff::Backoff;
+use chronik_types::offset::Offset;
+use tokio::time::Instant;
+
+use crate::replica::{MirrorEntry, MirrorFailure};
+
+const SAMPLES_MAX: usize = 64;
+/// An idle source answers several times within this time.
+const CONTACT_FRESH_MS: i64 = 5_000;
+/// A partition fails only after so many answers that show the same fault.
+const SIGHTINGS_MIN: u32 = 3;
+
+#[derive(Debug)]
+pub struct Progress {
+    /// The source's high watermark and the time of the last answer.
+    contact: Option<(Offset, i64)>,
+    /// Ends of the source that the log has yet to reach, with their times. Oldest first.
+    samples: VecDeque<(Offset, i64)>,
+    synced_ms: i64,
+    /// The source's log start, while it is above this log's end.
+    pub skip_to: Option<Offset>,
+    /// Why the last attempt has failed.
+    pub problem: Option<String>,
+    suspicion: Option<(MirrorFailure, Instant, u32)>,
+    /// A failure that is certain, and has yet to be committed.
+    pub verdict: Option<MirrorFailure>,
+    retry_at: Option<Instant>,
+    backoff: Backoff,
+}
+
+impl Default for Progress {
+    fn default() -> Self {
+        Progress {
+            contact: None,
+            samples: VecDeque::new(),
+            synced_ms: 0,
+            skip_to: None,
+            problem: None,
+            suspicion: None,
+            verdict: None,
+            retry_at: None,
+            backoff: super::BACKOFF,
+        }
+    }
+}
+
+impl Progress {
+    /// Notes the source's end, from an answer to a request at `asked_ms`.
+    pub fn heard(&mut self, source_end: Offset, asked_ms: i64) {
+        self.contact = Some((source_end, asked_ms));
+        while self
+            .samples
+            .back()
+            .is_some_and(|(end, _)| *end >= source_end)
+        {
+            self.samples.pop_back();
+        }
+        self.samples.push_back((source_end, asked_ms));
+        if self.samples.len() > SAMPLES_MAX {
+            let span = |at: &usize| self.samples[at + 1].1.abs_diff(self.samples[at - 1].1);
+            let densest = (1..SAMPLES_MAX).min_by_key(span).unwrap_or(1);
+            self.samples.remove(densest);
+        }
+    }
+
+    /// The entry with what was seen since it was committed, for a log that ends at `end`.
+    pub fn update(&mut self, mut entry: MirrorEntry, end: Offset) -> MirrorEntry {
+        while let Some((_, time_ms)) = self.samples.pop_front_if(|(sample, _)| *sample <= end) {
+            self.synced_ms = time_ms;
+        }
+        entry.synced_ms = entry.synced_ms.max(self.synced_ms);
+        if let Some(contact) = self.contact {
+            (entry.source_end_offset, entry.contact_ms) = contact;
+        }
+        entry
+    }
+
+    /// An answer that lacks the records which are due says nothing about a suspected fault.
+    pub fn succeeded(&mut self, is_conclusive: bool) {
+        if is_conclusive || self.suspicion.is_none() {
+            (self.problem, self.suspicion, self.retry_at) = (None, None, None);
+            self.backoff.reset();
+        }
+    }
+
+    pub fn postpone(&mut self, problem: String, now: Instant) {
+        self.problem = Some(problem);
+        self.retry_at = Some(now + self.backoff.next_delay());
+    }
+
+    /// Notes a fault, which may come from a broker with old metadata or from the network. It is certain once it has
+    /// lasted for `patience`.
+    pub fn suspect(&mut self, failure: MirrorFailure, patience: Duration, now: Instant) {
+        let (_, since, count) = self
+            .suspicion
+            .filter(|(known, ..)| *known == failure)
+            .unwrap_or((failure, now, 0));
+        let count = count.saturating_add(1);
+        self.suspicion = Some((failure, since, count));
+        if count >= SIGHTINGS_MIN && now - since >= patience {
+            self.verdict.get_or_insert(failure);
+        }
+    }
+
+    pub fn may_fetch(&self, now: Instant) -> bool {
+        self.verdict.is_none() && self.retry_at.is_none_or(|at| at <= now)
+    }
+}
+
+/// The lag in time of a log that ends at `end`.
+pub fn lag_ms(entry: &MirrorEntry, end: Offset, now_ms: i64) -> u64 {
+    let is_fresh = now_ms.saturating_sub(entry.contact_ms) < CONTACT_FRESH_MS;
+    if is_fresh && end >= entry.source_end_offset {
+        0
+    } else {
+        age_ms(entry.synced_ms, now_ms)
+    }
+}
+
+pub fn age_ms(time_ms: i64, now_ms: i64) -> u64 {
+    now_ms.saturating_sub(time_ms).try_into().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lag_is_the_age_of_the_newest_end_that_is_copied() {
+        let mut progress = Progress::default();
+        for second in 1..=1000 {
+            progress.heard(Offset(second), second * 1000);
+        }
+        assert_eq!(progress.samples.len(), SAMPLES_MAX);
+        let mut lag = |end, second: i64| {
+            lag_ms(
+                &progress.update(MirrorEntry::default(), Offset(end)),
+                Offset(end),
+                second * 1000,
+            ) / 1000
+        };
+        assert_eq!(lag(0, 1000), 1000);
+        assert!((400..450).contains(&lag(600, 1000)));
+        assert_eq!(lag(1000, 1001), 0);
+        assert_eq!(lag(1000, 1060), 60, "a silent source may have more");
+    }
+
+    #[test]
+    fn a_fault_is_certain_only_if_it_lasts() {
+        let (mut progress, start, second) =
+            (Progress::default(), Instant::now(), Duration::from_secs(1));
+        for (seconds, is_certain) in [
+            ([0, 1, 9], false),
+            ([11, 12, 13], false),
+            ([14, 15, 24], true),
+        ] {
+            for at in seconds {
+                progress.suspect(MirrorFailure::Deleted, second * 10, start + second * at);
+            }
+            assert_eq!(progress.verdict.is_some(), is_certain);
+            progress.succeeded(true);
+        }
+    }
+}

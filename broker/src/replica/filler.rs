@@ -1,0 +1,44 @@
+//! Fillers: batches without records, timestamps and producer. They stand for offsets that a source or a backup lacks,
+//! because the Raft log has no gaps.
+//!
+//! Invariant: a fetch never returns fillers alone if a batch follows them. Some clients would stall on that answer.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use chronik_types::epoch::LeaderEpoch;
+use chronik_types::offset::Offset;
+use chronik_types::record_batch::{self, HEADER_SIZE, LENGTH_PREFIX_SIZE, crc32c};
+
+/// Appends one filler for each 2^31 offsets. `record_batch` has the layout.
+pub fn fill(out: &mut Vec<u8>, mut gap: Range<Offset>, leader_epoch: LeaderEpoch) {
+    while gap.start < gap.end {
+        let count = i32::try_from(gap.end.0 - gap.start.0).unwrap_or(i32::MAX);
+        let mut batch = [0xff; HEADER_SIZE];
+        record_batch::stamp(&mut batch, gap.start, leader_epoch);
+        batch[8..12].copy_from_slice(&((HEADER_SIZE - LENGTH_PREFIX_SIZE) as i32).to_be_bytes());
+        batch[16] = 2;
+        batch[21..23].fill(0);
+        batch[23..27].copy_from_slice(&(count - 1).to_be_bytes());
+        batch[57..61].fill(0);
+        let crc = crc32c(&batch[21..]);
+        batch[17..21].copy_from_slice(&crc.to_be_bytes());
+        out.extend_from_slice(&batch);
+        gap.start = gap.start.plus(count.into());
+    }
+}
+
+/// Where to read instead, if a read has found only fillers and more follows below `limit`.
+pub fn skip(read: &[Bytes], limit: Offset) -> Option<Offset> {
+    let mut next = None;
+    for (_, header) in read
+        .iter()
+        .flat_map(|bytes| record_batch::batches(bytes).flatten())
+    {
+        if header.record_count > 0 || header.is_idempotent() {
+            return None;
+        }
+        next = Some(header.next_offset());
+    }
+    next.filter(|next| *next < limit)
+}

@@ -1,0 +1,144 @@
+//! A source that loses records or sends wrong ones: the partition says why it stops, and keeps what it has.
+
+use super::*;
+use crate::testing::batches::keyed;
+
+/// Each partition has copied the offsets 0 and 1.
+async fn copy_two(test: &Test, partition_count: u64) -> Vec<(i64, u32)> {
+    for partition in 0..partition_count {
+        test.log(partition, |log| {
+            (0..2).for_each(|offset| log.append(offset, keyed(&[0], &[Some(b"k")])))
+        });
+    }
+    test.set_state(MirrorState::Copying);
+    for partition in 0..partition_count {
+        test.catches_up(partition).await;
+    }
+    test.source_contents(0)
+}
+
+#[tokio::test]
+async fn a_truncated_or_broken_partition_fails_alone_and_stays_failed() {
+    let mut test = Test::start(5, &[1]).await;
+    let copied = copy_two(&test, 5).await;
+    // The source's epoch has to survive a restart.
+    test.cluster.stop_in_order(1).await;
+    test.log(0, |log| {
+        log.batches.pop();
+        log.epoch += 1;
+        (1..5).for_each(|offset| log.append(offset, value("another")));
+    });
+    test.log(1, |log| *log = Log::default());
+    for partition in 2..5 {
+        test.log(partition, |log| log.append(2, value("third")));
+    }
+    test.log(2, |log| log.batches[2].1[68] ^= 1);
+    test.log(3, |log| log.batches[2].1[16] = 1);
+    test.cluster.start_broker(1, None);
+    for (partition, cause) in (0..).zip(["truncated", "truncated", "broken", "format 0 or 1"]) {
+        test.fails(partition, cause).await;
+        assert_eq!(test.contents(partition, 0).await, copied);
+    }
+    test.catches_up(4).await;
+    test.metric("chronik_broker_mirror_failed_partitions", |count| {
+        count == 4.0
+    })
+    .await;
+    assert_eq!(test.produce(value("local")).await, PartitionError::ReadOnly);
+
+    test.cluster.kill(1);
+    test.log(2, |log| log.batches[2].1[68] ^= 1);
+    test.cluster.start_broker(1, None);
+    test.fails(2, "stopped at offset 2").await;
+    // A new epoch tries again.
+    test.set_state(MirrorState::Copying);
+    test.catches_up(2).await;
+    test.fails(0, "truncated").await;
+    test.set_state(MirrorState::Stopping);
+    test.reaches(0, MirrorPhase::Stopped).await;
+    assert_eq!(test.produce(value("local")).await, PartitionError::None);
+    test.cluster.end();
+}
+
+#[tokio::test]
+async fn nothing_is_taken_from_another_topic_or_cluster() {
+    let test = Test::start(1, &[1]).await;
+    // Version 12 fetches by name.
+    test.source.lock().fetch_version = 12;
+    let copied = copy_two(&test, 1).await;
+    for (cluster_id, topic_id, cause) in [
+        ("source", Some([8; 16]), "created it again"),
+        ("source", None, "has deleted the topic"),
+        ("another", None, "another cluster"),
+    ] {
+        {
+            let mut source = test.source.lock();
+            (source.cluster_id, source.topic_id) = (cluster_id, topic_id);
+        }
+        test.log(0, |log| {
+            log.start = 2;
+            log.append(log.end, value("foreign"));
+        });
+        if topic_id.is_none() {
+            test.set_state(MirrorState::Copying);
+        }
+        test.fails(0, cause).await;
+        assert_eq!(test.contents(0, 0).await, copied);
+    }
+    test.cluster.end();
+}
+
+#[tokio::test]
+async fn offsets_that_the_source_has_deleted_are_counted_and_leave_no_transaction_open() {
+    let test = Test::start(1, &[1]).await;
+    test.log(0, |log| log.append(0, transactional(7, 0, 0, 2)));
+    test.set_state(MirrorState::Copying);
+    test.catches_up(0).await;
+    test.log(0, |log| {
+        *log = Log {
+            start: 40,
+            epoch: 1,
+            ..Log::default()
+        };
+        log.append(40, value("later"));
+    });
+    let state = test.catches_up(0).await;
+    assert_eq!(
+        (state.lost_offset_count, state.open_transaction_count),
+        (38, 0)
+    );
+    assert_eq!(test.contents(0, 40).await, test.source_contents(0));
+    test.metric("chronik_broker_mirror_lost_offsets_total", |count| {
+        count == 38.0
+    })
+    .await;
+    test.cluster.end();
+}
+
+#[tokio::test]
+async fn an_outage_fails_only_the_partition_whose_tombstones_may_be_gone() {
+    let test = Test::start(2, &[1]).await;
+    test.set_config("cleanup.policy", "compact");
+    test.set_config("delete.retention.ms", "100");
+    let copied = copy_two(&test, 2).await;
+    test.source.lock().is_down = true;
+    let is_cut_off = |one: &MirrorPartition| {
+        one.reason.contains("no connection") && one.contact_age_ms > Some(200)
+    };
+    test.reports(0, "an outage", &is_cut_off).await;
+    test.metric("chronik_broker_mirror_fetch_errors_total", |count| {
+        count > 6.0
+    })
+    .await;
+    test.log(0, |log| log.append(3, value("after a removed tombstone")));
+    test.log(1, |log| log.append(2, value("not compacted yet")));
+    test.source.lock().is_down = false;
+    test.fails(0, "delete.retention.ms").await;
+    assert_eq!(test.contents(0, 0).await, copied);
+    test.catches_up(1).await;
+
+    test.set_config("delete.retention.ms", "86400000");
+    test.set_state(MirrorState::Copying);
+    test.catches_up(0).await;
+    test.cluster.end();
+}
