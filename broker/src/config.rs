@@ -4,7 +4,7 @@
 
 mod validation;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -157,8 +157,12 @@ settings! {
         rpc_listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 7101));
         /// Advertised address (`host:port`) for gateways and other brokers. Default: `rpc-listen`.
         rpc_advertised: Option<String> = None;
-        /// `host:port` of the controllers' gRPC services.
+        /// The IP address that the advertised name stands for now. Other services try it before what DNS answers.
+        rpc_advertised_ip: Option<IpAddr> = None;
+        /// `host:port` of the controllers' gRPC services, or `srv:NAME`. One is enough: the others are learned.
         controllers: Vec<String> = Vec::new(), required;
+        /// `IP:port` of the name servers for the names of other services. Empty: those of the system.
+        name_servers: Vec<SocketAddr> = Vec::new();
         /// Address to listen on for `/metrics`, `/healthz` and `/readyz`.
         http_listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 9645));
         /// Memory of this process, at least 192 MiB. Pools and caches get shares of it. Not set: three quarters of the

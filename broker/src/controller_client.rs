@@ -2,11 +2,13 @@
 //! and reports the partitions led here.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use chronik_client::names::Names;
 use chronik_client::{
     CALL_TIMEOUT, Joins, Member, Registered, SecurityReporter, Session, Sessions, rpc,
 };
@@ -16,6 +18,7 @@ use chronik_types::cluster_image::{ClusterImage, TRANSACTION_VERSION};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::BrokerEpoch;
 use chronik_types::id::{BrokerId, RaftGroupId};
+use chronik_types::members::MemberId;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{Response, Status};
@@ -32,6 +35,7 @@ pub struct Registration {
     pub broker_id: BrokerId,
     pub incarnation_id: Uuid,
     pub rpc_address: String,
+    pub rpc_ip: Option<IpAddr>,
     pub rack: Option<String>,
     pub storage_id: Uuid,
 }
@@ -44,6 +48,7 @@ pub struct ClientOptions {
     pub held: HeldLogs,
     pub security: SecurityReporter,
     pub tls: ProcessTls,
+    pub names: Names,
     pub stop: CancellationToken,
 }
 
@@ -89,11 +94,19 @@ struct Broker {
 impl ControllerClient {
     /// Loads the saved image. Contacts no controller before `start`.
     pub fn open(options: ClientOptions) -> Result<Self, ClientError> {
+        let own = &options.registration;
+        let cluster = rpc::OwnCluster::default()
+            .with_tls(options.tls)
+            .with_names(options.names);
         let client = chronik_client::ControllerClient::open(chronik_client::ClientOptions {
             controllers: options.controllers,
             data_dir: options.data_dir,
             joins: Joins::ClusterOfData,
-            tls: options.tls,
+            cluster: cluster.as_member(
+                MemberId::Broker(own.broker_id),
+                &own.rpc_address,
+                own.rpc_ip,
+            ),
             stop: options.stop,
         })?;
         let saved = incarnations(
@@ -214,7 +227,7 @@ impl Member for Broker {
     ) -> Result<Registered<BrokerEpoch>, Status> {
         let broker = &self.registration;
         let request = v1::RegisterBrokerRequest {
-            rpc_ip: String::new(),
+            rpc_ip: broker.rpc_ip.map(|ip| ip.to_string()).unwrap_or_default(),
             broker_id: broker.broker_id.0,
             incarnation_id: chronik_proto::uuid_bytes(broker.incarnation_id),
             rpc_address: broker.rpc_address.clone(),

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail};
 use chronik_types::clock::now_ms;
+use chronik_types::members::is_about_members;
 use uuid::Uuid;
 
 use crate::config::Config;
@@ -141,8 +142,17 @@ async fn restore_into(config: &Config, from: &Path) -> anyhow::Result<Restored> 
     // The group comes from the configuration, not from the backup.
     dump.controller_leader = None;
     dump.controllers.clear();
-    let group = config.group();
-    let voters: BTreeSet<NodeId> = group.iter().map(|c| NodeId::founder(c.id)).collect();
+    dump.resources
+        .retain(|resource| !is_about_members(resource));
+    let voters: BTreeSet<NodeId> = config
+        .founder_ids()
+        .into_iter()
+        .map(NodeId::founder)
+        .collect();
+    anyhow::ensure!(
+        voters.contains(&NodeId::founder(config.controller_id)),
+        "a restore founds a new group: founder-count must include this controller"
+    );
     let database = folder.join(RESTORED_NAME);
     backup::write_restored(&database, &dump, &raft::restored_start(&voters)?).await?;
     let synced = File::open(&database).and_then(|file| file.sync_all());

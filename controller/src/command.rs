@@ -4,6 +4,7 @@
 //! applied to. The leader chooses time, random values and ids before it proposes the command.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use chronik_types::cluster_image::{
     ClusterSettings, Controller, Drain, Gateway, ReassignmentCause,
@@ -24,6 +25,11 @@ use crate::mirror::command::MirrorCommand;
 pub enum Command {
     /// Every new leader proposes this first.
     BecomeLeader(BecomeLeader),
+    /// Records where a member is now. Needs `ClusterLevel::V0_2`.
+    LocateController {
+        controller: Controller,
+        ip: Option<IpAddr>,
+    },
     RegisterBroker(RegisterBroker),
     /// Fences brokers whose session ended or that shut down.
     FenceBrokers {
@@ -103,7 +109,7 @@ pub struct BecomeLeader {
     pub controller_id: ControllerId,
     /// Becomes the id of the cluster if it has none yet.
     pub cluster_id: String,
-    /// All controllers, from the leader's configuration.
+    /// The controllers whose addresses the leader has.
     pub controllers: Vec<Controller>,
     /// Counts only if the cluster has no id yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -122,6 +128,9 @@ pub struct RegisterBroker {
     pub broker_id: BrokerId,
     pub incarnation_id: Uuid,
     pub rpc_address: String,
+    /// Counts from `ClusterLevel::V0_2` on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rpc_ip: Option<IpAddr>,
     pub rack: Option<String>,
     pub storage_id: Uuid,
     /// The replicas whose logs the broker holds, if the controllers' state may be older than those logs.

@@ -6,7 +6,8 @@
 mod security;
 mod validation;
 
-use std::net::SocketAddr;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -70,7 +71,7 @@ settings! {
 settings! {
     /// Configuration of a controller.
     pub struct Config {
-        /// Id of this controller, 1 or more. It must be one of `controllers`.
+        /// Id of this controller, 1 or more. If `controllers` is set, it must be one of them.
         controller_id: u64 = 1;
         /// Folder for the database. Only one process can use it at a time.
         data_dir: PathBuf = PathBuf::from("data/controller"), folder;
@@ -80,9 +81,23 @@ settings! {
         rest_listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 8080));
         /// Folder with the three files of the web console, served instead of those in the program.
         console_dir: Option<PathBuf> = None;
-        /// All controllers (1, 3 or 5), the same list on each:
+        /// Without `discovery`: the controllers (1, 3 or 5) that found a cluster, the same list on each:
         /// `[{ id = 1, rpc-address = "host:port", rest-address = "host:port" }, ..]`. Empty: this controller alone.
         controllers: Vec<ControllerAddress> = Vec::new();
+        /// Where other controllers are found, instead of `controllers`: `host:port` of their gRPC services, or
+        /// `srv:NAME`. Needs `rpc-advertised` and `rest-advertised`.
+        discovery: Vec<String> = Vec::new();
+        /// With `discovery`: the controllers from id 1 to this number (1, 3 or 5) found a cluster if they find none.
+        /// 0: this controller only joins.
+        founder_count: u64 = 0;
+        /// Advertised address (`host:port`) of the gRPC services. Default: that in `controllers`, or `rpc-listen`.
+        rpc_advertised: Option<String> = None;
+        /// The IP address that the advertised name stands for now. Other services try it before what DNS answers.
+        rpc_advertised_ip: Option<IpAddr> = None;
+        /// Advertised address (`host:port`) of the REST API. Default: that in `controllers`, or `rest-listen`.
+        rest_advertised: Option<String> = None;
+        /// `IP:port` of the name servers for the names of other services. Empty: those of the system.
+        name_servers: Vec<SocketAddr> = Vec::new();
         /// Id of a new cluster. Empty: the first leader generates one.
         cluster_id: String = String::new();
         /// A broker or gateway without a heartbeat for this long is fenced.
@@ -130,16 +145,36 @@ settings! {
 }
 
 impl Config {
-    /// All controllers: those configured, or this one alone.
-    pub fn group(&self) -> Vec<ControllerAddress> {
-        if self.controllers.is_empty() {
-            return vec![ControllerAddress {
-                id: self.controller_id,
-                rpc_address: self.rpc_listen.to_string(),
-                rest_address: self.rest_listen.to_string(),
-            }];
+    /// The advertised addresses of this controller.
+    pub fn own_address(&self) -> ControllerAddress {
+        let listed = self
+            .controllers
+            .iter()
+            .find(|one| one.id == self.controller_id);
+        listed.cloned().unwrap_or_else(|| ControllerAddress {
+            id: self.controller_id,
+            rpc_address: self
+                .rpc_advertised
+                .clone()
+                .unwrap_or(self.rpc_listen.to_string()),
+            rest_address: self
+                .rest_advertised
+                .clone()
+                .unwrap_or(self.rest_listen.to_string()),
+        })
+    }
+
+    /// The controllers that would found a cluster. Once it exists, its members are those in the Raft log.
+    pub fn founder_ids(&self) -> BTreeSet<u64> {
+        if self.discovery.is_empty() {
+            self.controllers
+                .iter()
+                .map(|one| one.id)
+                .chain([self.controller_id])
+                .collect()
+        } else {
+            (1..=self.founder_count).collect()
         }
-        self.controllers.clone()
     }
 
     pub fn leader_wait(&self) -> Duration {

@@ -29,7 +29,7 @@ use crate::metrics::Metrics;
 use crate::mirror::Syncs;
 use crate::peers::Peers;
 use crate::placement::moves::Moves;
-use crate::raft::{ProposeError, RaftNode};
+use crate::raft::{NO_MEMBER, ProposeError, RaftNode};
 use crate::rpc::error;
 use crate::rules;
 use crate::sample::Samples;
@@ -259,6 +259,7 @@ impl Controller {
     /// Where `request` is decided; waits for a leader if none is known. `extra` is the time
     /// that the request itself may take.
     pub async fn route<T>(&self, request: &Request<T>, extra: Duration) -> Result<Route, Status> {
+        self.require_membership()?;
         let forwarded = request.metadata().contains_key(FORWARDED);
         let mut roles = self.inner.role.subscribe();
         let wait = self.inner.config.leader_wait();
@@ -278,11 +279,19 @@ impl Controller {
                     Ok(Route::Remote(Remote { channel, timeout }))
                 }
                 None => Err(Status::unavailable(format!(
-                    "no address is configured for controller {leader}, which leads"
+                    "controller {leader}, which leads, has no address"
                 ))),
             },
             Role::Waiting => Err(Status::unavailable("the controllers have no leader")),
         }
+    }
+
+    /// A controller outside the group has no current metadata, and sends its callers on.
+    pub fn require_membership(&self) -> Result<(), Status> {
+        if self.node().presence().is_outside() {
+            return Err(Status::unavailable(NO_MEMBER));
+        }
+        Ok(())
     }
 
     /// Adds to an answer the revision that it is based on.

@@ -1,11 +1,11 @@
-//! Commands that only an operator gives, because they cannot be undone. All came with `ClusterLevel::V0_2`.
+//! Commands that only an operator gives. All came with `ClusterLevel::V0_2`.
 //!
 //! Invariant: a decision names the state that it was planned on. If that has changed, nothing of it is applied.
 
-use chronik_types::cluster_image::Partition;
+use chronik_types::cluster_image::{Controller, Partition};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::LeaderEpoch;
-use chronik_types::id::{BrokerId, TopicId};
+use chronik_types::id::{BrokerId, ControllerId, TopicId};
 use chronik_types::recovery::RecoverySource;
 use chronik_types::resource_configs::{Configs, Resource};
 use serde::{Deserialize, Serialize};
@@ -24,6 +24,10 @@ pub enum Decision {
     /// These topics stay as the restored backup has them.
     KeepRestored(Vec<TopicId>),
     RecoverGroups(Vec<GroupRecovery>),
+    /// Lets the controller at these addresses become a voter.
+    AddController(Controller),
+    /// Comes after the change of the voters.
+    RemoveController(ControllerId),
 }
 
 /// Continues a partition without the majority of its replicas.

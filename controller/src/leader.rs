@@ -5,7 +5,6 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use chronik_telemetry::step::Step;
-use chronik_types::cluster_image::Controller as ControllerEntry;
 use chronik_types::id::ControllerId;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -14,6 +13,7 @@ use crate::admin::quorum::watch_progress;
 use crate::command::{BecomeLeader, Command};
 use crate::controller::{Controller, Role};
 use crate::liveness::Expired;
+use crate::members::{self, reach};
 use crate::placement;
 use crate::raft::Leadership;
 use crate::rules;
@@ -57,19 +57,10 @@ async fn lead(controller: &Controller, term: Option<u64>) {
         "" => Uuid::new_v4().simple().to_string(),
         name => name.to_owned(),
     };
-    let controllers = config
-        .group()
-        .into_iter()
-        .map(|address| ControllerEntry {
-            controller_id: ControllerId(address.id),
-            rpc_address: address.rpc_address,
-            rest_address: address.rest_address,
-        })
-        .collect::<Vec<_>>();
     let command = Command::BecomeLeader(BecomeLeader {
         controller_id: ControllerId(config.controller_id),
         cluster_id,
-        controllers,
+        controllers: members::at_take_over(controller),
         founding: crate::upgrade::founding(controller).await,
     });
     let step = Step::event("controller.take_over");
@@ -96,6 +87,8 @@ async fn lead(controller: &Controller, term: Option<u64>) {
     );
     tokio::join!(
         watch_sessions(controller),
+        reach::watch(controller),
+        members::record_addresses(controller),
         placement::run::run(controller),
         watch_progress(controller),
         crate::tier::run(controller),
@@ -129,11 +122,17 @@ async fn watch_sessions(controller: &Controller) {
     loop {
         let check = controller.liveness().next_check(Instant::now());
         tokio::time::sleep_until(check.into()).await;
+        // Sessions that become due during the check of this leader wait for the next round.
+        let now = Instant::now();
+        let is_due = controller.liveness().next_check(now) <= now;
+        if is_due {
+            reach::yield_if_cut_off(controller).await;
+        }
         let expired = {
             let mut liveness = controller.liveness();
             // Read under the lock: sessions that end leave the image first.
             liveness.adopt(&controller.image(), Instant::now());
-            liveness.expire(Instant::now())
+            liveness.expire(now)
         };
         if !expired.is_empty() {
             Step::event("controller.end_sessions")

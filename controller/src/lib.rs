@@ -24,6 +24,7 @@ pub mod raft;
 pub mod controller;
 mod lanes;
 pub mod leader;
+mod members;
 mod peers;
 mod stalls;
 
@@ -49,21 +50,25 @@ use std::io;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
+use chronik_client::names::Names;
+use chronik_client::rpc::OwnCluster;
 use chronik_rest::console::Console;
 use chronik_telemetry::http::{self, Health};
 use chronik_telemetry::process::ServiceConfig;
 use chronik_tier::Bucket;
+use chronik_types::id::ControllerId;
+use chronik_types::members::MemberId;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use crate::config::Config;
-use crate::controller::{Controller, Role};
+use crate::controller::Controller;
 use crate::db::Db;
+use crate::members::readiness;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
 use crate::raft::joining::Joining;
@@ -125,9 +130,24 @@ async fn start_parts(
     let tls = config.load_tls().map_err(|why| anyhow!(why))?;
     let security = security::Security::open(&config.security)?;
     let stop = CancellationToken::new();
+    let cluster = own_cluster(&config).with_tls(tls.clone());
     let (metrics, mut registry) = Metrics::with_tls(&tls);
+    cluster.names().register(&mut registry);
     let budget = config.memory_budget();
     budget.register(&mut registry, Vec::new);
+    cluster.limit_windows(budget);
+    let mut tasks = Tasks {
+        stop: stop.clone(),
+        tasks: Vec::new(),
+    };
+
+    // 0. Probes. They end if the start fails.
+    let (health, unfinished) = (Health::new(), stop.clone().drop_guard());
+    let (early, whole) = readiness::early_router(health.clone());
+    tasks.spawn(
+        "rest",
+        http::serve(listeners.rest, early, tls.http.clone(), stop.clone()).map(Ok),
+    );
 
     // 1. Database.
     let (db, contents, db_worker) =
@@ -145,18 +165,12 @@ async fn start_parts(
     }
 
     // 2. Raft, and the state that it recovers. A controller that took part before does so again at once.
-    let group = config.group();
-    let cluster =
-        chronik_client::rpc::OwnCluster::configured(&config.cluster_id).with_tls(tls.clone());
-    cluster.limit_windows(budget);
-    let raft_peers = Peers::new(&group, config.controller_id, &cluster)?;
-    let (joining, feed) = Joining::prepare(&config, raft_peers, db, contents).await?;
+    let peers = Peers::new(&config, &cluster);
+    let (joining, feed) = Joining::prepare(&config, peers.separate(), db, contents).await?;
     let node = joining.node().clone();
 
     // 3. Services. Forwarded requests use connections of their own, separate from Raft's.
     feed.events().count_in(&metrics.events);
-    let health = Health::new();
-    let peers = Peers::new(&group, config.controller_id, &cluster)?;
     let bucket = Bucket::open(&config.bucket, metrics.bucket_requests.clone())
         .context("cannot start threads")?;
     let controller = Controller::new(
@@ -172,10 +186,6 @@ async fn start_parts(
     let rest = rest::router(controller.clone(), registry.into(), health.clone())?
         .layer(axum::Extension(console));
 
-    let mut tasks = Tasks {
-        stop: stop.clone(),
-        tasks: Vec::new(),
-    };
     let rpc = rpc::serve(
         listeners.rpc,
         controller.clone(),
@@ -184,15 +194,16 @@ async fn start_parts(
         stop.clone(),
     );
     tasks.spawn("rpc", async move { Ok(rpc.await?) });
-    let rest = http::serve(listeners.rest, rest, tls.http.clone(), stop.clone());
-    tasks.spawn("rest", rest.map(Ok));
+    whole.send_replace(Some(rest.with_state(())));
     tasks.spawn("tls", tls.reload_until(stop.clone()).map(Ok));
-    let (mut images, identity_stop) = (controller.feed().subscribe(), stop.clone());
-    tasks.spawn("identity", async move {
-        let learned = images.wait_for(|image| cluster.learn(image));
-        drop(identity_stop.run_until_cancelled(learned).await);
-        identity_stop.cancelled().await;
-        Ok(())
+    let mut images = controller.feed().subscribe();
+    tasks.spawn_endless("identity", async move {
+        images.mark_changed();
+        while images.changed().await.is_ok() {
+            let image = images.borrow_and_update().clone();
+            cluster.learn(&image);
+            cluster.names().learn(&image);
+        }
     });
     let leader = leader::run(controller.clone(), stop.clone());
     tasks.spawn("leader", async move {
@@ -218,9 +229,9 @@ async fn start_parts(
         admin_stop.cancelled().await;
         Ok(())
     });
-    tasks.spawn(
+    tasks.spawn_endless(
         "readiness",
-        watch_readiness(controller.clone(), joining.obstacle(), health, stop.clone()),
+        readiness::watch(controller.clone(), joining.obstacle(), health),
     );
     let raft_stop = stop.clone();
     tasks.spawn("raft", async move {
@@ -233,15 +244,12 @@ async fn start_parts(
     // 4. Joining the group. Other controllers may have to be up for that.
     let joining_stop = stop.clone();
     tasks.spawn("joining", async move {
-        tokio::select! {
-            joined = joining.run() => {
-                joined?;
-                joining_stop.cancelled().await;
-                Ok(())
-            }
-            () = joining_stop.cancelled() => Ok(()),
-        }
+        joining_stop
+            .run_until_cancelled(joining.run())
+            .await
+            .unwrap_or(Ok(()))
     });
+    unfinished.disarm();
     info!(%rpc_address, %rest_address, "controller started");
     Ok(Running {
         controller,
@@ -249,6 +257,17 @@ async fn start_parts(
         tasks: tasks.tasks,
         db_worker,
     })
+}
+
+fn own_cluster(config: &Config) -> OwnCluster {
+    let member = MemberId::Controller(ControllerId(config.controller_id));
+    OwnCluster::configured(&config.cluster_id)
+        .with_names(Names::new(&config.name_servers))
+        .as_member(
+            member,
+            &config.own_address().rpc_address,
+            config.rpc_advertised_ip,
+        )
 }
 
 impl Running {
@@ -330,6 +349,21 @@ struct Tasks {
 }
 
 impl Tasks {
+    /// Spawns a task that is dropped when the process stops.
+    fn spawn_endless(
+        &mut self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        self.spawn(
+            name,
+            self.stop
+                .clone()
+                .run_until_cancelled_owned(task)
+                .map(|_| Ok(())),
+        );
+    }
+
     /// Spawns a task. If it ends before the process is asked to stop, the process stops.
     fn spawn(
         &mut self,
@@ -348,34 +382,5 @@ impl Tasks {
             result
         });
         self.tasks.push((name, task));
-    }
-}
-
-/// Reports the controller as ready while it is a full member of the group and a leader is known:
-/// then reads are current, writes reach the leader, and another controller may be stopped.
-async fn watch_readiness(
-    controller: Controller,
-    mut obstacle: watch::Receiver<Option<String>>,
-    health: Health,
-    stop: CancellationToken,
-) -> anyhow::Result<()> {
-    let mut roles = controller.role().subscribe();
-    let mut admin = controller.security().first_admin.is_pending.subscribe();
-    loop {
-        let role = *roles.borrow_and_update();
-        let lacks_admin = *admin.borrow_and_update();
-        match &*obstacle.borrow_and_update() {
-            Some(why) => health.set_ready(false, why),
-            None if role == Role::Waiting => {
-                health.set_ready(false, "the controllers have no leader")
-            }
-            None => health.set_ready(!lacks_admin, "the first administrator is not stored yet"),
-        }
-        tokio::select! {
-            changed = roles.changed() => if changed.is_err() { return Ok(()) },
-            Ok(()) = obstacle.changed() => {}
-            Ok(()) = admin.changed() => {}
-            () = stop.cancelled() => return Ok(()),
-        }
     }
 }

@@ -24,6 +24,7 @@ pub struct Liveness {
     timeout: Duration,
     brokers: HashMap<BrokerId, (BrokerEpoch, Instant)>,
     gateways: HashMap<String, (Uuid, Instant)>,
+    last_renewal: Option<Instant>,
     /// Gateways whose id was given to another process, and until when to remember that.
     lost_ids: HashMap<GatewaySession, Instant>,
 }
@@ -41,6 +42,7 @@ impl Liveness {
             timeout,
             brokers: HashMap::new(),
             gateways: HashMap::new(),
+            last_renewal: None,
             lost_ids: HashMap::new(),
             pulse_due: None,
         }
@@ -75,6 +77,7 @@ impl Liveness {
     }
 
     pub fn renew_broker(&mut self, session: BrokerSession, now: Instant) {
+        self.last_renewal = Some(now);
         let renewed = (session.broker_epoch, now + self.timeout);
         let kept = self.brokers.entry(session.broker_id).or_insert(renewed);
         // Ignore a late heartbeat of an earlier incarnation.
@@ -84,8 +87,14 @@ impl Liveness {
     }
 
     pub fn renew_gateway(&mut self, session: &GatewaySession, now: Instant) {
+        self.last_renewal = Some(now);
         let renewed = (session.incarnation_id, now + self.timeout);
         self.gateways.insert(session.gateway_id.clone(), renewed);
+    }
+
+    /// Whether any session was renewed in that time.
+    pub fn has_heard_within(&self, time: Duration, now: Instant) -> bool {
+        self.last_renewal.is_some_and(|at| now < at + time)
     }
 
     pub fn end_broker(&mut self, session: BrokerSession) {

@@ -1,56 +1,203 @@
-//! gRPC channels to the other controllers. Each connects on first use and stays open.
+//! The addresses of the controllers, and gRPC channels to them. Each connects on first use and stays open.
 //!
-//! Invariant: a channel reconnects by itself. A peer that is down costs one refused
-//! connection per request, and nothing while idle.
+//! Invariant: having an address makes no controller a member. A member's address changes only on the word of its own
+//! disk, of the leader's log, or of the list in the settings.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
 
-use chronik_client::rpc::{self, Channel, InvalidAddress, OwnCluster, ServiceRole};
+use chronik_client::rpc::{self, Channel, OwnCluster};
+use chronik_types::cluster_image::{ClusterImage, Controller as Addresses};
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::id::ControllerId;
+use parking_lot::Mutex;
 
-use crate::config::ControllerAddress;
+use crate::config::{Config, ControllerAddress};
+use crate::image_feed::ImageFeed;
 
-/// Channels by controller id. Cheap to clone.
-#[derive(Debug, Clone)]
+/// Bounds what callers can make a controller remember.
+const MET_MAX: usize = 64;
+
+/// Cheap to clone; clones share their channels.
+#[derive(Clone)]
 pub struct Peers {
-    channels: BTreeMap<u64, Channel>,
+    directory: Arc<Directory>,
+    channels: Arc<Mutex<BTreeMap<u64, Channel>>>,
+}
+
+struct Directory {
     cluster: OwnCluster,
+    own: Addresses,
+    own_ip: Option<IpAddr>,
+    seeds: Vec<String>,
+    founder_ids: BTreeSet<u64>,
+    /// The setting `controllers`.
+    listed: BTreeMap<u64, Addresses>,
+    feed: OnceLock<ImageFeed>,
+    met: Mutex<BTreeMap<u64, Met>>,
+}
+
+/// Addresses from a greeting.
+struct Met {
+    addresses: Addresses,
+    /// They count only as long as the image has this.
+    instead_of: Option<Addresses>,
 }
 
 impl Peers {
-    /// Creates channels to all controllers except `own_id`. Does not connect yet.
-    pub fn new(
-        group: &[ControllerAddress],
-        own_id: u64,
-        cluster: &OwnCluster,
-    ) -> Result<Self, InvalidAddress> {
-        let channels = group
-            .iter()
-            .filter(|controller| controller.id != own_id)
-            .map(|controller| {
-                Ok((
-                    controller.id,
-                    rpc::channel(&controller.rpc_address, ServiceRole::Controller, cluster)?,
-                ))
-            })
-            .collect::<Result<_, InvalidAddress>>()?;
-        Ok(Self {
-            channels,
+    pub fn new(config: &Config, cluster: &OwnCluster) -> Self {
+        let addresses = |one: ControllerAddress| Addresses {
+            controller_id: ControllerId(one.id),
+            rpc_address: one.rpc_address,
+            rest_address: one.rest_address,
+        };
+        let directory = Directory {
             cluster: cluster.clone(),
-        })
+            own: addresses(config.own_address()),
+            own_ip: config.rpc_advertised_ip,
+            seeds: config.discovery.clone(),
+            founder_ids: config.founder_ids(),
+            listed: config
+                .controllers
+                .iter()
+                .map(|one| (one.id, addresses(one.clone())))
+                .collect(),
+            feed: OnceLock::new(),
+            met: Mutex::default(),
+        };
+        Self {
+            directory: Arc::new(directory),
+            channels: Arc::default(),
+        }
+    }
+
+    /// The same controllers, over connections of their own.
+    pub fn separate(&self) -> Self {
+        Self {
+            directory: self.directory.clone(),
+            channels: Arc::default(),
+        }
+    }
+
+    pub fn follow(&self, feed: &ImageFeed) {
+        self.directory.feed.get_or_init(|| feed.clone());
+    }
+
+    pub fn image(&self) -> Arc<ClusterImage> {
+        self.directory
+            .feed
+            .get()
+            .map(ImageFeed::image)
+            .unwrap_or_default()
     }
 
     /// The cluster that calls name.
     pub fn cluster(&self) -> &OwnCluster {
-        &self.cluster
+        &self.directory.cluster
     }
 
-    pub fn channel(&self, controller_id: u64) -> Option<Channel> {
-        self.channels.get(&controller_id).cloned()
+    pub fn own(&self) -> &Addresses {
+        &self.directory.own
     }
 
-    /// All channels, by controller id.
+    /// The setting `discovery`.
+    pub fn seeds(&self) -> &[String] {
+        &self.directory.seeds
+    }
+
+    /// The controllers that are meant to run. Until the level allows removals, the settings can leave dead ones out.
+    pub fn ids(&self) -> Vec<u64> {
+        let image = self.image();
+        if image.controllers.is_empty()
+            || (image.level() < ClusterLevel::V0_2 && self.seeds().is_empty())
+        {
+            return self.directory.founder_ids.iter().copied().collect();
+        }
+        image.controllers.keys().map(|id| id.0).collect()
+    }
+
+    /// Every other controller that has an address here, whether or not it is a member.
+    pub fn contacts(&self) -> BTreeSet<u64> {
+        let mut ids = BTreeSet::from_iter(self.image().controllers.keys().map(|id| id.0));
+        ids.extend(self.directory.listed.keys());
+        ids.extend(self.directory.met.lock().keys());
+        ids.retain(|id| *id != self.own().controller_id.0 && self.addresses(*id).is_some());
+        ids
+    }
+
+    pub fn addresses(&self, id: u64) -> Option<Addresses> {
+        if id == self.own().controller_id.0 {
+            return Some(self.own().clone());
+        }
+        let (image, met) = (self.image(), self.directory.met.lock());
+        let recorded = image.controllers.get(&ControllerId(id));
+        let listed = self
+            .directory
+            .listed
+            .get(&id)
+            .filter(|_| !image.is_changed_controller(ControllerId(id)));
+        let met = met
+            .get(&id)
+            .filter(|met| met.instead_of.as_ref() == recorded);
+        listed
+            .or(met.map(|met| &met.addresses))
+            .or(recorded)
+            .cloned()
+    }
+
+    /// The IP address that a controller has announced last.
+    pub fn ip_of(&self, addresses: &Addresses) -> Option<IpAddr> {
+        if addresses == self.own() {
+            return self.directory.own_ip;
+        }
+        self.cluster().names().announced(&addresses.rpc_address)
+    }
+
+    /// Notes the addresses from a greeting. Those of a member are replaced only if the news `is_reliable`.
+    pub fn meet(&self, addresses: Addresses, is_reliable: bool) {
+        let (id, image) = (addresses.controller_id, self.image());
+        let instead_of = image.controllers.get(&id).cloned();
+        let mut met = self.directory.met.lock();
+        met.retain(|id, met| met.instead_of.as_ref() == image.controllers.get(&ControllerId(*id)));
+        if is_reliable || instead_of.is_none() {
+            if met.len() >= MET_MAX {
+                met.pop_last();
+            }
+            met.insert(
+                id.0,
+                Met {
+                    addresses,
+                    instead_of,
+                },
+            );
+        }
+    }
+
+    /// `None` for this controller, and for one without an address.
+    pub fn channel(&self, id: u64) -> Option<Channel> {
+        let address = self
+            .addresses(id)
+            .filter(|one| one != self.own())?
+            .rpc_address;
+        let mut channels = self.channels.lock();
+        if channels
+            .get(&id)
+            .is_none_or(|channel| channel.address() != address)
+        {
+            channels.retain(|id, _| self.addresses(*id).is_some());
+            channels.insert(
+                id,
+                rpc::to_controller(&address, ControllerId(id), self.cluster()).ok()?,
+            );
+        }
+        channels.get(&id).cloned()
+    }
+
+    /// The channels to the others among `ids`.
     pub fn channels(&self) -> impl Iterator<Item = (u64, Channel)> {
-        let channels = self.channels.iter();
-        channels.map(|(controller_id, channel)| (*controller_id, channel.clone()))
+        self.ids()
+            .into_iter()
+            .filter_map(|id| Some((id, self.channel(id)?)))
     }
 }

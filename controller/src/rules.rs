@@ -47,7 +47,7 @@ pub async fn unsure_at_first(controller: &Controller) -> Vec<u64> {
         return Vec::new();
     }
     let config = controller.config();
-    let group = config.group().into_iter().map(|one| one.id);
+    let group = controller.peers().ids().into_iter();
     let others = group.filter(|id| *id != config.controller_id);
     still_unsure(controller, others.collect()).await
 }

@@ -234,12 +234,7 @@ async fn controller_levels(controller: &Controller) -> Vec<(u64, Option<Support>
             .ok()?;
         Some(Support::reported(answer.rules, answer.build))
     };
-    let ids: Vec<u64> = controller
-        .config()
-        .group()
-        .iter()
-        .map(|one| one.id)
-        .collect();
+    let ids = controller.peers().ids();
     let levels = join_all(ids.iter().copied().map(level_of)).await;
     ids.into_iter().zip(levels).collect()
 }

@@ -9,6 +9,7 @@ mod schema_registry;
 mod security;
 mod validation;
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use chronik_telemetry::build::version_and_commit;
@@ -39,10 +40,11 @@ settings! {
         rack: Option<String> = None, name;
         /// Advertise only the gateways of `rack`, so that clients stay in their site.
         advertise_own_rack: bool = false;
-        /// `host:port` of the controllers' gRPC services.
+        /// `host:port` of the controllers' gRPC services, or `srv:NAME`. One is enough: the others are learned.
         controllers: Vec<String> = Vec::new(), required;
-        /// Folder for the last cluster image, the only file that a gateway writes. It lets the gateway start while no
-        /// controller answers.
+        /// `IP:port` of the name servers for the names of other services. Empty: those of the system.
+        name_servers: Vec<SocketAddr> = Vec::new();
+        /// Folder for the last cluster image. It lets the gateway start while no controller answers.
         data_dir: PathBuf = PathBuf::from("data/gateway-1"), folder;
         /// Address to listen on for `/metrics`, `/healthz` and `/readyz`.
         http_listen: String = "127.0.0.1:9644".to_owned();

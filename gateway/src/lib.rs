@@ -59,6 +59,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
+use chronik_client::names::Names;
+use chronik_client::rpc::OwnCluster;
 use chronik_client::{ClientOptions, Joins, Session};
 use chronik_rest::console::Console;
 use chronik_security::audit::AuditLog;
@@ -134,9 +136,12 @@ async fn start_parts(config: Config, console: Console) -> anyhow::Result<Running
         controllers: config.controllers.clone(),
         data_dir: config.data_dir.clone(),
         joins: Joins::AnyCluster,
-        tls: tls.clone(),
+        cluster: OwnCluster::default()
+            .with_tls(tls.clone())
+            .with_names(Names::new(&config.name_servers)),
         stop: stop.clone(),
     })?;
+    controllers.cluster().names().register(&mut registry);
     let view = controllers.view();
     store_saved_image(&view.borrow(), config.acl_mode(), &cache, &metrics);
     let in_flight_max = config.limits.broker_in_flight_bytes;

@@ -3,6 +3,7 @@
 //! Invariant: a broker can start with settings that pass. Settings that work only if all services run on one machine
 //! are reported as warnings, not as errors.
 
+use chronik_client::names;
 use chronik_telemetry::config::address::{self, Address};
 use chronik_telemetry::config::{TelemetryConfig, check_limits};
 use chronik_telemetry::memory::Budget;
@@ -63,8 +64,9 @@ impl Config {
             return Err("controllers is empty; set host:port of at least one".to_owned());
         }
         for controller in &self.controllers {
-            Address::to_connect("controllers", controller)?;
+            names::check_seed("controllers", controller)?;
         }
+        names::check_announced(self.rpc_advertised_ip)?;
         match &self.rpc_advertised {
             Some(advertised) => {
                 Address::to_connect("rpc-advertised", advertised)?;

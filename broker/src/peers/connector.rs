@@ -58,8 +58,13 @@ pub struct GrpcConnector(pub OwnCluster);
 impl Connector for GrpcConnector {
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<String>>> {
         Box::pin(async move {
-            let sockets = tokio::net::lookup_host(address).await?;
-            Ok(sockets.map(|socket| socket.to_string()).collect())
+            // The channel chooses among the IP addresses.
+            self.0
+                .names()
+                .until_known(address)
+                .await
+                .map_err(io::Error::other)?;
+            Ok(vec![address.to_owned()])
         })
     }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::Context;
 use arc_swap::ArcSwap;
 use chronik_client::SecurityReporter;
+use chronik_client::names::Names;
 use chronik_coordinator::consumer_group::ConsumerGroups;
 use chronik_coordinator::transactions::Transactions;
 use chronik_coordinator::transactions::markers::GrpcTransport;
@@ -130,10 +131,12 @@ impl Parts {
                     .rpc_advertised
                     .clone()
                     .unwrap_or(rpc_address.to_string()),
+                rpc_ip: config.rpc_advertised_ip,
                 rack: config.rack.clone(),
                 storage_id: storage.storage_id(),
             },
             controllers: config.controllers.clone(),
+            names: Names::new(&config.name_servers),
             data_dir: config.data_dir.clone(),
             held,
             security: SecurityReporter::new(&tls, &config.telemetry),
@@ -143,6 +146,7 @@ impl Parts {
         client.cluster().limit_windows(memory.budget);
         let mut registry = Registry::default();
         tls.register(&mut registry, Vec::new());
+        client.cluster().names().register(&mut registry);
         let metrics = BrokerMetrics::register(&mut registry);
         metrics.observe_wal(&storage);
         let (behind_sender, behind) = mpsc::channel(BEHIND_MAX);

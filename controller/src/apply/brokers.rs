@@ -9,6 +9,7 @@ use chronik_types::cluster_image::{Broker, ClusterImage, Drain, ImageChange, Par
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::{BrokerEpoch, PartitionEpoch};
 use chronik_types::id::BrokerId;
+use chronik_types::members::MemberId;
 use chronik_types::resource_configs::ResourceKind;
 use chronik_types::topic_config::tier::TierConfig;
 use chronik_types::topic_name::TRANSACTION_STATE;
@@ -98,6 +99,11 @@ pub fn register(state: &mut State, command: RegisterBroker, change: &mut ImageCh
     };
     take_out_of_service(&state.tally, &replaced, incarnation, change);
     change.resources.extend(records);
+    change.resources.extend(
+        state
+            .image
+            .announcement(MemberId::Broker(broker_id), command.rpc_ip),
+    );
     let broker_epoch = BrokerEpoch(change.revision);
     change.brokers.push(Broker {
         broker_id,
@@ -230,6 +236,9 @@ pub fn unregister(state: &mut State, broker_id: BrokerId, change: &mut ImageChan
     }
     state.storage_ids.remove(&broker_id);
     change.removed_brokers.push(broker_id);
+    change
+        .resources
+        .extend(state.image.announcement(MemberId::Broker(broker_id), None));
     Outcome::Broker(Ok(()))
 }
 

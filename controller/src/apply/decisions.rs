@@ -14,6 +14,7 @@ use chronik_types::recovery::{Recovery, RecoverySource};
 use chronik_types::resource_configs::{Resource, ResourceKind};
 
 use super::brokers::following;
+use super::controllers;
 use super::restore::renew;
 use super::topic_names::collision_key;
 use crate::decision::{Decision, GroupRecovery, NEW_INCARNATION, PartitionRecovery, TopicRecovery};
@@ -34,6 +35,8 @@ pub fn decide(
         Decision::RecoverPartitions(plans) => recover_partitions(state, &plans, change)?,
         Decision::RecoverTopics(plans) => recover_topics(state, plans, change)?,
         Decision::RecoverGroups(plans) => recover_groups(&state.image, plans, change)?,
+        Decision::AddController(controller) => controllers::add(&state.image, controller, change)?,
+        Decision::RemoveController(id) => controllers::remove(&state.image, id, change),
         Decision::KeepRestored(topic_ids) => {
             let decided = topic_ids
                 .into_iter()

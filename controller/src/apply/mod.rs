@@ -4,6 +4,7 @@
 //! equal results. A command that does not change the image takes no revision.
 
 mod brokers;
+mod controllers;
 mod decisions;
 mod former_folders;
 mod mirrors;
@@ -59,6 +60,9 @@ pub fn apply_observed(
 fn run(state: &mut State, command: Command, change: &mut ImageChange) -> Outcome {
     match command {
         Command::BecomeLeader(command) => become_leader(state, command, change),
+        Command::LocateController { controller, ip } => {
+            controllers::locate(&state.image, controller, ip, change)
+        }
         Command::RegisterBroker(command) => brokers::register(state, command, change),
         Command::FenceBrokers { brokers } => brokers::fence(state, &brokers, change),
         Command::RegisterGateway { gateway } => {
@@ -130,6 +134,7 @@ fn become_leader(state: &mut State, command: BecomeLeader, change: &mut ImageCha
     change.controllers = command
         .controllers
         .into_iter()
+        .filter(|controller| controllers::follows_lists(image, controller.controller_id))
         .filter(|controller| image.controllers.get(&controller.controller_id) != Some(controller))
         .collect();
     Outcome::Done

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use chronik_client::names;
 use chronik_telemetry::config::address::{self, Address};
 use chronik_telemetry::config::{TelemetryConfig, check_limits};
 use chronik_telemetry::memory::{Budget, MIB, Needs};
@@ -26,6 +27,7 @@ impl Config {
             check_limits(self),
             MEMORY_NEEDS.check(self.memory_budget_bytes),
             self.validate_controllers(),
+            self.validate_discovery(),
             self.validate_ports(),
             self.bucket.location().map(drop),
             self.raft.validate(),
@@ -45,12 +47,11 @@ impl Config {
 
     /// Reads the files of `service-tls` and `http-tls`.
     pub(crate) fn load_tls(&self) -> Result<ProcessTls, String> {
-        let own = self
-            .group()
-            .into_iter()
-            .find(|controller| controller.id == self.controller_id);
-        let (rpc, http) = own.map(|own| (own.rpc_address, own.rest_address)).unzip();
-        let advertised = Advertised { rpc, http };
+        let own = self.own_address();
+        let advertised = Advertised {
+            rpc: Some(own.rpc_address),
+            http: Some(own.rest_address),
+        };
         ProcessTls::load(
             ServiceRole::Controller,
             &self.service_tls,
@@ -96,6 +97,38 @@ impl Config {
             }
         }
         Ok(())
+    }
+
+    fn validate_discovery(&self) -> Result<(), String> {
+        let (has_list, discovers) = (!self.controllers.is_empty(), !self.discovery.is_empty());
+        if has_list && discovers {
+            return Err("set either controllers or discovery".to_owned());
+        }
+        for seed in &self.discovery {
+            names::check_seed("discovery", seed)?;
+        }
+        for (setting, value) in [
+            ("rpc-advertised", &self.rpc_advertised),
+            ("rest-advertised", &self.rest_advertised),
+        ] {
+            match value {
+                Some(_) if has_list => {
+                    return Err(format!("{setting}: the address is in controllers already"));
+                }
+                Some(address) => Address::to_connect(setting, address).map(drop)?,
+                None if discovers => return Err(format!("discovery needs {setting}")),
+                None => {}
+            }
+        }
+        if !matches!(self.founder_count, 0 | 1 | 3 | 5) {
+            return Err(
+                "founder-count must be 1, 3 or 5, or 0 for a controller that only joins".to_owned(),
+            );
+        }
+        if self.founder_count > 0 && !discovers {
+            return Err("founder-count needs discovery".to_owned());
+        }
+        names::check_announced(self.rpc_advertised_ip)
     }
 
     fn validate_ports(&self) -> Result<(), String> {
@@ -185,6 +218,25 @@ mod tests {
         assert_eq!(config.validate(), Ok(()));
         config.controller_id = 9;
         assert_refused(&config, "not one of them");
+    }
+
+    #[test]
+    fn a_slip_in_the_settings_for_discovery_founds_no_cluster_of_one() {
+        let mut config = Config {
+            founder_count: 3,
+            ..Config::default()
+        };
+        assert_refused(&config, "founder-count needs discovery");
+        config.discovery = vec!["srv:_rpc._tcp.test".to_owned()];
+        assert_refused(&config, "discovery needs rpc-advertised");
+        config.rpc_advertised = Some("c1.test:7001".to_owned());
+        config.rest_advertised = Some("c1.test:8080".to_owned());
+        config.founder_count = 0;
+        assert_eq!((config.validate(), config.founder_ids().len()), (Ok(()), 0));
+        config.founder_count = 2;
+        assert_refused(&config, "1, 3 or 5");
+        config.controllers = vec![address(1)];
+        assert_refused(&config, "either controllers or discovery");
     }
 
     #[test]

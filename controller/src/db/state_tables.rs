@@ -49,6 +49,7 @@ pub struct StateRows {
     pub applied: AppliedRow,
     pub cluster: ClusterRow,
     pub controllers: Vec<Controller>,
+    pub removed_controllers: Vec<ControllerId>,
     pub brokers: Vec<BrokerRow>,
     pub removed_brokers: Vec<BrokerId>,
     pub gateways: Vec<Gateway>,
@@ -66,6 +67,12 @@ pub async fn save(connection: &mut SqliteConnection, rows: &StateRows) -> Result
     save_applied(connection, &rows.applied).await?;
     save_cluster(connection, &rows.cluster).await?;
     super::events::append(connection, &rows.events).await?;
+    for removed in &rows.removed_controllers {
+        sqlx::query("DELETE FROM controllers WHERE controller_id = ?")
+            .bind(signed(removed.0))
+            .execute(&mut *connection)
+            .await?;
+    }
     for removed in &rows.removed_brokers {
         sqlx::query("DELETE FROM brokers WHERE broker_id = ?")
             .bind(removed.0)
@@ -122,6 +129,7 @@ pub async fn replace(
             pending_restore: dump.pending_restore.clone(),
         },
         controllers: dump.controllers.clone(),
+        removed_controllers: Vec::new(),
         brokers: dump.brokers.clone(),
         removed_brokers: Vec::new(),
         gateways: dump.gateways.clone(),

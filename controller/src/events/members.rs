@@ -18,6 +18,26 @@ pub fn derive(state: &State, change: &ImageChange, outcome: &Outcome, drafts: &m
         let message = format!("controller {id} became the leader");
         drafts.push(Subject::new(CONTROLLER, &id).info("controller-elected", message));
     }
+    // A founding and a restore have events of their own.
+    for new in change
+        .controllers
+        .iter()
+        .filter(|_| !image.controllers.is_empty())
+    {
+        let (id, address) = (new.controller_id, &new.rpc_address);
+        let (kind, what) = match image.controllers.get(&id) {
+            None => ("controller-added", "was added at"),
+            Some(old) if old.rpc_address != *address => ("controller-moved", "moved to"),
+            Some(_) => continue,
+        };
+        drafts.push(
+            Subject::new(CONTROLLER, &id).info(kind, format!("controller {id} {what} {address}")),
+        );
+    }
+    for id in &change.removed_controllers {
+        let message = format!("controller {id} was removed from the cluster");
+        drafts.push(Subject::new(CONTROLLER, id).info("controller-removed", message));
+    }
     drafts.extend(
         change
             .brokers

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use chronik_telemetry::metrics::{RaftMetrics, RaftState, disk_space, on_scrape};
 use chronik_types::id::BrokerId;
 use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
@@ -19,6 +20,7 @@ const PREFIX: &str = "chronik_controller";
 pub struct NodeMetrics {
     pub stall_seconds: Histogram,
     pub raft: Arc<RaftMetrics>,
+    pub unreachable_leaderships: Counter,
     /// The revisions that each broker had not acted on at its last heartbeat.
     watch_lags: Arc<Mutex<HashMap<BrokerId, u64>>>,
     observed: Arc<Mutex<Observed>>,
@@ -36,6 +38,7 @@ impl Default for NodeMetrics {
         Self {
             stall_seconds: Histogram::new([0.01, 0.05, 0.1, 0.25, 0.5, 1.0, 3.0]),
             raft: Arc::default(),
+            unreachable_leaderships: Counter::default(),
             watch_lags: Arc::default(),
             observed: Arc::default(),
         }
@@ -72,6 +75,11 @@ impl NodeMetrics {
             "chronik_controller_stall_seconds",
             help,
             metrics.stall_seconds.clone(),
+        );
+        registry.register(
+            "chronik_controller_unreachable_leaderships",
+            "Times that this controller led while no other one could connect to it",
+            metrics.unreachable_leaderships.clone(),
         );
         metrics
     }

@@ -112,6 +112,8 @@ pub enum Decision {
 pub enum Obstacle {
     /// Peers that have not answered.
     Missing(Vec<u64>),
+    /// DNS has not led to a group, and this controller may not found one.
+    Undiscovered(&'static str),
     /// The answers contradict each other: an operator has to act.
     Conflict(String),
 }
@@ -123,6 +125,7 @@ impl fmt::Display for Obstacle {
                 let ids: Vec<String> = missing.iter().map(u64::to_string).collect();
                 write!(f, "no answer yet from controllers {}", ids.join(", "))
             }
+            Self::Undiscovered(why) => f.write_str(why),
             Self::Conflict(why) => f.write_str(why),
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use chronik_client::rpc::{self, Channel};
 use chronik_proto::v1::controller_join_response::Outcome;
 use chronik_proto::{InvalidMessage, uuid, uuid_bytes, v1};
+use chronik_types::cluster_image::Controller as Addresses;
 use chronik_types::cluster_level::ClusterLevel;
 use futures::future::join_all;
 use tonic::{Code, Status};
@@ -16,7 +17,7 @@ use crate::peers::Peers;
 use crate::raft::founding::{Founder, Identity, NodeId, Standing};
 
 /// Longest wait for a peer's identity.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause between two calls that check whether a peer still runs.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Longest wait for the answer to a join request, which takes a round of Raft.
@@ -31,6 +32,12 @@ pub struct Introduced {
     /// The rules by which the peer applies commands.
     pub rules: u32,
     pub build: Option<v1::Build>,
+    pub card: Option<v1::ControllerCard>,
+    /// The members in its image; empty if it has no image, or is of a release before 0.2.
+    pub members: Vec<Addresses>,
+    pub revision: u64,
+    /// `None` if it has not tried.
+    pub reaches_caller: Option<bool>,
 }
 
 /// Asks controller `to` for its identity.
@@ -40,8 +47,16 @@ pub async fn describe(channel: Channel, from: u64, to: u64) -> Result<Introduced
         from_controller: from,
         ..Default::default()
     };
+    ask(channel, request).await
+}
+
+pub(super) async fn ask(
+    channel: Channel,
+    request: v1::ControllerDescribeRequest,
+) -> Result<Introduced, Status> {
+    let limit = ANSWER_TIMEOUT * if request.call_back { 2 } else { 1 };
     let mut client = rpc::controller_raft(channel);
-    let description = within(ANSWER_TIMEOUT, client.describe(request)).await?;
+    let description = within(limit, client.describe(request)).await?;
     from_wire(description).map_err(|error| Status::internal(error.to_string()))
 }
 
@@ -94,7 +109,7 @@ async fn within<T>(
 
 /// What this controller reports about itself.
 pub fn to_wire(node: &RaftNode) -> v1::ControllerDescription {
-    let standing = node.standing();
+    let (standing, image) = (node.standing(), node.peers().image());
     v1::ControllerDescription {
         disk_id: uuid_bytes(standing.identity.disk_id),
         node_id: standing.identity.node_id.map(NodeId::to_raft),
@@ -112,7 +127,10 @@ pub fn to_wire(node: &RaftNode) -> v1::ControllerDescription {
         takes_part: node.member().is_some(),
         rules: ClusterLevel::TOP.0,
         build: Some(chronik_client::own_build()),
-        ..Default::default()
+        card: Some(node.card()),
+        members: image.controllers.values().map(Into::into).collect(),
+        revision: image.revision,
+        reaches_caller: None,
     }
 }
 
@@ -140,6 +158,10 @@ fn from_wire(wire: v1::ControllerDescription) -> Result<Introduced, InvalidMessa
         takes_part: wire.takes_part,
         rules: wire.rules,
         build: wire.build,
+        card: wire.card,
+        members: wire.members.into_iter().map(Into::into).collect(),
+        revision: wire.revision,
+        reaches_caller: wire.reaches_caller,
     })
 }
 
@@ -161,7 +183,7 @@ mod tests {
     use tokio::net::TcpSocket;
 
     use super::*;
-    use crate::config::ControllerAddress;
+    use crate::config::{Config, ControllerAddress};
 
     #[tokio::test]
     async fn peers_that_refuse_connections_are_gone() {
@@ -175,8 +197,11 @@ mod tests {
                 rest_address: String::new(),
             }
         };
-        let group: Vec<ControllerAddress> = (2..).zip(&sockets).map(peer).collect();
-        let peers = Peers::new(&group, 1, &rpc::OwnCluster::default()).unwrap();
+        let config = Config {
+            controllers: (2..).zip(&sockets).map(peer).collect(),
+            ..Config::default()
+        };
+        let peers = Peers::new(&config, &rpc::OwnCluster::default());
         let limit = Duration::from_secs(20);
         let gone = tokio::time::timeout(limit, until_all_gone(&peers, 1));
         gone.await.expect("both refuse connections");

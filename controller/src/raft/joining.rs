@@ -1,5 +1,4 @@
-//! Brings a controller into the Raft group: asks its peers, carries out what `founding` decides, and, if the
-//! controller's disk is new, asks the leader to admit it until it is a voter.
+//! Brings a controller into the Raft group: asks its peers, and carries out what `founding` decides.
 //!
 //! Invariant: the decision is on disk before the controller takes part, and is never made again.
 
@@ -9,37 +8,30 @@ use std::time::{Duration, Instant};
 use anyhow::{anyhow, bail};
 use chronik_types::backoff::Backoff;
 use tokio::sync::watch;
-use tracing::{error, info, warn};
+use tracing::{error, warn};
 
 use crate::config::Config;
 use crate::db::{Contents, Db};
 use crate::image_feed::ImageFeed;
 use crate::peers::Peers;
-use crate::raft::founding::{
-    Decision, INCARNATION_END, Identity, NodeId, Obstacle, Standing, decide,
-};
-use crate::raft::{self, Admission, RaftNode, Unstarted};
+use crate::raft::founding::{Decision, INCARNATION_END, Identity, NodeId, Obstacle, decide};
+use crate::raft::greeting::Round;
+use crate::raft::{RaftNode, Unstarted};
 use crate::state::PendingRestore;
 
 /// First pause between two rounds of requests to the peers; it doubles each time. A peer that starts sends a request
 /// itself, which ends the pause, so the pause only matters when something goes wrong.
 const ASK_RETRY_MIN: Duration = Duration::from_millis(20);
 const ASK_RETRY_MAX: Duration = Duration::from_secs(1);
-/// Pause between two requests to join.
-const JOIN_RETRY: Duration = Duration::from_millis(100);
 /// After this time the log says what the controller waits for, and again after every `REMINDER_INTERVAL`.
-const FIRST_WARNING_AFTER: Duration = Duration::from_secs(3);
-const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
-
-/// Why a new member is not ready.
-const NO_VOTER: &str = "this controller has a new disk and is not a voter yet";
+pub(super) const FIRST_WARNING_AFTER: Duration = Duration::from_secs(3);
+pub(super) const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A controller that is joining the group.
 pub struct Joining {
     config: Config,
     db: Db,
     node: RaftNode,
-    peers: Peers,
     /// `None` once the controller takes part.
     unstarted: Option<Unstarted>,
     obstacle: watch::Sender<Option<String>>,
@@ -65,11 +57,12 @@ impl Joining {
             RaftNode::prepare(config, peers.clone(), db.clone(), contents, base)?;
         // Raft's first message has to name the cluster.
         peers.cluster().learn(&feed.image());
+        peers.cluster().names().learn(&feed.image());
+        peers.follow(&feed);
         let mut joining = Self {
             config: config.clone(),
             db,
             node: unstarted.node().clone(),
-            peers,
             unstarted: Some(unstarted),
             obstacle: watch::Sender::new(None),
         };
@@ -92,7 +85,7 @@ impl Joining {
                     })
                     .await?;
             }
-            None if config.group().len() == 1 => {
+            None if config.discovery.is_empty() && config.controllers.len() <= 1 => {
                 let own = joining.node.standing();
                 let decision = decide(config.controller_id, &own, &BTreeMap::new());
                 joining.act_on(decision).await?;
@@ -111,7 +104,7 @@ impl Joining {
         self.obstacle.subscribe()
     }
 
-    /// Runs until the controller is a member of the group.
+    /// Returns only with an error.
     pub async fn run(mut self) -> anyhow::Result<()> {
         let is_new = self.unstarted.is_some();
         if is_new {
@@ -123,13 +116,13 @@ impl Joining {
         let node_id = identity
             .node_id
             .ok_or_else(|| anyhow!("no node id was decided"))?;
-        if node_id.incarnation() == 0 {
-            if is_new {
-                self.node.campaign_first(&self.config).await;
+        let campaign = async {
+            if is_new && node_id.incarnation() == 0 {
+                self.node.campaign_first().await;
             }
-        } else {
-            self.join_group(node_id).await;
-        }
+        };
+        let silence = Duration::from_millis(self.config.raft.election_timeout_min_ms);
+        tokio::join!(campaign, self.node.stay_in_group(node_id, silence));
         Ok(())
     }
 
@@ -138,16 +131,22 @@ impl Joining {
         let mut last_warning: Option<(Instant, Obstacle)> = None;
         let mut backoff = Backoff::new(ASK_RETRY_MIN, ASK_RETRY_MAX);
         let mut retry = backoff.next_delay();
-        let mut missing: BTreeSet<u64> = self.peer_ids().collect();
+        let mut missing = self.config.founder_ids();
         loop {
+            missing.remove(&self.config.controller_id);
             self.node.expect(missing);
-            let answers = self.ask_all().await;
-            missing = self
-                .peer_ids()
-                .filter(|id| !answers.contains_key(id))
-                .collect();
-            let own = self.node.standing();
-            let obstacle = match decide(self.config.controller_id, &own, &answers) {
+            let round = self.node.greet_all().await;
+            missing = self.config.founder_ids();
+            missing.retain(|id| !round.answers.contains_key(id));
+            let is_outside = round
+                .newest()
+                .is_some_and(|one| !self.node.is_among(&one.members));
+            self.node.presence().set_outside(is_outside);
+            if is_outside {
+                tokio::time::sleep(backoff.next_delay()).await;
+                continue;
+            }
+            let obstacle = match self.decide_on(round) {
                 Decision::Wait(obstacle) => obstacle,
                 decided => return decided,
             };
@@ -167,24 +166,34 @@ impl Joining {
         }
     }
 
-    async fn ask_all(&self) -> BTreeMap<u64, Standing> {
-        let own_id = self.config.controller_id;
-        let asked = self.peer_ids().map(async |peer| {
-            let channel = self.peers.channel(peer)?;
-            match raft::describe(channel, own_id, peer).await {
-                Ok(answer) => Some((peer, answer.standing)),
-                Err(status) => {
-                    tracing::debug!(
-                        peer,
-                        error = status.message(),
-                        "peer controller does not answer"
-                    );
-                    None
-                }
+    /// DNS can only hold a founding back. The settings name the founders, and an existing group names its members.
+    fn decide_on(&self, round: Round) -> Decision {
+        let (own_id, mut own) = (self.config.controller_id, self.node.standing());
+        let members = round
+            .newest()
+            .map(|one| BTreeSet::from_iter(one.members.iter().map(|one| one.controller_id.0)));
+        let mut answers = BTreeMap::from_iter(
+            round
+                .answers
+                .into_iter()
+                .map(|(id, one)| (id, one.standing)),
+        );
+        if let Some(members) = members {
+            for standing in answers.values_mut().chain([&mut own]) {
+                standing.group.clone_from(&members);
             }
-        });
-        let answers = futures::future::join_all(asked).await;
-        answers.into_iter().flatten().collect()
+        } else if !own.group.contains(&own_id) {
+            return Decision::Wait(Obstacle::Undiscovered(
+                "discovery finds no cluster, and founder-count excludes this controller",
+            ));
+        } else if own.group.len() == 1 && !round.is_complete {
+            // The cluster may have grown, and this controller may have lost its disk.
+            return Decision::Wait(Obstacle::Undiscovered(
+                "not all addresses of discovery have answered",
+            ));
+        }
+        answers.retain(|id, one| own.group.contains(id) || one.identity.node_id.is_some());
+        decide(own_id, &own, &answers)
     }
 
     async fn act_on(&mut self, decision: Decision) -> anyhow::Result<()> {
@@ -194,7 +203,7 @@ impl Joining {
             Decision::Replace(founders) => {
                 warn!(
                     "the data folder was empty and the controllers' group exists: this controller \
-                     joins as a new member and replaces its former one"
+                     joins as a new member and replaces its former one, if it had one"
                 );
                 (rand::random_range(1..INCARNATION_END), founders)
             }
@@ -228,55 +237,15 @@ impl Joining {
         }
         Ok(())
     }
-
-    /// Asks the leader until this node is a voter in place of the controller's former node.
-    async fn join_group(&self, node_id: NodeId) {
-        if self.node.is_settled() {
-            return;
-        }
-        let began = Instant::now();
-        let mut last_warning: Option<Instant> = None;
-        self.obstacle.send_replace(Some(NO_VOTER.to_owned()));
-        while !self.node.is_settled() {
-            let mut refusal = None;
-            for peer in self.peer_ids() {
-                let Some(channel) = self.peers.channel(peer) else {
-                    continue;
-                };
-                match raft::join(channel, peer, node_id).await {
-                    Ok(Admission::Done | Admission::UnderWay) => break,
-                    Ok(Admission::Refused(why)) => refusal = Some(why),
-                    Ok(Admission::NotLeader) | Err(_) => {}
-                }
-            }
-            let is_due = last_warning.is_none_or(|at| at.elapsed() >= REMINDER_INTERVAL);
-            if is_due && began.elapsed() >= FIRST_WARNING_AFTER {
-                last_warning = Some(Instant::now());
-                warn!(
-                    node = %node_id,
-                    refusal,
-                    "this controller is not a voter yet: it needs a majority of the controllers, with their disks"
-                );
-            }
-            tokio::time::sleep(JOIN_RETRY).await;
-        }
-        self.obstacle.send_replace(None);
-        info!(node = %node_id, "this controller votes among the controllers");
-    }
-
-    fn peer_ids(&self) -> impl Iterator<Item = u64> + use<> {
-        let own_id = self.config.controller_id;
-        let group = self.config.group().into_iter();
-        group.map(|peer| peer.id).filter(move |id| *id != own_id)
-    }
 }
 
 fn warn_about(obstacle: &Obstacle) {
     match obstacle {
         Obstacle::Missing(missing) => warn!(
             ?missing,
-            "waiting for controllers: the group is founded once all of `controllers` have answered"
+            "waiting for controllers: the group is founded once all founders have answered"
         ),
+        Obstacle::Undiscovered(why) => warn!(why, "waiting for controllers"),
         Obstacle::Conflict(why) => error!(why, "the controllers' group cannot be founded"),
     }
 }

@@ -1,4 +1,4 @@
-//! Changes the voters among the controllers: a controller's new disk replaces its former one.
+//! Changes the voters among the controllers: admits one that was added or has a new disk, and removes one.
 //!
 //! Invariant: apart from a change under way, at most one node per controller votes. Each step follows from the current
 //! membership, so any controller can retry, even after a crash.
@@ -6,6 +6,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::id::ControllerId;
+use futures::future::join_all;
 use openraft::ChangeMembers;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::type_config::async_runtime::WatchReceiver;
@@ -31,6 +34,15 @@ pub enum Admission {
     Refused(String),
 }
 
+/// Why a controller was not removed.
+#[derive(Debug, PartialEq, Eq)]
+pub enum RemovalError {
+    Refused(String),
+    /// Nothing was changed. A leader that is to be removed hands over, and answers this.
+    NotLeader,
+    UnknownOutcome,
+}
+
 /// The next step towards admitting a node.
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
@@ -50,7 +62,9 @@ impl RaftNode {
         let Some((_, raft)) = self.member() else {
             return Admission::NotLeader;
         };
-        if !matches!(*self.leadership().borrow(), Leadership::Local { .. }) {
+        if !matches!(*self.leadership().borrow(), Leadership::Local { .. })
+            || !has_applied_own_term(raft)
+        {
             return Admission::NotLeader;
         }
         let step = next_step(&membership(raft), joiner, has_log(raft, joiner));
@@ -64,11 +78,11 @@ impl RaftNode {
         let done = match step {
             Step::Nothing | Step::AwaitLog => return Admission::UnderWay,
             Step::AddLearner => {
-                tracing::info!(node = %joiner, "controller with a new disk becomes a learner");
+                tracing::info!(node = %joiner, "controller becomes a learner");
                 change(raft.add_learner(joiner.to_raft(), (), false)).await
             }
             Step::ChangeVoters(voters) => {
-                tracing::info!(node = %joiner, ?voters, "controller with a new disk becomes a voter");
+                tracing::info!(node = %joiner, ?voters, "controller becomes a voter");
                 change(raft.change_membership(voters, false)).await
             }
             Step::RemoveLearners(gone) => {
@@ -85,6 +99,73 @@ impl RaftNode {
         }
     }
 
+    /// Takes all nodes of a controller out of the group, if a majority of the remaining voters is up and has the log.
+    /// The caller holds `membership_lock` until the image has the removal, or the controller would be admitted again.
+    pub async fn remove(&self, id: u64) -> Result<(), RemovalError> {
+        let (own, raft) = self.member().ok_or(RemovalError::NotLeader)?;
+        let is_its = |node: &u64| NodeId::of_raft(*node).controller_id() == id;
+        if self.voter_ids().contains(&id) {
+            let mut voters = membership(raft)
+                .get_joint_config()
+                .last()
+                .cloned()
+                .unwrap_or_default();
+            voters.retain(|node| !is_its(node));
+            let checks = voters
+                .clone()
+                .into_iter()
+                .map(NodeId::of_raft)
+                .map(async |node| {
+                    // The first call may use the connection to a process that has been restarted since.
+                    let answers = node == own
+                        || self.confirm(node).await.is_ok()
+                        || self.confirm(node).await.is_ok();
+                    (!answers || !has_log(raft, node)).then_some(node.controller_id())
+                });
+            let down = Vec::from_iter(join_all(checks).await.into_iter().flatten());
+            if self.quorum().is_none() {
+                return Err(RemovalError::NotLeader);
+            }
+            check_majority(id, voters.len(), &down).map_err(RemovalError::Refused)?;
+            if id == self.controller_id() {
+                self.hand_over().await;
+                return Err(RemovalError::NotLeader);
+            }
+            self.removed(change(raft.change_membership(voters, false)).await)?;
+        }
+        let learners = BTreeSet::from_iter(membership(raft).learner_ids().filter(is_its));
+        if !learners.is_empty() {
+            self.removed(
+                change(raft.change_membership(ChangeMembers::RemoveNodes(learners), false)).await,
+            )?;
+        }
+        Ok(())
+    }
+
+    fn removed(&self, changed: Changed) -> Result<(), RemovalError> {
+        // A change has two entries, so a leader that has stepped down may have written the first.
+        let Changed::Yes = changed else {
+            return Err(RemovalError::UnknownOutcome);
+        };
+        self.metrics().membership_changes.inc();
+        Ok(())
+    }
+
+    /// The controllers that vote, by this one's log. During a change, the old and the new ones.
+    pub fn voter_ids(&self) -> BTreeSet<u64> {
+        self.voters()
+            .into_iter()
+            .map(NodeId::controller_id)
+            .collect()
+    }
+
+    pub(super) fn voters(&self) -> Vec<NodeId> {
+        let voters = self
+            .member()
+            .map(|(_, raft)| membership(raft).voter_ids().map(NodeId::of_raft).collect());
+        voters.unwrap_or_default()
+    }
+
     /// Whether this node is a voter and the only node of its controller, as seen by itself.
     pub fn is_settled(&self) -> bool {
         self.member().is_some_and(|(own_id, raft)| {
@@ -92,15 +173,20 @@ impl RaftNode {
         })
     }
 
-    /// Verifies that `joiner` still runs, by asking at the address that is configured for its controller.
+    /// Verifies that `joiner` is a member and still runs, by asking at the address of its controller.
     async fn confirm(&self, joiner: NodeId) -> Result<(), String> {
         let id = joiner.controller_id();
-        let Some(channel) = self.peers().channel(id) else {
-            return Err(format!(
-                "controller {id} is not in the leader's configuration"
-            ));
-        };
+        let image = self.peers().image();
+        let channel = self
+            .peers()
+            .channel(id)
+            .filter(|_| image.controllers.contains_key(&ControllerId(id)));
+        let channel = channel.ok_or_else(|| format!("controller {id} has not been added"))?;
         match introduction::describe(channel, self.controller_id(), id).await {
+            Ok(found) if ClusterLevel::reported(found.rules) < image.level() => Err(format!(
+                "controller {id} does not support cluster level {}: upgrade it",
+                image.level()
+            )),
             Ok(found) if found.standing.identity.node_id == Some(joiner) => Ok(()),
             Ok(_) => Err(format!(
                 "another process answers at the address of controller {id}"
@@ -111,6 +197,28 @@ impl RaftNode {
             )),
         }
     }
+}
+
+fn check_majority(removed: u64, remaining: usize, down: &[u64]) -> Result<(), String> {
+    if remaining == 0 {
+        return Err(format!("controller {removed} is the only voter"));
+    }
+    if remaining - down.len() > remaining / 2 {
+        return Ok(());
+    }
+    Err(format!(
+        "without controller {removed}, no majority of the {remaining} remaining voters is up: first start or remove \
+         controllers {down:?}"
+    ))
+}
+
+/// Until then, a new leader's image may lack a removal.
+fn has_applied_own_term(raft: &ControllersRaft) -> bool {
+    let metrics = raft.metrics();
+    let metrics = metrics.borrow_watched();
+    metrics
+        .last_applied
+        .is_some_and(|log_id| super::codec::log_id_to_wire(&log_id).term == metrics.current_term)
 }
 
 fn membership(raft: &ControllersRaft) -> Membership {

@@ -4,6 +4,7 @@
 mod codec;
 pub mod founding;
 mod gauges;
+mod greeting;
 mod introduction;
 pub mod joining;
 mod log_bound;
@@ -11,6 +12,7 @@ mod log_store;
 mod membership;
 mod network;
 mod node;
+mod presence;
 mod quorum;
 mod state_machine;
 mod type_config;
@@ -21,8 +23,10 @@ mod fuzz_test;
 mod tests;
 
 pub use codec::restored_start;
-pub use introduction::{describe, join};
-pub use membership::Admission;
+pub use greeting::check_addresses;
+pub use introduction::describe;
+pub use membership::RemovalError;
 pub use network::RaftRpc;
 pub use node::{Leadership, ProposeError, RaftNode, RaftStartError, RaftStatus, Unstarted};
+pub use presence::NO_MEMBER;
 pub use quorum::{Member, Quorum};

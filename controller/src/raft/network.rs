@@ -25,6 +25,7 @@ use prost::Message;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::codec;
+use super::greeting::ANY_CONTROLLER;
 use super::introduction;
 use super::node::{ControllersRaft, RaftNode};
 use super::state_machine::Snapshot;
@@ -42,7 +43,7 @@ const SNAPSHOT_CHUNK_BYTES: usize = 512 * 1024;
 const SNAPSHOT_BYTES_MAX: usize = 2 * 1024 * 1024 * 1024;
 
 /// Creates the client of each peer.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Network {
     peers: Peers,
     metrics: Arc<RaftMetrics>,
@@ -58,21 +59,18 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: u64, _node: &()) -> PeerClient {
-        let controller_id = NodeId::of_raft(target).controller_id();
-        let client = self.peers.channel(controller_id).map(rpc::controller_raft);
         PeerClient {
             target,
-            client,
+            peers: self.peers.clone(),
             metrics: self.metrics.clone(),
         }
     }
 }
 
-/// Client of one peer. A peer without a configured address counts as unreachable.
-#[derive(Debug)]
+/// Client of one peer. A peer without an address counts as unreachable.
 pub struct PeerClient {
     target: u64,
-    client: Option<ControllerRaftClient<TracedChannel>>,
+    peers: Peers,
     metrics: Arc<RaftMetrics>,
 }
 
@@ -102,11 +100,9 @@ impl PeerClient {
     }
 
     fn client(&self) -> RpcResult<ControllerRaftClient<TracedChannel>> {
-        let target = NodeId::of_raft(self.target);
-        self.client.clone().ok_or_else(|| {
-            let id = target.controller_id();
-            unreachable(format!("no address is configured for controller {id}"))
-        })
+        let id = NodeId::of_raft(self.target).controller_id();
+        let client = self.peers.channel(id).map(rpc::controller_raft);
+        client.ok_or_else(|| unreachable(format!("controller {id} has no address")))
     }
 }
 
@@ -344,7 +340,11 @@ impl ControllerRaft for RaftRpc {
         if !request.entries.is_empty() {
             self.node.metrics().appends_received.inc();
         }
+        let committed = request.leader_commit.map(|log_id| log_id.index);
         let response = raft.append_entries(request).await.map_err(stopped)?;
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            self.node.presence().heard_leader(committed);
+        }
         Ok(Response::new(append_response_to_wire(response)))
     }
 
@@ -427,9 +427,10 @@ impl ControllerRaft for RaftRpc {
         request: Request<v1::ControllerDescribeRequest>,
     ) -> Result<Response<v1::ControllerDescription>, Status> {
         let request = request.into_inner();
-        self.check_controller(request.to_controller)?;
-        self.node.note_contact(request.from_controller);
-        Ok(Response::new(introduction::to_wire(&self.node)))
+        if request.to_controller != ANY_CONTROLLER {
+            self.check_controller(request.to_controller)?;
+        }
+        Ok(Response::new(self.node.answer_greeting(request).await))
     }
 
     async fn join(

@@ -22,6 +22,7 @@ use super::introduction;
 use super::log_bound::bound_log;
 use super::log_store::{Growth, LogStore};
 use super::network::{Network, RaftRpc};
+use super::presence::Presence;
 use super::state_machine::StateMachine;
 use super::type_config::{Proposal, TypeConfig};
 use crate::command::{Command, Outcome};
@@ -84,6 +85,7 @@ struct Inner {
     /// Set once this controller takes part.
     member: OnceLock<(NodeId, ControllersRaft)>,
     standing: Mutex<Standing>,
+    presence: Presence,
     /// Peers that have to answer before this controller's node id can be decided.
     awaited: Mutex<BTreeSet<u64>>,
     awaited_contact: Notify,
@@ -159,7 +161,7 @@ impl RaftNode {
         let standing = Standing {
             identity: contents.identity.clone(),
             base,
-            group: config.group().iter().map(|c| c.id).collect(),
+            group: config.founder_ids(),
         };
         let metrics = db.metrics().clone();
         let log_store = LogStore::new(db.clone(), &mut contents, config.memory_budget().part(4))?;
@@ -172,6 +174,7 @@ impl RaftNode {
             leadership: watched,
             member: OnceLock::new(),
             standing: Mutex::new(standing),
+            presence: Presence::default(),
             awaited: Mutex::default(),
             awaited_contact: Notify::new(),
             membership_lock: tokio::sync::Mutex::default(),
@@ -183,7 +186,8 @@ impl RaftNode {
             node: RaftNode {
                 inner: Arc::new(inner),
             },
-            config: raft_config(config).map_err(RaftStartError::Config)?,
+            config: raft_config(config, feed.image().controllers.len())
+                .map_err(RaftStartError::Config)?,
             log_store,
             log_bytes_max: config.raft.snapshot_log_bytes,
             machine,
@@ -217,7 +221,11 @@ impl RaftNode {
         self.inner.log_ends.lock()
     }
 
-    pub(super) fn membership_lock(&self) -> &tokio::sync::Mutex<()> {
+    pub fn presence(&self) -> &Presence {
+        &self.inner.presence
+    }
+
+    pub fn membership_lock(&self) -> &tokio::sync::Mutex<()> {
         &self.inner.membership_lock
     }
 
@@ -252,11 +260,16 @@ impl RaftNode {
         if initialized.map_err(|error| RaftStartError::Raft(error.to_string()))? {
             return Ok(());
         }
-        let group = config.group();
-        let voters: BTreeSet<u64> = group
-            .iter()
-            .map(|c| NodeId::founder(c.id).to_raft())
-            .collect();
+        // The settings may have changed since the decision.
+        let founders = self.standing().identity.founders;
+        let mut voters = BTreeSet::from_iter(
+            founders
+                .iter()
+                .map(|one| NodeId::founder(one.controller_id).to_raft()),
+        );
+        if voters.is_empty() {
+            voters = config.founder_ids();
+        }
         match raft.initialize(voters).await {
             // Refused: the leader of the group was faster and has already written to this log.
             Ok(()) | Err(RaftError::APIError(_)) => Ok(()),
@@ -266,14 +279,9 @@ impl RaftNode {
 
     /// Starts the first election as soon as a majority takes part, instead of waiting for an election
     /// timeout. Only the controller with the lowest id does so, because two candidates would split the votes.
-    pub async fn campaign_first(&self, config: &Config) {
-        let group = config.group();
-        let own_id = self.inner.controller_id;
-        let mut waiting: Vec<u64> = group
-            .iter()
-            .map(|c| c.id)
-            .filter(|id| *id != own_id)
-            .collect();
+    pub async fn campaign_first(&self) {
+        let (group, own_id) = (self.standing().group, self.inner.controller_id);
+        let mut waiting = Vec::from_iter(group.iter().copied().filter(|id| *id != own_id));
         let Some((_, raft)) = self.member() else {
             return;
         };
@@ -409,7 +417,7 @@ impl RaftNode {
         }
     }
 
-    /// A voter that has the whole log.
+    /// Of the voters that have the whole log, the one that has answered last.
     fn best_follower(&self) -> Option<u64> {
         let (own_id, raft) = self.member()?;
         let metrics = raft.metrics();
@@ -421,12 +429,19 @@ impl RaftNode {
             .iter()
             .flatten()
             .filter(|(id, _)| **id != own_id.to_raft() && voters.contains(id))
-            .find(|(_, matching)| matching.map(|log_id| log_id.index) >= last)
+            .filter(|(_, matching)| matching.map(|log_id| log_id.index) >= last)
+            .max_by_key(|(id, _)| {
+                metrics
+                    .heartbeat
+                    .as_ref()
+                    .and_then(|all| all.get(id).copied()?)
+                    .map(|sent| *sent)
+            })
             .map(|(id, _)| *id)
     }
 }
 
-fn raft_config(config: &Config) -> Result<openraft::Config, String> {
+fn raft_config(config: &Config, member_count: usize) -> Result<openraft::Config, String> {
     let raft = &config.raft;
     openraft::Config {
         cluster_name: "chronik-controllers".to_owned(),
@@ -445,7 +460,7 @@ fn raft_config(config: &Config) -> Result<openraft::Config, String> {
         // 3. It gives the entry's index to another entry in the same term.
         enable_leader_restore: Some(false),
         // Detects a leader that a partial network partition keeps without a majority. That takes more than 3 voters.
-        quorum_loss_probe_interval: (config.controllers.len() > 3)
+        quorum_loss_probe_interval: (member_count.max(config.founder_ids().len()) > 3)
             .then(|| raft.election_timeout_max_ms.saturating_mul(3)),
         ..Default::default()
     }

@@ -333,6 +333,7 @@ impl Touched {
             .extend(change.controllers.iter().map(|c| c.controller_id));
         self.brokers
             .extend(change.brokers.iter().map(|b| b.broker_id));
+        self.controllers.extend(&change.removed_controllers);
         self.brokers.extend(&change.removed_brokers);
         self.gateways
             .extend(change.gateways.iter().map(|g| g.gateway_id.clone()));
@@ -364,7 +365,8 @@ impl Touched {
                 Some((topic_id, partition.clone()))
             })
             .collect();
-        let present = |id: &ControllerId| image.controllers.get(id).cloned();
+        let (controllers, removed_controllers) =
+            split(&self.controllers, |id| image.controllers.get(id).cloned());
         let (brokers, removed_brokers) = split(&self.brokers, |id| {
             Some(broker_row(state, image.brokers.get(id)?))
         });
@@ -380,7 +382,8 @@ impl Touched {
                 restores: image.restores.clone(),
                 pending_restore: state.pending_restore.clone(),
             },
-            controllers: self.controllers.iter().filter_map(present).collect(),
+            controllers,
+            removed_controllers,
             brokers,
             removed_brokers,
             gateways,

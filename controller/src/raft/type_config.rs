@@ -12,7 +12,7 @@ use crate::command::{Command, Outcome};
 const PROPOSED_MS: &str = ",\"proposed_ms\":";
 
 /// The controllers' Raft group. A node id names a controller and its disk
-/// (`founding::NodeId`); addresses come from the configuration.
+/// (`founding::NodeId`); `Peers` has the addresses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TypeConfig;
 

@@ -5,6 +5,7 @@ use axum::Json;
 use axum::extract::State;
 use chronik_rest_types::{PageQuery, Problem};
 use chronik_types::id::BrokerId;
+use chronik_types::members::MemberId;
 
 use super::Api;
 use super::convert;
@@ -48,6 +49,7 @@ pub async fn list_controllers(
     QueryOf(query): QueryOf<PageQuery>,
 ) -> Result<Json<dto::Controllers>, ApiError> {
     let silent = health::controllers::silent(&api.controller).await;
+    let voters = api.controller.node().voter_ids();
     let image = api.controller.image();
     let controllers = image
         .controllers
@@ -57,6 +59,10 @@ pub async fn list_controllers(
             rpc_address: controller.rpc_address.clone(),
             rest_address: controller.rest_address.clone(),
             is_leader: image.controller_leader == Some(controller.controller_id),
+            is_voter: Some(voters.contains(&controller.controller_id.0)),
+            ip: image
+                .announced_ip(MemberId::Controller(controller.controller_id))
+                .map(|ip| ip.to_string()),
             is_up: Some(!silent.contains(&controller.controller_id.0)),
         })
         .collect();

@@ -46,7 +46,16 @@ enum Refusal {
 impl Guard {
     pub fn new(controller: Controller, needs: Needs) -> std::io::Result<Self> {
         let config = controller.config();
-        let advertised = Vec::from_iter(config.group().into_iter().map(|one| one.rest_address));
+        let listed = config
+            .controllers
+            .iter()
+            .cloned()
+            .chain([config.own_address()]);
+        let seeds = config
+            .discovery
+            .iter()
+            .filter(|seed| chronik_client::names::srv_name(seed).is_none());
+        let advertised = Vec::from_iter(listed.map(|one| one.rest_address).chain(seeds.cloned()));
         let port = HttpGuard::new(&config.telemetry, config.rest_listen)?.with_hosts(
             "security.rest-hosts",
             &config.security.rest_hosts,

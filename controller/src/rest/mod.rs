@@ -7,6 +7,7 @@ mod acls;
 mod backup;
 mod broker_calls;
 mod cluster;
+mod controllers;
 mod convert;
 mod events;
 mod groups;
@@ -150,6 +151,10 @@ pub fn router(
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         // A layer covers only the routes before it.
         .layer(middleware::from_fn_with_state(guard, guard::admit))
+        .layer(middleware::from_fn_with_state(
+            controller.clone(),
+            controllers::require_membership,
+        ))
         .layer(middleware::from_fn(error::name_instance))
         .layer(middleware::from_fn(console::protect_browsers))
         .layer(middleware::from_fn_with_state(

@@ -16,9 +16,9 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::{
-    Api, acls, backup, cluster, events, groups, health, mirrors, offsets, openapi, operations,
-    placement, quotas, recovery, security, session, stats, tier, topics, transactions, upgrade,
-    users,
+    Api, acls, backup, cluster, controllers, events, groups, health, mirrors, offsets, openapi,
+    operations, placement, quotas, recovery, security, session, stats, tier, topics, transactions,
+    upgrade, users,
 };
 
 /// The need of each route, by its method in lower case and its path template.
@@ -171,6 +171,10 @@ fn operate() -> OpenApiRouter<Api> {
 /// name escapes its ACLs.
 fn administer() -> OpenApiRouter<Api> {
     OpenApiRouter::default()
+        .routes(routes!(
+            controllers::add_controller,
+            controllers::remove_controller
+        ))
         .routes(routes!(users::list_users, users::create_user))
         .routes(routes!(
             users::describe_user,

@@ -13,7 +13,7 @@ use super::error;
 use crate::command::{Command, Outcome};
 use crate::controller::{Controller, Route};
 use crate::decision::Decision;
-use crate::upgrade;
+use crate::{members, upgrade};
 
 /// The leader may have to ask the other controllers first.
 const TIME_MAX: Duration = Duration::from_secs(5);
@@ -23,11 +23,16 @@ pub struct DecisionsRpc(pub Controller);
 impl DecisionsRpc {
     /// Returns once this controller has applied the decision. A refusal is FAILED_PRECONDITION.
     pub async fn submit(&self, decision: &Decision) -> Result<(), Status> {
+        let is_own_removal =
+            *decision == Decision::RemoveController(self.0.peers().own().controller_id);
         let decision = serde_json::to_string(decision).map_err(error::invalid)?;
         let response = self
             .decide(Request::new(v1::DecideRequest { decision }))
             .await?;
-        self.0.await_revision_of(&response).await;
+        // A controller does not get the entry that removes it.
+        if !is_own_removal {
+            self.0.await_revision_of(&response).await;
+        }
         match response.into_inner().refusal {
             Some(why) => Err(Status::failed_precondition(format!(
                 "nothing was changed: {why}"
@@ -39,15 +44,32 @@ impl DecisionsRpc {
     /// Returns the refusal, if there is one.
     async fn decide_here(&self, decision: Decision) -> Result<Option<String>, Status> {
         let image = self.0.image();
-        let _admission;
+        let (_admission, _membership);
+        let changes_members = matches!(
+            decision,
+            Decision::AddController(_) | Decision::RemoveController(_)
+        );
+        let feature = if changes_members {
+            "a change of the controllers"
+        } else {
+            "a recovery"
+        };
         if let Decision::RaiseLevel(level) = decision {
             _admission = self.0.admission().write().await;
             let blockers = upgrade::blockers(&upgrade::members(&self.0).await, level);
             if image.level() < level && !blockers.is_empty() {
                 return Ok(Some(blockers.join("; ")));
             }
-        } else if let Err(too_low) = image.require_level(ClusterLevel::V0_2, "a recovery") {
+        } else if let Err(too_low) = image.require_level(ClusterLevel::V0_2, feature) {
             return Ok(Some(too_low.to_string()));
+        }
+        if changes_members {
+            _membership = self.0.node().membership_lock().lock().await;
+        }
+        if let Decision::RemoveController(id) = decision
+            && let Some(refusal) = members::take_vote(&self.0, id).await?
+        {
+            return Ok(Some(refusal));
         }
         match self
             .0

@@ -36,6 +36,7 @@ impl Rest for RestRpc {
         &self,
         request: Request<v1::RestRequest>,
     ) -> Result<Response<Self::ForwardStream>, Status> {
+        self.controller.require_membership()?;
         if request.get_ref().requires_leader && *self.controller.role().borrow() == Role::Waiting {
             return Err(Status::unavailable("the controllers have no leader"));
         }

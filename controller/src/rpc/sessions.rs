@@ -91,6 +91,7 @@ impl SessionsRpc {
             broker_id,
             incarnation_id,
             rpc_address: request.rpc_address,
+            rpc_ip: request.rpc_ip.parse().ok(),
             rack: request.rack.filter(|rack| !rack.is_empty()),
             storage_id: uuid("storage_id", &request.storage_id).map_err(error::invalid)?,
             held,

@@ -44,6 +44,7 @@ impl Watch for WatchRpc {
         &self,
         request: Request<v1::WatchRequest>,
     ) -> Result<Response<Self::WatchImageStream>, Status> {
+        self.controller.require_membership()?;
         let is_broker = request.extensions().get() == Some(&ServiceRole::Broker);
         let mut request = request.into_inner();
         request.with_credentials &= !is_broker;
@@ -55,6 +56,7 @@ impl Watch for WatchRpc {
             tokio::select! {
                 _ = feed_watcher(&controller, request, &events) => {}
                 () = events.closed() => {}
+                () = controller.node().presence().until_outside() => {}
                 () = stop.cancelled() => {}
             }
             controller.metrics().watchers.dec();

@@ -30,12 +30,7 @@ pub async fn members(controller: &Controller) -> Result<Vec<v1::MemberSecurity>,
 
 /// Only the leader has the reports of brokers and gateways.
 pub async fn members_here(controller: &Controller) -> Vec<v1::MemberSecurity> {
-    let ids: Vec<u64> = controller
-        .config()
-        .group()
-        .iter()
-        .map(|one| one.id)
-        .collect();
+    let ids = controller.peers().ids();
     let mut members = join_all(ids.into_iter().map(async |id| v1::MemberSecurity {
         role: "controller".to_owned(),
         id: id.to_string(),

@@ -2,14 +2,17 @@
 //!
 //! Invariant: an unknown outcome is reported as such, never as a refusal.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use chronik_types::backoff::Backoff;
+use chronik_types::cluster_image::{ClusterImage, Controller};
+use chronik_types::id::ControllerId;
+use chronik_types::members::MemberId;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
-use crate::rpc::{self, Channel, InvalidAddress, OwnCluster, ServiceRole};
+use crate::rpc::{self, Channel, ClusterIdentity, InvalidAddress, OwnCluster, ServiceRole};
 use crate::{RETRY_MAX, RETRY_MIN};
 
 /// Why a request to another service has no result.
@@ -52,48 +55,135 @@ pub fn call_error(status: &Status) -> CallError {
     }
 }
 
-/// A connection to each controller, and the number of the one that is called at present.
+/// Connections to the configured addresses (the seeds), and to the controllers that were learned through them.
 #[derive(Debug)]
 pub struct Controllers {
-    channels: Vec<Channel>,
-    current: AtomicUsize,
+    cluster: OwnCluster,
+    seeds: Vec<Channel>,
+    turn: Mutex<Turn>,
 }
 
-/// The controller that was chosen for one call.
-pub(crate) struct Chosen {
-    index: usize,
-    pub(crate) channel: Channel,
+/// Calls stay among the seeds, or among the learned controllers, until each of those has failed in a row. The other
+/// kind may be useless for good: seeds that were removed, or advertised addresses behind a NAT.
+#[derive(Debug, Default)]
+struct Turn {
+    /// The first one gets the next call.
+    in_use: Vec<Channel>,
+    spare: Vec<Channel>,
+    failures: usize,
+    learned: (Option<ClusterIdentity>, Vec<Controller>),
 }
 
 impl Controllers {
-    /// `addresses` are `host:port`. Nothing is connected yet, so processes can start in any order.
+    /// `addresses` are `host:port` or `srv:NAME`. Nothing is connected yet, so processes can start in any order.
     pub fn new(addresses: &[String], cluster: &OwnCluster) -> Result<Self, InvalidAddress> {
-        let channels = addresses
+        let controllers = Self::in_order(addresses, cluster)?;
+        spread(&mut controllers.turn.lock().in_use);
+        Ok(controllers)
+    }
+
+    /// Like `new`, but the first call goes to the first address.
+    pub(crate) fn in_order(
+        addresses: &[String],
+        cluster: &OwnCluster,
+    ) -> Result<Self, InvalidAddress> {
+        let seeds = addresses
             .iter()
             .map(|address| rpc::channel(address, ServiceRole::Controller, cluster));
-        let channels = channels.collect::<Result<Vec<_>, _>>()?;
-        // Clients start with different controllers, so that their watches spread over all of them.
-        let first = rand::random_range(0..channels.len().max(1));
+        let seeds = seeds.collect::<Result<Vec<_>, _>>()?;
+        let turn = Mutex::new(Turn {
+            in_use: seeds.clone(),
+            ..Turn::default()
+        });
         Ok(Self {
-            channels,
-            current: AtomicUsize::new(first),
+            cluster: cluster.clone(),
+            seeds,
+            turn,
         })
     }
 
-    pub(crate) fn choose(&self) -> Result<Chosen, Status> {
-        let index = self.current.load(Ordering::Relaxed);
-        let channel = self.channels.get(index).cloned();
-        channel
-            .map(|channel| Chosen { index, channel })
-            .ok_or_else(|| Status::unavailable("no controller is configured"))
+    /// False if the seeds are a complete list, which may lead through proxies on purpose.
+    pub(crate) fn learns_from(&self, image: &ClusterImage) -> bool {
+        let is_announced =
+            |id: &ControllerId| image.announced_ip(MemberId::Controller(*id)).is_some();
+        self.seeds.len() < image.controllers.len()
+            || image.has_changed_controllers()
+            || image.controllers.keys().any(is_announced)
+    }
+
+    pub(crate) fn learn(&self, image: &ClusterImage) {
+        let is_needed = self.learns_from(image);
+        let members = Vec::from_iter(image.controllers.values().filter(|_| is_needed).cloned());
+        let learned = (
+            is_needed.then(|| ClusterIdentity::of(image)).flatten(),
+            members,
+        );
+        let mut turn = self.turn.lock();
+        if turn.learned == learned {
+            return;
+        }
+        let cluster = self.cluster.of(image);
+        let connect = |one: &Controller| {
+            rpc::to_controller(&one.rpc_address, one.controller_id, &cluster).ok()
+        };
+        let (mut in_use, mut spare) = (
+            Vec::from_iter(learned.1.iter().filter_map(connect)),
+            self.seeds.clone(),
+        );
+        spread(&mut in_use);
+        let current = turn.in_use.first().map(Channel::address);
+        let position = |all: &[Channel]| all.iter().position(|one| Some(one.address()) == current);
+        let is_removed = turn
+            .learned
+            .1
+            .iter()
+            .any(|one| Some(&*one.rpc_address) == current);
+        let stays_with_seed =
+            position(&in_use).is_none() && position(&spare).is_some() && !is_removed;
+        if stays_with_seed || in_use.is_empty() {
+            std::mem::swap(&mut in_use, &mut spare);
+        }
+        let first = position(&in_use).unwrap_or(0);
+        in_use.rotate_left(first);
+        *turn = Turn {
+            in_use,
+            spare,
+            failures: 0,
+            learned,
+        };
+    }
+
+    /// All connections, in the order in which to try them. Report each outcome with `keep` or `pass_over`.
+    pub fn in_turn(&self) -> Vec<Channel> {
+        let turn = self.turn.lock();
+        [&turn.in_use[..], &turn.spare].concat()
+    }
+
+    pub(crate) fn choose(&self) -> Result<Channel, Status> {
+        let first = self.turn.lock().in_use.first().cloned();
+        first.ok_or_else(|| Status::unavailable("no controller is configured"))
+    }
+
+    /// Notes that a controller has answered.
+    pub fn keep(&self) {
+        self.turn.lock().failures = 0;
     }
 
     /// Switches to the next controller, unless another call has already done so.
-    pub(crate) fn pass_over(&self, chosen: &Chosen) {
-        let (index, next) = (chosen.index, (chosen.index + 1) % self.channels.len());
-        let _ = self
-            .current
-            .compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
+    pub fn pass_over(&self, chosen: &Channel) {
+        let turn = &mut *self.turn.lock();
+        if turn.in_use.first() != Some(chosen) {
+            return;
+        }
+        if self.seeds.contains(chosen) {
+            chosen.move_on();
+        }
+        turn.in_use.rotate_left(1);
+        turn.failures += 1;
+        if turn.failures >= turn.in_use.len() && !turn.spare.is_empty() {
+            std::mem::swap(&mut turn.in_use, &mut turn.spare);
+            turn.failures = 0;
+        }
     }
 
     /// Calls one controller, for at most `limit`.
@@ -106,10 +196,11 @@ impl Controllers {
         F: Future<Output = Result<A, Status>>,
     {
         let chosen = self.choose()?;
-        let answer = timeout(limit, ask(chosen.channel.clone())).await;
+        let answer = timeout(limit, ask(chosen.clone())).await;
         let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")));
-        if answer.is_err() {
-            self.pass_over(&chosen);
+        match answer {
+            Ok(_) => self.keep(),
+            Err(_) => self.pass_over(&chosen),
         }
         answer
     }
@@ -126,7 +217,7 @@ impl Controllers {
         let deadline = Instant::now() + wait;
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
         loop {
-            for _ in &self.channels {
+            for _ in self.in_turn() {
                 let left = deadline.saturating_duration_since(Instant::now());
                 match self.ask_once(left, &ask).await {
                     Err(status) if status.code() == Code::Unavailable => {}
@@ -140,6 +231,11 @@ impl Controllers {
             sleep(delay).await;
         }
     }
+}
+
+/// Clients start with different controllers, so that their watches spread over all of them.
+fn spread(channels: &mut [Channel]) {
+    channels.rotate_left(rand::random_range(0..channels.len().max(1)));
 }
 
 #[cfg(test)]
@@ -161,17 +257,47 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_seed_is_tried_again_after_all_learned_controllers() {
+        let controllers =
+            Controllers::new(&["seed.test:1".to_owned()], &OwnCluster::default()).unwrap();
+        let mut image = ClusterImage::default();
+        for (id, count) in [(1, 1), (2, 3)] {
+            let (controller_id, rpc_address) = (ControllerId(id), format!("c{id}.test:1"));
+            image.controllers.insert(
+                controller_id,
+                Controller {
+                    controller_id,
+                    rpc_address,
+                    rest_address: String::new(),
+                },
+            );
+            controllers.learn(&image);
+            assert_eq!(controllers.in_turn().len(), count);
+        }
+        let mut tried = [(); 4].map(|()| {
+            let chosen = controllers.choose().unwrap();
+            controllers.pass_over(&chosen);
+            chosen.address().to_owned()
+        });
+        tried[1..3].sort();
+        assert_eq!(
+            tried,
+            ["seed.test:1", "c1.test:1", "c2.test:1", "seed.test:1"]
+        );
+    }
+
+    #[tokio::test]
     async fn the_next_controller_is_tried_after_a_failure() {
         let addresses = ["127.0.0.1:1", "127.0.0.1:2"].map(str::to_owned);
         let controllers = Controllers::new(&addresses, &OwnCluster::default()).unwrap();
-        let first = controllers.choose().unwrap().index;
+        let first = controllers.choose().unwrap();
         let refused = |_| async { Err::<(), _>(Status::already_exists("x")) };
         let answer = controllers.ask(Duration::from_secs(1), refused).await;
         assert_eq!(answer, Err(CallError::Refused("x".to_owned())));
-        let second = controllers.choose().unwrap().index;
+        let second = controllers.choose().unwrap();
         assert_ne!(first, second);
         let answer = controllers.ask(Duration::from_secs(1), |_| async { Ok(7) });
         assert_eq!(answer.await, Ok(7));
-        assert_eq!(controllers.choose().unwrap().index, second);
+        assert_eq!(controllers.choose().unwrap(), second);
     }
 }

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_types::cluster_image::ClusterImage;
+use chronik_types::members::MemberId;
 use chronik_types::resource_configs::ResourceKind::{Acl, Credentials, Role};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::warn;
 
-use crate::{ClusterView, Inner, Joins, image_file};
+use crate::{ClusterView, Inner, image_file};
 
 /// Time from a change of the image until it is saved, so that several changes take one write.
 const SAVE_DELAY: Duration = Duration::from_millis(200);
@@ -36,13 +37,10 @@ pub(crate) async fn save_images(inner: Arc<Inner>) {
         }
         // After a failed save, the next image is saved instead of trying again.
         saved = last.image.clone();
-        let (folder, has_data) = (inner.data_dir.clone(), inner.joins == Joins::ClusterOfData);
+        let saver = inner.clone();
         let save = move || {
-            if has_data {
-                image_file::raise_level(&folder, &last.image)?;
-            }
-            image_file::save(&folder, &last.image)?;
-            image_file::size_bytes(&folder)
+            saver.save(&last.image)?;
+            image_file::size_bytes(&saver.data_dir)
         };
         match tokio::task::spawn_blocking(save).await {
             Ok(Ok(size_bytes)) => due = Instant::now() + pause_after(size_bytes),
@@ -62,6 +60,11 @@ fn is_urgent(saved: &ClusterImage, now: &ClusterImage) -> bool {
     now.level() != saved.level()
         || now.restores != saved.restores
         || now.controllers != saved.controllers
+        || now
+            .controllers
+            .keys()
+            .map(|id| MemberId::Controller(*id))
+            .any(|id| now.announced_ip(id) != saved.announced_ip(id))
         || [Acl, Credentials, Role].into_iter().any(has_changed)
 }
 

@@ -94,7 +94,7 @@ pub(crate) async fn follow(client: ControllerClient, with_credentials: bool) {
         let error = match client.controllers().choose() {
             Ok(chosen) => {
                 let request = request(&client, from_scratch, with_credentials);
-                let error = watch(&client, chosen.channel.clone(), request, &mut events).await;
+                let error = watch(&client, chosen.clone(), request, &mut events).await;
                 // After a gap, the same controller sends a full image.
                 if !matches!(error, WatchError::Gap { .. }) {
                     client.controllers().pass_over(&chosen);
@@ -219,6 +219,7 @@ async fn take(
             image
         }
     };
+    client.inner.learn(&image);
     client.view_sender().send_replace(ClusterView {
         image: Arc::new(image),
         live: true,
@@ -296,7 +297,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let client = ControllerClient::open(ClientOptions {
             controllers: vec![address],
-            tls: Default::default(),
+            cluster: rpc::OwnCluster::default(),
             data_dir: folder.path().to_owned(),
             joins: Joins::AnyCluster,
             stop: CancellationToken::new(),
@@ -319,7 +320,7 @@ mod tests {
                 controllers: Vec::new(),
                 data_dir: folder.path().to_owned(),
                 joins: Joins::ClusterOfData,
-                tls: Default::default(),
+                cluster: rpc::OwnCluster::default(),
                 stop: CancellationToken::new(),
             });
             request(&client.unwrap(), false, false)

@@ -10,6 +10,7 @@ mod image_file;
 mod image_saver;
 mod image_watch;
 mod message_starts;
+pub mod names;
 mod process_sample;
 mod reminder;
 pub mod rpc;
@@ -22,7 +23,6 @@ use std::time::Duration;
 
 use chronik_proto::v1;
 use chronik_telemetry::build;
-use chronik_telemetry::tls::ProcessTls;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
 use tokio::sync::watch;
@@ -45,6 +45,9 @@ pub use session::{Member, Registered, Session, Sessions};
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(1);
+/// Has the setting `controllers` with which a gateway has saved its image. With another setting, the gateway may be
+/// meant for another cluster, and does not call the controllers of that image.
+const SEEDS_FILE: &str = "controllers";
 /// These files have no checksum.
 const DAMAGED_IDS: &str =
     "if the file cluster-id or founding-id is damaged, set it aside: the saved image has both ids";
@@ -78,12 +81,13 @@ pub enum Joins {
 
 /// Options of the controller client.
 pub struct ClientOptions {
-    /// `host:port` of each controller's gRPC services.
+    /// Where controllers are found: `host:port` of their gRPC services, or `srv:NAME`.
     pub controllers: Vec<String>,
     /// Directory for the last cluster image.
     pub data_dir: PathBuf,
     pub joins: Joins,
-    pub tls: ProcessTls,
+    /// The certificates and names of this process. The client sets its cluster.
+    pub cluster: OwnCluster,
     pub stop: CancellationToken,
 }
 
@@ -113,6 +117,9 @@ pub struct ControllerClient {
 
 struct Inner {
     controllers: Controllers,
+    for_downloads: Controllers,
+    /// What `SEEDS_FILE` has for this process.
+    seeds: String,
     data_dir: PathBuf,
     joins: Joins,
     cluster: OwnCluster,
@@ -121,6 +128,33 @@ struct Inner {
     view: watch::Sender<ClusterView>,
     traces: ChangeTraces,
     stop: CancellationToken,
+}
+
+impl Inner {
+    /// Must come before the image is published, so that connections to its members find them.
+    fn learn(&self, image: &ClusterImage) {
+        self.cluster.names().learn(image);
+        self.controllers.learn(image);
+        self.for_downloads.learn(image);
+    }
+
+    fn has_saved_seeds(&self) -> bool {
+        std::fs::read(self.data_dir.join(SEEDS_FILE))
+            .is_ok_and(|saved| saved == self.seeds.as_bytes())
+    }
+
+    fn save(&self, image: &ClusterImage) -> std::io::Result<()> {
+        if self.joins == Joins::ClusterOfData {
+            image_file::raise_level(&self.data_dir, image)?;
+        }
+        image_file::save(&self.data_dir, image)?;
+        let is_needed =
+            || self.controllers.learns_from(image) || self.data_dir.join(SEEDS_FILE).exists();
+        if self.joins == Joins::AnyCluster && is_needed() && !self.has_saved_seeds() {
+            image_file::replace(&self.data_dir, SEEDS_FILE, self.seeds.as_bytes())?;
+        }
+        Ok(())
+    }
 }
 
 impl ControllerClient {
@@ -149,9 +183,11 @@ impl ControllerClient {
             warn!(%found, advice = DAMAGED_IDS, "ignored the saved cluster image: it belongs to another cluster");
             view = ClusterView::default();
         }
-        let cluster = OwnCluster::new(identity).with_tls(options.tls);
+        let cluster = options.cluster.with_identity(identity);
         let inner = Inner {
             controllers: Controllers::new(&options.controllers, &cluster)?,
+            for_downloads: Controllers::in_order(&options.controllers, &cluster)?,
+            seeds: options.controllers.join("\n"),
             view: watch::Sender::new(view),
             traces: ChangeTraces::default(),
             data_dir: folder,
@@ -160,6 +196,11 @@ impl ControllerClient {
             cluster_id: cluster_id.map(OnceLock::from).unwrap_or_default(),
             stop: options.stop,
         };
+        let saved = inner.view.borrow().image.clone();
+        inner.cluster.names().learn(&saved);
+        if inner.joins == Joins::ClusterOfData || inner.has_saved_seeds() {
+            inner.learn(&saved);
+        }
         Ok(Self {
             inner: Arc::new(inner),
             tasks: TaskTracker::new(),
@@ -195,6 +236,11 @@ impl ControllerClient {
 
     pub fn controllers(&self) -> &Controllers {
         &self.inner.controllers
+    }
+
+    /// Connections apart from those for heartbeats, which a slow download must not hold up.
+    pub fn controllers_for_downloads(&self) -> &Controllers {
+        &self.inner.for_downloads
     }
 
     /// Waits for the client's tasks, which end when its token is cancelled.
@@ -292,7 +338,7 @@ mod tests {
         ControllerClient::open(ClientOptions {
             controllers: vec!["127.0.0.1:1".to_owned()],
             data_dir: folder.to_owned(),
-            tls: ProcessTls::default(),
+            cluster: OwnCluster::default(),
             joins,
             stop: CancellationToken::new(),
         })

@@ -8,6 +8,7 @@ mod connection;
 mod guard;
 mod identity;
 mod incoming;
+mod member;
 mod rights;
 mod target;
 
@@ -41,6 +42,7 @@ use chronik_proto::{
     HTTP2_CONNECTION_WINDOW, HTTP2_FRAME_SIZE, HTTP2_STREAM_WINDOW, MESSAGE_SIZE_MAX, splice,
 };
 use chronik_telemetry::rpc::{Carry, carrying};
+use chronik_types::id::ControllerId;
 use http::{Request, Response};
 use parking_lot::Mutex;
 use tonic::body::Body;
@@ -50,6 +52,7 @@ use tower::layer::util::{Identity, Stack};
 use tower::util::{MapRequest, MapRequestLayer, MapResponse, MapResponseLayer};
 
 use crate::message_starts::split;
+use crate::names::{Place, srv_name};
 pub use chronik_tls::ServiceRole;
 pub use connection::Channel;
 use guard::Guard;
@@ -92,30 +95,66 @@ pub fn endpoint(address: &str) -> Result<Endpoint, InvalidAddress> {
         source,
     })?;
     Ok(endpoint
-        .tcp_nodelay(true)
         .initial_stream_window_size(HTTP2_STREAM_WINDOW)
         .initial_connection_window_size(HTTP2_CONNECTION_WINDOW)
         .max_frame_size(HTTP2_FRAME_SIZE))
 }
 
-/// A connection to the service with `role` at `host:port`. The first call opens it, also after it was lost.
+/// A connection to the service with `role` at `host:port` or `srv:NAME`. A call opens it, also after it was lost.
 pub fn channel(
     address: &str,
     role: ServiceRole,
     cluster: &OwnCluster,
 ) -> Result<Channel, InvalidAddress> {
-    let endpoint = endpoint(address)?
+    Ok(Channel::lazy(
+        target(address, role, cluster)?,
+        cluster.clone(),
+        None,
+    ))
+}
+
+/// Like `channel`, for one certain controller.
+pub fn to_controller(
+    address: &str,
+    id: ControllerId,
+    cluster: &OwnCluster,
+) -> Result<Channel, InvalidAddress> {
+    Ok(Channel::lazy(
+        target(address, ServiceRole::Controller, cluster)?,
+        cluster.clone(),
+        Some(id),
+    ))
+}
+
+/// Like `channel`, for the controller at one of the IP addresses of a name.
+pub fn to_place(
+    Place { host, socket }: &Place,
+    cluster: &OwnCluster,
+) -> Result<Channel, InvalidAddress> {
+    let name = format!("{host}:{}", socket.port());
+    let target = Target {
+        name,
+        ..target(&socket.to_string(), ServiceRole::Controller, cluster)?
+    };
+    Ok(Channel::lazy(target, cluster.clone(), None))
+}
+
+fn target(
+    address: &str,
+    role: ServiceRole,
+    cluster: &OwnCluster,
+) -> Result<Target, InvalidAddress> {
+    let endpoint = endpoint(srv_name(address).unwrap_or(address))?
         .initial_stream_window_size(cluster.stream_window())
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
-    let target = Target {
+    Ok(Target {
         endpoint,
         name: address.to_owned(),
         role,
         connect_timeout: CONNECT_TIMEOUT,
-    };
-    Ok(Channel::lazy(target, cluster.clone()))
+    })
 }
 
 /// One connection to each address that was asked for. For brokers, whose number bounds it.

@@ -21,4 +21,18 @@ pub struct Controller {
     // Absent before 0.2.
     #[schema(value_type = bool, required = true)]
     pub is_up: Option<bool>,
+    /// False from its addition until it has caught up.
+    // Absent before 0.2.
+    #[schema(value_type = bool, required = true)]
+    pub is_voter: Option<bool>,
+    /// The IP address that it has announced for the name in `rpc_address`.
+    pub ip: Option<String>,
+}
+
+/// The addresses that the controller advertises, each as `host:port`.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewController {
+    pub rpc_address: String,
+    pub rest_address: String,
 }

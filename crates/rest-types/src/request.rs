@@ -37,6 +37,7 @@ request_bodies! {
     MirrorChange,
     NewAbort,
     NewBucketRepair,
+    NewController,
     NewDrain,
     NewElections,
     NewGroupRecoveries,

@@ -3,6 +3,7 @@
 //! Invariant: a gateway can start with settings that pass. Settings that work only if all services run on one machine
 //! are reported as warnings, not as errors.
 
+use chronik_client::names;
 use chronik_telemetry::config::address::{self, Address};
 use chronik_telemetry::config::{TelemetryConfig, check_limits};
 use chronik_telemetry::memory::Budget;
@@ -60,7 +61,7 @@ impl Config {
             );
         }
         for controller in &self.controllers {
-            Address::to_connect("controllers", controller)?;
+            names::check_seed("controllers", controller)?;
         }
         Ok(())
     }

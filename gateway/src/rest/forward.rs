@@ -5,7 +5,6 @@
 
 use std::error::Error as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::Json;
@@ -13,7 +12,7 @@ use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use chronik_client::rpc::{self, Channel, ServiceRole};
+use chronik_client::rpc::{self, Channel};
 use chronik_client::{CallError, call_error};
 use chronik_proto::v1;
 use chronik_rest::error::{ApiError, limited_body};
@@ -29,10 +28,6 @@ const IMAGE_WAIT: Duration = Duration::from_secs(2);
 
 pub struct Forwarder {
     services: Arc<Services>,
-    /// Apart from the connections for heartbeats, which a slow download must not hold up.
-    controllers: Vec<Channel>,
-    /// The controller that answered last. Staying with it lets a client read its own writes.
-    current: AtomicUsize,
     /// The description of the gateway's own routes.
     document: Value,
 }
@@ -41,26 +36,8 @@ pub struct Forwarder {
 type Answer = (v1::RestResponse, Streaming<v1::RestResponse>);
 
 impl Forwarder {
-    pub fn new(services: Arc<Services>, document: Value) -> anyhow::Result<Self> {
-        let connect = |address: &String| {
-            rpc::channel(
-                address,
-                ServiceRole::Controller,
-                services.controllers.cluster(),
-            )
-        };
-        let controllers = services
-            .config
-            .controllers
-            .iter()
-            .map(connect)
-            .collect::<Result<_, _>>()?;
-        Ok(Self {
-            services,
-            controllers,
-            current: AtomicUsize::new(0),
-            document,
-        })
+    pub fn new(services: Arc<Services>, document: Value) -> Self {
+        Self { services, document }
     }
 
     async fn read(&self, request: Request) -> Result<v1::RestRequest, ApiError> {
@@ -103,22 +80,21 @@ impl Forwarder {
         mut request: v1::RestRequest,
         is_change: bool,
     ) -> Result<Answer, ApiError> {
-        let (first, count) = (self.current.load(Ordering::Relaxed), self.controllers.len());
+        // Staying with the controller that answered last lets a client read its own writes.
+        let controllers = self.services.controllers.controllers_for_downloads();
+        let channels = controllers.in_turn();
         let mut why = String::new();
-        for attempt in 0..2 * count {
-            let index = (first + attempt) % count;
-            request.requires_leader = attempt < count;
-            let status = match call(self.controllers[index].clone(), request.clone()).await {
+        for (attempt, channel) in channels.iter().chain(&channels).enumerate() {
+            request.requires_leader = attempt < channels.len();
+            let status = match call(channel.clone(), request.clone()).await {
                 Ok(answer) => {
-                    if index != first {
-                        self.current.store(index, Ordering::Relaxed);
-                    }
+                    controllers.keep();
                     return Ok(answer);
                 }
                 Err(status) => status,
             };
+            controllers.pass_over(channel);
             if is_change && may_have_run(&status) {
-                self.current.store((index + 1) % count, Ordering::Relaxed);
                 let detail = "the controller's answer was lost; check whether the change is made before you repeat it";
                 return Err(Status::unknown(detail).into());
             }

@@ -71,7 +71,7 @@ impl RestPort {
         let forwarded = Router::new()
             .route(FORWARDED, any(forward::forward))
             .route("/openapi.json", get(forward::describe))
-            .with_state(Arc::new(Forwarder::new(services.clone(), document)?));
+            .with_state(Arc::new(Forwarder::new(services.clone(), document)));
         let probes = get_service(http::router(ServedMetrics::default(), health));
         let guard = Arc::new(Guard::new(services.clone(), self)?);
         Ok(own

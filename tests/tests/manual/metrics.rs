@@ -110,6 +110,7 @@ fn registries() -> [(&'static str, Registry); 4] {
     chronik_telemetry::tls::register_examples(&mut common);
     Budget::new(None, chronik_broker::memory::NEEDS)
         .register(&mut common, || vec![Pool::new(0).usage("fetch")]);
+    chronik_client::names::Names::default().register(&mut common);
     [
         ("All services", common),
         (

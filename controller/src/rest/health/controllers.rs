@@ -10,20 +10,26 @@ use tokio::time::timeout;
 
 use super::{ANSWER_TIMEOUT, problem};
 use crate::controller::{Controller, Role};
-use crate::raft;
 use crate::rest::Api;
 use crate::rest::dto::{HealthProblem, ProblemKind};
+use crate::{members, raft};
 
 /// A controller gets no metadata if it last had the leader's whole log longer ago than this.
 const LAG_MAX_MS: u64 = 5_000;
 
 pub async fn problems(api: &Api) -> Vec<HealthProblem> {
     let controller = &api.controller;
-    let (silent, quorum) = tokio::join!(silent(controller), quorum(api));
-    let count = controller.config().group().len();
+    let (mut silent, quorum) = tokio::join!(silent(controller), quorum(api));
+    let voters = controller.node().voter_ids();
+    let live = voters.iter().filter(|id| !silent.contains(id)).count();
+    silent = Vec::from_iter(
+        members::ids(controller)
+            .into_iter()
+            .filter(|id| silent.contains(id) || !voters.contains(id)),
+    );
     let mut problems = Vec::new();
     // A leader that has lost its majority may not have noticed it yet.
-    let quorum = quorum.filter(|_| count - silent.len() > count / 2);
+    let quorum = quorum.filter(|_| live > voters.len() / 2);
     if quorum.is_none() {
         problems.push(HealthProblem {
             kind: ProblemKind::NoControllerLeader.into(),
@@ -49,14 +55,13 @@ pub async fn problems(api: &Api) -> Vec<HealthProblem> {
 /// The other controllers that do not answer, or do not take part in Raft.
 pub async fn silent(controller: &Controller) -> Vec<u64> {
     let own_id = controller.config().controller_id;
-    let group = controller.config().group();
-    let silent = join_all(group.iter().map(async |other| {
-        let channel = controller.peers().channel(other.id)?;
-        let describe = || raft::describe(channel.clone(), own_id, other.id);
+    let silent = join_all(members::ids(controller).into_iter().map(async |id| {
+        let channel = controller.peers().channel(id)?;
+        let describe = || raft::describe(channel.clone(), own_id, id);
         // The first call may use the connection to a process that has been restarted since.
         let answer = timeout(ANSWER_TIMEOUT, describe().or_else(|_| describe())).await;
         let takes_part = matches!(answer, Ok(Ok(answer)) if answer.takes_part);
-        (!takes_part).then_some(other.id)
+        (!takes_part).then_some(id)
     }));
     silent.await.into_iter().flatten().collect()
 }

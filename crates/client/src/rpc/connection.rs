@@ -1,14 +1,15 @@
 //! The client's side of identity: a connection whose calls name their cluster.
 //!
-//! Invariant: a connection that has reached another cluster is dropped, so the next call looks the name up again.
+//! Invariant: a connection that has reached another cluster or member is dropped, so the next call looks the name up
+//! again. So is one to a member that has announced another IP address.
 
-use std::error::Error as _;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use chronik_types::id::ControllerId;
 use futures::future::BoxFuture;
 use http::{Request, Response};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::transport::{self, Error};
@@ -17,11 +18,9 @@ use tracing::warn;
 
 use super::guard::OTHER_CLUSTER_HEADER;
 use super::identity::OwnCluster;
-use super::target::Target;
+use super::member::{self, OTHER_MEMBER_HEADER};
+use super::target::{Dialler, Target};
 use crate::reminder::Reminder;
-
-/// The transport has no type for a failed look-up, only this text.
-const LOOKUP_FAILED: &str = "dns error";
 
 /// A connection to one service. All clones share it.
 #[derive(Debug, Clone)]
@@ -29,8 +28,7 @@ pub struct Channel(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    target: Target,
-    cluster: OwnCluster,
+    dialler: Arc<Dialler>,
     transport: Mutex<transport::Channel>,
     /// `None` if the owner logs failures.
     reminder: Option<Reminder>,
@@ -39,51 +37,74 @@ struct Shared {
 impl Channel {
     /// Connects now. The caller logs failures.
     pub async fn connect(target: Target, cluster: OwnCluster) -> Result<Self, Error> {
+        let dialler = Dialler::new(target, cluster, None);
+        let transport = Mutex::new(dialler.connect().await?);
         Ok(Self(Arc::new(Shared {
-            transport: Mutex::new(target.connect(&cluster).await?),
-            target,
-            cluster,
+            dialler,
+            transport,
             reminder: None,
         })))
     }
 
-    pub(super) fn lazy(target: Target, cluster: OwnCluster) -> Self {
+    pub(super) fn lazy(
+        target: Target,
+        cluster: OwnCluster,
+        controller: Option<ControllerId>,
+    ) -> Self {
+        let dialler = Dialler::new(target, cluster, controller);
+        let transport = Mutex::new(dialler.connect_lazy());
         Self(Arc::new(Shared {
-            transport: Mutex::new(target.connect_lazy(&cluster)),
-            target,
-            cluster,
+            dialler,
+            transport,
             reminder: Some(Reminder::default()),
         }))
+    }
+
+    /// The address that the channel was made for.
+    pub fn address(&self) -> &str {
+        &self.0.dialler.target.name
+    }
+
+    /// Lets the next call go to another IP address of the name, if it has several. Open calls go on.
+    pub(crate) fn move_on(&self) {
+        if self.0.dialler.avoid_last() {
+            self.0.reconnect();
+        }
+    }
+}
+
+/// Clones of one channel are equal.
+impl PartialEq for Channel {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
     }
 }
 
 impl Shared {
-    fn transport(&self) -> MutexGuard<'_, transport::Channel> {
-        self.transport.lock()
+    fn reconnect(&self) {
+        *self.transport.lock() = self.dialler.connect_lazy();
     }
 
-    fn check(&self, outcome: &Result<Response<Body>, Error>) {
-        let address = &self.target.name;
-        let is_due = || self.reminder.as_ref().is_some_and(Reminder::is_due);
-        match outcome {
-            Ok(response) if response.headers().contains_key(OTHER_CLUSTER_HEADER) => {
-                *self.transport() = self.target.connect_lazy(&self.cluster);
-                if is_due() {
-                    let status = Status::from_header_map(response.headers());
-                    let error = status.as_ref().map(Status::message);
-                    warn!(address, error, "an address leads to another cluster");
-                }
-            }
-            Ok(_) => {}
-            Err(error) => {
-                let causes = || std::iter::successors(error.source(), |&cause| cause.source());
-                if causes().any(|cause| cause.to_string() == LOOKUP_FAILED) && is_due() {
-                    warn!(
-                        address,
-                        error = causes().last(),
-                        "cannot resolve the name of a service"
-                    );
-                }
+    fn check(&self, response: &Response<Body>) {
+        let is_other_cluster = response.headers().contains_key(OTHER_CLUSTER_HEADER);
+        if !is_other_cluster && !response.headers().contains_key(OTHER_MEMBER_HEADER) {
+            return;
+        }
+        self.dialler.avoid_last();
+        self.reconnect();
+        if self.reminder.as_ref().is_some_and(Reminder::is_due) {
+            let status = Status::from_header_map(response.headers());
+            let (address, error) = (
+                &self.dialler.target.name,
+                status.as_ref().map(Status::message),
+            );
+            if is_other_cluster {
+                warn!(address, error, "an address leads to another cluster");
+            } else {
+                warn!(
+                    address,
+                    error, "a name leads to another member of the cluster"
+                );
             }
         }
     }
@@ -100,14 +121,15 @@ impl Service<Request<Body>> for Channel {
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let shared = self.0.clone();
-        if let Some(identity) = shared.cluster.identity() {
+        let dialler = &shared.dialler;
+        if let Some(identity) = dialler.cluster.identity() {
             identity.write(request.headers_mut());
         }
-        let call = shared.transport().clone().oneshot(request);
-        Box::pin(async move {
-            let outcome = call.await;
-            shared.check(&outcome);
-            outcome
-        })
+        member::write(&dialler.cluster, dialler.callee(), request.headers_mut());
+        if dialler.has_moved() {
+            shared.reconnect();
+        }
+        let call = shared.transport.lock().clone().oneshot(request);
+        Box::pin(async move { call.await.inspect(|response| shared.check(response)) })
     }
 }

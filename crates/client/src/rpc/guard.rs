@@ -154,6 +154,9 @@ where
             if let Some(refusal) = guard.refusal(&head).await {
                 return Ok(refusal);
             }
+            if let Some(refusal) = super::member::receive(&guard.cluster, &mut head.headers) {
+                return Ok(refusal);
+            }
             services.call(Request::from_parts(head, body)).await
         })
     }

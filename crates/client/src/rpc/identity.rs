@@ -3,14 +3,19 @@
 //! Invariant: once a process has learned its cluster from an image, that never changes.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use chronik_proto::{HTTP2_FRAME_SIZE, HTTP2_STREAM_WINDOW};
 use chronik_telemetry::memory::Budget;
 use chronik_telemetry::tls::ProcessTls;
 use chronik_types::cluster_image::ClusterImage;
+use chronik_types::members::MemberId;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::sync::watch;
+
+use super::member::OwnMember;
+use crate::names::Names;
 
 const CLUSTER_HEADER: HeaderName = HeaderName::from_static("chronik-cluster");
 const FOUNDING_HEADER: HeaderName = HeaderName::from_static("chronik-founding");
@@ -91,15 +96,20 @@ pub struct OwnCluster {
     identity: watch::Sender<Option<ClusterIdentity>>,
     tls: Arc<ProcessTls>,
     budget: Arc<OnceLock<Budget>>,
+    names: Names,
+    member: Option<Arc<OwnMember>>,
 }
 
 impl OwnCluster {
     /// For connections to the addresses in `image`, with the same certificates.
     pub fn of(&self, image: &ClusterImage) -> Self {
+        self.with_identity(ClusterIdentity::of(image))
+    }
+
+    pub(crate) fn with_identity(&self, identity: Option<ClusterIdentity>) -> Self {
         Self {
-            identity: watch::Sender::new(ClusterIdentity::of(image)),
-            tls: self.tls.clone(),
-            budget: self.budget.clone(),
+            identity: watch::Sender::new(identity),
+            ..self.clone()
         }
     }
 
@@ -126,6 +136,26 @@ impl OwnCluster {
             .clamp(2 * HTTP2_FRAME_SIZE, HTTP2_STREAM_WINDOW)
     }
 
+    pub fn with_names(self, names: Names) -> Self {
+        Self { names, ..self }
+    }
+
+    /// For a process that refuses calls for other members, and announces `ip` for its `address` in its own calls.
+    pub fn as_member(&self, id: MemberId, address: &str, ip: Option<IpAddr>) -> Self {
+        Self {
+            member: Some(Arc::new(OwnMember::new(id, address, ip))),
+            ..self.clone()
+        }
+    }
+
+    pub fn names(&self) -> &Names {
+        &self.names
+    }
+
+    pub(super) fn member(&self) -> Option<&OwnMember> {
+        self.member.as_deref()
+    }
+
     pub fn tls(&self) -> &ProcessTls {
         &self.tls
     }
@@ -148,8 +178,7 @@ impl OwnCluster {
     pub(crate) fn new(identity: Option<ClusterIdentity>) -> Self {
         Self {
             identity: watch::Sender::new(identity),
-            tls: Arc::default(),
-            budget: Arc::default(),
+            ..Self::default()
         }
     }
 
@@ -157,7 +186,7 @@ impl OwnCluster {
         self.identity.borrow().clone()
     }
 
-    pub(crate) fn is_known(&self) -> bool {
+    pub fn is_known(&self) -> bool {
         self.identity
             .borrow()
             .as_ref()
@@ -177,7 +206,7 @@ pub(crate) fn founding_id(image: &ClusterImage) -> String {
     id.map_or_else(|| NO_FOUNDING_ID.to_owned(), |id| id.to_string())
 }
 
-fn header_value(text: &str) -> HeaderValue {
+pub(super) fn header_value(text: &str) -> HeaderValue {
     HeaderValue::try_from(text.escape_default().to_string())
         .expect("escaped text is printable ASCII")
 }

@@ -3,78 +3,163 @@
 //! Invariant: with TLS, nothing is sent before the peer has proved its host and its role. There is no fallback to a
 //! connection without TLS.
 
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_tls::{ServiceRole, Stream, TlsContext};
+use chronik_tls::{ServiceRole, Stream};
+use chronik_types::id::ControllerId;
+use chronik_types::members::MemberId;
 use futures::future::BoxFuture;
 use http::Uri;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint, Error};
-use tower::{BoxError, ServiceExt, service_fn};
+use tower::service_fn;
 
 use super::OwnCluster;
+use crate::names::{Place, host_of, is_name, srv_name};
 
 /// As long as keep-alive takes to detect a silent peer.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Dialled = BoxFuture<'static, Result<TokioIo<Stream>, BoxError>>;
+type Dialled = BoxFuture<'static, io::Result<TokioIo<Stream>>>;
 
 #[derive(Debug)]
 pub struct Target {
     pub endpoint: Endpoint,
-    /// `host:port` as the service advertises it. The endpoint may have one of its IP addresses instead.
+    /// `host:port` as the service advertises it, or `srv:NAME`. The endpoint may have one of its IP addresses instead.
     pub name: String,
     pub role: ServiceRole,
     /// For TCP. The look-up of the name does not count.
     pub connect_timeout: Duration,
 }
 
-impl Target {
-    pub(super) async fn connect(&self, cluster: &OwnCluster) -> Result<Channel, Error> {
-        match cluster.tls().for_dialling() {
-            Some(tls) => {
-                self.endpoint
-                    .connect_with_connector(service_fn(self.dialler(tls)))
-                    .await
-            }
-            None => self.plain().connect().await,
+/// Opens the connections of one channel, one after the other.
+#[derive(Debug)]
+pub(super) struct Dialler {
+    pub target: Target,
+    pub cluster: OwnCluster,
+    /// `None` for a broker, and if any controller will do.
+    controller: Option<ControllerId>,
+    /// What is resolved.
+    address: String,
+    /// False for an IP address, to which nothing about names applies.
+    is_name: bool,
+    /// Where the last connection went, and what was announced then.
+    reached: Mutex<Option<(SocketAddr, Option<IpAddr>)>>,
+}
+
+impl Dialler {
+    pub fn new(target: Target, cluster: OwnCluster, controller: Option<ControllerId>) -> Arc<Self> {
+        let authority = target
+            .endpoint
+            .uri()
+            .authority()
+            .filter(|_| srv_name(&target.name).is_none());
+        let address = authority.map_or_else(|| target.name.clone(), ToString::to_string);
+        Arc::new(Self {
+            is_name: is_name(&address),
+            address,
+            target,
+            cluster,
+            controller,
+            reached: Mutex::default(),
+        })
+    }
+
+    pub async fn connect(self: &Arc<Self>) -> Result<Channel, Error> {
+        self.target
+            .endpoint
+            .connect_with_connector(service_fn(self.connector()))
+            .await
+    }
+
+    pub fn connect_lazy(self: &Arc<Self>) -> Channel {
+        self.target
+            .endpoint
+            .connect_with_connector_lazy(service_fn(self.connector()))
+    }
+
+    /// The member that the name stands for. Its former IP address may belong to another one by now.
+    pub fn callee(&self) -> Option<MemberId> {
+        if !self.is_name {
+            None
+        } else if self.target.role == ServiceRole::Broker {
+            self.cluster
+                .names()
+                .broker_at(&self.address)
+                .map(MemberId::Broker)
+        } else {
+            self.controller.map(MemberId::Controller)
         }
     }
 
-    pub(super) fn connect_lazy(&self, cluster: &OwnCluster) -> Channel {
-        match cluster.tls().for_dialling() {
-            Some(tls) => self
-                .endpoint
-                .connect_with_connector_lazy(service_fn(self.dialler(tls))),
-            None => self.plain().connect_lazy(),
+    /// True once, if the member has announced another IP address since the last connection was opened.
+    pub fn has_moved(&self) -> bool {
+        if !self.is_name {
+            return false;
         }
+        let now = self.cluster.names().announced(&self.address);
+        let mut reached = self.reached.lock();
+        reached
+            .take_if(|(socket, then)| now != *then && now.is_some_and(|ip| ip != socket.ip()))
+            .is_some()
     }
 
-    fn plain(&self) -> Endpoint {
-        self.endpoint.clone().connect_timeout(self.connect_timeout)
+    /// Lets the next connection try other IP addresses first. Returns whether there may be any.
+    pub fn avoid_last(&self) -> bool {
+        let reached = self.reached.lock().take().filter(|_| self.is_name);
+        if let Some((socket, _)) = reached {
+            self.cluster.names().avoid(&self.address, socket);
+        }
+        reached.is_some()
     }
 
-    /// The time limits are set here: with a connector, the endpoint's own limit would include the look-up, and its
-    /// error would not show that the call was never sent.
-    fn dialler(&self, tls: &TlsContext) -> impl Fn(Uri) -> Dialled + use<> {
-        let mut tcp = HttpConnector::new();
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(self.connect_timeout));
-        let host = self
-            .name
-            .rsplit_once(':')
-            .map_or(&*self.name, |(host, _)| host);
-        let (host, role, tls) = (host.to_owned(), self.role, tls.clone());
-        move |uri| {
-            let (socket, host, tls) = (tcp.clone().oneshot(uri), host.clone(), tls.clone());
-            Box::pin(async move {
-                let handshake = tls.connect(&host, role, socket.await?.into_inner());
-                let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await;
-                Ok(TokioIo::new(
-                    stream.map_err(|_| "no answer to the TLS handshake")??,
-                ))
-            })
-        }
+    fn connector(self: &Arc<Self>) -> impl Fn(Uri) -> Dialled + use<> {
+        let this = self.clone();
+        move |_| Box::pin(this.clone().dial())
+    }
+
+    async fn dial(self: Arc<Self>) -> io::Result<TokioIo<Stream>> {
+        // A process that would join any cluster must not follow an old announcement, which may lead to another one.
+        let heeds_announced = self.controller.is_some() || self.cluster.is_known();
+        let names = self.cluster.names();
+        let announced = names.announced(&self.address);
+        let (socket, stream) = names
+            .race(&self.address, heeds_announced, |place| self.open(place))
+            .await?;
+        *self.reached.lock() = Some((socket, announced));
+        Ok(TokioIo::new(stream))
+    }
+
+    /// The time limits are set here: the endpoint's own limit would include the look-up, and its error would not show
+    /// that the call was never sent.
+    async fn open(&self, place: Place) -> io::Result<Stream> {
+        let socket = timeout(
+            self.target.connect_timeout,
+            TcpStream::connect(place.socket),
+        )
+        .await??;
+        socket.set_nodelay(true)?;
+        let Some(tls) = self.cluster.tls().for_dialling() else {
+            return Ok(Stream::Plain(socket));
+        };
+        let host = if self.is_name {
+            &place.host
+        } else {
+            host_of(&self.target.name)
+        };
+        let stream = timeout(
+            HANDSHAKE_TIMEOUT,
+            tls.connect(host, self.target.role, socket),
+        )
+        .await;
+        stream
+            .map_err(|_| io::Error::other("no answer to the TLS handshake"))?
+            .map_err(io::Error::other)
     }
 }

@@ -102,7 +102,7 @@ impl Process {
         port
     }
 
-    /// As brokers connect to each other: to an IP address, with the name for the certificate.
+    /// To an IP address, with the name for the certificate.
     fn channel_to(&self, host: &str, port: u16, role: ServiceRole) -> Channel {
         let target = Target {
             endpoint: endpoint(&format!("127.0.0.1:{port}")).unwrap(),
@@ -110,7 +110,7 @@ impl Process {
             role,
             connect_timeout: DEADLINE,
         };
-        Channel::lazy(target, self.cluster.clone())
+        Channel::lazy(target, self.cluster.clone(), None)
     }
 
     fn channel(&self, port: u16) -> Channel {

@@ -46,6 +46,8 @@ const TESTS: [(&str, &[&str]); 6] = [
             "broker/src/testing/cluster_test/mirror_test/fault_test.rs",
             "controller/src/sample/sample_test.rs",
             "controller/tests/service/metrics.rs",
+            "controller/tests/service/reach.rs",
+            "crates/client/src/names/names_test.rs",
             "tests/tests/it/client_metrics.rs",
             "tests/tests/it/connections.rs",
             "tests/tests/it/copies.rs",

@@ -1,0 +1,85 @@
+//! The leader's care for the controllers' group: removals, and the record of where each member is.
+//!
+//! Invariant: a controller is in the image before it votes, and until it has lost its vote.
+
+pub mod reach;
+pub mod readiness;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use chronik_types::cluster_image::Controller as Addresses;
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::id::ControllerId;
+use chronik_types::members::MemberId;
+use tonic::Status;
+
+use crate::command::Command;
+use crate::controller::Controller;
+use crate::raft::RemovalError;
+use crate::rpc::error;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The voters, and the controllers that were added and do not vote yet. Before a founding, the founders.
+pub fn ids(controller: &Controller) -> BTreeSet<u64> {
+    let mut ids = controller.node().voter_ids();
+    ids.extend(controller.peers().ids());
+    ids
+}
+
+/// The addresses for a new leader's first command. A longer list in its settings adds members, as in release 0.1.
+pub fn at_take_over(controller: &Controller) -> Vec<Addresses> {
+    let mut ids = controller.node().voter_ids();
+    ids.extend(controller.config().controllers.iter().map(|one| one.id));
+    ids.into_iter()
+        .filter_map(|id| controller.peers().addresses(id))
+        .collect()
+}
+
+/// Takes a controller out of Raft's group. Returns the refusal, if there is one. Needs the `membership_lock`.
+pub async fn take_vote(
+    controller: &Controller,
+    id: ControllerId,
+) -> Result<Option<String>, Status> {
+    match controller.node().remove(id.0).await {
+        Ok(()) => Ok(None),
+        Err(RemovalError::Refused(why)) => Ok(Some(why)),
+        Err(RemovalError::NotLeader) => Err(Status::unavailable(
+            "the controllers are changing their leader",
+        )),
+        Err(RemovalError::UnknownOutcome) => Err(error::unknown_outcome()),
+    }
+}
+
+/// Writes what the voters announce into the log, for brokers, gateways and later leaders. Never returns.
+pub async fn record_addresses(controller: &Controller) {
+    loop {
+        for id in controller.node().voter_ids() {
+            let _membership = controller.node().membership_lock().lock().await;
+            if let Some(command) = relocation(controller, ControllerId(id))
+                && let Err(error) = controller.propose(command).await
+            {
+                tracing::debug!(%error, id, "cannot record the address of a controller yet");
+            }
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+fn relocation(controller: &Controller, id: ControllerId) -> Option<Command> {
+    let (image, addresses) = (controller.image(), controller.peers().addresses(id.0)?);
+    let (recorded, ip) = (
+        image.controllers.get(&id),
+        controller.peers().ip_of(&addresses),
+    );
+    let is_removed = recorded.is_none() && image.is_changed_controller(id);
+    let is_news =
+        recorded != Some(&addresses) || image.announced_ip(MemberId::Controller(id)) != ip;
+    (is_news && !is_removed && image.level() >= ClusterLevel::V0_2).then_some(
+        Command::LocateController {
+            controller: addresses,
+            ip,
+        },
+    )
+}

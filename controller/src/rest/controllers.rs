@@ -1,0 +1,97 @@
+//! Routes that add and remove controllers.
+//!
+//! Invariant: both can be repeated, also after an unknown outcome.
+
+use std::time::{Duration, Instant};
+
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::middleware::Next;
+use axum::response::Response;
+use chronik_rest_types::{NewController, Problem};
+use chronik_types::cluster_image::Controller as Addresses;
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::id::ControllerId;
+use tonic::{Code, Status};
+
+use super::Api;
+use super::error::{ApiError, JsonBody, PathOf};
+use crate::controller::Controller;
+use crate::decision::Decision;
+use crate::raft::check_addresses;
+use crate::rpc::decisions::DecisionsRpc;
+
+/// Pause before the request goes to the next leader.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// Makes a controller a member. It need not run yet, and votes once it has caught up.
+#[utoipa::path(put, path = "/v1/controllers/{id}", tag = "cluster",
+    params(("id" = u64, Path, description = "Id of the controller")), request_body = NewController,
+    responses((status = 204, description = "The controller is a member"),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 409, body = Problem, content_type = "application/problem+json"),
+        (status = 503, body = Problem, content_type = "application/problem+json")))]
+pub async fn add_controller(
+    State(api): State<Api>,
+    PathOf(id): PathOf<u64>,
+    JsonBody(new): JsonBody<NewController>,
+) -> Result<StatusCode, ApiError> {
+    let addresses = Addresses {
+        controller_id: ControllerId(id),
+        rpc_address: new.rpc_address,
+        rest_address: new.rest_address,
+    };
+    check_addresses(&addresses).map_err(ApiError::invalid_request)?;
+    submit(&api.controller, &Decision::AddController(addresses)).await
+}
+
+/// Removes a controller, unless no majority of the remaining voters is up. A leader hands over first.
+#[utoipa::path(delete, path = "/v1/controllers/{id}", tag = "cluster",
+    params(("id" = u64, Path, description = "Id of the controller")),
+    responses((status = 204, description = "The controller is not a member, or no longer"),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 409, body = Problem, content_type = "application/problem+json"),
+        (status = 503, body = Problem, content_type = "application/problem+json")))]
+pub async fn remove_controller(
+    State(api): State<Api>,
+    PathOf(id): PathOf<u64>,
+) -> Result<StatusCode, ApiError> {
+    submit(
+        &api.controller,
+        &Decision::RemoveController(ControllerId(id)),
+    )
+    .await
+}
+
+/// Answers 503 in place of outdated metadata, so that clients try the next controller.
+pub async fn require_membership(
+    State(controller): State<Controller>,
+    request: Request,
+    next: Next,
+) -> Result<Response, ApiError> {
+    if request.uri().path().starts_with("/v1/") {
+        controller.require_membership()?;
+    }
+    Ok(next.run(request).await)
+}
+
+async fn submit(controller: &Controller, decision: &Decision) -> Result<StatusCode, ApiError> {
+    let (leader, began) = (DecisionsRpc(controller.clone()), Instant::now());
+    loop {
+        let Err(status) = leader.submit(decision).await else {
+            return Ok(StatusCode::NO_CONTENT);
+        };
+        if status.code() == Code::Unimplemented {
+            let level = controller
+                .image()
+                .require_level(ClusterLevel::V0_2, "a change of the controllers");
+            level.map_err(|too_low| Status::failed_precondition(too_low.to_string()))?;
+        }
+        if status.code() != Code::Unavailable
+            || began.elapsed() > 2 * controller.config().leader_wait()
+        {
+            return Err(status.into());
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}

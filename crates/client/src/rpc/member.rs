@@ -1,0 +1,67 @@
+//! The headers in which a call names the member that it is meant for, and announces the IP address of its caller.
+//!
+//! Invariant: both hold for one hop. A server removes them, because controllers forward calls with their headers.
+
+use std::net::IpAddr;
+
+use chronik_types::members::MemberId;
+use http::{HeaderMap, HeaderName, HeaderValue, Response};
+use tonic::Status;
+use tonic::body::Body;
+
+use super::identity::{ClusterIdentity, OwnCluster, header_value};
+
+const CALLEE_HEADER: HeaderName = HeaderName::from_static("chronik-callee");
+/// `host:port=IP`
+const CALLER_HEADER: HeaderName = HeaderName::from_static("chronik-caller");
+/// Marks the response that refuses a call for another member.
+pub(super) const OTHER_MEMBER_HEADER: HeaderName = HeaderName::from_static("chronik-other-member");
+
+/// The broker or controller that this process is.
+#[derive(Debug)]
+pub(super) struct OwnMember {
+    id: String,
+    announcement: Option<HeaderValue>,
+}
+
+impl OwnMember {
+    pub fn new(id: MemberId, address: &str, ip: Option<IpAddr>) -> Self {
+        Self {
+            id: id.to_string(),
+            announcement: ip.map(|ip| header_value(&format!("{address}={ip}"))),
+        }
+    }
+}
+
+pub(super) fn write(cluster: &OwnCluster, callee: Option<MemberId>, headers: &mut HeaderMap) {
+    if let Some(callee) = callee {
+        headers.insert(CALLEE_HEADER, header_value(&callee.to_string()));
+    }
+    if let Some(announcement) = cluster.member().and_then(|own| own.announcement.clone()) {
+        headers.insert(CALLER_HEADER, announcement);
+    }
+}
+
+/// Takes both headers from a call that is not from another cluster. Returns the refusal, if it is for another member.
+pub(super) fn receive(cluster: &OwnCluster, headers: &mut HeaderMap) -> Option<Response<Body>> {
+    if let Some(caller) = headers.remove(CALLER_HEADER)
+        && ClusterIdentity::read(headers).is_some()
+        && let Some((address, ip)) = caller.to_str().ok().and_then(|text| text.split_once('='))
+        && let Ok(ip) = ip.parse()
+    {
+        cluster.names().announce(address, Some(ip));
+    }
+    let (meant, own) = (headers.remove(CALLEE_HEADER)?, &cluster.member()?.id);
+    if meant == *own {
+        return None;
+    }
+    let error = format!(
+        "a call for {:.40} came to {own}",
+        meant.to_str().unwrap_or("?")
+    );
+    let mut response = Status::unavailable(error).into_http();
+    response
+        .headers_mut()
+        .insert(OTHER_MEMBER_HEADER, HeaderValue::from_static("1"));
+    Some(response)
+}
