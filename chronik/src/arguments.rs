@@ -60,7 +60,7 @@ pub struct Arguments {
 pub enum Command {
     /// Run a complete cluster on this machine, with one process per service.
     Dev(DevArguments),
-    /// Run a controller or list the controllers, which store the cluster's metadata.
+    /// Run a controller or manage the controllers, which store the cluster's metadata.
     Controller(Role<chronik_controller::config::Args, ControllerCommand>),
     /// Run a broker or manage the brokers, which store the records.
     Broker(Role<chronik_broker::config::Args, BrokerCommand>),
@@ -140,7 +140,7 @@ pub const DEFAULT_REST_URL: &str = "http://127.0.0.1:8080";
 #[derive(Args)]
 pub struct Access {
     /// REST address of a controller or gateway. Can be repeated or comma-separated: if one does not answer, the next is
-    /// tried. Default: the profile's, or 127.0.0.1:8080.
+    /// tried. srv:NAME stands for the targets of SRV records. Default: the profile's, or 127.0.0.1:8080.
     #[arg(
         long = "rest-url",
         value_name = "URL",
@@ -336,6 +336,26 @@ pub enum PartitionCommand {
 
 #[derive(Subcommand)]
 pub enum ControllerCommand {
+    /// Make a controller a member. It need not run yet, and votes once it has caught up.
+    Add {
+        #[command(flatten)]
+        access: Access,
+        /// The controller's id.
+        controller_id: u64,
+        /// Its setting rpc-advertised.
+        #[arg(long, value_name = "HOST:PORT")]
+        rpc_address: String,
+        /// Its setting rest-advertised.
+        #[arg(long, value_name = "HOST:PORT")]
+        rest_address: String,
+    },
+    /// Remove a controller, unless no majority of the remaining ones is up. Stop it afterwards.
+    Remove {
+        #[command(flatten)]
+        access: Access,
+        /// The controller's id.
+        controller_id: u64,
+    },
     /// List the controllers and show which are up and which one leads.
     List {
         #[command(flatten)]

@@ -12,6 +12,7 @@ mod certs;
 mod commands;
 mod completion;
 mod dev;
+mod discovery;
 
 mod confirm;
 mod output;

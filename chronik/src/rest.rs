@@ -6,6 +6,7 @@
 use std::fmt;
 use std::ops::Deref;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -17,10 +18,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::discovery::Discovery;
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct RestClient {
     http: reqwest::Client,
+    discovery: Discovery,
     urls: Vec<String>,
     login: Option<Login>,
     /// What errors call the servers.
@@ -153,6 +157,7 @@ fn advice(path: &str, status: StatusCode) -> &'static str {
     let explains_conflicts = [
         "/v1/recovery/",
         "/v1/cluster/upgrade",
+        "/v1/controllers/",
         "/v1/users",
         "/v1/acls",
         "/v1/quotas",
@@ -196,11 +201,14 @@ impl RestClient {
             }
         });
         let uses_tls = urls.iter().any(|url| !url.starts_with("http://"));
+        let discovery = Discovery::new()?;
         let http = builder(uses_tls, ca_file, timeout)?
+            .dns_resolver(Arc::new(discovery.clone()))
             .redirect(redirects)
             .build()?;
         Ok(Self {
             http,
+            discovery,
             urls: urls.to_vec(),
             login,
             role: "controller",
@@ -219,6 +227,7 @@ impl RestClient {
     pub fn only(&self, url: &str) -> Self {
         Self {
             http: self.http.clone(),
+            discovery: self.discovery.clone(),
             urls: vec![url.to_owned()],
             login: self.login.clone(),
             role: self.role,
@@ -283,7 +292,7 @@ impl RestClient {
         let (base, answer) = self.first_answer(method, path, body).await?;
         let status = answer.status();
         let bytes = answer.bytes().await;
-        let bytes = bytes.map_err(|error| outcome_unknown(base, &error))?;
+        let bytes = bytes.map_err(|error| outcome_unknown(&base, &error))?;
         read_answer(path, status, &bytes)
     }
 
@@ -294,7 +303,7 @@ impl RestClient {
         method: Method,
         path: &str,
         body: Option<&Value>,
-    ) -> Result<(&str, Response), RestError> {
+    ) -> Result<(String, Response), RestError> {
         let mut attempts = Vec::new();
         let mut add = |url: &str, cause, reached| {
             let url = without_login(url);
@@ -305,13 +314,19 @@ impl RestClient {
             });
         };
         let only_reads = method == Method::GET || path.ends_with("/records/search");
-        let in_turn = self
-            .urls
+        let mut urls = Vec::new();
+        for base in &self.urls {
+            match self.discovery.expand(base).await {
+                Ok(found) => urls.extend(found),
+                Err(why) => add(base, why, Reached::Nothing),
+            }
+        }
+        let in_turn = urls
             .iter()
             .enumerate()
             .cycle()
             .skip(self.preferred.load(Ordering::Relaxed));
-        for (place, base) in in_turn.take(self.urls.len()) {
+        for (place, base) in in_turn.take(urls.len()) {
             let url = format!("{base}{path}");
             let mut request = self.http.request(method.clone(), &url);
             if let Some(Login { user, password }) = &self.login {
@@ -331,7 +346,7 @@ impl RestClient {
             let status = answer.status();
             if status != StatusCode::SERVICE_UNAVAILABLE {
                 self.preferred.store(place, Ordering::Relaxed);
-                return Ok((base, answer));
+                return Ok((base.clone(), answer));
             }
             // This controller knows no leader or is busy. Another one may be able to help.
             let bytes = answer.bytes().await.unwrap_or_default();

@@ -213,7 +213,8 @@ fn check_named(profile: &Profile, used: &[String]) -> anyhow::Result<()> {
 }
 
 fn is_https(url: &str) -> bool {
-    Url::parse(url).is_ok_and(|url| url.scheme() == "https")
+    url.split_once("://")
+        .is_some_and(|(scheme, _)| scheme.trim().eq_ignore_ascii_case("https"))
 }
 
 pub fn is_loopback(url: &str) -> bool {

@@ -73,7 +73,8 @@ const CONTROLLERS: Column<Api["Controller"]>[] = [
     cell: ({ is_up, is_leader }) =>
       is_up ? <Badge tone="good">{is_leader ? "Leader" : "Up"}</Badge> : <Badge tone="bad">Down</Badge>,
   },
-  { title: "Address", cell: (controller) => controller.rpc_address },
+  { title: "Membership", cell: ({ is_voter }) => (is_voter ? "Voter" : <Badge tone="warn">Joining</Badge>) },
+  { title: "Address", cell: ({ rpc_address, ip }) => (ip ? `${rpc_address} (${ip})` : rpc_address) },
   { title: "REST", cell: (controller) => controller.rest_address },
 ];
 

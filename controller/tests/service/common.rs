@@ -124,6 +124,10 @@ impl Group {
     }
 
     pub async fn restart(&mut self, index: usize) {
+        self.restart_with(index, self.config(index)).await;
+    }
+
+    pub async fn restart_with(&mut self, index: usize, config: Config) {
         assert!(self.controllers[index].is_none());
         let address = &self.addresses[index];
         let port = |address: &str| address.rsplit_once(':').unwrap().1.parse::<u16>().unwrap();
@@ -134,7 +138,7 @@ impl Group {
                 rest: bind(port(&address.rest_address)).await,
             },
         };
-        let running = start_on(self.config(index), listeners).await.unwrap();
+        let running = start_on(config, listeners).await.unwrap();
         self.controllers[index] = Some(running);
     }
 

@@ -344,6 +344,5 @@ async fn probes_and_metrics_answer_on_the_rest_port() {
     ] {
         assert!(text.contains(name), "{name} is not in\n{text}");
     }
-    let ready = within("ready", group.http_get(0, "/readyz")).await;
-    assert!(ready.contains("200 OK"), "{ready}");
+    crate::disk::until_readiness_says(&group, 0, "200 OK").await;
 }

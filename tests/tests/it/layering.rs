@@ -85,6 +85,7 @@ const EDGES: &[(&str, &[&str])] = &[
     (
         "chronik",
         &[
+            "client",
             "controller",
             "broker",
             "gateway",

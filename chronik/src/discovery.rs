@@ -1,0 +1,93 @@
+//! Resolves the addresses of the commands as the services do, including `srv:NAME`.
+//!
+//! Invariant: SRV records lead only to hosts in their own domain. DNS is not authenticated, and a certificate of any
+//! other host would otherwise be enough to get a login.
+
+use std::net::SocketAddr;
+
+use anyhow::Context as _;
+use chronik_client::names::{Names, check_seed, srv_name};
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+
+use crate::arguments::variable;
+
+#[derive(Clone)]
+pub struct Discovery(Names);
+
+impl Discovery {
+    pub fn new() -> anyhow::Result<Self> {
+        let text = variable("CHRONIK_NAME_SERVERS").unwrap_or_default();
+        let servers: Result<Vec<SocketAddr>, _> = text
+            .to_string_lossy()
+            .split_terminator(',')
+            .map(|server| server.trim().parse())
+            .collect();
+        Ok(Self(Names::new(&servers.context(
+            "CHRONIK_NAME_SERVERS is not a list of IP:port",
+        )?)))
+    }
+
+    /// The URLs that `base` stands for.
+    pub async fn expand(&self, base: &str) -> Result<Vec<String>, String> {
+        let (scheme, address) = base.split_once("://").unwrap_or_default();
+        let Some(name) = srv_name(address).filter(|name| !name.contains('@')) else {
+            return Ok(vec![base.to_owned()]);
+        };
+        check_seed("--rest-url", address)?;
+        let mut urls = Vec::new();
+        for place in self.0.resolve(address).await? {
+            if !is_in_domain(&place.host, name) {
+                return Err(format!(
+                    "the target {} is outside the domain of the record; give its full name",
+                    place.host
+                ));
+            }
+            urls.push(format!("{scheme}://{}:{}", place.host, place.socket.port()));
+        }
+        // The same order for each request, so that a command stays with one controller.
+        urls.sort();
+        urls.dedup();
+        Ok(urls)
+    }
+}
+
+impl Resolve for Discovery {
+    fn resolve(&self, name: Name) -> Resolving {
+        let names = self.0.clone();
+        Box::pin(async move {
+            let places = names.resolve(&format!("{}:0", name.as_str())).await?;
+            Ok(Box::new(places.into_iter().map(|place| place.socket)) as Addrs)
+        })
+    }
+}
+
+fn is_in_domain(host: &str, record: &str) -> bool {
+    let (host, record) = (host.to_ascii_lowercase(), record.to_ascii_lowercase());
+    let domain = Vec::from_iter(
+        record
+            .split_terminator('.')
+            .skip_while(|label| label.starts_with('_')),
+    );
+    let is_plain = host
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'));
+    is_plain && !domain.is_empty() && Vec::from_iter(host.split('.')).ends_with(&domain)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_target_lies_below_the_name_of_its_service() {
+        assert!(is_in_domain("c1.Chronik.test", "_rest._tcp.chronik.test."));
+        for host in [
+            "c1.xchronik.test",
+            "chronik.test.other.test",
+            "other.test/.chronik.test",
+        ] {
+            assert!(!is_in_domain(host, "_rest._tcp.chronik.test"), "{host}");
+        }
+        assert!(!is_in_domain("c1.test", "_rest._tcp"));
+    }
+}
