@@ -6,6 +6,7 @@
 #   scripts/install-test-tools.sh apps        Kafka Streams with an application, and a connector for Kafka Connect
 #   scripts/install-test-tools.sh console     the console's packages, which go into console/node_modules
 #   scripts/install-test-tools.sh containers  Docker engine and docker-compose (needs root)
+#   scripts/install-test-tools.sh coredns     only CoreDNS
 #   scripts/install-test-tools.sh helm        only what the tests of the Helm chart need
 #   scripts/install-test-tools.sh jaeger      Jaeger, built from its Go module (minutes, once)
 #   scripts/install-test-tools.sh kubernetes  Kubernetes, etcd, CoreDNS, containerd (1 GB; needs Debian)
@@ -436,6 +437,7 @@ clients)
 apps) install_apps ;;
 console) install_console ;;
 containers) install_containers ;;
+coredns) install_conda_forge coredns ;;
 helm) install_helm ;;
 jaeger) install_jaeger ;;
 kubernetes) install_kubernetes ;;

@@ -34,6 +34,7 @@ stage "make test" make_test
 stage "more seeds of the simulation" cargo_tests env CHRONIK_SIMULATION_SEEDS=6..100 \
     cargo test --release --locked --workspace --test simulation seeds_keep
 stage "Kafka Streams and Kafka Connect" check scripts/install-test-tools.sh apps
+stage "CoreDNS" check scripts/install-test-tools.sh coredns
 stage "Jaeger" check scripts/install-test-tools.sh jaeger
 stage "schema registry" check scripts/install-test-tools.sh schemas
 stage "container engine" check scripts/install-test-tools.sh containers

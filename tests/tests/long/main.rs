@@ -7,6 +7,7 @@ mod broken_build;
 mod catch_up;
 mod compaction;
 mod containers;
+mod discovery;
 mod kafka;
 mod memory;
 mod mirror;
