@@ -101,7 +101,7 @@ class Release:
 
     def voters(self) -> list[int]:
         listed = self.chronik("controller list")["controllers"]
-        return sorted(one["controller_id"] for one in listed if one["membership"] == "voter")
+        return sorted(one["controller_id"] for one in listed if one["is_voter"])
 
     def settle(self) -> None:
         """Waits until all pods are up to date and ready, and the cluster is healthy. No container may have crashed."""

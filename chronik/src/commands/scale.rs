@@ -6,11 +6,10 @@ use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use chronik_rest_types::{Broker, Brokers, Controllers, Drain, DrainKind, NewDrain};
+use chronik_rest_types::{Broker, Brokers, Controllers, Drain, DrainKind, NewController, NewDrain};
 use clap::{Args, Subcommand, value_parser};
 use reqwest::{Method, StatusCode};
 use serde::de::IgnoredAny;
-use serde_json::json;
 
 use super::client;
 use super::moves::wait::for_drain;
@@ -201,7 +200,10 @@ async fn change_controllers(access: &Access, plan: &Plan) -> anyhow::Result<()> 
     for id in (1..=count).filter(|id| members.iter().all(|one| one.controller_id != *id)) {
         let [rpc_address, rest_address] =
             [rpc, rest].map(|address| address.replace(ID, &id.to_string()));
-        let body = json!({"rpc_address": rpc_address, "rest_address": rest_address});
+        let body = NewController {
+            rpc_address,
+            rest_address,
+        };
         let path = format!("/v1/controllers/{id}");
         retried(access, async |client| {
             client.send::<IgnoredAny>(Method::PUT, &path, &body).await
