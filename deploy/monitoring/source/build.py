@@ -5,6 +5,7 @@ import sys
 from pathlib import Path
 
 import cluster
+import mirrors
 import raft
 import security
 import tier
@@ -20,7 +21,7 @@ def main() -> None:
     folder: Path = arguments.folder
 
     encoder = JSONEncoder(indent=2, sort_keys=True)
-    boards = [cluster.DASHBOARD, raft.DASHBOARD, topics.DASHBOARD, tier.DASHBOARD, security.DASHBOARD]
+    boards = [page.DASHBOARD for page in (cluster, raft, topics, tier, mirrors, security)]
     wanted = {f"{board.uid}.json": encoder.encode(board) + "\n" for board in boards}
     if not arguments.check:
         folder.mkdir(parents=True, exist_ok=True)

@@ -167,6 +167,18 @@ fn cause_errors(cluster: &Cluster) {
     );
 }
 
+/// Returns its source.
+fn start_mirror(cluster: &Cluster) -> Cluster {
+    let source = cluster.start_another("dashboards-source", Options::smallest());
+    source.rest().create_topic("mirrored", 1, 1, json!({}));
+    let mirror = json!({"name": "east", "source": source.kafka(), "topics": ["*"]});
+    let rest =
+        Rest::with_deadline(cluster.rest_addresses().to_vec(), DEADLINE).as_user(cluster.login());
+    rest.exchange("POST /v1/mirrors", &[], Some(mirror))
+        .assert(201, "east");
+    source
+}
+
 fn assert_promtool_accepts_the_metrics(cluster: &Cluster) {
     let password = fs::read_to_string(cluster.data_dir().join("metrics.password"))
         .expect("the cluster is secured");
@@ -208,6 +220,7 @@ fn every_query_finds_data_in_a_cluster_under_load() {
         .create_topic_in_the_end(&topic("empty"), DEADLINE);
     let _load = (start_producer(&cluster), start_consumer(&cluster));
     cause_errors(&cluster);
+    let _source = start_mirror(&cluster);
     assert_promtool_accepts_the_metrics(&cluster);
     // For an election among the controllers, and an alert.
     let leader = cluster.rest().controller_leader(DEADLINE);
