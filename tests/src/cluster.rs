@@ -6,6 +6,7 @@
 mod configs;
 mod logs;
 mod metrics;
+mod restore;
 mod secured;
 
 use std::collections::BTreeMap;

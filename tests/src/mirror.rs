@@ -1,5 +1,7 @@
 //! What the tests of mirrors share: clusters that react quickly, applications that move, and comparisons of topics.
 
+pub mod sync;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

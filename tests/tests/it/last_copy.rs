@@ -1,7 +1,6 @@
 //! An operator's slips delete nothing, and the runbooks of docs/recover.md bring the records back.
 
 use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use chronik_tests::cluster::{BROKERS, Cluster, Options};
@@ -259,19 +258,6 @@ fn partitions_come_back_from_the_bucket_and_a_late_disk_is_kept() {
     cluster.stop();
 }
 
-fn restore(cluster: &mut Cluster, backup: &Path) {
-    cluster.kill_9(CONTROLLER);
-    fs::remove_dir_all(cluster.data_dir().join(CONTROLLER)).expect("the folder exists");
-    let mut restore = program("chronik-controller");
-    restore
-        .args(["restore", "--from"])
-        .arg(backup)
-        .arg("--config")
-        .arg(&cluster.service(CONTROLLER).config);
-    assert!(run(&mut restore, "", DEADLINE).success);
-    cluster.start_service(CONTROLLER);
-}
-
 #[test]
 fn topics_that_a_restored_backup_lacks_come_back_with_their_records() {
     let options = Options::one_controller()
@@ -299,7 +285,7 @@ fn topics_that_a_restored_backup_lacks_come_back_with_their_records() {
     write(&cluster, "raised", 0, 300);
     write(&cluster, "short", 0, 300);
 
-    restore(&mut cluster, &backup);
+    cluster.restore_controller(&backup);
     wait_for_health(&cluster, "moved, newer, raised, short, taken");
     // What the brokers remember outlasts a restart.
     cluster.stop();
@@ -352,7 +338,7 @@ fn a_share_group_keeps_the_configs_that_a_restored_backup_lacks() {
         set(group, "earliest");
     }
     wait_for_health(&cluster, r#""healthy": true"#);
-    restore(&mut cluster, &backup);
+    cluster.restore_controller(&backup);
     wait_for_health(&cluster, "g, kept, set-again");
     cluster.stop();
     cluster.launch();

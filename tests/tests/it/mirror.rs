@@ -1,5 +1,7 @@
 //! The commands of docs/migrate.md move a live Apache Kafka. `make test-mirror` has the other tests of mirrors.
 
+mod sync;
+
 use std::collections::BTreeMap;
 
 use chronik_tests::cluster::{Cluster, Options};

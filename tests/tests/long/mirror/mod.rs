@@ -6,6 +6,7 @@ mod faults;
 mod kafka;
 mod mistakes;
 mod switching;
+mod sync;
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kcat::Kcat;

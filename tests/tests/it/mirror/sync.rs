@@ -1,0 +1,173 @@
+//! What the controllers do for a mirror: they follow topics, configs and group offsets until a switch, and no longer.
+
+use chronik_tests::cluster::{Cluster, Options};
+use chronik_tests::mirror::sync::{
+    MIRROR, commit, expect_copied_offset, mirror_of, quick, send, shows, write,
+};
+use chronik_tests::ports::Ports;
+use serde_json::json;
+
+const CONFIGS: &str = "PATCH /v1/topics/t/configs";
+const GROW: &str = "POST /v1/topics/t/partitions";
+const FAIL_OVER: &str = "POST /v1/mirrors/east/failover";
+
+#[test]
+fn a_mirror_follows_its_source_until_the_switch() {
+    let source = Cluster::start_with("sync-source", quick(Options::smallest()));
+    let here = source.start_another("sync-copy", quick(Options::smallest()));
+    for (cluster, topic) in [(&source, "t"), (&source, "taken"), (&here, "taken")] {
+        cluster
+            .rest()
+            .create_topic(topic, 1, 1, json!({"retention.ms": "777777777"}));
+    }
+    write(&source, "t", 10);
+    assert_bad_mirrors_are_refused(&source, &here);
+    send(
+        &here,
+        "POST /v1/mirror-checks",
+        json!({"source": source.kafka()}),
+        200,
+        r#""broker_count":1"#,
+    );
+    send(&here, "POST /v1/mirrors", mirror_of(&source), 201, "active");
+    assert_topics_follow(&source, &here);
+    assert_offsets_follow(&source, &here);
+
+    send(
+        &here,
+        FAIL_OVER,
+        json!({"topics": ["tt"]}),
+        404,
+        "no topic of mirror 'east' matches 'tt'",
+    );
+    send(
+        &here,
+        FAIL_OVER,
+        json!({"dry_run": true}),
+        200,
+        r#""outcome":"ready""#,
+    );
+    send(
+        &here,
+        "DELETE /v1/mirrors/east",
+        json!({}),
+        409,
+        "is still copying",
+    );
+    send(
+        &here,
+        FAIL_OVER,
+        json!({"topics": ["t"], "timeout_ms": 100_000}),
+        200,
+        r#""outcome":"done""#,
+    );
+    write(&here, "t", 20);
+    send(
+        &here,
+        CONFIGS,
+        json!({"configs": {"retention.ms": "999999999"}}),
+        200,
+        "",
+    );
+    commit(&source, 25);
+    // The second topic shows that a whole sync has run since.
+    for (topic, count) in [("later", 3), ("last", 4)] {
+        source.rest().create_topic(topic, 1, 1, json!({}));
+        shows(&here, MIRROR, &format!(r#""topic_count":{count}"#));
+    }
+    expect_copied_offset(&here, 15);
+    shows(&here, "/v1/topics/t/configs", "999999999");
+
+    send(
+        &here,
+        FAIL_OVER,
+        json!({"timeout_ms": 100_000}),
+        200,
+        r#""outcome":"done""#,
+    );
+    here.expect_metrics("controller", "mirror_sync_age_seconds absent");
+    shows(
+        &here,
+        "/v1/events",
+        "mirror 'east' takes nothing more from its source",
+    );
+    send(&here, "DELETE /v1/mirrors/east", json!({}), 204, "");
+    write(&here, "last", 1);
+    here.assert_sound();
+}
+
+fn assert_bad_mirrors_are_refused(source: &Cluster, here: &Cluster) {
+    let mut ports = Ports::default();
+    for (field, value, status, message) in [
+        ("name", json!("a b"), 400, "the name of a mirror"),
+        ("source", json!([]), 400, "source needs 1 to"),
+        (
+            "source",
+            json!([ports.pick()]),
+            409,
+            "cannot read the source",
+        ),
+        ("source", json!(here.kafka()), 409, "this cluster's own id"),
+        (
+            "credentials",
+            json!("absent"),
+            400,
+            "mirror-credentials.absent",
+        ),
+        ("topics", json!([".*"]), 400, "no pattern of topics"),
+        (
+            "topic_configs",
+            json!({"retention.ms": "1"}),
+            400,
+            "copied from the source",
+        ),
+        (
+            "topic_configs",
+            json!({"remote.storage.enable": "true"}),
+            400,
+            "no bucket",
+        ),
+    ] {
+        let mut mirror = mirror_of(source);
+        mirror[field] = value;
+        send(here, "POST /v1/mirrors", mirror, status, message);
+    }
+}
+
+fn assert_topics_follow(source: &Cluster, here: &Cluster) {
+    shows(here, "/v1/topics/t/configs", "777777777");
+    shows(here, "/v1/cluster/health", "another topic of this name");
+    here.expect_metrics(
+        "controller",
+        "mirror_blockers{mirror=east} = 1; mirror_sync_age_seconds{mirror=east} > 0",
+    );
+    send(here, "DELETE /v1/topics/taken", json!({}), 204, "");
+    for (line, change) in [
+        (CONFIGS, json!({"configs": {"retention.ms": "888888888"}})),
+        (GROW, json!({"total_count": 2})),
+    ] {
+        send(here, line, change.clone(), 400, "change it at the source");
+        send(source, line, change, 200, "");
+    }
+    send(
+        here,
+        CONFIGS,
+        json!({"configs": {"segment.ms": "555555555"}}),
+        200,
+        "",
+    );
+    shows(here, MIRROR, r#""partition_count":3"#);
+    assert!(shows(here, "/v1/topics/t/configs", "888888888").contains("555555555"));
+    here.expect_metrics("controller", "mirror_blockers{mirror=east} = 0");
+}
+
+/// They lose their leader epoch, stop at the end of the copy, and never go back.
+fn assert_offsets_follow(source: &Cluster, here: &Cluster) {
+    commit(source, 15);
+    expect_copied_offset(here, 10);
+    write(source, "t", 10);
+    expect_copied_offset(here, 15);
+    commit(source, 3);
+    shows(here, MIRROR, "group-ahead");
+    expect_copied_offset(here, 15);
+}
