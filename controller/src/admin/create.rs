@@ -13,6 +13,7 @@ use uuid::Uuid;
 use super::limits::{TOPICS_MAX, check_count, off_thread};
 use super::{Refused, await_leaders, propose_topics, topic_named_twice, topic_result};
 use crate::apply::TopicNames;
+use crate::census::Census;
 use crate::command::{Command, PartitionsPlan, TopicPlan, TopicRefusal};
 use crate::config::Config;
 use crate::controller::Controller;
@@ -29,7 +30,7 @@ pub async fn create_topics(
 ) -> Result<v1::CreateTopicsResponse, Status> {
     crate::recovery::check_not_forgotten(controller, &request.topics).await?;
     check_count("topics", request.topics.len(), TOPICS_MAX)?;
-    let (config, image) = (controller.config().clone(), controller.image());
+    let (config, census) = (controller.config().clone(), controller.feed().census());
     let mut placed = request
         .topics
         .iter_mut()
@@ -37,10 +38,12 @@ pub async fn create_topics(
     if let Some(topic) = placed.find(|topic| topic.name == CONSUMER_OFFSETS) {
         controller
             .member_levels()
-            .complete_offsets_topic(&image, topic);
+            .complete_offsets_topic(&census.image, topic);
     }
-    let mut results =
-        off_thread(move || Planner::new(&config, &image).all_topics(&request.topics)).await?;
+    let mut results = off_thread(move || {
+        Planner::new(&config, &census.image, &census).all_topics(&request.topics)
+    })
+    .await?;
     let mut leaderless = HashSet::new();
     if !request.validate_only {
         let command = |topics| Command::CreateTopics { topics };
@@ -59,9 +62,11 @@ pub async fn create_partitions(
     request: v1::CreatePartitionsRequest,
 ) -> Result<v1::TopicResults, Status> {
     check_count("topics", request.topics.len(), TOPICS_MAX)?;
-    let (config, image) = (controller.config().clone(), controller.image());
-    let mut results =
-        off_thread(move || Planner::new(&config, &image).all_partitions(&request.topics)).await?;
+    let (config, census) = (controller.config().clone(), controller.feed().census());
+    let mut results = off_thread(move || {
+        Planner::new(&config, &census.image, &census).all_partitions(&request.topics)
+    })
+    .await?;
     let mut leaderless = HashSet::new();
     if !request.validate_only {
         let command = |topics| Command::CreatePartitions { topics };
@@ -89,7 +94,7 @@ pub fn plan_topics(
 ) -> Result<Vec<TopicPlan>, Refused> {
     let mut planner = Planner {
         budget: usize::MAX,
-        ..Planner::new(controller.config(), image)
+        ..Planner::new(controller.config(), image, &controller.feed().census())
     };
     topics
         .iter()
@@ -198,12 +203,12 @@ pub struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    pub fn new(config: &'a Config, image: &'a ClusterImage) -> Self {
+    pub fn new(config: &'a Config, image: &'a ClusterImage, census: &Census) -> Self {
         let budget = usize::try_from(config.partitions_per_request_max).unwrap_or(usize::MAX);
         Self {
             config,
             image,
-            candidates: candidates(image),
+            candidates: candidates(image, census),
             names: TopicNames::default(),
             budget,
         }
@@ -444,7 +449,9 @@ mod tests {
             total_count: 2,
             ..Default::default()
         };
-        let plan = Planner::new(&config, &image).partitions(&wanted).unwrap();
+        let plan = Planner::new(&config, &image, &Census::default())
+            .partitions(&wanted)
+            .unwrap();
         assert_eq!(plan.assignments[0].len(), 2);
     }
 }

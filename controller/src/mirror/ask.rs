@@ -16,6 +16,7 @@ use super::stop::{Switch, timeout_of};
 use super::{check, promote, reverse, settings};
 use crate::admin::limits::MESSAGE_BYTES_MAX;
 use crate::controller::{Controller, Route};
+use crate::lanes;
 use crate::rpc::error;
 
 /// For reading the source, besides the waits that a request asks for.
@@ -74,7 +75,10 @@ impl MirrorAdmin for MirrorRpc {
         }
         allowed?;
         let step = server_step(&request, "controller.mirror");
-        match tokio::time::timeout(limit, step.run(Box::pin(answer(&self.0, ask)))).await {
+        let work = lanes::run(&self.0, lanes::Kind::Upkeep, |own| async move {
+            answer(&own, ask).await
+        });
+        match tokio::time::timeout(limit, step.run(work)).await {
             Ok(Ok(answer)) => Ok(self.0.respond(v1::MirrorAdminResponse { answer })),
             // A status travels in a header, whose size is limited.
             Ok(Err(status)) => Err(Status::new(

@@ -27,6 +27,7 @@ use super::source::Source;
 use super::survey::Survey;
 use super::{acls, groups, members, stop, topics};
 use crate::controller::Controller;
+use crate::lanes;
 
 /// Far below the time for which offsets are kept, so that some refreshes may fail.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
@@ -108,7 +109,10 @@ impl Drop for Entry<'_> {
 
 /// The leader's work. Never returns.
 pub async fn run(controller: &Controller) {
-    tokio::join!(sync_all(controller), settle_all(controller));
+    lanes::run(controller, lanes::Kind::Upkeep, |own| async move {
+        tokio::join!(sync_all(&own), settle_all(&own))
+    })
+    .await;
 }
 
 async fn sync_all(controller: &Controller) {

@@ -93,8 +93,10 @@ impl Plan {
         let (controller, mirror, topics) =
             (controller.clone(), mirror.clone(), metadata.topics.clone());
         off_thread(move || {
-            let (mut plan, mut planner) =
-                (Self::default(), Planner::new(controller.config(), &image));
+            let (mut plan, mut planner) = (
+                Self::default(),
+                Planner::new(controller.config(), &image, &controller.feed().census()),
+            );
             for topic in &topics {
                 if let Err((kind, message)) =
                     plan.add(&mut planner, &image, &mirror, topic, &described)

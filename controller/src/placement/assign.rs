@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 use chronik_types::cluster_image::{ClusterImage, Drain};
 use chronik_types::id::BrokerId;
 
+use crate::census::Census;
+
 /// A broker that may get replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
@@ -46,34 +48,20 @@ pub enum PlacementError {
 }
 
 /// All registered brokers with their present load.
-pub fn candidates(image: &ClusterImage) -> Vec<Candidate> {
-    let mut load: BTreeMap<BrokerId, (usize, usize)> = BTreeMap::new();
-    let mut successors: BTreeMap<BrokerId, BTreeMap<BrokerId, usize>> = BTreeMap::new();
-    for partition in image.topics.values().flat_map(|topic| &topic.partitions) {
-        if let [first, second, ..] = partition.replicas[..] {
-            let of_second = successors.entry(second.broker_id).or_default();
-            *of_second.entry(first.broker_id).or_default() += 1;
-        }
-        for (place, replica) in partition.replicas.iter().enumerate() {
-            let (leaders, replicas) = load.entry(replica.broker_id).or_default();
-            *leaders += usize::from(place == 0);
-            *replicas += 1;
-        }
-    }
+pub fn candidates(image: &ClusterImage, census: &Census) -> Vec<Candidate> {
     image
         .brokers
         .values()
         .map(|broker| {
-            let (leader_count, replica_count) =
-                load.get(&broker.broker_id).copied().unwrap_or_default();
+            let counts = census.broker(broker.broker_id);
             Candidate {
                 broker_id: broker.broker_id,
                 rack: broker.rack.clone(),
                 fenced: broker.fenced,
                 drained: broker.drain != Drain::None,
-                leader_count,
-                replica_count,
-                successor_counts: successors.remove(&broker.broker_id).unwrap_or_default(),
+                leader_count: counts.first_count,
+                replica_count: counts.replica_count,
+                successor_counts: counts.second_counts.clone(),
             }
         })
         .collect()
