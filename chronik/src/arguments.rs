@@ -13,6 +13,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 pub use self::topic::{DescribeTopic, TopicCommand, key_value};
 use crate::certs::CertsCommand;
 use crate::commands::acl::AclCommand;
+use crate::commands::balancer::BalancerCommand;
 use crate::commands::check::Check;
 use crate::commands::doctor::Doctor;
 use crate::commands::events::EventsCommand;
@@ -75,6 +76,9 @@ pub enum Command {
     /// Manage partitions: list them by state, move replicas, elect leaders.
     #[command(subcommand)]
     Partition(PartitionCommand),
+    /// Manage the balancer, which replaces dead brokers and spreads load without a command.
+    #[command(subcommand)]
+    Balancer(BalancerCommand),
     /// Manage consumer groups and share groups: lag, members, offset resets.
     #[command(subcommand)]
     Group(GroupCommand),

@@ -91,6 +91,7 @@ fn run(command: Command) -> ExitCode {
         Command::Cluster(command) => Box::pin(commands::cluster::run(command)),
         Command::Topic(command) => Box::pin(commands::topic::run(command)),
         Command::Partition(command) => Box::pin(commands::partition::run(command)),
+        Command::Balancer(command) => Box::pin(commands::balancer::run(command)),
         Command::Group(command) => Box::pin(commands::group::run(command)),
         Command::Transaction(command) => Box::pin(commands::transaction::run(command)),
         Command::Events(command) => Box::pin(commands::events::run(command)),

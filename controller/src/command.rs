@@ -171,6 +171,9 @@ pub struct TopicPlan {
     pub configs: BTreeMap<String, String>,
     /// Brokers of each partition, preferred leader first.
     pub assignments: Vec<Vec<BrokerId>>,
+    /// The request named the brokers. From `ClusterLevel::V0_2` on, that excludes the topic from balancing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub by_hand: bool,
 }
 
 /// Partitions to add to a topic.
@@ -183,6 +186,9 @@ pub struct PartitionsPlan {
     #[serde(default)]
     pub replication_factor: Option<usize>,
     pub assignments: Vec<Vec<BrokerId>>,
+    /// The request named the brokers. From `ClusterLevel::V0_2` on, that excludes the topic from balancing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub by_hand: bool,
 }
 
 /// Replaces a topic's configs if they still equal `expected`.

@@ -3,6 +3,7 @@
 //!
 //! Invariant: a `Config` that passed `validate` can be started. Mistakes are reported before any port is bound.
 
+mod balancer;
 mod security;
 mod validation;
 
@@ -20,6 +21,7 @@ use chronik_tier::BucketConfig;
 use clap::{Parser, Subcommand};
 use serde::{Deserialize, Serialize};
 
+pub use balancer::BalancerSettings;
 pub use security::SecuritySettings;
 
 pub const ENV_PREFIX: &str = "CHRONIK_CONTROLLER_";
@@ -132,6 +134,7 @@ settings! {
     }
     tables {
         topic_defaults: TopicDefaults = TopicDefaults::default();
+        balancer: BalancerSettings = BalancerSettings::default();
         bucket: BucketConfig = BucketConfig::default();
         raft: RaftSettings = RaftSettings::default();
         security: SecuritySettings = SecuritySettings::default();

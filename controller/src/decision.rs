@@ -11,6 +11,7 @@ use chronik_types::resource_configs::{Configs, Resource};
 use serde::{Deserialize, Serialize};
 
 use crate::command::PartitionAt;
+use crate::placement::policy::PolicyChange;
 
 /// In a `TopicRecovery`, the incarnation of a replica whose broker has no log of it.
 pub const NEW_INCARNATION: u64 = 0;
@@ -19,6 +20,7 @@ pub const NEW_INCARNATION: u64 = 0;
 #[serde(rename_all = "snake_case")]
 pub enum Decision {
     RaiseLevel(ClusterLevel),
+    ChangeBalancer(PolicyChange),
     RecoverPartitions(Vec<PartitionRecovery>),
     RecoverTopics(Vec<TopicRecovery>),
     /// These topics stay as the restored backup has them.

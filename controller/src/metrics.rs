@@ -21,6 +21,7 @@ use crate::command::Outcome;
 use crate::controller::{Controller, Role, now};
 use crate::events::{EventCounts, EventLog};
 use crate::mirror::Syncs;
+use crate::placement::balancer::metrics::BalancerMetrics;
 use crate::raft::ProposeError;
 use crate::rest::PartitionState;
 use crate::sample::metrics::SampleMetrics;
@@ -76,6 +77,7 @@ struct StateLabel {
 pub struct Metrics {
     commands: Family<ResultLabel, Counter>,
     heartbeats: Family<KindLabel, Counter>,
+    pub balancer: BalancerMetrics,
     pub events: EventCounts,
     pub watchers: Gauge,
     pub full_images: Counter,
@@ -174,6 +176,7 @@ impl Metrics {
             "Log entries that replicas being filled still lack",
             metrics.reassignment_lag.clone(),
         );
+        metrics.balancer.register(&mut registry);
         metrics.sample.register(&mut registry);
         metrics.security.register(&mut registry);
         metrics.mirror_syncs.register(&mut registry);

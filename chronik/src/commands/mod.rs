@@ -14,6 +14,7 @@ use crate::rest::{Answer, RestClient, to_json};
 use crate::watch::Reading;
 
 pub mod acl;
+pub mod balancer;
 pub mod broker;
 pub mod check;
 pub mod cluster;

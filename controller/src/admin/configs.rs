@@ -15,6 +15,7 @@ use super::limits::{CHANGES_MAX, TOPICS_MAX, check_count};
 use super::{Refused, propose_topics, topic_named_twice, topic_result};
 use crate::command::{Command, SetTopicConfigs, TopicRefusal};
 use crate::controller::Controller;
+use crate::placement::policy::LeaderRacks;
 
 /// Attempts to change a topic's configs when other changes come first.
 const ATTEMPTS: usize = 5;
@@ -81,6 +82,11 @@ async fn alter(
             },
         );
         let checked = checked.and_then(|next| super::internal_topics::checked_configs(topic, next));
+        let checked = checked.and_then(|next| {
+            LeaderRacks::check_level(&image, &next)
+                .map(|()| next)
+                .map_err(invalid)
+        });
         let configs = match checked {
             Ok(configs) => configs,
             Err(refused) => return Ok(Err(refused)),

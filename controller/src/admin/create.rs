@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use chronik_proto::{uuid_bytes, v1};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, TopicId};
+use chronik_types::resource_configs::Configs;
 use chronik_types::topic_config::{self, InvalidConfig};
 use chronik_types::topic_name::{self, CONSUMER_OFFSETS, TRANSACTION_STATE};
 use tonic::Status;
@@ -18,6 +19,7 @@ use crate::command::{Command, PartitionsPlan, TopicPlan, TopicRefusal};
 use crate::config::Config;
 use crate::controller::Controller;
 use crate::placement::assign::{Candidate, candidates, place};
+use crate::placement::policy::LeaderRacks;
 
 type E = v1::AdminError;
 
@@ -274,9 +276,10 @@ impl<'a> Planner<'a> {
         if topic.name == TRANSACTION_STATE && !self.image.has_transactions() {
             return Err(TopicRefusal::BrokersWithoutTransactions.into());
         }
+        LeaderRacks::check_level(self.image, &configs).map_err(super::configs::invalid)?;
         super::internal_topics::prepare(&topic.name, &mut configs)?;
         let assignments = if topic.assignments.is_empty() {
-            self.place_topic(topic)?
+            self.place_topic(topic, &configs)?
         } else {
             self.take(topic.assignments.len())?;
             let count = topic
@@ -291,6 +294,7 @@ impl<'a> Planner<'a> {
             name: topic.name.clone(),
             configs,
             assignments,
+            by_hand: !topic.assignments.is_empty(),
         })
     }
 
@@ -314,7 +318,7 @@ impl<'a> Planner<'a> {
         let first = present.partitions.first();
         let replication_factor = first.map_or(1, |first| first.planned_brokers().len());
         let assignments = if topic.assignments.is_empty() {
-            self.place(added, replication_factor)?
+            self.place(added, replication_factor, &present.configs)?
         } else if topic.assignments.len() == added {
             self.given(&topic.assignments, replication_factor)?
         } else {
@@ -328,10 +332,15 @@ impl<'a> Planner<'a> {
             present_count,
             replication_factor: Some(replication_factor),
             assignments,
+            by_hand: !topic.assignments.is_empty(),
         })
     }
 
-    fn place_topic(&mut self, topic: &v1::NewTopic) -> Result<Vec<Vec<BrokerId>>, Refused> {
+    fn place_topic(
+        &mut self,
+        topic: &v1::NewTopic,
+        configs: &Configs,
+    ) -> Result<Vec<Vec<BrokerId>>, Refused> {
         let defaults = &self.config.topic_defaults;
         let partition_count = match topic.partition_count {
             -1 if topic.name == CONSUMER_OFFSETS => defaults.consumer_offsets_partition_count,
@@ -362,18 +371,20 @@ impl<'a> Planner<'a> {
                 Refused::new(E::InvalidPartitions, message)
             })?;
         self.take(partition_count)?;
-        self.place(partition_count, replication_factor)
+        self.place(partition_count, replication_factor, configs)
     }
 
     fn place(
         &mut self,
         partition_count: usize,
         replication_factor: usize,
+        configs: &Configs,
     ) -> Result<Vec<Vec<BrokerId>>, Refused> {
         place(
             &mut self.candidates,
             partition_count,
             replication_factor,
+            &LeaderRacks::of(self.image, configs),
             rand::random_range(0..1024),
         )
         .map_err(|error| Refused::new(E::InvalidReplicationFactor, error.to_string()))

@@ -11,6 +11,7 @@ use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::group_config::{self, Ranges};
 use chronik_types::id::BrokerId;
 use chronik_types::resource_configs::{Configs, Resource, ResourceKind, Resources};
+use chronik_types::topic_config::LEADER_RACKS;
 use tonic::Status;
 
 use super::Refused;
@@ -18,6 +19,7 @@ use super::configs::{Schema, changed, invalid};
 use super::limits::off_thread;
 use crate::command::Command;
 use crate::controller::Controller;
+use crate::placement::policy::LeaderRacks;
 use crate::rpc::error;
 
 /// What is known of one kind of resource.
@@ -161,6 +163,12 @@ fn check_broker(image: &ClusterImage, name: &str, configs: &Configs) -> Result<(
         return refuse(
             "configs of brokers can be set once the whole cluster has been upgraded".into(),
         );
+    }
+    LeaderRacks::check_level(image, configs).map_err(invalid)?;
+    if name != ALL_BROKERS && configs.contains_key(LEADER_RACKS) {
+        return refuse(format!(
+            "{LEADER_RACKS} can only be set for all brokers, or for a topic"
+        ));
     }
     let (before, mut after) = (&image.resource_configs, image.resource_configs.clone());
     after.set(Resource {
@@ -327,6 +335,14 @@ mod tests {
         broker_mut(&mut image, 1).transaction_version = 2;
         assert_refused(&image, "2", &for_ever, "there is no broker '2'");
         assert_eq!(check_broker(&image, "1", &configs(&for_ever)), Ok(()));
+        assert_refused(
+            &image,
+            ALL_BROKERS,
+            &[(LEADER_RACKS, "a")],
+            "upgrade finalize",
+        );
+        image.set_level(ClusterLevel::V0_2);
+        assert_refused(&image, "1", &[(LEADER_RACKS, "a")], "for all brokers");
     }
 
     #[test]

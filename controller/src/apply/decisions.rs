@@ -32,6 +32,7 @@ pub fn decide(
                 change.resources.push(level.resource());
             }
         }
+        Decision::ChangeBalancer(policy) => policy.apply(&state.image, change),
         Decision::RecoverPartitions(plans) => recover_partitions(state, &plans, change)?,
         Decision::RecoverTopics(plans) => recover_topics(state, plans, change)?,
         Decision::RecoverGroups(plans) => recover_groups(&state.image, plans, change)?,

@@ -16,6 +16,8 @@ use super::brokers::following;
 use crate::command::{
     Outcome, PartitionAt, PartitionKey, ReassignmentChange, ReassignmentRefusal, WantedLeader,
 };
+use crate::placement::plan::Task;
+use crate::placement::policy;
 use crate::rules;
 use crate::state::State;
 
@@ -23,6 +25,7 @@ use crate::state::State;
 pub fn alter(state: &State, changes: Vec<ReassignmentChange>, change: &mut ImageChange) -> Outcome {
     let mut changed = Changed::default();
     let mut results = Vec::with_capacity(changes.len());
+    let mut by_hand = BTreeSet::new();
     for asked in changes {
         let key = (asked.topic_id, asked.partition);
         let Some(partition) = changed.partition(&state.image, key) else {
@@ -37,10 +40,24 @@ pub fn alter(state: &State, changes: Vec<ReassignmentChange>, change: &mut Image
             None => cancelled(partition),
             Some(target) => Ok(retargeted(partition, target, &asked, change.revision)),
         });
+        if next.is_ok() && overrules_balancer(partition, &asked) {
+            by_hand.insert(asked.topic_id);
+        }
         results.push(next.map(|next| changed.put(key, next)));
     }
+    change.resources.extend(
+        by_hand
+            .into_iter()
+            .filter_map(|id| policy::exclusion(&state.image, id)),
+    );
     changed.finish(&state.image, change);
     Outcome::Reassigned(results)
+}
+
+/// Whether an operator places the partition, or cancels a move that the balancer would request again.
+fn overrules_balancer(partition: &Partition, asked: &ReassignmentChange) -> bool {
+    let is_balanced = Task::of(partition).is_some_and(|task| task != Task::Heal);
+    asked.cause == ReassignmentCause::Request && (asked.target.is_some() || is_balanced)
 }
 
 /// Starts waiting moves, unless the partition has changed since the move was selected.

@@ -34,6 +34,7 @@ pub fn create(state: &mut State, id: u128, name: &str, assignments: &[&[i32]]) -
         name: name.to_owned(),
         configs: BTreeMap::new(),
         assignments: assignments.iter().copied().map(broker_ids).collect(),
+        by_hand: false,
     };
     apply(state, Command::CreateTopics { topics: vec![plan] }).0
 }

@@ -15,6 +15,7 @@ use chronik_types::topic_name::TRANSACTION_STATE;
 use super::TopicNames;
 use crate::command::{Outcome, PartitionsPlan, SetTopicConfigs, TopicPlan, TopicRefusal};
 use crate::mirror::configs::check_change;
+use crate::placement::policy;
 use crate::rules;
 use crate::state::State;
 
@@ -27,6 +28,11 @@ pub fn create(state: &mut State, plans: Vec<TopicPlan>, change: &mut ImageChange
             continue;
         }
         names.add(&plan.name);
+        if plan.by_hand {
+            change
+                .resources
+                .extend(policy::exclusion(&state.image, plan.topic_id));
+        }
         let partitions = plan
             .assignments
             .iter()
@@ -71,6 +77,9 @@ pub fn delete(
                         configs: [("topic".to_owned(), topic.name.to_string())].into(),
                     });
                 }
+                change
+                    .resources
+                    .extend(policy::inclusion(&state.image, *topic_id));
                 change.removed_topics.push(*topic_id);
                 results.push(Ok(*topic_id));
             }
@@ -104,6 +113,11 @@ pub fn create_partitions(
                 Some(broker_id) => Err(TopicRefusal::UnknownBroker(broker_id)),
                 None => {
                     grown_ids.insert(topic.topic_id);
+                    if plan.by_hand {
+                        change
+                            .resources
+                            .extend(policy::exclusion(&state.image, plan.topic_id));
+                    }
                     change
                         .topics
                         .push(Arc::new(grown(state, &topic, &plan, change.revision)));

@@ -31,6 +31,7 @@ impl Config {
             self.validate_ports(),
             self.bucket.location().map(drop),
             self.raft.validate(),
+            self.balancer.validate(),
             self.security.validate(),
             chronik_kafka_client::check_credentials(&self.mirror_credentials),
             chronik_rest::console::check_folder(self.console_dir.as_deref()),

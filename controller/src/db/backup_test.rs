@@ -25,6 +25,7 @@ fn dump() -> StateDump {
         name: "t".to_owned(),
         configs: configs(&[("retention.ms", "5")]),
         assignments: vec![vec![BrokerId(1)]; 3],
+        by_hand: false,
     };
     apply(&mut state, Command::CreateTopics { topics: vec![plan] });
     let subscription = Resource {

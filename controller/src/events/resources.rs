@@ -10,7 +10,8 @@ use chronik_types::broker_config::ALL_BROKERS;
 use chronik_types::cluster_image::{ClusterImage, ClusterSettings, ImageChange};
 use chronik_types::resource_configs::{Configs, Resource, ResourceConfigs, ResourceKind};
 
-use super::{BROKER, CLUSTER, Draft, GROUP, SECURITY, Subject};
+use super::{BROKER, CLUSTER, Draft, GROUP, MOVE, SECURITY, Subject};
+use crate::placement::policy;
 
 const OF_USERS: [ResourceKind; 2] = [ResourceKind::Role, ResourceKind::Credentials];
 
@@ -31,6 +32,7 @@ pub fn derive(image: &ClusterImage, change: &ImageChange, drafts: &mut Vec<Draft
                 .push(resource.clone());
         } else {
             drafts.extend(of_resource(image, resource));
+            drafts.extend(of_balancer(image, change, resource));
         }
     }
     drafts.extend(
@@ -115,6 +117,29 @@ fn of_resource(image: &ClusterImage, resource: &Resource) -> Option<Draft> {
         }
         _ => None,
     }
+}
+
+/// A topic's creation or deletion is event enough for its exclusion.
+fn of_balancer(image: &ClusterImage, change: &ImageChange, resource: &Resource) -> Option<Draft> {
+    if resource.kind != ResourceKind::Cluster || !change.removed_topics.is_empty() {
+        return None;
+    }
+    let value = resource.configs.values().next();
+    if resource.name == policy::MODE {
+        return Some(Subject::CLUSTER.info(
+            "balancer-changed",
+            format!("the balancer's mode is now {}", value?),
+        ));
+    }
+    let name = &image.topic(policy::excluded_by(&resource.name)?)?.name;
+    let (kind, what) = match value {
+        Some(_) => (
+            "topic-excluded",
+            "is excluded from balancing, until `chronik balancer include`",
+        ),
+        None => ("topic-included", "is no longer excluded from balancing"),
+    };
+    Some(Subject::new(MOVE, name).info(kind, format!("topic '{name}' {what}")))
 }
 
 fn of_user(stored: &ResourceConfigs, name: &str, changed: Vec<Resource>) -> Option<Draft> {

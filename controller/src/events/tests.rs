@@ -93,6 +93,7 @@ fn create(ids: std::ops::Range<u128>) -> Command {
         name: format!("t{id}"),
         configs: configs(&[("a", "1"), ("b", "1")]),
         assignments: vec![broker_ids(&[1, 2]); 100],
+        by_hand: false,
     };
     Command::CreateTopics {
         topics: ids.map(plan).collect(),

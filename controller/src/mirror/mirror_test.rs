@@ -46,6 +46,7 @@ fn creation(numbers: impl IntoIterator<Item = u128>) -> Action {
         name: format!("t{number}"),
         configs: configs(&[]),
         assignments: vec![broker_ids(&[1])],
+        by_hand: false,
     };
     Action::CreateTopics(
         numbers
@@ -105,6 +106,7 @@ fn growth() -> Vec<PartitionsPlan> {
         present_count: 1,
         replication_factor: None,
         assignments: vec![broker_ids(&[1])],
+        by_hand: false,
     }]
 }
 

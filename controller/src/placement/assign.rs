@@ -3,13 +3,14 @@
 //! Invariant: the replicas of a partition are on different brokers, and on as many racks as possible. The numbers of
 //! new preferred leaders differ by at most one between live brokers. If one broker leads many partitions, their second
 //! replicas are spread over all other brokers, which share the load when it dies. Fenced and drained brokers are chosen
-//! last, as replicas and as leaders.
+//! last, as replicas and as leaders. With `leader.racks`, only the best rack that has a live broker gets leaders.
 
 use std::collections::BTreeMap;
 
 use chronik_types::cluster_image::{ClusterImage, Drain};
 use chronik_types::id::BrokerId;
 
+use super::policy::LeaderRacks;
 use crate::census::Census;
 
 /// A broker that may get replicas.
@@ -73,6 +74,7 @@ pub fn place(
     candidates: &mut [Candidate],
     partition_count: usize,
     replication_factor: usize,
+    leader_racks: &LeaderRacks,
     start: usize,
 ) -> Result<Vec<Vec<BrokerId>>, PlacementError> {
     let registered = candidates.len();
@@ -98,51 +100,7 @@ pub fn place(
     for partition in 0..partition_count {
         let turn = start.wrapping_add(partition) % registered;
         let order = |index: usize| (index + registered - turn) % registered;
-        let leader = (0..registered).min_by_key(|&index| {
-            let candidate = &candidates[index];
-            let (leaders, replicas) = placed[index];
-            (
-                (candidate.fenced, candidate.drained),
-                leaders,
-                candidate.leader_count,
-                replicas,
-                order(index),
-            )
-        });
-        let mut chosen: Vec<usize> = leader.into_iter().collect();
-        while chosen.len() < replication_factor {
-            let next = (0..registered)
-                .filter(|index| !chosen.contains(index))
-                .min_by_key(|&index| {
-                    let candidate = &candidates[index];
-                    let rack = candidate.rack.as_deref();
-                    let rack_mates = chosen
-                        .iter()
-                        .filter(|&&other| candidates[other].rack.as_deref() == rack);
-                    let rack_mates = if rack.is_some() {
-                        rack_mates.count()
-                    } else {
-                        0
-                    };
-                    let replicas = (placed[index].1, candidate.replica_count);
-                    let avoided = (candidate.fenced, candidate.drained);
-                    let successor_count = match chosen[..] {
-                        [leader] => candidate
-                            .successor_counts
-                            .get(&candidates[leader].broker_id),
-                        _ => None,
-                    };
-                    (
-                        avoided,
-                        rack_mates,
-                        replicas,
-                        successor_count.copied().unwrap_or_default(),
-                        order(index),
-                    )
-                });
-            let Some(next) = next else { break };
-            chosen.push(next);
-        }
+        let chosen = choose(candidates, &placed, replication_factor, leader_racks, order);
         for (place, &index) in chosen.iter().enumerate() {
             placed[index].0 += usize::from(place == 0);
             placed[index].1 += 1;
@@ -164,6 +122,57 @@ pub fn place(
     Ok(assignments)
 }
 
+/// The candidates for one partition, preferred leader first. `placed` has their new leaders and replicas so far.
+fn choose(
+    candidates: &[Candidate],
+    placed: &[(usize, usize)],
+    count: usize,
+    leader_racks: &LeaderRacks,
+    order: impl Fn(usize) -> usize,
+) -> Vec<usize> {
+    let avoided = |index: usize| (candidates[index].fenced, candidates[index].drained);
+    let rank = |index: usize| leader_racks.rank(candidates[index].rack.as_deref());
+    let leader = (0..candidates.len()).min_by_key(|&index| {
+        let (leaders, replicas) = placed[index];
+        (
+            avoided(index),
+            rank(index),
+            leaders,
+            candidates[index].leader_count,
+            replicas,
+            order(index),
+        )
+    });
+    let mut chosen = Vec::from_iter(leader);
+    while chosen.len() < count {
+        let others = (0..candidates.len()).filter(|index| !chosen.contains(index));
+        let next = others.min_by_key(|&index| {
+            let candidate = &candidates[index];
+            let is_mate = |other: &&usize| {
+                candidate.rack.is_some() && candidates[**other].rack == candidate.rack
+            };
+            let rack_mates = chosen.iter().filter(is_mate).count();
+            let successor_count = match chosen[..] {
+                [leader] => candidate
+                    .successor_counts
+                    .get(&candidates[leader].broker_id),
+                _ => None,
+            };
+            (
+                avoided(index),
+                (rack_mates, (rack_mates == 0).then(|| rank(index))),
+                (placed[index].1, candidate.replica_count),
+                successor_count.copied().unwrap_or_default(),
+                order(index),
+            )
+        });
+        let Some(next) = next else { break };
+        chosen.push(next);
+    }
+    chosen.sort_by_key(|index| (avoided(*index), rank(*index)));
+    chosen
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -171,6 +180,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    const ANYWHERE: &LeaderRacks = &LeaderRacks(Vec::new());
 
     fn brokers(count: usize, racks: usize) -> Vec<Candidate> {
         (0..count)
@@ -202,7 +213,7 @@ mod tests {
             let replication_factor = replication_factor.min(count);
             let mut candidates = brokers(count, racks);
             let assignments =
-                place(&mut candidates, partition_count, replication_factor, start).unwrap();
+                place(&mut candidates, partition_count, replication_factor, ANYWHERE, start).unwrap();
             prop_assert_eq!(assignments.len(), partition_count);
             let rack_of = |id: &BrokerId| candidates[usize::try_from(id.0).unwrap()].rack.clone();
             for assignment in &assignments {
@@ -223,7 +234,7 @@ mod tests {
         fn many_small_topics_are_balanced(start in proptest::collection::vec(any::<usize>(), 30)) {
             let mut candidates = brokers(3, 0);
             for start in start {
-                place(&mut candidates, 1, 1, start).unwrap();
+                place(&mut candidates, 1, 1, ANYWHERE, start).unwrap();
             }
             prop_assert!(candidates.iter().all(|c| c.leader_count == 10));
         }
@@ -234,7 +245,7 @@ mod tests {
         let mut candidates = brokers(3, 0);
         let mut successors: BTreeMap<(i32, i32), usize> = BTreeMap::new();
         for start in 0..20 {
-            for assignment in place(&mut candidates, 10, 3, start * 7).unwrap() {
+            for assignment in place(&mut candidates, 10, 3, ANYWHERE, start * 7).unwrap() {
                 let pair = (assignment[0].0, assignment[1].0);
                 *successors.entry(pair).or_default() += 1;
             }
@@ -244,28 +255,44 @@ mod tests {
     }
 
     #[test]
+    fn replicas_are_in_the_order_of_the_leader_racks() {
+        let (mut candidates, racks) = (brokers(8, 4), LeaderRacks(vec!["rack2", "rack0"]));
+        for assignment in place(&mut candidates, 8, 3, &racks, 0).unwrap() {
+            assert_eq!([assignment[0].0 % 4, assignment[1].0 % 4], [2, 0]);
+        }
+        for index in [2, 6] {
+            assert_eq!(candidates[index].leader_count, 4);
+            candidates[index].fenced = true;
+        }
+        assert_eq!(
+            place(&mut candidates, 1, 3, &racks, 0).unwrap()[0][0].0 % 4,
+            0
+        );
+    }
+
+    #[test]
     fn fenced_brokers_come_last_and_never_lead() {
         let mut candidates = brokers(3, 0);
         candidates[0].fenced = true;
-        let assignments = place(&mut candidates, 6, 2, 0).unwrap();
+        let assignments = place(&mut candidates, 6, 2, ANYWHERE, 0).unwrap();
         assert!(assignments.iter().flatten().all(|id| id.0 != 0));
-        let assignments = place(&mut candidates, 6, 3, 0).unwrap();
+        let assignments = place(&mut candidates, 6, 3, ANYWHERE, 0).unwrap();
         assert!(assignments.iter().all(|assignment| assignment[2].0 == 0));
         candidates[1].fenced = true;
         assert_eq!(
-            place(&mut candidates, 1, 3, 0),
+            place(&mut candidates, 1, 3, ANYWHERE, 0),
             Err(PlacementError::TooFewLive {
                 replication_factor: 3,
                 live: 1
             })
         );
         assert_eq!(
-            place(&mut candidates, 1, 4, 0),
+            place(&mut candidates, 1, 4, ANYWHERE, 0),
             Err(PlacementError::TooFewBrokers {
                 replication_factor: 4,
                 registered: 3
             })
         );
-        assert!(place(&mut [], 1, 1, 0).is_err());
+        assert!(place(&mut [], 1, 1, ANYWHERE, 0).is_err());
     }
 }

@@ -1,7 +1,11 @@
-//! Placement of replicas and leaders on brokers. `assign` places new partitions, `plan` decides about moves and leader
-//! changes, `run` is the leading controller's loop that requests them, and `moves` has the progress of moves.
+//! Placement of replicas and leaders on brokers. `assign` places new partitions, and `plan` decides about moves and
+//! leader changes. The leading controller requests them in the loops of `run` and `balancer`. `policy` has what
+//! operators have chosen, and `moves` the progress of moves.
 
 pub mod assign;
+pub mod balancer;
 pub mod moves;
 pub mod plan;
+pub mod policy;
 pub mod run;
+mod unsettled;

@@ -4,12 +4,15 @@
 //!
 //! Invariant: the size is bounded by the number of moves and brokers. Progress that is no longer reported is not shown.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use chronik_proto::v1;
+use chronik_rest_types::BalancerMoves;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, RaftGroupId};
+
+use super::balancer::status::LastPass;
 
 /// Older progress is not shown: the leader that reported it no longer leads.
 const FRESH_FOR: Duration = Duration::from_secs(5);
@@ -41,6 +44,9 @@ pub struct Moves {
     progress: HashMap<RaftGroupId, Progress>,
     /// By the broker that receives the copies.
     copies: HashMap<BrokerId, HashMap<RaftGroupId, CopyProgress>>,
+    /// The numbers of the balancer's unfinished moves.
+    pub(super) automatic: Vec<BalancerMoves>,
+    pub(super) balancer: LastPass,
 }
 
 impl Moves {
@@ -131,17 +137,9 @@ impl Moves {
     }
 
     /// Forgets partitions that are no longer being moved, and brokers that are no longer registered.
-    pub fn retain_moving(&mut self, image: &ClusterImage) {
+    pub fn retain_moving(&mut self, image: &ClusterImage, moving: &HashSet<RaftGroupId>) {
         self.copies
             .retain(|broker, _| image.brokers.contains_key(broker));
-        if self.progress.is_empty() {
-            return;
-        }
-        let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
-        let moving: std::collections::HashSet<RaftGroupId> = partitions
-            .filter(|partition| partition.reassignment.is_some())
-            .map(|partition| partition.raft_group_id)
-            .collect();
         self.progress.retain(|group, _| moving.contains(group));
     }
 }
@@ -181,7 +179,7 @@ mod tests {
         assert_eq!(lag(&moves, start + Duration::from_secs(6)), None);
         moves.take(reports(4, 9), start + Duration::from_secs(6));
         assert_eq!(lag(&moves, start + Duration::from_secs(6)), Some(9));
-        moves.retain_moving(&ClusterImage::default());
+        moves.retain_moving(&ClusterImage::default(), &HashSet::new());
         assert_eq!(lag(&moves, start + Duration::from_secs(6)), None);
     }
 
@@ -217,7 +215,7 @@ mod tests {
         let much_later = later + Duration::from_secs(6);
         moves.take(reports(5, 7), much_later);
         assert_eq!(shown(&moves, much_later), None);
-        moves.retain_moving(&ClusterImage::default());
+        moves.retain_moving(&ClusterImage::default(), &HashSet::new());
         assert!(moves.copies.is_empty());
     }
 }

@@ -1,19 +1,183 @@
-//! Plans from an image which replicas to move and which leaders to change. Pure: `run` proposes the plans, and a dry
-//! run shows them.
+//! Plans from an image which replicas to move and which leaders to change. Pure: `run` and `balancer` propose the
+//! plans, and a dry run shows them.
 //!
 //! Invariant: plans are level-triggered. They contain only what the image does not show yet, so planning again
 //! requests nothing twice. No plan removes a partition's last in-sync replica or puts two replicas on one broker.
 
-mod brokers;
+mod layout;
 mod leaders;
+mod obstacles;
+mod queue;
+mod relief;
+mod repair;
+mod spread;
 
-use chronik_types::cluster_image::{Broker, ClusterImage, Drain, Partition};
-use chronik_types::id::{BrokerId, TopicId};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Instant;
 
-use crate::command::PartitionAt;
+use chronik_rest_types::BalancerObstacle;
+use chronik_types::cluster_image::{ClusterImage, Drain, Partition, ReassignmentCause};
+use chronik_types::id::{BrokerId, RaftGroupId, TopicId};
 
-pub use brokers::{balance_moves, drain_moves};
+use crate::command::{PartitionAt, ReassignmentChange};
+use crate::config::BalancerSettings;
+use layout::Layout;
+
 pub use leaders::{preferred_leader, wanted_leaders};
+pub use queue::{activations, withdrawals};
+
+/// What a plan may do. Each includes the ones before it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Scope {
+    #[default]
+    Nothing,
+    /// Replace lost brokers, and order replicas by `leader.racks`.
+    Heal,
+    Disks,
+    Everything,
+    /// An operator's rebalance, which covers excluded topics, and tolerates no imbalance.
+    Command,
+}
+
+/// What a move is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Task {
+    Heal,
+    Racks,
+    Disk,
+    Spread,
+    Leaders,
+    Traffic,
+}
+
+/// What a plan depends on besides the image.
+#[derive(Debug, Clone, Default)]
+pub struct Conditions {
+    pub settings: BalancerSettings,
+    pub scope: Scope,
+    /// Brokers that have been down for so long that their replicas are due for replacement.
+    pub lost: BTreeSet<BrokerId>,
+    /// The bytes that the logs of each broker can have, where that is known.
+    pub capacities: BTreeMap<BrokerId, u64>,
+    pub sizes: Arc<HashMap<RaftGroupId, u64>>,
+    /// Bytes per second that clients write and read.
+    pub traffic: HashMap<RaftGroupId, u64>,
+    /// Replicas that have recently left a broker, and when. They return only to heal.
+    pub moved_off: HashMap<(RaftGroupId, BrokerId), Instant>,
+    /// Likewise, leaderships that a busy broker has shed.
+    pub shed: HashMap<(RaftGroupId, BrokerId), Instant>,
+}
+
+#[derive(Debug, Default)]
+pub struct Plan {
+    pub moves: Vec<Move>,
+    pub obstacles: Vec<BalancerObstacle>,
+}
+
+/// A new assignment. If only its order is new, nothing is copied.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Move {
+    pub at: PartitionAt,
+    pub group: RaftGroupId,
+    pub task: Task,
+    pub from: Vec<BrokerId>,
+    pub to: Vec<BrokerId>,
+}
+
+impl Task {
+    pub const ALL: [Self; 6] = [
+        Self::Heal,
+        Self::Racks,
+        Self::Disk,
+        Self::Spread,
+        Self::Leaders,
+        Self::Traffic,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Heal => "heal",
+            Self::Racks => "racks",
+            Self::Disk => "disk",
+            Self::Spread => "spread",
+            Self::Leaders => "leaders",
+            Self::Traffic => "traffic",
+        }
+    }
+
+    pub fn cause(self) -> ReassignmentCause {
+        match self {
+            Self::Heal => ReassignmentCause::Heal,
+            Self::Racks => ReassignmentCause::Racks,
+            Self::Disk => ReassignmentCause::Disk,
+            Self::Spread | Self::Leaders | Self::Traffic => ReassignmentCause::Spread,
+        }
+    }
+
+    /// `None` unless the balancer is moving the partition.
+    pub fn of(partition: &Partition) -> Option<Self> {
+        let cause = partition.reassignment.as_ref()?.cause;
+        Self::ALL.into_iter().find(|task| task.cause() == cause)
+    }
+}
+
+impl Move {
+    pub fn change(&self, cause: ReassignmentCause) -> ReassignmentChange {
+        ReassignmentChange {
+            topic_id: self.at.topic_id,
+            partition: self.at.partition,
+            target: Some(self.to.clone()),
+            cause,
+            planned_from: Some(self.from.clone()),
+            keeps_replica_count: false,
+        }
+    }
+}
+
+/// Heals and balances. Each step improves one measure and worsens none of an earlier step, so plans come to an end.
+pub fn balance(image: &ClusterImage, conditions: &Conditions) -> Plan {
+    let (mut layout, scope) = (Layout::of(image, conditions), conditions.scope);
+    layout.heal();
+    if scope >= Scope::Disks {
+        layout.until_stable(|layout| {
+            if scope >= Scope::Everything {
+                layout.repair_racks();
+            }
+            layout.relieve_disks();
+            if scope >= Scope::Everything {
+                layout.spread_replicas();
+            }
+        });
+    }
+    if scope >= Scope::Heal {
+        layout.order_by_racks();
+    }
+    if scope == Scope::Command
+        || (scope == Scope::Everything && image.settings.leader_balance_enable)
+    {
+        layout.until_stable(|layout| {
+            layout.shed_traffic();
+            layout.spread_leaders();
+        });
+    }
+    layout.into_plan()
+}
+
+/// Moves replicas off brokers that are being emptied, until `max` such moves are unfinished.
+pub fn drain_moves(
+    image: &ClusterImage,
+    conditions: &Conditions,
+    max: usize,
+) -> Vec<ReassignmentChange> {
+    let mut layout = Layout::of(image, conditions);
+    layout.drain(max);
+    let moves = layout.into_plan().moves;
+    moves
+        .iter()
+        .map(|one| one.change(ReassignmentCause::Drain))
+        .collect()
+}
 
 /// All partitions with their topic's id, always in the same order.
 pub fn partitions(image: &ClusterImage) -> Vec<(TopicId, &Partition)> {
@@ -34,35 +198,28 @@ pub fn at(topic_id: TopicId, partition: &Partition) -> PartitionAt {
     }
 }
 
-/// Waiting moves to activate, up to the limit of active moves. An active move to a broker
-/// that is not live does not count, or it would hold up all others.
-pub fn activations(image: &ClusterImage) -> Vec<PartitionAt> {
-    let is_live = |id: &BrokerId| image.is_live(*id);
-    let mut active = 0_usize;
-    let mut waiting = Vec::new();
-    for (topic_id, partition) in partitions(image) {
-        match &partition.reassignment {
-            Some(moving) if moving.active => {
-                let can_go_on = moving.target.iter().all(is_live);
-                active = active.saturating_add(usize::from(can_go_on));
-            }
-            Some(moving) if moving.target.iter().all(is_live) => {
-                waiting.push((moving.cause as u8, at(topic_id, partition)));
-            }
-            _ => {}
-        }
-    }
-    // Requested moves come before automatic ones. The sort is stable.
-    waiting.sort_by_key(|(cause, _)| *cause);
-    let max = usize::try_from(image.settings.reassignment_parallel_max).unwrap_or(usize::MAX);
-    let free = max.max(1).saturating_sub(active);
-    waiting.into_iter().take(free).map(|(_, at)| at).collect()
+/// Whether a majority of the replicas is on live brokers. Those that are being added do not count.
+pub fn has_live_majority(image: &ClusterImage, partition: &Partition) -> bool {
+    let moving = partition.reassignment.as_deref();
+    let voters = || {
+        partition
+            .brokers()
+            .filter(|id| moving.is_none_or(|moving| moving.original.contains(id)))
+    };
+    voters().filter(|id| image.is_live(*id)).count() > voters().count() / 2
 }
 
 /// Whether new replicas may be placed on the broker.
-fn takes_replicas(broker: &Broker) -> bool {
-    !broker.fenced && broker.drain == Drain::None
+fn takes_replicas(image: &ClusterImage, id: BrokerId) -> bool {
+    image
+        .brokers
+        .get(&id)
+        .is_some_and(|broker| !broker.fenced && broker.drain == Drain::None)
 }
 
 #[cfg(test)]
-mod tests;
+mod balance_test;
+#[cfg(test)]
+mod convergence_test;
+#[cfg(test)]
+pub(super) mod tests;

@@ -4,20 +4,28 @@
 //!
 //! Invariant: a new leading controller gets all state of the loop from the image, except for three durations, which it
 //! measures again: how long brokers have been live, how long they have been behind, and how long partitions have had no
-//! leader. The loop sleeps while nothing changes.
+//! leader. The loop sleeps while nothing changes, and plans on another thread.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chronik_telemetry::rpc::within;
-use chronik_types::cluster_image::{ClusterImage, Partition, ReassignmentCause};
+use chronik_types::cluster_image::{ClusterImage, Drain, Partition};
 use chronik_types::epoch::BrokerEpoch;
-use chronik_types::id::{BrokerId, RaftGroupId};
+use chronik_types::id::{BrokerId, RaftGroupId, TopicId};
 
+use super::balancer;
+use super::unsettled::Unsettled;
+use crate::admin::limits::off_thread;
 use crate::command::Command;
+use crate::config::BalancerSettings;
 use crate::controller::Controller;
-use crate::placement::plan::{activations, drain_moves, wanted_leaders};
+use crate::placement::plan::{
+    Conditions, Scope, activations, drain_moves, has_live_majority, wanted_leaders,
+};
 use crate::raft::ProposeError;
+use crate::sample::Usage;
 
 /// Pause between two passes while the image keeps changing.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -25,6 +33,8 @@ const INTERVAL: Duration = Duration::from_millis(100);
 const RETRY: Duration = Duration::from_millis(500);
 /// Most moves that a drain may have requested and not finished.
 const DRAIN_MOVES_MAX: usize = 1_000;
+/// Most moves of one rebalance for each task. Together they fit into one request.
+const REBALANCE_MOVES_MAX: usize = 50_000;
 /// Longest time for which a broker gets no leadership back because some of its replicas are
 /// behind, and for which no broker does because partitions have no leader.
 const RECOVERY_MAX: Duration = Duration::from_secs(600);
@@ -35,29 +45,48 @@ const LEADERS_MAX: usize = 1_000;
 
 /// Runs while this controller leads, until dropped.
 pub async fn run(controller: &Controller) {
-    let delay = controller.config().leader_balance_delay();
+    tokio::join!(
+        follow_changes(controller),
+        drain(controller),
+        balancer::run(controller)
+    );
+}
+
+/// Keeps a loop that scans all partitions to a small part of one core.
+pub(super) async fn pause_after_scan(took: Duration) {
+    tokio::time::sleep(INTERVAL.max(5 * took)).await;
+}
+
+async fn follow_changes(controller: &Controller) {
     let mut images = controller.feed().subscribe();
-    let mut settling = Settling::default();
+    let mut state = (Unsettled::default(), Settling::default());
     let mut seen = controller.image().revision;
     loop {
-        images.borrow_and_update();
-        let image = controller.image();
-        let now = Instant::now();
-        settling.observe(&image, now);
-        controller.moves().retain_moving(&image);
-        let is_settled = |id| settling.is_settled(id, delay, now);
-        let mut again_at = settling.next(delay, now);
+        let (image, own, begun) = (
+            images.borrow_and_update().clone(),
+            controller.clone(),
+            Instant::now(),
+        );
         // What this pass proposes continues the trace of the change that woke it.
         let cause = controller
             .feed()
             .traces
             .latest_between(seen, image.revision);
         seen = image.revision;
-        if let Err(error) = within(cause, step(controller, &image, is_settled)).await {
+        let planned = off_thread(move || (plan_pass(&own, &image, &mut state, begun), state));
+        let Ok((commands, returned)) = planned.await else {
+            return;
+        };
+        state = returned;
+        let pause = INTERVAL.max(begun.elapsed());
+        let mut again_at = state
+            .1
+            .next(controller.config().leader_balance_delay(), begun);
+        if let Err(error) = within(cause, propose(controller, commands)).await {
             tracing::warn!(%error, "cannot request moves and leader changes yet");
             again_at = Some(Instant::now() + RETRY);
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(pause).await;
         let wake = async {
             match again_at {
                 Some(at) => tokio::time::sleep_until(at.into()).await,
@@ -71,40 +100,106 @@ pub async fn run(controller: &Controller) {
     }
 }
 
-async fn step(
+fn plan_pass(
     controller: &Controller,
-    image: &ClusterImage,
-    is_settled: impl Fn(BrokerId) -> bool,
-) -> Result<(), ProposeError> {
-    let partitions = activations(image);
+    image: &Arc<ClusterImage>,
+    (unsettled, settling): &mut (Unsettled, Settling),
+    now: Instant,
+) -> Vec<Command> {
+    let (config, unsettled) = (controller.config(), unsettled.update(image));
+    settling.observe(image, &unsettled, now);
+    let moving = unsettled
+        .iter()
+        .filter(|(_, partition)| partition.reassignment.is_some());
+    let moving = moving
+        .map(|(_, partition)| partition.raft_group_id)
+        .collect();
+    controller.moves().retain_moving(image, &moving);
+    controller.moves().automatic = balancer::status::count_moves(&unsettled);
+    let mut commands = Vec::new();
+    let partitions = activations(image, &unsettled, config.balancer.copies_per_broker_max);
     if !partitions.is_empty() {
-        let command = Command::ActivateReassignments { partitions };
-        controller.propose(command).await?;
+        commands.push(Command::ActivateReassignments { partitions });
     }
-    let all = image.topics.values().flat_map(|topic| &topic.partitions);
-    let under_way = all
-        .filter_map(|partition| partition.reassignment.as_deref())
-        .filter(|moving| moving.cause == ReassignmentCause::Drain)
-        .count();
-    let changes = drain_moves(image, DRAIN_MOVES_MAX.saturating_sub(under_way));
-    if !changes.is_empty() {
-        tracing::info!(
-            partitions = changes.len(),
-            "moving replicas off drained brokers"
-        );
-        controller
-            .propose(Command::AlterReassignments { changes })
-            .await?;
-    }
-    let mut leaders = wanted_leaders(image, is_settled);
+    let brokers = image.brokers.keys().copied();
+    let settled = BTreeSet::from_iter(
+        brokers.filter(|id| settling.is_settled(*id, config.leader_balance_delay(), now)),
+    );
+    let mut leaders = wanted_leaders(image, &unsettled, |id| settled.contains(&id));
     leaders.truncate(LEADERS_MAX);
     if !leaders.is_empty() {
         tracing::info!(partitions = leaders.len(), "requesting leader changes");
-        controller
-            .propose(Command::SetWantedLeaders { leaders })
-            .await?;
+        commands.push(Command::SetWantedLeaders { leaders });
+    }
+    commands
+}
+
+async fn propose(controller: &Controller, commands: Vec<Command>) -> Result<(), ProposeError> {
+    for command in commands {
+        controller.propose(command).await?;
     }
     Ok(())
+}
+
+/// Empties the brokers that are being decommissioned.
+async fn drain(controller: &Controller) {
+    let mut images = controller.feed().subscribe();
+    let mut seen = controller.image().revision;
+    images.mark_changed();
+    while images.changed().await.is_ok() {
+        let (image, begun) = (images.borrow_and_update().clone(), Instant::now());
+        let before = std::mem::replace(&mut seen, image.revision);
+        let emptied = image
+            .brokers
+            .values()
+            .filter(|broker| broker.drain == Drain::Replicas);
+        let emptied = Vec::from_iter(emptied.map(|broker| broker.broker_id));
+        if emptied.is_empty() {
+            continue;
+        }
+        let cause = controller.feed().traces.latest_between(before, seen);
+        let conditions = conditions(controller, controller.samples().last_usage());
+        let planned = off_thread(move || {
+            let is_left = |one: &Partition| {
+                one.reassignment.is_none() && one.brokers().any(|id| emptied.contains(&id))
+            };
+            let has_work = image.partitions().any(is_left);
+            has_work.then(|| drain_moves(&image, &conditions, DRAIN_MOVES_MAX))
+        });
+        let changes = planned.await.ok().flatten().unwrap_or_default();
+        let took = begun.elapsed();
+        if !changes.is_empty() {
+            tracing::info!(
+                partitions = changes.len(),
+                "moving replicas off drained brokers"
+            );
+            if let Err(error) = within(
+                cause,
+                controller.propose(Command::AlterReassignments { changes }),
+            )
+            .await
+            {
+                tracing::warn!(%error, "cannot request the moves of a drain yet");
+                images.mark_changed();
+                tokio::time::sleep(RETRY).await;
+            }
+        }
+        pause_after_scan(took).await;
+    }
+}
+
+/// For the plans that an operator asks for.
+pub fn conditions(controller: &Controller, usage: Usage) -> Conditions {
+    Conditions {
+        settings: BalancerSettings {
+            moves_max: REBALANCE_MOVES_MAX,
+            ..controller.config().balancer.clone()
+        },
+        scope: Scope::Command,
+        capacities: usage.capacities,
+        sizes: usage.sizes,
+        ..Conditions::default()
+    }
 }
 
 /// Since when brokers have been live or behind and partitions leaderless, as seen by this leader.
@@ -116,12 +211,14 @@ struct Settling {
     /// Partitions that could have a leader but have none, and since when. Handing over
     /// other partitions in the meantime would slow down their elections.
     leaderless: HashMap<RaftGroupId, Instant>,
+    /// The latest of those times.
+    leaderless_last: Option<Instant>,
     /// Since when at least one such partition has been waited for.
     electing_since: Option<Instant>,
 }
 
 impl Settling {
-    fn observe(&mut self, image: &ClusterImage, now: Instant) {
+    fn observe(&mut self, image: &ClusterImage, unsettled: &[(TopicId, &Partition)], now: Instant) {
         self.live_since.retain(|id, _| image.is_live(*id));
         for broker in image.brokers.values().filter(|broker| !broker.fenced) {
             let since = self.live_since.entry(broker.broker_id);
@@ -130,7 +227,7 @@ impl Settling {
                 *since = (broker.broker_epoch, now);
             }
         }
-        let partitions = || image.topics.values().flat_map(|topic| &topic.partitions);
+        let partitions = || unsettled.iter().map(|(_, partition)| *partition);
         // Replicas that are being moved are behind until they are filled, and no replica catches up without a leader.
         let settled = partitions().filter(|p| p.leader.is_some() && p.reassignment.is_none());
         let behind: BTreeSet<BrokerId> = settled
@@ -143,14 +240,15 @@ impl Settling {
         for id in behind {
             self.behind_since.entry(id).or_insert(now);
         }
-        let leaderless = partitions().filter(|p| awaits_leader(image, p));
+        let leaderless = partitions().filter(|p| p.leader.is_none() && has_live_majority(image, p));
         let leaderless: HashSet<RaftGroupId> = leaderless.map(|p| p.raft_group_id).collect();
         self.leaderless
             .retain(|group, _| leaderless.contains(group));
         for group in leaderless {
             self.leaderless.entry(group).or_insert(now);
         }
-        let is_electing = self.leaderless.values().max() > now.checked_sub(ELECTION_MAX).as_ref();
+        self.leaderless_last = self.leaderless.values().copied().max();
+        let is_electing = self.leaderless_last > now.checked_sub(ELECTION_MAX);
         self.electing_since = is_electing.then(|| self.electing_since.unwrap_or(now));
     }
 
@@ -165,8 +263,7 @@ impl Settling {
             .get(&id)
             .map(|since| *since + RECOVERY_MAX);
         let elected_at = self.electing_since.map(|since| since + RECOVERY_MAX);
-        let latest = self.leaderless.values().max();
-        let elected_at = elected_at.min(latest.map(|since| *since + ELECTION_MAX));
+        let elected_at = elected_at.min(self.leaderless_last.map(|since| since + ELECTION_MAX));
         Some((*since + delay).max(caught_up_at.max(elected_at).unwrap_or(*since)))
     }
 
@@ -178,22 +275,15 @@ impl Settling {
     }
 }
 
-/// Whether the partition has no leader although a majority of its replicas is on live brokers.
-fn awaits_leader(image: &ClusterImage, partition: &Partition) -> bool {
-    if partition.leader.is_some() {
-        return false;
-    }
-    let adding = partition.adding();
-    let voters = partition.brokers().filter(|id| !adding.contains(id));
-    let voters: Vec<BrokerId> = voters.collect();
-    let live = voters.iter().filter(|id| image.is_live(**id)).count();
-    live > voters.len() / 2
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::testing::{broker_mut, image, partition_mut};
+
+    fn observe(settling: &mut Settling, image: &ClusterImage, now: Instant) {
+        let image = Arc::new(image.clone());
+        settling.observe(&image, &Unsettled::default().update(&image), now);
+    }
 
     #[test]
     fn a_broker_settles_again_after_each_registration() {
@@ -205,16 +295,16 @@ mod tests {
             image
         };
         let mut settling = Settling::default();
-        settling.observe(&image(1, false), start);
+        observe(&mut settling, &image(1, false), start);
         assert!(!settling.is_settled(id, delay, start));
         assert_eq!(settling.next(delay, start), Some(start + delay));
         let later = start + delay;
-        settling.observe(&image(1, false), later);
+        observe(&mut settling, &image(1, false), later);
         assert!(settling.is_settled(id, delay, later));
         assert_eq!(settling.next(delay, later), None);
-        settling.observe(&image(2, false), later);
+        observe(&mut settling, &image(2, false), later);
         assert!(!settling.is_settled(id, delay, later));
-        settling.observe(&image(2, true), later + delay);
+        observe(&mut settling, &image(2, true), later + delay);
         assert!(!settling.is_settled(id, delay, later + delay));
     }
 
@@ -223,19 +313,19 @@ mod tests {
         let (delay, start) = (Duration::from_secs(3), Instant::now());
         let mut image = image(2, &[&[1, 2], &[2, 1]]);
         let mut settling = Settling::default();
-        settling.observe(&image, start);
+        observe(&mut settling, &image, start);
         let later = start + delay;
         assert!(settling.is_settled(BrokerId(1), delay, later));
 
         partition_mut(&mut image, 1).isr = vec![BrokerId(2)];
-        settling.observe(&image, later);
+        observe(&mut settling, &image, later);
         assert!(!settling.is_settled(BrokerId(1), delay, later));
         assert!(settling.is_settled(BrokerId(2), delay, later));
         assert_eq!(settling.next(delay, later), Some(later + RECOVERY_MAX));
         assert!(settling.is_settled(BrokerId(1), delay, later + RECOVERY_MAX));
         broker_mut(&mut image, 2).fenced = true;
         partition_mut(&mut image, 1).leader = None;
-        settling.observe(&image, later);
+        observe(&mut settling, &image, later);
         assert!(
             settling.is_settled(BrokerId(1), delay, later),
             "there is no leader to catch up with"
@@ -243,7 +333,7 @@ mod tests {
         broker_mut(&mut image, 2).fenced = false;
         partition_mut(&mut image, 1).leader = Some(BrokerId(2));
         partition_mut(&mut image, 1).isr.push(BrokerId(1));
-        settling.observe(&image, later);
+        observe(&mut settling, &image, later);
         assert!(settling.is_settled(BrokerId(1), delay, later));
     }
 
@@ -253,31 +343,31 @@ mod tests {
         let mut image = image(2, &[&[1, 2], &[2, 1]]);
         let mut settling = Settling::default();
         partition_mut(&mut image, 1).leader = None;
-        settling.observe(&image, start);
+        observe(&mut settling, &image, start);
         let later = start + delay;
-        settling.observe(&image, later);
+        observe(&mut settling, &image, later);
         assert!(!settling.is_settled(BrokerId(1), delay, later));
         let given_up = start + ELECTION_MAX;
         assert_eq!(settling.next(delay, later), Some(given_up));
-        settling.observe(&image, given_up);
+        observe(&mut settling, &image, given_up);
         assert!(settling.is_settled(BrokerId(1), delay, given_up));
         // This partition is no longer waited for, but the next one is.
         partition_mut(&mut image, 0).leader = None;
-        settling.observe(&image, given_up);
+        observe(&mut settling, &image, given_up);
         assert!(!settling.is_settled(BrokerId(1), delay, given_up));
         partition_mut(&mut image, 0).leader = Some(BrokerId(1));
-        settling.observe(&image, given_up);
+        observe(&mut settling, &image, given_up);
         assert!(settling.is_settled(BrokerId(1), delay, given_up));
 
         broker_mut(&mut image, 2).fenced = true;
-        settling.observe(&image, later);
+        observe(&mut settling, &image, later);
         assert!(
             settling.is_settled(BrokerId(1), delay, later),
             "the partition cannot elect one"
         );
         broker_mut(&mut image, 2).fenced = false;
         partition_mut(&mut image, 1).leader = Some(BrokerId(2));
-        settling.observe(&image, later);
+        observe(&mut settling, &image, later);
         assert!(settling.is_settled(BrokerId(1), delay, later));
     }
 }

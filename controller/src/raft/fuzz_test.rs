@@ -30,6 +30,7 @@ fn command(random: &mut Random) -> Command {
         name: "topic".to_owned(),
         configs: BTreeMap::from([("retention.ms".to_owned(), random.number().to_string())]),
         assignments: vec![vec![BrokerId(1)]; 3],
+        by_hand: false,
     };
     Command::CreateTopics { topics: vec![plan] }
 }

@@ -88,6 +88,7 @@ fn commands() -> Vec<Command> {
                     name: name.to_owned(),
                     configs: [("retention.ms".to_owned(), "5".to_owned())].into(),
                     assignments: vec![vec![BrokerId(7)]; 3],
+                    by_hand: false,
                 })
                 .collect(),
         },

@@ -33,11 +33,12 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 #[utoipa::path(get, path = "/v1/cluster/health", tag = "cluster",
     responses((status = 200, body = dto::ClusterHealth)))]
 pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth> {
-    let (mut problems, survey, unaccounted, mirrors, tier) = tokio::join!(
+    let (mut problems, survey, unaccounted, mirrors, blocked, tier) = tokio::join!(
         controllers::problems(&api),
         Survey::take(&api.controller),
         super::recovery::problems(&api.controller),
         super::mirrors::warnings(&api),
+        super::balancer::warnings(&api),
         crate::tier::health::findings(&api.controller)
     );
     problems.extend(member_problems(&survey.image));
@@ -48,6 +49,7 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
     warnings.extend(upgrade_not_finalized(&survey.image));
     warnings.extend(mirrors);
     warnings.extend(brokers::files_set_aside(&survey));
+    warnings.extend(blocked);
     let what = "partitions whose uploads or reads from the bucket fail";
     problems.extend(problem(ProblemKind::TierFailing, what, &tier.failing));
     let (what, cause) = (

@@ -5,6 +5,7 @@
 
 mod acls;
 mod backup;
+mod balancer;
 mod broker_calls;
 mod cluster;
 mod controllers;

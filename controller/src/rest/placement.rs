@@ -7,7 +7,7 @@ use axum::extract::State;
 use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin;
 use chronik_rest_types::{CancelQuery, PageQuery, PartitionQuery, Problem};
-use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
+use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::id::BrokerId;
 use tonic::Request;
 use tonic::Response;
@@ -18,7 +18,8 @@ use super::dto;
 use super::error::{ApiError, JsonBody, QueryOf};
 use super::health::survey::Survey;
 use super::page::page_of;
-use crate::placement::plan::balance_moves;
+use crate::placement::plan::{Conditions, balance};
+use crate::placement::run::conditions;
 
 const TIMEOUT_MS: u32 = 10_000;
 
@@ -200,7 +201,7 @@ pub async fn elect_leaders(
 
 /// Balances replicas and preferred leaders over the brokers.
 ///
-/// Computes the moves after which brokers hold equal numbers of both, and requests them unless it is a dry run.
+/// Plans as the balancer does, but all at once and also for excluded topics. Requests the moves unless it is a dry run.
 #[utoipa::path(post, path = "/v1/rebalance", tag = "placement", request_body = dto::NewRebalance,
     responses((status = 200, body = dto::Rebalance),
         (status = 400, body = Problem, content_type = "application/problem+json"),
@@ -212,19 +213,14 @@ pub async fn rebalance(
 
     JsonBody(wanted): JsonBody<dto::NewRebalance>,
 ) -> Result<Json<dto::Rebalance>, ApiError> {
-    let image = image_of(&api, &list(&api).await?).await?;
-    let mut moves: Vec<dto::RebalanceMove> = balance_moves(&image)
-        .into_iter()
-        .filter_map(|change| {
-            let (topic, partition) = of(&image, &change)?;
-            Some(dto::RebalanceMove {
-                topic: topic.name.to_string(),
-                partition: partition.partition.0,
-                from: partition.brokers().map(|id| id.0).collect(),
-                to: ids(&change.target.unwrap_or_default()),
-            })
-        })
-        .collect();
+    let conditions = conditions(
+        &api.controller,
+        api.controller.samples().recent_usage().await,
+    );
+    let image = current_image(&api).await?;
+    let mut moves = api
+        .run_aside(move || plan_rebalance(&image, &conditions))
+        .await?;
     if !wanted.dry_run && !moves.is_empty() {
         let brokers = |ids: &[i32]| {
             let broker_ids = ids.to_vec();
@@ -260,12 +256,19 @@ fn accepted(
     accepted.map(|(one, _)| one).collect()
 }
 
-fn of<'a>(
-    image: &'a ClusterImage,
-    change: &crate::command::ReassignmentChange,
-) -> Option<(&'a Topic, &'a Partition)> {
-    let topic = image.topic(change.topic_id)?;
-    Some((topic, topic.partition(change.partition)?))
+fn plan_rebalance(image: &ClusterImage, conditions: &Conditions) -> Vec<dto::RebalanceMove> {
+    let moves = balance(image, conditions)
+        .moves
+        .into_iter()
+        .filter_map(|one| {
+            Some(dto::RebalanceMove {
+                topic: image.topic(one.at.topic_id)?.name.to_string(),
+                partition: one.at.partition.0,
+                from: ids(&one.from),
+                to: ids(&one.to),
+            })
+        });
+    moves.collect()
 }
 
 fn ids(brokers: &[BrokerId]) -> Vec<i32> {
@@ -279,6 +282,19 @@ async fn list(api: &Api) -> Result<Listed, ApiError> {
     let request = v1::ListReassignmentsRequest::default();
     let listed = api.admin.list_reassignments(Request::new(request));
     Ok(listed.await?)
+}
+
+/// The leader's image, or a later one.
+pub(super) async fn current_image(api: &Api) -> Result<Arc<ClusterImage>, ApiError> {
+    // Any answer has the leader's revision. Naming one partition spares it the search for all moves.
+    let request = v1::ListReassignmentsRequest {
+        partitions: vec![v1::PartitionRef::default()],
+    };
+    image_of(
+        api,
+        &api.admin.list_reassignments(Request::new(request)).await?,
+    )
+    .await
 }
 
 /// The image from which the leader listed the moves, or a later one. This controller may lag behind.

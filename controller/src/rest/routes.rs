@@ -16,9 +16,9 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::{
-    Api, acls, backup, cluster, controllers, events, groups, health, mirrors, offsets, openapi,
-    operations, placement, quotas, recovery, security, session, stats, tier, topics, transactions,
-    upgrade, users,
+    Api, acls, backup, balancer, cluster, controllers, events, groups, health, mirrors, offsets,
+    openapi, operations, placement, quotas, recovery, security, session, stats, tier, topics,
+    transactions, upgrade, users,
 };
 
 /// The need of each route, by its method in lower case and its path template.
@@ -128,6 +128,7 @@ fn read() -> OpenApiRouter<Api> {
         .routes(routes!(stats::list_groups))
         .routes(routes!(placement::list_partitions))
         .routes(routes!(placement::list_reassignments))
+        .routes(routes!(balancer::describe_balancer))
         .routes(routes!(upgrade::describe_upgrade))
         .routes(routes!(tier::describe_tier))
         .routes(routes!(mirrors::list_mirrors))
@@ -157,6 +158,7 @@ fn operate() -> OpenApiRouter<Api> {
         .routes(routes!(placement::cancel_reassignments))
         .routes(routes!(placement::elect_leaders))
         .routes(routes!(placement::rebalance))
+        .routes(routes!(balancer::alter_balancer))
         .routes(routes!(recovery::partitions::plan_partition_recoveries))
         .routes(routes!(recovery::topics::list_forgotten_topics))
         .routes(routes!(recovery::groups::list_forgotten_groups))

@@ -16,6 +16,7 @@ mod query;
 mod ranking;
 mod rates;
 mod summary;
+mod usage;
 
 #[cfg(test)]
 mod sample_test;
@@ -33,6 +34,7 @@ pub(crate) use brokers::describe_replicas;
 pub use history::Subject;
 pub use query::{Query, SamplesRpc, ask, outdate};
 pub(crate) use summary::distance;
+pub use usage::Usage;
 
 use crate::controller::{Controller, Role};
 use gateways::Gateways;

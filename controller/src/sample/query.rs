@@ -24,6 +24,8 @@ const LEADER_WAIT: Duration = Duration::from_secs(3);
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Query {
     Stats,
+    /// Not from the sample, but also only in the memory of the leader.
+    Balancer,
     Topics(dto::TopicStatsQuery, PageQuery),
     Groups(dto::GroupQuery, PageQuery),
     History {
@@ -83,6 +85,7 @@ async fn evaluate(controller: &Controller, query: Query) -> Result<String, Statu
     let samples = controller.samples();
     match query {
         Query::Stats => json(&overview::stats(controller, &view(controller).await?)),
+        Query::Balancer => json(&crate::placement::balancer::status::describe(controller).await?),
         Query::Topics(query, page) => json(&lists::topics(
             &view(controller).await?,
             &controller.image(),

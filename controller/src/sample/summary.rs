@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use chronik_proto::v1;
 use chronik_types::cluster_image::{ClusterImage, Topic};
-use chronik_types::id::{BrokerId, PartitionIndex, TopicId};
+use chronik_types::id::{BrokerId, PartitionIndex, RaftGroupId, TopicId};
 use chronik_types::topic_name::CONSUMER_OFFSETS;
 use uuid::Uuid;
 
@@ -39,6 +39,8 @@ pub struct Sample {
     pub topics: HashMap<TopicId, TopicSums>,
     pub groups: HashMap<Arc<str>, GroupSums>,
     pub has_all_groups: bool,
+    pub sizes: Arc<HashMap<RaftGroupId, u64>>,
+    pub high_watermarks: Arc<HashMap<RaftGroupId, i64>>,
 }
 
 pub struct BrokerSums {
@@ -161,6 +163,8 @@ impl Sample {
             topics: topics(&image, &logs, &groups),
             groups,
             has_all_groups: silent.is_empty() && !image.brokers.is_empty(),
+            sizes: by_group(&logs, |one| Some(one.size_bytes())),
+            high_watermarks: by_group(&logs, |one| Some(one.leader?.1.high_watermark)),
             image,
         }
     }
@@ -228,6 +232,14 @@ pub fn topic_id(bytes: &[u8]) -> Option<TopicId> {
 /// The offsets from `from` up to `to`; 0 if `from` is ahead.
 pub fn distance(from: i64, to: i64) -> u64 {
     to.max(from).abs_diff(from)
+}
+
+fn by_group<T>(logs: &Logs, value: fn(&Replicas) -> Option<T>) -> Arc<HashMap<RaftGroupId, T>> {
+    Arc::new(
+        logs.iter()
+            .filter_map(|(id, one)| Some((RaftGroupId(*id), value(one)?)))
+            .collect(),
+    )
 }
 
 fn add(a: Option<u64>, b: Option<u64>) -> Option<u64> {

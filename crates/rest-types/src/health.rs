@@ -64,6 +64,8 @@ pub enum ProblemKind {
     FilesSetAside,
     MirrorsFailed,
     MirrorsIncomplete,
+    HealingBlocked,
+    ReliefBlocked,
     TierFailing,
     BackupsFailing,
     ObjectsKept,

@@ -5,6 +5,7 @@
 //! default, and a field that is added to a request is sent only if it is used.
 
 mod acl;
+mod balancer;
 mod broker;
 mod cluster;
 mod controller;
@@ -33,6 +34,7 @@ mod upgrade;
 mod user;
 
 pub use acl::*;
+pub use balancer::*;
 pub use broker::*;
 pub use cluster::*;
 pub use controller::*;

@@ -52,7 +52,7 @@ pub struct Reassignment {
     pub removing: Vec<i32>,
     /// False while the move is waiting.
     pub active: bool,
-    /// Why the partition is moved: request, drain or balance.
+    /// Why the partition is moved: request, drain or balance. By the balancer: heal, racks, disk or spread.
     pub cause: String,
     /// Null until the partition's leader has reported progress.
     pub progress: Option<MoveProgress>,

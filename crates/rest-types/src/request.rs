@@ -31,6 +31,7 @@ macro_rules! request_bodies {
 
 request_bodies! {
     AclChanges,
+    BalancerChange,
     ClusterSettingsChange,
     ConfigChanges,
     KeptLogDeletion,

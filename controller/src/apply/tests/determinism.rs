@@ -33,6 +33,7 @@ fn any_command() -> impl Strategy<Value = Command> {
                     name: format!("t{id}"),
                     configs: BTreeMap::new(),
                     assignments: vec![brokers.into_iter().map(BrokerId).collect(); 2],
+                    by_hand: false,
                 }],
             }
         }),

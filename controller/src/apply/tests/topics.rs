@@ -67,6 +67,7 @@ fn changes_apply_only_to_the_state_they_were_computed_from() {
             present_count: 1,
             replication_factor: None,
             assignments: vec![vec![BrokerId(2)]; 2],
+            by_hand: false,
         }],
     };
     apply(&mut state, grow());
@@ -84,6 +85,7 @@ fn partitions_planned_for_another_number_of_replicas_are_refused() {
             present_count: 1,
             replication_factor: Some(factor),
             assignments: vec![(1..=3).map(BrokerId).take(factor).collect()],
+            by_hand: false,
         }],
     };
     move_to(&mut state, Some(&[1, 2]));

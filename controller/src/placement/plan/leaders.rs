@@ -4,9 +4,9 @@
 //! while the partition's replicas are being moved: a move may take hours, and any leader can go on with it.
 
 use chronik_types::cluster_image::{ClusterImage, Partition};
-use chronik_types::id::BrokerId;
+use chronik_types::id::{BrokerId, TopicId};
 
-use super::{at, partitions};
+use super::at;
 use crate::command::WantedLeader;
 
 /// The broker that should lead according to the assignment.
@@ -21,10 +21,11 @@ pub fn preferred_leader(partition: &Partition) -> Option<BrokerId> {
 /// whether a broker has been live for long enough, and has caught up, to get leadership back.
 pub fn wanted_leaders(
     image: &ClusterImage,
+    partitions: &[(TopicId, &Partition)],
     is_settled: impl Fn(BrokerId) -> bool,
 ) -> Vec<WantedLeader> {
     let mut wanted = Vec::new();
-    for (topic_id, partition) in partitions(image) {
+    for &(topic_id, partition) in partitions {
         let requested = partition.wanted_leader;
         if requested.is_some_and(|id| is_needed(image, partition, id)) {
             continue;

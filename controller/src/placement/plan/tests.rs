@@ -1,14 +1,11 @@
-//! What the plans contain, and that planning comes to an end.
+//! Activations, leader changes and drains, and what the tests of plans share.
 
-use std::collections::BTreeSet;
-
-use chronik_types::cluster_image::{Reassignment, ReassignmentCause};
+use chronik_types::cluster_image::{Reassignment, ReassignmentCause, Topic};
 use chronik_types::id::ReplicaId;
-use proptest::prelude::*;
 
 use super::*;
 use crate::command::ReassignmentChange;
-use crate::testing::{broker_ids, broker_mut, image, partition_mut};
+use crate::testing::{broker_ids, broker_mut, image, partition_mut, topic_id};
 
 fn targets(moves: &[ReassignmentChange]) -> Vec<(i32, Vec<i32>)> {
     let ids = |target: &[BrokerId]| target.iter().map(|id| id.0).collect();
@@ -28,9 +25,9 @@ fn moves_start_up_to_the_limit_and_stuck_ones_do_not_count() {
             cause: ReassignmentCause::Request,
         }));
     }
-    assert_eq!(activations(&image), []);
+    assert_eq!(activations(&image, &partitions(&image), 1), []);
     broker_mut(&mut image, 4).fenced = true;
-    let begun: Vec<i32> = activations(&image)
+    let begun: Vec<i32> = activations(&image, &partitions(&image), 1)
         .iter()
         .map(|at| at.partition.0)
         .collect();
@@ -41,7 +38,7 @@ fn moves_start_up_to_the_limit_and_stuck_ones_do_not_count() {
 fn leadership_returns_to_settled_preferred_leaders_and_leaves_drained_brokers() {
     let mut image = image(3, &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]]);
     let wanted = |image: &ClusterImage, settled: bool| -> Vec<(i32, Option<i32>)> {
-        let wanted = wanted_leaders(image, |_| settled).into_iter();
+        let wanted = wanted_leaders(image, &partitions(image), |_| settled).into_iter();
         let row = |w: crate::command::WantedLeader| (w.at.partition.0, w.leader.map(|id| id.0));
         wanted.map(row).collect()
     };
@@ -64,7 +61,7 @@ fn leadership_returns_to_settled_preferred_leaders_and_leaves_drained_brokers() 
 
 /// The leaders that the next plan requests; `None` takes a request back.
 fn requests(image: &ClusterImage) -> Vec<Option<BrokerId>> {
-    let wanted = wanted_leaders(image, |_| true).into_iter();
+    let wanted = wanted_leaders(image, &partitions(image), |_| true).into_iter();
     wanted.map(|wanted| wanted.leader).collect()
 }
 
@@ -119,20 +116,20 @@ fn replicas_of_a_drained_broker_move_to_the_emptiest_suitable_one() {
     for (id, rack) in [(1, "a"), (2, "b"), (3, "c"), (4, "a"), (5, "b")] {
         broker_mut(&mut image, id).rack = Some(rack.to_owned());
     }
-    assert!(drain_moves(&image, 100).is_empty());
+    assert!(drain_moves(&image, &Conditions::default(), 100).is_empty());
     broker_mut(&mut image, 1).drain = Drain::Replicas;
-    let moves = drain_moves(&image, 100);
+    let moves = drain_moves(&image, &Conditions::default(), 100);
     // Partition 0 keeps racks b and c, so broker 4 of rack a. Partition 2 keeps racks c and a, so broker 5 of rack b.
     assert_eq!(
         targets(&moves),
         [(0, vec![4, 2, 3]), (2, vec![5, 3, 4])],
         "{moves:?}"
     );
-    assert_eq!(drain_moves(&image, 1).len(), 1);
+    assert_eq!(drain_moves(&image, &Conditions::default(), 1).len(), 1);
     broker_mut(&mut image, 4).fenced = true;
     broker_mut(&mut image, 5).fenced = true;
     assert!(
-        targets(&drain_moves(&image, 100))
+        targets(&drain_moves(&image, &Conditions::default(), 100))
             .iter()
             .all(|(p, _)| *p == 2),
         "partition 0 has nowhere to go"
@@ -140,67 +137,145 @@ fn replicas_of_a_drained_broker_move_to_the_emptiest_suitable_one() {
 }
 
 #[test]
-fn a_new_broker_gets_its_share_with_few_moves() {
-    let rows: [&[i32]; 12] = [&[1, 2, 3]; 12];
-    let image = image(4, &rows);
-    let moves = balance_moves(&image);
-    // 36 replicas on 4 brokers: 9 each, so 9 have to move. Other partitions only change their order.
-    let moved = targets(&moves)
-        .iter()
-        .filter(|(_, t)| t.contains(&4))
-        .count();
-    assert_eq!(moved, 9);
-    let after = applied(&image, &moves);
-    assert_eq!(balance_moves(&after), []);
+fn a_broker_receives_few_automatic_moves_at_a_time_and_healing_first() {
+    let mut image = image(4, &[&[1, 2][..]; 6]);
+    for index in 0..6 {
+        request_move(
+            &mut image,
+            index,
+            &[1, 3],
+            ReassignmentCause::Spread,
+            index == 0,
+        );
+    }
+    request_move(&mut image, 3, &[1, 3], ReassignmentCause::Heal, false);
+    request_move(&mut image, 4, &[1, 3], ReassignmentCause::Request, false);
+    request_move(&mut image, 5, &[1, 4], ReassignmentCause::Spread, false);
+    let begun = activations(&image, &partitions(&image), 2);
+    assert_eq!(
+        Vec::from_iter(begun.iter().map(|at| at.partition.0)),
+        [3, 4, 5]
+    );
 }
 
-/// The image after the moves.
-fn applied(image: &ClusterImage, moves: &[ReassignmentChange]) -> ClusterImage {
-    let mut image = image.clone();
+#[test]
+fn automatic_moves_are_taken_back_when_they_are_stuck_or_obsolete() {
+    use ReassignmentCause::{Drain, Heal, Request, Spread};
+    let mut image = image(4, &[&[1, 2][..]; 6]);
+    for (index, cause) in [Request, Drain, Spread].into_iter().enumerate() {
+        request_move(&mut image, index, &[1, 3], cause, true);
+    }
+    for (index, cause) in (3..).zip([Request, Heal, Spread]) {
+        request_move(&mut image, index, &[1, 4], cause, false);
+    }
+    let taken = |image: &ClusterImage, scope, down| {
+        Vec::from_iter(
+            withdrawals(image, scope, |id| id.0 == down)
+                .iter()
+                .map(|one| one.partition.0),
+        )
+    };
+    assert_eq!(taken(&image, Scope::Everything, 0), [4], "broker 2 is back");
+    broker_mut(&mut image, 2).fenced = true;
+    assert_eq!(taken(&image, Scope::Everything, 3), [1, 2]);
+    assert_eq!(taken(&image, Scope::Heal, 0), [5]);
+    assert_eq!(taken(&image, Scope::Nothing, 3), [4, 5]);
+}
+
+pub fn request_move(
+    image: &mut ClusterImage,
+    index: usize,
+    target: &[i32],
+    cause: ReassignmentCause,
+    active: bool,
+) {
+    let partition = partition_mut(image, index);
+    let (target, original) = (broker_ids(target), partition.brokers().collect());
+    partition.reassignment = Some(Box::new(Reassignment {
+        target,
+        original,
+        active,
+        cause,
+    }));
+}
+
+pub fn partition_of<'a>(image: &'a mut ClusterImage, one: &Move) -> &'a mut Partition {
+    let topic = Arc::make_mut(image.topics.get_mut(&one.at.topic_id).unwrap());
+    &mut topic.partitions[usize::try_from(one.at.partition.0).unwrap()]
+}
+
+/// Makes the image show the moves as done.
+pub fn complete(image: &mut ClusterImage, moves: &[Move]) {
     for one in moves {
-        let replica = |id: &BrokerId| ReplicaId {
-            broker_id: *id,
-            incarnation: 2,
-        };
-        let partition = partition_mut(&mut image, usize::try_from(one.partition.0).unwrap());
-        partition.replicas = one.target.as_ref().unwrap().iter().map(replica).collect();
+        let isr = Vec::from_iter(one.to.iter().copied().filter(|id| image.is_live(*id)));
+        let partition = partition_of(image, one);
+        partition.replicas = one
+            .to
+            .iter()
+            .map(|&broker_id| ReplicaId {
+                broker_id,
+                incarnation: 2,
+            })
+            .collect();
+        (partition.leader, partition.isr, partition.reassignment) =
+            (isr.first().copied(), isr, None);
     }
-    image
 }
 
-proptest! {
-    #[test]
-    fn any_image_is_balanced_by_one_plan(
-        seeds in proptest::collection::vec(proptest::sample::subsequence(vec![1, 2, 3, 4, 5], 1..=3), 1..30),
-        rack_count in 0..4_usize,
-    ) {
-        let rows: Vec<&[i32]> = seeds.iter().map(Vec::as_slice).collect();
-        let mut image = image(5, &rows);
-        for broker in image.brokers.values_mut() {
-            let number = usize::try_from(broker.broker_id.0).unwrap();
-            broker.rack = number.checked_rem(rack_count).map(|rack| rack.to_string());
-        }
-        let racks_of = |image: &ClusterImage, partition: &Partition| {
-            let racks = partition.brokers().filter_map(|id| image.brokers[&id].rack.clone());
-            racks.collect::<BTreeSet<_>>().len()
-        };
-        let moves = balance_moves(&image);
-        let after = applied(&image, &moves);
-        let pairs = partitions(&image).into_iter().zip(partitions(&after));
-        for ((_, before), (_, after_move)) in pairs {
-            let distinct: BTreeSet<_> = after_move.brokers().collect();
-            prop_assert_eq!(distinct.len(), before.replicas.len());
-            prop_assert!(racks_of(&after, after_move) >= racks_of(&image, before));
-        }
-        if rack_count == 0 {
-            let count = |id: i32| {
-                let held = partitions(&after).into_iter();
-                held.filter(|(_, p)| p.replica_on(BrokerId(id)).is_some()).count()
-            };
-            let counts: Vec<usize> = (1..=5).map(count).collect();
-            let spread = counts.iter().max().unwrap() - counts.iter().min().unwrap();
-            prop_assert!(spread <= 1, "{counts:?}");
-        }
-        prop_assert_eq!(balance_moves(&after), vec![]);
+/// Brokers with one letter each as their rack, or `-`. Topics `t1`, `t2` and so on, whose Raft groups count from 0.
+pub fn cluster(racks: &str, topics: &[Vec<Vec<i32>>]) -> ClusterImage {
+    let mut cluster = image(i32::try_from(racks.len()).unwrap(), &[]);
+    for (broker, rack) in cluster.brokers.values_mut().zip(racks.chars()) {
+        broker.rack = (rack != '-').then(|| rack.to_string());
     }
+    let mut groups = (0..).map(RaftGroupId);
+    for (id, rows) in (1..).zip(topics) {
+        let rows = Vec::from_iter(rows.iter().map(Vec::as_slice));
+        let mut topic = Topic::clone(image(0, &rows).topic(topic_id(1)).unwrap());
+        (topic.topic_id, topic.name) = (topic_id(id), format!("t{id}").into());
+        for (partition, group) in topic.partitions.iter_mut().zip(&mut groups) {
+            partition.raft_group_id = group;
+        }
+        cluster.put_topic(Arc::new(topic));
+    }
+    cluster.set_level(chronik_types::cluster_level::ClusterLevel::V0_2);
+    cluster
+}
+
+/// Partitions on brokers 1 to 3, which lead in turn.
+pub fn rotated(count: i32) -> Vec<Vec<i32>> {
+    (0..count)
+        .map(|index| (0..3).map(|place| (index + place) % 3 + 1).collect())
+        .collect()
+}
+
+pub fn fence(image: &mut ClusterImage, id: i32) {
+    broker_mut(image, id).fenced = true;
+    for topic in image.topics.values_mut() {
+        for partition in Arc::make_mut(topic).partitions.iter_mut() {
+            partition.isr.retain(|other| other.0 != id);
+            partition.leader = partition.isr.first().copied();
+        }
+    }
+}
+
+/// For each broker, the topic's replicas among the first `places` of their assignments.
+pub fn counts(image: &ClusterImage, topic: u128, places: usize) -> Vec<usize> {
+    let partitions = &image.topic(topic_id(topic)).unwrap().partitions;
+    let count = |id: &BrokerId| {
+        partitions
+            .iter()
+            .flat_map(|one| one.brokers().take(places))
+            .filter(|other| other == id)
+            .count()
+    };
+    image.brokers.keys().map(count).collect()
+}
+
+pub fn by_group<T: Copy>(values: &[T]) -> HashMap<RaftGroupId, T> {
+    (0..).map(RaftGroupId).zip(values.iter().copied()).collect()
+}
+
+pub fn by_broker(values: &[u64]) -> BTreeMap<BrokerId, u64> {
+    (1..).map(BrokerId).zip(values.iter().copied()).collect()
 }

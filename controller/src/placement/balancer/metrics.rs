@@ -1,0 +1,92 @@
+//! The balancer's metrics. Gauges show its last pass.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chronik_rest_types::BalancerMode;
+use chronik_telemetry::metrics::on_scrape;
+use chronik_types::cluster_image::ClusterImage;
+use parking_lot::Mutex;
+use prometheus_client::registry::Registry;
+
+use super::status::LastPass;
+use crate::config::BalancerSettings;
+use crate::controller::now;
+use crate::placement::plan::Task;
+use crate::placement::policy;
+
+/// Cheap to clone; all clones feed the same metrics.
+#[derive(Debug, Clone, Default)]
+pub struct BalancerMetrics(Arc<Mutex<Values>>);
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Values {
+    mode: Option<BalancerMode>,
+    is_paused: bool,
+    took: Duration,
+    moves: [u64; Task::ALL.len()],
+    obstacles: [u64; Task::ALL.len()],
+}
+
+impl BalancerMetrics {
+    pub fn register(&self, registry: &mut Registry) {
+        let values = self.0.clone();
+        on_scrape(registry, move |scrape| {
+            let values = *values.lock();
+            let tasks = || Task::ALL.into_iter().map(Task::name);
+            let help = "1 for the balancer's mode; valid on the leader";
+            let modes =
+                BalancerMode::ALL.map(|mode| (mode.name(), u64::from(values.mode == Some(mode))));
+            scrape.gauges("chronik_controller_balancer_mode", help, "mode", modes)?;
+            let help = "1 while the balancer does less than its mode allows; valid on the leader";
+            scrape.gauge(
+                "chronik_controller_balancer_paused",
+                help,
+                u64::from(values.is_paused),
+            )?;
+            let help = "Moves and changes of the preferred leader that the balancer requested";
+            scrape.counters(
+                "chronik_controller_balancer_moves",
+                help,
+                "task",
+                tasks().zip(values.moves),
+            )?;
+            let help = "Reasons why the balancer cannot do a task; valid on the leader";
+            scrape.gauges(
+                "chronik_controller_balancer_obstacles",
+                help,
+                "task",
+                tasks().zip(values.obstacles),
+            )?;
+            let help = "Time that the balancer's last plan took; valid on the leader";
+            scrape.gauge(
+                "chronik_controller_balancer_plan_duration_seconds",
+                help,
+                values.took.as_secs_f64(),
+            )
+        });
+    }
+
+    pub(super) fn passed(
+        &self,
+        image: &ClusterImage,
+        settings: &BalancerSettings,
+        last: &LastPass,
+        took: Duration,
+    ) {
+        let mut values = self.0.lock();
+        values.mode = Some(policy::mode(image, settings.default_mode));
+        values.is_paused = last.presence.scope(image, settings, now()).1.is_some();
+        values.took = took;
+        values.obstacles = Task::ALL.map(|task| {
+            last.obstacles
+                .iter()
+                .filter(|one| one.task == task.name())
+                .count() as u64
+        });
+    }
+
+    pub(super) fn requested(&self, task: Task, count: usize) {
+        self.0.lock().moves[task as usize] += count as u64;
+    }
+}

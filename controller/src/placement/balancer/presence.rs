@@ -1,0 +1,200 @@
+//! How long each broker has been up or down, and what the balancer may do because of that. Pure.
+//!
+//! Invariant: the clocks run in every mode, so a broker that failed while the balancer was off is healed once it is on.
+//! The end of a mass failure restarts them, because the last brokers are probably about to return.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use chronik_rest_types::{BalancerMode, DownBroker};
+use chronik_types::cluster_image::{ClusterImage, Drain};
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::epoch::BrokerEpoch;
+use chronik_types::id::BrokerId;
+
+use crate::config::BalancerSettings;
+use crate::placement::plan::Scope;
+use crate::placement::policy;
+use crate::sample::Usage;
+
+#[derive(Debug, Clone, Default)]
+pub struct Presence(BTreeMap<BrokerId, Seen>);
+
+#[derive(Debug, Clone)]
+struct Seen {
+    broker_epoch: BrokerEpoch,
+    is_up: bool,
+    since: Instant,
+    is_sampled: bool,
+    /// Counted only while it is down. A broker that is down and empty holds nothing up.
+    missing_replicas: usize,
+}
+
+impl Seen {
+    fn remaining(&self, wait_ms: u64, now: Instant) -> Duration {
+        Duration::from_millis(wait_ms).saturating_sub(now - self.since)
+    }
+}
+
+impl Presence {
+    pub fn observe(&mut self, image: &ClusterImage, usage: &Usage, now: Instant) {
+        let before = std::mem::take(self);
+        for (id, broker) in &image.brokers {
+            let (broker_epoch, is_up) = (broker.broker_epoch, !broker.fenced);
+            let same = before
+                .0
+                .get(id)
+                .filter(|seen| (seen.broker_epoch, seen.is_up) == (broker_epoch, is_up));
+            let seen = Seen {
+                broker_epoch,
+                is_up,
+                since: same.map_or(now, |seen| seen.since),
+                is_sampled: usage.capacities.contains_key(id),
+                missing_replicas: 0,
+            };
+            self.0.insert(*id, seen);
+        }
+        if self.0.values().any(|seen| !seen.is_up) {
+            for partition in image.partitions() {
+                let awaited = partition
+                    .adding()
+                    .into_iter()
+                    .filter(|id| partition.replica_on(*id).is_none());
+                for id in partition.brokers().chain(awaited) {
+                    self.0
+                        .entry(id)
+                        .and_modify(|seen| seen.missing_replicas += usize::from(!seen.is_up));
+                }
+            }
+        }
+        if before.is_mass_failure() && !self.is_mass_failure() {
+            self.0.values_mut().for_each(|seen| seen.since = now);
+        }
+    }
+
+    fn is_mass_failure(&self) -> bool {
+        let down = self
+            .0
+            .values()
+            .filter(|seen| seen.missing_replicas > 0)
+            .count();
+        2 * down > self.0.values().filter(|seen| seen.is_up).count()
+    }
+
+    /// Whether the broker has been up, or down, for `settle-ms`.
+    pub fn is_steady(&self, id: BrokerId, settings: &BalancerSettings, now: Instant) -> bool {
+        self.0
+            .get(&id)
+            .is_some_and(|seen| seen.remaining(settings.settle_ms, now).is_zero())
+    }
+
+    /// A drained broker is never lost: an operator is maintaining it, or is emptying it already.
+    pub fn lost(
+        &self,
+        image: &ClusterImage,
+        settings: &BalancerSettings,
+        now: Instant,
+    ) -> BTreeSet<BrokerId> {
+        let overdue = self.0.iter().filter(|(_, seen)| {
+            !seen.is_up && seen.remaining(settings.heal_after_ms, now).is_zero()
+        });
+        overdue
+            .map(|(id, _)| *id)
+            .filter(|id| !image.is_drained(*id))
+            .collect()
+    }
+
+    /// What may be planned, and why that is less than the mode allows.
+    pub fn scope(
+        &self,
+        image: &ClusterImage,
+        settings: &BalancerSettings,
+        now: Instant,
+    ) -> (Scope, Option<String>) {
+        let mode = policy::mode(image, settings.default_mode);
+        if mode == BalancerMode::Off {
+            return (Scope::Nothing, None);
+        }
+        if let Err(too_low) = image.require_level(ClusterLevel::V0_2, "the balancer") {
+            return (Scope::Nothing, Some(too_low.to_string()));
+        }
+        if self.is_mass_failure() {
+            let why = "nothing moves while more than a third of the brokers are down";
+            return (Scope::Nothing, Some(why.to_owned()));
+        }
+        if mode == BalancerMode::Heal {
+            return (Scope::Heal, None);
+        }
+        let waits = self.0.iter().filter_map(|(id, seen)| {
+            let [settling, awaited] =
+                [settings.settle_ms, settings.heal_after_ms].map(|ms| seen.remaining(ms, now));
+            if seen.missing_replicas > 0 && !awaited.is_zero() {
+                Some((awaited, format!("broker {id} is down")))
+            } else if seen.is_up && !settling.is_zero() {
+                Some((
+                    settling,
+                    format!(
+                        "broker {id} has to stay up for another {} s",
+                        settling.as_secs() + 1
+                    ),
+                ))
+            } else {
+                (seen.is_up && !seen.is_sampled).then(|| {
+                    (
+                        Duration::ZERO,
+                        format!("broker {id} has not reported its disk"),
+                    )
+                })
+            }
+        });
+        match waits.max() {
+            Some((_, why)) => (
+                Scope::Disks,
+                Some(format!("spreading waits, because {why}")),
+            ),
+            None => (Scope::Everything, None),
+        }
+    }
+
+    /// The brokers that are down, and what becomes of them.
+    pub fn down(
+        &self,
+        image: &ClusterImage,
+        settings: &BalancerSettings,
+        now: Instant,
+    ) -> Vec<DownBroker> {
+        let (scope, _) = self.scope(image, settings, now);
+        let down = self
+            .0
+            .iter()
+            .filter(|(_, seen)| !seen.is_up)
+            .filter_map(|(id, seen)| {
+                let wait = seen.remaining(settings.heal_after_ms, now);
+                let detail = match image.brokers.get(id)?.drain {
+                    _ if seen.missing_replicas == 0 => {
+                        format!("it is empty: start it, or run `chronik broker unregister {id}`")
+                    }
+                    Drain::Leaders => {
+                        "it is drained for maintenance, and keeps its replicas".to_owned()
+                    }
+                    Drain::Replicas => "it is being decommissioned".to_owned(),
+                    Drain::None if scope == Scope::Nothing => {
+                        "it keeps its replicas while the balancer is off or paused".to_owned()
+                    }
+                    Drain::None if wait.is_zero() => {
+                        "its replicas are due for replacement".to_owned()
+                    }
+                    Drain::None => format!(
+                        "its replicas are due for replacement in {} s",
+                        wait.as_secs() + 1
+                    ),
+                };
+                Some(DownBroker {
+                    broker_id: id.0,
+                    replica_count: seen.missing_replicas,
+                    detail,
+                })
+            });
+        down.collect()
+    }
+}

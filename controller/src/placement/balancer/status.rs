@@ -1,0 +1,82 @@
+//! What the balancer is doing, for `GET /v1/balancer`. Only the leading controller has it.
+
+use chronik_rest_types::{Balancer, BalancerMoves, BalancerObstacle};
+use chronik_types::cluster_image::Partition;
+use chronik_types::id::TopicId;
+use chronik_types::resource_configs::Configs;
+use tonic::Status;
+
+use super::presence::Presence;
+use crate::admin::limits::off_thread;
+use crate::controller::{Controller, Role, now};
+use crate::placement::plan::Task;
+use crate::placement::policy::{self, LeaderRacks};
+
+/// Most excluded topics that the status names.
+const EXCLUDED_SHOWN: usize = 1_000;
+
+#[derive(Debug, Clone, Default)]
+pub struct LastPass {
+    pub(super) presence: Presence,
+    pub(super) obstacles: Vec<BalancerObstacle>,
+}
+
+pub async fn describe(controller: &Controller) -> Result<Balancer, Status> {
+    if *controller.role().borrow() != Role::Leader {
+        return Err(Status::unavailable(
+            "the leading controller, which runs the balancer, does not answer or is not upgraded",
+        ));
+    }
+    let (image, settings) = (controller.image(), controller.config().balancer.clone());
+    let last = controller.moves().balancer.clone();
+    let moves = controller.moves().automatic.clone();
+    off_thread(move || {
+        let topics = policy::excluded(&image)
+            .into_iter()
+            .filter_map(|id| image.topic(id));
+        let mut excluded = Vec::from_iter(topics.map(|topic| &*topic.name));
+        excluded.sort_unstable();
+        let no_configs = Configs::new();
+        Balancer {
+            mode: policy::mode(&image, settings.default_mode).into(),
+            paused: last.presence.scope(&image, &settings, now()).1,
+            leader_racks: LeaderRacks::of(&image, &no_configs)
+                .0
+                .into_iter()
+                .map(str::to_owned)
+                .collect(),
+            moves,
+            down_brokers: last.presence.down(&image, &settings, now()),
+            obstacles: last.obstacles,
+            excluded_topic_count: excluded.len(),
+            excluded_topics: excluded
+                .into_iter()
+                .take(EXCLUDED_SHOWN)
+                .map(str::to_owned)
+                .collect(),
+        }
+    })
+    .await
+}
+
+/// The balancer's unfinished moves among these partitions.
+pub fn count_moves(partitions: &[(TopicId, &Partition)]) -> Vec<BalancerMoves> {
+    let mut counts = Task::ALL.map(|task| BalancerMoves {
+        task: task.name().to_owned(),
+        active_count: 0,
+        waiting_count: 0,
+    });
+    for (_, partition) in partitions {
+        match Task::of(partition) {
+            Some(task) if partition.active_reassignment().is_some() => {
+                counts[task as usize].active_count += 1
+            }
+            Some(task) => counts[task as usize].waiting_count += 1,
+            None => {}
+        }
+    }
+    counts
+        .into_iter()
+        .filter(|one| one.active_count + one.waiting_count > 0)
+        .collect()
+}

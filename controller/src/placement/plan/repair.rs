@@ -1,0 +1,166 @@
+//! The steps for replicas that are in the wrong place: on a lost or drained broker, or in the wrong rack.
+//!
+//! Invariant: a partition keeps its number of replicas. Only a drain may leave it on fewer racks.
+
+use std::collections::BTreeMap;
+
+use chronik_types::cluster_image::{Drain, Partition, ReassignmentCause};
+
+use super::layout::{Counted, Layout, Mark};
+use super::obstacles::Reason;
+use super::{Scope, Task, has_live_majority};
+
+impl Layout<'_> {
+    /// Also covers excluded topics, and partitions that are being moved.
+    pub fn heal(&mut self) {
+        let lost = &self.conditions.lost;
+        for (slot, from) in
+            self.replicas_on(|node| lost.contains(&self.nodes[node].broker.broker_id))
+        {
+            match self.replacement(slot, from) {
+                Ok(to) if self.budget(Task::Heal) > 0 => self.replace(slot, from, to, Task::Heal),
+                Ok(_) => {}
+                Err(reason) => self.report(reason, Some(from), Some(slot)),
+            }
+        }
+    }
+
+    fn replacement(&self, slot: usize, from: usize) -> Result<usize, Reason> {
+        let partition = self.slots[slot].partition;
+        if self.conditions.scope == Scope::Nothing {
+            return Err(Reason::NotHealing);
+        }
+        if partition.leader.is_none() || !has_live_majority(self.image, partition) {
+            return Err(Reason::NoMajority);
+        }
+        if is_moved_by(partition, ReassignmentCause::Request) {
+            return Err(Reason::RequestedMove);
+        }
+        let adds_rack =
+            |node: usize| self.nodes[node].rack.is_some() && self.rack_mates(slot, from, node) == 0;
+        let keeps_racks = |to| adds_rack(to) || !adds_rack(from);
+        let fits = |to| keeps_racks(to) && self.has_room(to, self.slots[slot].bytes, Mark::Heal);
+        if let Some(to) = self.best_target(slot, from, fits) {
+            return Ok(to);
+        }
+        self.best_target(slot, from, |_| true)
+            .ok_or(Reason::NoBroker)?;
+        self.best_target(slot, from, keeps_racks)
+            .ok_or(Reason::FewerRacks)?;
+        Err(Reason::NoRoom)
+    }
+
+    pub fn drain(&mut self, max: usize) {
+        let mut count = self
+            .slots
+            .iter()
+            .filter(|slot| is_moved_by(slot.partition, ReassignmentCause::Drain))
+            .count();
+        let mut last = None;
+        for (slot, from) in
+            self.replicas_on(|node| self.nodes[node].broker.drain == Drain::Replicas)
+        {
+            let (partition, is_next) = (self.slots[slot].partition, last != Some(slot));
+            if is_next && count >= max {
+                return;
+            }
+            if partition.reassignment.is_none()
+                && partition.leader.is_some()
+                && let Some(to) = self.best_target(slot, from, |_| true)
+            {
+                self.replace(slot, from, to, Task::Heal);
+                count += usize::from(is_next);
+                last = Some(slot);
+            }
+        }
+    }
+
+    /// Each as its partition and its broker.
+    pub fn replicas_on(&self, is_wanted: impl Fn(usize) -> bool) -> Vec<(usize, usize)> {
+        let wanted = Vec::from_iter((0..self.nodes.len()).map(is_wanted));
+        let slots = self.slots.iter().enumerate();
+        let replicas =
+            slots.flat_map(|(index, slot)| slot.nodes.iter().map(move |node| (index, *node)));
+        replicas.filter(|(_, node)| wanted[*node]).collect()
+    }
+
+    /// Spreads partitions over more racks, and gives them a replica in the best rack of `leader.racks`.
+    pub fn repair_racks(&mut self) {
+        // One broker stands for its rack, so that a partition that is in order costs little.
+        let racks = BTreeMap::from_iter(
+            self.takers
+                .iter()
+                .filter_map(|node| Some((self.nodes[*node].rack?, *node))),
+        );
+        for slot in 0..self.slots.len() {
+            if self.budget(Task::Racks) == 0 || !self.slots[slot].is_movable {
+                continue;
+            }
+            let nodes = self.slots[slot].nodes.iter().copied();
+            let mut misplaced = Vec::from_iter(nodes.filter(|from| {
+                racks
+                    .values()
+                    .any(|to| self.improves_racks(slot, *from, *to))
+            }));
+            misplaced.sort_by_key(|from| {
+                self.count(Counted::Replicas, Some(self.slots[slot].topic), *from)
+            });
+            let found = misplaced.iter().rev().find_map(|&from| {
+                let fits = |to| {
+                    self.improves_racks(slot, from, to) && self.may_receive(slot, to, Mark::Balance)
+                };
+                Some((from, self.best_target(slot, from, fits)?))
+            });
+            let has_broker = |&from: &usize| {
+                self.best_target(slot, from, |to| self.improves_racks(slot, from, to))
+                    .is_some()
+            };
+            if let Some((from, to)) = found {
+                self.replace(slot, from, to, Task::Racks);
+            } else if misplaced.iter().any(has_broker) {
+                self.report(Reason::RackWithoutRoom, None, Some(slot));
+            }
+        }
+    }
+
+    fn improves_racks(&self, slot: usize, from: usize, to: usize) -> bool {
+        let spreads = self.rack_mates(slot, from, to) < self.rack_mates(slot, from, from);
+        let is_preferred = self.slots[slot]
+            .nodes
+            .iter()
+            .all(|node| self.rank(slot, to) < self.rank(slot, *node));
+        (spreads || is_preferred) && self.keeps_racks(slot, from, to)
+    }
+
+    /// Sorts assignments by `leader.racks`, also those of excluded topics. Survivors campaign in that order, too.
+    pub fn order_by_racks(&mut self) {
+        for slot in 0..self.slots.len() {
+            let (partition, unlisted) = (
+                self.slots[slot].partition,
+                self.topics[self.slots[slot].topic].leader_racks.rank(None),
+            );
+            if unlisted == 0 || partition.reassignment.is_some() || partition.leader_epoch.0 == 0 {
+                continue;
+            }
+            let nodes = self.slots[slot].nodes.clone();
+            if nodes
+                .iter()
+                .all(|node| self.nodes[*node].broker.fenced || self.rank(slot, *node) == unlisted)
+            {
+                self.report(Reason::NoLeaderRack, None, Some(slot));
+            }
+            if self.budget(Task::Leaders) > 0
+                && !nodes.is_sorted_by_key(|node| self.rank(slot, *node))
+            {
+                self.assign(slot, nodes, Task::Leaders);
+            }
+        }
+    }
+}
+
+fn is_moved_by(partition: &Partition, cause: ReassignmentCause) -> bool {
+    partition
+        .reassignment
+        .as_ref()
+        .is_some_and(|moving| moving.cause == cause)
+}

@@ -1,0 +1,123 @@
+//! What operators have chosen: the balancer's mode, the topics that it leaves alone, and the racks of leaders.
+//!
+//! Invariant: none of it is stored below `ClusterLevel::V0_2`, and only topics that exist are excluded.
+
+use std::collections::BTreeSet;
+
+use chronik_rest_types::BalancerMode;
+use chronik_types::broker_config::ALL_BROKERS;
+use chronik_types::cluster_image::{ClusterImage, ImageChange};
+use chronik_types::cluster_level::{ClusterLevel, LevelTooLow};
+use chronik_types::id::TopicId;
+use chronik_types::resource_configs::{Configs, Resource, ResourceKind};
+use chronik_types::topic_config::{LEADER_RACKS, words};
+use serde::{Deserialize, Serialize};
+
+/// Names among the resources of the cluster. The second is followed by a topic id.
+pub const MODE: &str = "balancer";
+const EXCLUDED: &str = "balancer-excludes/";
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct PolicyChange {
+    pub mode: Option<BalancerMode>,
+    pub exclude: BTreeSet<TopicId>,
+    pub include: BTreeSet<TopicId>,
+}
+
+impl PolicyChange {
+    pub fn apply(self, image: &ClusterImage, change: &mut ImageChange) {
+        if let Some(mode) = self.mode.filter(|mode| stored_mode(image) != Some(*mode)) {
+            change.resources.push(Resource::with_value(
+                ResourceKind::Cluster,
+                MODE,
+                mode.name(),
+            ));
+        }
+        let existing = self
+            .exclude
+            .into_iter()
+            .filter(|id| image.topic(*id).is_some());
+        change
+            .resources
+            .extend(existing.filter_map(|id| exclusion(image, id)));
+        change.resources.extend(
+            self.include
+                .into_iter()
+                .filter_map(|id| inclusion(image, id)),
+        );
+    }
+}
+
+/// The mode in force. A cluster from before the balancer has placements that its operator may rely on.
+pub fn mode(image: &ClusterImage, default: Option<BalancerMode>) -> BalancerMode {
+    let by_age = image
+        .founding_id()
+        .map_or(BalancerMode::Heal, |_| BalancerMode::Full);
+    stored_mode(image).or(default).unwrap_or(by_age)
+}
+
+fn stored_mode(image: &ClusterImage) -> Option<BalancerMode> {
+    image.resource_configs.value(ResourceKind::Cluster, MODE)
+}
+
+pub fn excluded(image: &ClusterImage) -> BTreeSet<TopicId> {
+    let names = image.resource_configs.of(ResourceKind::Cluster).keys();
+    names.filter_map(|name| excluded_by(name)).collect()
+}
+
+/// The topic that a resource of this name excludes.
+pub fn excluded_by(name: &str) -> Option<TopicId> {
+    name.strip_prefix(EXCLUDED)?.parse().ok().map(TopicId)
+}
+
+/// What to store so that the balancer leaves a topic alone, if anything.
+pub fn exclusion(image: &ClusterImage, topic_id: TopicId) -> Option<Resource> {
+    let (name, is_excluded) = record(image, topic_id);
+    (!is_excluded && image.level() >= ClusterLevel::V0_2)
+        .then(|| Resource::with_value(ResourceKind::Cluster, name, true))
+}
+
+/// What to store to end a topic's exclusion, if anything.
+pub fn inclusion(image: &ClusterImage, topic_id: TopicId) -> Option<Resource> {
+    let (name, is_excluded) = record(image, topic_id);
+    is_excluded.then(|| Resource::removed(ResourceKind::Cluster, name))
+}
+
+fn record(image: &ClusterImage, topic_id: TopicId) -> (String, bool) {
+    let name = format!("{EXCLUDED}{}", topic_id.0);
+    let is_stored = image
+        .resource_configs
+        .text(ResourceKind::Cluster, &name)
+        .is_some();
+    (name, is_stored)
+}
+
+/// The racks in which a topic's leaders should be, by preference.
+#[derive(Debug, Default)]
+pub struct LeaderRacks<'a>(pub Vec<&'a str>);
+
+impl<'a> LeaderRacks<'a> {
+    /// For a topic with these configs of its own. Unlike other defaults, this one applies to internal topics.
+    pub fn of(image: &'a ClusterImage, own: &'a Configs) -> Self {
+        let defaults = image
+            .resource_configs
+            .get(ResourceKind::Broker, ALL_BROKERS);
+        let racks = own.get(LEADER_RACKS).or(defaults.get(LEADER_RACKS));
+        Self(words(racks.map_or("", String::as_str)))
+    }
+
+    /// Lower is better. Racks that are not listed share the last rank.
+    pub fn rank(&self, rack: Option<&str>) -> usize {
+        self.0
+            .iter()
+            .position(|one| Some(*one) == rack)
+            .unwrap_or(self.0.len())
+    }
+
+    pub fn check_level(image: &ClusterImage, configs: &Configs) -> Result<(), LevelTooLow> {
+        if configs.contains_key(LEADER_RACKS) {
+            image.require_level(ClusterLevel::V0_2, LEADER_RACKS)?;
+        }
+        Ok(())
+    }
+}

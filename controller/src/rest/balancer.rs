@@ -1,0 +1,163 @@
+//! Routes that show and steer the balancer, and its part in the cluster's health.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use chronik_proto::v1;
+use chronik_proto::v1::admin_server::Admin;
+use chronik_proto::v1::config_change::Operation;
+use chronik_rest_types::{Problem, ProblemKind};
+use chronik_types::broker_config::ALL_BROKERS;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::id::TopicId;
+use chronik_types::topic_config::LEADER_RACKS;
+use tonic::{Request, Status};
+
+use super::error::{ApiError, JsonBody};
+use super::health::problem;
+use super::{Api, dto};
+use crate::admin::limits::{TOPICS_MAX, check_count};
+use crate::decision::Decision;
+use crate::placement::plan::Task;
+use crate::placement::policy::PolicyChange;
+use crate::rpc::decisions::DecisionsRpc;
+use crate::sample::{self, Query};
+
+/// How long the health check waits for the leading controller, whose silence it reports anyway.
+const HEALTH_WAIT: Duration = Duration::from_secs(1);
+
+/// What the balancer moves, and what it cannot move and why.
+#[utoipa::path(get, path = "/v1/balancer", tag = "placement",
+    responses((status = 200, body = dto::Balancer),
+        (status = 503, body = Problem, content_type = "application/problem+json")))]
+pub async fn describe_balancer(State(api): State<Api>) -> Result<Json<dto::Balancer>, ApiError> {
+    // Waits for an election that is under way.
+    api.controller
+        .route(&Request::new(()), Duration::ZERO)
+        .await?;
+    status(&api).await.map(Json)
+}
+
+/// Changes the balancer's mode, the topics that it leaves alone, or the default racks of leaders.
+#[utoipa::path(patch, path = "/v1/balancer", tag = "placement", request_body = dto::BalancerChange,
+    responses((status = 200, body = dto::Balancer),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 409, body = Problem, content_type = "application/problem+json"),
+        (status = 503, body = Problem, content_type = "application/problem+json"),
+        (status = 504, body = Problem, content_type = "application/problem+json")))]
+pub async fn alter_balancer(
+    State(api): State<Api>,
+    JsonBody(wanted): JsonBody<dto::BalancerChange>,
+) -> Result<Json<dto::Balancer>, ApiError> {
+    let image = super::placement::current_image(&api).await?;
+    let level = image.require_level(ClusterLevel::V0_2, "the balancer");
+    level.map_err(|too_low| Status::failed_precondition(too_low.to_string()))?;
+    let change = PolicyChange {
+        mode: wanted.mode,
+        exclude: topic_ids(&image, &wanted.exclude)?,
+        include: topic_ids(&image, &wanted.include)?,
+    };
+    if !change.exclude.is_disjoint(&change.include) {
+        return Err(ApiError::invalid_request(
+            "a topic is in both 'exclude' and 'include'",
+        ));
+    }
+    if let Some(racks) = &wanted.leader_racks {
+        set_leader_racks(&api, racks).await?;
+    }
+    if change != PolicyChange::default() {
+        DecisionsRpc(api.controller.clone())
+            .submit(&Decision::ChangeBalancer(change))
+            .await?;
+    }
+    status(&api)
+        .await
+        .map(Json)
+        .map_err(|_| ApiError::not_shown())
+}
+
+/// Brokers that are down or full, and that the balancer cannot help.
+pub(super) async fn warnings(api: &Api) -> Vec<dto::HealthProblem> {
+    let Ok(Ok(status)) = tokio::time::timeout(HEALTH_WAIT, status(api)).await else {
+        return Vec::new();
+    };
+    let blocked = [
+        (
+            Task::Heal,
+            ProblemKind::HealingBlocked,
+            "brokers that are down and not being replaced",
+        ),
+        (
+            Task::Disk,
+            ProblemKind::ReliefBlocked,
+            "nearly full brokers that cannot be relieved",
+        ),
+    ];
+    let warnings = blocked.into_iter().filter_map(|(task, kind, what)| {
+        let obstacles = status
+            .obstacles
+            .iter()
+            .filter(|one| one.task == task.name());
+        let ids = BTreeSet::from_iter(obstacles.filter_map(|one| one.broker_id));
+        let names = Vec::from_iter(ids.iter().map(|id| format!("broker {id}")));
+        problem(
+            kind,
+            &format!("{what} (see `chronik balancer status`)"),
+            &names,
+        )
+    });
+    warnings.collect()
+}
+
+async fn status(api: &Api) -> Result<dto::Balancer, ApiError> {
+    let json = sample::ask(&api.controller, Query::Balancer).await?;
+    serde_json::from_str(&json).map_err(|error| ApiError::internal(error.to_string()))
+}
+
+fn topic_ids(image: &ClusterImage, names: &[String]) -> Result<BTreeSet<TopicId>, ApiError> {
+    check_count("topics", names.len(), TOPICS_MAX)?;
+    let id = |name: &String| {
+        image
+            .topic_by_name(name)
+            .map(|topic| topic.topic_id)
+            .ok_or_else(|| ApiError::unknown_topic(name))
+    };
+    names.iter().map(id).collect()
+}
+
+async fn set_leader_racks(api: &Api, racks: &[String]) -> Result<(), ApiError> {
+    if racks
+        .iter()
+        .any(|rack| rack.trim().is_empty() || rack.contains(','))
+    {
+        return Err(ApiError::invalid_request(
+            "a name in 'leader_racks' is empty or has a comma",
+        ));
+    }
+    let operation = if racks.is_empty() {
+        Operation::Delete
+    } else {
+        Operation::Set
+    };
+    let request = v1::AlterResourceConfigsRequest {
+        kind: v1::ResourceKind::Broker.into(),
+        name: ALL_BROKERS.to_owned(),
+        changes: vec![v1::ConfigChange {
+            name: LEADER_RACKS.to_owned(),
+            operation: operation.into(),
+            value: racks.join(","),
+        }],
+        validate_only: false,
+    };
+    let response = api
+        .admin
+        .alter_resource_configs(Request::new(request))
+        .await?;
+    api.controller.await_revision_of(&response).await;
+    let result = response.into_inner();
+    ApiError::of_result(result.error(), result.error_message).map_or(Ok(()), Err)
+}

@@ -1,0 +1,81 @@
+//! The part of a sample that placement needs: the space on each broker, and the size and traffic of partitions.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use chronik_types::id::{BrokerId, RaftGroupId, TopicId};
+use tokio::time::timeout;
+
+use super::brokers::ANSWER_TIMEOUT;
+use super::rates::Rates;
+use super::{Samples, View};
+
+/// What has no entry is unknown.
+#[derive(Clone, Default)]
+pub struct Usage {
+    /// The bytes that a broker's logs can have: their present size and the free space, without the reserve. Other files
+    /// on the disk do not count as load, because no move removes them.
+    pub capacities: BTreeMap<BrokerId, u64>,
+    pub sizes: Arc<HashMap<RaftGroupId, u64>>,
+    pub high_watermarks: Arc<HashMap<RaftGroupId, i64>>,
+    rates: Arc<Rates>,
+}
+
+impl Usage {
+    fn of(View { sample, rates }: &View) -> Self {
+        let measured = sample
+            .brokers
+            .iter()
+            .filter(|(_, broker)| broker.report.total_bytes > 0);
+        let capacities = measured.map(|(id, broker)| {
+            let space = broker
+                .disk_bytes
+                .saturating_add(broker.report.available_bytes);
+            (*id, space.saturating_sub(broker.report.reserve_bytes))
+        });
+        Self {
+            capacities: capacities.collect(),
+            sizes: sample.sizes.clone(),
+            high_watermarks: sample.high_watermarks.clone(),
+            rates: rates.clone(),
+        }
+    }
+
+    /// What clients write and read.
+    pub fn bytes_per_second(&self, topic_id: TopicId) -> Option<f64> {
+        let rates = self.rates.of_topic(topic_id);
+        Some(rates.bytes_in_per_second? + rates.bytes_out_per_second?)
+    }
+
+    /// Whether both have their rates from the same scheduled sample.
+    pub fn has_rates_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.rates, &other.rates)
+    }
+
+    #[cfg(test)]
+    pub fn set_rate(&mut self, topic_id: TopicId, bytes_per_second: f64) {
+        let mut rates = Rates::default();
+        let rate = rates.topics.entry(topic_id).or_default();
+        (rate.bytes_in_per_second, rate.bytes_out_per_second) = (Some(bytes_per_second), Some(0.0));
+        self.rates = Arc::new(rates);
+    }
+}
+
+impl Samples {
+    /// Never waits. Only the leader takes samples by itself.
+    pub fn last_usage(&self) -> Usage {
+        self.latest
+            .borrow()
+            .as_ref()
+            .map(Usage::of)
+            .unwrap_or_default()
+    }
+
+    pub async fn recent_usage(&self) -> Usage {
+        timeout(2 * ANSWER_TIMEOUT, self.view())
+            .await
+            .as_ref()
+            .map(Usage::of)
+            .unwrap_or_default()
+    }
+}
