@@ -125,3 +125,20 @@ tests:
               summary: "Replicas on b1 that may have lost records: 2."
               runbook: docs/runbooks.md#chronikreplicasincomplete
       - { alertname: ChronikReplicasIncomplete, eval_time: 25m }
+
+  # Uneven load is no reason for an alert.
+  - interval: 1m
+    input_series:
+      - { series: 'chronik_controller_is_leader{instance="c1"}', values: 1x40 }
+      - { series: 'chronik_controller_balancer_obstacles{instance="c1", task="heal"}', values: 0x4 1x19 0x9 }
+      - { series: 'chronik_controller_balancer_obstacles{instance="c1", task="traffic"}', values: 1x40 }
+    alert_rule_test:
+      - { alertname: ChronikBalancerBlocked, eval_time: 14m }
+      - alertname: ChronikBalancerBlocked
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, task: heal }
+            exp_annotations:
+              summary: The balancer cannot do its task heal.
+              runbook: docs/runbooks.md#chronikbalancerblocked
+      - { alertname: ChronikBalancerBlocked, eval_time: 25m }

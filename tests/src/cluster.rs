@@ -34,6 +34,18 @@ const AGREE_DEADLINE: Duration = Duration::from_secs(60);
 pub const STOP_BOUND: Duration = Duration::from_secs(10);
 /// A small disk reserve, so that the brokers of a test accept records even if the machine's disk is nearly full.
 pub const SMALL_RESERVE: (&str, &str) = ("CHRONIK_BROKER_STORAGE__RESERVE_BYTES", "134217728");
+/// Most tests rely on replicas and preferred leaders staying where they are.
+pub const ONLY_HEALING: (&str, &str) = ("CHRONIK_CONTROLLER_BALANCER__DEFAULT_MODE", "heal");
+/// The balancer in the mode of a new cluster, acting within a second.
+pub const EAGER_BALANCER: [(&str, &str); 7] = [
+    (ONLY_HEALING.0, ""),
+    ("CHRONIK_CONTROLLER_BALANCER__INTERVAL_MS", "300"),
+    ("CHRONIK_CONTROLLER_BALANCER__HEAL_AFTER_MS", "500"),
+    ("CHRONIK_CONTROLLER_BALANCER__SETTLE_MS", "500"),
+    ("CHRONIK_CONTROLLER_BALANCER__COOL_DOWN_MS", "0"),
+    ("CHRONIK_CONTROLLER_LEADER_BALANCE_DELAY_MS", "500"),
+    ("CHRONIK_CONTROLLER_SAMPLE_INTERVAL_MS", "500"),
+];
 
 /// The brokers of the default cluster.
 pub const BROKERS: [&str; 3] = ["broker-1", "broker-2", "broker-3"];
@@ -217,7 +229,7 @@ impl Cluster {
             binary.display()
         );
         let mut command = Command::new(binary);
-        command.envs([SMALL_RESERVE]);
+        command.envs([SMALL_RESERVE, ONLY_HEALING]);
         command.envs(self.options.environment.iter().cloned());
         command
             .args(["dev", "--json", "--kafka-port", "0", "--rest-port", "0"])
@@ -373,7 +385,7 @@ impl Cluster {
         let mut command = Command::new(&service.binary);
         command
             .args(&service.arguments)
-            .envs([SMALL_RESERVE])
+            .envs([SMALL_RESERVE, ONLY_HEALING])
             .envs(self.options.environment.iter().cloned())
             .envs(environment.iter().copied())
             .stdin(Stdio::null())

@@ -3,6 +3,7 @@
 mod brokers;
 mod cost;
 mod determinism;
+mod exclusions;
 mod last_copy;
 mod leadership;
 mod moves;

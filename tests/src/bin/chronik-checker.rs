@@ -54,6 +54,9 @@ struct Arguments {
     /// Use TLS on every port. Clients log in with SCRAM, and ACLs allow them only what they need.
     #[arg(long)]
     secure: bool,
+    /// Run the balancer, so eagerly that it replaces a broker that is down for a second, and fills it again later.
+    #[arg(long)]
+    balancer: bool,
     /// Seconds within which all clients must make progress after the faults end.
     #[arg(long, default_value_t = 60)]
     bound_seconds: u64,
@@ -97,6 +100,25 @@ fn choose_faults(options: &mut Options, names: &[String]) {
     };
 }
 
+fn options(arguments: &Arguments, seed: u64, length: Duration) -> Options {
+    let mut options = Options::new(seed, length);
+    choose_faults(&mut options, &arguments.faults);
+    options.producers = arguments.producers;
+    if !arguments.workloads.is_empty() {
+        options.workloads.clone_from(&arguments.workloads);
+    }
+    options.rate = arguments.rate;
+    options.bound = Duration::from_secs(arguments.bound_seconds);
+    options.shape.brokers = arguments.brokers;
+    options.shape.secure = arguments.secure;
+    if let Some(name) = &arguments.sabotage {
+        options.shape = options.shape.sabotaged(name);
+    }
+    options.keep = arguments.keep;
+    options.balancer = arguments.balancer;
+    options
+}
+
 fn main() -> anyhow::Result<ExitCode> {
     let arguments = Arguments::parse();
     if let Some(path) = &arguments.judge {
@@ -115,20 +137,11 @@ fn main() -> anyhow::Result<ExitCode> {
     while runs == 0 || started.elapsed() < length {
         let left = length.saturating_sub(started.elapsed());
         let per_run = Duration::from_secs_f64(arguments.run_minutes * 60.0);
-        let mut options = Options::new(seed, per_run.min(left).max(Duration::from_secs(20)));
-        choose_faults(&mut options, &arguments.faults);
-        options.producers = arguments.producers;
-        if !arguments.workloads.is_empty() {
-            options.workloads.clone_from(&arguments.workloads);
-        }
-        options.rate = arguments.rate;
-        options.bound = Duration::from_secs(arguments.bound_seconds);
-        options.shape.brokers = arguments.brokers;
-        options.shape.secure = arguments.secure;
-        if let Some(name) = &arguments.sabotage {
-            options.shape = options.shape.sabotaged(name);
-        }
-        options.keep = arguments.keep;
+        let options = options(
+            &arguments,
+            seed,
+            per_run.min(left).max(Duration::from_secs(20)),
+        );
         let outcome = run(&options, &|line| {
             println!("[{:>6.0} s] {line}", started.elapsed().as_secs_f64());
         });

@@ -14,6 +14,7 @@ pub mod nemesis;
 pub mod schedule;
 pub mod workload;
 
+mod balancer;
 pub mod fleet;
 pub mod network;
 pub mod stall;

@@ -8,6 +8,7 @@ use chronik_fuzz::Random;
 use reqwest::Method;
 use serde_json::json;
 
+use super::balancer;
 use super::fleet::Fleet;
 use super::mistakes::{Aftermath, Incident, Mistake};
 use super::network::{Effect, Rule};
@@ -37,6 +38,8 @@ fn place(mut number: usize) -> Result<(&'static str, usize), String> {
 pub struct Nemesis<'a> {
     pub fleet: &'a mut Fleet,
     pub workload: &'a mut Workload,
+    /// Whether the balancer runs during the faults.
+    pub balances: bool,
     /// How often each kind of fault began.
     pub counts: BTreeMap<String, usize>,
     /// Active faults, and when they end.
@@ -55,6 +58,7 @@ impl<'a> Nemesis<'a> {
         Self {
             fleet,
             workload,
+            balances: false,
             counts: BTreeMap::new(),
             active: BTreeMap::new(),
             in_turn: Duration::ZERO,
@@ -72,6 +76,7 @@ impl<'a> Nemesis<'a> {
         {
             self.unrepaired = self.aftermath.back_up(self.fleet).err();
         }
+        self.set_balancer("full");
         let started = Instant::now();
         let mut next = 0;
         while self.unrepaired.is_none() {
@@ -105,6 +110,7 @@ impl<'a> Nemesis<'a> {
             self.fleet.lift(number);
         }
         self.fleet.network().heal();
+        self.set_balancer("off");
         let mut late = Vec::from_iter(self.unrepaired.take());
         if left_down.is_some() && self.wiped.is_some() {
             // A wiped broker counts for no majority until it is refilled, and until it has registered again the
@@ -156,6 +162,7 @@ impl<'a> Nemesis<'a> {
     fn make_mistake(&mut self, number: usize, mistake: Mistake, seed: u64) {
         let began = Instant::now();
         self.end_all();
+        self.set_balancer("off");
         let what = format!("fault {number}: {mistake:?}");
         self.workload.note(&format!("{what} begins"));
         let wiped = self.wiped.take();
@@ -170,12 +177,24 @@ impl<'a> Nemesis<'a> {
             random: Random(seed),
         };
         let outcome = refilled.and_then(|()| incident.run(mistake));
-        self.unrepaired = outcome.err().map(|why| format!("{what}: {why}"));
+        self.unrepaired = self
+            .unrepaired
+            .take()
+            .or(outcome.err().map(|why| format!("{what}: {why}")));
         if let Some(why) = &self.unrepaired {
             self.workload.note(&why.replace('\n', " | "));
         }
         self.end(number);
+        self.set_balancer("full");
         self.in_turn += began.elapsed();
+    }
+
+    /// No fault may be active.
+    fn set_balancer(&mut self, mode: &str) {
+        if self.balances && self.unrepaired.is_none() {
+            self.fleet.settle();
+            self.unrepaired = balancer::set_mode(self.fleet, mode).err();
+        }
     }
 
     fn end_all(&mut self) {
@@ -282,7 +301,14 @@ impl<'a> Nemesis<'a> {
         let body = json!({
             "partitions": [{"topic": topic, "partition": number, "replicas": replicas}]
         });
-        match rest.ask(Method::POST, "/v1/reassignments", Some(&body)) {
+        let answer = rest.ask(Method::POST, "/v1/reassignments", Some(&body));
+        if self.balances {
+            balancer::include(
+                self.fleet,
+                &Vec::from_iter(TOPICS.iter().map(|(name, _)| *name)),
+            );
+        }
+        match answer {
             Some(answer) if answer.status < 300 => Ok(format!("{topic}-{number} to {replicas:?}")),
             Some(answer) => Err(format!("{} {}", answer.status, answer.body)),
             None => Err("no controller answered".to_owned()),

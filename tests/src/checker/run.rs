@@ -7,6 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use chronik_fuzz::Random;
 use serde_json::{Value, json};
 
+use super::balancer;
 use super::fleet::{Fleet, Shape};
 use super::judge::{Verdict, judge};
 use super::mistakes::Mistake;
@@ -38,6 +39,8 @@ pub struct Options {
     pub families: Vec<Family>,
     pub mistakes: Vec<Mistake>,
     pub shape: Shape,
+    /// Let the balancer heal and balance during the faults.
+    pub balancer: bool,
     pub producers: usize,
     /// Names from `WORKLOADS`.
     pub workloads: Vec<String>,
@@ -56,6 +59,7 @@ impl Options {
             families: super::schedule::ALL_FAMILIES.to_vec(),
             mistakes: Vec::new(),
             shape: Shape::default(),
+            balancer: false,
             producers: 2,
             workloads: WORKLOADS.iter().map(|name| (*name).to_owned()).collect(),
             rate: 60,
@@ -90,6 +94,8 @@ pub struct Outcome {
     pub faults: BTreeMap<String, usize>,
     /// Number of copies that replicas made of others' segment files.
     pub copies: usize,
+    /// Moves that the balancer requested, by task.
+    pub moves: BTreeMap<String, usize>,
     /// From the end of the faults until every producer had an ack in every partition.
     pub recovered_in: Duration,
     pub took: Duration,
@@ -119,6 +125,9 @@ impl std::fmt::Display for Outcome {
             self.copies,
             self.recovered_in.as_secs_f64()
         )?;
+        if !self.moves.is_empty() {
+            writeln!(f, "moves of the balancer: {:?}", self.moves)?;
+        }
         write!(f, "{}", self.verdict)?;
         for crash in &self.crashes {
             writeln!(f, "CRASH {crash}")?;
@@ -141,7 +150,10 @@ pub fn run(options: &Options, say: &dyn Fn(&str)) -> Outcome {
         .keep();
     let seed = options.seed;
     say(&format!("seed {seed}, files in {}", folder.display()));
-    let mut fleet = Fleet::start(&folder, &options.shape);
+    let mut fleet = Fleet::start(
+        &folder,
+        &balancer::prepared(&options.shape, options.balancer),
+    );
     create_topics(&fleet);
     let steps = schedule(options);
     let mut workload = Workload::start(&fleet, &load(options, &steps));
@@ -154,7 +166,7 @@ pub fn run(options: &Options, say: &dyn Fn(&str)) -> Outcome {
         harm_and_heal(options, &steps, &mut fleet, &mut workload, say);
     let history = workload.finish().expect("the history can be read");
     crashes.extend(fleet.crashes());
-    let copies = fleet.copies();
+    let (copies, moves) = (fleet.copies(), balancer::moves(&fleet));
     drop(fleet);
     let outcome = Outcome {
         seed,
@@ -162,6 +174,7 @@ pub fn run(options: &Options, say: &dyn Fn(&str)) -> Outcome {
         crashes,
         faults,
         copies,
+        moves,
         recovered_in,
         took: began.elapsed(),
         folder,
@@ -251,6 +264,7 @@ fn harm_and_heal(
     say: &dyn Fn(&str),
 ) -> (BTreeMap<String, usize>, Duration, Vec<String>) {
     let mut nemesis = Nemesis::new(fleet, workload);
+    nemesis.balances = options.balancer;
     let started = Instant::now();
     let mut told = Duration::ZERO;
     nemesis.run(steps, options.length, |nemesis| {

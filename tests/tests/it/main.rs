@@ -37,6 +37,7 @@ mod transactions;
 
 mod backlog;
 mod bad_blocks;
+mod balancer;
 mod budgets;
 mod checker;
 mod controller_disk;

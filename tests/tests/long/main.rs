@@ -2,6 +2,7 @@
 //! and long measurements.
 
 mod applications;
+mod balancer;
 mod benchmark;
 mod broken_build;
 mod catch_up;

@@ -20,6 +20,7 @@ const ROUTES: [&str; 17] = [
     "cluster",
     "cluster/health",
     "cluster/settings",
+    "balancer",
     "cluster/upgrade",
     "controllers",
     "brokers",

@@ -147,7 +147,7 @@ fn a_dead_target_does_not_block_a_move_and_a_lost_disk_gets_a_new_replica() {
 }
 
 /// A move that the controllers planned while broker 1, 2 and 3 held the partition.
-fn planned_move(target: &[i32], cause: ReassignmentCause) -> ReassignmentChange {
+pub fn planned_move(target: &[i32], cause: ReassignmentCause) -> ReassignmentChange {
     ReassignmentChange {
         topic_id: topic_id(1),
         partition: PartitionIndex(0),

@@ -49,6 +49,7 @@ const TESTS: [(&str, &[&str]); 6] = [
             "controller/tests/service/metrics.rs",
             "controller/tests/service/reach.rs",
             "crates/client/src/names/names_test.rs",
+            "tests/tests/it/balancer.rs",
             "tests/tests/it/client_metrics.rs",
             "tests/tests/it/connections.rs",
             "tests/tests/it/copies.rs",

@@ -1,0 +1,54 @@
+//! Which commands exclude a topic from balancing, and which end that.
+
+use std::sync::Arc;
+
+use chronik_types::cluster_level::ClusterLevel;
+
+use super::*;
+use crate::decision::Decision;
+use crate::placement::policy::{PolicyChange, excluded};
+
+#[test]
+fn a_requested_move_excludes_its_topic_from_level_2_on() {
+    let mut state = five_brokers();
+    move_to(&mut state, Some(&[1, 2, 4]));
+    assert!(excluded(&state.image).is_empty());
+    Arc::make_mut(&mut state.image).set_level(ClusterLevel::V0_2);
+    move_to(&mut state, Some(&[1, 2, 9]));
+    assert!(excluded(&state.image).is_empty(), "the move was refused");
+    move_to(&mut state, Some(&[1, 2, 5]));
+    assert_eq!(excluded(&state.image), [topic_id(1)].into());
+
+    apply(
+        &mut state,
+        Command::DeleteTopics {
+            topic_ids: vec![topic_id(1)],
+            purges: false,
+        },
+    );
+    let late = PolicyChange {
+        exclude: [topic_id(1)].into(),
+        ..PolicyChange::default()
+    };
+    apply(
+        &mut state,
+        Command::Decide {
+            decision: Decision::ChangeBalancer(late),
+        },
+    );
+    assert!(excluded(&state.image).is_empty());
+}
+
+#[test]
+fn cancelling_a_move_for_balance_excludes_its_topic() {
+    use ReassignmentCause::{Balance, Heal, Spread};
+    for (cause, count) in [(Spread, 1), (Heal, 0), (Balance, 0)] {
+        let mut state = five_brokers();
+        Arc::make_mut(&mut state.image).set_level(ClusterLevel::V0_2);
+        let changes = vec![moves::planned_move(&[1, 2, 4], cause)];
+        apply(&mut state, Command::AlterReassignments { changes });
+        assert!(excluded(&state.image).is_empty());
+        move_to(&mut state, None);
+        assert_eq!(excluded(&state.image).len(), count, "{cause:?}");
+    }
+}
