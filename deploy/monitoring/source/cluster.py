@@ -124,9 +124,12 @@ DASHBOARD = page(
             ),
             chart(
                 "Moves",
-                "Partitions whose replicas are being moved.",
+                "Partitions whose replicas are being moved, and obstacles that `chronik balancer status` explains.",
                 "short",
-                {"{{state}}": of_leader("chronik_controller_reassignments")},
+                {
+                    "{{state}}": of_leader("chronik_controller_reassignments"),
+                    "blocked: {{task}}": of_leader("chronik_controller_balancer_obstacles"),
+                },
             ),
             chart(
                 "Copied segments",

@@ -16,7 +16,7 @@ use crate::rest::{RestClient, RestError, path_segment};
 use crate::{progress, units};
 
 /// Below `/v1/`. Each becomes a file of the same name.
-const ROUTES: [&str; 17] = [
+const ROUTES: [&str; 18] = [
     "cluster",
     "cluster/health",
     "cluster/settings",
