@@ -132,6 +132,17 @@ await step("configs and settings are exact", async () => {
   assert.equal((await rest("GET /v1/cluster/settings", {})).reassignment_bytes_per_second, 2n ** 53n + 1n);
 });
 
+await step("the balancer is configured, and names of racks stay text", async () => {
+  await visit("moves");
+  await button("Configure").click();
+  await submit("Save", { "Leader racks": "<b>east</b>, west", "Exclude more topics": "samples" });
+  await sees("<b>east</b>, west");
+  await row(/^samples\s*Include/).getByRole("button").click();
+  await submit("Include");
+  assert.ok(!(await rest("GET /v1/balancer", {})).excluded_topics.includes("samples"));
+  await rest("PATCH /v1/balancer", { body: { leader_racks: [] } });
+});
+
 await step("ids of groups and clients stay text", async () => {
   kcat("-G", MARKUP, "-X", `client.id=${MARKUP}`, "samples").stdout.resume();
   await visit("groups");

@@ -13,6 +13,7 @@ const health = new Store<Polled<Api["ClusterHealth"]>>({});
 function pageOf(kind: string): string | undefined {
   const state = /^partitions-(offline|under-.*)/.exec(kind)?.[1];
   if (state) return link(["partitions"], { state });
+  if (/^(healing|relief)-blocked/.test(kind)) return link(["moves"]);
   if (/broker|controller|gateway|disks|peers/.test(kind)) return link(["brokers"]);
   return kind === "tier-failing" ? link(["tier"]) : undefined;
 }

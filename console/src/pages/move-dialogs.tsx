@@ -31,7 +31,7 @@ export function MoveButton({ topic, partition, replicas }: Api["NewReassignment"
           label="Brokers"
           name="replicas"
           defaultValue={replicas.join(", ")}
-          hint="The first is the preferred leader."
+          hint="The first is the preferred leader. The move excludes the topic from balancing."
           required
         />
       </FormDialog>

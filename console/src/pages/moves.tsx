@@ -8,6 +8,7 @@ import { Opens } from "../ui/dialog";
 import { Confirm } from "../ui/form";
 import { Badge, Bar, Facts, Heading, topicLink } from "../ui/parts";
 import { type Column, PagedTable, usePages } from "../ui/table";
+import { Balancer } from "./balancer";
 import { RecentEvents } from "./events";
 import { acceptedCount, ElectLeaders, Limits, Rebalance } from "./move-dialogs";
 
@@ -49,7 +50,7 @@ function cancelButton(move?: Api["Reassignment"]) {
         done={`Cancelled ${what}.`}
         action={() => call("DELETE /v1/reassignments", { query }).then(acceptedCount)}
       >
-        The original replicas stay, and what was copied so far is dropped.
+        The original replicas stay, and what was copied so far is dropped. If the balancer was spreading a topic, that topic is excluded from balancing.
       </Confirm>
     </Opens>
   );
@@ -106,6 +107,7 @@ export function Moves() {
           </p>
         }
       />
+      <Balancer />
       <RecentEvents category="move" />
     </>
   );
