@@ -20,7 +20,8 @@ const JOIN_RETRY: Duration = Duration::from_millis(100);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Why a controller outside the group serves nothing.
-pub const NO_MEMBER: &str = "this controller is not a member of the cluster: `chronik controller add` needs its advertised addresses";
+pub const NO_MEMBER: &str = "this controller is not a member of the cluster: \
+    `chronik controller add` needs its advertised addresses";
 
 /// What a controller has heard from its group since its start.
 #[derive(Default)]

@@ -65,3 +65,37 @@ pub(super) fn receive(cluster: &OwnCluster, headers: &mut HeaderMap) -> Option<R
         .insert(OTHER_MEMBER_HEADER, HeaderValue::from_static("1"));
     Some(response)
 }
+
+#[cfg(test)]
+mod tests {
+    use chronik_fuzz::{damaged, each};
+    use chronik_types::id::BrokerId;
+
+    use super::*;
+
+    #[test]
+    fn damaged_headers_are_ignored_or_refused_and_never_passed_on() {
+        let cluster = OwnCluster::configured("ours").as_member(
+            MemberId::Broker(BrokerId(1)),
+            "one.test:1",
+            None,
+        );
+        each(2000, |random| {
+            let mut headers = HeaderMap::new();
+            cluster.identity().unwrap().write(&mut headers);
+            for (name, valid) in [
+                (CALLER_HEADER, "two.test:1=::1"),
+                (CALLEE_HEADER, "broker 1"),
+            ] {
+                if let Ok(value) = HeaderValue::from_bytes(&damaged(random, valid.as_bytes())) {
+                    headers.insert(name, value);
+                }
+            }
+            let is_for_another = headers
+                .get(CALLEE_HEADER)
+                .is_some_and(|meant| meant != "broker 1");
+            assert_eq!(receive(&cluster, &mut headers).is_some(), is_for_another);
+            assert_eq!(headers.len(), 1, "{headers:?}");
+        });
+    }
+}
