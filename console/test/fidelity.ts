@@ -137,7 +137,9 @@ await step("the balancer is configured, and names of racks stay text", async () 
   await button("Configure").click();
   await submit("Save", { "Leader racks": "<b>east</b>, west", "Exclude more topics": "samples" });
   await sees("<b>east</b>, west");
-  await row(/^samples\s*Include/).getByRole("button").click();
+  await row(/^samples\s*Include/)
+    .getByRole("button")
+    .click();
   await submit("Include");
   assert.ok(!(await rest("GET /v1/balancer", {})).excluded_topics.includes("samples"));
   await rest("PATCH /v1/balancer", { body: { leader_racks: [] } });

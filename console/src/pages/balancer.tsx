@@ -61,7 +61,12 @@ function Configure({ status }: { status: Api["Balancer"] }) {
     <Opens label="Configure" needs="operate">
       <FormDialog title="Configure the balancer" submit="Save" action={action}>
         <Choice label="Mode" name="mode" options={MODES} initial={status.mode} />
-        <Field label="Leader racks" name="racks" defaultValue={status.leader_racks.join(", ")} hint="By preference, for topics without their own leader.racks." />
+        <Field
+          label="Leader racks"
+          name="racks"
+          defaultValue={status.leader_racks.join(", ")}
+          hint="By preference, for topics without their own leader.racks."
+        />
         <Field label="Exclude more topics" name="exclude" hint="Comma-separated. They are still healed." />
       </FormDialog>
     </Opens>
@@ -75,11 +80,20 @@ export function Balancer() {
       <Loaded of={polled}>
         {(status) => (
           <>
-            <Facts small of={{ Mode: MODES[status.mode], "Leader racks": status.leader_racks.join(", ") || "Any", "Excluded topics": count(status.excluded_topic_count) }} />
+            <Facts
+              small
+              of={{
+                Mode: MODES[status.mode],
+                "Leader racks": status.leader_racks.join(", ") || "Any",
+                "Excluded topics": count(status.excluded_topic_count),
+              }}
+            />
             <Notice>{status.paused && `Paused: ${status.paused}.`}</Notice>
             {status.down_brokers.length > 0 && <LongTable columns={DOWN} rows={status.down_brokers} empty="" />}
             {status.obstacles.length > 0 && <LongTable columns={OBSTACLES} rows={status.obstacles} empty="" />}
-            {status.excluded_topics.length > 0 && <LongTable columns={EXCLUDED} rows={status.excluded_topics} empty="" />}
+            {status.excluded_topics.length > 0 && (
+              <LongTable columns={EXCLUDED} rows={status.excluded_topics} empty="" />
+            )}
           </>
         )}
       </Loaded>

@@ -28,7 +28,8 @@ function memory(usage?: Api["ProcessUsage"] | null) {
   const budget = usage?.memory_budget_bytes;
   return (
     <>
-      {bytes(usage?.memory_bytes)} {budget != null && <small>of {bytes(budget)}</small>}
+      <div>{bytes(usage?.memory_bytes)}</div>
+      {budget != null && <small>of {bytes(budget)}</small>}
     </>
   );
 }

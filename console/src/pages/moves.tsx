@@ -50,7 +50,8 @@ function cancelButton(move?: Api["Reassignment"]) {
         done={`Cancelled ${what}.`}
         action={() => call("DELETE /v1/reassignments", { query }).then(acceptedCount)}
       >
-        The original replicas stay, and what was copied so far is dropped. If the balancer was spreading a topic, that topic is excluded from balancing.
+        The original replicas stay, and what was copied so far is dropped. If the balancer was spreading a topic, that
+        topic is excluded from balancing.
       </Confirm>
     </Opens>
   );

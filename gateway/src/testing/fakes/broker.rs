@@ -98,7 +98,10 @@ impl FakeBroker {
         };
         let (address, process) = serve(move |server| {
             server
-                .add_service(v1::data_server::DataServer::new(service.clone()))
+                .add_service(
+                    v1::data_server::DataServer::new(service.clone())
+                        .max_decoding_message_size(chronik_proto::MESSAGE_SIZE_MAX),
+                )
                 .add_service(v1::groups_server::GroupsServer::new(service.clone()))
                 .add_service(v1::transactions_server::TransactionsServer::new(service))
                 .add_service(v1::settings_server::SettingsServer::new(SettingsService(
