@@ -23,7 +23,7 @@ const RESERVE_MAX: usize = 2 * 1024 * 1024;
 const LOGIN_READ_SIZE: usize = 1024;
 /// Smaller frames never wait for memory, so heartbeats, metadata and fetches go on under any load.
 const LARGE_BYTES: usize = 64 * 1024;
-/// A frame of which so much has arrived gets all its space. Doubling would copy it, and leave up to half unused.
+/// A frame of which so much has arrived gets all its space.
 const BELIEVED_FROM_BYTES: usize = 1024 * 1024;
 /// After this time, only the bytes that have arrived count.
 const RESERVED_FOR: Duration = Duration::from_secs(1);
@@ -107,9 +107,21 @@ impl Frames {
                 granted: Instant::now(),
             });
         }
-        timeout(RESERVED_FOR, self.read_more(needed))
-            .await
-            .unwrap_or(Ok(()))?;
+        // The buffer ends with the frame. Bytes of the next one would keep all of it alive while that waits for memory.
+        let size = if self.buffer.len() < BELIEVED_FROM_BYTES {
+            needed.min(RESERVE_MAX)
+        } else {
+            needed
+        };
+        if self.buffer.capacity() < size {
+            let arrived = std::mem::replace(&mut self.buffer, BytesMut::with_capacity(size));
+            self.buffer.extend_from_slice(&arrived);
+        }
+        if let Ok(read) = timeout(RESERVED_FOR, self.read.read(&mut self.buffer, 1)).await
+            && read? == 0
+        {
+            return Err(End::Eof);
+        }
         if let Some(room) = &mut self.room
             && room.granted.elapsed() >= RESERVED_FOR
         {
@@ -142,11 +154,7 @@ impl Frames {
             self.buffer = BytesMut::new();
         }
         let (filled, least) = (self.buffer.len(), READ_SIZE.min(self.reserve_max));
-        let wanted = if filled >= BELIEVED_FROM_BYTES {
-            needed - filled
-        } else {
-            (needed - filled).min(filled.max(self.reserve_max))
-        };
+        let wanted = (needed - filled).min(filled.max(self.reserve_max));
         // More room for the last bytes of a frame would move all of it.
         let room = if filled + wanted <= self.buffer.capacity() {
             wanted
