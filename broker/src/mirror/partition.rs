@@ -129,31 +129,31 @@ impl Led {
         loop {
             let (entry, end) = replica.mirror_entry();
             let is_copy = entry.is_some_and(|entry| entry.phase.is_copy());
-            let next = if let Some(entry) =
-                entry.filter(|entry| entry.phase == MirrorPhase::Stopping)
-            {
-                replica.abort_mirrored(&self.leadership).await?;
-                info!(%partition, end_offset = %entry.end_offset, aborted = entry.aborted_count, "mirror partition stops");
-                MirrorEntry {
-                    phase: MirrorPhase::Stopped,
-                    ..entry
-                }
-            } else if goal.is_met_by(entry) {
-                break;
-            } else if !is_copy
-                && goal.state == MirrorState::Copying
-                && !replica.open_transactions().is_empty()
-            {
-                self.progress.lock().problem =
-                    Some("a transaction of this cluster is still open".to_owned());
-                return Ok(());
-            } else {
-                let mut seen = std::mem::take(&mut *self.progress.lock());
-                let copy = entry
-                    .filter(|_| is_copy)
-                    .map(|entry| seen.update(entry, end));
-                next_entry(goal, copy, end, replica.open_transactions().len())
-            };
+            let next =
+                if let Some(entry) = entry.filter(|entry| entry.phase == MirrorPhase::Stopping) {
+                    replica.abort_mirrored(&self.leadership).await?;
+                    let (end_offset, aborted) = (entry.end_offset, entry.aborted_count);
+                    info!(%partition, %end_offset, aborted, "mirror partition stops");
+                    MirrorEntry {
+                        phase: MirrorPhase::Stopped,
+                        ..entry
+                    }
+                } else if goal.is_met_by(entry) {
+                    break;
+                } else if !is_copy
+                    && goal.state == MirrorState::Copying
+                    && !replica.open_transactions().is_empty()
+                {
+                    self.progress.lock().problem =
+                        Some("a transaction of this cluster is still open".to_owned());
+                    return Ok(());
+                } else {
+                    let mut seen = std::mem::take(&mut *self.progress.lock());
+                    let copy = entry
+                        .filter(|_| is_copy)
+                        .map(|entry| seen.update(entry, end));
+                    next_entry(goal, copy, end, replica.open_transactions().len())
+                };
             replica.publish_mirror(&self.leadership, next).await?;
         }
         self.is_settled.store(true, Ordering::Release);

@@ -8,7 +8,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
-use chronik_types::record_batch::{self, HEADER_SIZE, LENGTH_PREFIX_SIZE, crc32c};
+use chronik_types::record_batch::{self, BatchHeader, HEADER_SIZE, LENGTH_PREFIX_SIZE, crc32c};
 
 /// Appends one filler for each 2^31 offsets. `record_batch` has the layout.
 pub fn fill(out: &mut Vec<u8>, mut gap: Range<Offset>, leader_epoch: LeaderEpoch) {
@@ -28,6 +28,21 @@ pub fn fill(out: &mut Vec<u8>, mut gap: Range<Offset>, leader_epoch: LeaderEpoch
     }
 }
 
+/// Leaves consumers the gaps that the source has. At the log end, fillers stay to lead them there.
+pub(super) fn strip(read: &mut Vec<Bytes>) {
+    let stays = |batch: &Bytes| {
+        batch.len() > HEADER_SIZE
+            || !BatchHeader::parse(batch).is_ok_and(|header| is_filler(&header))
+    };
+    if read.iter().any(stays) {
+        read.retain(stays);
+    }
+}
+
+fn is_filler(header: &BatchHeader) -> bool {
+    header.record_count == 0 && !header.is_idempotent()
+}
+
 /// Where to read instead, if a read has found only fillers and more follows below `limit`.
 pub fn skip(read: &[Bytes], limit: Offset) -> Option<Offset> {
     let mut next = None;
@@ -35,7 +50,7 @@ pub fn skip(read: &[Bytes], limit: Offset) -> Option<Offset> {
         .iter()
         .flat_map(|bytes| record_batch::batches(bytes).flatten())
     {
-        if header.record_count > 0 || header.is_idempotent() {
+        if !is_filler(&header) {
             return None;
         }
         next = Some(header.next_offset());

@@ -217,6 +217,7 @@ impl Replica {
             result.records = self.read_below(limit, from, request.max_bytes).await?;
             next = filler::skip(&result.records, limit);
         }
+        filler::strip(&mut result.records);
         if request.isolation == Isolation::ReadCommitted {
             result.aborted = self.aborted_in(&result.records, ends).await?;
         }

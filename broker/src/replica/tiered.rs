@@ -194,6 +194,7 @@ impl Replica {
             .read_bytes
             .inc_by(read.batches.iter().map(|batch| batch.len() as u64).sum());
         result.records = read.batches;
+        filler::strip(&mut result.records);
         if request.isolation == super::Isolation::ReadCommitted {
             let aborted = |(producer, first): (i64, i64)| AbortedTransaction {
                 producer_id: ProducerId(producer),

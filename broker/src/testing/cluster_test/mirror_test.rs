@@ -172,7 +172,7 @@ impl Test {
         .await
     }
 
-    /// Offset and checksum of each stable batch with records from `offset` on.
+    /// Offset and checksum of each stable batch from `offset` on.
     async fn contents(&self, partition: u64, mut offset: i64) -> Vec<(i64, u32)> {
         let mut found = Vec::new();
         loop {
@@ -184,7 +184,6 @@ impl Test {
             found.extend(
                 headers
                     .iter()
-                    .filter(|header| header.record_count > 0)
                     .map(|header| (header.base_offset.0, header.crc)),
             );
         }

@@ -5,6 +5,7 @@ mod copying;
 mod faults;
 mod kafka;
 mod mistakes;
+mod moves;
 mod switching;
 mod sync;
 

@@ -1,13 +1,12 @@
 //! A source that loses records or sends wrong ones: the partition says why it stops, and keeps what it has.
 
 use super::*;
-use crate::testing::batches::keyed;
 
 /// Each partition has copied the offsets 0 and 1.
 async fn copy_two(test: &Test, partition_count: u64) -> Vec<(i64, u32)> {
     for partition in 0..partition_count {
         test.log(partition, |log| {
-            (0..2).for_each(|offset| log.append(offset, keyed(&[0], &[Some(b"k")])))
+            (0..2).for_each(|offset| log.append(offset, value("copied")))
         });
     }
     test.set_state(MirrorState::Copying);
