@@ -53,8 +53,8 @@ impl Guide {
     #[must_use]
     pub fn with_profile(self, name: &str, open: &Cluster) -> Self {
         self.run_script(&format!(
-            "chronik profile create {name} --rest-url {}",
-            open.rest_addresses().join(",")
+            "chronik profile create {name} --rest-url http://{}",
+            open.rest_addresses().join(",http://")
         ));
         self
     }

@@ -15,6 +15,7 @@ function pageOf(kind: string): string | undefined {
   if (state) return link(["partitions"], { state });
   if (/^(healing|relief)-blocked/.test(kind)) return link(["moves"]);
   if (/broker|controller|gateway|disks|peers/.test(kind)) return link(["brokers"]);
+  if (kind.startsWith("mirrors-")) return link(["mirrors"]);
   return kind === "tier-failing" ? link(["tier"]) : undefined;
 }
 

@@ -2,6 +2,7 @@
 
 import type { FunctionComponent } from "preact";
 import type { Role } from "../api/session";
+import { Mirror, Mirrors } from "../mirrors/pages";
 import { Acls } from "../pages/acls";
 import { Broker } from "../pages/broker";
 import { Brokers } from "../pages/brokers";
@@ -46,6 +47,7 @@ export const PAGES: Page[] = [
   { path: "partitions", title: "Partitions", icon: "M4 4h16v16H4zM12 4v16M4 12h16", List: Partitions },
   { path: "moves", title: "Moves", icon: "M4 9h16l-5-5M20 15H4l5 5", List: Moves },
   { path: "tier", title: "Tier", icon: "M4 9h16l-2 12H6zM7 9a5 6 0 0 1 10 0", List: Tier, Item: TierTopic },
+  { path: "mirrors", title: "Mirrors", icon: "M12 3v18M8 7v10H3zM16 7v10h5z", List: Mirrors, Item: Mirror },
   { path: "events", title: "Events", icon: "M5 21V4h14l-3 5 3 5H5", List: Events },
   {
     part: "Access",

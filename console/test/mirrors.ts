@@ -1,0 +1,68 @@
+// A mirror from its creation to its deletion. The harness has started its source, which has three records in `orders`.
+
+import {
+  button,
+  dialog,
+  fill,
+  follow,
+  gatewayUrl,
+  harness,
+  logIn,
+  page,
+  produce,
+  row,
+  sees,
+  seesSoon,
+  send,
+  step,
+  submit,
+  tile,
+  visit,
+} from "./browser";
+
+await step("check a source, and create a mirror", async () => {
+  await page.goto(gatewayUrl);
+  await logIn();
+  await visit("mirrors");
+  await sees("No mirrors.");
+  await button("Create mirror").click();
+  await fill({ Name: "east", Source: "no-port" });
+  await send("Check the source");
+  await sees("host:port", dialog.getByRole("alert"));
+  await fill({ Source: process.env.CHRONIK_TEST_SOURCE ?? "" });
+  await send("Check the source");
+  await sees("Found 2 topics", dialog);
+  await submit("Create");
+  await follow("orders");
+  await seesSoon(/^3$/, row("orders").locator('[data-title="End offset"]'));
+});
+
+await step("limit its rate", async () => {
+  await button("Edit").click();
+  await submit("Save", { "Bytes per second": "1048576" });
+  await seesSoon("1 MiB/s", tile("Rate limit"));
+});
+
+await step("promote one topic, after a preview of just that one", async () => {
+  await button("Promote").click();
+  await send("Preview");
+  await sees("prices", dialog);
+  await fill({ Topics: "orders" });
+  await send("Preview");
+  await submit("Promote");
+  await seesSoon("stopped", row("orders"));
+  await produce("orders", [{ value: "local" }]);
+  await visit("mirrors/east");
+  await sees("copying", row("prices"));
+});
+
+await step("fail over, and delete the mirror", async () => {
+  await button("Fail over").click();
+  await send("Preview");
+  await submit("Fail over");
+  await button("Delete mirror").click();
+  await submit("Delete");
+  await seesSoon("No mirrors.");
+});
+
+await harness("finish");
