@@ -24,6 +24,7 @@ pub type Log = BTreeMap<Place, String>;
 pub fn quick(options: Options) -> Options {
     let settings = [
         ("CONTROLLER_MIRROR_SYNC_INTERVAL_MS", "500"),
+        ("BROKER_MIRROR__FAIL_AFTER_MS", "3000"),
         ("BROKER_CONSUMER_GROUPS__INITIAL_REBALANCE_DELAY_MS", "0"),
         ("GATEWAY_OFFSETS_TOPIC__PARTITIONS", "3"),
     ];

@@ -30,6 +30,35 @@ export interface components {
       changed: boolean;
       quota: components["schemas"]["Quota"];
     };
+    Balancer: {
+      down_brokers: components["schemas"]["DownBroker"][];
+      excluded_topic_count: number;
+      excluded_topics: string[];
+      leader_racks: string[];
+      mode: components["schemas"]["BalancerMode"];
+      moves: components["schemas"]["BalancerMoves"][];
+      obstacles: components["schemas"]["BalancerObstacle"][];
+      paused?: string | null;
+    };
+    BalancerChange: {
+      exclude?: string[];
+      include?: string[];
+      leader_racks?: string[] | null;
+      mode?: components["schemas"]["BalancerMode"] | null;
+    };
+    BalancerMode: "off" | "heal" | "full";
+    BalancerMoves: {
+      active_count: number;
+      task: string;
+      waiting_count: number;
+    };
+    BalancerObstacle: {
+      broker_id?: number | null;
+      detail: string;
+      examples: string[];
+      partition_count: number;
+      task: string;
+    };
     Broker: {
       broker_epoch: Int;
       broker_id: number;
@@ -104,8 +133,10 @@ export interface components {
     };
     Controller: {
       controller_id: Int;
+      ip?: string | null;
       is_leader: boolean;
       is_up: boolean;
+      is_voter: boolean;
       rest_address: string;
       rpc_address: string;
     };
@@ -124,6 +155,11 @@ export interface components {
       available_bytes: Int;
       reserve_bytes: Int;
       total_bytes: Int;
+    };
+    DownBroker: {
+      broker_id: number;
+      detail: string;
+      replica_count: number;
     };
     Drain: {
       broker_id: number;
@@ -277,6 +313,98 @@ export interface components {
       role?: string | null;
       serves_records?: boolean;
     };
+    Mirror: {
+      acls: boolean;
+      bytes_per_second?: Int | null;
+      credentials?: string | null;
+      exclude_groups: string[];
+      exclude_topics: string[];
+      findings: components["schemas"]["MirrorFinding"][];
+      groups: string[];
+      name: string;
+      progress: components["schemas"]["MirrorProgress"];
+      replication_factor?: number | null;
+      source: string[];
+      source_cluster_id: string;
+      state: string;
+      synced_ms?: Int | null;
+      topic_configs: {
+        [key: string]: string;
+      };
+      topic_count: number;
+      topics: string[];
+    };
+    MirrorChange: {
+      acls?: boolean | null;
+      bytes_per_second?: Int | null;
+      credentials?: string | null;
+      exclude_groups?: string[] | null;
+      exclude_topics?: string[] | null;
+      groups?: string[] | null;
+      replication_factor?: number | null;
+      retry?: boolean;
+      source?: string[] | null;
+      topic_configs?: {
+        [key: string]: string;
+      } | null;
+      topics?: string[] | null;
+    };
+    MirrorCheck: {
+      acl_count: number;
+      broker_count: number;
+      findings: components["schemas"]["MirrorFinding"][];
+      group_count: number;
+      partition_count: number;
+      source_cluster_id: string;
+      topic_count: number;
+    };
+    MirrorFinding: {
+      count: number;
+      kind: string;
+      message: string;
+      severity: string;
+      subjects: string[];
+    };
+    MirrorPartition: {
+      contact_seconds?: number | null;
+      end_offset?: Int | null;
+      lag_offsets?: Int | null;
+      lag_seconds?: number | null;
+      lost_offsets: Int;
+      open_transaction_count: number;
+      partition: number;
+      reason?: string | null;
+      source_end_offset?: Int | null;
+      state: string;
+    };
+    MirrorProgress: {
+      failed_count: number;
+      lag_offsets?: Int | null;
+      lag_seconds?: number | null;
+      lost_offsets: Int;
+      partition_count: number;
+      stopped_count: number;
+      unknown_count: number;
+    };
+    Mirrors: {
+      mirrors: components["schemas"]["Mirror"][];
+    };
+    MirrorSwitch: {
+      findings: components["schemas"]["MirrorFinding"][];
+      outcome: string;
+      topics: components["schemas"]["MirrorTopic"][];
+    };
+    MirrorTopic: {
+      name: string;
+      partitions: components["schemas"]["MirrorPartition"][];
+      progress: components["schemas"]["MirrorProgress"];
+      source_topic_id: string;
+      state: string;
+    };
+    MirrorTopics: {
+      next_page_token?: string | null;
+      topics: components["schemas"]["MirrorTopic"][];
+    };
     MoveProgress: {
       log_entries: Int;
       replicas: components["schemas"]["ReplicaProgress"][];
@@ -306,6 +434,32 @@ export interface components {
       name: string;
       value?: string | null;
       value_base64?: string | null;
+    };
+    NewMirror: {
+      acls?: boolean;
+      bytes_per_second?: Int | null;
+      credentials?: string | null;
+      exclude_groups?: string[];
+      exclude_topics?: string[];
+      groups?: string[] | null;
+      name: string;
+      replication_factor?: number | null;
+      source: string[];
+      topic_configs?: {
+        [key: string]: string;
+      };
+      topics: string[];
+    };
+    NewMirrorCheck: {
+      credentials?: string | null;
+      exclude_topics?: string[];
+      source: string[];
+      topics?: string[] | null;
+    };
+    NewMirrorSwitch: {
+      dry_run?: boolean;
+      timeout_ms?: Int | null;
+      topics?: string[] | null;
     };
     NewOffsetReset: {
       create?: string | null;
@@ -448,6 +602,10 @@ export interface components {
       | "replicas-incomplete"
       | "partitions-too-few-replicas"
       | "files-set-aside"
+      | "mirrors-failed"
+      | "mirrors-incomplete"
+      | "healing-blocked"
+      | "relief-blocked"
       | "tier-failing"
       | "backups-failing"
       | "objects-kept"
@@ -600,6 +758,12 @@ export interface components {
           id?: string;
         };
       };
+      "DELETE /v1/mirrors/{name}": {
+        answer: null;
+        path: {
+          name: string;
+        };
+      };
       "DELETE /v1/reassignments": {
         answer: components["schemas"]["PartitionResults"];
         query?: {
@@ -641,6 +805,9 @@ export interface components {
           resource_name: string;
           resource_type: string;
         };
+      };
+      "GET /v1/balancer": {
+        answer: components["schemas"]["Balancer"];
       };
       "GET /v1/brokers": {
         answer: components["schemas"]["Brokers"];
@@ -726,6 +893,26 @@ export interface components {
         answer: components["schemas"]["HangingTransactions"];
         query?: {
           idle_ms_min?: Int;
+          page_size?: number;
+          page_token?: string;
+          topic?: string;
+        };
+      };
+      "GET /v1/mirrors": {
+        answer: components["schemas"]["Mirrors"];
+      };
+      "GET /v1/mirrors/{name}": {
+        answer: components["schemas"]["Mirror"];
+        path: {
+          name: string;
+        };
+      };
+      "GET /v1/mirrors/{name}/topics": {
+        answer: components["schemas"]["MirrorTopics"];
+        path: {
+          name: string;
+        };
+        query?: {
           page_size?: number;
           page_token?: string;
           topic?: string;
@@ -844,9 +1031,20 @@ export interface components {
       "GET /v1/whoami": {
         answer: components["schemas"]["Identity"];
       };
+      "PATCH /v1/balancer": {
+        answer: components["schemas"]["Balancer"];
+        body: components["schemas"]["BalancerChange"];
+      };
       "PATCH /v1/cluster/settings": {
         answer: components["schemas"]["ClusterSettings"];
         body: components["schemas"]["ClusterSettingsChange"];
+      };
+      "PATCH /v1/mirrors/{name}": {
+        answer: components["schemas"]["Mirror"];
+        body: components["schemas"]["MirrorChange"];
+        path: {
+          name: string;
+        };
       };
       "PATCH /v1/quotas": {
         answer: components["schemas"]["AlteredQuota"];
@@ -908,6 +1106,28 @@ export interface components {
       "POST /v1/leader-elections": {
         answer: components["schemas"]["PartitionResults"];
         body: components["schemas"]["NewElections"];
+      };
+      "POST /v1/mirror-checks": {
+        answer: components["schemas"]["MirrorCheck"];
+        body: components["schemas"]["NewMirrorCheck"];
+      };
+      "POST /v1/mirrors": {
+        answer: components["schemas"]["Mirror"];
+        body: components["schemas"]["NewMirror"];
+      };
+      "POST /v1/mirrors/{name}/failover": {
+        answer: components["schemas"]["MirrorSwitch"];
+        body: components["schemas"]["NewMirrorSwitch"];
+        path: {
+          name: string;
+        };
+      };
+      "POST /v1/mirrors/{name}/promote": {
+        answer: components["schemas"]["MirrorSwitch"];
+        body: components["schemas"]["NewMirrorSwitch"];
+        path: {
+          name: string;
+        };
       };
       "POST /v1/reassignments": {
         answer: components["schemas"]["PartitionResults"];

@@ -119,11 +119,8 @@ fn the_rate_limit_holds_for_all_brokers_together_until_it_is_lifted() {
         );
         holds(copied > 1_500_000, copied)
     });
-    west.expect_metrics(
-        "broker",
-        "chronik_mirror_lag_offsets > 0; chronik_mirror_lag_seconds > 1",
-    );
+    west.expect_metrics("broker", "mirror_lag_offsets > 0; mirror_lag_seconds > 1");
     run(&west, "mirror alter standby --bytes-per-second 0");
     run(&west, "mirror wait standby");
-    west.expect_metrics("broker", "chronik_mirror_lag_offsets = 0");
+    west.expect_metrics("broker", "mirror_lag_offsets = 0");
 }

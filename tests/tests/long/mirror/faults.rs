@@ -87,7 +87,7 @@ fn copy_through_faults(east: &mut Cluster, west: &mut Cluster, network: &Network
         writer.wait_for_more(20);
         west.expect_metrics(
             "broker",
-            "chronik_mirror_lag_seconds > 5; chronik_mirror_last_contact_seconds > 5",
+            "mirror_lag_seconds > 5; mirror_last_contact_seconds > 5",
         );
         assert!(!read(&orders(west), COMMITTED).is_empty());
         network.lift(OUTAGE);

@@ -135,7 +135,7 @@ fn a_source_with_tls_sasl_and_acls_moves_with_its_acls() {
     operator.assert_fails(&format!("{check} --credentials other-ca"), "certificate");
     operator.assert_fails(
         &format!("{check} --credentials wrong"),
-        "invalid credentials",
+        "SASL_AUTHENTICATION_FAILED",
     );
     assert!(run(&cluster, &format!("{check} --credentials plain")).contains("2 topics"));
 

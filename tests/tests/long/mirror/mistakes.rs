@@ -165,5 +165,5 @@ fn a_source_that_is_reset_to_old_disks_takes_nothing_back() {
     start_all(&mut east);
     wait_until_shown(&west, "mirror describe standby", "failed: ");
     assert_eq!(numbered::read(&west, "orders"), Vec::from_iter(0..6));
-    west.expect_metrics("broker", "chronik_mirror_partitions{state=failed} = 1");
+    west.expect_metrics("broker", "mirror_failed_partitions = 1");
 }
