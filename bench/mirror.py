@@ -33,6 +33,7 @@ source->target.topics = maker-.*
 replication.policy.class = org.apache.kafka.connect.mirror.IdentityReplicationPolicy
 replication.factor = 3
 offset-syncs.topic.replication.factor = 1
+plugin.discovery = service_load
 tasks.max = 2
 refresh.topics.interval.seconds = 1
 emit.heartbeats.enabled = false

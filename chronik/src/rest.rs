@@ -161,6 +161,7 @@ fn advice(path: &str, status: StatusCode) -> &'static str {
         "/v1/users",
         "/v1/acls",
         "/v1/quotas",
+        "/v1/mirror",
     ]
     .iter()
     .any(|start| path.starts_with(start));

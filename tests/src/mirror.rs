@@ -26,6 +26,7 @@ pub fn quick(options: Options) -> Options {
         ("CONTROLLER_MIRROR_SYNC_INTERVAL_MS", "500"),
         ("BROKER_MIRROR__FAIL_AFTER_MS", "3000"),
         ("BROKER_CONSUMER_GROUPS__INITIAL_REBALANCE_DELAY_MS", "0"),
+        ("GATEWAY_TRANSACTIONS_TOPIC__PARTITIONS", "1"),
         ("GATEWAY_OFFSETS_TOPIC__PARTITIONS", "3"),
     ];
     options.with_settings("CHRONIK_", &settings)

@@ -206,7 +206,12 @@ fn mirror_maker_takes_records_and_a_group_back_to_apache_kafka() {
         .map(|kind| format!("{kind}replication.factor = 1\n"))
         .concat();
     let printed = fs::read_to_string(cluster.file("back.properties")).unwrap();
-    save(&cluster, "back.properties", &(printed + &factors));
+    let quick_start = "plugin.discovery = service_load\noffset.storage.partitions = 1\n";
+    save(
+        &cluster,
+        "back.properties",
+        &(printed + &factors + quick_start),
+    );
     let maker = Talking::spawn(
         "MirrorMaker 2",
         &mut guide.shell(blocks[1]),

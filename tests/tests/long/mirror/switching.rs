@@ -139,7 +139,8 @@ fn secured_clusters_are_reversed_with_a_login_for_each() {
     let (profile, new) = (of_east.join("profile.toml"), west.bootstrap());
     let line =
         format!("mirror reverse standby --new-source {new} --new-credentials other {PATIENTLY}");
-    let mut command = Operator::of(&west).command(&line);
+    let operator = Operator::of(&west);
+    let mut command = operator.command(&line);
     // The variable overrides the password of this cluster's profile, but not that of the source's.
     command.env("CHRONIK_PASSWORD", west.admin().password);
     run_ok(command.arg("--source-profile").arg(profile), "", DEADLINE);
