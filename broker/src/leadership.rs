@@ -6,6 +6,7 @@
 
 pub mod campaign;
 mod campaigns;
+mod contention;
 mod driver;
 mod hand_over;
 #[cfg(test)]

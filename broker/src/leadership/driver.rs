@@ -32,6 +32,7 @@ use tracing::debug;
 use self::hand_back::{HAND_BACK_INTERVAL, HAND_OVER_RETRY_MAX, HAND_OVER_RETRY_MIN};
 use self::summary::Summary;
 use super::campaigns::CampaignQueue;
+use super::contention::Contention;
 use super::hand_over::HandOver;
 use super::{Assigned, CampaignTiming, GroupEvent, LeaderStatus, Moving, Place};
 use crate::controller_client::ClusterView;
@@ -103,6 +104,7 @@ struct Group {
     handing_back: Option<ReplicaId>,
     /// This replica is handing over and leaves the election to its successor until then.
     yields_until: Option<Instant>,
+    contention: Contention,
     /// Cancels the running change of voters when the assignment changes or another replica should lead.
     changing_voters: Option<CancellationToken>,
     /// Set once the log was found incomplete. Cancels the survey.
@@ -255,6 +257,7 @@ impl Driver {
                     rival_term: None,
                     handing_back: None,
                     yields_until: None,
+                    contention: Contention::default(),
                     changing_voters: None,
                     surveying: None,
                     stop_watching,

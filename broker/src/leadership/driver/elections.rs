@@ -246,6 +246,10 @@ impl Driver {
             _ => {}
         }
         group.leader_gone |= status.is_certainly_gone();
+        let paused_until = group
+            .contention
+            .observe(vote.term, has_leader(status), Instant::now());
+        group.due = group.due.filter(|due| Some(*due) >= paused_until);
         let Some(delay) = delay.filter(|_| !group.campaigning && !*self.options.draining.borrow())
         else {
             group.due = None;
@@ -261,6 +265,7 @@ impl Driver {
             _ => delay.mul_f64(rand::rng().random_range(0.0..0.5)),
         };
         let at = Instant::now() + delay + jitter;
+        let at = paused_until.map_or(at, |until| at.max(until));
         if !changed && group.due.is_some_and(|due| due <= at) {
             return;
         }
