@@ -37,10 +37,11 @@ pub async fn yield_if_cut_off(controller: &Controller) -> bool {
         return false;
     }
     let (node, voters) = (controller.node(), controller.node().voter_ids());
-    let mut answers = FuturesUnordered::from_iter(voters.iter().map(|id| node.is_reached_by(*id)));
+    let mut answers =
+        FuturesUnordered::from_iter(voters.iter().map(|id| node.ask_to_call_back(*id)));
     let mut failed = 0;
     while let Some(answer) = answers.next().await {
-        match answer {
+        match answer.and_then(|answer| answer.reaches_caller) {
             Some(true) => return false,
             Some(false) => failed += 1,
             None => {}

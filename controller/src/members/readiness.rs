@@ -10,6 +10,7 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use chronik_telemetry::http::{self, Health, ServedMetrics};
+use chronik_types::members::MemberId;
 use futures::future::join_all;
 use tokio::sync::watch;
 use tower::ServiceExt;
@@ -52,28 +53,41 @@ pub async fn watch(
     founding: watch::Receiver<Option<String>>,
     health: Health,
 ) {
+    let mut recorded_at = None;
     loop {
         if let Some(why) = own_obstacle(&controller, &founding) {
             health.set_ready(false, &why);
+            recorded_at = None;
             tokio::time::sleep(LOOK_INTERVAL).await;
             continue;
         }
-        let node = controller.node();
-        let asked = node
-            .voter_ids()
-            .into_iter()
-            .map(async |id| (!node.is_reached_by(id).await?).then_some(id));
-        let failed = Vec::from_iter(join_all(asked).await.into_iter().flatten());
-        health.set_ready(
-            failed.is_empty(),
-            &format!("controllers {failed:?} cannot connect to this one"),
-        );
-        if failed.is_empty() {
-            node.presence().until_outside().await;
-        } else {
+        let revision = *recorded_at.get_or_insert(controller.image().revision);
+        if let Some(why) = obstacle_at_peers(&controller, revision).await {
+            health.set_ready(false, &why);
             tokio::time::sleep(ASK_INTERVAL).await;
+        } else {
+            health.set_ready(true, "");
+            controller.node().presence().until_outside().await;
         }
     }
+}
+
+/// `revision` has this controller's IP address. A peer needs that on its disk before it is restarted in turn.
+async fn obstacle_at_peers(controller: &Controller, revision: u64) -> Option<String> {
+    let (node, voters) = (controller.node(), controller.node().voter_ids());
+    let answers = join_all(voters.iter().map(|id| node.ask_to_call_back(*id))).await;
+    if answers.iter().flatten().count() < voters.len() / 2 {
+        return Some("no majority of the controllers answers".to_owned());
+    }
+    let announces = controller.config().rpc_advertised_ip.is_some();
+    voters.iter().zip(answers).find_map(|(id, answer)| {
+        let answer = answer.filter(|answer| answer.takes_part)?;
+        if !answer.reaches_caller? {
+            return Some(format!("controller {id} cannot connect to this one"));
+        }
+        (announces && answer.revision < revision)
+            .then(|| format!("controller {id} has not stored the address of this one"))
+    })
 }
 
 fn own_obstacle(
@@ -84,6 +98,10 @@ fn own_obstacle(
         controller.node(),
         *controller.role().borrow(),
         founding.borrow(),
+    );
+    let (config, own) = (
+        controller.config(),
+        MemberId::Controller(controller.peers().own().controller_id),
     );
     let why = if node.presence().is_outside() {
         NO_MEMBER
@@ -97,6 +115,13 @@ fn own_obstacle(
         || controller.image().cluster_id.is_empty()
     {
         "this controller has not caught up with the leader yet"
+    } else if config.rpc_advertised_ip.is_some()
+        && controller
+            .image()
+            .announcement(own, config.rpc_advertised_ip)
+            .is_some()
+    {
+        "the leader has not recorded rpc-advertised-ip for this controller's address yet"
     } else if *controller.security().first_admin.is_pending.borrow() {
         "the first administrator is not stored yet"
     } else {

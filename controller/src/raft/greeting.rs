@@ -58,11 +58,9 @@ pub fn check_addresses(addresses: &Addresses) -> Result<(), String> {
 }
 
 impl RaftNode {
-    /// Whether controller `id` can open a connection to this one. `None`: it does not answer, or cannot try.
-    pub async fn is_reached_by(&self, id: u64) -> Option<bool> {
-        self.greet(self.peers().channel(id)?, id, true)
-            .await?
-            .reaches_caller
+    /// Asks controller `id` to open a connection to this one. `None`: it does not answer.
+    pub async fn ask_to_call_back(&self, id: u64) -> Option<Introduced> {
+        self.greet(self.peers().channel(id)?, id, true).await
     }
 
     /// Greets every controller that has an address here, and every address of `discovery`.

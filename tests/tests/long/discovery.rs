@@ -20,6 +20,7 @@ use chronik_tests::turn::Turn;
 use chronik_tests::wait::{holds, wait_for};
 
 const DEADLINE: Duration = Duration::from_secs(120);
+const ON_ALL: &str = "--partitions 1 --replication-factor 3 --config min.insync.replicas=3";
 const SRV: &str = "srv:_rpc._tcp.chronik.test";
 
 /// Controller N begins at host 10 + N, and broker N at 20 + N. DNS has only the first three of each.
@@ -74,7 +75,7 @@ impl Site {
         // The name server comes last.
         site.start_dns();
         site.chronik("cluster health");
-        site.chronik("topic create orders --partitions 1 --replication-factor 3 --config min.insync.replicas=3");
+        site.chronik(&format!("topic create orders {ON_ALL}"));
         site.assert_works();
         site
     }
@@ -123,7 +124,7 @@ impl Site {
         let mut config = match role {
             "controller" => format!(
                 "{member}rest-listen = {http}\nrest-advertised = '{own}:{http_port}'\ndiscovery = ['{SRV}']\n\
-                 founder-count = 3\n"
+                 founder-count = 3\nsecurity.rest-hosts = ['all.chronik.test']\n"
             ),
             "broker" => format!("{member}http-listen = {http}\ncontrollers = ['{SRV}']\n"),
             _ => format!(
@@ -190,7 +191,12 @@ impl Site {
                 "",
                 DEADLINE,
             );
-            holds(ended.success, format!("{ended:?}")).map(|()| ended.stdout)
+            // An earlier attempt may have had an unknown outcome.
+            holds(
+                ended.success || ended.stderr.contains("already exists"),
+                format!("{ended:?}"),
+            )
+            .map(|()| ended.stdout)
         })
     }
 
@@ -203,6 +209,17 @@ impl Site {
         topic.write("-X enable.idempotence=true", &line);
         self.written += &line;
         assert_eq!(topic.read("-o beginning"), self.written);
+    }
+
+    /// Creates a topic at the controller on `host`. The write needs it in the images of the gateway and all brokers.
+    fn assert_all_follow(&self, host: u8) {
+        let topic = format!("from-{host}");
+        self.chronik_at(
+            format!("{}:{}", ip(host), self.http_port),
+            &format!("topic create {topic} {ON_ALL}"),
+        );
+        Kcat::at(&self.kafka, &topic, DEADLINE)
+            .write("-X acks=all -X allow.auto.create.topics=false", "first\n");
     }
 
     fn finish(mut self) {
@@ -220,6 +237,9 @@ fn with_tls_every_member_moves_while_dns_leads_to_silent_addresses_and_then_dies
             silent
                 .push(TcpListener::bind(format!("{}:{}", ip(first + id), site.rpc_port)).unwrap());
             site.restart(role, id, 100 + first + id);
+            if role == "controller" {
+                site.assert_all_follow(100 + first + id);
+            }
             site.assert_works();
         }
     }
@@ -259,12 +279,7 @@ fn brokers_take_over_addresses_and_all_controllers_are_replaced_without_a_restar
         site.chronik_at(fourth.clone(), &format!("controller remove {id}"));
         site.assert_works();
     }
-    site.chronik_at(
-        fourth.clone(),
-        "topic create later --partitions 1 --replication-factor 3",
-    );
-    Kcat::at(&site.kafka, "later", DEADLINE)
-        .write("-X acks=all", "the gateway has the new topic\n");
+    site.assert_all_follow(14);
     site.chronik_at(fourth.clone(), "cluster health");
     let listed = site.chronik_at(fourth, "controller list");
     assert_eq!(
