@@ -172,7 +172,9 @@ impl Site {
         self.launch(role, id, host);
         let probes = Rest::new(vec![format!("{}:{}", ip(host), self.http_port)]);
         wait_for(&format!("{role} {id} to be ready"), DEADLINE, || {
-            probes.text("/readyz")
+            probes
+                .text("/readyz")
+                .and_then(|text| holds(text == "ready\n", &text))
         });
     }
 
