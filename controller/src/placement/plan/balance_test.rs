@@ -148,6 +148,18 @@ fn healing_changes_automatic_moves_but_not_requested_ones() {
 }
 
 #[test]
+fn a_move_that_has_lost_its_majority_does_not_hold_up_healing() {
+    let mut image = cluster("-----", &[vec![vec![1, 2, 3], vec![1, 3, 4]]]);
+    let mut conditions = lose(&mut image, 1);
+    conditions.settings.moves_max = 1;
+    request_move(&mut image, 0, &[5, 2, 3], ReassignmentCause::Heal, true);
+    fence(&mut image, 2);
+    assert_eq!(balance(&image, &conditions).moves.len(), 1);
+    request_move(&mut image, 1, &[5, 3, 4], ReassignmentCause::Heal, false);
+    assert_eq!(activations(&image, &partitions(&image), 1).len(), 1);
+}
+
+#[test]
 fn partitions_are_spread_over_all_racks() {
     let mut image = cluster("aabc-", &[rotated(6)]);
     assert_eq!(balance(&image, &within(Scope::Disks)).moves, []);

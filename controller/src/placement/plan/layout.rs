@@ -9,7 +9,7 @@ use std::ops::Range;
 use chronik_types::cluster_image::{Broker, ClusterImage, Partition, Topic};
 
 use super::obstacles::Reason;
-use super::{Conditions, Move, Plan, Scope, Task, at, takes_replicas};
+use super::{Conditions, Move, Plan, Scope, Task, at, has_live_majority, takes_replicas};
 use crate::placement::policy::{self, LeaderRacks};
 
 /// Percentage points between the marks of a disk. With one mark, nearly full brokers would trade replicas.
@@ -29,7 +29,7 @@ pub struct Layout<'a> {
     pub obstacles: BTreeMap<(Reason, Option<usize>), BTreeSet<usize>>,
     /// By `Counted`, for each `key` of a topic and a broker.
     counts: HashMap<usize, [u32; 2]>,
-    /// Unfinished and planned moves, by `Task`.
+    /// Unfinished and planned moves, by `Task`, without those that lack a majority.
     spent: [usize; Task::ALL.len()],
     change_count: usize,
 }
@@ -151,7 +151,9 @@ impl<'a> Layout<'a> {
         for node in Vec::from_iter(partition.adding().into_iter().filter_map(position)) {
             self.nodes[node].is_receiving = true;
         }
-        if let Some(task) = Task::of(partition) {
+        if let Some(task) = Task::of(partition)
+            && has_live_majority(self.image, partition)
+        {
             self.spent[task as usize] += 1;
         }
         let is_sound = if self.conditions.scope == Scope::Command {

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use chronik_types::cluster_image::{ClusterImage, Partition, ReassignmentCause};
 use chronik_types::id::{BrokerId, TopicId};
 
-use super::{Scope, Task, at, partitions, takes_replicas};
+use super::{Scope, Task, at, has_live_majority, partitions, takes_replicas};
 use crate::command::{PartitionAt, ReassignmentChange};
 use crate::placement::policy;
 
 /// Waiting moves to activate, up to the cluster's limit. A broker receives at most `copies_max` of the balancer's
-/// moves at a time. An active move to a broker that is not live does not count, or it would hold up all others.
+/// moves at a time. An active move that waits for a broker does not count, or it would hold up all others.
 pub fn activations(
     image: &ClusterImage,
     partitions: &[(TopicId, &Partition)],
@@ -21,6 +21,9 @@ pub fn activations(
     let max = usize::try_from(image.settings.reassignment_parallel_max).unwrap_or(usize::MAX);
     let mut queue = Vec::from_iter(partitions.iter().filter_map(|&(topic_id, partition)| {
         let moving = partition.reassignment.as_deref()?;
+        if Task::of(partition).is_some() && !has_live_majority(image, partition) {
+            return None;
+        }
         // Healing does not wait for a second broker that is down.
         let is_ready = |id: &BrokerId| {
             image.is_live(*id)
