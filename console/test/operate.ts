@@ -120,6 +120,10 @@ await step("watch a broker die and return", async () => {
   await sees("3 of 3", tile("Brokers up"));
   await visit("events?severity=warning");
   await sees("Broker 3", row("broker-fenced"));
+  await visit("brokers/1");
+  await button("May it stop?").click();
+  await sees("Yes, if no other broker stops", dialog);
+  await button("Close", dialog).click();
 });
 
 await step("delete a topic only by its name", async () => {

@@ -313,6 +313,11 @@ export interface components {
       role?: string | null;
       serves_records?: boolean;
     };
+    MayStop: {
+      may_stop: boolean;
+      problems: components["schemas"]["HealthProblem"][];
+      warnings: components["schemas"]["HealthProblem"][];
+    };
     Mirror: {
       acls: boolean;
       bytes_per_second?: Int | null;
@@ -824,6 +829,12 @@ export interface components {
       };
       "GET /v1/brokers/{broker_id}/drain": {
         answer: components["schemas"]["Drain"];
+        path: {
+          broker_id: number;
+        };
+      };
+      "GET /v1/brokers/{broker_id}/may-stop": {
+        answer: components["schemas"]["MayStop"];
         path: {
           broker_id: number;
         };

@@ -5,7 +5,7 @@ import { usePoll } from "../api/poll";
 import { bytes, count, duration, exact, plural } from "../format";
 import { link } from "../router";
 import { Charts } from "../ui/chart";
-import { Opens } from "../ui/dialog";
+import { Dialog, Opens } from "../ui/dialog";
 import { Choice, Confirm, FormDialog, type Values } from "../ui/form";
 import { Facts, Heading, Loaded, Notice } from "../ui/parts";
 import { brokerState } from "./brokers";
@@ -42,6 +42,23 @@ function DrainProgress({ path }: Props) {
       <a href={link(["moves"])}>{plural(drain.moving_count, "move")}</a> left.
       {drain.stuck_leader_count > 0 && ` No other broker can lead ${count(drain.stuck_leader_count)} of them.`}
     </Notice>
+  );
+}
+
+function MayStop({ path }: Props) {
+  const polled = usePoll("GET /v1/brokers/{broker_id}/may-stop", { path });
+  return (
+    <Dialog title={`May broker ${path.broker_id} stop now?`}>
+      <Loaded of={polled}>
+        {({ may_stop, problems, warnings }) => (
+          <>
+            <p>{may_stop ? "Yes, if no other broker stops at the same time." : "No. Wait until this is resolved:"}</p>
+            <Problems of={problems} tone="bad" />
+            <Problems of={warnings} tone="warn" />
+          </>
+        )}
+      </Loaded>
+    </Dialog>
   );
 }
 
@@ -85,6 +102,11 @@ export function Broker({ id }: { id: string }) {
   return (
     <>
       <Heading parent="Brokers" title={`Broker ${id}`} badges={polled.data && brokerState(polled.data)}>
+        {polled.data && (
+          <Opens label="May it stop?">
+            <MayStop path={path} />
+          </Opens>
+        )}
         {polled.data && (
           <Opens label="Drain" needs="operate">
             <StartDrain path={path} />
