@@ -88,13 +88,10 @@ fn a_new_broker_gets_its_share_and_a_dead_one_is_replaced_without_a_command() {
     let production = Production::start(&cluster, "orders", &arguments);
     production.wait_until_acked(1_000, DEADLINE);
 
-    cluster.start_service_with("broker-4", &[("CHRONIK_BROKER_RACK", "east")]);
+    cluster.start_service("broker-4");
     wait_for_counts(&cluster, &TOPICS, [3; 4], Some([1; 4]));
     wait_for_counts(&cluster, &["placed"], [0, 4, 0, 0], None);
-    assert_eq!(
-        operator.chronik("balancer status")["excluded_topics"],
-        json!(["placed"])
-    );
+    wait_for_output(&operator, "balancer status", &["excluded topics  placed\n"]);
     operator.chronik("balancer include placed");
     wait_for_counts(&cluster, &["placed"], [1; 4], None);
 
@@ -116,6 +113,11 @@ fn a_new_broker_gets_its_share_and_a_dead_one_is_replaced_without_a_command() {
          chronik_controller_balancer_obstacles{task=heal} > 0; chronik_controller_balancer_plan_duration_seconds > 0",
     );
 
+    cluster.stop_service("broker-4");
+    wait_for_output(&operator, "balancer status", &["more than a third"]);
+    cluster.expect_metrics("controller", "chronik_controller_balancer_paused > 0");
+
+    cluster.start_service_with("broker-4", &[("CHRONIK_BROKER_RACK", "east")]);
     operator.chronik("balancer set --mode heal --leader-racks east,west");
     wait_for_counts(&cluster, &TOPICS, [4, 0, 4, 4], Some([0, 0, 0, 4]));
     let produced = production.finish(DEADLINE);
@@ -135,10 +137,6 @@ fn a_new_broker_gets_its_share_and_a_dead_one_is_replaced_without_a_command() {
         operator.chronik("balancer set --leader-racks=")["leader_racks"],
         json!([])
     );
-
-    cluster.stop_service("broker-3");
-    wait_for_output(&operator, "balancer status", &["more than a third"]);
-    cluster.expect_metrics("controller", "chronik_controller_balancer_paused > 0");
     cluster.assert_no_panic();
     cluster.assert_controllers_agree();
 }
