@@ -45,6 +45,14 @@ struct Plan<'a> {
     commits: Vec<(&'a str, SavedOffset)>,
     /// The group is further here than at the source.
     is_ahead: bool,
+    /// Without the commits, the group would start some partition by `auto.offset.reset`.
+    lacks_offset: bool,
+}
+
+impl Purpose {
+    fn is_last(self) -> bool {
+        matches!(self, Self::Promotion | Self::DryRun)
+    }
 }
 
 pub async fn copy(
@@ -65,6 +73,10 @@ pub async fn copy(
         return;
     }
     let groups = source.groups(metadata, findings).await;
+    if purpose.is_last() && source.lacks_coordinator().await {
+        let message = "some groups have no coordinator at the source";
+        findings.add(Delay, "groups-unreadable", message, "");
+    }
     let calls = Vec::from_iter(groups.iter().map(|group| copier.copy(group)));
     let remarks: Vec<_> = stream::iter(calls).buffered(PARALLEL_MAX).collect().await;
     for (group, remark) in groups.iter().zip(remarks) {
@@ -98,7 +110,7 @@ fn limits<'a>(mirror: &str, metadata: &Metadata, survey: &'a Survey) -> Limits<'
 
 impl Copier<'_> {
     async fn copy(&self, group: &Group) -> Result<(), Remark> {
-        let is_last = matches!(self.purpose, Purpose::Promotion | Purpose::DryRun);
+        let is_last = self.purpose.is_last();
         let unreadable = |cause: String| {
             (
                 Delay,
@@ -122,7 +134,13 @@ impl Copier<'_> {
         // The offsets of a share group do not expire, and setting one forgets what was acknowledged after it.
         let refreshes = self.purpose == Purpose::Refresh && !group.is_share_group();
         let plan = plan(&there, &here, &self.limits, refreshes);
-        self.commit(group, plan.commits).await?;
+        match self.commit(group, plan.commits).await {
+            Err((Warning, kind, _)) if is_last && plan.lacks_offset => {
+                let message = "the group has members here, but lacks offsets: stop them, or exclude the group";
+                return Err((Blocker, kind, message.to_owned()));
+            }
+            result => result?,
+        }
         if plan.is_ahead {
             let message = "the group is further here than at the source, and is not rewound";
             return Err((Warning, "group-ahead", message.to_owned()));
@@ -235,7 +253,10 @@ fn plan<'a>(
                 plan.is_ahead |= present.offset > one.offset
             }
             Some(present) if **present == wanted && !refreshes => {}
-            _ => plan.commits.push((&one.topic, wanted)),
+            present => {
+                plan.lacks_offset |= present.is_none();
+                plan.commits.push((&one.topic, wanted));
+            }
         }
     }
     plan

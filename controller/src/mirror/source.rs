@@ -85,6 +85,22 @@ impl Source {
             .collect()
     }
 
+    /// No broker lists the groups of a partition without a leader. False if the credentials may not describe that.
+    pub async fn lacks_coordinator(&self) -> bool {
+        if self.mirror.groups.is_empty() {
+            return false;
+        }
+        let metadata = self
+            .metadata(Some(&[CONSUMER_OFFSETS]))
+            .await
+            .unwrap_or_default();
+        metadata
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .any(|partition| partition.leader.is_none())
+    }
+
     /// The groups that the mirror takes, by id.
     pub async fn groups(&self, metadata: &Metadata, findings: &mut Findings) -> Vec<Group> {
         if self.mirror.groups.is_empty() {
