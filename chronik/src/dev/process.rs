@@ -265,8 +265,8 @@ fn overrides_place(name: &str) -> bool {
     if name.contains("_SERVICE_TLS__") || name.ends_with("__OTLP_CA_FILE") {
         return false;
     }
-    // The console's folder is only read.
-    if name.ends_with("_CONSOLE_DIR") {
+    // The console's folder and the files of credentials are only read.
+    if name.ends_with("_CONSOLE_DIR") || name.contains("_MIRROR_CREDENTIALS__") {
         return false;
     }
     let ours = ["CHRONIK_CONTROLLER_", "CHRONIK_BROKER_", "CHRONIK_GATEWAY_"];
