@@ -40,6 +40,8 @@ pub const FILE_NAME: &str = "controller.db";
 const LOCK_NAME: &str = "lock";
 /// Size to which SQLite's write-ahead log shrinks after a large transaction.
 const JOURNAL_BYTES_MAX: &str = "16777216";
+/// 16 MiB, in SQLite's notation. A transaction that touches more pages writes some of them several times.
+const CACHE_SIZE: &str = "-16384";
 /// Most jobs that may wait for the worker.
 const JOBS_MAX: usize = 1024;
 /// Most jobs in one transaction.
@@ -403,6 +405,7 @@ async fn connect(file: &Path) -> Result<SqliteConnection, DbError> {
         .synchronous(SqliteSynchronous::Full)
         // Shrinks the log file again after a large transaction.
         .pragma("journal_size_limit", JOURNAL_BYTES_MAX)
+        .pragma("cache_size", CACHE_SIZE)
         .disable_statement_logging();
     Ok(options.connect().await?)
 }

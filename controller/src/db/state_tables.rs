@@ -1,6 +1,6 @@
 //! Reads and writes the state tables: cluster, controllers, brokers, gateways, topics, partitions, raft_applied.
 //!
-//! Rows are passed as JSON lists, so that a change of thousands of partitions takes few statements.
+//! Rows are passed in lists, so that a change of thousands of partitions takes few statements.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use chronik_types::id::{BrokerId, ControllerId, PartitionIndex, RaftGroupId, Top
 use chronik_types::resource_configs::Resource;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use sqlx::{Row, SqliteConnection};
+use sqlx::{QueryBuilder, Row, Sqlite, SqliteConnection};
 use uuid::Uuid;
 
 use super::DbError;
@@ -96,8 +96,8 @@ pub async fn save(connection: &mut SqliteConnection, rows: &StateRows) -> Result
     }
     put(connection, PUT_RESOURCES, &rows.resources).await?;
     put(connection, DELETE_EMPTY_RESOURCES, &rows.resources).await?;
-    let partitions: Vec<_> = rows.partitions.iter().map(|(id, p)| (id, p)).collect();
-    put(connection, PUT_PARTITIONS, &partitions).await
+    let partitions: Vec<_> = rows.partitions.iter().map(|(id, p)| (*id, p)).collect();
+    put_partitions(connection, &partitions).await
 }
 
 /// Replaces the whole state with a snapshot.
@@ -198,17 +198,13 @@ const PUT_GATEWAYS: &str = "INSERT OR REPLACE INTO gateways
     FROM json_each(?)";
 const PUT_TOPICS: &str = "INSERT OR REPLACE INTO topics
     SELECT value->>'topic_id', value->>'name', value->'configs' FROM json_each(?)";
-const PUT_PARTITIONS: &str = "INSERT OR REPLACE INTO partitions
-    SELECT value->>0, value->>'$[1].partition', value->>'$[1].raft_group_id', value->'$[1].replicas',
-           value->'$[1].isr', value->>'$[1].leader', value->>'$[1].leader_epoch', value->>'$[1].partition_epoch',
-           value->>'$[1].reassignment', value->>'$[1].wanted_leader'
-    FROM json_each(?)";
 const PUT_RESOURCES: &str = "INSERT OR REPLACE INTO resource_configs
     SELECT value->>'kind', value->>'name', value->'configs' FROM json_each(?) ORDER BY key";
 const DELETE_EMPTY_RESOURCES: &str = "DELETE FROM resource_configs WHERE configs = '{}'
     AND (kind, name) IN (SELECT value->>'kind', value->>'name' FROM json_each(?))";
 /// Most rows in one statement; bounds the JSON text in memory.
 const ROWS_PER_STATEMENT: usize = 5000;
+const PARTITIONS_PER_STATEMENT: usize = 500;
 
 async fn put<T: Serialize>(
     connection: &mut SqliteConnection,
@@ -222,6 +218,48 @@ async fn put<T: Serialize>(
             .await?;
     }
     Ok(())
+}
+
+/// Binds each value, because writing and parsing JSON costs about as much as storing a row.
+async fn put_partitions(
+    connection: &mut SqliteConnection,
+    partitions: &[(TopicId, &Partition)],
+) -> Result<(), DbError> {
+    for part in partitions.chunks(PARTITIONS_PER_STATEMENT) {
+        let mut insert = insert_of(part)?;
+        let is_frequent = [1, PARTITIONS_PER_STATEMENT].contains(&part.len());
+        insert
+            .build()
+            .persistent(is_frequent)
+            .execute(&mut *connection)
+            .await?;
+    }
+    Ok(())
+}
+
+fn insert_of(partitions: &[(TopicId, &Partition)]) -> Result<QueryBuilder<Sqlite>, DbError> {
+    let mut insert = QueryBuilder::<Sqlite>::new("INSERT OR REPLACE INTO partitions VALUES ");
+    for (at, (topic_id, partition)) in partitions.iter().enumerate() {
+        let moving = partition
+            .reassignment
+            .as_ref()
+            .map(|moving| text("reassignment", moving));
+        insert.push(if at == 0 { "(" } else { ", (" });
+        insert
+            .separated(", ")
+            .push_bind(topic_id.to_string())
+            .push_bind(partition.partition.0)
+            .push_bind(signed(partition.raft_group_id.0))
+            .push_bind(text("replicas", &partition.replicas)?)
+            .push_bind(text("isr", &partition.isr)?)
+            .push_bind(partition.leader.map(|id| id.0))
+            .push_bind(partition.leader_epoch.0)
+            .push_bind(partition.partition_epoch.0)
+            .push_bind(moving.transpose()?)
+            .push_bind(partition.wanted_leader.map(|id| id.0));
+        insert.push(")");
+    }
+    Ok(insert)
 }
 
 async fn put_topics(
@@ -247,7 +285,7 @@ async fn put_topics(
         .iter()
         .flat_map(|t| t.partitions.iter().map(|p| (t.topic_id, p)))
         .collect();
-    put(connection, PUT_PARTITIONS, &partitions).await
+    put_partitions(connection, &partitions).await
 }
 
 async fn delete_topic(connection: &mut SqliteConnection, id: TopicId) -> Result<(), DbError> {

@@ -31,5 +31,8 @@ async fn a_large_cluster_serves_requests_lists_and_watchers() {
         })
         .await;
     drop(watcher);
+    let stored = group.controller(0).image();
     group.stop(0).await;
+    group.restart(0).await;
+    assert!(group.controller(0).image().topics == stored.topics);
 }

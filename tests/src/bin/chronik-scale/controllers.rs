@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 pub const COUNT: usize = 3;
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 /// Only its waits are shorter than by default.
-const BALANCER: &str = "[balancer]\ndefault-mode = 'full'\ninterval-ms = 3000\nheal-after-ms = 1000\nsettle-ms = 1000\n";
+const BALANCER: &str = "[balancer]\ndefault-mode = 'full'\ninterval-ms = 6000\nheal-after-ms = 1000\nsettle-ms = 1000\n";
 
 /// The highest values of all probes.
 #[derive(Default)]

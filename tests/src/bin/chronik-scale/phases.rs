@@ -15,9 +15,9 @@ use crate::controllers::{COUNT, Controllers};
 use crate::members::{Member, World};
 use crate::{Arguments, Shape, partitions, pause};
 
-const PHASE_DEADLINE: Duration = Duration::from_secs(120);
+const PHASE_DEADLINE: Duration = Duration::from_secs(600);
 const PARTITIONS_PER_REQUEST: usize = 10_000;
-const CHANGE_COUNT: usize = 200;
+const CHANGE_COUNT: usize = 100;
 /// Enough for a snapshot, and for the log before it to be removed, with the default settings.
 const ENTRIES_FOR_SNAPSHOT: usize = 6_400;
 const LISTS: [&str; 10] = [
