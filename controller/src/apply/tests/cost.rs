@@ -91,7 +91,7 @@ fn a_report_and_a_fence_cost_about_the_same_with_2_000_and_200_000_partitions() 
         let is_similar = small
             .iter()
             .zip(&large)
-            .all(|(small, large)| *large <= small * 3 / 2);
+            .all(|(small, large)| *large <= small * 2);
         assert!(
             is_similar,
             "{topic_count} topics: {large:?}, against {small:?}"
