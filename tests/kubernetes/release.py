@@ -3,6 +3,7 @@
 import json
 import subprocess
 import tempfile
+from contextlib import suppress
 from pathlib import Path
 
 from chart import ROLES, Object
@@ -114,10 +115,14 @@ class Release:
             assert status["restartCount"] == 0, f"{name} was restarted: {status['lastState']}"
 
 
-def save_state(name: str) -> Path:
-    folder = WORK / "logs" / name
-    folder.mkdir(exist_ok=True)
-    with (folder / "objects.txt").open("w") as file:
+def keep_pod_logs() -> None:
+    """The kubelet deletes a log with its pod. A second link keeps it."""
+    with suppress(FileNotFoundError):
+        for log in WORK.glob("node-*/log/pods/*/*/*.log"):
+            with suppress(FileExistsError):
+                (WORK / "logs" / f"{log.parent.parent.name}-{log.name}").hardlink_to(log)
+
+
+def save_state(name: str) -> None:
+    with (WORK / f"logs/{name}.txt").open("w") as file:
         subprocess.run(["kubectl", "get", "pods,events", "--all-namespaces", "--output=wide"], stdout=file)
-    subprocess.run(["cp", "--recursive", *(WORK / node / "log/pods" for node in NODES), folder])
-    return folder

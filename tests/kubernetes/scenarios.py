@@ -4,13 +4,15 @@ Each scenario begins and ends with three healthy members of each role, so any of
 """
 
 import logging
+import math
 import sys
+import threading
 import time
 import traceback
 
 import secured
 from load import PARTITIONS, TOPIC, clients
-from release import MEMBERS, WORKLOADS, Release, is_ready, load_images, save_state
+from release import MEMBERS, WORKLOADS, Release, is_ready, keep_pod_logs, load_images, save_state
 from tools import WORK, refusal, run, wait_until
 
 # The longest pauses of writes, in seconds.
@@ -26,6 +28,9 @@ def ensure_installed() -> None:
     if not release.is_installed():
         release.create_namespace()
         release.install({})
+    elif len(release.pods()) != 9:
+        # A scenario has failed halfway.
+        release.upgrade("broker.replicas=3,controller.replicas=3")
     if all(topic["name"] != TOPIC for topic in release.chronik("topic list")["topics"]):
         release.chronik(f"topic create {TOPIC} --partitions {PARTITIONS}")
 
@@ -180,6 +185,7 @@ SCENARIOS = {
 
 def main(names: list[str]) -> None:
     logging.basicConfig(filename=WORK / "logs/clients.log", level=logging.DEBUG, format="%(asctime)s %(message)s")
+    threading.Thread(target=wait_until, args=["the end", keep_pod_logs, math.inf], daemon=True).start()
     load_images()
     for name in names:
         began = time.monotonic()
@@ -189,7 +195,8 @@ def main(names: list[str]) -> None:
             SCENARIOS[name]()
         except Exception:
             traceback.print_exc(file=sys.stdout)
-            print(f"FAILED  {name}: see {save_state(name)}")
+            save_state(name)
+            print(f"FAILED  {name}: see {WORK / 'logs'}")
         else:
             print(f"ok      {name} ({time.monotonic() - began:.0f} s)")
             with (WORK / "passed").open("a") as passed:

@@ -4,7 +4,7 @@ controller:
   antiAffinity: soft
   stopCheckSeconds: 20
   storage: { size: 1Gi }
-  resources: { requests: { cpu: 100m, memory: 256Mi }, limits: { memory: 256Mi } }
+  resources: { requests: { cpu: 300m, memory: 256Mi }, limits: { memory: 256Mi } }
   config:
     topic-defaults: { consumer-offsets-partition-count: 3 }
     balancer: { interval-ms: 1000, settle-ms: 3000 }

@@ -74,7 +74,7 @@ controller:
   replicas: 3
   config: {}
   resources:
-    requests: { cpu: 100m, memory: 512Mi }
+    requests: { cpu: 300m, memory: 512Mi }
     limits: { memory: 512Mi }
   storage: { size: 10Gi, className: null, labels: {}, annotations: {} }
   stopCheckSeconds: 60

@@ -52,7 +52,8 @@ replace_file() {
     mount --bind "$file" "$1"
 }
 
-daemon() { "$@" >"$WORK/logs/$(hostname)-$1.log" 2>&1 & }
+# Pods and clients come first: all nodes share the cores of one machine.
+daemon() { nice -n 7 "$@" >"$WORK/logs/$(hostname)-$1.log" 2>&1 & }
 
 await() {
     local deadline=$((SECONDS + 180))

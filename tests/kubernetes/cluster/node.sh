@@ -5,9 +5,10 @@ set -euo pipefail
 . "$(dirname "$0")/box.sh"
 
 furnish_box "node-$1"
-mkdir -p "$WORK/node-$1"/{lib,log} /run/cni
+mkdir -p "$WORK/node-$1/log" /run/cni
 cd "$WORK/node-$1"
-mount --bind lib /var/lib
+# Unmounting a container's root syncs the file system below it, which would hold up the brokers of all nodes.
+mount --types tmpfs tmpfs /var/lib
 mount --bind log /var/log
 # The kubelet exits unless it reads these values. They are machine-wide, so it gets plain files.
 replace_file /proc/sys/vm/overcommit_memory 1
