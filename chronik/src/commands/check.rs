@@ -8,7 +8,7 @@ use clap::Args;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{cell, client, show};
+use super::{cell, show};
 use crate::arguments::Access;
 use crate::rest::{Answer, RestError};
 use crate::watch::Reading;
@@ -64,7 +64,7 @@ impl Check {
         path: &str,
         problems: fn(&T) -> &[HealthProblem],
     ) -> anyhow::Result<Answer<T>> {
-        let client = client(access)?;
+        let mut client = super::client(access)?;
         let Some(wait) = self.wait else {
             return Ok(client.get(path).await?);
         };
@@ -80,6 +80,10 @@ impl Check {
             };
             let Some(obstacle) = obstacle else { break };
             spinner.set_message(obstacle);
+            // Behind a load balancer, a kept connection would stay with a controller that is cut off or removed.
+            if access.rest_urls.len() == 1 {
+                client = super::client(access)?;
+            }
             let again = async {
                 sleep(ASK_INTERVAL).await;
                 client.get(path).await
