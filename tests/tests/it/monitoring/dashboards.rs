@@ -174,8 +174,14 @@ fn start_mirror(cluster: &Cluster) -> Cluster {
     let mirror = json!({"name": "east", "source": source.kafka(), "topics": ["*"]});
     let rest =
         Rest::with_deadline(cluster.rest_addresses().to_vec(), DEADLINE).as_user(cluster.login());
-    rest.exchange("POST /v1/mirrors", &[], Some(mirror))
-        .assert(201, "east");
+    // A change of the leading controller can fail the request.
+    wait_quietly_for("the mirror", DEADLINE, || {
+        let reply = rest.exchange("POST /v1/mirrors", &[], Some(mirror.clone()));
+        holds(
+            reply.status == 201 || reply.text.contains("exists"),
+            &reply.text,
+        )
+    });
     source
 }
 
