@@ -27,7 +27,8 @@ class Load:
     """Idempotent producers that write to every partition, and a member of a consumer group."""
 
     def __init__(self, settings: Object) -> None:
-        self.settings = settings | {"logger": logging.getLogger("librdkafka")}
+        # By default, librdkafka bootstraps again when its last connection closes. That alone takes it up to 2 s.
+        self.settings = settings | {"metadata.recovery.strategy": "none", "logger": logging.getLogger("librdkafka")}
         self.name = uuid.uuid4().hex
         self.acknowledged = ACKNOWLEDGED[settings["bootstrap.servers"]]
         self.consumed: Records = {}
