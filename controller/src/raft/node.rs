@@ -417,25 +417,23 @@ impl RaftNode {
         }
     }
 
-    /// Of the voters that have the whole log, the one that has answered last.
+    /// Of the voters with the longest log, the one that has answered last. It may lack entries that are in flight, and
+    /// then waits for them before it campaigns.
     fn best_follower(&self) -> Option<u64> {
         let (own_id, raft) = self.member()?;
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
-        let last = metrics.last_log_index;
         let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
         metrics
             .replication
             .iter()
             .flatten()
             .filter(|(id, _)| **id != own_id.to_raft() && voters.contains(id))
-            .filter(|(_, matching)| matching.map(|log_id| log_id.index) >= last)
-            .max_by_key(|(id, _)| {
-                metrics
-                    .heartbeat
-                    .as_ref()
-                    .and_then(|all| all.get(id).copied()?)
-                    .map(|sent| *sent)
+            .filter_map(|(id, matching)| Some((id, matching.as_ref()?.index)))
+            .max_by_key(|(id, index)| {
+                let heartbeats = metrics.heartbeat.as_ref();
+                let answered = heartbeats.and_then(|all| all.get(id).copied()?);
+                (*index, answered.map(|sent| *sent))
             })
             .map(|(id, _)| *id)
     }
