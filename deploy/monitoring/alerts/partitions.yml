@@ -37,18 +37,6 @@ groups:
           summary: "Partitions with a replica out of sync: {{ $value }}."
           runbook: docs/runbooks.md#chronikpartitionsunderreplicated
 
-      - alert: ChronikBalancerBlocked
-        expr: |
-          max by (cluster, task) (
-            chronik_controller_balancer_obstacles{task=~"heal|disk"}
-            and on (cluster, instance) chronik_controller_is_leader == 1
-          ) > 0
-        for: 10m
-        labels: { severity: warning }
-        annotations:
-          summary: "The balancer cannot do its task {{ $labels.task }}."
-          runbook: docs/runbooks.md#chronikbalancerblocked
-
       - alert: ChronikFollowerLagging
         expr: max by (cluster, peer) (chronik_broker_raft_follower_lag_seconds) > 5
         for: 15m
@@ -94,3 +82,15 @@ groups:
         annotations:
           summary: "Replicas on {{ $labels.instance }} that may have lost records: {{ $value }}."
           runbook: docs/runbooks.md#chronikreplicasincomplete
+
+      - alert: ChronikBalancerBlocked
+        expr: |
+          max by (cluster, task) (
+            chronik_controller_balancer_obstacles{task=~"heal|disk"}
+            and on (cluster, instance) chronik_controller_is_leader == 1
+          ) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The balancer cannot do its task {{ $labels.task }}."
+          runbook: docs/runbooks.md#chronikbalancerblocked
