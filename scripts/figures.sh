@@ -14,7 +14,5 @@ stage "build" check cargo build --release --locked "${product[@]}"
 stage "previous release" check scripts/build-release.sh 23a93f5
 stage "figures" cargo_tests env CHRONIK_HOLD_GOALS=true timeout -k 30 3600 \
     cargo test --release --locked --no-fail-fast --workspace --test long -- --test-threads=1 \
-    scale catch_up replication_lag compaction sites:: tier upgrade::
-stage "start, failover and idle load" cargo_tests env CHRONIK_HOLD_GOALS=true timeout -k 30 1200 \
-    cargo test --release --locked --no-fail-fast --workspace --test it -- --test-threads=1 figures failover
+    figures:: failover:: scale catch_up replication_lag compaction sites:: tier upgrade::
 summary

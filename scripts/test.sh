@@ -53,5 +53,5 @@ stage "Helm chart" check "${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}/char
     tests/kubernetes/test_chart.py
 stage "licences and sources of dependencies" check scripts/audit.sh licenses bans sources
 stage "end-to-end tests" cargo_tests linted_tests 2400 --no-fail-fast --test it -- \
-    --test-threads="${CHRONIK_TEST_THREADS:-2}"
+    --test-threads="${CHRONIK_TEST_THREADS:-3}"
 summary

@@ -46,8 +46,6 @@ mod coordinators;
 mod copies;
 mod damage;
 mod durability;
-mod failover;
-mod figures;
 mod follower_reads;
 mod full_disk;
 mod health;

@@ -9,6 +9,8 @@ mod catch_up;
 mod compaction;
 mod containers;
 mod discovery;
+mod failover;
+mod figures;
 mod kafka;
 mod memory;
 mod mirror;

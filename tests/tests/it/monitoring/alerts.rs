@@ -125,7 +125,8 @@ fn alerts_fire_on_real_faults_and_clear_after_the_repair() {
     }
     let _consumer = start_consumer(&cluster);
     cluster.start_service_with(&victim, &[(SMALL_RESERVE.0, &(1_u64 << 60).to_string())]);
-    cluster.wait_until_ready(&victim, DEADLINE);
+    // It cannot catch up without room, so it does not become ready.
+    rest.wait_until_healthy("single", DEADLINE);
     cluster.kill_9("controller-1");
     assert_fire(&prometheus, "DiskFull NoControllerLeader GatewayCutOff");
 
