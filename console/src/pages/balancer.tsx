@@ -17,7 +17,7 @@ const DOWN: Column<Api["DownBroker"]>[] = [
 ];
 
 function partitionsOf({ examples, partition_count: all }: Api["BalancerObstacle"]) {
-  const more = Number(all) - examples.length;
+  const more = all - examples.length;
   return examples.join(", ") + (more > 0 ? ` and ${count(more)} more` : "");
 }
 
