@@ -119,7 +119,8 @@ fn after_a_crash_each_log_is_whole_or_gone_with_its_files() {
             }
         }
         if is_confirmed {
-            assert!(calls > 10, "the deletion took only {calls} calls");
+            // Two fsyncs, and a removal for each log. The calls of background threads vary.
+            assert!(calls >= 5, "the deletion took only {calls} calls");
             return;
         }
     }
