@@ -1,7 +1,7 @@
 //! The one table that maps the broker's partition errors to the wire's `PartitionError`.
 //!
-//! Invariant: the conversions from `AppendError`, `LogStartError`, `ReadError` and `ShareError` name every variant, so a
-//! new error cannot be forgotten here.
+//! Invariant: the conversions from `AppendError`, `LogStartError`, `ReadError` and `ShareError` name every variant, so
+//! a new error cannot be forgotten here.
 
 use chronik_proto::v1::{self, PartitionError};
 use chronik_storage::producer_state::{NO_MARKER, ProducerError};

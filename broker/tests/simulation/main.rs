@@ -239,5 +239,5 @@ fn acks_before_the_commit_are_detected() {
         // A producer goes on behind a batch that is lost, and is out of order for ever.
         "cannot write to group",
     ];
-    is_caught(Sabotage::AckBeforeCommit, 10..60, &found);
+    is_caught(Sabotage::AckBeforeCommit, 30..80, &found);
 }
