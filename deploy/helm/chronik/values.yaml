@@ -50,7 +50,7 @@ broker:
     limits: { memory: 2Gi }
   # Kubernetes allows no change of these after the installation. className: null is the default class, "" is none.
   storage: { size: 100Gi, className: null, labels: {}, annotations: {} }
-  # How long a pod that is told to stop keeps serving while the cluster cannot do without it. 0: no check.
+  # How long a terminating pod keeps serving while the cluster cannot do without it. 0: no check.
   stopCheckSeconds: 60
   # hard: never two on one node. soft: only if there is no other node. none: no rule.
   antiAffinity: hard
@@ -96,7 +96,7 @@ gateway:
   resources:
     requests: { cpu: 500m, memory: 1Gi }
     limits: { memory: 1Gi }
-  # How long a pod that is told to stop keeps serving, so that Services and load balancers can take it out first.
+  # How long a terminating pod keeps serving, so that Services and load balancers can take it out first.
   stopDelaySeconds: 5
   # The Service for clients inside Kubernetes. `spec` is merged in, such as `trafficDistribution: PreferClose`.
   service: { annotations: {}, spec: {} }

@@ -40,7 +40,7 @@ fn topics_partitions_configs_and_the_log_start_follow() {
     run(&west, "mirror wait standby");
     assert_same(&late, &copy);
 
-    // No record follows, so only the start itself can tell the copy.
+    // The copy must follow the new log start without any new record.
     let file = east.file("start.json").display().to_string();
     let start =
         json!({"version": 1, "partitions": [{"topic": "orders", "partition": 0, "offset": 40}]});
