@@ -19,6 +19,7 @@ pub mod latency;
 pub mod memory;
 pub mod metrics;
 pub mod rpc;
+pub mod shards;
 pub mod step;
 pub mod tls;
 pub mod trace;

@@ -1,0 +1,142 @@
+//! Shards: the threads that do a service's work, each with a single-threaded runtime of its own.
+//!
+//! Invariant: a shard is only a place to run. Any task may use any partition or connection, at the cost of waking
+//! another thread, so processes with different numbers of shards work together.
+
+use std::io;
+use std::num::NonZero;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::runtime::{Builder, Handle};
+use tokio::task::JoinHandle;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+/// Most connections of one kind between two processes, however many shards they have.
+pub const SHARD_CONNECTIONS_MAX: usize = 16;
+/// The usual size for the main thread, which is shard 0.
+const STACK_BYTES: usize = 8 << 20;
+/// How long a shard that stops waits for its blocking calls.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The shards of a service. Cheap to clone. The default is one shard: the runtime of whichever task uses it.
+#[derive(Debug, Clone, Default)]
+pub struct Shards(Arc<[Handle]>);
+
+/// Dropping this ends the threads that [`Shards::start`] made, with all their tasks.
+#[derive(Debug)]
+pub struct ShardThreads {
+    _stop: DropGuard,
+}
+
+impl Shards {
+    /// Makes the current runtime shard 0, and starts the others. `worker_threads` is the setting.
+    pub fn start(worker_threads: usize) -> io::Result<(Shards, ShardThreads)> {
+        let stop = CancellationToken::new();
+        let threads = ShardThreads {
+            _stop: stop.clone().drop_guard(),
+        };
+        let mut handles = vec![Handle::current()];
+        for index in 1..thread_count(worker_threads) {
+            handles.push(start_thread(index, stop.clone())?);
+        }
+        Ok((Shards(handles.into()), threads))
+    }
+
+    pub fn count(&self) -> usize {
+        self.0.len().max(1)
+    }
+
+    /// The runtime of a shard. Indexes wrap around.
+    pub fn get(&self, index: usize) -> Handle {
+        let handle = self.0.get(index % self.count());
+        handle.map_or_else(Handle::current, Handle::clone)
+    }
+
+    /// The runtime of the replica of a Raft group.
+    pub fn of(&self, group: u64) -> Handle {
+        self.get(shard_of(group, self.count()))
+    }
+
+    pub fn spawn<F>(&self, index: usize, task: F) -> JoinHandle<F::Output>
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        self.get(index).spawn(task)
+    }
+}
+
+/// The number of threads that the setting `worker-threads` asks for. The cores are those that the process may use, so a
+/// container's CPU limit counts.
+pub fn thread_count(worker_threads: usize) -> usize {
+    match worker_threads {
+        0 => std::thread::available_parallelism().map_or(1, NonZero::get),
+        count => count,
+    }
+}
+
+/// Which of `count` shards runs the replica of a Raft group.
+///
+/// A broker often has every n-th group, so a remainder could put all of them on one shard. Multiples of the golden
+/// ratio spread such series evenly, even short ones.
+pub fn shard_of(group: u64, count: usize) -> usize {
+    let fraction = group.wrapping_mul(0x9E37_79B9_7F4A_7C15);
+    ((u128::from(fraction) * count as u128) >> u64::BITS) as usize
+}
+
+fn start_thread(index: usize, stop: CancellationToken) -> io::Result<Handle> {
+    let (sender, started) = std::sync::mpsc::sync_channel(1);
+    // The thread builds the runtime, because an async caller must not drop one. The caller waits for either message.
+    let run = move || match Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => {
+            let _ = sender.send(Ok(runtime.handle().clone()));
+            runtime.block_on(stop.cancelled());
+            runtime.shutdown_timeout(STOP_TIMEOUT);
+        }
+        Err(error) => drop(sender.send(Err(error))),
+    };
+    std::thread::Builder::new()
+        .name(format!("shard-{index}"))
+        .stack_size(STACK_BYTES)
+        .spawn(run)?;
+    started.recv().map_err(io::Error::other)?
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn each_shard_has_a_thread_whose_tasks_end_with_it() {
+        let (shards, threads) = Shards::start(3).unwrap();
+        let mut ids = Vec::new();
+        for index in 0..4 {
+            ids.push(
+                shards
+                    .spawn(index, async { std::thread::current().id() })
+                    .await
+                    .unwrap(),
+            );
+        }
+        assert_eq!([ids[0], ids[3]], [std::thread::current().id(); 2]);
+        assert_eq!(ids.iter().collect::<HashSet<_>>().len(), 3);
+
+        let endless = shards.spawn(1, std::future::pending::<()>());
+        drop(threads);
+        assert!(endless.await.unwrap_err().is_cancelled());
+    }
+
+    #[test]
+    fn every_series_of_groups_is_spread_evenly() {
+        for step in 1..=12 {
+            let mut counts = [0; 4];
+            (0..100).for_each(|at| counts[shard_of(7 + at * step, 4)] += 1);
+            assert!(
+                counts.iter().all(|count| (20..=30).contains(count)),
+                "{step}: {counts:?}"
+            );
+        }
+    }
+}
