@@ -1,15 +1,14 @@
-//! The codec of all gRPC calls: prost's, but it leaves large messages to `splice`, and reserves the size of others
-//! before it encodes them. A buffer that grows as it fills would copy the records once more.
+//! The codec of all gRPC calls: prost's, but it leaves large messages to `splice` and `gather`, and reserves the size
+//! of others before it encodes them. A buffer that grows as it fills would copy the records once more.
 
 use std::marker::PhantomData;
 
-use bytes::BufMut;
+use bytes::{Buf, BufMut};
 use prost::Message;
 use tonic::Status;
-use tonic::codec::{self, BufferSettings, EncodeBuf};
-use tonic_prost::ProstDecoder;
+use tonic::codec::{self, BufferSettings, DecodeBuf, EncodeBuf};
 
-use crate::splice;
+use crate::{gather, splice};
 
 /// The first size of a call's buffer; tonic's default.
 const BUFFER_BYTES: usize = 8 * 1024;
@@ -26,14 +25,14 @@ impl<T: Message + 'static, U: Message + Default + 'static> codec::Codec for Code
     type Encode = T;
     type Decode = U;
     type Encoder = Encoder<T>;
-    type Decoder = ProstDecoder<U>;
+    type Decoder = Decoder<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
         Encoder(PhantomData)
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        ProstDecoder::default()
+        Decoder(PhantomData)
     }
 }
 
@@ -57,5 +56,21 @@ impl<T: Message> codec::Encoder for Encoder<T> {
 
     fn buffer_settings(&self) -> BufferSettings {
         BufferSettings::new(BUFFER_BYTES, splice::YIELD_BYTES)
+    }
+}
+
+pub struct Decoder<U>(PhantomData<U>);
+
+impl<U: Message + Default> codec::Decoder for Decoder<U> {
+    type Item = U;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
+        // One type for both, so that each message's decoder is compiled once.
+        let encoded =
+            gather::take().unwrap_or_else(|| buffer.copy_to_bytes(buffer.remaining()).into());
+        U::decode(encoded)
+            .map(Some)
+            .map_err(|error| Status::internal(error.to_string()))
     }
 }

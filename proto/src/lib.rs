@@ -11,6 +11,7 @@ pub mod v1 {
 
 pub mod codec;
 mod convert;
+mod gather;
 mod hidden;
 pub mod otlp;
 pub mod settings;
@@ -18,9 +19,12 @@ mod splice;
 mod watch;
 
 #[cfg(test)]
+mod codec_test;
+#[cfg(test)]
 mod fuzz_test;
 
 pub use convert::{InvalidMessage, resource_kind, uuid, uuid_bytes};
+pub use gather::gather;
 pub use splice::splice;
 pub use watch::{decode_image, encode_image};
 
@@ -34,6 +38,8 @@ pub const HTTP2_FRAME_SIZE: u32 = 1024 * 1024;
 /// HTTP/2 flow-control windows, in bytes, per stream and per connection.
 pub const HTTP2_STREAM_WINDOW: u32 = 8 * 1024 * 1024;
 pub const HTTP2_CONNECTION_WINDOW: u32 = 32 * 1024 * 1024;
+/// Largest window of a stream of records, whose sender has a smaller one that follows the round trip.
+pub const HTTP2_RECORDS_WINDOW: u32 = 128 * 1024 * 1024;
 /// Response header of a produce stream: how many bytes of requests a gateway may have in flight on
 /// it. A broker that sends this header also answers requests with acks=0 that ask for a receipt.
 pub const PRODUCE_WINDOW_HEADER: &str = "chronik-produce-window-bytes";

@@ -20,7 +20,7 @@ use tonic::body::Body;
 use crate::{MESSAGE_PREFIX_SIZE, MESSAGE_SIZE_MAX};
 
 /// For smaller fields, another write to the socket costs more than the copy.
-const LARGE_BYTES: usize = 64 * 1024;
+pub(crate) const LARGE_BYTES: usize = 64 * 1024;
 /// tonic takes no further message once its buffer has so many bytes. This is its default.
 pub(crate) const YIELD_BYTES: usize = 32 * 1024;
 /// So large that it is the last message of its frame, and back-pressure works as if the message were there. It is not
@@ -147,92 +147,5 @@ unsafe impl BufMut for Parts {
         }
         self.done.push(self.copied.split().freeze());
         self.done.push(field.copy_to_bytes(field.remaining()));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-    use std::sync::atomic::{AtomicUsize, Ordering};
-    use std::task::Waker;
-
-    use http_body::Body as _;
-    use tonic::codec::{Codec as _, EncodeBody};
-
-    use super::*;
-    use crate::codec::Codec;
-    use crate::v1::PartitionFetchResult;
-
-    fn message(sizes: &[usize]) -> PartitionFetchResult {
-        let field = |size: &usize| (0..*size).map(|at| (at % 251) as u8).collect();
-        PartitionFetchResult {
-            records: sizes.iter().map(field).collect(),
-            ..Default::default()
-        }
-    }
-
-    fn body(
-        messages: impl IntoIterator<Item = PartitionFetchResult, IntoIter: Send + 'static>,
-    ) -> Body {
-        let encoder = Codec::<PartitionFetchResult, ()>::default().encoder();
-        let source = tonic::codegen::tokio_stream::iter(messages.into_iter().map(Ok));
-        let size_max = Some(MESSAGE_SIZE_MAX);
-        Body::new(EncodeBody::new_client(encoder, source, None, size_max))
-    }
-
-    fn frames(mut body: Body) -> Result<Vec<Bytes>, Status> {
-        let (mut frames, mut context) = (Vec::new(), Context::from_waker(Waker::noop()));
-        loop {
-            match Pin::new(&mut body).poll_frame(&mut context)? {
-                Poll::Ready(Some(frame)) => frames.push(frame.into_data().unwrap()),
-                Poll::Ready(None) => return Ok(frames),
-                Poll::Pending => {}
-            }
-        }
-    }
-
-    #[test]
-    fn the_bytes_stay_the_same_and_large_fields_are_shared() {
-        let kinds = [
-            message(&[]),
-            message(&[0]),
-            message(&[40_000]),
-            message(&[LARGE_BYTES - 1, 1, LARGE_BYTES - 1]),
-            message(&[LARGE_BYTES]),
-            message(&[3, LARGE_BYTES, LARGE_BYTES + 1, 7]),
-        ];
-        let count = kinds.len();
-        for number in 0..count.pow(3) {
-            let messages =
-                [1, count, count * count].map(|step| kinds[number / step % count].clone());
-            let spliced = frames(splice(body(messages.clone()))).unwrap();
-            assert!(spliced.concat() == frames(body(messages.clone())).unwrap().concat());
-            assert!(spliced.iter().all(|frame| !frame.is_empty()));
-            for field in messages.iter().flat_map(|message| &message.records) {
-                let is_shared = spliced.iter().any(|frame| frame.as_ptr() == field.as_ptr());
-                assert_eq!(is_shared, field.len() >= LARGE_BYTES, "{number}");
-            }
-        }
-    }
-
-    #[test]
-    fn the_next_message_is_not_taken_before_a_large_one_is_sent() {
-        let taken = Arc::new(AtomicUsize::new(0));
-        let counter = taken.clone();
-        let messages = std::iter::repeat_n(message(&[LARGE_BYTES]), 3).inspect(move |_| {
-            counter.fetch_add(1, Ordering::Relaxed);
-        });
-        let mut body = splice(body(messages));
-        let polled = Pin::new(&mut body).poll_frame(&mut Context::from_waker(Waker::noop()));
-        assert!(polled.is_ready());
-        assert_eq!(taken.load(Ordering::Relaxed), 1);
-    }
-
-    #[test]
-    fn a_message_that_is_too_large_is_still_rejected() {
-        let mut large = message(&[1 << 20]);
-        large.records = vec![large.records[0].clone(); MESSAGE_SIZE_MAX >> 20];
-        let error = frames(splice(body([large]))).unwrap_err();
-        assert_eq!(error.code(), tonic::Code::OutOfRange);
     }
 }
