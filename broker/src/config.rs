@@ -168,8 +168,9 @@ settings! {
         /// Memory of this process, at least 192 MiB. Pools and caches get shares of it. Not set: three quarters of the
         /// container's limit, or of the machine's memory.
         memory_budget_bytes: Option<usize> = None;
-        /// Worker threads, besides those of the storage. 1 needs the least CPU time; 0: one per core.
-        worker_threads: usize = 1, at_most 1024;
+        /// Number of shards: threads that each run a part of the replicas and their connections. 0: one per core,
+        /// within the container's CPU limit. The storage has threads of its own.
+        worker_threads: usize = 0, at_most 1024;
     }
     tables {
         storage: StorageSettings = StorageSettings::default();

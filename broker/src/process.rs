@@ -18,6 +18,7 @@ use chronik_coordinator::consumer_group::ConsumerGroups;
 use chronik_coordinator::transactions::Transactions;
 use chronik_storage::{Disk, RealDisk, Storage};
 use chronik_telemetry::http::{Health, ServedMetrics, serve_http};
+use chronik_telemetry::shards::{ShardThreads, Shards};
 use chronik_types::id::{BrokerId, RaftGroupId};
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -64,6 +65,7 @@ pub struct Running {
     /// Ends the gRPC and HTTP servers.
     stop_rpc: CancellationToken,
     tasks: JoinSet<anyhow::Result<&'static str>>,
+    _threads: ShardThreads,
 }
 
 /// The network and the disk that a broker runs on. Tests replace them.
@@ -114,7 +116,8 @@ pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Run
     let reloads = tls.clone().reload_until(stop_rpc.clone());
     tasks.spawn(named("TLS reload", reloads));
     // 3. Open the storage, load the saved image, create the transport.
-    let mut parts = Parts::open(&config, rpc_address, host, tls).await?;
+    let (shards, threads) = Shards::start(config.worker_threads).context("cannot start threads")?;
+    let mut parts = Parts::open(&config, rpc_address, host, tls, &shards).await?;
     // 4. Open the replicas found on disk.
     let saved = parts.client.view().borrow().clone();
     parts.reconciler.reconcile(&saved).await;
@@ -122,6 +125,7 @@ pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Run
     let draining = watch::Sender::new(false);
     let services = Services {
         cluster: parts.client.cluster(),
+        shards,
         replicas: &parts.replicas,
         groups: &parts.groups,
         shares: &parts.shares,
@@ -168,6 +172,7 @@ pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Run
         stop: running.stop,
         stop_rpc,
         tasks,
+        _threads: threads,
     })
 }
 

@@ -18,6 +18,7 @@ use chronik_coordinator::transactions::markers::GrpcTransport;
 use chronik_storage::{Disk, Storage, StorageConfig};
 use chronik_telemetry::http::Health;
 use chronik_telemetry::process::open_files_limit;
+use chronik_telemetry::shards::Shards;
 use chronik_telemetry::tls::ProcessTls;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, RaftGroupId};
@@ -105,6 +106,7 @@ impl Parts {
         rpc_address: SocketAddr,
         host: Host,
         tls: ProcessTls,
+        shards: &Shards,
     ) -> anyhow::Result<Parts> {
         let memory = Memory::new(config);
         let storage = open_storage(config, &memory, host.disk).await?;
@@ -147,6 +149,7 @@ impl Parts {
         let mut registry = Registry::default();
         tls.register(&mut registry, Vec::new());
         client.cluster().names().register(&mut registry);
+        shards.register(&mut registry);
         let metrics = BrokerMetrics::register(&mut registry);
         metrics.observe_wal(&storage);
         let (behind_sender, behind) = mpsc::channel(BEHIND_MAX);
@@ -210,6 +213,7 @@ impl Parts {
             client: client.clone(),
             groups: groups_sender,
             upkeep: Upkeep {
+                shards: shards.clone(),
                 wanted: Some(wanted),
                 keep_bytes: config.log.raft_keep_bytes,
                 replay_memory: memory.replay.clone(),

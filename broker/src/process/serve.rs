@@ -5,7 +5,6 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::Context;
 use chronik_client::{ProcessSampler, rpc};
 use chronik_coordinator::consumer_group::ConsumerGroups;
 use chronik_coordinator::transactions::Transactions;
@@ -23,8 +22,10 @@ use chronik_proto::v1::settings_server::SettingsServer;
 use chronik_proto::v1::tier_server::TierServer;
 use chronik_proto::v1::transactions_server::TransactionsServer;
 use chronik_storage::Storage;
+use chronik_telemetry::shards::Shards;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 
 use crate::memory::Memory;
 use crate::metrics::BrokerMetrics;
@@ -46,6 +47,7 @@ use crate::upkeep::tier::Tier;
 
 pub(super) struct Services<'a> {
     pub(super) cluster: rpc::OwnCluster,
+    pub(super) shards: Shards,
     pub(super) replicas: &'a Replicas,
     pub(super) groups: &'a Arc<ConsumerGroups>,
     pub(super) shares: &'a Arc<SharePartitions>,
@@ -106,8 +108,7 @@ pub(super) fn serve_rpc(
         metrics: services.metrics.clone(),
         process: ProcessSampler::new(services.memory.budget),
     };
-    let router = rpc::server(&services.cluster)
-        .add_service(assigned)
+    let routes = Routes::new(assigned)
         .add_service(BrokerHealthServer::new(services.health))
         .add_service(BrokerMirrorsServer::new(MirrorsService(services.mirrors)))
         .add_service(BrokerSamplesServer::new(samples))
@@ -119,14 +120,10 @@ pub(super) fn serve_rpc(
         .add_service(transactions)
         .add_service(SettingsServer::new(services.settings))
         .add_service(services.peers.service());
-    let incoming = rpc::incoming(listener, &services.cluster);
+    let server = rpc::serve_on_shards(listener, routes, services.cluster, services.shards);
     async move {
         // Streams of gateways and peers never end by themselves, so do not wait for them.
-        tokio::select! {
-            () = stop.cancelled() => Ok("gRPC server"),
-            served = router.serve_with_incoming(incoming) => {
-                served.context("gRPC server").map(|()| "gRPC server")
-            }
-        }
+        stop.run_until_cancelled(server).await;
+        Ok("gRPC server")
     }
 }

@@ -146,7 +146,7 @@ impl Replica {
         let time = has_append_time.then(now_ms);
         let (future, start) = self.queue.push(item, admitted, time)?;
         if start {
-            tokio::spawn(proposer::run(self.clone()));
+            self.engine.shard.spawn(proposer::run(self.clone()));
         }
         Ok(future)
     }

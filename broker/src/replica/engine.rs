@@ -22,6 +22,7 @@ use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::{BrokerId, ReplicaId};
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
+use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -120,6 +121,8 @@ pub struct Engine {
     log: PartitionLog,
     state: Arc<ReplicaState>,
     start: Start,
+    /// Runs the instance and the proposer.
+    pub(super) shard: Handle,
     inner: Mutex<Inner>,
     /// Set while this process leads without an instance. Lock order: `inner` before `leads`.
     leads: Mutex<Option<RestingLeader>>,
@@ -137,6 +140,7 @@ impl Engine {
         log: PartitionLog,
         state: Arc<ReplicaState>,
         start: Start,
+        shard: Handle,
     ) -> Arc<Engine> {
         let inner = Inner {
             seat: Seat::Empty,
@@ -151,6 +155,7 @@ impl Engine {
             log,
             state,
             start,
+            shard,
             inner: Mutex::new(inner),
             leads: Mutex::new(None),
             turn: tokio::sync::Mutex::new(()),
@@ -168,7 +173,7 @@ impl Engine {
         if let Some(handle) = self.running() {
             return Ok(handle);
         }
-        match tokio::spawn(self.clone().open()).await {
+        match self.shard.spawn(self.clone().open()).await {
             Ok(result) => result,
             // The runtime is shutting down.
             Err(_) => Err(WakeError::Closed),

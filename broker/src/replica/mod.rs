@@ -270,6 +270,7 @@ impl Replica {
         log.set_segment_bytes(partition.borrow().log.segment_bytes);
         let topic_id = partition.borrow().log.place.topic_id;
         let traffic = upkeep.traffic.counters_of(topic_id);
+        let shard = upkeep.shards.of(log.group_id().0);
         let replay_memory = upkeep.replay_memory.clone();
         let state = Arc::new(ReplicaState::load(log.clone(), upkeep)?);
         let heartbeat_interval = Duration::from_millis(raft_config.heartbeat_interval);
@@ -302,7 +303,7 @@ impl Replica {
         });
         Ok(Arc::new(Replica {
             replica_id,
-            engine: Engine::new(replica_id, log.clone(), state.clone(), start),
+            engine: Engine::new(replica_id, log.clone(), state.clone(), start, shard),
             log,
             heartbeat_interval,
             state,

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use chronik_telemetry::memory::Pool;
 use chronik_telemetry::metrics;
+use chronik_telemetry::shards::Shards;
 use chronik_types::id::RaftGroupId;
 use openraft::RaftMetrics;
 use openraft::errors::Fatal;
@@ -33,9 +34,10 @@ const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(1);
 /// among them; with so few, it simply sends them all.
 const REMEMBERED_AT_REST_MAX: u64 = 16;
 
-/// How a replica requests upkeep from `log_life`, reads what has left its disk, and counts its work.
+/// Where a replica runs, and how it requests upkeep from `log_life`, reads what has left its disk, and counts its work.
 #[derive(Debug, Clone)]
 pub struct Upkeep {
+    pub shards: Shards,
     /// None: there is no upkeep (tests).
     pub wanted: Option<mpsc::UnboundedSender<RaftGroupId>>,
     /// Bytes of entries that Raft keeps for followers that are slightly behind.
@@ -50,6 +52,7 @@ pub struct Upkeep {
 impl Default for Upkeep {
     fn default() -> Self {
         Upkeep {
+            shards: Shards::default(),
             wanted: None,
             keep_bytes: 64 * 1024 * 1024,
             replay_memory: Pool::new(usize::MAX),

@@ -5,6 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
+use chronik_telemetry::shards::thread_count;
 use serde::Serialize;
 
 use super::layout::Layout;
@@ -87,6 +88,7 @@ struct BrokerConfig<'a> {
     rpc_advertised: String,
     http_listen: String,
     controllers: Vec<String>,
+    worker_threads: usize,
     consumer_groups: ConsumerGroups,
     bucket: Option<&'a Bucket>,
     telemetry: &'a Telemetry,
@@ -108,6 +110,7 @@ struct GatewayConfig<'a> {
     http_listen: String,
     rest_listen: Option<String>,
     controllers: Vec<String>,
+    worker_threads: usize,
     telemetry: &'a Telemetry,
 }
 
@@ -159,6 +162,7 @@ pub fn services(
             rpc_advertised: address(ports.rpc),
             http_listen: address(ports.http),
             controllers: controller_rpc.clone(),
+            worker_threads: worker_threads(layout),
             consumer_groups: ConsumerGroups {
                 initial_rebalance_delay_ms: 0,
             },
@@ -185,12 +189,19 @@ pub fn services(
             listeners: listeners(&service, layout.secure),
             http_listen: address(ports.http),
             controllers: controller_rpc.clone(),
+            worker_threads: worker_threads(layout),
             telemetry,
         })?;
         service.id = service.name.clone();
         services.push(service);
     }
     Ok(services)
+}
+
+/// Brokers and gateways share the cores of this machine.
+fn worker_threads(layout: &Layout) -> usize {
+    let processes = layout.brokers.len() + layout.gateways.len();
+    (thread_count(0) / processes.max(1)).max(1)
 }
 
 /// The Kafka endpoints of all gateways.

@@ -9,7 +9,6 @@ mod controllers;
 mod image_file;
 mod image_saver;
 mod image_watch;
-mod message_starts;
 pub mod names;
 mod process_sample;
 mod reminder;

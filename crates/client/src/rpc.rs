@@ -10,6 +10,7 @@ mod identity;
 mod incoming;
 mod member;
 mod rights;
+mod sharded;
 mod target;
 
 use std::collections::HashMap;
@@ -39,19 +40,21 @@ use chronik_proto::v1::tier_client::TierClient;
 use chronik_proto::v1::transactions_client::TransactionsClient;
 use chronik_proto::v1::watch_client::WatchClient;
 use chronik_proto::{
-    HTTP2_CONNECTION_WINDOW, HTTP2_FRAME_SIZE, HTTP2_STREAM_WINDOW, MESSAGE_SIZE_MAX, splice,
+    HTTP2_CONNECTION_WINDOW, HTTP2_FRAME_SIZE, HTTP2_STREAM_WINDOW, MESSAGE_SIZE_MAX, gather,
+    splice,
 };
 use chronik_telemetry::rpc::{Carry, carrying};
 use chronik_types::id::ControllerId;
 use http::{Request, Response};
 use parking_lot::Mutex;
+use socket2::SockRef;
+use tokio::net::TcpStream;
 use tonic::body::Body;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Endpoint, Error, Server};
 use tower::layer::util::{Identity, Stack};
-use tower::util::{MapRequest, MapRequestLayer, MapResponse, MapResponseLayer};
+use tower::util::{MapRequest, MapResponse, MapResponseLayer};
 
-use crate::message_starts::split;
 use crate::names::{Place, srv_name};
 pub use chronik_tls::ServiceRole;
 pub use connection::Channel;
@@ -60,6 +63,7 @@ pub use guard::is_other_cluster;
 pub use identity::OwnCluster;
 pub(crate) use identity::{ClusterIdentity, founding_id};
 pub use incoming::incoming;
+pub use sharded::serve_on_shards;
 pub use target::Target;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -68,14 +72,14 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Clients check the connection first. Servers only have to detect connections that clients have left behind.
 const SERVER_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const SERVER_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
+const UNSENT_BYTES_MAX: u32 = 256 * 1024;
 
 /// A channel whose calls carry the current trace.
 pub type TracedChannel =
     InterceptedService<MapResponse<MapRequest<Channel, OnRequest>, OnResponse>, Carry>;
-type ServerLayers =
-    Stack<Guard, Stack<MapResponseLayer<OnResponse>, Stack<MapRequestLayer<OnRequest>, Identity>>>;
+type ServerLayers = Stack<Guard, Stack<MapResponseLayer<OnResponse>, Identity>>;
 
-/// To save copies, outgoing bodies pass through `splice`, and incoming ones through `split`.
+/// To save copies, outgoing bodies pass through `splice`, and incoming ones through `gather`.
 type OnRequest = fn(Request<Body>) -> Request<Body>;
 type OnResponse = fn(Response<Body>) -> Response<Body>;
 
@@ -111,6 +115,17 @@ pub fn channel(
         cluster.clone(),
         None,
     ))
+}
+
+/// Like `channel`, for a stream of records from a broker. The caller limits how many bytes it asks for.
+pub fn records_channel(address: &str, cluster: &OwnCluster) -> Result<Channel, InvalidAddress> {
+    let mut target = target(address, ServiceRole::Broker, cluster)?;
+    let window = cluster.records_window();
+    target.endpoint = target
+        .endpoint
+        .initial_stream_window_size(window)
+        .initial_connection_window_size(window + HTTP2_CONNECTION_WINDOW);
+    Ok(Channel::lazy(target, cluster.clone(), None))
 }
 
 /// Like `channel`, for one certain controller.
@@ -185,9 +200,9 @@ impl Channels {
     }
 }
 
-/// A server for such connections. The request of an authenticated caller has its `ServiceRole` as an extension.
+/// A server for such connections, on one runtime. The request of an authenticated caller has its `ServiceRole` as an
+/// extension.
 pub fn server(cluster: &OwnCluster) -> Server<ServerLayers> {
-    let incoming: OnRequest = |request| request.map(split);
     let outgoing: OnResponse = |response| response.map(splice);
     Server::builder()
         .initial_stream_window_size(cluster.stream_window())
@@ -195,14 +210,19 @@ pub fn server(cluster: &OwnCluster) -> Server<ServerLayers> {
         .max_frame_size(HTTP2_FRAME_SIZE)
         .http2_keepalive_interval(Some(SERVER_KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(SERVER_KEEP_ALIVE_TIMEOUT))
-        .layer(MapRequestLayer::new(incoming))
         .layer(MapResponseLayer::new(outgoing))
         .layer(Guard::new(cluster.clone()))
 }
 
+/// Keeps the queue of a connection in this process, where a small message can pass large ones.
+fn limit_unsent(socket: &TcpStream) {
+    // The connection also works without it.
+    let _ = SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+}
+
 fn traced(channel: Channel) -> TracedChannel {
     let outgoing: OnRequest = |request| request.map(splice);
-    let incoming: OnResponse = |response| response.map(split);
+    let incoming: OnResponse = |response| response.map(gather);
     carrying(MapResponse::new(
         MapRequest::new(channel, outgoing),
         incoming,

@@ -5,7 +5,6 @@
 
 use std::cell::Cell;
 use std::io::{ErrorKind, Write as _};
-use std::num::NonZero;
 use std::panic::{UnwindSafe, catch_unwind};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -21,6 +20,7 @@ use tracing::{debug, error, info, warn};
 use crate::config::{self, TelemetryConfig};
 use crate::logging::{self, LogFilter};
 use crate::memory::{Budget, heap};
+use crate::shards::thread_count;
 use crate::trace;
 
 /// Exit code for a configuration that cannot be used (`EX_USAGE` of sysexits.h).
@@ -219,17 +219,8 @@ fn build_runtime(worker_threads: usize) -> std::io::Result<Runtime> {
         1 => Builder::new_current_thread(),
         _ => Builder::new_multi_thread(),
     };
-    match worker_threads {
-        // Set explicitly, because the runtime panics if TOKIO_WORKER_THREADS is not a number.
-        0 => {
-            let cores = std::thread::available_parallelism();
-            builder.worker_threads(cores.map_or(1, NonZero::get));
-        }
-        1 => {}
-        count => {
-            builder.worker_threads(count);
-        }
-    }
+    // Always set, because the runtime panics if TOKIO_WORKER_THREADS is not a number.
+    builder.worker_threads(thread_count(worker_threads));
     builder.enable_all().build()
 }
 

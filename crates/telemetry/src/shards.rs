@@ -3,11 +3,16 @@
 //! Invariant: a shard is only a place to run. Any task may use any partition or connection, at the cost of waking
 //! another thread, so processes with different numbers of shards work together.
 
-use std::io;
 use std::num::NonZero;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::registry::Registry;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -63,6 +68,28 @@ impl Shards {
         F: Future<Output: Send> + Send + 'static,
     {
         self.get(index).spawn(task)
+    }
+
+    pub fn register(&self, registry: &mut Registry) {
+        registry.register_collector(Box::new(self.clone()));
+    }
+}
+
+impl Collector for Shards {
+    fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
+        let help = "Time in which a shard had work. Near one second per second, the shard limits throughput.";
+        let mut family = encoder.encode_descriptor(
+            "chronik_shard_busy_seconds",
+            help,
+            None,
+            MetricType::Counter,
+        )?;
+        for (index, shard) in self.0.iter().enumerate() {
+            let busy =
+                ConstCounter::new(shard.metrics().worker_total_busy_duration(0).as_secs_f64());
+            busy.encode(family.encode_family(&[("shard", index)])?)?;
+        }
+        Ok(())
     }
 }
 
@@ -122,6 +149,16 @@ mod tests {
         }
         assert_eq!([ids[0], ids[3]], [std::thread::current().id(); 2]);
         assert_eq!(ids.iter().collect::<HashSet<_>>().len(), 3);
+
+        let (mut registry, mut text) = (Registry::default(), String::new());
+        shards.register(&mut registry);
+        prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+        assert_eq!(
+            text.matches("chronik_shard_busy_seconds_total{shard=")
+                .count(),
+            3,
+            "{text}"
+        );
 
         let endless = shards.spawn(1, std::future::pending::<()>());
         drop(threads);

@@ -4,6 +4,7 @@
 
 use std::fmt;
 use std::io::{self, ErrorKind, IoSlice};
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -36,6 +37,16 @@ impl Stream {
             Self::Plain(socket) => socket,
             Self::Tls(tls) => &tls.inner.get_ref().0.socket,
         }
+    }
+
+    /// Has the current runtime watch the socket, in place of the one that accepted it.
+    pub fn move_here(&mut self) -> io::Result<()> {
+        let socket = match self {
+            Self::Plain(socket) => socket,
+            Self::Tls(tls) => &mut tls.inner.get_mut().0.socket,
+        };
+        *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+        Ok(())
     }
 
     pub fn is_tls(&self) -> bool {

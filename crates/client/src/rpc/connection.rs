@@ -3,13 +3,16 @@
 //! Invariant: a connection that has reached another cluster or member is dropped, so the next call looks the name up
 //! again. So is one to a member that has announced another IP address.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use chronik_types::id::ControllerId;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::transport::{self, Error};
@@ -19,6 +22,7 @@ use tracing::warn;
 use super::guard::OTHER_CLUSTER_HEADER;
 use super::identity::OwnCluster;
 use super::member::{self, OTHER_MEMBER_HEADER};
+use super::sharded::{SHARD_HEADER, SHARDS_HEADER, number};
 use super::target::{Dialler, Target};
 use crate::reminder::Reminder;
 
@@ -32,18 +36,18 @@ struct Shared {
     transport: Mutex<transport::Channel>,
     /// `None` if the owner logs failures.
     reminder: Option<Reminder>,
+    /// The shard of the broker that is to serve this connection.
+    shard: OnceLock<usize>,
+    /// 0 if unknown.
+    peer_shards: AtomicUsize,
 }
 
 impl Channel {
     /// Connects now. The caller logs failures.
     pub async fn connect(target: Target, cluster: OwnCluster) -> Result<Self, Error> {
         let dialler = Dialler::new(target, cluster, None);
-        let transport = Mutex::new(dialler.connect().await?);
-        Ok(Self(Arc::new(Shared {
-            dialler,
-            transport,
-            reminder: None,
-        })))
+        let transport = dialler.connect().await?;
+        Ok(Self::new(dialler, transport, None))
     }
 
     pub(super) fn lazy(
@@ -52,12 +56,38 @@ impl Channel {
         controller: Option<ControllerId>,
     ) -> Self {
         let dialler = Dialler::new(target, cluster, controller);
-        let transport = Mutex::new(dialler.connect_lazy());
+        let transport = dialler.connect_lazy();
+        Self::new(dialler, transport, Some(Reminder::default()))
+    }
+
+    fn new(
+        dialler: Arc<Dialler>,
+        transport: transport::Channel,
+        reminder: Option<Reminder>,
+    ) -> Self {
         Self(Arc::new(Shared {
             dialler,
-            transport,
-            reminder: Some(Reminder::default()),
+            transport: Mutex::new(transport),
+            reminder,
+            shard: OnceLock::new(),
+            peer_shards: AtomicUsize::new(0),
         }))
+    }
+
+    /// Asks the broker to serve this connection on one of its shards. Indexes wrap around.
+    pub fn to_shard(self, index: usize) -> Self {
+        self.0.shard.get_or_init(|| index);
+        self
+    }
+
+    /// How many shards the broker has, by its last response. Release 0.1 does not report that.
+    pub fn peer_shards(&self) -> Option<usize> {
+        Some(self.0.peer_shards.load(Ordering::Relaxed)).filter(|count| *count > 0)
+    }
+
+    /// The shortest time from a call to the start of its response, on the current connection.
+    pub fn round_trip(&self) -> Option<Duration> {
+        self.0.dialler.round_trip()
     }
 
     /// The address that the channel was made for.
@@ -126,10 +156,23 @@ impl Service<Request<Body>> for Channel {
             identity.write(request.headers_mut());
         }
         member::write(&dialler.cluster, dialler.callee(), request.headers_mut());
+        if let Some(shard) = shared.shard.get() {
+            request.headers_mut().insert(SHARD_HEADER, (*shard).into());
+        }
         if dialler.has_moved() {
             shared.reconnect();
         }
         let call = shared.transport.lock().clone().oneshot(request);
-        Box::pin(async move { call.await.inspect(|response| shared.check(response)) })
+        Box::pin(async move {
+            let called = Instant::now();
+            let response = call.await?;
+            shared.dialler.answered(called);
+            let shards = number(response.headers(), &SHARDS_HEADER);
+            shared
+                .peer_shards
+                .store(shards.unwrap_or(0), Ordering::Relaxed);
+            shared.check(&response);
+            Ok(response)
+        })
     }
 }

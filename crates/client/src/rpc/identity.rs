@@ -6,7 +6,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use chronik_proto::{HTTP2_FRAME_SIZE, HTTP2_STREAM_WINDOW};
+use chronik_proto::{HTTP2_FRAME_SIZE, HTTP2_RECORDS_WINDOW, HTTP2_STREAM_WINDOW};
 use chronik_telemetry::memory::Budget;
 use chronik_telemetry::tls::ProcessTls;
 use chronik_types::cluster_image::ClusterImage;
@@ -127,13 +127,22 @@ impl OwnCluster {
 
     /// How many bytes of a stream may wait in this process while they are not read.
     pub(super) fn stream_window(&self) -> u32 {
+        self.window(64, HTTP2_STREAM_WINDOW)
+    }
+
+    /// The same for a stream of records. The pools bound what its sender has in flight.
+    pub(super) fn records_window(&self) -> u32 {
+        self.window(16, HTTP2_RECORDS_WINDOW)
+    }
+
+    fn window(&self, parts: usize, bytes_max: u32) -> u32 {
         let share = self
             .budget
             .get()
-            .map_or(usize::MAX, |budget| budget.part(64));
+            .map_or(usize::MAX, |budget| budget.part(parts));
         u32::try_from(share)
             .unwrap_or(u32::MAX)
-            .clamp(2 * HTTP2_FRAME_SIZE, HTTP2_STREAM_WINDOW)
+            .clamp(2 * HTTP2_FRAME_SIZE, bytes_max)
     }
 
     pub fn with_names(self, names: Names) -> Self {

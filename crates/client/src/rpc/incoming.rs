@@ -6,6 +6,8 @@ use std::convert::Infallible;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use chronik_telemetry::accepting::{GREETING_TIMEOUT, Silent, accept};
@@ -32,6 +34,8 @@ pub struct Accepted {
     stream: Stream,
     address: SocketAddr,
     _counted: Option<PlaintextConnection>,
+    /// Set when the connection's task has moved to another runtime, until the socket has followed.
+    pub(super) has_moved: Arc<AtomicBool>,
 }
 
 /// The connections for [`super::server`]. Warns if other machines can call without a certificate.
@@ -72,11 +76,13 @@ async fn greet(
     tls: Option<TlsPort>,
     silent: Silent,
 ) -> Option<Accepted> {
+    super::limit_unsent(&socket);
     let Some(tls) = tls else {
         return Some(Accepted {
             stream: Stream::Plain(socket),
             address,
             _counted: None,
+            has_moved: Arc::default(),
         });
     };
     let close = CancellationToken::new();
@@ -91,9 +97,20 @@ async fn greet(
     let stream = close.run_until_cancelled(handshake).await?.ok()?.ok()?;
     Some(Accepted {
         _counted: (!stream.is_tls()).then(|| tls.count_plaintext()),
+        has_moved: Arc::default(),
         stream,
         address,
     })
+}
+
+impl Accepted {
+    /// The socket moves before any use, because the move drops the wakers that it holds.
+    fn stream(&mut self) -> io::Result<Pin<&mut Stream>> {
+        if self.has_moved.swap(false, Ordering::Relaxed) {
+            self.stream.move_here()?;
+        }
+        Ok(Pin::new(&mut self.stream))
+    }
 }
 
 impl Connected for Accepted {
@@ -113,7 +130,7 @@ impl AsyncRead for Accepted {
         context: &mut Context<'_>,
         out: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(context, out)
+        self.stream()?.poll_read(context, out)
     }
 }
 
@@ -123,7 +140,7 @@ impl AsyncWrite for Accepted {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        self.stream()?.poll_write(context, bytes)
     }
 
     fn poll_write_vectored(
@@ -131,7 +148,7 @@ impl AsyncWrite for Accepted {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+        self.stream()?.poll_write_vectored(context, parts)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -139,10 +156,10 @@ impl AsyncWrite for Accepted {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
+        self.stream()?.poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
+        self.stream()?.poll_shutdown(context)
     }
 }

@@ -1,42 +1,39 @@
-//! Clients and servers save their copies. One side of each test reads HTTP/2 frames. The message is larger than the
-//! window, so the other side cannot have sent all of it.
+//! A broker's server and its clients: large messages, and shards.
 
 use std::convert::Infallible;
-use std::future::{Ready, poll_fn, ready};
-use std::pin::Pin;
-use std::sync::Arc;
+use std::future::{Ready, ready};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use chronik_proto::codec::Codec;
-use chronik_proto::{MESSAGE_PREFIX_SIZE, v1};
-use futures::stream;
+use chronik_proto::v1;
+use chronik_telemetry::shards::Shards;
+use futures::TryStreamExt;
 use http::uri::PathAndQuery;
 use tokio::net::TcpListener;
-use tokio::sync::mpsc;
+use tonic::Streaming;
 use tonic::client::Grpc;
 use tonic::codec::{Codec as _, EncodeBody};
 use tonic::server::NamedService;
-use tower::{Service, ServiceExt};
+use tonic::service::Routes;
+use tower::Service;
 
 use super::*;
 
 type Message = v1::PartitionFetchResult;
 
 const PATH: &str = "/probe/call";
+const COPIED_BYTES_MAX: usize = 64 * 1024;
 
-/// Passes the bodies of requests on, and answers with `records`.
+/// Returns each message, with the name of the thread that received it as another field.
 #[derive(Clone)]
-struct Probe {
-    requests: mpsc::UnboundedSender<Body>,
-    records: Arc<Mutex<Vec<Bytes>>>,
-}
+struct Echo;
 
-impl NamedService for Probe {
+impl NamedService for Echo {
     const NAME: &str = "probe";
 }
 
-impl Service<Request<Body>> for Probe {
+impl Service<Request<Body>> for Echo {
     type Response = Response<Body>;
     type Error = Infallible;
     type Future = Ready<Result<Self::Response, Infallible>>;
@@ -46,70 +43,93 @@ impl Service<Request<Body>> for Probe {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        self.requests.send(request.into_body()).unwrap();
-        let answer = message(std::mem::take(&mut self.records.lock()));
-        let encoder = Codec::<Message, ()>::default().encoder();
-        let body = EncodeBody::new_client(encoder, stream::iter([Ok(answer)]), None, None);
+        let mut codec = Codec::<Message, Message>::default();
+        // With this limit, tonic refuses a large message that reaches its buffer.
+        let requests = Streaming::new_request(
+            codec.decoder(),
+            request.into_body(),
+            None,
+            Some(COPIED_BYTES_MAX),
+        );
+        let answers = requests.map_ok(|mut message| {
+            let name = std::thread::current().name().unwrap().to_owned();
+            message.records.push(name.into());
+            message
+        });
+        let body = EncodeBody::new_client(codec.encoder(), answers, None, Some(COPIED_BYTES_MAX));
         ready(Ok(Response::new(Body::new(body))))
     }
 }
 
-fn message(records: Vec<Bytes>) -> Message {
-    Message {
-        records,
-        ..Default::default()
-    }
-}
-
-async fn connect(records: Vec<Bytes>) -> (TracedChannel, mpsc::UnboundedReceiver<Body>) {
+async fn serve(shards: Shards) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let cluster = OwnCluster::default();
-    let channel = channel(
-        &listener.local_addr().unwrap().to_string(),
-        ServiceRole::Broker,
-        &cluster,
-    )
-    .unwrap();
-    let (requests, received) = mpsc::unbounded_channel();
-    let records = Mutex::new(records).into();
-    let router = server(&cluster).add_service(Probe { requests, records });
-    tokio::spawn(router.serve_with_incoming(incoming(listener, &cluster)));
-    (traced(channel), received)
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(serve_on_shards(
+        listener,
+        Routes::new(Echo),
+        OwnCluster::default(),
+        shards,
+    ));
+    address
 }
 
-fn large() -> Bytes {
-    vec![7; 2 * HTTP2_STREAM_WINDOW as usize].into()
-}
-
-async fn assert_saves_copies(
-    mut received: impl http_body::Body<Data = Bytes> + Unpin,
-    sent: Bytes,
-) {
-    let frame = poll_fn(|context| Pin::new(&mut received).poll_frame(context)).await;
-    let first = frame.and_then(|frame| frame.ok()?.into_data().ok());
-    assert_eq!(first.unwrap().len(), MESSAGE_PREFIX_SIZE, "not split");
-    assert!(!sent.is_unique(), "the sender has made a copy");
-}
-
-#[tokio::test]
-async fn a_large_request_is_shared_by_the_client_and_split_by_the_server() {
-    let (records, (channel, mut requests)) = (large(), connect(Vec::new()).await);
-    let request = tonic::Request::new(message(vec![records.clone()]));
-    let mut client = Grpc::new(channel);
+/// Returns the name of the server's thread.
+async fn echo(channel: &Channel, size: usize) -> Bytes {
+    let sent = Message {
+        records: vec![vec![7; size].into()],
+        ..Default::default()
+    };
+    let mut client = Grpc::new(traced(channel.clone()))
+        .max_encoding_message_size(COPIED_BYTES_MAX)
+        .max_decoding_message_size(COPIED_BYTES_MAX);
     client.ready().await.unwrap();
     let (path, codec) = (
         PathAndQuery::from_static(PATH),
-        Codec::<Message, ()>::default(),
+        Codec::<Message, Message>::default(),
     );
-    let _answer = client.server_streaming(request, path, codec).await.unwrap();
-    assert_saves_copies(requests.recv().await.unwrap(), records).await;
+    let answers = client
+        .server_streaming(tonic::Request::new(sent.clone()), path, codec)
+        .await;
+    let mut answer = answers
+        .unwrap()
+        .into_inner()
+        .message()
+        .await
+        .unwrap()
+        .unwrap();
+    let thread = answer.records.pop().unwrap();
+    assert!(answer == sent);
+    thread
 }
 
 #[tokio::test]
-async fn a_large_response_is_shared_by_the_server_and_split_by_the_client() {
-    let records = large();
-    let (channel, _requests) = connect(vec![records.clone()]).await;
-    let request = Request::post(PATH).body(Body::empty()).unwrap();
-    let response = channel.oneshot(request).await.unwrap();
-    assert_saves_copies(response.into_body(), records).await;
+async fn large_messages_pass_no_buffer_of_tonic_on_either_side() {
+    let channel = records_channel(&serve(Shards::default()).await, &OwnCluster::default()).unwrap();
+    assert_eq!((channel.peer_shards(), channel.round_trip()), (None, None));
+    echo(&channel, 3 << 20).await;
+    assert_eq!(channel.peer_shards(), Some(1));
+    assert!(channel.round_trip().is_some());
+}
+
+#[tokio::test]
+async fn a_connection_moves_to_its_shard_and_needs_the_first_one_no_longer() {
+    let (shards, _threads) = Shards::start(3).unwrap();
+    let address = serve(shards.clone()).await;
+    let first_call = shards.spawn(2, async move {
+        let channel = records_channel(&address, &OwnCluster::default())
+            .unwrap()
+            .to_shard(4);
+        assert_eq!(echo(&channel, 3 << 20).await, "shard-1");
+        channel
+    });
+    let channel = first_call.await.unwrap();
+    assert_eq!(channel.peer_shards(), Some(3));
+
+    // Blocks shard 0.
+    let (sender, answered) = std::sync::mpsc::channel();
+    shards.spawn(2, async move { sender.send(echo(&channel, 10).await) });
+    assert_eq!(
+        answered.recv_timeout(Duration::from_secs(60)).unwrap(),
+        "shard-1"
+    );
 }
