@@ -215,6 +215,7 @@ async fn connect(
             to_broker_id: ends.to.0,
             incarnation_id: chronik_proto::uuid_bytes(ends.incarnation),
             folder: link.folder.hello(ends.to),
+            ..Default::default()
         };
         queue
             .push_control(Message::Hello(hello))
@@ -290,7 +291,7 @@ mod tests {
                 broker_id: 2,
                 to_broker_id: 1,
                 incarnation_id: chronik_proto::uuid_bytes(Uuid::max()),
-                folder: None,
+                ..Default::default()
             };
             let messages = vec![v1::PeerMessage {
                 message: Some(Message::Hello(hello)),

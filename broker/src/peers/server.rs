@@ -152,6 +152,7 @@ fn hello(peers: &Peers, message: Message, queue: &Arc<FrameQueue>) -> Option<Inb
         to_broker_id: hello.broker_id,
         incarnation_id: chronik_proto::uuid_bytes(peers.incarnation()),
         folder: peers.folder().hello(BrokerId(hello.broker_id)),
+        ..Default::default()
     };
     queue.push_control(Message::Hello(answer)).ok()?;
     let broker = BrokerId(hello.broker_id);
@@ -213,6 +214,8 @@ impl InboundPeer {
             }
             Message::Request(request) => requests.push(self.request(request)),
             Message::Hello(_)
+            | Message::AppendPiece(_)
+            | Message::Receipt(_)
             | Message::Pong(_)
             | Message::AppendAnswer(_)
             | Message::SessionError(_)
