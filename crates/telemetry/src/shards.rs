@@ -6,7 +6,7 @@
 use std::num::NonZero;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, io};
+use std::{fmt, io, thread};
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -15,7 +15,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::registry::Registry;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinHandle;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 
 /// Most connections of one kind between two processes, however many shards they have.
 pub const SHARD_CONNECTIONS_MAX: usize = 16;
@@ -29,21 +29,19 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Shards(Arc<[Handle]>);
 
 /// Dropping this ends the threads that [`Shards::start`] made, with all their tasks.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ShardThreads {
-    _stop: DropGuard,
+    stop: CancellationToken,
+    threads: Vec<thread::JoinHandle<()>>,
 }
 
 impl Shards {
     /// Makes the current runtime shard 0, and starts the others. `worker_threads` is the setting.
     pub fn start(worker_threads: usize) -> io::Result<(Shards, ShardThreads)> {
-        let stop = CancellationToken::new();
-        let threads = ShardThreads {
-            _stop: stop.clone().drop_guard(),
-        };
+        let mut threads = ShardThreads::default();
         let mut handles = vec![Handle::current()];
         for index in 1..thread_count(worker_threads) {
-            handles.push(start_thread(index, stop.clone())?);
+            handles.push(threads.start(index)?);
         }
         Ok((Shards(handles.into()), threads))
     }
@@ -97,7 +95,7 @@ impl Collector for Shards {
 /// container's CPU limit counts.
 pub fn thread_count(worker_threads: usize) -> usize {
     match worker_threads {
-        0 => std::thread::available_parallelism().map_or(1, NonZero::get),
+        0 => thread::available_parallelism().map_or(1, NonZero::get),
         count => count,
     }
 }
@@ -111,22 +109,36 @@ pub fn shard_of(group: u64, count: usize) -> usize {
     ((u128::from(fraction) * count as u128) >> u64::BITS) as usize
 }
 
-fn start_thread(index: usize, stop: CancellationToken) -> io::Result<Handle> {
-    let (sender, started) = std::sync::mpsc::sync_channel(1);
-    // The thread builds the runtime, because an async caller must not drop one. The caller waits for either message.
-    let run = move || match Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => {
-            let _ = sender.send(Ok(runtime.handle().clone()));
-            runtime.block_on(stop.cancelled());
-            runtime.shutdown_timeout(STOP_TIMEOUT);
+impl ShardThreads {
+    fn start(&mut self, index: usize) -> io::Result<Handle> {
+        let stop = self.stop.clone();
+        let (sender, started) = std::sync::mpsc::sync_channel(1);
+        // The thread builds the runtime, because an async caller must not drop one.
+        let run = move || match Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => {
+                let _ = sender.send(Ok(runtime.handle().clone()));
+                runtime.block_on(stop.cancelled());
+                runtime.shutdown_timeout(STOP_TIMEOUT);
+            }
+            Err(error) => drop(sender.send(Err(error))),
+        };
+        let thread = thread::Builder::new()
+            .name(format!("shard-{index}"))
+            .stack_size(STACK_BYTES)
+            .spawn(run)?;
+        self.threads.push(thread);
+        started.recv().map_err(io::Error::other)?
+    }
+}
+
+impl Drop for ShardThreads {
+    fn drop(&mut self) {
+        self.stop.cancel();
+        for thread in self.threads.drain(..) {
+            // A panic has been reported by its hook.
+            let _ = thread.join();
         }
-        Err(error) => drop(sender.send(Err(error))),
-    };
-    std::thread::Builder::new()
-        .name(format!("shard-{index}"))
-        .stack_size(STACK_BYTES)
-        .spawn(run)?;
-    started.recv().map_err(io::Error::other)?
+    }
 }
 
 #[cfg(test)]
@@ -142,12 +154,12 @@ mod tests {
         for index in 0..4 {
             ids.push(
                 shards
-                    .spawn(index, async { std::thread::current().id() })
+                    .spawn(index, async { thread::current().id() })
                     .await
                     .unwrap(),
             );
         }
-        assert_eq!([ids[0], ids[3]], [std::thread::current().id(); 2]);
+        assert_eq!([ids[0], ids[3]], [thread::current().id(); 2]);
         assert_eq!(ids.iter().collect::<HashSet<_>>().len(), 3);
 
         let (mut registry, mut text) = (Registry::default(), String::new());

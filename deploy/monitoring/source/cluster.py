@@ -146,6 +146,17 @@ DASHBOARD = page(
                 {"{{instance}}": rate(f"process_cpu_seconds_total{OURS}", "instance")},
             ),
             chart(
+                "Busiest shard",
+                "Near 100%, this thread limits the process. Add cores, partitions or client connections.",
+                "percentunit",
+                {"{{instance}}": f"max by (instance) ({rate('chronik_shard_busy_seconds_total', 'instance, shard')})"},
+            ),
+            chart(
+                "Versions", "Processes by release.", "short", {"{{version}}": total("chronik_build_info", "version")}
+            ),
+        ],
+        "Memory and files": [
+            chart(
                 "Memory",
                 "Resident, without the page cache.",
                 "bytes",
@@ -168,9 +179,6 @@ DASHBOARD = page(
                 "Files and connections, as a share of the limit.",
                 "percentunit",
                 {"{{instance}}": f"process_open_fds{OURS} / process_max_fds{OURS}"},
-            ),
-            chart(
-                "Versions", "Processes by release.", "short", {"{{version}}": total("chronik_build_info", "version")}
             ),
         ],
     },

@@ -519,10 +519,10 @@ impl Layout {
         }
         for id in 1..=self.shape.brokers {
             let (rpc, advertised) = self.relayed(&format!("broker-{id}"));
-            let http = self.ports.pick();
+            let (http, shards) = (self.ports.pick(), 1 + id % 3);
             let config = format!(
                 "broker-id = {id}\nrpc-listen = \"{rpc}\"\nrpc-advertised = \"{advertised}\"\n\
-                 http-listen = \"{http}\"\n{known}\
+                 http-listen = \"{http}\"\nworker-threads = {shards}\n{known}\
                  [log]\nraft-keep-bytes = {RAFT_KEEP_BYTES}\nretention-check-interval-ms = 500\n\
                  [storage]\n{STORAGE}[consumer-groups]\n{GROUPS}[tier]\n{TIER}{BUCKET}"
             );
@@ -535,7 +535,7 @@ impl Layout {
             let http = self.ports.pick();
             let config = format!(
                 "gateway-id = \"gateway-{id}\"\nlisteners = {named:?}\n\
-                 http-listen = \"{http}\"\n{known}[offsets-topic]\npartitions = 3\n"
+                 http-listen = \"{http}\"\nworker-threads = {id}\n{known}[offsets-topic]\npartitions = 3\n"
             );
             self.kafka.extend(listeners);
             self.add("gateway", id, &http, &config);

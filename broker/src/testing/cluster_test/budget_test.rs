@@ -27,7 +27,7 @@ async fn allocations_of(cluster: &Cluster, id: i32) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_record_with_acks_all_stays_within_its_allocations() {
-    let (cluster, controller) = Cluster::on_faulty_disks().await;
+    let (cluster, controller) = Cluster::with_shards(1).await;
     all_registered(&controller).await;
     create_topic(&controller, 1).await;
     preferred_leaders(&controller).await;
@@ -78,7 +78,7 @@ async fn held_by(cluster: &Cluster, id: i32) -> isize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_in_use_stays_within_its_memory() {
-    let (cluster, controller) = Cluster::on_faulty_disks().await;
+    let (cluster, controller) = Cluster::with_shards(1).await;
     all_registered(&controller).await;
     let before = held_by(&cluster, BROKERS[0]).await;
     create_topic(&controller, PARTITIONS as usize).await;

@@ -103,9 +103,12 @@ impl TestBroker {
     }
 }
 
+const SHARDS: usize = 2;
+
 pub struct Cluster {
     controller: String,
     tune: fn(&mut ReplicationSettings),
+    shards: usize,
     /// The links between brokers, which a test can cut.
     pub links: Links,
     /// Disks that a test can make fail, by broker. Brokers without one store their files in `folder`.
@@ -133,17 +136,23 @@ impl Cluster {
     }
 
     pub async fn tuned(tune: fn(&mut ReplicationSettings)) -> (Cluster, FakeController) {
-        Self::on(BTreeMap::new(), tune).await
+        Self::on(BTreeMap::new(), SHARDS, tune).await
     }
 
     /// Gives every broker a disk that the test can make fail.
     pub async fn on_faulty_disks() -> (Cluster, FakeController) {
+        Self::with_shards(SHARDS).await
+    }
+
+    /// Like `on_faulty_disks`.
+    pub async fn with_shards(shards: usize) -> (Cluster, FakeController) {
         let disks = BROKERS.map(|id| (id, FaultyDisk::new()));
-        Self::on(disks.into(), |_| {}).await
+        Self::on(disks.into(), shards, |_| {}).await
     }
 
     async fn on(
         disks: BTreeMap<i32, FaultyDisk>,
+        shards: usize,
         tune: fn(&mut ReplicationSettings),
     ) -> (Cluster, FakeController) {
         init_log();
@@ -152,6 +161,7 @@ impl Cluster {
         let mut cluster = Cluster {
             controller: serving.address.clone(),
             tune,
+            shards,
             links: Links::default(),
             disks,
             brokers: BTreeMap::new(),
@@ -172,6 +182,7 @@ impl Cluster {
             rpc_listen: rpc_listen.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 0))),
             http_listen: SocketAddr::from(([127, 0, 0, 1], 0)),
             controllers: vec![self.controller.clone()],
+            worker_threads: self.shards,
             ..Config::default()
         };
         config.mirror.fail_after_ms = 0;
