@@ -6,7 +6,7 @@ TOOLS := $(or $(CHRONIK_TEST_CACHE),$(HOME)/.cache/chronik-tests)
 
 .PHONY: help run test test-all figures check-consistency compare-kafka test-librdkafka test-franz-go
 .PHONY: test-kubernetes check audit bench bench-lists bench-security packages dashboards console fix
-.PHONY: test-mirror bench-mirror bench-scale
+.PHONY: test-mirror bench-mirror bench-scale bench-counts bench-goals
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1	/p' $(MAKEFILE_LIST)
@@ -63,6 +63,14 @@ audit: ## dependencies: licences, sources and known vulnerabilities; fetches Rus
 bench: ## load against Chronik and Apache Kafka, side by side, every record read back; ARGS="--help" lists the scenarios
 	scripts/install-test-tools.sh
 	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/compare.py $(ARGS)
+
+bench-goals: ## the goals for speed beside Apache Kafka, as a table and a plot; at most 15 minutes after the build
+	scripts/install-test-tools.sh
+	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/goals.py $(ARGS)
+
+bench-counts: ## figures that hardly depend on the machine: round trips, fsyncs, disk reads, threads; ARGS="--help" lists them
+	scripts/install-test-tools.sh
+	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/count.py $(ARGS)
 
 bench-lists: ## REST lists and idle load with 10,000 partitions and 1,000 groups
 	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/lists.py $(ARGS)

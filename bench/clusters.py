@@ -2,6 +2,7 @@
 
 import json
 import os
+import shlex
 import shutil
 import signal
 import socket
@@ -13,10 +14,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
+
+from relay import DIRECT, Link, Relay
 
 ROOT = Path(__file__).resolve().parent.parent
 CACHE = Path(os.environ.get("CHRONIK_TEST_CACHE", Path.home() / ".cache" / "chronik-tests"))
 BIN = Path(os.environ.get("CHRONIK_BIN_DIR", ROOT / "target" / "release"))
+PROGRAM = CACHE / "bench-load"
+RAM_DISK = Path("/dev/shm")
 QUIET_DEADLINE_SECONDS = 300
 BUSY_MS_FIELD = 9
 # A disk is steady once no fsync has stalled for this long.
@@ -36,6 +42,14 @@ class Setup:
     chronik_flags: Sequence[str] = ()
     chronik_environment: Mapping[str, str] = field(default_factory=dict)
     kafka_nodes: int = 3
+    chronik_brokers: int = 3
+    chronik_folder: Path = BIN
+    # Goes before the command of each of Chronik's brokers, with `{name}` and the cluster's `{folder}` replaced.
+    broker_prefix: Sequence[str] = ()
+    # Where the clusters' folders are made. Default: TMPDIR.
+    parent: Path | None = None
+    # If set, all connections to brokers pass a relay, and those from other brokers get this link.
+    between_brokers: Link | None = None
 
     def java(self, *options: str) -> list[str]:
         """The start of a command line that runs a class of Apache Kafka."""
@@ -54,10 +68,27 @@ class Cluster:
         self.children: list[subprocess.Popen[bytes]] = []
         self.pids: list[int] = []
         self.gateway_pids: list[int] = []
+        self.broker_pids: list[int] = []
+        # As `chronik dev --json` lists them.
+        self.processes: list[dict[str, Any]] = []
+        self.relay: Relay | None = None
 
     def start(self, connections: int) -> None:
         """Returns when clients can connect, up to so many of them."""
         raise NotImplementedError
+
+    def advertise(self, ports: list[int], spare: list[int]) -> list[int]:
+        """The ports to advertise for brokers that listen on `ports`. A relay takes the spare ones."""
+        if self.setup.between_brokers is None:
+            return ports
+        self.relay = Relay(PROGRAM, dict(zip(spare, ports, strict=True)))
+        return spare
+
+    def shape(self, brokers: Link = DIRECT, gateways: Link = DIRECT) -> None:
+        """Sets the links to brokers, from other brokers and from gateways. Open connections change too."""
+        if not self.relay:
+            raise SystemExit("this cluster was started without a relay")
+        self.relay.shape(dict.fromkeys(self.broker_pids, brokers) | dict.fromkeys(self.gateway_pids, gateways))
 
     def cpu_seconds(self) -> float:
         return sum(cpu_seconds_in(Path(f"/proc/{pid}/stat").read_text()) for pid in self.pids)
@@ -137,6 +168,8 @@ class Cluster:
                 child.wait(max(0, deadline - time.monotonic()))
             child.kill()
             child.wait()
+        if self.relay:
+            self.relay.stop()
 
 
 class Kafka(Cluster):
@@ -147,8 +180,9 @@ class Kafka(Cluster):
     def start(self, connections: int) -> None:
         # Apache Kafka has no limit for connections by default.
         nodes = self.setup.kafka_nodes
-        ports = free_ports(2 * nodes)
-        brokers, controllers = ports[:nodes], ports[nodes:]
+        ports = free_ports(3 * nodes)
+        brokers, controllers = ports[:nodes], ports[nodes : 2 * nodes]
+        advertised = self.advertise(brokers, ports[2 * nodes :])
         voters = ",".join(f"{node}@127.0.0.1:{port}" for node, port in enumerate(controllers, 1))
         for node, (broker, controller) in enumerate(zip(brokers, controllers, strict=True), 1):
             settings = [
@@ -156,7 +190,7 @@ class Kafka(Cluster):
                 f"node.id={node}",
                 f"controller.quorum.voters={voters}",
                 f"listeners=PLAINTEXT://127.0.0.1:{broker},CONTROLLER://127.0.0.1:{controller}",
-                f"advertised.listeners=PLAINTEXT://127.0.0.1:{broker}",
+                f"advertised.listeners=PLAINTEXT://127.0.0.1:{advertised[node - 1]}",
                 "controller.listener.names=CONTROLLER",
                 "inter.broker.listener.name=PLAINTEXT",
                 "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
@@ -172,7 +206,7 @@ class Kafka(Cluster):
         for port, child in zip(brokers, self.children, strict=True):
             wait_for_port(port, child, 60)
         self.bootstrap = ",".join(f"127.0.0.1:{port}" for port in brokers)
-        self.pids = [child.pid for child in self.children]
+        self.pids = self.broker_pids = [child.pid for child in self.children]
 
     def start_node(self, node: int, settings: list[str]) -> None:
         config = self.folder / f"kafka-{node}.properties"
@@ -191,11 +225,14 @@ class Chronik(Cluster):
     """`chronik dev`: three controllers, three brokers and one gateway."""
 
     def start(self, connections: int) -> None:
-        ports = ["--kafka-port", "0", "--rest-port", "0"]
+        program = (self.setup.chronik_folder / "chronik").absolute()
+        flags = ["--kafka-port", "0", "--rest-port", "0", "--brokers", str(self.setup.chronik_brokers)]
+        if self.setup.between_brokers is not None or self.setup.broker_prefix:
+            flags += ["--program-dir", self.write_wrappers(program)]
         environment = {**os.environ, **self.setup.chronik_environment}
         with (self.folder / "dev.log").open("w") as log:
             launcher = subprocess.Popen(
-                [BIN / "chronik", "dev", "--data-dir", self.folder / "data", *ports, "--json", *self.setup.chronik_flags],
+                [program, "dev", "--data-dir", self.folder / "data", *flags, "--json", *self.setup.chronik_flags],
                 env={**environment, "CHRONIK_GATEWAY_LIMITS__MAX_CONNECTIONS": str(connections)},
                 stdout=subprocess.PIPE,
                 stderr=log,
@@ -209,6 +246,30 @@ class Chronik(Cluster):
         self.rest_address = ready["rest"][0]
         self.pids = [launcher.pid, *(process["pid"] for process in ready["processes"])]
         self.gateway_pids = [one["pid"] for one in ready["processes"] if one["name"].startswith("gateway")]
+        self.broker_pids = [one["pid"] for one in ready["processes"] if one["name"].startswith("broker")]
+        self.processes = ready["processes"]
+
+    def write_wrappers(self, program: Path) -> str:
+        """A folder of scripts through which `chronik dev` starts each broker with a command of its own."""
+        count = self.setup.chronik_brokers
+        ports = free_ports(2 * count)
+        cases = ""
+        for at, advertised in enumerate(self.advertise(ports[:count], ports[count:])):
+            name, folder = f"broker-{at + 1}", str(self.folder)
+            command = [word.replace("{name}", name).replace("{folder}", folder) for word in self.setup.broker_prefix]
+            command += [str(program), "broker"]
+            if self.relay:
+                command += [f"--rpc-listen=127.0.0.1:{ports[at]}", f"--rpc-advertised=127.0.0.1:{advertised}"]
+            cases += f'*/{name}.toml) exec {shlex.join(command)} "$@" ;;\n'
+        scripts = {role: f'exec {shlex.quote(str(program))} {role} "$@"' for role in ("controller", "gateway")}
+        scripts["broker"] = f'case "$2" in\n{cases}esac'
+        # A RAM disk often forbids programs. The folder is deleted with this object.
+        self.wrappers = tempfile.TemporaryDirectory(prefix="bench-wrappers-", dir=CACHE)
+        for role, script in scripts.items():
+            path = Path(self.wrappers.name) / f"chronik-{role}"
+            path.write_text(f"#!/bin/sh\n{script}\n")
+            path.chmod(0o700)
+        return self.wrappers.name
 
 
 SYSTEMS: dict[str, type[Cluster]] = {"kafka": Kafka, "chronik": Chronik}
@@ -217,10 +278,12 @@ SYSTEMS: dict[str, type[Cluster]] = {"kafka": Kafka, "chronik": Chronik}
 @contextmanager
 def running(system: str, setup: Setup, connections: int = 10_000) -> Iterator[Cluster]:
     """A new cluster of this system. It is stopped and deleted afterwards."""
-    cluster = SYSTEMS[system](Path(tempfile.mkdtemp(prefix=f"chronik-bench-{system}-")), setup)
+    cluster = SYSTEMS[system](Path(tempfile.mkdtemp(prefix=f"chronik-bench-{system}-", dir=setup.parent)), setup)
     started = time.monotonic()
     try:
         cluster.start(connections)
+        if setup.between_brokers is not None:
+            cluster.shape(brokers=setup.between_brokers)
         seconds = time.monotonic() - started
         print(f"{system} is up after {seconds:.1f} s, with {cluster.memory_mib():.0f} MiB", file=sys.stderr)
         yield cluster

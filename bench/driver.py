@@ -9,9 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
-from clusters import CACHE, ROOT, Cluster
+from clusters import CACHE, PROGRAM, ROOT, Cluster
 
-PROGRAM = CACHE / "bench-load"
 # The exit code of a run whose check has failed.
 UNSOUND = 2
 

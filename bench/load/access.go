@@ -1,4 +1,4 @@
-// TLS and login for the commands `create`, `delete` and `records`.
+// TLS and login for the commands `create`, `delete`, `records`, `read` and `probe`.
 
 package main
 

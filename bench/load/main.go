@@ -1,6 +1,6 @@
 // Command load puts load on a Kafka-compatible cluster, measures it, and checks that the cluster did what it was asked.
 //
-//	load create|delete|records|copy|transactions|groups -help
+//	load create|delete|records|read|probe|copy|transactions|groups|relay -help
 //
 // The last line of output is a JSON object with the figures. The exit code is 2 if the check has failed.
 package main
@@ -23,6 +23,9 @@ var commands = map[string]func() (figures, error){
 	"create":       changeTopic(createTopic),
 	"delete":       changeTopic(deleteTopic),
 	"records":      measureRecords,
+	"read":         measureRead,
+	"probe":        measureProbe,
+	"relay":        runRelay,
 	"copy":         measureCopy,
 	"transactions": measureTransactions,
 	"groups":       measureGroups,
@@ -30,7 +33,7 @@ var commands = map[string]func() (figures, error){
 
 func main() {
 	if len(os.Args) < 2 || commands[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "usage: load create|delete|records|copy|transactions|groups [flags]")
+		fmt.Fprintln(os.Stderr, "usage: load create|delete|records|read|probe|copy|transactions|groups|relay [flags]")
 		os.Exit(64)
 	}
 	command := commands[os.Args[1]]

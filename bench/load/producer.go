@@ -35,6 +35,7 @@ type producer struct {
 	options
 	id     int
 	client *kgo.Client
+	sent   int
 	// By record: when it was due, since `origin`, and how long its ack took from then.
 	due         []atomic.Int64
 	latenciesMs []float64
@@ -43,15 +44,21 @@ type producer struct {
 
 // newProducer returns a producer that is connected.
 func newProducer(ctx context.Context, o options, id int) (*producer, error) {
-	client, err := o.newClient(
+	settings := []kgo.Opt{
 		kgo.SeedBrokers(strings.Split(o.brokers, ",")...),
 		kgo.RequiredAcks(kgo.AllISRAcks()),
 		kgo.ProducerLinger(o.linger),
 		kgo.ProducerBatchCompression(codecs[o.compression]),
-		kgo.MaxBufferedRecords(o.inFlight+1),
+		kgo.MaxBufferedRecords(o.inFlight + 1),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.DefaultProduceTopic(o.topic),
-	)
+		kgo.ProducerBatchMaxBytes(int32(o.batchBytes)),
+	}
+	if o.acks == 1 {
+		settings = append(settings,
+			kgo.RequiredAcks(kgo.LeaderAck()), kgo.DisableIdempotentWrite(), kgo.MaxProduceRequestsInflightPerBroker(5))
+	}
+	client, err := o.newClient(settings...)
 	if err != nil {
 		return nil, err
 	}
@@ -80,10 +87,15 @@ func (p *producer) run(ctx context.Context, started time.Time, text []byte) {
 	var pending sync.WaitGroup
 	for number := range p.due {
 		value := <-free
-		p.due[number].Store(int64(p.awaitTurn(started, number).Sub(origin)))
+		due := p.awaitTurn(started, number)
+		if p.duration > 0 && due.Sub(started) > p.duration {
+			break
+		}
+		p.sent++
+		p.due[number].Store(int64(due.Sub(origin)))
 		fill(value, uint32(p.id), uint64(number), text)
 		pending.Add(1)
-		record := &kgo.Record{Value: value, Partition: int32((p.id + number) % p.partitions)}
+		record := &kgo.Record{Value: value, Partition: int32((p.id*p.apart + number/p.inARow) % p.partitions)}
 		p.client.Produce(ctx, record, func(_ *kgo.Record, err error) {
 			p.latenciesMs[number] = p.age(number)
 			if err != nil {

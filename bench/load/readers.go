@@ -14,6 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
+const defaultFetchBytes = 64 << 20
+
 // readResult is what reading back has found.
 type readResult struct {
 	ReadMBPerSec float64 `json:"read_mb_per_second"`
@@ -25,7 +27,7 @@ func newReader(o options, more ...kgo.Opt) (*kgo.Client, error) {
 		kgo.SeedBrokers(strings.Split(cmp.Or(o.readFrom, o.brokers), ",")...),
 		kgo.ConsumeTopics(o.topic),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-		kgo.FetchMaxBytes(64<<20),
+		kgo.FetchMaxBytes(int32(cmp.Or(o.fetchBytes, defaultFetchBytes))),
 	)...)
 }
 

@@ -26,6 +26,12 @@ type options struct {
 	linger      time.Duration
 	compression string
 	inFlight    int
+	acks        int
+	batchBytes  int
+	inARow      int
+	apart       int
+	fetchBytes  int
+	duration    time.Duration
 	timeout     time.Duration
 }
 
@@ -66,18 +72,34 @@ func measureRecords() (figures, error) {
 	flag.StringVar(&o.compression, "compression", "none", "none, gzip, snappy, lz4 or zstd")
 	flag.IntVar(&o.inFlight, "in-flight", 20000, "records waiting for their ack, per producer")
 	flag.DurationVar(&o.timeout, "timeout", 10*time.Minute, "time limit for producing, and again for reading back")
+	flag.IntVar(&o.acks, "acks", -1, "-1: all replicas; 1: the leader, without idempotence")
+	flag.IntVar(&o.batchBytes, "batch-bytes", 1_000_012, "limit of a batch")
+	flag.IntVar(&o.inARow, "in-a-row", 1, "records that go to one partition before the next has its turn")
+	flag.IntVar(&o.apart, "apart", 1, "each producer starts this many partitions after the one before")
+	flag.DurationVar(&o.duration, "duration", 0, "send no more records after this long; 0: send all")
+	reads := flag.Bool("read", true, "read the records back; otherwise that is left to the command read")
 	o.defineFlags()
 	flag.Parse()
-	if o.size < headerSize || min(o.records, o.producers, o.partitions, o.inFlight) < 1 {
+	if o.size < headerSize || min(o.records, o.producers, o.partitions, o.inFlight, o.inARow, o.apart) < 1 {
 		return nil, errors.New("-size must be at least 16, the other counts at least 1")
 	}
 	if _, isKnown := codecs[o.compression]; !isKnown {
 		return nil, errors.New("-compression must be none, gzip, snappy, lz4 or zstd")
 	}
-	r := &result{Records: o.records, MB: float64(o.records) * float64(o.size) / 1e6}
+	if o.acks != -1 && o.acks != 1 {
+		return nil, errors.New("-acks must be -1 or 1")
+	}
+	if o.duration > 0 && (o.producers > 1 || o.groups > 0) {
+		return nil, errors.New("-duration needs one producer and no groups")
+	}
+	r := &result{}
 	if err := produce(o, r); err != nil {
 		return nil, err
 	}
+	if !*reads {
+		return r, nil
+	}
+	o.records = r.Records
 	return r, readBack(o, &r.readResult)
 }
 
@@ -112,12 +134,14 @@ func produce(o options, r *result) error {
 		if failure := p.failure.Load(); failure != nil {
 			return fmt.Errorf("producing to %s: %w", o.topic, *failure)
 		}
-		latenciesMs = append(latenciesMs, p.latenciesMs[len(p.due)/warmUpShare:]...)
+		latenciesMs = append(latenciesMs, p.latenciesMs[p.sent/warmUpShare:p.sent]...)
+		r.Records += p.sent
 	}
 	err = tails.wait()
 	announce("end")
 
-	r.RecordsPerSec, r.MBPerSec = float64(o.records)/seconds, r.MB/seconds
+	r.MB = float64(r.Records) * float64(o.size) / 1e6
+	r.RecordsPerSec, r.MBPerSec = float64(r.Records)/seconds, r.MB/seconds
 	ack, tail := quantiles(latenciesMs), quantiles(tails.delaysMs)
 	r.P50Ms, r.P99Ms, r.MaxMs = ack(0.5), ack(0.99), ack(1)
 	r.TailP50Ms, r.TailP99Ms = tail(0.5), tail(0.99)

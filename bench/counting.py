@@ -1,0 +1,141 @@
+"""What the modules in bench/counts share: clusters with any settings, loads, and counters of processes."""
+
+import json
+import os
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import AbstractContextManager, closing, suppress
+from http.client import HTTPConnection
+from pathlib import Path
+from threading import Event
+from typing import NamedTuple
+
+import driver
+from clusters import RAM_DISK, Cluster, Setup, running
+from relay import Link as Link
+
+Figures = dict[str, float]
+
+
+class Count(NamedTuple):
+    """A measured figure and its goal, if it has one."""
+
+    what: str
+    value: float
+    at_most: float | None = None
+    at_least: float | None = None
+
+    def is_met(self) -> bool:
+        is_low_enough = self.at_most is None or self.value <= self.at_most
+        return is_low_enough and (self.at_least is None or self.value >= self.at_least)
+
+    def goal(self, unit: str = "") -> str:
+        bounds = {"at least": self.at_least, "at most": self.at_most}
+        parts = [f"{words} {bound:g}{unit}" for words, bound in bounds.items() if bound is not None]
+        return ", ".join(parts if self.is_met() else [*parts, "missed"])
+
+
+def rounded(value: float) -> str:
+    return f"{value:,.{0 if value >= 100 else 1 if value >= 10 else 2}f}"
+
+
+def chronik(
+    *,
+    brokers: int = 3,
+    gateways: int = 1,
+    secure: bool = False,
+    relayed: bool = False,
+    in_ram: bool = False,
+    parent: Path | None = None,
+    broker: Mapping[str, object] | None = None,
+    gateway: Mapping[str, object] | None = None,
+    broker_prefix: Sequence[str] = (),
+) -> AbstractContextManager[Cluster]:
+    """A cluster with one controller. `broker` and `gateway` are settings, such as {"telemetry.log-filter": "warn"}."""
+    setup = Setup(
+        chronik_brokers=brokers,
+        chronik_flags=["--controllers=1", f"--gateways={gateways}", *(["--secure"] if secure else [])],
+        chronik_environment=dict([*variables("broker", broker or {}), *variables("gateway", gateway or {})]),
+        broker_prefix=broker_prefix,
+        parent=RAM_DISK if in_ram else parent,
+        between_brokers=Link() if relayed else None,
+    )
+    return running("chronik", setup)
+
+
+def variables(role: str, settings: Mapping[str, object]) -> Iterator[tuple[str, str]]:
+    for name, value in settings.items():
+        variable = f"chronik_{role}_{name}".upper().replace("-", "_").replace(".", "__")
+        yield variable, str(value) if isinstance(value, str | Path) else json.dumps(value)
+
+
+def load(cluster: Cluster, command: str, topic: str, **flags: object) -> Figures:
+    """Runs a command of bench/load, as the administrator if the cluster has logins. Fails if its check does."""
+    return load_with_events(cluster, command, topic, flags, lambda _: None)
+
+
+def load_with_events(
+    cluster: Cluster, command: str, topic: str, flags: Mapping[str, object], on_event: Callable[[str], None]
+) -> Figures:
+    data = cluster.folder / "data"
+    if (password := data / "admin.password").exists():
+        flags = {"ca_file": data / "certs" / "ca.crt", "user": "admin", "password_file": password, **flags}
+    run = driver.run_with_events(cluster, command, topic, flags, on_event)
+    if not run.is_sound:
+        raise SystemExit(f"records of {topic} were lost, duplicated, reordered or changed: {run.figures}")
+    return run.figures
+
+
+def started(cluster: Cluster, command: str, topic: str, **flags: object) -> Future[Figures]:
+    """Like `load`, in the background. Returns once the load has begun."""
+    has_begun = Event()
+    thread = ThreadPoolExecutor(1)
+    result = thread.submit(load_with_events, cluster, command, topic, flags, lambda _: has_begun.set())
+    result.add_done_callback(lambda _: has_begun.set())
+    thread.shutdown(wait=False)
+    has_begun.wait()
+    return result
+
+
+def files_of(cluster: Cluster) -> Iterator[int]:
+    """A descriptor for each file of a running cluster, which is valid until the next one."""
+    for folder, _, names in os.walk(cluster.folder):
+        for name in names:
+            with suppress(FileNotFoundError), Path(folder, name).open("rb") as file:
+                yield file.fileno()
+
+
+def evict(cluster: Cluster) -> None:
+    """Drops the cluster's files from the page cache, and no others."""
+    for file in files_of(cluster):
+        os.fdatasync(file)
+        os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+def metric(cluster: Cluster, role: str, name: str, **labels: str) -> float:
+    """The sum of the series with these labels, over all processes of a role. For clusters without TLS."""
+    total = 0.0
+    for address in (process["http"] for process in cluster.processes if process["role"] == role):
+        with closing(HTTPConnection(address, timeout=30)) as connection:
+            connection.request("GET", "/metrics")
+            lines = connection.getresponse().read().decode().splitlines()
+        for line in lines:
+            if line.startswith((name + " ", name + "{")) and all(f'{k}="{v}"' in line for k, v in labels.items()):
+                total += float(line.split()[-1])
+    return total
+
+
+def proc_io(pids: Iterable[int], counter: str) -> int:
+    """The sum of a counter in /proc/PID/io, such as `rchar`."""
+    lines = (line for pid in pids for line in Path(f"/proc/{pid}/io").read_text().splitlines())
+    return sum(int(line.split()[1]) for line in lines if line.startswith(f"{counter}:"))
+
+
+def thread_seconds(pid: int) -> dict[str, float]:
+    """The CPU time of each living thread of a process, by its name and id."""
+    seconds = {}
+    for task in Path(f"/proc/{pid}/task").iterdir():
+        with suppress(FileNotFoundError, ProcessLookupError):
+            name = f"{(task / 'comm').read_text().strip()} {task.name}"
+            seconds[name] = int((task / "schedstat").read_text().split()[0]) / 1e9
+    return seconds
