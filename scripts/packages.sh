@@ -179,7 +179,8 @@ export SOURCE_DATE_EPOCH
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir -p "$out"
-strip --strip-debug -o "$work/chronik" "$built"
+# The names of libraries' functions would be a quarter of the file. Backtraces keep those of Chronik.
+strip --strip-all --wildcard --keep-symbol='*chronik*' -o "$work/chronik" "$built"
 # What every package says about its program.
 mkdir "$work/about"
 "$work/chronik" --version >"$work/about/VERSION"
