@@ -165,6 +165,8 @@ pub async fn run(arguments: DevArguments) -> anyhow::Result<()> {
     let reported = outcome.and_then(|up| {
         if up {
             report.up(&services, &processes, started.elapsed())?;
+            // From here on, this process only waits.
+            chronik_telemetry::memory::heap::release();
         }
         Ok(up)
     });

@@ -39,7 +39,9 @@ pub use partition_state::is_in as is_partition_in;
 use std::sync::Arc;
 
 use axum::Router;
+use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Request, State};
+use axum::http::header::CONTENT_TYPE;
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::get;
@@ -136,14 +138,15 @@ pub fn router(
     });
     let probes = chronik_telemetry::http::router(registry, health)
         .layer(middleware::from_fn_with_state(controller.clone(), observe));
-    let document = Arc::new(document);
+    // As a tree of values, it would take megabytes.
+    let document = Bytes::from(document.to_string());
     Ok(router
         .with_state(api)
         .layer(middleware::from_fn_with_state(controller.clone(), in_lane))
         .layer(checked)
         .route(
             "/openapi.json",
-            get(move || async move { axum::Json(document) }),
+            get(move || async move { ([(CONTENT_TYPE, "application/json")], document) }),
         )
         .merge(probes)
         .merge(console::routes(controller.config().console_dir.as_deref()))

@@ -1,5 +1,5 @@
-//! Tunes the C library's heap, which holds all large buffers (`chronik/src/allocator.rs`), and returns its free pages
-//! to the kernel.
+//! Tunes the C library's heap, which holds all large buffers (`chronik/src/allocator.rs`), and returns the free pages
+//! of both allocators to the kernel.
 //!
 //! Invariant: within the budget, free pages are kept for some seconds, because the kernel has to clear each page that
 //! it hands out again. Above the budget, they are returned at once.
@@ -66,7 +66,10 @@ fn configure() {
     }
 }
 
-fn release() {
+/// Returns all free pages. By itself, mimalloc does that only while the process frees more.
+pub fn release() {
+    // SAFETY: the call touches only free memory, and may run on any thread.
+    unsafe { libmimalloc_sys::mi_collect(true) };
     // SAFETY: the call touches only free memory, under the heap's lock.
     #[cfg(target_env = "gnu")]
     unsafe {
