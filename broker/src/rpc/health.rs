@@ -71,6 +71,7 @@ impl HealthService {
         let mut report = v1::DescribeHealthResponse {
             disk: Some(v1::DiskHealth {
                 is_full: stats.is_full,
+                is_missing: false,
                 is_stuck: self.disk_stuck.get() > 0,
                 total_bytes: stats.total_bytes,
                 available_bytes: stats.available_bytes,
