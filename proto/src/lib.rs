@@ -14,6 +14,7 @@ mod convert;
 mod gather;
 mod hidden;
 pub mod otlp;
+pub mod pieces;
 pub mod settings;
 mod splice;
 mod watch;
@@ -40,6 +41,9 @@ pub const HTTP2_STREAM_WINDOW: u32 = 8 * 1024 * 1024;
 pub const HTTP2_CONNECTION_WINDOW: u32 = 32 * 1024 * 1024;
 /// Largest window of a stream of records, whose sender has a smaller one that follows the round trip.
 pub const HTTP2_RECORDS_WINDOW: u32 = 128 * 1024 * 1024;
-/// Response header of a produce stream: how many bytes of requests a gateway may have in flight on
-/// it. A broker that sends this header also answers requests with acks=0 that ask for a receipt.
+/// Request header of a fetch stream: a UUID that all such streams of one gateway to this broker have in common. A
+/// gateway that sends it accepts answers in pieces.
+pub const LINK_HEADER: &str = "chronik-link";
+/// Response header of a produce stream: how many bytes of requests a gateway may have in flight on all its streams. A
+/// broker that sends this header also answers requests with acks=0 that ask for a receipt.
 pub const PRODUCE_WINDOW_HEADER: &str = "chronik-produce-window-bytes";

@@ -9,6 +9,7 @@ mod fetch_memory;
 pub mod produce;
 mod share;
 mod transactions;
+mod turns;
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -18,7 +19,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use chronik_proto::v1::data_server::Data;
-use chronik_proto::{PRODUCE_WINDOW_HEADER, v1};
+use chronik_proto::{LINK_HEADER, PRODUCE_WINDOW_HEADER, v1};
 use chronik_storage::Storage;
 use chronik_telemetry::memory::Pool;
 use chronik_telemetry::rpc::server_span;
@@ -31,6 +32,7 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
+use uuid::Uuid;
 
 use self::produce::ProduceMemory;
 use super::error::{WireError, leader};
@@ -55,6 +57,7 @@ pub struct DataService {
     folder: PathBuf,
     produce_memory: ProduceMemory,
     fetch_memory: Pool,
+    gateways: turns::Gateways,
     shares: Arc<SharePartitions>,
 }
 
@@ -71,6 +74,7 @@ impl DataService {
             replicas,
             produce_memory: memory.produce.clone(),
             fetch_memory: memory.fetch.clone(),
+            gateways: turns::Gateways::default(),
             links,
             storage,
             folder,
@@ -213,17 +217,26 @@ impl Data for DataService {
         &self,
         request: Request<Streaming<v1::FetchRequest>>,
     ) -> Result<Response<Self::FetchStream>, Status> {
+        let link = request
+            .metadata()
+            .get(LINK_HEADER)
+            .and_then(|id| Uuid::try_parse_ascii(id.as_bytes()).ok());
+        // A gateway of release 0.1 has one stream, and takes no pieces.
+        let gateway = self
+            .gateways
+            .get(link.unwrap_or_else(Uuid::new_v4), &self.fetch_memory);
         let source = fetch::Source {
             replicas: self.replicas.clone(),
             links: self.links.clone(),
-            memory: fetch_memory::FetchMemory::new(self.fetch_memory.clone()),
+            memory: gateway.memory.clone(),
         };
         let shares = share::ShareSessions::new(self.shares.clone(), self.replicas.clone());
         let session = fetch::FetchSession::new(source, shares);
-        Ok(Response::new(Box::pin(Exchange::new(
-            request.into_inner(),
-            session,
-        ))))
+        let answers = Exchange::new(request.into_inner(), session);
+        if link.is_none() {
+            return Ok(Response::new(Box::pin(answers)));
+        }
+        Ok(Response::new(Box::pin(turns::Turns::new(answers, gateway))))
     }
 
     async fn list_offsets(

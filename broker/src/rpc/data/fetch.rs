@@ -149,10 +149,13 @@ async fn fetch(
         let now = Instant::now();
         if attempt.is_enough(&start) || signal.finish.load(Ordering::SeqCst) || now >= deadline {
             count_fetched(&source.replicas, &attempt.partitions);
+            if let Some(memory) = attempt.memory {
+                memory.keep_with(&mut attempt.partitions);
+            }
             return v1::FetchResponse {
                 request_id,
                 partitions: attempt.partitions,
-                share: None,
+                ..Default::default()
             };
         }
         if registrations.is_empty() {

@@ -1,9 +1,11 @@
 //! Bounds the memory of the records that fetches read from the disk. Those in the log's memory or the tier's cache are
 //! not copied, so they need none and never wait.
 //!
-//! Invariant: a stream gets half of the pool, so that a gateway that stops reading does not stop the others. Fetches
+//! Invariant: a gateway gets half of the pool, so that one that stops reading does not stop the others. Fetches
 //! get smaller before they have to wait.
 
+use bytes::Bytes;
+use chronik_proto::v1;
 use chronik_telemetry::memory::{Held, MIB, Pool};
 
 use crate::memory::take_in_task;
@@ -13,27 +15,42 @@ pub const READ_MIN_BYTES: usize = MIB;
 /// A fetch gets at most this part of what is free.
 const PART_MAX: usize = 4;
 
-/// One per fetch stream.
+/// One per gateway. Clones share it.
 #[derive(Clone)]
 pub struct FetchMemory {
-    of_stream: Pool,
+    of_gateway: Pool,
     of_broker: Pool,
 }
 
-/// Held until the answer goes to the connection, which takes one at a time.
+/// Held until the answer is sent.
 pub struct Reserved([Held; 2]);
+
+/// The last records of an answer.
+struct Last {
+    records: Bytes,
+    _memory: Reserved,
+}
+
+impl AsRef<[u8]> for Last {
+    fn as_ref(&self) -> &[u8] {
+        &self.records
+    }
+}
 
 impl FetchMemory {
     pub fn new(of_broker: Pool) -> FetchMemory {
         FetchMemory {
-            of_stream: Pool::new(of_broker.size_bytes() / 2),
+            of_gateway: Pool::new(of_broker.size_bytes() / 2),
             of_broker,
         }
     }
 
     /// How much one fetch may read now.
     pub fn allowed_bytes(&self) -> usize {
-        let free_bytes = self.of_stream.free_bytes().min(self.of_broker.free_bytes());
+        let free_bytes = self
+            .of_gateway
+            .free_bytes()
+            .min(self.of_broker.free_bytes());
         (free_bytes / PART_MAX).max(READ_MIN_BYTES)
     }
 
@@ -41,7 +58,7 @@ impl FetchMemory {
     pub async fn reserve(&self, wanted: usize) -> Reserved {
         let bytes = wanted.clamp(READ_MIN_BYTES, self.allowed_bytes());
         Reserved([
-            self.of_stream.take(bytes).await,
+            take_in_task(&self.of_gateway, bytes).await,
             take_in_task(&self.of_broker, bytes).await,
         ])
     }
@@ -50,6 +67,28 @@ impl FetchMemory {
 impl Reserved {
     pub fn bytes(&self) -> usize {
         self.0[0].bytes()
+    }
+
+    /// Keeps what the records of an answer need of this memory, until the last of them is dropped.
+    pub fn keep_with(mut self, partitions: &mut [v1::PartitionFetchResult]) {
+        let bytes: usize = partitions
+            .iter()
+            .flat_map(|one| &one.records)
+            .map(Bytes::len)
+            .sum();
+        self.0
+            .iter_mut()
+            .for_each(|held| held.resize(bytes.min(held.bytes())));
+        if let Some(last) = partitions
+            .iter_mut()
+            .rev()
+            .find_map(|one| one.records.last_mut())
+        {
+            *last = Bytes::from_owner(Last {
+                records: std::mem::take(last),
+                _memory: self,
+            });
+        }
     }
 
     /// For a first batch that is larger than what was reserved.
@@ -67,7 +106,24 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn fetches_shrink_and_then_wait_but_not_for_another_stream() {
+    async fn an_answer_keeps_its_memory_until_it_is_dropped() {
+        let pool = Pool::new(32 * MIB);
+        let mut answer = vec![v1::PartitionFetchResult::default(); 2];
+        answer[0].records = vec!["ab".into(), "c".into()];
+        FetchMemory::new(pool.clone())
+            .reserve(MIB)
+            .await
+            .keep_with(&mut answer);
+        assert_eq!(
+            (answer[0].records.concat(), pool.used_bytes()),
+            (b"abc".to_vec(), 3)
+        );
+        drop(answer);
+        assert_eq!(pool.used_bytes(), 0);
+    }
+
+    #[tokio::test]
+    async fn fetches_shrink_and_then_wait_but_not_for_another_gateway() {
         let pool = Pool::new(32 * MIB);
         let [stuck, other] = [(); 2].map(|()| FetchMemory::new(pool.clone()));
         let held = Vec::from_iter(std::iter::from_fn(|| {

@@ -39,11 +39,15 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 
 /// Memory is counted in these units, because a request for permits of a semaphore has 32 bits.
 const MEMORY_UNIT_BYTES: usize = 1024;
+/// This part of the memory is kept for requests up to this size, so that they do not queue behind bulk.
+const SMALL_SHARE: usize = 16;
+const SMALL_UNITS_MAX: u32 = 64;
 
 /// Memory for records that wait to be committed, shared by all produce streams of the broker.
 #[derive(Clone)]
 pub struct ProduceMemory {
     free: Arc<Semaphore>,
+    free_for_small: Arc<Semaphore>,
     units_max: usize,
 }
 
@@ -52,16 +56,18 @@ impl ProduceMemory {
         let units_max = bytes / MEMORY_UNIT_BYTES;
         let units_max = units_max.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
         ProduceMemory {
-            free: Arc::new(Semaphore::new(units_max)),
+            free: Arc::new(Semaphore::new(units_max - units_max / SMALL_SHARE)),
+            free_for_small: Arc::new(Semaphore::new(units_max / SMALL_SHARE)),
             units_max,
         }
     }
 
     pub fn usage(&self) -> Usage {
+        let free_units = self.free.available_permits() + self.free_for_small.available_permits();
         Usage {
             pool: "produce",
             size_bytes: self.units_max * MEMORY_UNIT_BYTES,
-            used_bytes: (self.units_max - self.free.available_permits()) * MEMORY_UNIT_BYTES,
+            used_bytes: (self.units_max - free_units) * MEMORY_UNIT_BYTES,
         }
     }
 
@@ -71,14 +77,27 @@ impl ProduceMemory {
         bytes.min(IN_FLIGHT_BYTES_MAX) as u64
     }
 
-    /// Units for a request of this size. A request larger than the whole memory takes all of it.
+    /// Units for a request of this size. A request larger than the common memory takes all of it.
     fn units(&self, bytes: usize) -> u32 {
-        let units = bytes.div_ceil(MEMORY_UNIT_BYTES).clamp(1, self.units_max);
+        let units = bytes
+            .div_ceil(MEMORY_UNIT_BYTES)
+            .clamp(1, self.units_max - self.units_max / SMALL_SHARE);
         u32::try_from(units).expect("the bound fits 32 bits")
+    }
+
+    /// Memory for a small request that would have to wait otherwise.
+    fn try_take_small(&self, units: u32) -> Option<OwnedSemaphorePermit> {
+        if units > SMALL_UNITS_MAX || self.free.available_permits() >= units as usize {
+            return None;
+        }
+        self.free_for_small
+            .clone()
+            .try_acquire_many_owned(units)
+            .ok()
     }
 }
 
-/// One gateway's produce stream.
+/// One produce stream of a gateway.
 pub struct ProduceSession {
     replicas: Replicas,
     /// Bytes of records in unanswered requests.
@@ -200,7 +219,13 @@ impl StreamSession for ProduceSession {
 
     fn poll_memory(&mut self, context: &mut Context<'_>, request: &v1::ProduceRequest) -> Poll<()> {
         let units = self.memory.units(record_bytes(&request.partitions));
-        self.reserved = ready!(self.waits_for_memory.poll_acquire_many(context, units));
+        self.reserved = self.memory.try_take_small(units);
+        if self.reserved.is_some() {
+            // Gives up the place in the queue, if an earlier poll has taken one.
+            self.waits_for_memory = PollSemaphore::new(self.memory.free.clone());
+        } else {
+            self.reserved = ready!(self.waits_for_memory.poll_acquire_many(context, units));
+        }
         Poll::Ready(())
     }
 
@@ -342,5 +367,28 @@ fn invalid_acks(
     v1::ProduceResponse {
         request_id,
         partitions: partitions.into_iter().map(refused).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use super::*;
+    use crate::rpc::data_test::produce;
+
+    #[test]
+    fn a_small_request_gets_memory_while_large_ones_wait() {
+        let memory = ProduceMemory::new(1 << 20);
+        let mut streams = [2 << 20, 100_000, 1000]
+            .map(|size| (ProduceSession::new(Replicas::new(), &memory), size));
+        let are_ready = streams.each_mut().map(|(stream, size)| {
+            let request = produce(1, -1, 1, vec![0; *size]);
+            stream
+                .poll_memory(&mut Context::from_waker(Waker::noop()), &request)
+                .is_ready()
+        });
+        assert_eq!(are_ready, [true, false, true]);
+        assert_eq!(memory.usage().used_bytes, 961 * 1024);
     }
 }

@@ -66,6 +66,7 @@ impl ShareSessions {
             v1::FetchResponse {
                 request_id,
                 partitions: Vec::new(),
+                piece: Vec::new(),
                 share: Some(v1::ShareResponse {
                     lock_duration_ms: u32::try_from(lock_duration.as_millis()).unwrap_or(u32::MAX),
                     partitions: results.collect(),

@@ -68,7 +68,7 @@ impl BrokerService {
         v1::FetchResponse {
             request_id,
             partitions: partitions.collect(),
-            share: None,
+            ..Default::default()
         }
     }
 
@@ -80,8 +80,8 @@ impl BrokerService {
         self.state.shared.lock().extend(request.partitions);
         v1::FetchResponse {
             request_id,
-            partitions: Vec::new(),
             share: Some(share),
+            ..Default::default()
         }
     }
 

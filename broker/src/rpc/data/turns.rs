@@ -1,0 +1,211 @@
+//! Sends the large answers of a fetch stream in pieces, which take turns with each other and with small answers.
+//!
+//! Invariant: between two pieces go at most as many bytes of small answers as a piece has, so neither kind starves.
+
+use std::collections::{HashMap, VecDeque};
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
+
+use chronik_proto::pieces::{Cut, PIECE_BYTES};
+use chronik_proto::v1;
+use chronik_telemetry::memory::{Held, Pool};
+use futures::stream::Fuse;
+use futures::{Stream, StreamExt};
+use parking_lot::Mutex;
+use tonic::Status;
+use uuid::Uuid;
+
+use super::fetch_memory::FetchMemory;
+
+/// An answer without records counts as this much.
+const ANSWER_BYTES_MIN: usize = 1024;
+
+/// What the fetch streams of one gateway share.
+pub struct Gateway {
+    pub memory: FetchMemory,
+    /// Answers that wait for their turns. It also bounds those from the log's memory, which `memory` does not count.
+    unsent: Pool,
+}
+
+/// The gateways that have fetch streams, by the id of their link.
+#[derive(Clone, Default)]
+pub struct Gateways(Arc<Mutex<HashMap<Uuid, Weak<Gateway>>>>);
+
+pub struct Turns<S> {
+    answers: Fuse<S>,
+    gateway: Arc<Gateway>,
+    waiting: VecDeque<(Cut, Held)>,
+    /// Of the small answers since the last piece.
+    passed_bytes: usize,
+}
+
+impl Gateways {
+    /// `pool`: the broker's memory for fetches.
+    pub fn get(&self, link: Uuid, pool: &Pool) -> Arc<Gateway> {
+        let mut all = self.0.lock();
+        all.retain(|_, gateway| gateway.strong_count() > 0);
+        let known = all.entry(link).or_default();
+        let gateway = known.upgrade().unwrap_or_else(|| {
+            Arc::new(Gateway {
+                memory: FetchMemory::new(pool.clone()),
+                unsent: Pool::new(pool.size_bytes() / 2),
+            })
+        });
+        *known = Arc::downgrade(&gateway);
+        gateway
+    }
+}
+
+impl<S: Stream> Turns<S> {
+    pub fn new(answers: S, gateway: Arc<Gateway>) -> Self {
+        Turns {
+            answers: answers.fuse(),
+            gateway,
+            waiting: VecDeque::new(),
+            passed_bytes: 0,
+        }
+    }
+
+    fn takes_answers(&self) -> bool {
+        self.waiting.is_empty()
+            || self.passed_bytes < PIECE_BYTES && self.gateway.unsent.free_bytes() > 0
+    }
+}
+
+impl<S: Stream<Item = Result<v1::FetchResponse, Status>> + Unpin> Stream for Turns<S> {
+    type Item = S::Item;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<S::Item>> {
+        let this = self.get_mut();
+        while this.takes_answers()
+            && let Poll::Ready(Some(answer)) = this.answers.poll_next_unpin(context)?
+        {
+            let bytes = answer.record_bytes();
+            if bytes <= PIECE_BYTES {
+                if !this.waiting.is_empty() {
+                    this.passed_bytes += bytes.max(ANSWER_BYTES_MIN);
+                }
+                return Poll::Ready(Some(Ok(answer)));
+            }
+            this.waiting
+                .push_back((Cut::new(answer), this.gateway.unsent.count(bytes)));
+        }
+        let Some((mut cut, held)) = this.waiting.pop_front() else {
+            return if this.answers.is_done() {
+                Poll::Ready(None)
+            } else {
+                Poll::Pending
+            };
+        };
+        this.passed_bytes = 0;
+        let message = cut.next_message();
+        if !message.piece.is_empty() {
+            this.waiting.push_back((cut, held));
+        }
+        Poll::Ready(Some(Ok(message)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use chronik_proto::pieces::Joiner;
+    use chronik_telemetry::memory::MIB;
+    use futures::stream;
+
+    use super::*;
+
+    /// An answer with parts of these sizes in each partition.
+    fn answer(request_id: u64, sizes: &[&[usize]]) -> v1::FetchResponse {
+        let part = |size: &usize| Bytes::from(b"0123456".repeat(size / 7 + 1)).slice(..*size);
+        let partition = |sizes: &&[usize]| v1::PartitionFetchResult {
+            records: sizes.iter().map(part).collect(),
+            high_watermark: 9,
+            ..Default::default()
+        };
+        v1::FetchResponse {
+            request_id,
+            partitions: sizes.iter().map(partition).collect(),
+            ..Default::default()
+        }
+    }
+
+    async fn sent(answers: Vec<v1::FetchResponse>, pool_bytes: usize) -> Vec<v1::FetchResponse> {
+        let gateway = Gateways::default().get(Uuid::nil(), &Pool::new(pool_bytes));
+        Turns::new(stream::iter(answers).map(Ok), gateway)
+            .map(Result::unwrap)
+            .collect()
+            .await
+    }
+
+    /// The request id of each message, for answers of these sizes.
+    async fn order(sizes: &[usize], pool_bytes: usize) -> String {
+        let answers = (0..).zip(sizes).map(|(id, size)| answer(id, &[&[*size]]));
+        let messages = sent(answers.collect(), pool_bytes).await;
+        messages
+            .iter()
+            .map(|message| message.request_id.to_string())
+            .collect()
+    }
+
+    #[tokio::test]
+    async fn small_answers_pass_and_large_ones_take_turns_within_the_memory() {
+        assert_eq!(order(&[MIB, MIB / 2, 1000], 8 * MIB).await, "201010100");
+        assert_eq!(
+            order(&[MIB, MIB / 4, MIB / 8, MIB / 8, 1], 8 * MIB).await,
+            "102304000"
+        );
+        assert_eq!(order(&[MIB, MIB / 2], 2 * MIB).await, "00000111");
+    }
+
+    #[tokio::test]
+    async fn joined_pieces_are_the_answer() {
+        let fetched = answer(0, &[&[3, MIB + 1, 70_000], &[], &[16_000; 40], &[300_000]]);
+        let share = |one: &v1::PartitionFetchResult| v1::PartitionShareResult {
+            records: one.records.clone(),
+            ..Default::default()
+        };
+        let mut shared = answer(1, &[]);
+        shared.share.get_or_insert_default().partitions =
+            fetched.partitions.iter().map(share).collect();
+        let expected = Vec::from_iter(fetched.partitions.iter().map(|one| one.records.concat()));
+
+        let messages = sent(vec![fetched, shared], 64 * MIB).await;
+        for message in &messages {
+            assert!(
+                message
+                    .piece
+                    .iter()
+                    .map(|part| part.records.len())
+                    .sum::<usize>()
+                    < 320 * 1024
+            );
+        }
+        let mut joiner = Joiner::default();
+        let joined = Vec::from_iter(
+            messages
+                .into_iter()
+                .filter_map(|message| joiner.add(message)),
+        );
+        let (fetched, shared) = (
+            &joined[0].partitions,
+            &joined[1].share.as_ref().unwrap().partitions,
+        );
+        assert!(fetched.iter().all(|one| one.high_watermark == 9));
+        assert!(
+            fetched
+                .iter()
+                .map(|one| one.records.concat())
+                .eq(expected.clone())
+        );
+        assert!(shared.iter().map(|one| one.records.concat()).eq(expected));
+    }
+
+    #[test]
+    fn the_streams_of_a_gateway_share_its_memory() {
+        let (gateways, pool) = (Gateways::default(), Pool::new(MIB));
+        let [first, same, other] = [1, 1, 2].map(|id| gateways.get(Uuid::from_u128(id), &pool));
+        assert!(Arc::ptr_eq(&first, &same) && !Arc::ptr_eq(&first, &other));
+    }
+}
