@@ -21,7 +21,7 @@ from relay import DIRECT, Link, Relay
 ROOT = Path(__file__).resolve().parent.parent
 CACHE = Path(os.environ.get("CHRONIK_TEST_CACHE", Path.home() / ".cache" / "chronik-tests"))
 BIN = Path(os.environ.get("CHRONIK_BIN_DIR", ROOT / "target" / "release"))
-PROGRAM = CACHE / "bench-load"
+PROGRAM = ROOT / "target" / "bench" / "load"
 RAM_DISK = Path("/dev/shm")
 QUIET_DEADLINE_SECONDS = 300
 BUSY_MS_FIELD = 9
@@ -129,12 +129,12 @@ class Cluster:
                 return
         print(f"warning: the disk is still busy after {QUIET_DEADLINE_SECONDS} s without load", file=sys.stderr)
 
-    def wait_for_steady_disk(self) -> None:
+    def wait_for_steady_disk(self, seconds_max: float = STEADY_DEADLINE_SECONDS) -> None:
         """An idle disk may still stall. Some virtual machines stop it while they return freed memory to their host."""
         started = last_stall = time.monotonic()
         with (self.folder / "probe").open("wb", buffering=0) as probe:
             while (before := time.monotonic()) < last_stall + STEADY_SECONDS:
-                if before > started + STEADY_DEADLINE_SECONDS:
+                if before > started + max(seconds_max, STEADY_SECONDS):
                     print("warning: the idle disk keeps stalling, which adds to the latencies", file=sys.stderr)
                     return
                 os.pwrite(probe.fileno(), bytes(4096), 0)
@@ -198,8 +198,9 @@ class Kafka(Cluster):
                 "default.replication.factor=3",
                 "offsets.topic.replication.factor=3",
                 "min.insync.replicas=2",
-                # The files of one run are gone before the next one, as in Chronik.
-                "log.segment.delete.delay.ms=0",
+                # The files of one run are gone before the next one, as in Chronik. Brokers poll at this interval.
+                "log.segment.delete.delay.ms=200",
+                "log.initial.task.delay.ms=0",
                 *self.setup.kafka_settings,
             ]
             self.start_node(node, settings)

@@ -25,7 +25,8 @@ import records
 import report
 import transactions
 import warm_up
-from clusters import BIN, ROOT, SYSTEMS, Setup
+from clusters import BIN, RAM_DISK, ROOT, SYSTEMS, Setup
+from relay import Link
 
 Measure = Callable[[list[str], Setup, argparse.Namespace], list[report.Table]]
 FAMILIES: list[tuple[Collection[str], Measure]] = [
@@ -69,6 +70,9 @@ def arguments() -> argparse.Namespace:
     add("--kafka-libs", type=Path, default=Setup.kafka_libs, help="folder of Apache Kafka's jars")
     add("--kafka-heap", default=Setup.kafka_heap, help="heap of each broker")
     add("--kafka-setting", action="append", default=[], metavar="NAME=VALUE", help="for its brokers; may be repeated")
+    add("--kafka-fsync", action="store_true", help="Kafka fsyncs before each ack, as Chronik does")
+    add("--ram-disk", action="store_true", help=f"both keep their data in {RAM_DISK}")
+    add("--round-trip-ms", type=float, default=0.0, help="added between the brokers of both, by a relay")
     add("--keep", action="store_true", help="keep data and logs")
     add("--output", type=Path, default=ROOT / "target" / "bench", help="folder of the report")
     if parser.parse_args().long:
@@ -76,23 +80,31 @@ def arguments() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def method(args: argparse.Namespace) -> list[str]:
-    """What a reader needs to repeat the run."""
-
-    def first_line(*command: str | Path) -> str:
-        return subprocess.run(command, capture_output=True, text=True, check=True).stdout.split("\n")[0]
-
+def machine() -> str:
     facts = (line.partition(":") for line in Path("/proc/cpuinfo").read_text().splitlines())
     model = next((value.strip() for name, _, value in facts if name.strip() == "model name"), platform.machine())
     memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
-    kafka = next(args.kafka_libs.glob("kafka_2.13-*.jar")).stem.partition("-")[2]
+    return f"{os.cpu_count()} cores of {model} and {memory:.0f} GiB for cluster and clients together"
+
+
+def versions(kafka_libs: Path) -> str:
+    def first_line(*command: str | Path) -> str:
+        return subprocess.run(command, capture_output=True, text=True, check=True).stdout.split("\n")[0]
+
+    kafka = next(kafka_libs.glob("kafka_2.13-*.jar")).stem.partition("-")[2]
+    return f"{first_line(BIN / 'chronik', '--version')}; Apache Kafka {kafka} on {first_line('java', '--version')}"
+
+
+def method(args: argparse.Namespace) -> list[str]:
+    """What a reader needs to repeat the run."""
     flags = f" ARGS={shlex.quote(shlex.join(sys.argv[1:]))}" if sys.argv[1:] else ""
+    kafka_has = "fsynced too" if args.kafka_fsync else "the record in the page cache"
     return [
         f"`make bench{flags}`; rounds: {args.rounds}, in turns; medians",
-        f"{os.cpu_count()} cores of {model} and {memory:.0f} GiB for cluster and clients together",
-        f"{first_line(BIN / 'chronik', '--version')}; Apache Kafka {kafka} on {first_line('java', '--version')}",
+        machine(),
+        versions(args.kafka_libs),
         "three brokers each, replication factor 3, acks=all, min.insync.replicas=2",
-        "before an ack, a majority of Chronik's replicas has fsynced; Kafka's have the record in the page cache",
+        f"before an ack, a majority of Chronik's replicas has fsynced; Kafka's have {kafka_has}",
         warm_up.describe(args),
     ]
 
@@ -104,7 +116,14 @@ def main() -> None:
     # So that the clusters are stopped, as after Ctrl-C.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     driver.build()
-    setup = Setup(args.kafka_libs, args.kafka_heap, args.kafka_setting, args.keep)
+    setup = Setup(
+        args.kafka_libs,
+        args.kafka_heap,
+        [*args.kafka_setting, *(["log.flush.interval.messages=1"] if args.kafka_fsync else [])],
+        args.keep,
+        parent=RAM_DISK if args.ram_disk else None,
+        between_brokers=Link(args.round_trip_ms) if args.round_trip_ms else None,
+    )
     tables: list[report.Table] = []
     for names, measure in FAMILIES:
         if chosen := [name for name in args.scenarios if name in names]:

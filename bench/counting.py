@@ -97,17 +97,21 @@ def started(cluster: Cluster, command: str, topic: str, **flags: object) -> Futu
     return result
 
 
-def files_of(cluster: Cluster) -> Iterator[int]:
-    """A descriptor for each file of a running cluster, which is valid until the next one."""
-    for folder, _, names in os.walk(cluster.folder):
-        for name in names:
-            with suppress(FileNotFoundError), Path(folder, name).open("rb") as file:
-                yield file.fileno()
+def opened(paths: Iterable[Path]) -> Iterator[int]:
+    """A descriptor for each file that still exists, which is valid until the next one."""
+    for path in paths:
+        with suppress(FileNotFoundError), path.open("rb") as file:
+            yield file.fileno()
 
 
 def evict(cluster: Cluster) -> None:
     """Drops the cluster's files from the page cache, and no others."""
-    for file in files_of(cluster):
+    evict_files(Path(folder, name) for folder, _, names in os.walk(cluster.folder) for name in names)
+
+
+def evict_files(paths: Iterable[Path]) -> None:
+    for file in opened(paths):
+        # Only clean pages can be dropped.
         os.fdatasync(file)
         os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)
 

@@ -138,7 +138,7 @@ WARM_UP = [Load(300_000, groups=1), Load(30_000, size=256, producers=32, linger=
 
 
 def measure(scenarios: list[str], setup: Setup, args: Namespace) -> list[Table]:
-    check_disk_space(scenarios, args)
+    check_disk_space(scenarios, setup, args)
     tables = [(family, Table(family.title, family.notes, [*family.columns, JIT])) for family in FAMILIES]
     table_of = {name: table for family, table in tables for name in family.loads}
     for round_number in range(1, args.rounds + 1):
@@ -167,12 +167,12 @@ def run_scenario(scenario: str, cluster: Cluster, args: Namespace) -> driver.Run
     return until_warm(scenario, run_on, args)
 
 
-def check_disk_space(scenarios: list[str], args: Namespace) -> None:
+def check_disk_space(scenarios: list[str], setup: Setup, args: Namespace) -> None:
     """Otherwise a long run would fail at its largest load, and leave no report."""
     loads = [sized("throughput" if name == BESIDE_READER else name, args) for name in scenarios]
     largest = max(load.size * load.records for load in loads)
     needed = 3 * (largest + SPARE_BYTES_PER_BROKER * (args.rounds if args.keep else 1))
-    folder = tempfile.gettempdir()
+    folder = setup.parent or tempfile.gettempdir()
     if (free := shutil.disk_usage(folder).free) < needed:
         raise SystemExit(
             f"these loads need {needed / 1e9:.0f} GB, and {folder} has {free / 1e9:.0f} GB free: "

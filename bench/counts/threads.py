@@ -76,12 +76,21 @@ def in_turns(replicas: int, secure: bool, partitions: int, size: int) -> list[Us
         return usages
 
 
+def measure_case(replicas: int, secure: bool, partitions: int, size: int) -> tuple[float, float, float]:
+    """With four shards: the busiest threads' percentages in brokers and gateway, and CPU time divided by one's."""
+    one, four = in_turns(replicas, secure, partitions, size)
+    cost = sum(four.ms_per_mb) / sum(one.ms_per_mb)
+    print(f"{partitions} partitions, RF {replicas}, {'TLS' if secure else 'no TLS'}: {cost:.2f}x", file=sys.stderr)
+    print(f"  one shard: {one.describe()}\n  four shards: {four.describe()}", file=sys.stderr)
+    return four.busiest(four.cluster.broker_pids)[0], four.busiest(four.cluster.gateway_pids)[0], cost
+
+
 def measure() -> Iterator[Count]:
-    for (partitions, size), replicas, secure in product(LOADS, (1, 3), (False, True)):
-        case = f"{partitions:,} partitions, {size // 1_000} KB, RF {replicas}{', TLS' if secure else ''}"
-        one, four = in_turns(replicas, secure, partitions, size)
-        print(f"one shard: {one.describe()}\nfour shards: {four.describe()}", file=sys.stderr)
-        yield Count(f"{case}: busiest thread of a broker, %", four.busiest(four.cluster.broker_pids)[0], at_most=30)
-        yield Count(f"{case}: busiest thread of the gateway, %", four.busiest(four.cluster.gateway_pids)[0], at_most=30)
-        cost = sum(four.ms_per_mb) / sum(one.ms_per_mb)
-        yield Count(f"{case}: CPU per MB, four shards divided by one", cost, at_most=1.15)
+    """Each count is the worst of RF 1 and 3, with and without TLS."""
+    for partitions, size in LOADS:
+        cases = [measure_case(replicas, secure, partitions, size) for replicas in (1, 3) for secure in (False, True)]
+        broker, gateway, cost = map(max, zip(*cases, strict=True))
+        name = f"{partitions:,} partitions, batches of {size // 1_000} KB"
+        yield Count(f"{name}: a broker's busiest thread, %", broker, at_most=30)
+        yield Count(f"{name}: the gateway's busiest thread, %", gateway, at_most=30)
+        yield Count(f"{name}: CPU per MB, 4 shards / 1", cost, at_most=1.15)

@@ -15,6 +15,7 @@ type options struct {
 	access
 	brokers     string
 	readFrom    string
+	fsync       bool
 	replicas    int
 	topic       string
 	partitions  int

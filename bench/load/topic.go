@@ -35,6 +35,7 @@ func changeTopic(change func(context.Context, *kgo.Client, options) error) func(
 		flag.StringVar(&o.topic, "topic", "load", "name of the topic")
 		flag.IntVar(&o.partitions, "partitions", 6, "partitions of a new topic")
 		flag.IntVar(&o.replicas, "replicas", 3, "replication factor of a new topic")
+		flag.BoolVar(&o.fsync, "fsync", false, "give a new topic flush.messages=1: an fsync before each ack")
 		o.defineFlags()
 		flag.Parse()
 		ctx, cancel := context.WithTimeout(context.Background(), topicTimeout)
@@ -58,6 +59,10 @@ func createTopic(ctx context.Context, client *kgo.Client, o options) error {
 		Topic: o.topic, NumPartitions: int32(count), ReplicationFactor: int16(o.replicas),
 		Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: "min.insync.replicas", Value: new(fmt.Sprint(o.replicas/2 + 1))}},
 	}}
+	if o.fsync {
+		config := kmsg.CreateTopicsRequestTopicConfig{Name: "flush.messages", Value: new("1")}
+		create.Topics[0].Configs = append(create.Topics[0].Configs, config)
+	}
 	created, err := create.RequestWith(ctx, client)
 	if err == nil {
 		err = kerr.ErrorForCode(created.Topics[0].ErrorCode)
