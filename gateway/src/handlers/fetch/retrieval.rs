@@ -294,6 +294,7 @@ impl<'a> Retrieval<'a> {
             partitions: places.iter().map(|at| self.wanted[*at].ask).collect(),
             traceparent: self.traceparent.clone(),
             knows_aborted: true,
+            first_batch_max_bytes: None,
         };
         let size = places.len().saturating_mul(size_of::<v1::PartitionFetch>());
         link.fetch

@@ -166,6 +166,7 @@ impl Reader<'_> {
                 traceparent: String::new(),
                 // So the broker removes aborted records.
                 knows_aborted: false,
+                first_batch_max_bytes: None,
             };
             let kind = Some(v1::fetch_request::Kind::Start(start));
             let lost = |error: CallError| Status::unavailable(error.to_string());
