@@ -36,6 +36,8 @@ pub const FORCED_RECOVERIES: &str = "chronik_broker_forced_recoveries";
 pub const DISK_RESERVED_BYTES: &str = "chronik_broker_disk_reserved_bytes";
 pub const REPLICAS_INCOMPLETE: &str = "chronik_broker_replicas_incomplete";
 pub const PEERS_CONNECTED: &str = "chronik_broker_peers_connected";
+pub const PEER_CONNECTIONS: &str = "chronik_broker_peer_connections";
+pub const PEER_APPENDS_SPLIT: &str = "chronik_broker_peer_appends_split";
 pub const COPIED_BYTES: &str = "chronik_broker_copied_bytes";
 pub const COPIED_BYTES_SERVED: &str = "chronik_broker_copied_bytes_served";
 pub const COPIES_INSTALLED: &str = "chronik_broker_copies_installed";
@@ -78,6 +80,8 @@ pub struct BrokerMetrics {
     wal_written_bytes: Counter,
     pub replicas_incomplete: Gauge,
     pub peers_connected: Gauge,
+    pub peer_connections: Gauge,
+    pub peer_appends_split: Counter,
     pub copied_bytes: Counter,
     pub copied_bytes_served: Counter,
     pub logs_damaged: Gauge,
@@ -152,6 +156,16 @@ impl BrokerMetrics {
                 registry,
                 PEERS_CONNECTED,
                 "Brokers that this broker is connected to",
+            ),
+            peer_connections: add_to(
+                registry,
+                PEER_CONNECTIONS,
+                "Connections for replication that this broker has opened to others",
+            ),
+            peer_appends_split: add_to(
+                registry,
+                PEER_APPENDS_SPLIT,
+                "Appends that were sent in pieces, because the link to the follower is slow or new",
             ),
             late_transactions: add_to(
                 registry,

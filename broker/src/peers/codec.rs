@@ -30,6 +30,8 @@ pub enum InvalidPeerMessage {
     Entry(#[from] DecodeError),
     #[error("log index {next} does not follow {previous}")]
     Gap { previous: u64, next: u64 },
+    #[error("its pieces do not make an append")]
+    Pieces,
 }
 
 /// The Raft group of a message, with the sending and the receiving replica.

@@ -7,8 +7,10 @@ use std::io;
 
 use chronik_client::rpc::{self, Channel, InvalidAddress, OwnCluster, ServiceRole, Target};
 use chronik_proto::v1;
+use chronik_telemetry::shards::Shards;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
+use tokio::runtime::Handle;
 use tonic::Status;
 
 use super::dial::LinkTiming;
@@ -34,6 +36,16 @@ pub enum ConnectError {
 
 /// Opens streams to peers.
 pub trait Connector: Send + Sync + 'static {
+    /// How many shards this broker has.
+    fn shard_count(&self) -> usize {
+        1
+    }
+
+    /// Where the connections of one of them run.
+    fn runtime(&self, _shard: usize) -> Handle {
+        Handle::current()
+    }
+
     /// The addresses to try for `host:port`. Has no time limit but that of the system's resolver.
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<String>>> {
         Box::pin(async move { Ok(vec![address.to_owned()]) })
@@ -41,11 +53,12 @@ pub trait Connector: Send + Sync + 'static {
 
     /// Opens a stream that sends the frames of `outbound` to the peer at `address`, and returns the peer's frames.
     /// Dropping either one closes the connection. May wait forever, so the caller sets a limit. `name` is what
-    /// `address` was resolved from.
+    /// `address` was resolved from, and `shard` the peer's shard that is to serve the stream.
     fn connect(
         &self,
         name: &str,
         address: &str,
+        shard: usize,
         timing: LinkTiming,
         outbound: FrameStream,
     ) -> BoxFuture<'static, Result<Frames, ConnectError>>;
@@ -53,9 +66,17 @@ pub trait Connector: Send + Sync + 'static {
 
 /// Connects over gRPC, to brokers of this cluster.
 #[derive(Default)]
-pub struct GrpcConnector(pub OwnCluster);
+pub struct GrpcConnector(pub OwnCluster, pub Shards);
 
 impl Connector for GrpcConnector {
+    fn shard_count(&self) -> usize {
+        self.1.count()
+    }
+
+    fn runtime(&self, shard: usize) -> Handle {
+        self.1.get(shard)
+    }
+
     fn resolve<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Vec<String>>> {
         Box::pin(async move {
             // The channel chooses among the IP addresses.
@@ -72,6 +93,7 @@ impl Connector for GrpcConnector {
         &self,
         name: &str,
         address: &str,
+        shard: usize,
         timing: LinkTiming,
         outbound: FrameStream,
     ) -> BoxFuture<'static, Result<Frames, ConnectError>> {
@@ -88,7 +110,7 @@ impl Connector for GrpcConnector {
             };
             let channel = Channel::connect(target, cluster).await;
             let channel = channel.map_err(|error| connect_error(&error))?;
-            let response = rpc::peers(channel).exchange(outbound).await;
+            let response = rpc::peers(channel.to_shard(shard)).exchange(outbound).await;
             let inbound = response.map_err(|status| ConnectError::Stream(Box::new(status)))?;
             Ok(inbound.into_inner().boxed())
         })

@@ -3,6 +3,7 @@
 //! Invariant: the published state is `Up` only while frames arrive, and `Refused` only if a connection was refused,
 //! which alone proves that the peer's process is dead.
 
+mod open;
 mod pings;
 
 use std::sync::Arc;
@@ -18,12 +19,11 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 use uuid::Uuid;
-use v1::peer_message::Message;
 
 use super::connector::{ConnectError, Connector, Frames};
 use super::link::Link;
-use super::queue::FrameQueue;
 use super::state::LinkState;
+use open::{Attempt, Dialled};
 
 /// Timing of links.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,6 +77,10 @@ enum DialError {
     WrongBroker(i32),
     #[error("the peer's hello is missing or invalid")]
     NoHello,
+    #[error("two connections reached different processes")]
+    OtherProcess,
+    #[error("a connection's task ended: {0}")]
+    Task(#[from] tokio::task::JoinError),
     #[error("no frames for {0:?}")]
     Silent(Duration),
     #[error("this broker's disk is stuck")]
@@ -161,12 +165,6 @@ pub async fn dial(
     link.given_up();
 }
 
-struct Dialled {
-    queue: Arc<FrameQueue>,
-    inbound: Frames,
-    incarnation: Uuid,
-}
-
 /// Tries each address of the peer. A slow look-up calls `on_slow`, and only delays the connection.
 async fn connect_by_name(
     link: &Link,
@@ -186,7 +184,15 @@ async fn connect_by_name(
     };
     let mut errors = Vec::new();
     for address in addresses.map_err(|error| ConnectError::Lookup(error.to_string()))? {
-        match connect(link, connector, name, &address, ends, timing).await {
+        let attempt = Attempt {
+            link,
+            connector,
+            name,
+            address: &address,
+            ends,
+            timing,
+        };
+        match attempt.connect().await {
             Ok(dialled) => return Ok(dialled),
             Err(error) => errors.push(error),
         }
@@ -200,42 +206,6 @@ async fn connect_by_name(
     Err(furthest.unwrap_or_else(|| ConnectError::Lookup("it has no address".to_owned()).into()))
 }
 
-async fn connect(
-    link: &Link,
-    connector: &dyn Connector,
-    name: &str,
-    address: &str,
-    ends: Ends,
-    timing: LinkTiming,
-) -> Result<Dialled, DialError> {
-    let exchange = async {
-        let (queue, stream) = FrameQueue::new();
-        let hello = v1::PeerHello {
-            broker_id: ends.from.0,
-            to_broker_id: ends.to.0,
-            incarnation_id: chronik_proto::uuid_bytes(ends.incarnation),
-            folder: link.folder.hello(ends.to),
-            ..Default::default()
-        };
-        queue
-            .push_control(Message::Hello(hello))
-            .map_err(|_| DialError::Closed)?;
-        let mut inbound = connector.connect(name, address, timing, stream).await?;
-        let frame = next_frame(&mut inbound).await?;
-        let incarnation = accept_hello(link, &frame, ends)?;
-        Ok(Dialled {
-            queue,
-            inbound,
-            incarnation,
-        })
-    };
-    // Twice the timeout: once for TCP, once for the hello.
-    let limit = timing.connect_timeout * 2;
-    timeout(limit, exchange)
-        .await
-        .unwrap_or(Err(DialError::Timeout(limit)))
-}
-
 async fn next_frame(inbound: &mut Frames) -> Result<v1::PeerFrame, DialError> {
     match inbound.next().await {
         Some(Ok(frame)) => Ok(frame),
@@ -244,27 +214,10 @@ async fn next_frame(inbound: &mut Frames) -> Result<v1::PeerFrame, DialError> {
     }
 }
 
-fn accept_hello(link: &Link, frame: &v1::PeerFrame, ends: Ends) -> Result<Uuid, DialError> {
-    let first = frame
-        .messages
-        .first()
-        .and_then(|message| message.message.as_ref());
-    let Some(Message::Hello(hello)) = first else {
-        return Err(DialError::NoHello);
-    };
-    if hello.broker_id != ends.to.0 {
-        return Err(DialError::WrongBroker(hello.broker_id));
-    }
-    if !link.folder.check(hello, ends.incarnation) {
-        return Err(DialError::StaleFolder);
-    }
-    link.greeted(hello);
-    chronik_proto::uuid("incarnation_id", &hello.incarnation_id).map_err(|_| DialError::NoHello)
-}
-
 #[cfg(test)]
 mod tests {
     use futures::future::BoxFuture;
+    use v1::peer_message::Message;
 
     use super::*;
     use crate::peers::queue::FrameStream;
@@ -273,6 +226,10 @@ mod tests {
     struct SlowNames;
 
     impl Connector for SlowNames {
+        fn shard_count(&self) -> usize {
+            4
+        }
+
         fn resolve<'a>(&'a self, _: &'a str) -> BoxFuture<'a, std::io::Result<Vec<String>>> {
             Box::pin(async {
                 sleep(LinkTiming::default().connect_timeout * 3).await;
@@ -284,6 +241,7 @@ mod tests {
             &self,
             _: &str,
             address: &str,
+            _: usize,
             _: LinkTiming,
             _: FrameStream,
         ) -> BoxFuture<'static, Result<Frames, ConnectError>> {
@@ -310,7 +268,13 @@ mod tests {
             beat: Instant::now(),
             to: BrokerId(2),
         };
-        let link = Link::new(ends.to, watch::Sender::default(), Arc::default(), 1 << 20);
+        let link = Link::new(
+            ends.to,
+            watch::Sender::default(),
+            Arc::default(),
+            1 << 20,
+            Default::default(),
+        );
         let mut was_slow = false;
         let dialled = connect_by_name(
             &link,
@@ -321,7 +285,13 @@ mod tests {
             || was_slow = true,
         )
         .await;
-        assert_eq!(dialled.unwrap().incarnation, Uuid::max());
+        let dialled = dialled.unwrap();
+        assert_eq!(dialled.incarnation, Uuid::max());
+        // Its hello is that of release 0.1.
+        assert_eq!(
+            (dialled.connections.0.len(), dialled.has_windows),
+            (1, false)
+        );
         assert!(was_slow);
     }
 }

@@ -16,6 +16,7 @@ use super::codec::{
     append_from_wire, heartbeat_from_wire, outcome_from_wire, route, snapshot_from_wire,
     transfer_from_wire, vote_request_from_wire,
 };
+use super::pieces::{Joiner, Pieces};
 use super::*;
 use crate::replica::codec::{encode_control, encode_membership};
 use crate::replica::raft_config::{Control, Membership};
@@ -84,7 +85,10 @@ fn frame(random: &mut Random) -> Vec<u8> {
         to: id,
     };
     let outcome = Outcome::HigherVote(vote());
+    let mut pieces = Pieces::of(&append(random, id, vote()));
     let messages = [
+        Message::AppendPiece(pieces.take(30)),
+        Message::AppendPiece(pieces.take(usize::MAX)),
         Message::Append(append(random, id, vote())),
         Message::Request(v1::PeerRequest {
             request_id: 1,
@@ -112,8 +116,14 @@ fn read_frame(input: &[u8]) {
     let Ok(frame) = v1::PeerFrame::decode(input) else {
         return;
     };
+    let mut joiner = Joiner::default();
     for message in frame.messages {
         match message.message {
+            Some(Message::AppendPiece(piece)) => {
+                if let Ok(Some(append)) = joiner.add(&piece) {
+                    let _ = append_from_wire(append, input.len());
+                }
+            }
             Some(Message::Append(append)) => {
                 let _ = append_from_wire(append, input.len());
             }

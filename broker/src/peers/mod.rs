@@ -1,10 +1,12 @@
-//! The Raft transport between brokers. One stream per ordered pair of brokers carries the messages of all partitions
-//! that they share.
+//! The Raft transport between brokers. One link per ordered pair of brokers carries the messages of all partitions that
+//! they share, over one connection per shard.
 //!
-//! Invariant: the number of connections and timers grows with the number of peers, never with the number of partitions.
-//! A slow or dead peer delays only the messages to itself.
+//! Invariant: the number of connections and timers grows with peers and shards, never with the number of partitions. A
+//! slow or dead peer delays only the messages to itself.
 
+mod budget;
 mod codec;
+mod connection;
 mod connector;
 pub mod contact;
 mod dial;
@@ -12,13 +14,17 @@ mod endpoint;
 mod folder;
 mod leader_contacts;
 mod link;
+mod link_window;
 mod losses;
 mod network;
 mod notices;
+mod pieces;
 mod queue;
 mod server;
+mod session_window;
 mod silence;
 mod state;
+mod turns;
 
 #[cfg(test)]
 mod fuzz_test;
@@ -390,6 +396,7 @@ impl PeerLink {
                 peers.table.clone(),
                 peers.folder.clone(),
                 peers.options.link_bytes,
+                peers.options.metrics.clone(),
             ),
             dialling: None,
         }

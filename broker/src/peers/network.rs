@@ -37,9 +37,8 @@ use v1::peer_request::Request;
 
 use super::Peers;
 use super::codec::{self, Route};
-use super::link::{
-    Link, LinkError, ReplicationSession, SESSION_APPENDS_MAX, SESSION_BYTES_MAX, SessionEvent,
-};
+use super::connection::{ReplicationSession, SessionEvent};
+use super::link::{Link, LinkError};
 use super::notices::Notices;
 use crate::replica::raft_config::{EntryData, TypeConfig, Vote};
 use crate::replica::read_memory::poll_session;
@@ -229,6 +228,7 @@ struct Blocked {
 struct Unanswered {
     size: usize,
     since: Option<Instant>,
+    sent_at: Instant,
     /// Its share of the link's budget.
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -248,9 +248,10 @@ where
                 // Appends without records are small and bypass the budget, which followers with a full disk may have
                 // used up.
                 let reserve = async {
-                    match has_records {
-                        true => self.link.reserve(size).await.map(Some),
-                        false => Ok(None),
+                    if has_records {
+                        Some(self.link.budget.take(size).await)
+                    } else {
+                        None
                     }
                 };
                 let permit = tokio::select! {
@@ -258,7 +259,7 @@ where
                     event = receive(&mut self.session) => return Some(self.answered(event)),
                     permit = reserve => permit,
                 };
-                if let Err(error) = permit.and_then(|permit| self.send(permit)) {
+                if let Err(error) = self.send(permit) {
                     return Some(Err(unreachable(&error)));
                 }
                 continue;
@@ -268,11 +269,8 @@ where
                 return None;
             }
             // Wait before reading the input, so that Raft reads the log as it is then.
-            let fill_wait = match may_read {
-                true => self.peers.fill_wait(self.route, *self.filled),
-                false => None,
-            };
-            may_read &= fill_wait.is_none();
+            let wait = if may_read { self.wait() } else { None };
+            may_read &= wait.is_none();
             let input = poll_fn(|context| {
                 let (polled, held) =
                     poll_session(&self.link.reads, || self.input.poll_next_unpin(context));
@@ -282,7 +280,7 @@ where
             let request = tokio::select! {
                 biased;
                 event = receive(&mut self.session) => return Some(self.answered(event)),
-                () = sleep(fill_wait.unwrap_or_default()), if fill_wait.is_some() => None,
+                () = sleep(wait.unwrap_or_default()), if wait.is_some() => None,
                 request = input, if may_read => match request {
                     Some(request) => self.notices.pass(request),
                     None => {
@@ -299,9 +297,22 @@ where
     }
 
     fn has_room(&self, size: usize) -> bool {
-        self.window.is_empty()
-            || (self.window.len() < SESSION_APPENDS_MAX
-                && self.window_bytes.saturating_add(size) <= SESSION_BYTES_MAX)
+        let limits = self.link.session_window();
+        limits.holds(self.window.len() + 1, self.window_bytes + size)
+    }
+
+    /// How long the next append must wait for the throttle, or for more entries.
+    fn wait(&self) -> Option<Duration> {
+        let pause = self.window.back().and_then(|last| {
+            let pause = self
+                .link
+                .session_window()
+                .pause(self.window.len(), last.size)?;
+            pause
+                .checked_sub(last.sent_at.elapsed())
+                .filter(|left| !left.is_zero())
+        });
+        pause.max(self.peers.fill_wait(self.route, *self.filled))
     }
 
     fn accept(&mut self, request: AppendEntriesRequest<TypeConfig>) -> Result<(), LinkError> {
@@ -344,6 +355,7 @@ where
         self.window.push_back(Unanswered {
             size: blocked.size,
             since: blocked.since,
+            sent_at: Instant::now(),
             _permit: permit,
         });
         Ok(())

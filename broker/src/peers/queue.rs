@@ -1,7 +1,10 @@
-//! The queue of messages to one peer, and the stream that packs them into frames.
+//! The queue of messages of one connection, and the stream that packs them into frames.
 //!
-//! Invariant: each of the two lanes keeps its order. Control messages overtake bulk messages, so that a vote never
-//! waits behind megabytes of appends. Dropping the stream closes the queue, and every later push fails.
+//! Invariant: control messages keep their order, and overtake those of sessions, so that a vote never waits behind
+//! megabytes of appends. Dropping the stream closes the queue, and every later push fails.
+
+#[cfg(test)]
+mod queue_test;
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -9,15 +12,19 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use chronik_proto::v1;
+use chronik_types::id::RaftGroupId;
 use futures::Stream;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+use tokio::time::Instant;
+use v1::peer_message::Message;
 
-/// Size limit of a frame. A larger message gets a frame of its own.
-const FRAME_SIZE_MAX: usize = 1024 * 1024;
-/// Counted for each message in addition to its payload.
-const MESSAGE_OVERHEAD: usize = 64;
-/// The connection closes if more messages than this are queued. The windows of the sessions limit appends much earlier.
+use super::link_window::{Room, WindowShare};
+use super::turns::{FRAME_SIZE_MAX, MESSAGE_OVERHEAD, Turns};
+
+/// The connection closes if more messages than this are queued. The link's budget limits appends earlier.
 const MESSAGES_MAX: usize = 262_144;
+const RECEIPT: Message = Message::Receipt(v1::PeerReceipt {});
 
 /// The connection that the queue belonged to is gone, or the peer does not read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -26,13 +33,16 @@ pub struct Closed;
 
 #[derive(Default)]
 struct Lanes {
-    control: VecDeque<v1::PeerMessage>,
-    bulk: VecDeque<(v1::PeerMessage, usize)>,
+    control: VecDeque<Message>,
+    sessions: Turns,
+    /// `None` if the peer returns no receipts.
+    window: Option<WindowShare>,
+    was_used: bool,
     closed: bool,
     writer: Option<Waker>,
 }
 
-/// Shared by all writers to one peer and the one `FrameStream` that reads it.
+/// Shared by all writers to one connection and the one `FrameStream` that reads it.
 #[derive(Default)]
 pub struct FrameQueue {
     lanes: Mutex<Lanes>,
@@ -49,65 +59,123 @@ impl FrameQueue {
         (queue, stream)
     }
 
-    pub fn push_control(&self, message: v1::peer_message::Message) -> Result<(), Closed> {
-        self.push(|lanes| {
-            lanes.control.push_back(v1::PeerMessage {
-                message: Some(message),
-            })
+    pub fn push_control(&self, message: Message) -> Result<(), Closed> {
+        self.change(|lanes| {
+            lanes.was_used |= !matches!(message, Message::Ping(_));
+            lanes.control.push_back(message);
         })
     }
 
-    /// `size` is the message's payload in bytes.
-    pub fn push_bulk(&self, message: v1::peer_message::Message, size: usize) -> Result<(), Closed> {
-        let message = v1::PeerMessage {
-            message: Some(message),
-        };
-        self.push(|lanes| lanes.bulk.push_back((message, size)))
+    /// Queues a message of a session. `size` is its payload in bytes.
+    pub fn push_in_turn(
+        &self,
+        group: RaftGroupId,
+        message: Message,
+        size: usize,
+    ) -> Result<(), Closed> {
+        self.change(|lanes| {
+            lanes.was_used = true;
+            lanes.sessions.push(group, message, size);
+        })
     }
 
-    fn push(&self, add: impl FnOnce(&mut Lanes)) -> Result<(), Closed> {
+    /// From now on, the messages of sessions keep within `window`, in pieces if need be.
+    pub fn limit(&self, mut window: WindowShare, appends_split: Counter, now: Instant) {
+        // A closed queue sends nothing anyway.
+        let _ = self.change(|lanes| {
+            lanes
+                .control
+                .extend(window.begin_probe(now).then_some(RECEIPT));
+            lanes.window = Some(window);
+            lanes.sessions.appends_split = appends_split;
+        });
+    }
+
+    pub fn receipt_arrived(&self, now: Instant) {
+        let _ = self.change(|lanes| {
+            if let Some(window) = &mut lanes.window {
+                window.receipt_arrived(now);
+                lanes
+                    .control
+                    .extend(window.begin_probe(now).then_some(RECEIPT));
+            }
+        });
+    }
+
+    /// Whether anything but pings was queued since the last call.
+    pub fn take_was_used(&self) -> bool {
+        std::mem::take(&mut self.lanes.lock().was_used)
+    }
+
+    /// Ends the stream and drops unsent messages.
+    pub fn close(&self) {
+        let _ = self.change(Lanes::close);
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Lanes)) -> Result<(), Closed> {
         let writer = {
-            let mut lanes = self.lock();
+            let mut lanes = self.lanes.lock();
             if lanes.closed {
                 return Err(Closed);
             }
-            add(&mut lanes);
-            if lanes.control.len().saturating_add(lanes.bulk.len()) > MESSAGES_MAX {
-                close(&mut lanes);
+            change(&mut lanes);
+            if lanes.count() > MESSAGES_MAX {
+                lanes.close();
             }
-            lanes.writer.take()
+            let has_work = lanes.closed || lanes.count() > 0;
+            lanes.writer.take_if(|_| has_work)
         };
         if let Some(writer) = writer {
             writer.wake();
         }
         Ok(())
     }
+}
 
-    /// Ends the stream and drops unsent messages.
-    pub fn close(&self) {
-        let writer = {
-            let mut lanes = self.lock();
-            close(&mut lanes);
-            lanes.writer.take()
+impl Lanes {
+    fn count(&self) -> usize {
+        self.control.len() + self.sessions.count()
+    }
+
+    fn close(&mut self) {
+        self.closed = true;
+        self.control.clear();
+        self.sessions = Turns::default();
+    }
+
+    /// `None` if nothing may be sent now.
+    fn take_frame(&mut self, writer: &Waker, now: Instant) -> Option<v1::PeerFrame> {
+        let mut messages = Vec::new();
+        let mut add = |message| {
+            messages.push(v1::PeerMessage {
+                message: Some(message),
+            })
         };
-        if let Some(writer) = writer {
-            writer.wake();
+        let count = self.control.len().min(FRAME_SIZE_MAX / MESSAGE_OVERHEAD);
+        self.control.drain(..count).for_each(&mut add);
+        if self.control.is_empty() && self.sessions.count() > 0 {
+            let unlimited = Room::Open {
+                share_bytes: usize::MAX,
+            };
+            let room = self
+                .window
+                .as_ref()
+                .map_or(unlimited, |window| window.room(writer));
+            let size = self.sessions.take(room, &mut add);
+            if self
+                .window
+                .as_mut()
+                .is_some_and(|window| window.count_frame(size, room, now))
+            {
+                add(RECEIPT);
+            }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Lanes> {
-        self.lanes.lock()
+        (!messages.is_empty()).then_some(v1::PeerFrame { messages })
     }
 }
 
-fn close(lanes: &mut Lanes) {
-    lanes.closed = true;
-    lanes.control.clear();
-    lanes.bulk.clear();
-}
-
-/// The frames to the peer, in order. The connection polls this stream when it can send more, so its flow control is the
-/// queue's back-pressure, and all queued messages leave in one frame.
+/// The frames to the peer, in order. The connection polls this stream when it can send more, so messages that are
+/// queued meanwhile leave in one frame.
 pub struct FrameStream {
     queue: Arc<FrameQueue>,
     /// Other tasks have run since the first queued message.
@@ -119,114 +187,30 @@ impl Stream for FrameStream {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<v1::PeerFrame>> {
         let this = &mut *self;
-        let mut lanes = this.queue.lock();
+        let mut lanes = this.queue.lanes.lock();
         if lanes.closed {
             return Poll::Ready(None);
         }
-        if lanes.control.is_empty() && lanes.bulk.is_empty() {
-            lanes.writer = Some(cx.waker().clone());
-            return Poll::Pending;
+        if lanes.count() > 0 {
+            if !this.yielded {
+                // Let the tasks that are ready now add their messages first: one write instead of several.
+                this.yielded = true;
+                drop(lanes);
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            if let Some(frame) = lanes.take_frame(cx.waker(), Instant::now()) {
+                this.yielded = false;
+                return Poll::Ready(Some(frame));
+            }
         }
-        if !this.yielded {
-            // Let the tasks that are ready now add their messages first: one write instead of several.
-            this.yielded = true;
-            drop(lanes);
-            cx.waker().wake_by_ref();
-            return Poll::Pending;
-        }
-        this.yielded = false;
-        Poll::Ready(Some(v1::PeerFrame {
-            messages: take_frame(&mut lanes),
-        }))
+        lanes.writer = Some(cx.waker().clone());
+        Poll::Pending
     }
-}
-
-fn take_frame(lanes: &mut Lanes) -> Vec<v1::PeerMessage> {
-    let mut messages = Vec::new();
-    let mut size = 0usize;
-    while size < FRAME_SIZE_MAX
-        && let Some(message) = lanes.control.pop_front()
-    {
-        size = size.saturating_add(MESSAGE_OVERHEAD);
-        messages.push(message);
-    }
-    while let Some((_, next)) = lanes.bulk.front() {
-        let next = next.saturating_add(MESSAGE_OVERHEAD);
-        if !messages.is_empty() && size.saturating_add(next) > FRAME_SIZE_MAX {
-            break;
-        }
-        size = size.saturating_add(next);
-        messages.extend(lanes.bulk.pop_front().map(|(message, _)| message));
-    }
-    messages
 }
 
 impl Drop for FrameStream {
     fn drop(&mut self) {
         self.queue.close();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use futures::StreamExt;
-
-    use super::*;
-    use v1::peer_message::Message;
-
-    fn ping(sequence: u64) -> Message {
-        Message::Ping(v1::PeerPing {
-            sequence,
-            unanswered: false,
-        })
-    }
-
-    fn close_session(session_id: u64) -> Message {
-        Message::SessionClose(v1::AppendSessionClose { session_id })
-    }
-
-    #[tokio::test]
-    async fn ready_messages_share_a_frame_with_control_messages_first() {
-        let (queue, mut stream) = FrameQueue::new();
-        queue.push_bulk(close_session(1), 10).unwrap();
-        queue.push_bulk(close_session(2), 10).unwrap();
-        queue.push_control(ping(3)).unwrap();
-        let frame = stream.next().await.unwrap();
-        let messages: Vec<_> = frame
-            .messages
-            .into_iter()
-            .filter_map(|m| m.message)
-            .collect();
-        assert_eq!(messages, vec![ping(3), close_session(1), close_session(2)]);
-    }
-
-    #[tokio::test]
-    async fn frames_are_split_and_a_large_message_goes_alone() {
-        let (queue, mut stream) = FrameQueue::new();
-        for (id, size) in [(1, 600_000), (2, 600_000), (3, 5_000_000), (4, 1)] {
-            queue.push_bulk(close_session(id), size).unwrap();
-        }
-        let mut counts = Vec::new();
-        for _ in 0..4 {
-            counts.push(stream.next().await.unwrap().messages.len());
-        }
-        assert_eq!(counts, vec![1, 1, 1, 1]);
-    }
-
-    #[tokio::test]
-    async fn pushes_fail_once_the_stream_is_gone() {
-        let (queue, stream) = FrameQueue::new();
-        queue.push_control(ping(1)).unwrap();
-        drop(stream);
-        assert_eq!(queue.push_control(ping(2)), Err(Closed));
-        assert_eq!(queue.push_bulk(close_session(1), 1), Err(Closed));
-    }
-
-    #[tokio::test]
-    async fn a_peer_that_never_reads_is_given_up() {
-        let (queue, _stream) = FrameQueue::new();
-        let pushed =
-            (0..=MESSAGES_MAX as u64 + 1).take_while(|i| queue.push_control(ping(*i)).is_ok());
-        assert_eq!(pushed.count(), MESSAGES_MAX + 1);
     }
 }

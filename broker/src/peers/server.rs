@@ -1,4 +1,4 @@
-//! The receiving side of the Raft transport: reads the frames of one peer and passes each message to its replica.
+//! The receiving side of the Raft transport: reads the frames of a connection and passes each message to its replica.
 //!
 //! Invariant: a message to a replica that does not run here gets an error, so that the sender's session ends instead of
 //! waiting. Messages of one session reach Raft in order. No message waits for the replica of another group.
@@ -29,16 +29,18 @@ use super::codec::{self, InvalidPeerMessage, Route};
 use super::connector::Frames;
 use super::endpoint::RaftEndpoint;
 use super::link::Link;
+use super::pieces::Joiner;
 use super::queue::{FrameQueue, FrameStream};
+use super::session_window::SESSION_APPENDS_MAX;
 use super::silence::Silence;
 use crate::replica::Stopped;
 use crate::replica::raft_config::AppendRequest;
 
 /// Queued appends of one session; more than any sender's window.
-const SESSION_QUEUE_MAX: usize = 64;
-/// Requests of one peer in progress. At this limit, the broker stops reading from the peer.
+const SESSION_QUEUE_MAX: usize = 2 * SESSION_APPENDS_MAX;
+/// Requests of one connection in progress. At this limit, the broker stops reading from it.
 const REQUESTS_MAX: usize = 8192;
-/// Maximum number of sessions per peer. A peer has one for each group that it leads and this broker follows.
+/// Maximum number of sessions per connection. A peer has one for each group that it leads and this broker follows.
 const SESSIONS_MAX: usize = 100_000;
 
 /// The gRPC service.
@@ -108,11 +110,14 @@ async fn serve(peers: Peers, mut inbound: Frames, queue: Arc<FrameQueue>) {
                             Some(peer) => inbound_peer = Some(peer),
                             None => return,
                         },
-                        Some(peer) => peer.receive(message, frame_size, &mut requests),
+                        Some(peer) => if let Err(error) = peer.receive(message, frame_size, &mut requests) {
+                            warn!(peer = peer.broker.0, %error, "peer stream closed: invalid message");
+                            return;
+                        },
                     }
                 }
             }
-            () = &mut timer => {
+            () = &mut timer, if inbound_peer.as_ref().is_some_and(|peer| peer.is_first) => {
                 let now = Instant::now();
                 silence.timer_fired(timer.deadline(), now);
                 if now < silence.deadline() {
@@ -121,7 +126,7 @@ async fn serve(peers: Peers, mut inbound: Frames, queue: Arc<FrameQueue>) {
                 }
                 timer.as_mut().reset(now + peers.timing().silence);
                 if let Some(peer) = &inbound_peer {
-                    peer.link.inbound_down(peer.incarnation);
+                    peer.set_alive(false);
                 }
             }
         }
@@ -152,7 +157,8 @@ fn hello(peers: &Peers, message: Message, queue: &Arc<FrameQueue>) -> Option<Inb
         to_broker_id: hello.broker_id,
         incarnation_id: chronik_proto::uuid_bytes(peers.incarnation()),
         folder: peers.folder().hello(BrokerId(hello.broker_id)),
-        ..Default::default()
+        shard_count: peers.inner.connector.shard_count() as u32,
+        connection: hello.connection,
     };
     queue.push_control(Message::Hello(answer)).ok()?;
     let broker = BrokerId(hello.broker_id);
@@ -164,10 +170,12 @@ fn hello(peers: &Peers, message: Message, queue: &Arc<FrameQueue>) -> Option<Inb
         incarnation,
         queue: queue.clone(),
         sessions: HashMap::new(),
+        is_first: hello.connection == 0,
+        pieces: Joiner::default(),
     })
 }
 
-/// A peer that is connected to this broker.
+/// One connection of a peer to this broker.
 struct InboundPeer {
     peers: Peers,
     /// This broker's own link to the same peer.
@@ -176,29 +184,40 @@ struct InboundPeer {
     incarnation: Uuid,
     queue: Arc<FrameQueue>,
     sessions: HashMap<u64, mpsc::Sender<AppendRequest>>,
+    /// Only the first connection of a link has regular pings.
+    is_first: bool,
+    pieces: Joiner,
 }
 
 impl Drop for InboundPeer {
     fn drop(&mut self) {
-        self.link.inbound_down(self.incarnation);
+        self.set_alive(false);
     }
 }
 
 impl InboundPeer {
+    fn set_alive(&self, is_alive: bool) {
+        if !self.is_first {
+            return;
+        }
+        if is_alive {
+            self.link.inbound_up(self.incarnation);
+        } else {
+            self.link.inbound_down(self.incarnation);
+        }
+    }
+
     /// Handles one message. Failed pushes are ignored here: the queue is closed then, and the connection ends.
     fn receive(
         &mut self,
         message: Message,
         frame_size: usize,
         requests: &mut FuturesUnordered<BoxFuture<'static, v1::PeerAnswer>>,
-    ) {
+    ) -> Result<(), InvalidPeerMessage> {
         match message {
             Message::Ping(ping) => {
                 // A peer that gets no answers cannot lead, although its messages arrive here.
-                match ping.unanswered {
-                    false => self.link.inbound_up(self.incarnation),
-                    true => self.link.inbound_down(self.incarnation),
-                }
+                self.set_alive(!ping.unanswered);
                 let pong = v1::PeerPong {
                     sequence: ping.sequence,
                     unreached: self.peers.reports_unreachable(self.broker),
@@ -209,13 +228,19 @@ impl InboundPeer {
             }
             Message::SessionOpen(open) => self.open_session(open),
             Message::Append(append) => self.append(append, frame_size),
+            Message::AppendPiece(piece) => {
+                if let Some(append) = self.pieces.add(&piece)? {
+                    self.append(append, piece.total_bytes as usize);
+                }
+            }
+            Message::Receipt(_) => {
+                let _ = self.queue.push_control(message);
+            }
             Message::SessionClose(close) => {
                 self.sessions.remove(&close.session_id);
             }
             Message::Request(request) => requests.push(self.request(request)),
             Message::Hello(_)
-            | Message::AppendPiece(_)
-            | Message::Receipt(_)
             | Message::Pong(_)
             | Message::AppendAnswer(_)
             | Message::SessionError(_)
@@ -226,6 +251,7 @@ impl InboundPeer {
                 );
             }
         }
+        Ok(())
     }
 
     fn open_session(&mut self, open: v1::AppendSessionOpen) {
@@ -287,7 +313,7 @@ impl InboundPeer {
             session_id,
             error: Some(error),
         };
-        let _ = self.queue.push_bulk(Message::SessionError(error), 0);
+        let _ = self.queue.push_control(Message::SessionError(error));
     }
 }
 
@@ -327,7 +353,7 @@ impl Answers {
                 outcome,
                 has_readers: self.endpoint.has_readers(),
             });
-            if self.queue.push_bulk(answer, 0).is_err() || result.is_err() {
+            if self.queue.push_control(answer).is_err() || result.is_err() {
                 return;
             }
         }
@@ -338,7 +364,7 @@ impl Answers {
     fn error(&self, session_id: u64, why: &str) {
         let error = Some(peer_error(Code::Stopped, why));
         let error = Message::SessionError(v1::AppendSessionError { session_id, error });
-        let _ = self.queue.push_bulk(error, 0);
+        let _ = self.queue.push_control(error);
     }
 }
 

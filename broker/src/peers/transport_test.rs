@@ -2,6 +2,7 @@
 
 mod request_test;
 mod session_test;
+mod shards_test;
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -10,6 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use chronik_client::rpc;
+use chronik_telemetry::shards::Shards;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
@@ -26,12 +29,11 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::transport::Server;
-use tonic::transport::server::TcpIncoming;
+use tonic::service::Routes;
 use uuid::Uuid;
 
 use super::endpoint::{AppendRequests, AppendResults};
-use super::link::{SESSION_APPENDS_MAX, SESSION_BYTES_MAX};
+use super::session_window::{SESSION_APPENDS_MAX, SESSION_BYTES_MIN};
 use super::*;
 use crate::replica::Stopped;
 use crate::replica::codec::log_id;
@@ -66,7 +68,8 @@ fn vote(term: u64, broker: BrokerId) -> Vote {
 struct FakeReplica {
     id: ReplicaId,
     turns: Arc<Semaphore>,
-    received: Arc<Mutex<Vec<u64>>>,
+    /// The thread that handled each append.
+    received: Arc<Mutex<Vec<std::thread::ThreadId>>>,
     vote: Vote,
     /// Stops with an error instead of answering this log index.
     fails_at: Option<u64>,
@@ -115,7 +118,7 @@ impl RaftEndpoint for FakeReplica {
                 if fails_at == Some(index) {
                     return Err(Stopped("as the test wants".to_owned()));
                 }
-                received.lock().push(index);
+                received.lock().push(std::thread::current().id());
                 Ok(Ok(last))
             }
         });
@@ -215,13 +218,28 @@ impl Drop for Node {
 }
 
 async fn node(broker_id: BrokerId, address: Option<SocketAddr>) -> Node {
+    node_with(
+        broker_id,
+        address,
+        Shards::default(),
+        Arc::new(GrpcConnector::default()),
+    )
+    .await
+}
+
+async fn node_with(
+    broker_id: BrokerId,
+    address: Option<SocketAddr>,
+    shards: Shards,
+    connector: Arc<dyn Connector>,
+) -> Node {
     let address = address.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 0)));
     let listener = TcpListener::bind(address).await.unwrap();
     let address = listener.local_addr().unwrap();
     let groups = Arc::new(FakeGroups::default());
     let stop = CancellationToken::new();
     let (behind_sender, behind) = mpsc::channel(16);
-    let (peers, nudged) = Peers::new(PeersOptions {
+    let options = PeersOptions {
         link_bytes: LINK_BYTES_MAX,
         broker_id,
         incarnation: Uuid::new_v4(),
@@ -233,16 +251,15 @@ async fn node(broker_id: BrokerId, address: Option<SocketAddr>) -> Node {
         fill_throttle: Throttle::of(NonZeroU64::new(100)),
         is_disk_stuck: watch::channel(false).1,
         stop: stop.clone(),
-    });
-    let router = Server::builder().add_service(peers.service());
-    let stopped = stop.clone();
-    tokio::spawn(async move {
-        let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-        tokio::select! {
-            () = stopped.cancelled() => {}
-            served = router.serve_with_incoming(incoming) => served.unwrap(),
-        }
-    });
+    };
+    let (peers, nudged) = Peers::with_connector(options, connector, Arc::default());
+    let server = rpc::serve_on_shards(
+        listener,
+        Routes::new(peers.service()),
+        Default::default(),
+        shards,
+    );
+    tokio::spawn(stop.clone().run_until_cancelled_owned(server));
     Node {
         peers,
         nudged,

@@ -172,7 +172,7 @@ impl Parts {
         };
         let connector = host
             .connector
-            .unwrap_or_else(|| Arc::new(GrpcConnector(client.cluster())));
+            .unwrap_or_else(|| Arc::new(GrpcConnector(client.cluster(), shards.clone())));
         let (peers, nudges) =
             Peers::with_connector(peers_options, connector, folder_watch.folder());
         let (wanted, upkeep_wanted) = mpsc::unbounded_channel();

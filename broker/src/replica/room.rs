@@ -20,8 +20,8 @@ use super::raft_config::{AppendRequest, EntryData};
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of requests that are read ahead while the first one waits. Higher than the leader's send window
-/// (`peers/link.rs`), which also limits their size.
-const HELD_MAX: usize = 16;
+/// (`peers/session_window.rs`), which also limits their size.
+const HELD_MAX: usize = 256;
 
 /// The requests of one session, in order.
 pub struct Requests {

@@ -353,6 +353,11 @@ impl Faults {
                 let rest: Vec<BrokerId> = brokers.iter().copied().filter(|b| *b != one).collect();
                 self.part(now_ms + span, &[one], &rest, cluster);
             }
+            10 if one != other && random.random_bool(0.6) => {
+                let is_silent = random.random();
+                event!("a connection between {one} and {other} breaks (silently: {is_silent})");
+                cluster.network.break_one(one, other, is_silent);
+            }
             10 if one != other => {
                 event!("connections between {one} and {other} are reset");
                 cluster.network.reset(one, other);

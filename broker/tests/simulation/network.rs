@@ -15,6 +15,7 @@ use chronik_types::id::BrokerId;
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -84,6 +85,8 @@ struct Side {
     writer: Option<Waker>,
     /// The machine lost its power, and so forgot the connection without closing it.
     is_forgotten: bool,
+    /// No further frame reaches this side, as behind a firewall that has dropped the connection.
+    is_silenced: bool,
 }
 
 enum Packet {
@@ -115,7 +118,9 @@ impl Network {
 
     /// The connector through which `from` calls other brokers. An address is a broker's number.
     pub fn connector(&self, from: BrokerId) -> Arc<dyn Connector> {
+        let shard_count = self.lock().random.random_range(1..=3);
         Arc::new(Caller {
+            shard_count,
             network: self.clone(),
             from,
         })
@@ -187,24 +192,22 @@ impl Network {
     /// Resets every connection between two brokers. Packets in flight are lost.
     pub fn reset(&self, one: BrokerId, other: BrokerId) {
         let mut inner = self.lock();
-        let between = |connection: &Connection| {
-            let [a, b] = &connection.sides;
-            (a.broker, b.broker) == (one, other) || (b.broker, a.broker) == (one, other)
+        for id in inner.between(one, other) {
+            inner.reset(id);
+        }
+    }
+
+    /// Resets one of the connections between two brokers, or silences one of its directions for good.
+    pub fn break_one(&self, one: BrokerId, other: BrokerId, is_silent: bool) {
+        let inner = &mut *self.lock();
+        let Some(&id) = inner.between(one, other).choose(&mut inner.random) else {
+            return;
         };
-        let ids: Vec<u64> = inner
-            .connections
-            .iter()
-            .filter(|(_, connection)| between(connection))
-            .map(|(id, _)| *id)
-            .collect();
-        for id in ids {
-            for side in 0..2 {
-                if let Some(connection) = inner.connections.get_mut(&id) {
-                    connection.sides[side].travelling.clear();
-                    connection.sides[side].travelling_bytes = 0;
-                }
-                inner.send(id, side, Packet::Reset);
-            }
+        if is_silent {
+            let side = inner.random.random_range(0..2);
+            inner.connections.get_mut(&id).unwrap().sides[side].is_silenced = true;
+        } else {
+            inner.reset(id);
         }
     }
 
@@ -242,6 +245,24 @@ impl Inner {
     fn sides_of(&mut self, broker: BrokerId) -> impl Iterator<Item = &mut Side> {
         let sides = self.connections.values_mut().flat_map(|c| &mut c.sides);
         sides.filter(move |side| side.broker == broker)
+    }
+
+    fn between(&self, one: BrokerId, other: BrokerId) -> Vec<u64> {
+        let between = self.connections.iter().filter(|(_, connection)| {
+            let [a, b] = &connection.sides;
+            (a.broker, b.broker) == (one, other) || (b.broker, a.broker) == (one, other)
+        });
+        between.map(|(id, _)| *id).collect()
+    }
+
+    fn reset(&mut self, id: u64) {
+        for side in 0..2 {
+            if let Some(connection) = self.connections.get_mut(&id) {
+                connection.sides[side].travelling.clear();
+                connection.sides[side].travelling_bytes = 0;
+            }
+            self.send(id, side, Packet::Reset);
+        }
     }
 
     fn is_cut(&self, from: BrokerId, to: BrokerId) -> bool {
@@ -317,6 +338,7 @@ impl Inner {
                 is_held_up: false,
                 writer: None,
                 is_forgotten: false,
+                is_silenced: false,
             }
         });
         self.connections.insert(id, Connection { sides });
@@ -344,6 +366,9 @@ impl Inner {
             .back()
             .map_or(at_ms, |last| last.0.max(at_ms));
         if let Packet::Frame(bytes) = &packet {
+            if side.is_silenced {
+                return;
+            }
             side.travelling_bytes += bytes.len();
         }
         side.travelling.push_back((at_ms, packet));

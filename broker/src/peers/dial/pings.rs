@@ -1,6 +1,9 @@
-//! Serves a dialled connection: reads its answers, sends pings, and reports when the peer falls silent.
+//! Serves a dialled link: reads the answers on its first connection, sends pings, and reports when the peer is silent.
+//!
+//! Invariant: the first connection alone gives the link its state. Any connection that ends or stays silent ends all.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_proto::v1;
@@ -8,6 +11,7 @@ use tokio::time::{Instant, sleep_until};
 use v1::peer_message::Message;
 
 use super::{DialError, Dialled, Ends, LinkTiming, next_frame};
+use crate::peers::connection::Connection;
 use crate::peers::link::Link;
 use crate::peers::silence::Silence;
 use crate::peers::state::LinkState;
@@ -15,33 +19,39 @@ use crate::peers::state::LinkState;
 /// A silent connection is closed after this many times `LinkTiming::silence`.
 const SILENCES_MAX: u32 = 3;
 
-/// Returns why the connection ended.
+/// Returns why the link ended.
 pub(super) async fn run(
     link: &Link,
-    connection: Dialled,
+    mut dialled: Dialled,
     ends: Ends,
     timing: LinkTiming,
     is_stuck: impl Fn() -> bool,
 ) -> DialError {
-    let Dialled {
-        queue,
-        mut inbound,
-        incarnation,
-    } = connection;
-    link.connected(queue.clone(), incarnation);
+    let connections = &dialled.connections.0;
+    link.connected(connections, dialled.incarnation, dialled.has_windows);
     let mut silence = Silence::new(timing, Instant::now());
     // The first ping leaves at once: it shows the peer that it is reached.
     let mut ping_at = Instant::now();
     let mut timer = pin!(sleep_until(ping_at));
-    let mut sequence = 0u64;
+    let mut last_round_trip = Duration::MAX;
     let mut one_way = false;
     loop {
         tokio::select! {
             biased;
-            frame = next_frame(&mut inbound) => match frame {
+            Some(ended) = dialled.readers.join_next() => return ended.unwrap_or_else(DialError::from),
+            frame = next_frame(&mut dialled.inbound) => match frame {
                 Ok(frame) => {
                     silence.frame_arrived(Instant::now());
-                    one_way = link.receive(frame).unwrap_or(one_way);
+                    if let Some(pong) = connections[0].receive(frame) {
+                        link.pong_arrived(&pong);
+                        one_way = pong.unreached;
+                        let round_trip = ends.beat.elapsed().saturating_sub(Duration::from_micros(pong.sequence));
+                        if dialled.has_windows {
+                            // One late pong changes nothing.
+                            link.set_round_trip(round_trip.min(last_round_trip));
+                        }
+                        last_round_trip = round_trip;
+                    }
                     // Only changes are published.
                     link.set_state(if one_way { LinkState::OneWay } else { LinkState::Up });
                     continue;
@@ -61,13 +71,17 @@ pub(super) async fn run(
         let unanswered = now >= silence.deadline();
         if now >= ping_at {
             ping_at = next_ping(ends.beat, now, timing.ping_interval);
-            sequence = sequence.wrapping_add(1);
-            let ping = Message::Ping(v1::PeerPing {
-                sequence,
-                unanswered,
-            });
-            if queue.push_control(ping).is_err() {
-                return DialError::Closed;
+            // The pong returns it.
+            let sequence = (now - ends.beat).as_micros() as u64;
+            if let Err(error) = send_pings(
+                connections,
+                v1::PeerPing {
+                    sequence,
+                    unanswered,
+                },
+                timing,
+            ) {
+                return error;
             }
         }
         if unanswered {
@@ -77,6 +91,23 @@ pub(super) async fn run(
             timer.as_mut().reset(ping_at.min(silence.deadline()));
         }
     }
+}
+
+fn send_pings(
+    connections: &[Arc<Connection>],
+    first: v1::PeerPing,
+    timing: LinkTiming,
+) -> Result<(), DialError> {
+    let pushed = connections[0].queue.push_control(Message::Ping(first));
+    pushed.map_err(|_| DialError::Closed)?;
+    for other in &connections[1..] {
+        // Counted in pings, so that a pause of this process is no silence of the peer.
+        let silence = timing.ping_interval * other.beat().map_err(|_| DialError::Closed)?;
+        if silence > timing.silence * SILENCES_MAX {
+            return Err(DialError::Silent(silence));
+        }
+    }
+    Ok(())
 }
 
 /// The time of the next ping. All links of a broker ping at the same times, so that an idle process wakes once for all.

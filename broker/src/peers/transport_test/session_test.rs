@@ -4,7 +4,7 @@ use super::*;
 
 type Output<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
-async fn session<'a>(
+pub(super) async fn session<'a>(
     client: &'a mut ReplicaClient,
 ) -> (
     mpsc::UnboundedSender<AppendEntriesRequest<TypeConfig>>,
@@ -19,7 +19,7 @@ async fn session<'a>(
     (sender, output)
 }
 
-async fn next(output: &mut Output<'_>) -> Result<Option<u64>, String> {
+pub(super) async fn next(output: &mut Output<'_>) -> Result<Option<u64>, String> {
     match timeout(LIMIT, output.next())
         .await
         .expect("an answer in time")
@@ -38,11 +38,20 @@ async fn appends_are_answered_in_their_order() {
     let mut client = one.client(5, replica(TWO)).await;
     let (input, mut output) = session(&mut client).await;
     for index in 0..500 {
-        input.send(append(index, 3_000)).unwrap();
+        input
+            .send(append(
+                index,
+                if index % 100 == 0 { 900_000 } else { 3_000 },
+            ))
+            .unwrap();
     }
     for index in 0..500 {
         assert_eq!(next(&mut output).await, Ok(Some(index)));
     }
+    assert!(
+        one.peers.inner.options.metrics.peer_appends_split.get() > 0,
+        "a link's first window is small"
+    );
     drop(input);
     assert_eq!(next(&mut output).await, Err("ended".to_owned()));
 }
@@ -147,7 +156,9 @@ async fn a_slow_group_gets_back_pressure_and_delays_no_other() {
         .await
         .unwrap();
     let (input, mut quick_output) = session(&mut quick_client).await;
-    for index in 0..200 {
+    let deadline = Instant::now() + LIMIT;
+    for index in (0..).take_while(|index| *index < 200 || *taken.lock() <= SESSION_APPENDS_MAX) {
+        assert!(Instant::now() < deadline, "the window does not fill");
         input.send(append(index, 50_000)).unwrap();
         assert!(futures::poll!(slow_output.next()).is_pending());
         assert_eq!(next(&mut quick_output).await, Ok(Some(index)));
@@ -183,7 +194,7 @@ async fn messages_without_records_pass_an_exhausted_throttle() {
     let (one, two) = pair().await;
     let mut clients = Vec::new();
     // More than enough sessions to use up the link's budget.
-    for group in 1..=2 * LINK_BYTES_MAX / SESSION_BYTES_MAX {
+    for group in 1..=2 * LINK_BYTES_MAX / SESSION_BYTES_MIN {
         // Like a follower with a full disk, it answers nothing.
         let full = two.groups.add(group as u64, FakeReplica::new(replica(TWO)));
         full.turns.forget_permits(1_000_000);

@@ -104,6 +104,7 @@ impl Connector for CuttableConnector {
         &self,
         _name: &str,
         address: &str,
+        _shard: usize,
         _timing: LinkTiming,
         outbound: FrameStream,
     ) -> BoxFuture<'static, Result<Frames, ConnectError>> {

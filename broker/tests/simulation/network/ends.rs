@@ -119,13 +119,20 @@ impl Drop for HangUp {
 pub(super) struct Caller {
     pub(super) network: Network,
     pub(super) from: BrokerId,
+    /// They all run on the one runtime of the process.
+    pub(super) shard_count: usize,
 }
 
 impl Connector for Caller {
+    fn shard_count(&self) -> usize {
+        self.shard_count
+    }
+
     fn connect(
         &self,
         _name: &str,
         address: &str,
+        _shard: usize,
         _timing: LinkTiming,
         outbound: FrameStream,
     ) -> BoxFuture<'static, Result<Frames, ConnectError>> {

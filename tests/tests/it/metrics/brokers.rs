@@ -34,7 +34,7 @@ fn raft_metrics_follow_a_partition_through_load_rest_a_failure_and_a_move() {
         "broker",
         "raft_groups{role=leader} = 1; raft_groups{role=follower} = 2; raft_term > 0; raft_in_sync_replicas = 3;
         raft_voters = 3; raft_quorum_size = 2; campaigns_total > 0; leaders_elected_total > 0;
-        raft_last_election_timestamp_seconds > 1.7e9; peers_connected = 6;
+        raft_last_election_timestamp_seconds > 1.7e9; peers_connected = 6; peer_connections > 5;
         raft_votes_received_total{kind=vote,outcome=granted} > 0; raft_rpc_calls_total{kind=vote} > 0;
         raft_last_heartbeat_timestamp_seconds > 1.7e9; partition_reports_total > 0; partitions_led = 1",
     );
@@ -51,6 +51,9 @@ fn raft_metrics_follow_a_partition_through_load_rest_a_failure_and_a_move() {
 
 fn load_is_counted(cluster: &Cluster) {
     let kcat = Kcat::of(cluster, "orders", DEADLINE);
+    // Larger than the window of a new link.
+    kcat.write("", &"a".repeat(300_000));
+    cluster.expect_metrics("broker", "peer_appends_split_total > 0");
     let load = || kcat.write("-X batch.num.messages=1", &"a\n".repeat(1_000));
     under_load(load, || {
         cluster.expect_metrics(

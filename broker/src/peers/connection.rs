@@ -1,0 +1,245 @@
+//! One connection of a link, with the sessions and requests that wait for answers on it.
+//!
+//! Invariant: everything sent is either answered, or fails when the connection ends. A session or request never moves
+//! to another connection, so a lost append always ends its session with an error.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use chronik_proto::v1;
+use chronik_types::id::{BrokerId, RaftGroupId};
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+use v1::peer_answer::Answer;
+use v1::peer_message::Message;
+
+use super::codec::Route;
+use super::link::LinkError;
+use super::queue::{Closed, FrameQueue};
+use super::session_window::SESSION_APPENDS_MAX;
+
+/// An unused connection gets only every so many pings, so that an idle shard sleeps.
+const IDLE_BEATS: u32 = 20;
+
+/// What a session receives.
+#[derive(Debug)]
+pub enum SessionEvent {
+    Answer(v1::AppendAnswer),
+    Error(LinkError),
+}
+
+/// Closed by the task that dialled it.
+pub struct Connection {
+    peer: BrokerId,
+    pub queue: Arc<FrameQueue>,
+    /// Lock order: this before the queue.
+    waiting: Mutex<Waiting>,
+}
+
+#[derive(Default)]
+struct Waiting {
+    sessions: HashMap<u64, mpsc::Sender<SessionEvent>>,
+    requests: HashMap<u64, oneshot::Sender<Result<Answer, LinkError>>>,
+    last_id: u64,
+    awaits_pong: bool,
+    /// Calls of `beat` since the last frame arrived or the last ping left.
+    quiet_beats: u32,
+}
+
+impl Connection {
+    pub fn new(peer: BrokerId, queue: Arc<FrameQueue>) -> Arc<Connection> {
+        Arc::new(Connection {
+            peer,
+            queue,
+            waiting: Mutex::default(),
+        })
+    }
+
+    pub fn open_session(self: Arc<Self>, route: Route) -> Result<ReplicationSession, LinkError> {
+        // Room for the answers to a full window, plus one error.
+        let (sender, events) = mpsc::channel(SESSION_APPENDS_MAX + 1);
+        let mut waiting = self.waiting.lock();
+        let id = waiting.next_id();
+        let open = v1::AppendSessionOpen {
+            session_id: id,
+            route: Some(route.into()),
+        };
+        self.send(route.group, Message::SessionOpen(open), 0)?;
+        waiting.sessions.insert(id, sender);
+        drop(waiting);
+        Ok(ReplicationSession {
+            connection: self,
+            group: route.group,
+            id,
+            events,
+        })
+    }
+
+    pub async fn request(
+        &self,
+        route: Route,
+        request: v1::peer_request::Request,
+    ) -> Result<Answer, LinkError> {
+        let (sender, answer) = oneshot::channel();
+        let id = {
+            let mut waiting = self.waiting.lock();
+            let request_id = waiting.next_id();
+            let message = v1::PeerRequest {
+                request_id,
+                route: Some(route.into()),
+                request: Some(request),
+            };
+            let pushed = self.queue.push_control(Message::Request(message));
+            pushed.map_err(|Closed| LinkError::Broken(self.peer))?;
+            waiting.requests.insert(request_id, sender);
+            request_id
+        };
+        // A caller that stops waiting must not leave its entry behind.
+        let _forget = OnDrop(|| drop(self.waiting.lock().requests.remove(&id)));
+        answer.await.unwrap_or(Err(LinkError::Broken(self.peer)))
+    }
+
+    /// Fails every session and request, and all later ones.
+    pub fn close(&self) {
+        let mut waiting = self.waiting.lock();
+        self.queue.close();
+        *waiting = Waiting::default();
+    }
+
+    /// For all but the first connection of a link, with each of that one's pings: sends a ping if one is needed.
+    /// Returns for how many beats the peer has sent nothing although it owes a pong.
+    pub fn beat(&self) -> Result<u32, Closed> {
+        let mut waiting = self.waiting.lock();
+        waiting.quiet_beats += 1;
+        if waiting.awaits_pong {
+            return Ok(waiting.quiet_beats);
+        }
+        if self.queue.take_was_used() || waiting.quiet_beats >= IDLE_BEATS {
+            (waiting.awaits_pong, waiting.quiet_beats) = (true, 0);
+            self.queue
+                .push_control(Message::Ping(v1::PeerPing::default()))?;
+        }
+        Ok(0)
+    }
+
+    /// Passes the answers in one frame to the sessions and requests that wait for them. Returns its last pong.
+    pub fn receive(&self, frame: v1::PeerFrame) -> Option<v1::PeerPong> {
+        let mut last_pong = None;
+        let mut waiting = self.waiting.lock();
+        for message in frame.messages {
+            match message.message {
+                Some(Message::AppendAnswer(answer)) => {
+                    waiting.deliver(answer.session_id, SessionEvent::Answer(answer));
+                }
+                Some(Message::SessionError(error)) => {
+                    waiting.deliver(
+                        error.session_id,
+                        SessionEvent::Error(self.error(error.error)),
+                    );
+                    waiting.sessions.remove(&error.session_id);
+                }
+                Some(Message::Answer(answer)) => {
+                    let Some(caller) = waiting.requests.remove(&answer.request_id) else {
+                        continue;
+                    };
+                    let result = match answer.answer {
+                        Some(Answer::Error(error)) => Err(self.error(Some(error))),
+                        Some(answer) => Ok(answer),
+                        None => Err(self.error(None)),
+                    };
+                    // Fails if the caller has stopped waiting, which is fine.
+                    let _ = caller.send(result);
+                }
+                Some(Message::Receipt(_)) => self.queue.receipt_arrived(Instant::now()),
+                Some(Message::Pong(pong)) => last_pong = Some(pong),
+                _ => {}
+            }
+        }
+        waiting.quiet_beats = 0;
+        waiting.awaits_pong &= last_pong.is_none();
+        last_pong
+    }
+
+    fn send(&self, group: RaftGroupId, message: Message, size: usize) -> Result<(), LinkError> {
+        let pushed = self.queue.push_in_turn(group, message, size);
+        pushed.map_err(|Closed| LinkError::Broken(self.peer))
+    }
+
+    fn error(&self, error: Option<v1::PeerError>) -> LinkError {
+        let error = error.unwrap_or_default();
+        match error.code() {
+            v1::peer_error::Code::UnknownReplica => LinkError::UnknownReplica(self.peer),
+            _ => LinkError::Refused {
+                peer: self.peer,
+                message: error.message,
+            },
+        }
+    }
+}
+
+impl Waiting {
+    fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+
+    /// Passes an event to its session. A full queue means that there were more answers than appends. They can no longer
+    /// be matched, so the session ends.
+    fn deliver(&mut self, session_id: u64, event: SessionEvent) {
+        if let Some(session) = self.sessions.get(&session_id)
+            && session.try_send(event).is_err()
+        {
+            self.sessions.remove(&session_id);
+        }
+    }
+}
+
+/// Replication of one group over one connection. Ends with the connection.
+pub struct ReplicationSession {
+    connection: Arc<Connection>,
+    group: RaftGroupId,
+    id: u64,
+    events: mpsc::Receiver<SessionEvent>,
+}
+
+impl ReplicationSession {
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// Sends an append made for this session.
+    pub fn send(&self, append: v1::AppendEntries, size: usize) -> Result<(), LinkError> {
+        self.connection
+            .send(self.group, Message::Append(append), size)
+    }
+
+    /// The next answer; an error once the connection is gone.
+    pub async fn receive(&mut self) -> SessionEvent {
+        match self.events.recv().await {
+            Some(event) => event,
+            None => SessionEvent::Error(LinkError::Broken(self.connection.peer)),
+        }
+    }
+}
+
+impl Drop for ReplicationSession {
+    fn drop(&mut self) {
+        self.connection.waiting.lock().sessions.remove(&self.id);
+        let close = v1::AppendSessionClose {
+            session_id: self.id,
+        };
+        // If the connection is closing, the peer's side of the session ends with it.
+        let _ = self
+            .connection
+            .send(self.group, Message::SessionClose(close), 0);
+    }
+}
+
+struct OnDrop<F: FnMut()>(F);
+
+impl<F: FnMut()> Drop for OnDrop<F> {
+    fn drop(&mut self) {
+        (self.0)();
+    }
+}

@@ -1,0 +1,183 @@
+//! Decides whose appends leave next. Raft groups take turns, in one line for each size of message.
+//!
+//! Invariant: the messages of one group keep their order, also across its sessions. At most one append is partly sent.
+
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, VecDeque};
+
+use chronik_proto::v1;
+use chronik_types::id::RaftGroupId;
+use prometheus_client::metrics::counter::Counter;
+use v1::peer_message::Message;
+
+use super::link_window::Room;
+use super::pieces::Pieces;
+
+/// Size limit of a frame's appends. A larger append shares its frame only with small messages.
+pub const FRAME_SIZE_MAX: usize = 1024 * 1024;
+const FRAME_SIZE_MIN: usize = 16 * 1024;
+/// Counted for each message in addition to its payload.
+pub const MESSAGE_OVERHEAD: usize = 64;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SizeClass {
+    /// Goes first, and may pass a full window.
+    Small,
+    Medium,
+    /// May go in pieces.
+    Large,
+}
+
+impl SizeClass {
+    pub fn of(bytes: usize) -> SizeClass {
+        match bytes {
+            0..=4_096 => SizeClass::Small,
+            4_097..=65_536 => SizeClass::Medium,
+            _ => SizeClass::Large,
+        }
+    }
+}
+
+struct Queued {
+    group: RaftGroupId,
+    message: Message,
+    size: usize,
+}
+
+/// The unsent messages of the sessions of one connection.
+#[derive(Default)]
+pub struct Turns {
+    /// The first message of each group, by `SizeClass`.
+    lines: [VecDeque<Queued>; 3],
+    /// The others. A group is listed for as long as it has a first message.
+    later: HashMap<RaftGroupId, VecDeque<Queued>>,
+    /// Takes all turns of the large messages until it is sent.
+    begun: Option<(RaftGroupId, Pieces)>,
+    is_large_next: bool,
+    count: usize,
+    pub appends_split: Counter,
+}
+
+impl Turns {
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    pub fn push(&mut self, group: RaftGroupId, message: Message, payload_bytes: usize) {
+        let size = payload_bytes + MESSAGE_OVERHEAD;
+        let queued = Queued {
+            group,
+            message,
+            size,
+        };
+        self.count += 1;
+        match self.later.entry(group) {
+            Entry::Occupied(later) => later.into_mut().push_back(queued),
+            Entry::Vacant(later) => {
+                later.insert(VecDeque::new());
+                self.line(SizeClass::of(size)).push_back(queued);
+            }
+        }
+    }
+
+    /// Passes the messages for one frame to `add`, and returns their size.
+    pub fn take(&mut self, room: Room, add: &mut impl FnMut(Message)) -> usize {
+        let share_bytes = match room {
+            Room::Open { share_bytes } => share_bytes,
+            Room::Full { small_bytes } => {
+                return self.take_small(small_bytes.min(FRAME_SIZE_MAX), add);
+            }
+        };
+        let limit = (share_bytes / 4).clamp(FRAME_SIZE_MIN, FRAME_SIZE_MAX);
+        let (mut small, mut others) = (0, 0);
+        loop {
+            small += self.take_small(limit.saturating_sub(small), add);
+            let has_large = self.begun.is_some() || !self.line(SizeClass::Large).is_empty();
+            let is_large =
+                has_large && (self.is_large_next || self.line(SizeClass::Medium).is_empty());
+            // The first one always fits.
+            let left = if others == 0 {
+                usize::MAX
+            } else {
+                limit.saturating_sub(others)
+            };
+            let taken = if is_large {
+                self.take_large(left, limit, share_bytes)
+            } else {
+                self.take_whole(SizeClass::Medium, left)
+            };
+            let Some((message, size)) = taken else {
+                return small + others;
+            };
+            self.is_large_next = !is_large;
+            others += size;
+            add(message);
+        }
+    }
+
+    fn take_small(&mut self, limit: usize, add: &mut impl FnMut(Message)) -> usize {
+        let mut taken = 0;
+        while let Some((message, size)) = self.take_whole(SizeClass::Small, limit - taken) {
+            taken += size;
+            add(message);
+        }
+        taken
+    }
+
+    fn take_whole(&mut self, class: SizeClass, left: usize) -> Option<(Message, usize)> {
+        self.line(class).front().filter(|next| next.size <= left)?;
+        let next = self.line(class).pop_front()?;
+        self.end_turn(next.group);
+        Some((next.message, next.size))
+    }
+
+    /// Only an append above the connection's share of the window goes in pieces, so a fast link copies nothing.
+    fn take_large(
+        &mut self,
+        left: usize,
+        piece_bytes: usize,
+        share_bytes: usize,
+    ) -> Option<(Message, usize)> {
+        let line = &mut self.lines[SizeClass::Large as usize];
+        if self.begun.is_none()
+            && let Some(Queued {
+                group,
+                message: Message::Append(append),
+                size,
+            }) = line.front()
+            && *size > share_bytes
+        {
+            self.begun = Some((*group, Pieces::of(append)));
+            self.appends_split.inc();
+            line.pop_front();
+        }
+        let Some((group, pieces)) = &mut self.begun else {
+            return self.take_whole(SizeClass::Large, left);
+        };
+        if left < piece_bytes {
+            return None;
+        }
+        let (group, piece) = (*group, pieces.take(piece_bytes));
+        if pieces.is_empty() {
+            self.begun = None;
+            self.end_turn(group);
+        }
+        let size = piece.data.len();
+        Some((Message::AppendPiece(piece), size))
+    }
+
+    /// The group's next message goes to the end of its line.
+    fn end_turn(&mut self, group: RaftGroupId) {
+        self.count -= 1;
+        if let Entry::Occupied(mut later) = self.later.entry(group) {
+            match later.get_mut().pop_front() {
+                Some(next) => self.line(SizeClass::of(next.size)).push_back(next),
+                None => drop(later.remove()),
+            }
+        }
+    }
+
+    fn line(&mut self, class: SizeClass) -> &mut VecDeque<Queued> {
+        &mut self.lines[class as usize]
+    }
+}
