@@ -11,6 +11,7 @@
 )]
 
 mod boot;
+mod depths;
 mod disk;
 mod faults;
 mod host;
@@ -40,6 +41,9 @@ use trace::LogLines;
 
 /// Seeds of `make test`. `make test-all` runs more.
 const SEEDS: Range<u64> = 0..6;
+/// A test that needs a certain event tries these until one has it. Any change of timing gives each seed another run, so
+/// the event must be so common that some of them always do.
+const SEARCHED_SEEDS: Range<u64> = 0..100;
 /// Processes that run at the same time.
 const PARALLEL: usize = 2;
 /// Longer than a run takes on any machine. A run that exceeds it is in an endless loop.
@@ -198,21 +202,26 @@ fn a_seed_gives_the_same_run_twice() {
     assert!(other != once, "another seed gives the same run");
 }
 
-/// At least one of the seeds must fail because of the sabotage, with an error that contains one of `found`.
-fn is_caught(sabotage: Sabotage, seeds: Range<u64>, found: &[&str]) {
-    for seed in seeds.clone() {
-        let (result, text) = run_alone(seed, sabotage, &[]);
-        if let Err(why) = result {
-            println!("{sabotage:?}: {why}");
-            let is_expected = found.iter().any(|part| why.contains(part));
-            assert!(
-                is_expected,
-                "seed {seed} failed in another way: {why}\n{text}"
-            );
-            return;
-        }
-    }
-    panic!("none of the seeds {seeds:?} finds {sabotage:?}");
+/// Runs seeds until one ends as wanted.
+fn search(sabotage: Sabotage, mut is_wanted: impl FnMut(&Result<String, String>) -> bool) {
+    let found = SEARCHED_SEEDS.into_iter().any(|seed| {
+        let (result, _) = run_alone(seed, sabotage, &[]);
+        println!("{sabotage:?}: {result:?}");
+        is_wanted(&result)
+    });
+    assert!(
+        found,
+        "none of the seeds {SEARCHED_SEEDS:?} ended as wanted"
+    );
+}
+
+/// A seed must fail with an error that contains one of `found`. Others may break another promise first.
+fn is_caught(sabotage: Sabotage, found: &[&str]) {
+    search(sabotage, |result| {
+        result
+            .as_ref()
+            .is_err_and(|why| found.iter().any(|part| why.contains(part)))
+    });
 }
 
 const TWO_LEADERS: &str = "two leaders in one epoch";
@@ -221,13 +230,12 @@ const TWO_LEADERS: &str = "two leaders in one epoch";
 fn a_disk_that_lies_about_fsync_is_detected() {
     // WAL frames whose fsync was confirmed are missing.
     let torn = ".wal is corrupt at byte";
-    is_caught(Sabotage::LyingDisks, 0..10, &[torn, TWO_LEADERS]);
+    is_caught(Sabotage::LyingDisks, &[torn, TWO_LEADERS]);
 }
 
 #[test]
 fn forgotten_votes_are_detected() {
-    // In seed 0, the forgotten votes let a leader start in an earlier epoch instead.
-    is_caught(Sabotage::ForgetVotes, 1..40, &[TWO_LEADERS]);
+    is_caught(Sabotage::ForgetVotes, &[TWO_LEADERS]);
 }
 
 #[test]
@@ -239,5 +247,5 @@ fn acks_before_the_commit_are_detected() {
         // A producer goes on behind a batch that is lost, and is out of order for ever.
         "cannot write to group",
     ];
-    is_caught(Sabotage::AckBeforeCommit, 30..80, &found);
+    is_caught(Sabotage::AckBeforeCommit, &found);
 }

@@ -16,6 +16,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
 use crate::invariants::BatchKey;
+use crate::invariants::order_holds::OrderHolds;
 use crate::plan::{GroupPlan, Plan, Sabotage};
 use crate::requests::Ask;
 use crate::trace::event;
@@ -23,6 +24,9 @@ use crate::transit::Transit;
 
 /// How long a client waits for an answer.
 pub const ANSWER_LIMIT_MS: u64 = 3_000;
+
+/// How often an idempotent producer repeats a batch that is in flight, in each millisecond.
+const REPEATS: f64 = 0.002;
 
 /// Length of a quiet period.
 const QUIET_MS: u64 = 1_500;
@@ -37,6 +41,8 @@ pub enum Kind {
 pub enum Outcome {
     /// Acknowledged with acks=all, so it must be durable.
     Acked(Appended, BatchKey),
+    /// Acknowledged with acks=1.
+    OnLeader(Appended, BatchKey),
     /// Certainly not appended, and never sent again.
     Refused(BatchKey, AppendError),
 }
@@ -121,7 +127,13 @@ impl Producer {
         self.batches.is_empty()
     }
 
-    pub fn step(&mut self, now_ms: u64, transit: &mut Transit, random: &mut StdRng) {
+    pub fn step(
+        &mut self,
+        now_ms: u64,
+        transit: &mut Transit,
+        random: &mut StdRng,
+        order: &mut OrderHolds,
+    ) {
         let mut has_timed_out = false;
         for batch in &mut self.batches {
             if let State::Sent { until_ms, .. } = batch.state
@@ -153,18 +165,26 @@ impl Producer {
         };
         if !self.is_stopped && self.batches.len() < in_flight_max {
             let batch = self.make_batch(random);
+            if self.kind != Kind::Idempotent {
+                order.sent(self.client, batch.key);
+            }
             self.batches.push_back(batch);
             self.resume_at_ms = now_ms + self.pace_ms;
         }
         let (client, target, group, acks) = (self.client, self.target, self.group, self.sent_acks);
         for batch in &mut self.batches {
-            if batch.state == State::Waiting {
+            // As after a lost connection: only the answer to the copy arrives.
+            let repeats = self.kind == Kind::Idempotent
+                && batch.state != State::Done
+                && random.random_bool(REPEATS);
+            if batch.state == State::Waiting || repeats {
                 let ask = Ask::Produce(batch.bytes.clone(), acks, None);
                 let request = transit.send(client, target, group, ask, random);
-                batch.state = State::Sent {
-                    request,
-                    until_ms: now_ms + ANSWER_LIMIT_MS,
+                let until_ms = match batch.state {
+                    State::Sent { until_ms, .. } => until_ms,
+                    _ => now_ms + ANSWER_LIMIT_MS,
                 };
+                batch.state = State::Sent { request, until_ms };
             }
         }
     }
@@ -188,8 +208,10 @@ impl Producer {
                 batch.state = State::Done;
                 self.has_succeeded = true;
                 self.is_known = true;
-                let is_promised = self.kind != Kind::Plain(Acks::Leader);
-                return Ok(is_promised.then_some(Outcome::Acked(appended, key)));
+                return Ok(Some(match self.kind {
+                    Kind::Plain(Acks::Leader) => Outcome::OnLeader(appended, key),
+                    _ => Outcome::Acked(appended, key),
+                }));
             }
             Err(error) => error,
         };

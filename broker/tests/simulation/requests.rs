@@ -27,6 +27,7 @@ pub struct Request {
     pub ask: Ask,
 }
 
+#[derive(Clone)]
 pub enum Ask {
     Produce(Bytes, Acks, Option<Confirmation>),
     /// Ends a transaction.

@@ -8,12 +8,14 @@ use chronik_types::id::BrokerId;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
+use crate::depths::{Covered, Depths};
 use crate::faults::Faults;
 use crate::host::{Cluster, Host, Hosts};
 use crate::invariants::acked_records_survive::AckedRecordsSurvive;
 use crate::invariants::idempotent_once_in_order::IdempotentOnceInOrder;
 use crate::invariants::life_after_healing::LifeAfterHealing;
 use crate::invariants::one_leader_per_epoch::OneLeaderPerEpoch;
+use crate::invariants::order_holds::OrderHolds;
 use crate::invariants::reads_are_final::ReadsAreFinal;
 use crate::invariants::refused_stays_out::RefusedStaysOut;
 use crate::invariants::replicas_agree::ReplicasAgree;
@@ -38,6 +40,7 @@ struct Invariants {
     acked: AckedRecordsSurvive,
     idempotent: IdempotentOnceInOrder,
     leaders: OneLeaderPerEpoch,
+    order: OrderHolds,
     reads: ReadsAreFinal,
     refused: RefusedStaysOut,
     replicas: ReplicasAgree,
@@ -54,6 +57,7 @@ pub struct Summary {
     pub elections: usize,
     /// Time from the healing until all producers succeeded.
     pub healing_ms: u64,
+    pub in_flight: Covered,
 }
 
 struct Run {
@@ -68,6 +72,7 @@ struct Run {
     transactions: Vec<Transactions>,
     readers: Vec<Reader>,
     invariants: Invariants,
+    depths: Depths,
     published_revision: u64,
     elections: usize,
 }
@@ -104,6 +109,7 @@ pub fn run(
         transactions: Vec::new(),
         readers: Vec::new(),
         invariants: Invariants::default(),
+        depths: Depths::default(),
         published_revision: 1,
         elections: 0,
         random,
@@ -134,6 +140,7 @@ impl Run {
             acked: self.invariants.acked.count(),
             elections: self.elections,
             healing_ms,
+            in_flight: self.depths.covered,
         })
     }
 
@@ -273,6 +280,7 @@ impl Run {
         self.transit.step(now_ms, &mut self.hosts, &mut self.random);
         self.step_clients()?;
         self.step_hosts()?;
+        self.depths.observe(&self.hosts);
         self.observe()
     }
 
@@ -327,6 +335,9 @@ impl Run {
                                 let base = appended.base_offset;
                                 self.invariants.acked.acked(group, base, key)?;
                             }
+                            Some(Outcome::OnLeader(appended, key)) => {
+                                self.invariants.order.placed(key, appended.base_offset)?;
+                            }
                             Some(Outcome::Refused(key, error)) => {
                                 let why = error.to_string();
                                 self.invariants.refused.refused(group, key, why)?;
@@ -366,7 +377,8 @@ impl Run {
             }
         }
         for producer in &mut self.producers {
-            producer.step(now_ms, &mut self.transit, &mut self.random);
+            let order = &mut self.invariants.order;
+            producer.step(now_ms, &mut self.transit, &mut self.random, order);
         }
         for one in &mut self.transactions {
             let whole = &mut self.invariants.transactions;
@@ -421,6 +433,7 @@ impl Run {
                         invariants.acked.committed(*group, batch)?;
                         invariants.refused.committed(*group, batch)?;
                         invariants.idempotent.committed(*group, batch)?;
+                        invariants.order.committed(batch)?;
                         invariants.transactions.committed(batch)?;
                     }
                     match batches.last() {

@@ -27,6 +27,8 @@ const COORDINATORS_FROM: usize = 1_000;
 /// How often the producer aborts while it waits for an answer, in each millisecond and after an error.
 const GIVES_UP: f64 = 0.001;
 const GIVES_UP_AFTER_ERROR: f64 = 0.2;
+/// How often a batch or a marker is sent twice, so that the second meets the first in flight.
+const REPEATS: f64 = 0.05;
 const BATCHES_MAX: u32 = 4;
 /// A batch of a transaction.
 const ATTRIBUTES: i16 = 0x10;
@@ -149,6 +151,9 @@ impl Transactions {
             }
             (None, None) => return,
         };
+        if random.random_bool(REPEATS) {
+            transit.send(client, self.target, self.group, ask.clone(), random);
+        }
         let request = transit.send(client, self.target, self.group, ask, random);
         self.asked = Some((request, now_ms + ANSWER_LIMIT_MS));
     }

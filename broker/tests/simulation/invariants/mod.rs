@@ -5,6 +5,7 @@ pub mod acked_records_survive;
 pub mod idempotent_once_in_order;
 pub mod life_after_healing;
 pub mod one_leader_per_epoch;
+pub mod order_holds;
 pub mod reads_are_final;
 pub mod refused_stays_out;
 pub mod replicas_agree;
