@@ -25,7 +25,10 @@ use crate::replica::{Members, Replica};
 const FOLLOWER_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long all followers together may take. They are tried one after the other.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many entries a follower may lack and still be chosen to take over.
+/// How long entries in flight may take to be committed before a hand-over. A successor needs all of them, and on a slow
+/// link they would use up its time.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// How many committed entries a follower may lack and still be chosen to take over.
 const LAG_MAX: u64 = 64;
 /// Hand-overs at the same time.
 const PARALLEL_MAX: usize = 64;
@@ -79,6 +82,7 @@ async fn try_hand_over(replica: &Replica, wanted: &[ReplicaId]) -> HandOver {
         return HandOver::NoneReady;
     }
     let step = replica.step("broker.hand_over");
+    let _narrowed = replica.narrow(DRAIN_TIMEOUT).await;
     let deadline = Instant::now() + HAND_OVER_TIMEOUT;
     for follower in &followers {
         if !leadership.borrow().is_leader || Instant::now() >= deadline {
@@ -115,8 +119,8 @@ pub fn is_caught_up(replica: &Replica, follower: ReplicaId) -> bool {
         return false;
     };
     progress
-        .last_index
-        .is_none_or(|last| last.saturating_sub(matched) <= LAG_MAX)
+        .due_index
+        .is_none_or(|due| due.saturating_sub(matched) <= LAG_MAX)
 }
 
 /// Finds the followers that could take over from a stopping broker.

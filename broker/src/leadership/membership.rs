@@ -210,7 +210,7 @@ impl RecentEnds {
 
 fn log_end(replica: &Replica) -> Result<u64, MembershipError> {
     let progress = replica.progress().ok_or(MembershipError::NotLeader)?;
-    Ok(progress.last_index.unwrap_or(0))
+    Ok(progress.due_index.unwrap_or(0))
 }
 
 /// The new replicas in `wanted` that lack entries up to `end` and so must not vote yet. Current voters need not be

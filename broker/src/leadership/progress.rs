@@ -100,7 +100,7 @@ impl Follower {
 #[derive(Debug)]
 pub struct Followers {
     followers: BTreeMap<ReplicaId, Follower>,
-    /// The log end at the last observation, and the time of it.
+    /// The entry that was due at the last observation, and the time of it.
     seen: Option<(Option<u64>, Instant)>,
     is_settled: bool,
     lag_max: Duration,
@@ -134,7 +134,7 @@ impl Followers {
         reach: impl Fn(BrokerId) -> Reach,
         now: Instant,
     ) -> BTreeMap<BrokerId, FollowerState> {
-        let seen = self.seen.replace((progress.last_index, now));
+        let seen = self.seen.replace((progress.due_index, now));
         // A settled partition is not observed again until something changes, so the last log end was valid until now.
         let seen = match self.is_settled {
             true => seen.map(|(end, _)| (end, now)),
@@ -207,13 +207,19 @@ mod tests {
     struct Observed {
         followers: Followers,
         start: Instant,
+        /// Entries in flight behind the oldest one.
+        ahead: u64,
     }
 
     impl Observed {
         fn new(isr: &[BrokerId], lag_max_seconds: u64) -> Observed {
             let (start, lag_max) = (Instant::now(), Duration::from_secs(lag_max_seconds));
             let followers = Followers::new(&[replica_on(2)], isr, lag_max, start);
-            Observed { followers, start }
+            Observed {
+                followers,
+                start,
+                ahead: 0,
+            }
         }
 
         /// Its state `ms` after the start, when the log ends at `last` and it has the entries up to `matched`.
@@ -227,6 +233,7 @@ mod tests {
             let replica = replica_on(2);
             let progress = Progress {
                 last_index: Some(last),
+                due_index: Some(last - self.ahead),
                 followers: vec![FollowerProgress { replica, matched }],
             };
             let now = self.start + Duration::from_millis(ms);
@@ -288,6 +295,20 @@ mod tests {
         assert_eq!(follower.look(400, Some(400), Reachable, 20_000), CaughtUp);
         assert!(follower.followers.is_settled());
         assert_eq!(follower.look(400, Some(400), Dead, 21_000), Unreachable);
+    }
+
+    #[test]
+    fn entries_in_flight_remove_no_follower_from_the_isr() {
+        let mut follower = Observed::new(IN_SYNC, 10);
+        // One entry per millisecond, and a commit takes longer than the time between two looks.
+        follower.ahead = 399;
+        for ms in (0..30_000).step_by(250) {
+            assert_eq!(follower.look(ms + 400, Some(ms), Reachable, ms), CaughtUp);
+        }
+        assert_eq!(
+            follower.look(30_150, Some(29_750), Reachable, 40_000),
+            Lagging
+        );
     }
 
     #[test]

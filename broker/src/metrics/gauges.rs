@@ -52,6 +52,7 @@ struct Values {
     raft: RaftState,
     resting: usize,
     queued: usize,
+    in_flight_bytes: usize,
     log_bytes: u64,
     total: Traffic,
     topics: Vec<TopicValues>,
@@ -86,6 +87,7 @@ impl ReplicaGauges {
             replica.add_to(&mut values.raft);
             values.resting += usize::from(replica.engine().status() == EngineStatus::AtRest);
             values.queued += replica.queued_count();
+            values.in_flight_bytes += replica.in_flight_bytes();
             *sizes
                 .entry(replica.log_config().place.topic_id)
                 .or_default() += replica.log().size_bytes();
@@ -130,8 +132,14 @@ impl Values {
         self.raft.write(scrape, PREFIX)?;
         let help = "Replicas whose Raft instance is closed because they are idle";
         scrape.gauge("chronik_broker_replicas_resting", help, self.resting)?;
-        let help = "Record batches that wait for their partition's previous proposal";
+        let help = "Record batches that wait to be proposed";
         scrape.gauge("chronik_broker_raft_proposals_queued", help, self.queued)?;
+        let help = "Memory of proposed entries that wait for their commit; a partition takes up to about 8 MiB";
+        scrape.gauge(
+            "chronik_broker_raft_in_flight_bytes",
+            help,
+            self.in_flight_bytes,
+        )?;
         let help = "Topics without series of their own, beyond `telemetry.metrics-series-max`";
         scrape.gauge("chronik_broker_topics_left_out", help, self.topics_left_out)?;
         let help = "Bytes of records in the replicas on this disk";

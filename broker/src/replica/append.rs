@@ -27,11 +27,11 @@ impl Replica {
     /// Stage 1 is this call: it checks the item and queues it, synchronously and in order. Stage 2 is the returned
     /// future.
     pub fn enqueue(self: &Arc<Self>, item: ProduceItem) -> Result<AppendFuture, AppendError> {
-        let records = item.records.clone();
+        let header = BatchHeader::parse(&item.records);
         let queued = self.enqueue_if(admission::admit, item);
         if let Err(error) = &queued
             && error.is_retried()
-            && let Ok(header) = BatchHeader::parse(&records)
+            && let Ok(header) = header
             && let Some(batch) = Sequence::of(&header)
         {
             self.queue.refusals.note(&batch, Instant::now());

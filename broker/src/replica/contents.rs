@@ -165,22 +165,21 @@ fn stopped<T>(_: JoinError) -> Result<T, AppendError> {
 
 /// Waits until the records of `items` are checked. Answers rejected items and returns the others. Items that no longer
 /// fit into one entry go back to the queue.
-pub async fn settled(log: &PartitionLog, queue: &Queue, items: Vec<Queued>) -> Vec<Queued> {
-    let mut settled = Vec::with_capacity(items.len());
+pub async fn settled(log: &PartitionLog, queue: &Queue, mut items: Vec<Queued>) -> Vec<Queued> {
     let mut size = 0;
-    let mut items = items.into_iter();
-    while let Some(mut queued) = items.next() {
+    for at in 0..items.len() {
+        let queued = &mut items[at];
         let contents = &mut queued.admitted.contents;
         if let Err(error) = contents.settle(log, &mut queued.item.records).await {
             queued.answer(Err(error));
             continue;
         }
-        size += queued.item.records.len();
-        if size > ENTRY_SIZE_MAX && !settled.is_empty() {
-            queue.put_back(std::iter::once(queued).chain(items).collect());
+        if size > 0 && size + queued.item.records.len() > ENTRY_SIZE_MAX {
+            queue.put_back(items.split_off(at));
             break;
         }
-        settled.push(queued);
+        size += queued.item.records.len();
     }
-    settled
+    items.retain(|queued| !queued.is_answered());
+    items
 }

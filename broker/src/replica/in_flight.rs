@@ -1,11 +1,13 @@
-//! A proposal accepted by Raft, with its outcome pending. Answers its items according to their acks.
+//! The items of a proposal, shared with the log store. Builds the entry's bytes, and answers each item by its acks.
 //!
 //! Invariant: offsets are returned only after the log store has assigned them, and acks=1 is answered only after the
 //! entry is on the leader's disk.
 
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
+use chronik_storage::producer_state::Staging;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch;
 use parking_lot::{Mutex, MutexGuard};
@@ -14,6 +16,17 @@ use tokio::time::Instant;
 use super::admission::Source;
 use super::error::AppendError;
 use super::queue::{Acks, Queued};
+
+/// A smaller batch is copied. That is cheap, and its buffer may be a far larger one, which the log would not count.
+const IN_PLACE_BYTES_MIN: usize = 64 * 1024;
+
+/// How far an entry has come in the leader's own log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stage {
+    Proposed,
+    Appended,
+    Durable,
+}
 
 /// A proposal in flight: its items, in the order of their records in the entry.
 #[derive(Debug)]
@@ -26,6 +39,9 @@ struct InFlightState {
     items: Vec<Queued>,
     base_offset: Option<Offset>,
     index: Option<u64>,
+    stage: Stage,
+    /// Woken at this stage.
+    sequencer: Option<(Stage, Waker)>,
 }
 
 impl InFlight {
@@ -34,6 +50,8 @@ impl InFlight {
             items,
             base_offset: None,
             index: None,
+            stage: Stage::Proposed,
+            sequencer: None,
         };
         InFlight {
             state: Mutex::new(state),
@@ -66,25 +84,39 @@ impl InFlight {
         }
     }
 
-    /// The entry's bytes, built again for each attempt: the log store needs the only reference to them, so that it can
-    /// write offsets into them without a copy.
-    pub fn build(&self) -> Bytes {
-        let state = self.lock();
-        let size = state.items.iter().map(|q| q.item.records.len()).sum();
-        let mut buffer = BytesMut::with_capacity(size);
-        for queued in &state.items {
-            let start = buffer.len();
-            buffer.extend_from_slice(&queued.item.records);
-            let batch = &mut buffer[start..];
-            match queued.log_append_time_ms {
-                _ if matches!(queued.admitted.source, Source::Mirror { .. }) => {}
-                Some(time) => record_batch::stamp_log_append_time(batch, time),
-                None => {
-                    record_batch::stamp_create_time(batch, queued.admitted.contents.max_timestamp())
-                }
+    /// Takes back the items of an entry that Raft has refused. They still have their records.
+    pub fn take_items(&self) -> Vec<Queued> {
+        std::mem::take(&mut self.lock().items)
+    }
+
+    /// Removes the items from the staged producer state, once the entry is applied.
+    pub fn release(&self, staging: &mut Staging) {
+        for queued in &self.lock().items {
+            match &queued.admitted.source {
+                Source::Producer(batch, _) => staging.release(batch.producer_id),
+                Source::Coordinator(marker) => staging.release(marker.producer_id),
+                Source::Unknown | Source::Mirror { .. } => {}
             }
         }
-        buffer.freeze()
+    }
+
+    pub fn poll_stage(&self, context: &mut Context<'_>, wanted: Stage) -> Poll<()> {
+        let mut state = self.lock();
+        if state.stage >= wanted {
+            return Poll::Ready(());
+        }
+        state.sequencer = Some((wanted, context.waker().clone()));
+        Poll::Pending
+    }
+
+    fn reach(&self, stage: Stage) {
+        let mut state = self.lock();
+        state.stage = stage;
+        let due = state.sequencer.take_if(|(wanted, _)| stage >= *wanted);
+        drop(state);
+        if let Some((_, sequencer)) = due {
+            sequencer.wake();
+        }
     }
 
     /// Index of the entry in the leader's log.
@@ -109,23 +141,59 @@ impl InFlight {
 pub struct Pending(pub(super) Arc<InFlight>);
 
 impl Pending {
-    /// Called when the entry has its place in the leader's log.
-    pub(super) fn appended(&self, base_offset: Offset, index: u64) {
+    /// Called when the entry has its place in the leader's log. Returns its bytes, which lack only offsets and epoch.
+    pub(super) fn appended(&self, base_offset: Offset, index: u64) -> BytesMut {
         let mut state = self.0.lock();
         state.base_offset = Some(base_offset);
         state.index = Some(index);
-        // The log has a copy, and counts its memory. There is no further attempt that could need these.
+        let bytes = build(&mut state.items);
+        // From here on, the log counts their memory.
         state.items.iter_mut().for_each(Queued::drop_records);
         drop(state);
         self.0.answer_appended(|acks| acks == Acks::None);
+        self.0.reach(Stage::Appended);
+        bytes
     }
 
     /// Called from the WAL thread when the entry is on the leader's disk.
     pub(super) fn durable(self) {
+        self.0.reach(Stage::Durable);
         #[cfg(feature = "sabotage")]
         if crate::sabotage::is(crate::sabotage::Sabotage::AckBeforeCommit) {
             return self.0.answer_appended(|_| true);
         }
         self.0.answer_appended(|acks| acks == Acks::Leader);
+    }
+}
+
+/// The items' batches with their timestamps set. A lone large one stays in its buffer, unless that is shared.
+fn build(items: &mut [Queued]) -> BytesMut {
+    if let [lone] = items
+        && lone.item.records.len() >= IN_PLACE_BYTES_MIN
+    {
+        match std::mem::take(&mut lone.item.records).try_into_mut() {
+            Ok(mut own) if own.capacity() <= own.len() + own.len() / 4 => {
+                stamp_time(lone, &mut own);
+                return own;
+            }
+            Ok(oversized) => lone.item.records = oversized.freeze(),
+            Err(shared) => lone.item.records = shared,
+        }
+    }
+    let size = items.iter().map(|one| one.item.records.len()).sum();
+    let mut buffer = BytesMut::with_capacity(size);
+    for queued in items {
+        let start = buffer.len();
+        buffer.extend_from_slice(&queued.item.records);
+        stamp_time(queued, &mut buffer[start..]);
+    }
+    buffer
+}
+
+fn stamp_time(queued: &Queued, batch: &mut [u8]) {
+    match queued.log_append_time_ms {
+        _ if matches!(queued.admitted.source, Source::Mirror { .. }) => {}
+        Some(time) => record_batch::stamp_log_append_time(batch, time),
+        None => record_batch::stamp_create_time(batch, queued.admitted.contents.max_timestamp()),
     }
 }

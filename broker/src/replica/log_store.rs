@@ -247,11 +247,11 @@ fn callback(when_durable: &Arc<Mutex<Option<WhenDurable>>>) -> OnDurable {
 
 /// Writes offsets from `base_offset` on and the leader epoch into the batches of an entry. Returns them with the next
 /// offset.
-fn stamp(bytes: Bytes, base_offset: Offset, epoch: LeaderEpoch) -> io::Result<(Bytes, Offset)> {
-    // The proposer kept no reference to the buffer, so nothing is copied.
-    let mut buffer = bytes
-        .try_into_mut()
-        .unwrap_or_else(|shared| BytesMut::from(&shared[..]));
+fn stamp(
+    mut buffer: BytesMut,
+    base_offset: Offset,
+    epoch: LeaderEpoch,
+) -> io::Result<(Bytes, Offset)> {
     let mut offset = base_offset;
     let mut position = 0;
     while position < buffer.len() {
@@ -437,8 +437,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                     let bytes = match pending {
                         Some(pending) => {
                             let epoch = LeaderEpoch::try_from(term).map_err(invalid)?;
-                            let (bytes, next) = stamp(bytes, base_offset, epoch)?;
-                            pending.appended(base_offset, index);
+                            let unstamped = pending.appended(base_offset, index);
+                            let (bytes, next) = stamp(unstamped, base_offset, epoch)?;
                             when_durable.pending.push(pending);
                             end = next;
                             bytes

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_storage::producer_state::{Marker, ProducerDescription, ProducerTable};
+use chronik_storage::producer_state::{Marker, ProducerDescription, ProducerTable, Staging};
 use chronik_types::clock::now_ms;
 use chronik_types::leadership::Leadership;
 use chronik_types::mirror::{MirrorState, MirrorTopic};
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::admission::{Admitted, Source};
 use super::append::{COORDINATOR_TIMEOUT, internal};
 use super::contents::Contents;
-use super::queue::{ENTRY_SIZE_MAX, ENTRY_SIZE_MIN, Outcome, Queued};
+use super::queue::{ENTRY_SIZE_MAX, ENTRY_SIZE_MIN, Outcome};
 use super::raft_config::{Control, EntryData};
 use super::{AppendError, AppendFuture, Appended, MirrorEntry, MirrorPhase, Replica};
 
@@ -84,25 +84,20 @@ impl Gate {
         }
     }
 
-    /// The answer to an item that must not be appended after `accepted`.
+    /// The answer to an item that must not be appended at `end`.
     pub fn stops(
         &self,
         source: &Source,
-        accepted: &[Queued],
+        end: Offset,
         producers: &ProducerTable,
+        staging: &Staging,
     ) -> Option<Outcome> {
         match (source, &self.refusal) {
-            (Source::Mirror { base_offset, .. }, _) => {
-                let end = self.high_watermark.plus(
-                    accepted
-                        .iter()
-                        .map(|queued| queued.admitted.record_count)
-                        .sum(),
-                );
-                (!self.is_copy || *base_offset != end)
-                    .then_some(Err(AppendError::NotLeader { leader: None }))
-            }
+            (Source::Mirror { base_offset, .. }, _) => (!self.is_copy || *base_offset != end)
+                .then_some(Err(AppendError::NotLeader { leader: None })),
             (_, None) => None,
+            // A batch in flight may open the transaction. The marker waits for it, and comes here again.
+            (Source::Coordinator(marker), _) if staging.knows(marker.producer_id) => None,
             // A transaction without records here must be able to end, but must not move the log end.
             (Source::Coordinator(marker), Some(_)) => {
                 let is_open = !self.is_copy
@@ -291,8 +286,14 @@ mod tests {
                 base_offset: Offset(offset),
                 record_count: 1,
             };
-            Gate::new(None, entry, Offset(7))
-                .stops(&source, &[], &ProducerTable::default())
+            // Two offsets are in flight.
+            Gate::new(None, entry, Offset(5))
+                .stops(
+                    &source,
+                    Offset(7),
+                    &ProducerTable::default(),
+                    &Staging::default(),
+                )
                 .is_none()
         };
         assert_eq!(

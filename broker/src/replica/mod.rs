@@ -9,6 +9,7 @@ pub mod raft_config;
 mod aborted;
 mod absences;
 mod admission;
+mod answers;
 mod append;
 pub mod append_session;
 mod applied;
@@ -35,6 +36,8 @@ mod lease;
 pub mod log_start;
 pub mod log_store;
 pub mod offsets;
+mod pipeline;
+mod proposal;
 mod proposer;
 pub mod purge;
 mod queue;
@@ -44,6 +47,7 @@ mod rebuild;
 pub mod recovery;
 mod refusals;
 mod room;
+mod sequence;
 mod stand_still;
 pub mod state_machine;
 mod tier_state;
@@ -206,6 +210,9 @@ pub struct FollowerProgress {
 pub struct Progress {
     /// Last Raft index of the leader's log.
     pub last_index: Option<u64>,
+    /// The oldest entry in flight, or else the last one. Followers are measured against it: under steady load, even the
+    /// fastest is a round trip behind `last_index`.
+    pub due_index: Option<u64>,
     pub followers: Vec<FollowerProgress>,
 }
 
@@ -227,6 +234,7 @@ pub struct Replica {
     heartbeat_interval: Duration,
     pub(crate) state: Arc<ReplicaState>,
     queue: Queue,
+    window: pipeline::Window,
     absences: Arc<Absences>,
     confirm: lease::Confirm,
     cause: cause::Cause,
@@ -308,6 +316,7 @@ impl Replica {
             heartbeat_interval,
             state,
             queue: Queue::default(),
+            window: pipeline::Window::default(),
             absences: Arc::default(),
             traffic,
             log_ends: Mutex::default(),

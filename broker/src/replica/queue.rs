@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use chronik_storage::producer_state::Confirmation;
@@ -119,6 +119,10 @@ impl Queued {
         }
     }
 
+    pub fn is_answered(&self) -> bool {
+        self.answer.is_none()
+    }
+
     /// Whether the sender repeats it after an error. Coordinators do not repeat records of their own log.
     pub fn is_repeated(&self) -> bool {
         self.item.memory.is_some()
@@ -145,13 +149,16 @@ impl Queued {
 #[derive(Debug, Default)]
 struct Items {
     waiting: VecDeque<Queued>,
+    waiting_bytes: usize,
+    /// Woken once this many bytes wait.
+    sequencer: Option<(usize, Waker)>,
     /// The sequencer's task is running.
     running: bool,
     stands_still: bool,
     closed: bool,
 }
 
-/// Waiting items of one partition, in order. The sequencer's task exists only while there are any.
+/// Waiting items of one partition, in order. The sequencer's task exists only while any wait or are in flight.
 #[derive(Debug, Default)]
 pub struct Queue {
     items: Mutex<Items>,
@@ -187,12 +194,37 @@ impl Queue {
         if items.stands_still {
             return Err(AppendError::NoProgress);
         }
+        items.waiting_bytes += queued.item.records.len();
         items.waiting.push_back(queued);
         let start = !std::mem::replace(&mut items.running, true);
+        let bytes = items.waiting_bytes;
+        let due = items.sequencer.take_if(|(wanted, _)| bytes >= *wanted);
+        drop(items);
+        if let Some((_, sequencer)) = due {
+            sequencer.wake();
+        }
         Ok((AppendFuture(receiver), start))
     }
 
-    /// Takes the next items for one entry of at most `size_max` bytes. None left: the sequencer ends.
+    /// Ready once at least `wanted` bytes wait. Only for the sequencer.
+    pub fn poll_bytes(&self, context: &mut Context<'_>, wanted: usize) -> Poll<()> {
+        let mut items = self.lock();
+        if items.waiting_bytes >= wanted {
+            return Poll::Ready(());
+        }
+        items.sequencer = Some((wanted, context.waker().clone()));
+        Poll::Pending
+    }
+
+    /// True: no item waits, and the sequencer has to end. The next item starts another.
+    pub fn stop_if_empty(&self) -> bool {
+        let mut items = self.lock();
+        items.sequencer = None;
+        items.running = !items.waiting.is_empty();
+        !items.running
+    }
+
+    /// Takes the next items for one entry of at most `size_max` bytes.
     pub fn take(&self, size_max: usize) -> Vec<Queued> {
         let mut items = self.lock();
         let mut taken = Vec::new();
@@ -203,9 +235,9 @@ impl Queue {
             if !taken.is_empty() && size > size_max {
                 break;
             }
+            items.waiting_bytes -= next_size;
             taken.extend(items.waiting.pop_front());
         }
-        items.running = !taken.is_empty();
         taken
     }
 
@@ -213,6 +245,7 @@ impl Queue {
     pub fn put_back(&self, items_in_order: Vec<Queued>) {
         let mut items = self.lock();
         for item in items_in_order.into_iter().rev() {
+            items.waiting_bytes += item.item.records.len();
             items.waiting.push_front(item);
         }
     }
@@ -227,6 +260,7 @@ impl Queue {
         let waiting = std::mem::take(&mut items.waiting).into_iter();
         let (rejected, others): (VecDeque<Queued>, VecDeque<Queued>) =
             waiting.partition(Queued::is_repeated);
+        items.waiting_bytes = others.iter().map(|one| one.item.records.len()).sum();
         items.waiting = others;
         drop(items);
         for mut queued in rejected {
@@ -234,7 +268,7 @@ impl Queue {
         }
     }
 
-    /// Whether no item waits or is being proposed.
+    /// Whether no item waits or is in flight.
     pub fn is_idle(&self) -> bool {
         !self.lock().running
     }
@@ -251,6 +285,7 @@ impl Queue {
     pub fn fail_all(&self, error: &AppendError) {
         let mut items = self.lock();
         let waiting = std::mem::take(&mut items.waiting);
+        items.waiting_bytes = 0;
         drop(items);
         for mut queued in waiting {
             queued.answer(Err(error.clone()));

@@ -93,8 +93,8 @@ pub enum Control {
 
 /// Record batches v2 of one partition, back to back.
 pub struct Batches {
-    /// Stamped with offsets and leader epoch, except in a proposal that the leader's log store has not appended yet.
-    /// `pending` is set then.
+    /// Stamped with offsets and leader epoch. Empty in a proposal that the leader's log store has not appended yet:
+    /// `pending` has the records then.
     pub bytes: Bytes,
     /// The proposer that waits for this entry. Exists only on the leader; never stored or sent.
     pub pending: Option<Pending>,
@@ -180,8 +180,8 @@ impl Default for RaftTiming {
 pub const REPLICATION_READ_SIZE_MAX: usize = 1024 * 1024;
 /// Maximum number of entries in one replication message.
 const REPLICATION_ENTRIES_MAX: u64 = 1024;
-/// Size of openraft's queues per Raft group. One proposal per partition is in flight, so only Raft messages can fill
-/// them.
+/// Size of openraft's queues per Raft group. A proposal waits until the log has taken the one before it, so only Raft
+/// messages can fill them.
 const CHANNEL_SIZE: u64 = 256;
 
 /// openraft's settings, shared by all groups of a broker.

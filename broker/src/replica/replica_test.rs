@@ -4,6 +4,7 @@
 mod idempotence_test;
 mod in_sync_test;
 mod leadership_test;
+mod pipeline_test;
 mod produce_test;
 mod read_test;
 mod transaction_test;

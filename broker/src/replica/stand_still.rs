@@ -1,8 +1,8 @@
 //! Handles a stalled partition: it has a leader but commits nothing for seconds, such as when its followers' disks are
 //! full.
 //!
-//! Invariant: such a partition keeps no memory that other partitions need, except for one entry. Its clients get a
-//! retriable error, as in Apache Kafka when too few replicas are in sync. Without this:
+//! Invariant: such a partition keeps no memory that other partitions need, except for its entries in flight. Its clients
+//! get a retriable error, as in Apache Kafka when too few replicas are in sync. Without this:
 //!
 //! 1. Requests time out, but their records keep their place in the queue, and their memory.
 //! 2. Clients retry until the queue holds all the memory for waiting records.
@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use super::Replica;
 
@@ -21,11 +21,12 @@ const STANDS_STILL_AFTER: Duration = Duration::from_secs(5);
 /// is called before, so that records that have left the queue can be rejected too.
 pub async fn progress<T>(
     replica: &Replica,
+    since: Instant,
     step: impl Future<Output = T>,
     put_back: impl FnOnce(),
 ) -> T {
     tokio::pin!(step);
-    if let Ok(done) = timeout(STANDS_STILL_AFTER, &mut step).await {
+    if let Ok(done) = timeout_at(since + STANDS_STILL_AFTER, &mut step).await {
         return done;
     }
     let partition = replica.log().name();

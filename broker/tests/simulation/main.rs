@@ -23,6 +23,7 @@ mod process;
 mod producer;
 mod reader;
 mod requests;
+mod round_trips;
 mod run;
 mod trace;
 mod transactions;
@@ -221,6 +222,17 @@ fn is_caught(sabotage: Sabotage, found: &[&str]) {
         result
             .as_ref()
             .is_err_and(|why| found.iter().any(|part| why.contains(part)))
+    });
+}
+
+#[test]
+fn leaders_die_and_are_deposed_with_several_entries_in_flight() {
+    let mut missing = vec!["died: 0", "deposed: 0"];
+    search(Sabotage::None, |result| {
+        let summary = result.as_ref().unwrap();
+        assert!(summary.contains("died: ") && summary.contains("deposed: "));
+        missing.retain(|none| summary.contains(none));
+        missing.is_empty()
     });
 }
 

@@ -40,6 +40,7 @@ struct Inner {
     now_ms: u64,
     random: StdRng,
     latency_max_ms: u64,
+    window_bytes: usize,
     machines: BTreeMap<BrokerId, Machine>,
     /// Each cut is one-way, as (from, to).
     cuts: BTreeSet<(BrokerId, BrokerId)>,
@@ -107,6 +108,7 @@ impl Network {
             now_ms: 0,
             random: StdRng::seed_from_u64(seed),
             latency_max_ms,
+            window_bytes: WINDOW_BYTES,
             machines: brokers.map(machine).collect(),
             cuts: BTreeSet::new(),
             slow: BTreeMap::new(),
@@ -181,6 +183,10 @@ impl Network {
 
     pub fn set_slow(&self, from: BrokerId, to: BrokerId, extra_ms: u64) {
         self.lock().slow.insert((from, to), extra_ms);
+    }
+
+    pub fn set_window(&self, bytes: usize) {
+        self.lock().window_bytes = bytes;
     }
 
     pub fn heal_all(&self) {

@@ -140,6 +140,12 @@ impl Memory {
         self.uncommitted().saturating_sub(stalled) > self.unstalled() / 2
     }
 
+    /// Whether a log with `own_bytes` of uncommitted entries may get another. Stalled logs count here, so however many
+    /// stop, they hold at most a quarter of the budget beyond one entry each.
+    pub fn may_run_ahead(&self, own_bytes: usize) -> bool {
+        own_bytes < self.max_bytes / 8 && self.uncommitted() < self.max_bytes / 4
+    }
+
     /// How large an entry should be at most. With many logs that stop one after the other, each takes a smaller part of
     /// what is left, so there is always some room.
     pub fn entry_max(&self) -> usize {

@@ -1,6 +1,7 @@
 //! Tests of the producer state against the rules of KIP-98, case by case and with random sequences.
 
 pub mod batches;
+mod staging_test;
 mod transaction_test;
 
 use chronik_types::epoch::ProducerEpoch;
@@ -15,7 +16,7 @@ use batches::idempotent;
 const P: ProducerId = ProducerId(7);
 const APPEND: Result<Verdict, ProducerError> = Ok(Verdict::Append);
 const STAGED: Result<StagedVerdict, ProducerError> = Ok(StagedVerdict::Append);
-const LATER: Result<StagedVerdict, ProducerError> = Ok(StagedVerdict::AfterThisEntry);
+const LATER: Result<StagedVerdict, ProducerError> = Ok(StagedVerdict::Later);
 
 fn sequence(epoch: i16, first: i32, count: i32) -> Sequence {
     let last = sequence_plus(first, count - 1);
@@ -101,10 +102,10 @@ fn sequences_wrap_after_the_largest() {
 #[test]
 fn batches_of_one_entry_build_on_each_other() {
     let table = ProducerTable::default();
-    let mut staging = Staging::new(&table);
-    assert_eq!(staging.check(&sequence(0, 0, 2), None), STAGED);
-    assert_eq!(staging.check(&sequence(0, 2, 1), None), STAGED);
-    assert_eq!(staging.check(&sequence(0, 0, 2), None), LATER);
+    let mut staging = Staging::default();
+    assert_eq!(staging.check(&table, &sequence(0, 0, 2), None), STAGED);
+    assert_eq!(staging.check(&table, &sequence(0, 2, 1), None), STAGED);
+    assert_eq!(staging.check(&table, &sequence(0, 0, 2), None), LATER);
 }
 
 #[test]

@@ -162,6 +162,7 @@ impl Engine {
         let last_index = self.log.last_entry_id().map(|(index, _)| index);
         Some(Progress {
             last_index,
+            due_index: last_index,
             followers,
         })
     }
@@ -255,8 +256,14 @@ impl OpenRaft {
             replica: *replica,
             matched: matched.map(|log_id| log_id.index).max(before(*replica)),
         });
+        let last_index = metrics.last_log.map(|log_id| log_id.index);
+        // Until its first entry is applied, a new leader may not know how much is committed.
+        let applied = metrics
+            .last_applied
+            .filter(|log_id| codec::term(log_id) == term);
         Some(Progress {
-            last_index: metrics.last_log.map(|log_id| log_id.index),
+            last_index,
+            due_index: applied.map_or(last_index, |log_id| last_index.min(Some(log_id.index + 1))),
             followers: followers.collect(),
         })
     }

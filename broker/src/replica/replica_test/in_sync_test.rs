@@ -57,7 +57,8 @@ async fn a_partition_that_stands_still_gives_the_memory_of_its_clients_back() {
         item.memory = memory.clone().try_acquire_owned().ok();
         cluster.replica(0).enqueue(item)
     };
-    // It is on the leader's disk and not committed, so everything else has to wait.
+    // With a full window, everything else has to wait for this entry's commit.
+    let narrowed = cluster.replica(0).narrow(LIMIT).await;
     assert!(enqueue(Acks::Leader).unwrap().await.is_ok());
     // Coordinators do not repeat their records, so these wait.
     let of_coordinator = item(value("c"), Acks::All, Instant::now() + LIMIT);
@@ -83,6 +84,7 @@ async fn a_partition_that_stands_still_gives_the_memory_of_its_clients_back() {
         Err(log::AppendError::Refused(_))
     ));
     assert_eq!(*cluster.replica(0).leadership().borrow(), leadership);
+    drop(narrowed);
     cluster.heal().await;
     assert_eq!(of_coordinator.await.unwrap().base_offset, Offset(2));
     let accepted = enqueue(Acks::All).unwrap().await;

@@ -14,7 +14,7 @@ use prost::Message;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::{Call, Inner, Network, Packet, Received, WINDOW_BYTES};
+use super::{Call, Inner, Network, Packet, Received};
 
 /// One process's end of a connection.
 pub struct End {
@@ -75,13 +75,14 @@ impl Port {
     /// Waits for room in the window, then sends the frame. False: the connection is closed.
     async fn send(&self, frame: PeerFrame) -> bool {
         let bytes = frame.encode_to_vec();
+        let window_bytes = self.network.lock().window_bytes;
         let has_room = poll_fn(|context| {
             let mut inner = self.network.lock();
             let Some(connection) = inner.connections.get_mut(&self.connection) else {
                 return Poll::Ready(false);
             };
             let there = &mut connection.sides[1 - self.side];
-            if there.travelling_bytes >= WINDOW_BYTES {
+            if there.travelling_bytes >= window_bytes {
                 there.writer = Some(context.waker().clone());
                 return Poll::Pending;
             }

@@ -324,6 +324,11 @@ impl PartitionLog {
         self.log.core.memory.is_overloaded()
     }
 
+    /// Whether there is memory for a leader to propose another entry while `own_bytes` wait for their commit.
+    pub fn may_run_ahead(&self, own_bytes: usize) -> bool {
+        self.log.core.memory.may_run_ahead(own_bytes)
+    }
+
     /// How large an entry with several batches should be at most, so that logs that commit nothing leave room for
     /// others.
     pub fn entry_max_bytes(&self) -> usize {

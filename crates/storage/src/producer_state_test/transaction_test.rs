@@ -193,19 +193,22 @@ fn the_number_of_open_transactions_is_limited() {
 fn a_marker_and_later_batches_of_its_producer_are_not_decided_in_one_entry() {
     let mut table = ProducerTable::default();
     write(&mut table, 0, 0, 1, 0);
-    let mut staging = Staging::new(&table);
-    assert_eq!(staging.check(&in_transaction(0, 1, 1), None), STAGED);
-    assert_eq!(staging.check_marker(&commit_marker(0, 1)), LATER);
-    let mut staging = Staging::new(&table);
-    assert_eq!(staging.check_marker(&commit_marker(0, 1)), STAGED);
-    assert_eq!(staging.check(&in_transaction(0, 1, 1), None), LATER);
-    assert_eq!(staging.check_marker(&commit_marker(0, 1)), LATER);
+    let mut staging = Staging::default();
+    assert_eq!(
+        staging.check(&table, &in_transaction(0, 1, 1), None),
+        STAGED
+    );
+    assert_eq!(staging.check_marker(&table, &commit_marker(0, 1)), LATER);
+    let mut staging = Staging::default();
+    assert_eq!(staging.check_marker(&table, &commit_marker(0, 1)), STAGED);
+    assert_eq!(staging.check(&table, &in_transaction(0, 1, 1), None), LATER);
+    assert_eq!(staging.check_marker(&table, &commit_marker(0, 1)), LATER);
     // The first batches of a transaction share an entry.
     let table = ProducerTable::default();
-    let mut staging = Staging::new(&table);
+    let mut staging = Staging::default();
     for first in 0..3 {
         let batch = in_transaction(0, first, 1);
-        assert_eq!(staging.check(&batch, NEVER), STAGED);
+        assert_eq!(staging.check(&table, &batch, NEVER), STAGED);
     }
 }
 

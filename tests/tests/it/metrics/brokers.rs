@@ -42,7 +42,8 @@ fn raft_metrics_follow_a_partition_through_load_rest_a_failure_and_a_move() {
     // The replicas are scraped many times per second meanwhile.
     cluster.expect_metrics(
         "broker",
-        "replicas_resting = 3; raft_proposals_in_flight = 0; raft_proposals_queued = 0; raft_follower_lag_entries = 0",
+        "replicas_resting = 3; raft_proposals_in_flight = 0; raft_proposals_queued = 0; raft_follower_lag_entries = 0;
+        raft_in_flight_bytes = 0",
     );
     a_dead_follower_lags(&mut cluster);
     a_move_needs_a_snapshot(&cluster);
@@ -63,7 +64,7 @@ fn load_is_counted(cluster: &Cluster) {
             raft_appends_sent_total > 0; raft_appends_received_total > 0; raft_append_bytes_sum > 60000;
             raft_rpc_seconds_sum{kind=append} > 0; replication_seconds_sum > 0; fsync_seconds_sum > 0;
             wal_written_bytes_total > 60000; raft_log_entries > 3; raft_log_bytes > 0;
-            raft_log_index{position=committed} > 3; raft_log_index{position=applied} > 3",
+            raft_log_index{position=committed} > 3; raft_log_index{position=applied} > 3; raft_in_flight_bytes > 0",
         );
     });
 }
