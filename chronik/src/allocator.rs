@@ -27,6 +27,12 @@ pub fn configure() {
     unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MS) };
 }
 
+/// Returns the free pages of small blocks to the kernel. Services do that regularly.
+pub fn release() {
+    // SAFETY: the call touches only free memory.
+    unsafe { libmimalloc_sys::mi_collect(true) };
+}
+
 struct BySize;
 
 fn is_small(size: usize) -> bool {

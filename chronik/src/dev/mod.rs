@@ -166,7 +166,7 @@ pub async fn run(arguments: DevArguments) -> anyhow::Result<()> {
         if up {
             report.up(&services, &processes, started.elapsed())?;
             // From here on, this process only waits.
-            chronik_telemetry::memory::heap::release();
+            crate::allocator::release();
         }
         Ok(up)
     });

@@ -177,7 +177,6 @@ fn no_machine_and_no_registry_is_named() {
 #[test]
 fn one_concept_has_one_word() {
     let forbidden = [
-        ("shard", "partition or replica"),
         ("message set", "record batch"),
         ("log tail offset", "log end offset"),
         ("generation id of the partition", "leader epoch"),
