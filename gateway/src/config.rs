@@ -57,8 +57,9 @@ settings! {
         /// Memory of this process, at least 128 MiB. Pools and caches get shares of it. Not set: three quarters of the
         /// container's limit, or of the machine's memory.
         memory_budget_bytes: Option<usize> = None;
-        /// Worker threads. 1 needs the least CPU time per request; 0: one per core.
-        worker_threads: usize = 1, at_most 1024;
+        /// Number of shards: threads that each serve a part of the clients. 0: one per core, within the container's CPU
+        /// limit.
+        worker_threads: usize = 0, at_most 1024;
         /// Create missing topics when clients request them: `auto.create.topics.enable` of Apache Kafka.
         auto_create_topics_enable: bool = true;
         /// Honour the `traceparent` header of a producer's first record even if `telemetry.trace-sample-ratio` is 0.

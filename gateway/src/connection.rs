@@ -22,6 +22,7 @@ use chronik_telemetry::memory::Held;
 use chronik_tls::Stream;
 use futures::future::{BoxFuture, OptionFuture, lazy, poll_immediate};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::task::yield_now;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -30,6 +31,7 @@ use crate::handlers::produce::Producing;
 use crate::listener::Policy;
 use crate::protocol::{Api, Malformed, RequestHeader};
 use crate::quotas::Gate;
+use crate::seats::Seat;
 use crate::services::{Context, Origin, Services};
 use frames::Frames;
 use login::Session;
@@ -130,6 +132,7 @@ impl Connection {
             principal: self.principal,
             sasl: self.sasl,
             producing: Arc::default(),
+            seat: None,
             gate: Gate::default(),
             taken: sender,
             bytes: Arc::new(Semaphore::new(bytes_units)),
@@ -195,6 +198,8 @@ struct Reader {
     principal: Principal,
     sasl: Option<Box<Session>>,
     producing: Arc<Producing>,
+    /// From the first produce or fetch on.
+    seat: Option<Seat>,
     gate: Gate,
     taken: mpsc::Sender<Taken>,
     bytes: Arc<Semaphore>,
@@ -275,6 +280,7 @@ impl Reader {
                 Ok(())
             };
         }
+        self.take_seat(api).await;
         let arrived = match api {
             Api::Produce if earliest < read => Gate::produce_arrival(earliest, read),
             _ if does_harm_late(api) => earliest,
@@ -290,6 +296,21 @@ impl Reader {
         context.throttle = self.gate.throttle(&context, api, size_bytes);
         let reply = self.dispatch(api, context, body, barrier).await?;
         self.enqueue(api, since, reply, memory).await
+    }
+
+    /// At the first request for records, moves the connection to the shard with the fewest clients.
+    async fn take_seat(&mut self, api: Api) {
+        if self.seat.is_some() {
+            return;
+        }
+        let before = self.origin.home.shard();
+        self.seat = self.services.seats.take(&self.origin.home, api);
+        if self.origin.home.shard() != before {
+            yield_now().await;
+            self.frames.move_here();
+            // The writer may have been waiting for the socket. It is polled again, and then waits on this shard.
+            yield_now().await;
+        }
     }
 
     /// Waits for the delay of earlier requests. Returns the earliest time at which this one can have arrived.

@@ -33,6 +33,7 @@ mod producer_ids;
 mod quotas;
 mod sample;
 mod sasl;
+mod seats;
 mod security_report;
 mod share_sessions;
 mod trace_header;
@@ -65,6 +66,7 @@ use chronik_client::{ClientOptions, Joins, Session};
 use chronik_rest::console::Console;
 use chronik_security::audit::AuditLog;
 use chronik_telemetry::http::{Health, serve, serve_http};
+use chronik_telemetry::shards::{ShardThreads, Shards};
 use chronik_types::cluster_image::{Gateway, TRANSACTION_VERSION};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -121,6 +123,9 @@ async fn start_parts(config: Config, console: Console) -> anyhow::Result<Running
     // 2. Components.
     let mut registry = Registry::default();
     let metrics = Metrics::new(&mut registry);
+    let (shards, shard_threads) =
+        Shards::start(config.worker_threads).context("cannot start worker-threads")?;
+    shards.register(&mut registry);
     tls.register(&mut registry, policies.tls_contexts().cloned().collect());
     let own = Gateway {
         gateway_id: config.gateway_id.clone(),
@@ -147,6 +152,7 @@ async fn start_parts(config: Config, console: Console) -> anyhow::Result<Running
     let in_flight_max = config.limits.broker_in_flight_bytes;
     let router = Arc::new(LeaderRouter::new(
         controllers.cluster().clone(),
+        shards.clone(),
         in_flight_max,
         metrics.clone(),
     ));
@@ -160,6 +166,7 @@ async fn start_parts(config: Config, console: Console) -> anyhow::Result<Running
         Arc::new(controllers.clone()),
         metrics.clone(),
         exporter,
+        shards,
     )?);
     controllers.cluster().limit_windows(services.memory.budget);
     services.memory.clone().register(&mut registry);
@@ -241,6 +248,7 @@ async fn start_parts(config: Config, console: Console) -> anyhow::Result<Running
         stop,
         drain_timeout,
         audit: services.audit.clone(),
+        _shard_threads: shard_threads,
     })
 }
 
@@ -258,6 +266,7 @@ pub struct Running {
     stop: CancellationToken,
     drain_timeout: Duration,
     audit: AuditLog,
+    _shard_threads: ShardThreads,
 }
 
 impl Running {

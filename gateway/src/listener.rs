@@ -28,6 +28,7 @@ use crate::config::{AclMode, Config};
 use crate::connection::{Connection, End};
 use crate::log_limit::LogLimit;
 use crate::quotas;
+use crate::seats::Home;
 use crate::services::{Origin, Services};
 use pending::{Pending, Place};
 
@@ -61,6 +62,7 @@ pub struct Connections {
 struct Arrival {
     /// The TCP peer, until a PROXY header names another address.
     client: SocketAddr,
+    home: Home,
     endpoint: Endpoint,
     policy: Arc<Policy>,
 }
@@ -127,6 +129,8 @@ impl Connections {
             .run_until_cancelled(listener.socket.accept())
             .await
         {
+            // The connection's shard registers the socket again.
+            let accepted = accepted.and_then(|(socket, client)| Ok((socket.into_std()?, client)));
             let (socket, client) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
@@ -141,12 +145,14 @@ impl Connections {
                 continue;
             }
             let (this, of_listener) = (self.clone(), of_listener.clone());
+            let home = self.services.seats.next_home();
             let mut arrival = Arrival {
                 client,
+                home: home.clone(),
                 endpoint: listener.endpoint.clone(),
                 policy: listener.policy.clone(),
             };
-            self.tracker.spawn(async move {
+            let connection = self.tracker.track_future(async move {
                 this.services.metrics.connections.inc();
                 of_listener.inc();
                 let end = tokio::select! {
@@ -161,6 +167,7 @@ impl Connections {
                 of_listener.dec();
                 this.services.metrics.connections.dec();
             });
+            self.services.seats.spawn(home, Box::pin(connection));
         }
     }
 
@@ -172,7 +179,7 @@ impl Connections {
     }
 
     /// Both stages are boxed, so that a connection holds only the memory of its present one.
-    async fn serve(&self, socket: TcpStream, arrival: &mut Arrival) -> End {
+    async fn serve(&self, socket: std::net::TcpStream, arrival: &mut Arrival) -> End {
         let connection = match Box::pin(self.admit_in_time(socket, arrival)).await {
             Ok(connection) => connection,
             Err(end) => return end,
@@ -186,9 +193,10 @@ impl Connections {
 
     async fn admit_in_time(
         &self,
-        socket: TcpStream,
+        socket: std::net::TcpStream,
         arrival: &mut Arrival,
     ) -> Result<Connection, End> {
+        let socket = TcpStream::from_std(socket)?;
         // Otherwise small answers wait for the client's delayed acknowledgements.
         socket.set_nodelay(true)?;
         let (mut place, evicted) = self.pending.enter(arrival.client.ip());
@@ -237,7 +245,10 @@ impl Connections {
                 .wait_until(|snapshot| snapshot.is_known())
                 .await;
         }
-        let origin = Arc::new(Origin::new(arrival.endpoint.clone(), arrival.client));
+        let origin = Arc::new(Origin {
+            home: arrival.home.clone(),
+            ..Origin::new(arrival.endpoint.clone(), arrival.client)
+        });
         Box::pin(self.authenticate(socket, origin, policy)).await
     }
 

@@ -2,6 +2,7 @@
 
 mod listeners;
 mod records;
+mod streams;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64};
@@ -102,6 +103,7 @@ pub struct Metrics {
     pub follower_reads: Counter,
     pub acls: AclMetrics,
     pub records: records::RecordMetrics,
+    pub streams: streams::StreamMetrics,
     pub client_metrics_pushes: Family<PushLabels, Counter>,
     pub client_metrics_bytes: Counter,
     pub broker_links_up: Gauge<i64, AtomicI64>,
@@ -143,6 +145,7 @@ impl Metrics {
             follower_reads: Counter::default(),
             acls: AclMetrics::new(registry),
             records: records::RecordMetrics::new(registry),
+            streams: streams::StreamMetrics::new(registry),
             client_metrics_pushes: Family::default(),
             client_metrics_bytes: Counter::default(),
             broker_links_up: Gauge::default(),

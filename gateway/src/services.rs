@@ -10,6 +10,7 @@ use chronik_proto::v1;
 use chronik_security::audit::AuditLog;
 use chronik_security::principal::{Principal, host_text};
 use chronik_telemetry::lane::Lane;
+use chronik_telemetry::shards::Shards;
 use chronik_telemetry::trace::Sampler;
 use chronik_types::cluster_image::Endpoint;
 use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
@@ -41,6 +42,7 @@ use crate::producer_ids::ProducerIds;
 use crate::protocol::RequestHeader;
 use crate::quotas::{Budgets, Throttle};
 use crate::sasl::Authenticator;
+use crate::seats::{Home, Seats};
 use crate::share_sessions::ShareSessions;
 
 /// The same as Apache Kafka's offsets.topic.segment.bytes and transaction.state.log.segment.bytes: small, because only
@@ -69,6 +71,7 @@ pub struct Services {
     /// Numbers the share sessions of all connections.
     pub share_session_ids: AtomicU64,
     pub memory: Memory,
+    pub seats: Seats,
     pub first_leaders: FirstLeaders,
     /// For the requests of `whole_cluster`. With one thread, only one such answer is built at a time.
     pub lane: Lane,
@@ -95,6 +98,7 @@ pub struct Origin {
     /// The IP address as Java prints it, because ACLs compare it as text.
     pub client_host: Arc<str>,
     pub client_port: u16,
+    pub home: Home,
     /// Name and version of the client's software, once it has sent them.
     pub software: OnceLock<(String, String)>,
     /// How the client pushes metrics.
@@ -146,6 +150,7 @@ impl Origin {
             endpoint,
             client_host: host_text(client.ip()).into(),
             client_port: client.port(),
+            home: Home::default(),
             software: OnceLock::new(),
             metrics_instance: Mutex::default(),
             last_fetched_bytes: AtomicUsize::new(0),
@@ -179,6 +184,7 @@ impl Services {
         controllers: Arc<ControllerClient>,
         metrics: Arc<Metrics>,
         client_metrics: Exporter,
+        shards: Shards,
     ) -> anyhow::Result<Self> {
         let sampler = Sampler::new(config.telemetry.trace_sample_ratio);
         let memory = Memory::new(&config);
@@ -197,6 +203,7 @@ impl Services {
             fetch_sessions: FetchSessions::default(),
             share_session_ids: AtomicU64::new(0),
             memory,
+            seats: Seats::new(shards, &metrics),
             first_leaders: FirstLeaders::new(FIRST_LEADERS_WAIT),
             lane: Lane::new(1),
             misdirected: Misdirected::default(),

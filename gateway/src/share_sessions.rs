@@ -5,15 +5,15 @@
 //! client has one connection for each broker that it knows, so it has one session for each, as with Apache Kafka.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
 
 use chronik_proto::v1;
 use chronik_types::id::{BrokerId, TopicId};
 use parking_lot::Mutex;
 
 use crate::error::{CallError, ErrorCode};
-use crate::leader_router::{Answer, BrokerLink, FetchTraffic};
+use crate::leader_router::{Answer, BrokerLink, FetchTraffic, Session, Way};
 
 /// The session epochs of a session's first and last request.
 pub const FIRST_EPOCH: i32 = 0;
@@ -38,8 +38,12 @@ pub struct ShareSession {
     /// Each with the leader that it had at the last request.
     pub partitions: BTreeMap<TopicPartition, Option<BrokerId>>,
     /// The brokers that know the session.
-    brokers: BTreeMap<BrokerId, Weak<BrokerLink>>,
+    brokers: BTreeMap<BrokerId, Tie>,
 }
+
+/// The stream on which a broker knows a session. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct Tie(Arc<Mutex<Option<Arc<Session<FetchTraffic>>>>>);
 
 impl ShareSessions {
     /// Takes the session out for a request; requests of a connection run one at a time. `ids` numbers new sessions.
@@ -96,10 +100,10 @@ impl ShareSession {
     }
 
     /// Makes a request one of this session at this broker.
-    pub fn address(&mut self, link: &Arc<BrokerLink>, request: &mut v1::ShareRequest) {
+    pub fn address(&mut self, broker_id: BrokerId, request: &mut v1::ShareRequest) -> Tie {
         (request.group, request.member_id) = (self.group.clone(), self.member_id.clone());
         request.session_id = self.id;
-        self.brokers.insert(link.broker_id, Arc::downgrade(link));
+        self.brokers.entry(broker_id).or_default().clone()
     }
 }
 
@@ -109,20 +113,45 @@ impl Drop for ShareSession {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
             return;
         };
-        for link in self.brokers.values().filter_map(Weak::upgrade) {
+        for stream in self.brokers.values().filter_map(|tie| tie.0.lock().take()) {
             let last = v1::ShareRequest {
                 session_id: self.id,
                 is_last: true,
                 ..Default::default()
             };
             // If it cannot be sent, the stream has ended, and the session with it.
-            runtime.spawn(async move { drop(send(&link, last).await) });
+            runtime.spawn(async move { drop(send(stream, last).await) });
         }
     }
 }
 
-pub async fn send(
-    link: &BrokerLink,
+impl Tie {
+    /// Sends on the same stream as before, unless that has ended. `shard`: of the client's connection.
+    pub async fn send(
+        &self,
+        link: &BrokerLink,
+        shard: usize,
+        request: v1::ShareRequest,
+    ) -> Result<Answer<FetchTraffic>, CallError> {
+        let bundle = link.fetch.bundle().await?;
+        let former = self
+            .0
+            .lock()
+            .as_ref()
+            .and_then(|stream| bundle.find(stream.number()));
+        let stream = former.unwrap_or_else(|| {
+            bundle.choose(Way {
+                shard,
+                ..Way::default()
+            })
+        });
+        *self.0.lock() = Some(stream.clone());
+        send(stream, request).await
+    }
+}
+
+async fn send(
+    stream: Arc<Session<FetchTraffic>>,
     request: v1::ShareRequest,
 ) -> Result<Answer<FetchTraffic>, CallError> {
     let size_bytes = prost::Message::encoded_len(&request);
@@ -130,7 +159,7 @@ pub async fn send(
         request_id,
         kind: Some(v1::fetch_request::Kind::Share(request)),
     };
-    link.fetch.begin(size_bytes, make).await
+    stream.begin(size_bytes, Vec::new(), None, make).await
 }
 
 #[cfg(test)]

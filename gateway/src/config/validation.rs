@@ -107,8 +107,9 @@ impl ServiceConfig for Config {
         &self.telemetry
     }
 
+    /// The gateway starts its other shards itself.
     fn worker_threads(&self) -> usize {
-        self.worker_threads
+        1
     }
 
     fn memory_budget(&self) -> Budget {

@@ -89,6 +89,11 @@ impl Frames {
         }
     }
 
+    /// Has the current shard watch the socket.
+    pub fn move_here(&self) {
+        self.read.move_here();
+    }
+
     /// Call this after each frame.
     pub fn take_room(&mut self) -> Option<Room> {
         self.room.take()

@@ -1,76 +1,74 @@
 //! The two directions of a connection, with or without TLS.
 //!
-//! Invariant: a connection without TLS takes no lock.
+//! Invariant: one task uses both, so their lock is never contended.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
 use chronik_tls::Stream;
 use futures::FutureExt as _;
 use futures::future::poll_immediate;
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
 use tokio::task::coop::unconstrained;
 
 const IO_SLICES_MAX: usize = 64;
 
-pub enum ReadHalf {
-    Plain(OwnedReadHalf),
-    Tls(Arc<Mutex<Stream>>),
-}
+pub struct ReadHalf(Arc<Mutex<Stream>>);
 
-pub enum WriteHalf {
-    Plain(OwnedWriteHalf),
-    Tls(Arc<Mutex<Stream>>),
-}
+pub struct WriteHalf(Arc<Mutex<Stream>>);
 
 pub fn split(stream: Stream) -> (ReadHalf, WriteHalf) {
-    if let Stream::Plain(socket) = stream {
-        let (read, write) = socket.into_split();
-        return (ReadHalf::Plain(read), WriteHalf::Plain(write));
-    }
     let shared = Arc::new(Mutex::new(stream));
-    (ReadHalf::Tls(shared.clone()), WriteHalf::Tls(shared))
+    (ReadHalf(shared.clone()), WriteHalf(shared))
 }
 
 impl ReadHalf {
+    pub fn move_here(&self) {
+        // If that fails, the former shard goes on watching the socket, and wakes this one.
+        let _ = self.0.lock().move_here();
+    }
+
     /// Reads once, with `room` for at least so many bytes.
     pub async fn read(&mut self, buffer: &mut BytesMut, room: usize) -> io::Result<usize> {
-        match self {
-            Self::Plain(socket) => loop {
-                socket.readable().await?;
+        poll_fn(|context| match &mut *self.0.lock() {
+            Stream::Plain(socket) => loop {
+                ready!(socket.poll_read_ready(context))?;
                 buffer.reserve(room);
                 match socket.try_read_buf(buffer) {
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                    read => return read,
+                    read => return Poll::Ready(read),
                 }
             },
-            Self::Tls(stream) => {
-                poll_fn(|context| {
-                    buffer.reserve(room);
-                    let mut stream = stream.lock();
-                    let read = pin!(stream.read_buf(buffer)).poll(context);
-                    // An idle connection needs no buffer.
-                    if buffer.is_empty() {
-                        *buffer = BytesMut::new();
-                    }
-                    read
-                })
-                .await
+            stream @ Stream::Tls(_) => {
+                buffer.reserve(room);
+                let read = pin!(stream.read_buf(buffer)).poll(context);
+                // An idle connection needs no buffer.
+                if buffer.is_empty() {
+                    *buffer = BytesMut::new();
+                }
+                read
             }
-        }
+        })
+        .await
     }
 
     /// Whether the end of the stream has arrived and is next. In the socket, the closing alert of TLS looks like data,
     /// so TLS is read ahead, until `buffer` has `ahead` bytes.
     pub async fn is_at_end(&mut self, buffer: &mut BytesMut, ahead: usize) -> bool {
         // Unconstrained, because a task that has used up its turn would see nothing.
-        if let Self::Plain(socket) = self {
-            let peeked = poll_immediate(unconstrained(socket.peek(&mut [0]))).await;
+        if !self.0.lock().is_tls() {
+            let peek = poll_fn(|context| {
+                self.0
+                    .lock()
+                    .socket()
+                    .poll_peek(context, &mut ReadBuf::new(&mut [0]))
+            });
+            let peeked = poll_immediate(unconstrained(peek)).await;
             return matches!(peeked, Some(Ok(0) | Err(_)));
         }
         while buffer.len() < ahead {
@@ -93,15 +91,10 @@ impl WriteHalf {
                 .take(IO_SLICES_MAX)
                 .map(|piece| IoSlice::new(piece))
                 .collect();
-            let mut written = match self {
-                Self::Plain(socket) => socket.write_vectored(&slices).await?,
-                Self::Tls(stream) => {
-                    poll_fn(|context| {
-                        Pin::new(&mut *stream.lock()).poll_write_vectored(context, &slices)
-                    })
-                    .await?
-                }
-            };
+            let mut written = poll_fn(|context| {
+                Pin::new(&mut *self.0.lock()).poll_write_vectored(context, &slices)
+            })
+            .await?;
             if written == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
@@ -113,18 +106,13 @@ impl WriteHalf {
                 pieces[at].advance(written);
             }
         }
-        if let Self::Tls(stream) = self {
-            poll_fn(|context| Pin::new(&mut *stream.lock()).poll_flush(context)).await?;
-        }
-        Ok(())
+        poll_fn(|context| Pin::new(&mut *self.0.lock()).poll_flush(context)).await
     }
 }
 
 impl Drop for WriteHalf {
-    /// Sends the closing alert if the socket has room. Without it, OpenSSL reports a protocol error.
+    /// With TLS, sends the closing alert if the socket has room. Without it, OpenSSL reports a protocol error.
     fn drop(&mut self) {
-        if let Self::Tls(stream) = self {
-            let _ = unconstrained(stream.lock().shutdown()).now_or_never();
-        }
+        let _ = unconstrained(self.0.lock().shutdown()).now_or_never();
     }
 }

@@ -84,6 +84,7 @@ fn reading(context: &Context, request: &m::FetchRequest) -> Reading {
         min_bytes: positive(request.min_bytes).min(max_bytes),
         max_bytes,
         last_bytes: context.origin.last_fetched_bytes.load(Ordering::Relaxed),
+        shard: context.origin.home.shard(),
         read_committed: request.isolation_level == READ_COMMITTED,
         rack: rack.map(str::to_owned),
     }

@@ -7,6 +7,7 @@
 
 mod added;
 mod answer;
+mod course;
 mod delivery;
 mod lanes;
 mod misdirected;
@@ -23,6 +24,7 @@ use futures::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 
 use self::added::AddedPartitions;
+use self::course::Course;
 use self::delivery::Delivery;
 use self::lanes::Lanes;
 use self::misdirected::MeantFor;
@@ -43,6 +45,7 @@ const LEADERS_FROM: i16 = 10;
 #[derive(Debug, Default)]
 pub struct Producing {
     lanes: Lanes,
+    course: Course,
     added: AddedPartitions,
     meant_for: MeantFor,
 }

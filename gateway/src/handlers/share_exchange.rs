@@ -24,7 +24,7 @@ use crate::protocol::fetch::NodeEndpoint;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::produce::TopicKey;
 use crate::services::Context;
-use crate::share_sessions::{FIRST_EPOCH, LAST_EPOCH, ShareSession, TopicPartition, send};
+use crate::share_sessions::{FIRST_EPOCH, LAST_EPOCH, ShareSession, Tie, TopicPartition};
 
 /// Longer than a broker waits for the group's coordinator.
 const GRACE: Duration = Duration::from_secs(7);
@@ -126,9 +126,10 @@ pub async fn exchange(context: &Context, mut request: Request) -> Result<Respons
     let requests = requests(calls, &mut session, fetch, is_last);
     let asked = requests
         .into_iter()
-        .map(|(link, partitions, request)| async move {
+        .map(|(link, tie, partitions, request)| async move {
             let limit = Duration::from_millis(request.max_wait_ms.into()) + GRACE;
-            let answer = timeout(limit, async { send(&link, request).await?.wait().await }).await;
+            let sent = tie.send(&link, context.origin.home.shard(), request);
+            let answer = timeout(limit, async { sent.await?.wait().await }).await;
             let silent = |_| Err(CallError::UnknownOutcome("no answer in time".to_owned()));
             let answer = answer.unwrap_or_else(silent).map(|answer| answer.share);
             (
@@ -289,7 +290,7 @@ fn requests(
     session: &mut ShareSession,
     fetch: Option<Fetch>,
     is_last: bool,
-) -> Vec<(Arc<BrokerLink>, Sent, v1::ShareRequest)> {
+) -> Vec<(Arc<BrokerLink>, Tie, Sent, v1::ShareRequest)> {
     let fetches = |call: &&Call| call.partitions.iter().any(|(_, asked)| asked.is_fetched);
     let leaders: Vec<BrokerId> = calls
         .iter()
@@ -304,7 +305,7 @@ fn requests(
             traceparent: traceparent.clone().unwrap_or_default(),
             ..Default::default()
         };
-        session.address(&call.link, &mut request);
+        let tie = session.address(call.link.broker_id, &mut request);
         let fetch = fetch
             .as_ref()
             .filter(|_| chosen == Some(&call.link.broker_id));
@@ -320,7 +321,7 @@ fn requests(
             sent.push((key, asked.is_fetched, !asked.acknowledgements.is_empty()));
             request.partitions.push(asked);
         }
-        (call.link, sent, request)
+        (call.link, tie, sent, request)
     };
     calls.into_iter().map(request).collect()
 }

@@ -1,10 +1,13 @@
 //! Finds the broker that leads a partition, from the cluster image and from leaders that brokers have reported since.
-//! Keeps one produce stream and one fetch stream to each broker.
+//! Keeps produce streams and fetch streams to each broker.
 //!
 //! Invariant: a known leader is never replaced by one with a lower leader epoch.
 
 mod ask;
+mod bundle;
+mod grid;
 mod inquiry;
+mod link;
 mod stream;
 mod window;
 
@@ -14,11 +17,13 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
 use chronik_client::rpc::{self, Channel, InvalidAddress, OwnCluster, ServiceRole, TracedChannel};
-use chronik_proto::v1;
+use chronik_proto::pieces::Joiner;
 use chronik_proto::v1::assigned_groups_client::AssignedGroupsClient;
 use chronik_proto::v1::data_client::DataClient;
 use chronik_proto::v1::groups_client::GroupsClient;
 use chronik_proto::v1::transactions_client::TransactionsClient;
+use chronik_proto::{LINK_HEADER, v1};
+use chronik_telemetry::shards::Shards;
 use chronik_types::cluster_image::{Broker, ClusterImage, Partition};
 use chronik_types::group_index::GroupIndex;
 use chronik_types::id::BrokerId;
@@ -26,17 +31,19 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tonic::{Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 use tracing::warn;
 use uuid::Uuid;
 
 pub use ask::{ANSWER_TIMEOUT, LeaderAnswer, Question, ask_leaders};
-pub use stream::{Answer, Link, OnArrival, Session};
+pub use bundle::{BULK_BYTES, Bundle, Way};
+pub use stream::{Answer, OnArrival, Session};
 pub use window::Room;
 
 use crate::broker_clock::BrokerClock;
 use crate::metadata_cache::MetadataCache;
 use crate::metrics::Metrics;
+use link::{Link, Peer};
 use stream::{Requests, Traffic};
 
 /// Most fetches under way to one broker, which accepts as many. Each may be the long poll of an idle consumer, so this
@@ -50,13 +57,19 @@ pub struct ProduceTraffic;
 impl Traffic for ProduceTraffic {
     type Request = v1::ProduceRequest;
     type Answer = v1::ProduceResponse;
+    type Joiner = ();
     const NAME: &'static str = "produce";
 
     fn open(
         channel: Channel,
+        _: Uuid,
         requests: Requests<Self>,
     ) -> BoxFuture<'static, Result<Response<Streaming<v1::ProduceResponse>>, Status>> {
         async move { rpc::data(channel).produce(requests).await }.boxed()
+    }
+
+    fn join((): &mut (), message: v1::ProduceResponse) -> Option<v1::ProduceResponse> {
+        Some(message)
     }
 
     fn request_id(answer: &v1::ProduceResponse) -> u64 {
@@ -73,13 +86,22 @@ pub struct FetchTraffic;
 impl Traffic for FetchTraffic {
     type Request = v1::FetchRequest;
     type Answer = v1::FetchResponse;
+    type Joiner = Joiner;
     const NAME: &'static str = "fetch";
 
     fn open(
         channel: Channel,
+        link_id: Uuid,
         requests: Requests<Self>,
     ) -> BoxFuture<'static, Result<Response<Streaming<v1::FetchResponse>>, Status>> {
-        async move { rpc::data(channel).fetch(requests).await }.boxed()
+        let mut request = Request::new(requests);
+        let link_id = link_id.to_string().parse().expect("a UUID is ASCII");
+        request.metadata_mut().insert(LINK_HEADER, link_id);
+        async move { rpc::data(channel).fetch(request).await }.boxed()
+    }
+
+    fn join(joiner: &mut Joiner, message: v1::FetchResponse) -> Option<v1::FetchResponse> {
+        joiner.add(message)
     }
 
     fn request_id(answer: &v1::FetchResponse) -> u64 {
@@ -101,7 +123,7 @@ pub struct BrokerLink {
     pub produce: Link<ProduceTraffic>,
     pub fetch: Link<FetchTraffic>,
     pub clock: BrokerClock,
-    /// For calls that neither stream carries. It is a connection of its own, so that they
+    /// For calls that no stream carries. It is a connection of its own, so that they
     /// do not wait behind megabytes of records.
     unary: Channel,
     address: String,
@@ -132,35 +154,26 @@ impl BrokerLink {
 
     fn start(
         broker: &Broker,
-        cluster: &OwnCluster,
-        produce_bytes_max: usize,
-        streams: &Arc<AtomicU64>,
-        metrics: &Arc<Metrics>,
+        cluster: OwnCluster,
+        router: &LeaderRouter,
     ) -> Result<BrokerLink, InvalidAddress> {
         let stop = CancellationToken::new();
-        let channel = || rpc::channel(&broker.rpc_address, ServiceRole::Broker, cluster);
-        let id = broker.broker_id;
-        let (produce, fetch) = (channel()?, channel()?);
+        let unary = rpc::channel(&broker.rpc_address, ServiceRole::Broker, &cluster)?;
+        let peer = Arc::new(Peer {
+            broker_id: broker.broker_id.0,
+            address: broker.rpc_address.clone(),
+            link_id: Uuid::new_v4(),
+            cluster,
+            shards: router.shards.clone(),
+            streams: router.streams.clone(),
+            metrics: router.metrics.clone(),
+        });
         Ok(BrokerLink {
-            broker_id: id,
-            produce: Link::start(
-                id.0,
-                produce,
-                produce_bytes_max,
-                streams.clone(),
-                metrics.clone(),
-                stop.child_token(),
-            ),
-            fetch: Link::start(
-                id.0,
-                fetch,
-                FETCH_REQUEST_BYTES_MAX,
-                streams.clone(),
-                metrics.clone(),
-                stop.child_token(),
-            ),
+            broker_id: broker.broker_id,
+            produce: Link::start(peer.clone(), router.produce_bytes_max, stop.child_token())?,
+            fetch: Link::start(peer, FETCH_REQUEST_BYTES_MAX, stop.child_token())?,
             clock: BrokerClock::new(),
-            unary: channel()?,
+            unary,
             address: broker.rpc_address.clone(),
             incarnation_id: broker.incarnation_id,
             _stop: stop.drop_guard(),
@@ -187,6 +200,7 @@ type Links = BTreeMap<BrokerId, Arc<BrokerLink>>;
 /// Finds leaders and holds the links to brokers.
 pub struct LeaderRouter {
     cluster: OwnCluster,
+    shards: Shards,
     links: ArcSwap<Links>,
     /// Leaders that brokers reported and that the image does not show yet, by Raft group.
     hints: RwLock<HashMap<u64, LeaderHint>>,
@@ -203,9 +217,15 @@ pub struct LeaderRouter {
 
 impl LeaderRouter {
     /// `produce_bytes_max`: most bytes of produce requests under way to one broker.
-    pub fn new(cluster: OwnCluster, produce_bytes_max: usize, metrics: Arc<Metrics>) -> Self {
+    pub fn new(
+        cluster: OwnCluster,
+        shards: Shards,
+        produce_bytes_max: usize,
+        metrics: Arc<Metrics>,
+    ) -> Self {
         Self {
             cluster,
+            shards,
             links: ArcSwap::default(),
             hints: RwLock::default(),
             inquiries: Mutex::default(),
@@ -234,13 +254,7 @@ impl LeaderRouter {
                 links.insert(broker.broker_id, link.clone());
                 continue;
             }
-            match BrokerLink::start(
-                broker,
-                &self.cluster(image),
-                self.produce_bytes_max,
-                &self.streams,
-                &self.metrics,
-            ) {
+            match BrokerLink::start(broker, self.cluster(image), self) {
                 Ok(link) => {
                     links.insert(broker.broker_id, Arc::new(link));
                 }
@@ -396,9 +410,33 @@ mod tests {
     use crate::testing::fakes::broker::FakeBroker;
     use crate::testing::{hint, live_broker};
 
-    fn router() -> LeaderRouter {
+    /// The first produce stream to this incarnation of the broker.
+    pub(super) async fn link_to(
+        router: &LeaderRouter,
+        fake: &FakeBroker,
+        incarnation: u128,
+    ) -> Arc<Session<ProduceTraffic>> {
+        let mut broker = live_broker(1, fake.address.to_string());
+        broker.incarnation_id = Uuid::from_u128(incarnation);
+        let mut image = ClusterImage::default();
+        image.brokers.insert(broker.broker_id, broker);
+        router.follow(&image);
+        let link = router.link(BrokerId(1)).unwrap();
+        let opened = async {
+            loop {
+                match link.produce.bundle().await {
+                    Ok(bundle) => return bundle.first.clone(),
+                    Err(_) => yield_now().await,
+                }
+            }
+        };
+        timeout(Duration::from_secs(10), opened).await.unwrap()
+    }
+
+    pub(super) fn router() -> LeaderRouter {
         LeaderRouter::new(
             OwnCluster::default(),
+            Shards::default(),
             1 << 20,
             Metrics::new(&mut Registry::default()),
         )
@@ -429,25 +467,8 @@ mod tests {
     async fn the_stream_of_a_new_link_is_not_taken_for_that_of_the_old_one() {
         let fake = FakeBroker::start(1);
         let router = router();
-        let mut numbers = Vec::new();
-        for incarnation in [1, 2] {
-            let mut broker = live_broker(1, fake.address.to_string());
-            broker.incarnation_id = Uuid::from_u128(incarnation);
-            let mut image = ClusterImage::default();
-            image.brokers.insert(broker.broker_id, broker);
-            router.follow(&image);
-            let link = router.link(BrokerId(1)).unwrap();
-            let opened = async {
-                loop {
-                    match link.produce.session().await {
-                        Ok(session) => return session.number(),
-                        Err(_) => yield_now().await,
-                    }
-                }
-            };
-            numbers.push(timeout(Duration::from_secs(10), opened).await.unwrap());
-        }
-        assert_ne!(numbers[0], numbers[1]);
+        let old = link_to(&router, &fake, 1).await;
+        assert_ne!(link_to(&router, &fake, 2).await.number(), old.number());
     }
 
     #[tokio::test]

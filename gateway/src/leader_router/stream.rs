@@ -1,10 +1,11 @@
-//! One ordered bidirectional stream to a broker, shared by all client connections.
+//! One ordered bidirectional stream to a broker, shared by many client connections.
 //!
 //! Invariants: requests leave in the order in which `begin` finished. A request that `begin` refused was certainly not
 //! sent. When the stream breaks, every request that was sent and not answered ends with an unknown outcome. The
-//! stream's window bounds in-flight data.
+//! bundle's window bounds in-flight data.
 
 use std::collections::HashMap;
+use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,38 +14,39 @@ use std::time::Duration;
 
 use chronik_client::rpc::Channel;
 use chronik_proto::PRODUCE_WINDOW_HEADER;
-use chronik_types::backoff::Backoff;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, sleep, timeout};
+use prometheus_client::metrics::counter::Counter;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
 use tokio_stream::Stream;
-use tokio_util::sync::CancellationToken;
 use tonic::{Response, Status, Streaming};
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
+use uuid::Uuid;
 
+use super::link::Peer;
 use super::window::{Place, Room, Window};
 use crate::error::CallError;
-use crate::metrics::Metrics;
 
 /// Most requests that wait for the socket. Their bytes are bounded by the window.
 const QUEUE_MAX: usize = 1024;
-/// Longest wait of a request for a stream that is being opened.
-const OPENING_WAIT: Duration = Duration::from_millis(500);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
-const BACKOFF_MIN: Duration = Duration::from_millis(20);
-const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
-/// A kind of requests that have a stream of their own.
+/// A kind of requests that have streams of their own.
 pub trait Traffic: Sized + Send + Sync + 'static {
     type Request: Send + 'static;
     type Answer: Send + 'static;
+    /// Collects the messages of unfinished answers.
+    type Joiner: Default + Send;
     const NAME: &'static str;
 
     fn open(
         channel: Channel,
+        link_id: Uuid,
         requests: Requests<Self>,
     ) -> BoxFuture<'static, Result<Response<Streaming<Self::Answer>>, Status>>;
+    /// The whole answer, if this is its last message.
+    fn join(joiner: &mut Self::Joiner, message: Self::Answer) -> Option<Self::Answer>;
     fn request_id(answer: &Self::Answer) -> u64;
     /// The request that makes the broker answer `request_id` now, also if the answer is no longer needed.
     fn finish(request_id: u64) -> Option<Self::Request>;
@@ -93,33 +95,17 @@ pub struct Session<T: Traffic> {
     queue: mpsc::Sender<Queued<T>>,
     /// `None` once the stream has broken.
     unanswered: Mutex<Option<HashMap<u64, Unanswered<T>>>>,
-    window: Window,
-    /// Shared by all streams of the link, so that an id names only one request.
-    next_request_id: Arc<AtomicU64>,
+    pub(super) common: Arc<Common>,
+    next_request_id: AtomicU64,
+    requests: Counter,
+}
+
+/// What the streams of a bundle share.
+pub(super) struct Common {
+    pub window: Window,
     /// The broker also answers requests with acks=0.
     has_receipts: bool,
-    has_answered: AtomicBool,
-}
-
-enum State<T: Traffic> {
-    Opening,
-    Up(Arc<Session<T>>),
-    Down,
-}
-
-impl<T: Traffic> Clone for State<T> {
-    fn clone(&self) -> Self {
-        match self {
-            State::Opening => State::Opening,
-            State::Up(session) => State::Up(session.clone()),
-            State::Down => State::Down,
-        }
-    }
-}
-
-/// A stream to a broker that is reopened whenever it breaks.
-pub struct Link<T: Traffic> {
-    state: watch::Receiver<State<T>>,
+    pub has_answered: AtomicBool,
 }
 
 /// A pending answer. Dropping it abandons the request.
@@ -130,103 +116,28 @@ pub struct Answer<T: Traffic> {
     answered: bool,
 }
 
-impl<T: Traffic> Link<T> {
-    /// Starts the task that keeps the stream open until `stop`. `bytes_max`: most bytes
-    /// under way, unless the broker allows less. `streams` numbers the streams of all links.
-    pub fn start(
-        broker_id: i32,
-        channel: Channel,
-        bytes_max: usize,
-        streams: Arc<AtomicU64>,
-        metrics: Arc<Metrics>,
-        stop: CancellationToken,
-    ) -> Self {
-        let (sender, state) = watch::channel(State::Opening);
-        let keeper = Keeper {
-            broker_id,
-            channel,
-            bytes_max,
-            streams,
-            next_request_id: Arc::new(AtomicU64::new(1)),
-            state: sender,
-            metrics,
-            warned: false,
-        };
-        tokio::spawn(keeper.run(stop));
-        Self { state }
-    }
-
-    /// Whether a request can be sent now, or may be as soon as the first attempt to connect is over.
-    pub fn is_usable(&self) -> bool {
-        !matches!(*self.state.borrow(), State::Down)
-    }
-
-    /// Whether any answer has arrived since the last call.
-    pub fn take_has_answered(&self) -> bool {
-        match &*self.state.borrow() {
-            State::Up(session) => session.has_answered.swap(false, Ordering::Relaxed),
-            State::Opening | State::Down => false,
-        }
-    }
-
-    /// The open stream. Waits while it is being opened.
-    pub async fn session(&self) -> Result<Arc<Session<T>>, CallError> {
-        let unreachable = CallError::Unreachable("broker");
-        let mut state = self.state.clone();
-        let settled = timeout(
-            OPENING_WAIT,
-            state.wait_for(|state| !matches!(state, State::Opening)),
-        );
-        match settled.await {
-            Ok(Ok(state)) => match &*state {
-                State::Up(session) => Ok(session.clone()),
-                State::Opening | State::Down => Err(unreachable),
-            },
-            Ok(Err(_)) | Err(_) => Err(unreachable),
-        }
-    }
-
-    /// Queues the request that `make` returns for a request id. Waits while the broker is behind.
-    pub async fn begin(
-        &self,
-        size_bytes: usize,
-        make: impl FnOnce(u64) -> T::Request,
-    ) -> Result<Answer<T>, CallError> {
-        let session = self.session().await?;
-        session.begin(size_bytes, Vec::new(), None, make).await
-    }
-
-    /// Makes the broker answer a request now, with what it has.
-    pub fn finish(&self, request_id: u64) {
-        let State::Up(session) = self.state.borrow().clone() else {
-            return;
-        };
-        session.finish(request_id);
-    }
-}
-
 impl<T: Traffic> Session<T> {
     pub fn number(&self) -> u64 {
         self.number
     }
 
     pub fn has_receipts(&self) -> bool {
-        self.has_receipts
+        self.common.has_receipts
     }
 
     /// Whether a partition has not answered for a while.
     pub fn is_slow(&self, raft_group_id: u64) -> bool {
-        self.window.is_slow(raft_group_id)
+        self.common.window.is_slow(raft_group_id)
     }
 
     /// Takes a partition's room for a request that also goes to others. `None`: send this partition's records alone.
     pub fn shared_room(&self, raft_group_id: u64, bytes: usize) -> Option<Room> {
-        self.window.shared_room(raft_group_id, bytes)
+        self.common.window.shared_room(raft_group_id, bytes)
     }
 
     /// A partition's room for a request that goes to no other. Waits while the partition is behind.
     pub async fn room(&self, raft_group_id: u64, bytes: usize) -> Result<Room, CallError> {
-        let room = self.window.room(raft_group_id, bytes).await;
+        let room = self.common.window.room(raft_group_id, bytes).await;
         room.map_err(|_| CallError::Unreachable("broker"))
     }
 
@@ -240,7 +151,7 @@ impl<T: Traffic> Session<T> {
         make: impl FnOnce(u64) -> T::Request,
     ) -> Result<Answer<T>, CallError> {
         let unreachable = CallError::Unreachable("broker");
-        let entered = self.window.enter(size_bytes, rooms).await;
+        let entered = self.common.window.enter(size_bytes, rooms).await;
         let place = entered.map_err(|_| unreachable.clone())?;
         let slot = self.queue.reserve().await;
         let slot = slot.map_err(|_| unreachable.clone())?;
@@ -277,7 +188,7 @@ impl<T: Traffic> Session<T> {
         make: impl FnOnce(u64) -> T::Request,
     ) -> Result<(), CallError> {
         let unreachable = CallError::Unreachable("broker");
-        let entered = self.window.enter(size_bytes, Vec::new()).await;
+        let entered = self.common.window.enter(size_bytes, Vec::new()).await;
         let place = entered.map_err(|_| unreachable.clone())?;
         let slot = self.queue.reserve().await.map_err(|_| unreachable)?;
         slot.send(Queued {
@@ -297,7 +208,17 @@ impl<T: Traffic> Session<T> {
         }
     }
 
+    /// A number that rises with each request. `None` while one is unanswered.
+    pub(super) fn requests_if_idle(&self) -> Option<u64> {
+        let is_idle = self
+            .lock_unanswered()
+            .as_ref()
+            .is_none_or(HashMap::is_empty);
+        is_idle.then(|| self.next_request_id.load(Ordering::Relaxed))
+    }
+
     fn next_request_id(&self) -> u64 {
+        self.requests.inc();
         self.next_request_id.fetch_add(1, Ordering::Relaxed)
     }
 
@@ -306,7 +227,7 @@ impl<T: Traffic> Session<T> {
     }
 
     fn answered(&self, answer: T::Answer) {
-        self.has_answered.store(true, Ordering::Relaxed);
+        self.common.has_answered.store(true, Ordering::Relaxed);
         let request_id = T::request_id(&answer);
         let request = self
             .lock_unanswered()
@@ -329,8 +250,10 @@ impl<T: Traffic> Answer<T> {
         answer.map_err(|_| CallError::UnknownOutcome("the stream to the broker broke".to_owned()))
     }
 
-    pub fn request_id(&self) -> u64 {
-        self.request_id
+    /// Calling the result makes the broker answer now, with what it has.
+    pub fn finisher(&self) -> impl Fn() + use<T> {
+        let (session, request_id) = (self.session.clone(), self.request_id);
+        move || session.finish(request_id)
     }
 }
 
@@ -343,130 +266,103 @@ impl<T: Traffic> Drop for Answer<T> {
     }
 }
 
-/// The task behind a link.
-struct Keeper<T: Traffic> {
-    broker_id: i32,
-    channel: Channel,
-    bytes_max: usize,
-    /// Streams opened so far, over all links.
-    streams: Arc<AtomicU64>,
-    next_request_id: Arc<AtomicU64>,
-    state: watch::Sender<State<T>>,
-    metrics: Arc<Metrics>,
-    warned: bool,
+/// A stream that the broker has accepted.
+pub(super) struct Opened<T: Traffic> {
+    queue: mpsc::Sender<Queued<T>>,
+    response: Response<Streaming<T::Answer>>,
 }
 
-impl<T: Traffic> Keeper<T> {
-    async fn run(mut self, stop: CancellationToken) {
-        let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
-        loop {
-            let since = Instant::now();
-            let opened = tokio::select! {
-                opened = self.session() => opened,
-                () = stop.cancelled() => break,
-            };
-            // Reopen a broken stream at once. If it did not open or did not last, pause first.
-            if opened && since.elapsed() > BACKOFF_MAX {
-                backoff.reset();
-                self.state.send_replace(State::Opening);
-                continue;
-            }
-            self.state.send_replace(State::Down);
-            tokio::select! {
-                () = sleep(backoff.next_delay()) => {}
-                () = stop.cancelled() => break,
-            }
-        }
-        self.close();
+/// Receives the answers of a session, and ends it when dropped.
+pub(super) struct Reader<'a, T: Traffic> {
+    pub session: Arc<Session<T>>,
+    answers: Streaming<T::Answer>,
+    peer: &'a Peer,
+}
+
+impl<T: Traffic> Opened<T> {
+    pub async fn open(peer: &Peer, channel: Channel) -> Result<Self, String> {
+        let (queue, queued) = mpsc::channel(QUEUE_MAX);
+        let open = T::open(channel, peer.link_id, Requests { queued });
+        let why = match timeout(OPEN_TIMEOUT, open).await {
+            Ok(Ok(response)) => return Ok(Opened { queue, response }),
+            Ok(Err(status)) => status.message().to_owned(),
+            Err(_) => "not opened in time".to_owned(),
+        };
+        peer.metrics.broker_link_failures.inc();
+        Err(why)
     }
 
-    /// Opens the stream and serves it until it breaks. Returns whether it was open.
-    async fn session(&mut self) -> bool {
-        let (queue, queued) = mpsc::channel::<Queued<T>>(QUEUE_MAX);
-        let requests = Requests { queued };
-        let open = timeout(OPEN_TIMEOUT, T::open(self.channel.clone(), requests)).await;
-        let (headers, mut answers) = match open {
-            Ok(Ok(response)) => {
-                let (headers, answers, _) = response.into_parts();
-                (headers, answers)
-            }
-            Ok(Err(status)) => return self.failed(status.message()),
-            Err(_) => return self.failed("not opened in time"),
-        };
-        // Brokers that announce their window also answer requests with acks=0.
-        let announced = headers.get(PRODUCE_WINDOW_HEADER);
+    /// For a bundle that begins with this stream.
+    pub fn common(&self, bytes_max: usize) -> Arc<Common> {
+        let announced = self.response.metadata().get(PRODUCE_WINDOW_HEADER);
         let announced: Option<usize> =
             announced.and_then(|bytes| bytes.to_str().ok()?.parse().ok());
-        let bytes_max = announced.map_or(self.bytes_max, |bytes| bytes.min(self.bytes_max));
-        let session = Arc::new(Session {
-            number: self.streams.fetch_add(1, Ordering::Relaxed),
-            queue,
-            unanswered: Mutex::new(Some(HashMap::new())),
-            window: Window::new(bytes_max),
-            next_request_id: self.next_request_id.clone(),
+        Arc::new(Common {
+            window: Window::new(announced.map_or(bytes_max, |bytes| bytes.min(bytes_max))),
             has_receipts: announced.is_some(),
             has_answered: AtomicBool::new(false),
-        });
-        self.state.send_replace(State::Up(session.clone()));
-        self.metrics.broker_links_up.inc();
-        self.warned = false;
+        })
+    }
+
+    pub fn start(self, peer: &Peer, common: Arc<Common>, is_bulk: bool) -> Reader<'_, T> {
+        peer.metrics.broker_links_up.inc();
         debug!(
-            broker_id = self.broker_id,
+            broker_id = peer.broker_id,
             stream = T::NAME,
             "stream to broker is open"
         );
-        let guard = Ended {
-            session: session.clone(),
-            metrics: self.metrics.clone(),
-        };
+        let session = Arc::new(Session {
+            number: peer.streams.fetch_add(1, Ordering::Relaxed),
+            queue: self.queue,
+            unanswered: Mutex::new(Some(HashMap::new())),
+            common,
+            next_request_id: AtomicU64::new(1),
+            requests: peer.metrics.streams.requests(T::NAME, is_bulk),
+        });
+        Reader {
+            session,
+            answers: self.response.into_inner(),
+            peer,
+        }
+    }
+}
+
+impl<T: Traffic> Reader<'_, T> {
+    /// Returns when the stream breaks.
+    pub async fn run(&mut self) {
+        let (metrics, mut joiner) = (&self.peer.metrics, T::Joiner::default());
         let why = loop {
-            match answers.message().await {
-                Ok(Some(answer)) => session.answered(answer),
+            let message = match self.answers.message().await {
+                Ok(Some(message)) => message,
                 Ok(None) => break "ended by the broker".to_owned(),
                 Err(status) => break status.message().to_owned(),
+            };
+            if let Some(answer) = T::join(&mut joiner, message) {
+                self.session.answered(answer);
+            } else {
+                metrics.streams.pieces.inc();
             }
         };
-        drop(guard);
-        self.metrics.broker_link_failures.inc();
+        metrics.broker_link_failures.inc();
         info!(
-            broker_id = self.broker_id,
+            broker_id = self.peer.broker_id,
             stream = T::NAME,
             why,
             "stream to broker ended"
         );
-        true
-    }
-
-    fn failed(&mut self, why: &str) -> bool {
-        self.metrics.broker_link_failures.inc();
-        if !self.warned {
-            warn!(
-                broker_id = self.broker_id,
-                stream = T::NAME,
-                why,
-                "broker cannot be reached"
-            );
-            self.warned = true;
-        }
-        false
-    }
-
-    fn close(&self) {
-        self.state.send_replace(State::Down);
     }
 }
 
-/// Cleans up a session, however it ends, also if it is cancelled.
-struct Ended<T: Traffic> {
-    session: Arc<Session<T>>,
-    metrics: Arc<Metrics>,
-}
-
-impl<T: Traffic> Drop for Ended<T> {
+impl<T: Traffic> Drop for Reader<'_, T> {
     fn drop(&mut self) {
-        self.metrics.broker_links_up.dec();
+        self.peer.metrics.broker_links_up.dec();
         // Dropping the senders ends all sent requests with an unknown outcome.
         self.session.lock_unanswered().take();
-        self.session.window.close();
+    }
+}
+
+impl<T: Traffic> fmt::Debug for Session<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} stream {}", T::NAME, self.number)
     }
 }

@@ -1,9 +1,10 @@
-//! Bounds the unanswered requests on one stream to a broker, in total and for each partition.
+//! Bounds the unanswered requests on the streams to a broker, in total and for each partition.
 //!
-//! Invariants: requests that do not fit wait in order and are never refused. A partition takes at most an eighth of the
-//! window, so a slow one leaves room for the others. A request larger than a limit takes all of it. Multi-partition
-//! requests leave half of each partition's share to single-partition requests. A quarter of the window is reserved for
-//! responsive partitions, however many others are stalled.
+//! Invariants: requests that do not fit wait in order and are never refused. A partition takes an eighth of the window,
+//! or up to a quarter if its round trip is long, so a slow one leaves room for the others. A request larger than a
+//! limit takes all of it. Multi-partition requests leave half of that eighth to single-partition requests. A quarter of
+//! the window is reserved for responsive partitions, however many others are stalled, and a sixteenth for their small
+//! requests.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -19,7 +20,11 @@ const UNIT_BYTES: usize = 1024;
 /// Every request counts for at least this much, which bounds the number of small ones.
 pub const REQUEST_BYTES_MIN: usize = 16 * 1024;
 const PARTITION_SHARE: usize = 8;
+/// A partition's share grows up to twice that, so as to allow this rate: 512 MiB per second.
+const PARTITION_UNITS_PER_MS: usize = 524;
 const RESERVE_SHARE: usize = 4;
+const SMALL_SHARE: usize = 16;
+const SMALL_BYTES_MAX: usize = 64 * 1024;
 /// A partition is slow if it has requests under way and none has ended for this long.
 const SLOW_AFTER: Duration = Duration::from_millis(200);
 
@@ -27,6 +32,8 @@ pub struct Window {
     general: Bound,
     /// For partitions that answer. They give it back soon.
     reserve: Bound,
+    /// The same for small requests, which would queue behind bulk there.
+    small: Bound,
     partitions: Arc<Partitions>,
 }
 
@@ -36,7 +43,7 @@ pub struct Place {
     _rooms: Vec<Room>,
 }
 
-/// The window is closed, because the stream has broken.
+/// The window is closed, because the first stream has broken.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Closed;
 
@@ -92,17 +99,39 @@ struct Used {
     under_way: usize,
     /// When a request last ended. Before that, when the first one got under way.
     progress: Instant,
-    has_answered: bool,
+    /// The shortest time that a request has taken. It includes replication, and the least waiting.
+    round_trip: Option<Duration>,
+    /// What `bound` has beyond its `units_max`.
+    extra_units: usize,
 }
 
 impl Used {
+    /// Fits the share to the round trip. It shrinks by keeping back what the request had `taken`.
+    fn answered(&mut self, took: Duration, taken: &mut OwnedSemaphorePermit) {
+        let round_trip = self.round_trip.map_or(took, |shortest| shortest.min(took));
+        self.round_trip = Some(round_trip);
+        self.progress = Instant::now();
+        self.under_way -= 1;
+        let least = self.bound.units_max;
+        let wanted = (round_trip.as_millis() as usize * PARTITION_UNITS_PER_MS)
+            .clamp(least, 2 * least)
+            - least;
+        if wanted >= self.extra_units {
+            self.bound.free.add_permits(wanted - self.extra_units);
+            self.extra_units = wanted;
+        } else if let Some(kept) = taken.split(taken.num_permits().min(self.extra_units - wanted)) {
+            self.extra_units -= kept.num_permits();
+            kept.forget();
+        }
+    }
+
     fn is_slow(&self) -> bool {
         self.under_way > 0 && self.progress.elapsed() >= SLOW_AFTER
     }
 
     /// Whether a further request will most likely end soon.
     fn answers(&self) -> bool {
-        self.under_way == 0 || (self.has_answered && !self.is_slow())
+        self.under_way == 0 || (self.round_trip.is_some() && !self.is_slow())
     }
 }
 
@@ -117,7 +146,7 @@ pub struct Room {
     partitions: Arc<Partitions>,
     raft_group_id: u64,
     taken: Option<OwnedSemaphorePermit>,
-    is_under_way: bool,
+    under_way_since: Option<Instant>,
 }
 
 impl Room {
@@ -129,14 +158,15 @@ impl Room {
             requests: 0,
             under_way: 0,
             progress: Instant::now(),
-            has_answered: false,
+            round_trip: None,
+            extra_units: 0,
         });
         used.requests += 1;
         let room = Room {
             partitions: partitions.clone(),
             raft_group_id,
             taken: None,
-            is_under_way: false,
+            under_way_since: None,
         };
         (room, used.bound.clone())
     }
@@ -153,19 +183,16 @@ impl Room {
                 used.progress = Instant::now();
             }
             used.under_way += 1;
-            self.is_under_way = true;
+            self.under_way_since = Some(Instant::now());
         }
     }
 }
 
 impl Drop for Room {
     fn drop(&mut self) {
-        drop(self.taken.take());
         if let Entry::Occupied(mut used) = self.partitions.lock().entry(self.raft_group_id) {
-            if self.is_under_way {
-                used.get_mut().progress = Instant::now();
-                used.get_mut().has_answered = true;
-                used.get_mut().under_way -= 1;
+            if let (Some(since), Some(taken)) = (self.under_way_since, &mut self.taken) {
+                used.get_mut().answered(since.elapsed(), taken);
             }
             used.get_mut().requests -= 1;
             if used.get().requests == 0 {
@@ -182,10 +209,11 @@ impl Window {
             by_group: Mutex::default(),
             units_max: units / PARTITION_SHARE,
         };
-        let reserve = units / RESERVE_SHARE;
+        let (reserve, small) = (units / RESERVE_SHARE, units / SMALL_SHARE);
         Window {
-            general: Bound::new(units - reserve),
+            general: Bound::new(units - reserve - small),
             reserve: Bound::new(reserve),
+            small: Bound::new(small),
             partitions: Arc::new(partitions),
         }
     }
@@ -232,10 +260,12 @@ impl Window {
         loop {
             let fits = units_of(bytes) <= self.reserve.units_max;
             let may_use_reserve = fits && rooms.iter().all(Room::answers);
+            let is_small = bytes <= SMALL_BYTES_MAX && units_of(bytes) <= self.small.units_max;
             tokio::select! {
                 biased;
                 taken = &mut general => return taken,
                 taken = self.reserve.take(bytes), if may_use_reserve => return taken,
+                taken = self.small.take(bytes), if may_use_reserve && is_small => return taken,
                 () = sleep(SLOW_AFTER) => {}
             }
         }
@@ -245,6 +275,7 @@ impl Window {
     pub fn close(&self) {
         self.general.free.close();
         self.reserve.free.close();
+        self.small.free.close();
         for used in self.partitions.lock().values() {
             used.bound.free.close();
         }
@@ -279,14 +310,18 @@ mod tests {
             "partition 1 has used its share"
         );
         let mut others = Vec::new();
-        for group in 2..9 {
+        for group in 2..8 {
             let other = enter(&window, MIB, group).now_or_never();
             others.push(other.expect("there is room").unwrap());
         }
-        let mut ninth = Box::pin(enter(&window, MIB, 9));
-        assert!((&mut ninth).now_or_never().is_none(), "the window is full");
+        let mut last = Box::pin(enter(&window, MIB, 9));
+        assert!((&mut last).now_or_never().is_none(), "the window is full");
+        assert!(
+            enter(&window, 1000, 10).now_or_never().is_some(),
+            "but not for a small request"
+        );
         drop(others);
-        assert!(ninth.now_or_never().is_some());
+        assert!(last.now_or_never().is_some());
         drop(slow);
         assert!(next.now_or_never().is_some());
         assert!(
@@ -307,7 +342,7 @@ mod tests {
                 stopped.push(place.unwrap());
             }
         }
-        assert!(stopped.len() * REQUEST_BYTES_MIN > 48 * MIB);
+        assert!(stopped.len() * REQUEST_BYTES_MIN > 44 * MIB);
         let first = enter(&window, MIB, 0).now_or_never();
         let mut last = first.expect("there is room").unwrap();
         for _ in 0..100 {
@@ -338,6 +373,29 @@ mod tests {
         assert!(window.shared_room(1, 1).is_none());
         drop(alone);
         assert!(large.now_or_never().is_some());
+    }
+
+    #[tokio::test]
+    async fn the_share_of_a_partition_follows_its_round_trip() {
+        let window = Window::new(64 * MIB);
+        let (_room, bound) = Room::waiting(&window.partitions, 1);
+        let mut partitions = window.partitions.lock();
+        let used = partitions.get_mut(&1).unwrap();
+        let mut mebibytes = Vec::new();
+        for round_trip_ms in [100, 24, 1, 100, 100] {
+            let next = || unconstrained(bound.take(MIB)).now_or_never()?.ok();
+            let mut under_way = Vec::from_iter(std::iter::from_fn(next));
+            for taken in &mut under_way {
+                used.under_way += 1;
+                used.answered(Duration::from_millis(round_trip_ms), taken);
+            }
+            mebibytes.push(under_way.len());
+        }
+        assert_eq!(
+            mebibytes,
+            [8, 16, 12, 8, 8],
+            "a queue at the broker does not count"
+        );
     }
 
     #[tokio::test]

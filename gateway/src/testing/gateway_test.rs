@@ -25,6 +25,7 @@ mod quotas_test;
 mod rest_port_test;
 mod rest_records_test;
 mod security_changes_test;
+mod shards_test;
 mod throttling_test;
 mod topic_names_test;
 mod transactions_test;
@@ -57,6 +58,8 @@ fn config(controller: SocketAddr, folder: &tempfile::TempDir, listeners: usize) 
         controllers: vec![controller.to_string()],
         data_dir: folder.path().to_owned(),
         http_listen: "127.0.0.1:0".to_owned(),
+        // Some tests rely on sharing the gateway's thread.
+        worker_threads: 1,
         ..Config::default()
     }
 }
@@ -67,7 +70,14 @@ impl Cluster {
     }
 
     async fn start_with(listeners: usize, change: impl FnOnce(&mut Config)) -> Self {
-        let brokers: Vec<FakeBroker> = (1..=3).map(FakeBroker::start).collect();
+        Self::start_on((1..=3).map(FakeBroker::start).collect(), listeners, change).await
+    }
+
+    async fn start_on(
+        brokers: Vec<FakeBroker>,
+        listeners: usize,
+        change: impl FnOnce(&mut Config),
+    ) -> Self {
         let controller = FakeController::start(&brokers.iter().collect::<Vec<_>>());
         controller.add_topic("t", 10, &[Some(1), Some(2), Some(3)]);
         let folder = tempfile::tempdir().unwrap();

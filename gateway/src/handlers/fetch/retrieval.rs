@@ -27,7 +27,7 @@ use crate::error::{CallError, ErrorCode};
 use crate::fetch_memory::FetchShare;
 use crate::fetch_sessions::WantedPartition;
 use crate::handlers::resolve;
-use crate::leader_router::{Answer, BrokerLink, FetchTraffic};
+use crate::leader_router::{Answer, BULK_BYTES, BrokerLink, FetchTraffic, Way};
 use crate::metadata_cache::Snapshot;
 use crate::protocol::fetch::{PartitionFetched, TopicFetched};
 use crate::protocol::produce::TopicKey;
@@ -51,6 +51,8 @@ pub struct Reading {
     pub max_bytes: usize,
     /// How many bytes of records the client's last fetch got from one broker.
     pub last_bytes: usize,
+    /// Of the client's connection.
+    pub shard: usize,
     pub read_committed: bool,
     /// The rack to read in, if it has an in-sync replica.
     pub rack: Option<String>,
@@ -257,7 +259,7 @@ impl<'a> Retrieval<'a> {
         for (link, places) in by_broker.into_values() {
             let begun = self.begin(&link, &places, wait, min_bytes, max_bytes);
             match timeout_at(deadline, begun).await {
-                Ok(Ok(answer)) => pending.push((link, places, answer)),
+                Ok(Ok(answer)) => pending.push((places, answer)),
                 Ok(Err(_)) | Err(_) => self.fail(&places),
             }
         }
@@ -297,8 +299,19 @@ impl<'a> Retrieval<'a> {
             first_batch_max_bytes: None,
         };
         let size = places.len().saturating_mul(size_of::<v1::PartitionFetch>());
+        let is_bulk = self.reading.last_bytes >= BULK_BYTES;
+        // On the shard of its partition, a long poll is woken without a second thread. Other fetches are spread.
+        let raft_group_id = match &start.partitions[..] {
+            [only] if !is_bulk => Some(only.raft_group_id),
+            _ => None,
+        };
+        let way = Way {
+            shard: self.reading.shard,
+            raft_group_id,
+            is_bulk,
+        };
         link.fetch
-            .begin(size, |request_id| v1::FetchRequest {
+            .begin(way, size, |request_id| v1::FetchRequest {
                 request_id,
                 kind: Some(v1::fetch_request::Kind::Start(start)),
             })
@@ -308,21 +321,18 @@ impl<'a> Retrieval<'a> {
     /// Waits for the first broker's answer, ends the long polls at the others, and collects what all of them have.
     async fn collect(
         &mut self,
-        pending: Vec<(Arc<BrokerLink>, Vec<usize>, Answer<FetchTraffic>)>,
+        pending: Vec<(Vec<usize>, Answer<FetchTraffic>)>,
         deadline: Instant,
     ) {
-        let polls: Vec<(Arc<BrokerLink>, u64)> = pending
-            .iter()
-            .map(|(link, _, answer)| (link.clone(), answer.request_id()))
-            .collect();
-        let asked = pending.iter().flat_map(|(_, places, _)| places);
+        let polls = Vec::from_iter(pending.iter().map(|(_, answer)| answer.finisher()));
+        let asked = pending.iter().flat_map(|(places, _)| places);
         let asked: Vec<usize> = asked.copied().collect();
         // Partitions that no answer mentions stay failed.
         self.fail(&asked);
         let mut answers: FuturesUnordered<_> = pending
             .into_iter()
             .enumerate()
-            .map(|(number, (_, _, mut answer))| async move { (number, answer.wait().await) })
+            .map(|(number, (_, mut answer))| async move { (number, answer.wait().await) })
             .collect();
         let last_deadline = deadline + BUSY_MAX;
         let mut check_at = deadline - GRACE / 2;
@@ -349,8 +359,8 @@ impl<'a> Retrieval<'a> {
                 self.take_answers(response);
             }
             if std::mem::take(&mut is_first) {
-                for (_, (link, id)) in polls.iter().enumerate().filter(|(n, _)| *n != number) {
-                    link.fetch.finish(*id);
+                for (_, finish) in polls.iter().enumerate().filter(|(n, _)| *n != number) {
+                    finish();
                 }
             }
         }

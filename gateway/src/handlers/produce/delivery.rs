@@ -24,7 +24,7 @@ use super::transaction::Transaction;
 use super::{Producing, root_span};
 use crate::error::{CallError, ErrorCode};
 use crate::handlers::resolve;
-use crate::leader_router::{Answer, BrokerLink, ProduceTraffic};
+use crate::leader_router::{Answer, BrokerLink, ProduceTraffic, Session};
 use crate::metadata_cache::Snapshot;
 use crate::protocol::messages::produce_response::PartitionProduceResponse;
 use crate::protocol::produce::{ProduceRequest, TopicKey};
@@ -71,12 +71,16 @@ pub struct Routed {
     is_misdirected: bool,
     is_transactional: bool,
     confirmation: Option<v1::TransactionConfirmation>,
+    /// `None` until it is chosen, and if the broker is unreachable.
+    stream: Option<Stream>,
 }
+
+type Stream = Arc<Session<ProduceTraffic>>;
 
 /// The partitions that can be sent, by broker.
 type ByBroker = BTreeMap<BrokerId, (Arc<BrokerLink>, Vec<Routed>)>;
 
-/// Partitions that were sent to one broker.
+/// Partitions that were sent in one request.
 pub struct Sent {
     places: Vec<Place>,
     answer: Answer<ProduceTraffic>,
@@ -90,6 +94,8 @@ pub struct Delivery {
     /// How long the brokers may take to commit the records.
     timeout_ms: u32,
     producing: Arc<Producing>,
+    record_bytes: usize,
+    is_bulk: bool,
     snapshot: Arc<Snapshot>,
     /// Of the transactional batches, if there are any.
     transaction: Option<Transaction>,
@@ -107,10 +113,17 @@ impl Delivery {
             .map(|s| s.context().traceparent())
             .unwrap_or_default();
         let topics = Vec::with_capacity(request.topics.len());
+        let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+        let record_bytes = partitions
+            .flat_map(|one| &one.records)
+            .map(Bytes::len)
+            .sum();
         Delivery {
             context,
             since: Instant::now(),
             timeout_ms: u32::try_from(request.timeout_ms).unwrap_or(0),
+            record_bytes,
+            is_bulk: producing.course.enter(record_bytes),
             producing,
             snapshot,
             transaction: None,

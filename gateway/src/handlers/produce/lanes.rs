@@ -2,7 +2,8 @@
 //!
 //! Invariant: if a request fails with a retriable error, the later requests of that connection to the same partition
 //! fail too, until the client has seen the failure. A request also fails while an earlier one is unanswered at another
-//! leader. Without sequence numbers, it fails if the last acknowledged one went to another leader.
+//! leader, or on another stream. Without sequence numbers, it fails if the last acknowledged one went to another
+//! leader.
 
 mod failure;
 
@@ -97,7 +98,7 @@ struct Lane {
     failure: Option<Failure>,
     /// The last answer was a success, and requests have followed each other without a pause since.
     is_flowing: bool,
-    /// A request waits in `until_open`.
+    /// A request waits in `until_open` or `until_idle`.
     is_awaited: bool,
 }
 
@@ -164,6 +165,26 @@ impl Lanes {
                         return;
                     }
                 }
+                _ => return,
+            }
+            left.await;
+        }
+    }
+
+    /// The number of the stream that has the lane's unanswered requests.
+    pub fn stream(&self, key: &Key) -> Option<u64> {
+        let table = self.lock();
+        let lane = table.lanes.get(key).filter(|lane| lane.unanswered > 0)?;
+        Some(lane.route?.stream)
+    }
+
+    /// Waits, before a request enters, until none is unanswered.
+    pub async fn until_idle(&self, key: &Key) {
+        self.lock().is_pipelined = true;
+        loop {
+            let left = self.left.notified();
+            match self.lock().lanes.get_mut(key) {
+                Some(lane) if lane.unanswered > 0 => lane.is_awaited = true,
                 _ => return,
             }
             left.await;

@@ -17,7 +17,7 @@ use tonic::Status;
 use super::Admitted;
 use crate::error::CallError;
 use crate::handlers::list_offsets::ask_all;
-use crate::leader_router::{ANSWER_TIMEOUT, BrokerLink, Question, ask_leaders};
+use crate::leader_router::{ANSWER_TIMEOUT, BrokerLink, Question, Way, ask_leaders};
 
 /// Special timestamps of ListOffsets.
 pub const LATEST: i64 = -1;
@@ -111,7 +111,8 @@ impl Reader<'_> {
         } else if answer.error != 0 {
             return Err(Unread::Unavailable(answer.error_message));
         }
-        let chunk = Chunk::of(&answer.records, offsets)?;
+        // The parts may end within a batch.
+        let chunk = Chunk::of(&[answer.records.concat().into()], offsets)?;
         self.admitted.throttle.charge_bytes(chunk.size_bytes);
         Ok(chunk)
     }
@@ -168,11 +169,18 @@ impl Reader<'_> {
                 knows_aborted: false,
                 first_batch_max_bytes: None,
             };
+            let way = Way {
+                is_bulk: true,
+                ..Way::default()
+            };
             let kind = Some(v1::fetch_request::Kind::Start(start));
             let lost = |error: CallError| Status::unavailable(error.to_string());
             let begun = link
                 .fetch
-                .begin(size, |request_id| v1::FetchRequest { request_id, kind })
+                .begin(way, size, |request_id| v1::FetchRequest {
+                    request_id,
+                    kind,
+                })
                 .await;
             let response = begun.map_err(lost)?.wait().await.map_err(lost)?;
             answered.cancel();

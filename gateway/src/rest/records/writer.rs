@@ -10,6 +10,7 @@ use chronik_proto::v1::{self, PartitionError};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Admitted;
+use crate::leader_router::{BULK_BYTES, Way};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Brokers answer by the deadline. The gateway stops waiting this much later.
@@ -61,7 +62,12 @@ async fn attempt(admitted: &Admitted, index: i32, records: Bytes, deadline: Inst
         ..Default::default()
     };
     let queue = async {
-        let session = link.produce.session().await?;
+        let way = Way {
+            shard: 0,
+            raft_group_id: Some(raft_group_id),
+            is_bulk: size >= BULK_BYTES,
+        };
+        let session = link.produce.bundle().await?.choose(way);
         let room = session.room(raft_group_id, size).await?;
         session.begin(size, vec![room], None, request).await
     };

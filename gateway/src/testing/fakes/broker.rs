@@ -43,6 +43,10 @@ pub enum ProduceMode {
 pub struct BrokerState {
     pub mode: Mutex<ProduceMode>,
     pub produced: Mutex<Vec<v1::ProduceRequest>>,
+    /// For each of them, the shard that its stream has asked for.
+    pub produced_on: Mutex<Vec<Option<usize>>>,
+    /// The number of shards that new streams announce. `None`: as release 0.1, which also sends no pieces.
+    pub shards: Mutex<Option<usize>>,
     /// Records that fetches return, by Raft group.
     pub records: Mutex<HashMap<u64, Bytes>>,
     pub fetches: Mutex<Vec<v1::FetchStart>>,

@@ -83,7 +83,7 @@ impl Running {
         page
     }
 
-    async fn until_metric(&self, name: &str, holds: impl Fn(f64) -> bool) {
+    pub(super) async fn until_metric(&self, name: &str, holds: impl Fn(f64) -> bool) {
         let name = format!("chronik_gateway_{name} ");
         until(&name, async || {
             let page = self.page("/metrics").await;

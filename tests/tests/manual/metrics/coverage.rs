@@ -30,6 +30,7 @@ const TESTS: [(&str, &[&str]); 6] = [
             "gateway/src/testing/gateway_test/listeners_test.rs",
             "gateway/src/testing/gateway_test/listeners_test/sasl_test.rs",
             "gateway/src/testing/gateway_test/rest_records_test.rs",
+            "gateway/src/testing/gateway_test/shards_test.rs",
             "gateway/src/testing/gateway_test/throttling_test.rs",
             "tests/tests/it/metrics/gateways.rs",
         ],

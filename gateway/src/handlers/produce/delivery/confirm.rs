@@ -9,32 +9,27 @@
 //! earlier batch failed. So it overtakes nothing, and nothing overtakes it.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_proto::v1;
-use chronik_types::id::BrokerId;
 
-use super::{ByBroker, Delivery, Place, Sent};
-use crate::error::{ErrorCode, produce_call_error, produce_confirmation_error};
+use super::{ByBroker, Delivery, Place, Sent, Stream};
+use crate::error::{ErrorCode, produce_confirmation_error};
 use crate::handlers::produce::transaction::Transaction;
 use crate::handlers::resolve;
 use crate::handlers::transaction_coordinator::{Confirming, confirm};
-use crate::leader_router::BrokerLink;
 
 /// In place of a marker's offset: there is none.
 const NO_MARKER: i64 = -1;
 
 /// A transactional batch that was sent without a confirmation.
 pub struct Unconfirmed {
-    pub link: Arc<BrokerLink>,
+    /// The lane's later batches follow on this stream.
+    pub stream: Stream,
     pub records: Bytes,
     /// Set if the leader has refused the batch for that reason: the offset of the producer's last marker there.
     pub last_marker: Option<i64>,
 }
-
-/// Batches for one broker, with their places.
-type Again = (Arc<BrokerLink>, Vec<(Place, v1::PartitionProduce)>);
 
 impl Delivery {
     /// Has new partitions added to the transaction, if requests of this version do that.
@@ -106,7 +101,7 @@ impl Delivery {
             true => HashMap::new(),
             false => self.ask_coordinator(transaction, &refused).await,
         };
-        let mut by_broker: BTreeMap<BrokerId, Again> = BTreeMap::new();
+        let mut again = Vec::new();
         for place in refused {
             if let Some(code) = errors.get(&place) {
                 self.fail(place, *code);
@@ -123,22 +118,9 @@ impl Delivery {
                 leader_epoch: slot.sent_under,
                 confirmation: Some(transaction.confirming.confirmation(last_marker)),
             };
-            let again = by_broker
-                .entry(unconfirmed.link.broker_id)
-                .or_insert_with(|| (unconfirmed.link, Vec::new()));
-            again.1.push((place, partition));
+            again.push((unconfirmed.stream, place, partition));
         }
-        let mut sent = Vec::with_capacity(by_broker.len());
-        for (link, partitions) in by_broker.into_values() {
-            match link.produce.session().await {
-                Ok(session) => sent.extend(self.transmit(&session, partitions, acks).await),
-                Err(error) => {
-                    let places: Vec<Place> = partitions.iter().map(|(place, _)| *place).collect();
-                    self.fail_all(&places, produce_call_error(&error));
-                }
-            }
-        }
-        sent
+        self.transmit(again, acks).await
     }
 
     /// Partitions whose leaders wait for a confirmation.

@@ -28,6 +28,7 @@ impl Delivery {
             self.collect(again).await;
         }
         self.leave_lanes(acks);
+        self.producing.course.leave(self.record_bytes);
         match acks {
             0 => self.reply_to_acks_0(),
             _ => self.reply(),

@@ -79,6 +79,7 @@ impl Delivery {
                     is_transactional: self.transaction.is_some() && producer_of(&records).is_some(),
                     records,
                     confirmation: None,
+                    stream: None,
                 });
             }
         }

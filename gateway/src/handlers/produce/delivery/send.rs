@@ -3,7 +3,7 @@
 //! Invariant: a partition is sent only if it is queued in its connection's request order (`lanes`).
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::mem::take;
 use std::time::Duration;
 
 use chronik_proto::v1;
@@ -11,12 +11,12 @@ use chronik_proto::v1::PartitionError;
 use tokio::time::Instant;
 
 use super::confirm::Unconfirmed;
-use super::{Delivery, Place, Routed, Sent};
-use crate::error::{ErrorCode, produce_call_error, produce_error};
+use super::{Delivery, Place, Routed, Sent, Stream};
+use crate::error::{CallError, ErrorCode, produce_call_error, produce_error};
 use crate::handlers::produce::GRACE;
 use crate::handlers::produce::lanes::{self, Ticket};
 use crate::handlers::produce::transaction::Transaction;
-use crate::leader_router::{BrokerLink, OnArrival, ProduceTraffic, Room, Session};
+use crate::leader_router::{BrokerLink, OnArrival, ProduceTraffic, Room, Way};
 
 /// Least time in which brokers may answer records with acks=0 or acks=1.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -28,8 +28,8 @@ impl Delivery {
     /// Sends the partitions of one broker. Waits while the broker is behind.
     pub async fn send(
         &mut self,
-        link: &Arc<BrokerLink>,
-        routed: Vec<Routed>,
+        link: &BrokerLink,
+        mut routed: Vec<Routed>,
         acks: i16,
     ) -> Vec<Sent> {
         let transaction = self.transaction.as_ref();
@@ -39,7 +39,7 @@ impl Delivery {
                 self.producing.lanes.until_open(&key).await;
             }
         }
-        let session = link.produce.session().await;
+        self.choose_streams(link, &mut routed).await;
         let mut passed = Vec::with_capacity(routed.len());
         for Routed {
             place,
@@ -48,25 +48,26 @@ impl Delivery {
             is_misdirected,
             is_transactional,
             confirmation,
+            stream,
         } in routed
         {
-            let route = match &session {
-                Ok(session) => Ok(lanes::Route {
+            let route = match &stream {
+                Some(stream) => Ok(lanes::Route {
                     broker_id: link.broker_id,
-                    stream: session.number(),
+                    stream: stream.number(),
                     // Without an epoch, no later request is sent before this one has its answer.
                     leader_epoch: leader_epoch.filter(|_| !is_misdirected),
                 }),
-                Err(error) => Err(produce_call_error(error)),
+                None => Err(produce_call_error(&CallError::Unreachable("broker"))),
             };
-            let Some(pass) = self.enter(place, &records, route) else {
+            let Some((pass, stream)) = self.enter(place, &records, route).zip(stream) else {
                 continue;
             };
             let slot = self.slot(place);
             slot.sent_under = leader_epoch;
             if is_transactional && confirmation.is_none() {
                 slot.unconfirmed = Some(Unconfirmed {
-                    link: link.clone(),
+                    stream: stream.clone(),
                     records: records.clone(),
                     last_marker: None,
                 });
@@ -77,44 +78,65 @@ impl Delivery {
                 leader_epoch: is_misdirected.then_some(NO_EPOCH).or(pass.leader_epoch),
                 confirmation,
             };
-            passed.push((place, partition));
+            passed.push((stream, place, partition));
         }
-        match session {
-            Ok(session) => self.transmit(&session, passed, acks).await,
-            Err(_) => Vec::new(),
+        self.transmit(passed, acks).await
+    }
+
+    async fn choose_streams(&self, link: &BrokerLink, routed: &mut [Routed]) {
+        let Ok(bundle) = link.produce.bundle().await else {
+            return;
+        };
+        for one in routed {
+            let way = Way {
+                shard: self.context.origin.home.shard(),
+                raft_group_id: Some(self.topics[one.place.0].slots[one.place.1].raft_group_id),
+                is_bulk: self.is_bulk,
+            };
+            one.stream = Some(
+                self.producing
+                    .stream(&bundle, way, &self.key(one.place))
+                    .await,
+            );
         }
     }
 
     /// Sends partitions that have their places in the lanes.
     pub async fn transmit(
         &mut self,
-        session: &Arc<Session<ProduceTraffic>>,
-        passed: Vec<(Place, v1::PartitionProduce)>,
+        mut passed: Vec<(Stream, Place, v1::PartitionProduce)>,
         acks: i16,
     ) -> Vec<Sent> {
+        passed.sort_unstable_by_key(|(stream, place, _)| (stream.number(), *place));
+        let mut passed = passed.into_iter().peekable();
+        let mut pending = Vec::with_capacity(1);
         // A broker answers a request when its slowest partition is done. Until then the others take up room that other
         // clients need, so a partition that is slow or has little room gets a request of its own.
         let (mut together, mut rooms, mut alone) = (Vec::new(), Vec::new(), Vec::new());
-        for (place, one) in passed {
+        while let Some((session, place, one)) = passed.next() {
             match session.shared_room(one.raft_group_id, one.records.len()) {
                 Some(room) => {
                     together.push((place, one));
                     rooms.push(room);
                 }
-                None => alone.push((place, one)),
+                None => alone.push((session.clone(), place, one)),
+            }
+            let is_last = passed
+                .peek()
+                .is_none_or(|(next, ..)| next.number() != session.number());
+            if is_last && !together.is_empty() {
+                let (request, rooms) = (take(&mut together), take(&mut rooms));
+                pending.extend(self.send_together(&session, request, rooms, acks).await);
             }
         }
-        let mut pending = Vec::with_capacity(1);
-        if !together.is_empty() {
-            pending.extend(self.send_together(session, together, rooms, acks).await);
-        }
-        alone.sort_by_key(|(_, one)| session.is_slow(one.raft_group_id));
-        for (place, one) in alone {
+        // Cached, because other shards change the keys meanwhile.
+        alone.sort_by_cached_key(|(session, _, one)| session.is_slow(one.raft_group_id));
+        for (session, place, one) in alone {
             let room = session.room(one.raft_group_id, one.records.len());
             match self.unless_replaced(&[place], room).await {
                 Ok(room) => {
                     let (request, rooms) = (vec![(place, one)], vec![room]);
-                    pending.extend(self.send_together(session, request, rooms, acks).await);
+                    pending.extend(self.send_together(&session, request, rooms, acks).await);
                 }
                 Err(error) => self.fail(place, produce_call_error(&error)),
             }
@@ -125,7 +147,7 @@ impl Delivery {
     /// Sends partitions in one request to their broker. `rooms`: what it has taken in them.
     async fn send_together(
         &mut self,
-        session: &Arc<Session<ProduceTraffic>>,
+        session: &Stream,
         request: Vec<(Place, v1::PartitionProduce)>,
         rooms: Vec<Room>,
         acks: i16,

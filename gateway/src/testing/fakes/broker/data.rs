@@ -4,17 +4,42 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use chronik_proto::pieces::{Cut, PIECE_BYTES};
 use chronik_proto::v1::{self, PartitionError};
 use futures::StreamExt;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::{BrokerService, ProduceMode};
 use crate::testing::fakes::{Answer, Outgoing};
 
 impl BrokerService {
+    fn opened<T: Send + 'static>(
+        &self,
+        answers: mpsc::Receiver<Result<T, Status>>,
+    ) -> Response<Outgoing<T>> {
+        let mut response = Response::new(ReceiverStream::new(answers).boxed());
+        if let Some(count) = *self.state.shards.lock() {
+            response
+                .metadata_mut()
+                .insert("chronik-shards", count.into());
+        }
+        response
+    }
+
+    fn messages(&self, answer: v1::FetchResponse) -> Vec<v1::FetchResponse> {
+        if answer.record_bytes() <= PIECE_BYTES || self.state.shards.lock().is_none() {
+            return vec![answer];
+        }
+        let mut cut = Cut::new(answer);
+        std::iter::successors(Some(cut.next_message()), |last| {
+            (!last.piece.is_empty()).then(|| cut.next_message())
+        })
+        .collect()
+    }
+
     fn produced(&self, request: &v1::ProduceRequest) -> v1::ProduceResponse {
         let mut mode = self.state.mode.lock();
         let is_confirmed = request.partitions.iter().any(|p| p.confirmation.is_some());
@@ -103,15 +128,20 @@ impl v1::data_server::Data for BrokerService {
         &self,
         request: Request<Streaming<v1::ProduceRequest>>,
     ) -> Answer<Self::ProduceStream> {
+        let shard = request
+            .metadata()
+            .get("chronik-shard")
+            .and_then(|index| index.to_str().ok()?.parse().ok());
         let mut incoming = request.into_inner();
         let (sender, receiver) = mpsc::channel(16);
         let service = self.clone();
         tokio::spawn(async move {
             let mut held = Vec::new();
             while let Some(Ok(request)) = incoming.next().await {
+                let mode = service.state.mode.lock().clone();
+                service.state.produced_on.lock().push(shard);
                 service.state.produced.lock().push(request.clone());
                 service.state.changed.notify_waiters();
-                let mode = service.state.mode.lock().clone();
                 match mode {
                     _ if request.acks == 0 => {}
                     ProduceMode::Answer | ProduceMode::Refuse(..) | ProduceMode::Unconfirmed => {
@@ -142,7 +172,7 @@ impl v1::data_server::Data for BrokerService {
                 }
             }
         });
-        Ok(Response::new(ReceiverStream::new(receiver).boxed()))
+        Ok(self.opened(receiver))
     }
 
     async fn fetch(
@@ -184,13 +214,15 @@ impl v1::data_server::Data for BrokerService {
                                 let wait = Duration::from_millis(u64::from(start.max_wait_ms));
                                 let _ = tokio::time::timeout(wait, finish.cancelled()).await;
                             }
-                            let _ = sender.send(Ok(answer)).await;
+                            for message in service.messages(answer) {
+                                let _ = sender.send(Ok(message)).await;
+                            }
                         });
                     }
                 }
             }
         });
-        Ok(Response::new(ReceiverStream::new(receiver).boxed()))
+        Ok(self.opened(receiver))
     }
 
     async fn list_offsets(

@@ -1,0 +1,98 @@
+//! Chooses the streams for the produce requests of one client connection: those for bulk, or those for small requests.
+//!
+//! Invariant: a lane changes its stream only while none of its requests is unanswered.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+
+use super::Producing;
+use super::lanes::Key;
+use crate::leader_router::{BULK_BYTES, Bundle, ProduceTraffic, Session, Way};
+
+/// A change of the stream can cost a round trip. So a connection keeps to bulk for this long, and waits this long
+/// before it tries a change again.
+const STEADY_TIME: Duration = Duration::from_secs(10);
+/// Longest wait for the answers on the former stream. The connection's other partitions wait, too.
+const CHANGE_WAIT: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub struct Course(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    unanswered_bytes: usize,
+    last_bulk: Option<Instant>,
+    last_failed_change: Option<Instant>,
+}
+
+impl Course {
+    /// Counts a request until `leave`. Returns whether it is bulk.
+    pub fn enter(&self, bytes: usize) -> bool {
+        let mut state = self.0.lock();
+        state.unanswered_bytes += bytes;
+        if state.unanswered_bytes >= BULK_BYTES {
+            state.last_bulk = Some(Instant::now());
+        }
+        is_recent(state.last_bulk)
+    }
+
+    pub fn leave(&self, bytes: usize) {
+        self.0.lock().unanswered_bytes -= bytes;
+    }
+}
+
+impl Producing {
+    /// The stream for a lane's next request. If earlier ones are on a stream that has ended, the lane refuses it.
+    pub(super) async fn stream(
+        &self,
+        bundle: &Arc<Bundle<ProduceTraffic>>,
+        way: Way,
+        key: &Key,
+    ) -> Arc<Session<ProduceTraffic>> {
+        let wanted = bundle.choose(way);
+        let other = self
+            .lanes
+            .stream(key)
+            .filter(|number| *number != wanted.number());
+        let Some(former) = other.and_then(|number| bundle.find(number)) else {
+            return wanted;
+        };
+        if is_recent(self.course.0.lock().last_failed_change) {
+            return former;
+        }
+        // A busy lane would never be idle by itself.
+        if timeout(CHANGE_WAIT, self.lanes.until_idle(key))
+            .await
+            .is_ok()
+        {
+            return bundle.choose(way);
+        }
+        self.course.0.lock().last_failed_change = Some(Instant::now());
+        former
+    }
+}
+
+fn is_recent(time: Option<Instant>) -> bool {
+    time.is_some_and(|time| time.elapsed() < STEADY_TIME)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_small_requests_are_bulk_too_and_that_lasts_for_a_while() {
+        let course = Course::default();
+        assert_eq!(
+            [BULK_BYTES / 2; 2].map(|bytes| course.enter(bytes)),
+            [false, true]
+        );
+        course.leave(BULK_BYTES);
+        assert!(course.enter(1));
+        course.0.lock().last_bulk = Some(Instant::now() - STEADY_TIME);
+        assert!(!course.enter(1));
+    }
+}

@@ -1,0 +1,80 @@
+//! Lays out the streams to a broker: rows for the gateway's shards, and columns for the broker's.
+//!
+//! Invariant: up to `SHARD_CONNECTIONS_MAX` pairs of shards, each pair has a cell, so a request wakes no other thread.
+//! Beyond that, shards of the gateway share a row, and divide its cells among them.
+
+use chronik_telemetry::shards::{SHARD_CONNECTIONS_MAX, shard_of};
+
+#[derive(Debug, Clone, Copy)]
+pub struct Grid {
+    gateway_shards: usize,
+    broker_shards: usize,
+    rows: usize,
+    columns: usize,
+}
+
+impl Grid {
+    pub fn new(gateway_shards: usize, broker_shards: usize) -> Grid {
+        let columns = broker_shards.clamp(1, SHARD_CONNECTIONS_MAX);
+        let rows = gateway_shards.min(SHARD_CONNECTIONS_MAX / columns);
+        Grid {
+            gateway_shards,
+            broker_shards,
+            rows,
+            columns,
+        }
+    }
+
+    pub fn cell_count(self) -> usize {
+        self.rows * self.columns
+    }
+
+    pub fn column_of(self, raft_group_id: u64) -> usize {
+        shard_of(raft_group_id, self.columns)
+    }
+
+    /// Columns wrap around.
+    pub fn cell(self, gateway_shard: usize, column: usize) -> usize {
+        column % self.columns * self.rows + gateway_shard % self.rows
+    }
+
+    /// The shards of the gateway and of the broker that serve a cell.
+    pub fn ends(self, cell: usize) -> (usize, usize) {
+        (
+            cell % self.gateway_shards,
+            cell / self.rows * self.broker_shards / self.columns,
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    #[test]
+    fn a_request_goes_from_its_clients_shard_to_that_of_its_replica() {
+        for (gateway, broker) in [(1, 1), (1, 16), (16, 1), (2, 7), (4, 4)] {
+            let grid = Grid::new(gateway, broker);
+            for group in 0..100 {
+                let client = group as usize % gateway;
+                assert_eq!(
+                    grid.ends(grid.cell(client, grid.column_of(group))),
+                    (client, shard_of(group, broker))
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn many_shards_share_a_bounded_number_of_streams() {
+        for (gateway, broker) in [(8, 8), (5, 6), (64, 1), (3, 40), (1024, 1024)] {
+            let grid = Grid::new(gateway, broker);
+            assert!(grid.cell_count() <= 16);
+            let (own, other): (HashSet<_>, HashSet<_>) =
+                (0..grid.cell_count()).map(|cell| grid.ends(cell)).unzip();
+            assert_eq!((own.len(), other.len()), (gateway.min(16), broker.min(16)));
+        }
+    }
+}
