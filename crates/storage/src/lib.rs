@@ -52,8 +52,8 @@ pub use entry::{LogEntry, OnDurable, Payload, Purged, TermStart};
 pub use error::{Damage, OpenError, StorageError};
 pub use pace::{Priority, set_priority};
 pub use partition_log::{
-    AbortedTransaction, DamageChanges, Held, PartitionLog, SegmentState, SegmentSummary,
-    Transactions,
+    AbortedTransaction, DamageChanges, Held, Located, PartitionLog, SegmentState, SegmentSummary,
+    Transactions, single_batches,
 };
 pub use poison::Failed;
 pub use recovery::SetAside;

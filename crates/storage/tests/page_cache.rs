@@ -1,4 +1,4 @@
-//! A consumer that catches up leaves the page cache as it was.
+//! Consumers read only their own bytes, and share them in the page cache. Other reads leave it as it was.
 
 #![allow(clippy::unwrap_used, reason = "tests may panic")]
 
@@ -10,9 +10,10 @@ use std::path::Path;
 use std::ptr::null_mut;
 use std::sync::Arc;
 
-use chronik_storage::disk::RealDisk;
+use chronik_storage::disk::{FaultyDisk, RealDisk};
 use chronik_storage::{Storage, StorageConfig};
 use chronik_types::offset::Offset;
+use chronik_types::record_batch::HEADER_SIZE;
 use common::*;
 
 const PAGE_BYTES: usize = 4096;
@@ -58,7 +59,7 @@ fn open_in(dir: &Path) -> Storage {
 }
 
 #[test]
-fn reads_leave_cached_records_cached_and_add_few_others() {
+fn only_consumers_fill_the_page_cache() {
     const COUNT: u64 = 64;
     let folder = tempfile::tempdir().unwrap();
     let storage = open_in(folder.path());
@@ -98,4 +99,76 @@ fn reads_leave_cached_records_cached_and_add_few_others() {
     let cached = cached_percent(&file);
     // Without the kernel's support, the reads must still work, through the page cache.
     assert_eq!(cached < 25, has_uncached_reads(&file), "{cached}%");
+
+    let half = log
+        .locate(Offset(0), log.log_end_offset(), 16_100_000)
+        .unwrap();
+    assert_eq!(half.read().unwrap().len(), 16);
+    assert!(cached_percent(&file) > 40, "{}%", cached_percent(&file));
+    assert_eq!(half.read_ahead(), half.size_bytes() as u64);
+    eventually("the other half is read ahead", || {
+        cached_percent(&file) > 70
+    });
+}
+
+#[test]
+fn located_batches_are_those_of_a_read_and_little_else_is_read() {
+    let disk = FaultyDisk::new();
+    let open = || {
+        open_with(&disk, |config| {
+            (config.segment_bytes, config.wal_file_size_bytes) = (100_000, 1 << 20)
+        })
+    };
+    let (storage, mut random) = (open(), Random(7));
+    let log = storage.open_log(group(1)).unwrap();
+    let body = [7; 20_000];
+    for index in (0..60).step_by(2) {
+        let mut part = |_| {
+            (
+                3,
+                1,
+                &body[..[0, 9, 300, 5000, 20_000][random.next() as usize % 5]],
+            )
+        };
+        let parts = Vec::from_iter((0..1 + index % 7).map(&mut part));
+        let entry = batches(index, 1, log.log_end_offset().0, &parts);
+        append(&log, vec![entry, membership(index + 1, 1, &[1; 40])]).unwrap();
+    }
+    // The rest stays in memory.
+    log.set_committed(50);
+    storage.close().unwrap();
+    drop((storage, log));
+    let storage = open();
+    let log = storage.open_log(group(1)).unwrap();
+    assert!(log.is_only_on_disk(Offset(200)));
+    for from in (0..)
+        .map(Offset)
+        .take_while(|from| log.is_only_on_disk(*from))
+    {
+        for max_bytes in [0, 500, 30_000, 150_000] {
+            let limit = from
+                .plus(3 + (random.next() % 90) as i64)
+                .min(log.log_end_offset());
+            let expected = log.read(from, limit, max_bytes).unwrap();
+            let before = disk.read_bytes();
+            let located = log.locate(from, limit, max_bytes).unwrap();
+            let runs = located.read().unwrap();
+            assert!(disk.read_bytes() - before < located.size_bytes() as u64 + 20_000);
+            assert!(
+                runs.concat() == expected.concat(),
+                "{from}..{limit} in {max_bytes}"
+            );
+            assert_eq!(located.size_bytes(), runs.concat().len());
+            assert_eq!(located.first_batch_bytes(), expected[0].len());
+            assert_eq!(
+                located.next_offset().0,
+                base_offset_of(expected.last().unwrap()) + 3
+            );
+            assert!(
+                expected
+                    .iter()
+                    .all(|batch| batch.len() > HEADER_SIZE || runs.contains(batch))
+            );
+        }
+    }
 }

@@ -83,6 +83,8 @@ pub trait DiskFile: Send + Sync {
     fn read_uncached_at(&self, size: usize, position: u64) -> io::Result<Vec<u8>> {
         self.read_exact_at(size, position)
     }
+    /// Starts loading these bytes into the page cache. Errors show when they are read.
+    fn read_ahead(&self, _bytes: Range<u64>) {}
     /// Writes all parts, one after the other.
     fn write_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<()>;
     fn sync_data(&self) -> io::Result<()>;

@@ -16,6 +16,8 @@ use super::{Disk, DiskFile, DiskSpace, LockGuard};
 
 /// Most parts that one `pwritev` takes on Linux.
 const PARTS_MAX: usize = 1024;
+/// Linux cuts an advice to read ahead at the size of the device's largest request, which is seldom less than this.
+const ADVICE_MAX_BYTES: usize = 256 << 10;
 
 /// The operating system's file system.
 #[derive(Debug, Default, Clone, Copy)]
@@ -152,6 +154,19 @@ impl DiskFile for RealFile {
                 self.read_exact_at(size, position)
             }
             read => read,
+        }
+    }
+
+    fn read_ahead(&self, bytes: Range<u64>) {
+        let (Ok(start), Ok(end)) = (i64::try_from(bytes.start), i64::try_from(bytes.end)) else {
+            return;
+        };
+        for from in (start..end).step_by(ADVICE_MAX_BYTES) {
+            let length = (end - from).min(ADVICE_MAX_BYTES as i64);
+            // SAFETY: the file is open, and the call touches no memory of ours.
+            unsafe {
+                libc::posix_fadvise(self.0.as_raw_fd(), from, length, libc::POSIX_FADV_WILLNEED)
+            };
         }
     }
 

@@ -5,6 +5,7 @@
 
 pub mod damage;
 mod flush;
+mod located;
 mod pins;
 mod prewrite;
 mod read;
@@ -18,6 +19,7 @@ pub mod trim;
 mod write;
 
 pub use damage::DamageChanges;
+pub use located::{Located, single_batches};
 pub use replacement::{Origin, Replacement};
 pub use segments::{SegmentState, SegmentSummary};
 pub use transactions::{AbortedTransaction, Transactions};

@@ -48,7 +48,7 @@ impl SegmentView<'_> {
                 ErrorKind::NotFound => self.corrupt(kind, position, "the file is missing"),
                 _ => StorageError::io("cannot open", &self.path(kind), e),
             })?;
-        // Consumers that catch up, and copies, must not push the newest records out of the page cache. Small reads
+        // Copies, compaction and the scrub must not push the newest records out of the page cache. Small reads
         // stay there, since the next one is likely to need the same pages.
         let read = match size {
             LARGE_BYTES.. => file.read_uncached_at(size, position),
@@ -146,15 +146,38 @@ impl SegmentView<'_> {
         Ok(low)
     }
 
-    /// Offset and position of a batch that starts at or below `offset`, from the offset index.
-    pub fn offset_hint(&self, offset: Offset) -> Option<(Offset, u64)> {
-        let relative = u32::try_from(offset.0.checked_sub(self.segment.base_offset.0)?).ok()?;
+    /// Offset and position of a batch at or shortly before `from`, within the entry that holds `from`.
+    pub fn seek(
+        &self,
+        from: Offset,
+        number: u64,
+        slot: &Slot,
+    ) -> Result<(Offset, u64), StorageError> {
+        let base_offset = match number {
+            0 => self.segment.base_offset,
+            _ => self.slot(number - 1)?.next_offset,
+        };
+        // Within a large entry, the index may lead further than the entry's start.
+        if from > base_offset
+            && let Some((offset, at)) = self.offset_hint(from, u64::MAX)
+            && offset > base_offset
+            && at > slot.position
+            && at - slot.position < u64::from(slot.length)
+        {
+            return Ok((offset, at));
+        }
+        Ok((base_offset, slot.position))
+    }
+
+    /// Offset and position of a batch that starts at or below `offset` and `position`, from the offset index.
+    pub fn offset_hint(&self, offset: Offset, position: u64) -> Option<(Offset, u64)> {
+        let relative = offset.0.checked_sub(self.segment.base_offset.0)?;
         let entry = self.last_index_entry(
             FileKind::OffsetIndex,
             self.segment.offset_index_entries,
             offset_index::ENTRY_SIZE,
             offset_index::decode,
-            |(offset, _)| offset <= relative,
+            |(offset, at)| i64::from(offset) <= relative && u64::from(at) <= position,
         )?;
         Some((
             self.segment.base_offset.plus(i64::from(entry.0)),

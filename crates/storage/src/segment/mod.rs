@@ -23,6 +23,7 @@ pub mod offset_index;
 pub mod open_files;
 pub mod reader;
 pub mod sidecar;
+pub mod span;
 pub mod time_index;
 pub mod verify;
 

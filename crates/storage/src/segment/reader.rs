@@ -109,25 +109,28 @@ impl LogBuffer<'_> {
         base_offset: Offset,
         slot: &Slot,
     ) -> Result<(BatchHeader, Bytes), StorageError> {
-        let corrupt =
-            |view: &SegmentView<'_>, why: &str| Err(view.corrupt(FileKind::Log, position, why));
         let size = self.batch_size(position, slot)?;
         let bytes = self.get(position, size, slot)?;
-        let header = match BatchHeader::parse(&bytes) {
-            Ok(header) => header,
-            Err(error) => return corrupt(&self.view, &error.to_string()),
-        };
-        if let Err(error) = header.verify_crc(&bytes) {
-            return corrupt(&self.view, &error.to_string());
+        match check_batch(&bytes, base_offset, slot) {
+            Ok(header) => Ok((header, bytes)),
+            Err(why) => Err(self.view.corrupt(FileKind::Log, position, &why)),
         }
-        if header.base_offset != base_offset || header.next_offset() > slot.next_offset {
-            return corrupt(&self.view, "the batch's offset is wrong");
-        }
-        if header.leader_epoch != slot.leader_epoch {
-            return corrupt(&self.view, "the batch's leader epoch is wrong");
-        }
-        Ok((header, bytes))
     }
+}
+
+/// Checks the batch at the front of `bytes` against its checksum and its slot.
+pub fn check_batch(bytes: &[u8], base_offset: Offset, slot: &Slot) -> Result<BatchHeader, String> {
+    let header = BatchHeader::parse(bytes).map_err(|error| error.to_string())?;
+    header
+        .verify_crc(bytes)
+        .map_err(|error| error.to_string())?;
+    if header.base_offset != base_offset || header.next_offset() > slot.next_offset {
+        return Err("the batch's offset is wrong".to_owned());
+    }
+    if header.leader_epoch != slot.leader_epoch {
+        return Err("the batch's leader epoch is wrong".to_owned());
+    }
+    Ok(header)
 }
 
 impl<'a> SegmentView<'a> {
@@ -156,19 +159,7 @@ impl<'a> SegmentView<'a> {
         }
         let mut log = self.log(extent);
         let (mut number, mut slot) = self.slot_of_offset(from)?;
-        let mut base_offset = match number {
-            0 => self.segment.base_offset,
-            _ => self.slot(number - 1)?.next_offset,
-        };
-        let mut position = slot.position;
-        // Within a large entry, the index may lead further than the entry's start.
-        if let Some((offset, at)) = self.offset_hint(from)
-            && offset > base_offset
-            && at > position
-            && at - position < u64::from(slot.length)
-        {
-            (base_offset, position) = (offset, at);
-        }
+        let (mut base_offset, mut position) = self.seek(from, number, &slot)?;
         let mut slots = Slots::new(*self, number + 1);
         loop {
             // Only batches take up space in the log.

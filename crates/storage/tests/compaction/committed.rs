@@ -13,6 +13,8 @@ pub fn visible(log: &PartitionLog, end: Offset, max_bytes: usize) -> HashSet<i64
     let mut from = log.log_start_offset();
     loop {
         let read = log.read(from, end, max_bytes).unwrap();
+        let located = log.locate(from, end, max_bytes);
+        assert!(located.is_none_or(|located| located.read().unwrap().concat() == read.concat()));
         let limit = log.log_end_offset();
         let found = log.transactions_of(&read, limit).unwrap();
         assert!(found.open.is_empty(), "{found:?} below {end}");

@@ -1,0 +1,163 @@
+//! Reads for consumers, in two steps: `locate` finds the size of a read, so that a fetch can share out its bytes before
+//! it reads any records. These reads stay in the page cache for further consumers.
+//!
+//! Invariant: the result is that of `PartitionLog::read`, or `None`. Then only `read` can say whether the log has
+//! changed or is damaged.
+
+use bytes::Bytes;
+use chronik_types::offset::Offset;
+use chronik_types::record_batch::batches;
+
+use super::PartitionLog;
+use crate::error::StorageError;
+use crate::segment::FileKind;
+use crate::segment::span::{Found, Span};
+
+/// One read from a file, unless a batch is larger. It is checked while it is in the processor's cache.
+const SPAN_MAX_BYTES: usize = 1 << 20;
+
+/// The batches of a read, at least one. It does not keep their segments from being deleted.
+#[derive(Clone)]
+pub struct Located {
+    log: PartitionLog,
+    spans: Vec<Span>,
+    /// The batches that follow them in memory.
+    tail: Vec<Bytes>,
+    size_bytes: usize,
+    next_offset: Offset,
+}
+
+impl PartitionLog {
+    /// Finds what `read` would return, if that begins on the disk. Reads indexes and a few headers.
+    pub fn locate(&self, from: Offset, limit: Offset, max_bytes: usize) -> Option<Located> {
+        let mut found = Located {
+            log: self.clone(),
+            spans: Vec::new(),
+            tail: Vec::new(),
+            size_bytes: 0,
+            next_offset: from,
+        };
+        while found.next_offset < limit && (found.spans.is_empty() || found.size_bytes < max_bytes)
+        {
+            let (from, left) = (found.next_offset, max_bytes - found.size_bytes);
+            let state = self.log.lock();
+            if from < state.log_start {
+                return None;
+            }
+            if from >= state.tail_base {
+                drop(state);
+                found.add_tail(self.read_cached(from, limit, left)?, left);
+                break;
+            }
+            let segment = state.segment_of_offset(from)?;
+            drop(state);
+            match self
+                .log
+                .view(segment)
+                .find_span(from, limit, left.min(SPAN_MAX_BYTES))?
+            {
+                Found::Gap => found.next_offset = segment.next_offset.min(limit),
+                Found::Batches(span) if found.spans.is_empty() || span.size_bytes() <= left => {
+                    let is_full = left <= SPAN_MAX_BYTES && span.positions.end < segment.log_bytes;
+                    found.size_bytes += span.size_bytes();
+                    found.next_offset = span.offsets.end;
+                    found.spans.push(span);
+                    if is_full {
+                        break;
+                    }
+                }
+                Found::Batches(_) | Found::Limit => break,
+            }
+        }
+        (!found.spans.is_empty()).then_some(found)
+    }
+
+    /// Like `read`, but what comes from the disk stays in the page cache.
+    pub fn read_shared(
+        &self,
+        from: Offset,
+        limit: Offset,
+        max_bytes: usize,
+    ) -> Result<Vec<Bytes>, StorageError> {
+        match self
+            .locate(from, limit, max_bytes)
+            .and_then(|found| found.read())
+        {
+            Some(runs) => Ok(single_batches(&runs).collect()),
+            None => self.read(from, limit, max_bytes),
+        }
+    }
+}
+
+impl Located {
+    pub fn size_bytes(&self) -> usize {
+        self.size_bytes
+    }
+
+    pub fn first_batch_bytes(&self) -> usize {
+        self.spans[0].first_bytes
+    }
+
+    /// Where the next read would begin.
+    pub fn next_offset(&self) -> Offset {
+        self.next_offset
+    }
+
+    /// Reads and checks the batches, and returns runs of whole ones. A batch without records is a run of its own.
+    pub fn read(&self) -> Option<Vec<Bytes>> {
+        let log = &self.log.log;
+        let mut runs = Vec::with_capacity(self.spans.len() + self.tail.len());
+        for span in &self.spans {
+            log.view(span.segment).read_span(span, &mut runs)?;
+            let state = log.lock();
+            log.check_usable(&state).ok()?;
+            if state.segment_of_offset(span.offsets.start)?.id() != span.segment.id() {
+                return None;
+            }
+        }
+        runs.extend_from_slice(&self.tail);
+        Some(runs)
+    }
+
+    /// Starts to load as many bytes again into the page cache, as far as the segment goes. Returns their number.
+    pub fn read_ahead(&self) -> u64 {
+        let Some(last) = self
+            .spans
+            .last()
+            .filter(|_| self.log.is_only_on_disk(self.next_offset))
+        else {
+            return 0;
+        };
+        let (log, from) = (&self.log.log, last.positions.end);
+        let size = (self.size_bytes as u64).min(last.segment.log_bytes - from);
+        // The next read meets the error itself.
+        let file = log
+            .core
+            .files
+            .open(log.group, last.segment.id(), FileKind::Log, false);
+        file.map_or(0, |file| {
+            file.read_ahead(from..from + size);
+            size
+        })
+    }
+
+    fn add_tail(&mut self, tail: Vec<Bytes>, left: usize) {
+        let size: usize = tail.iter().map(Bytes::len).sum();
+        let last = tail
+            .last()
+            .and_then(|batch| batches(batch).flatten().next());
+        if let Some((_, last)) = last.filter(|_| size <= left) {
+            self.size_bytes += size;
+            (self.tail, self.next_offset) = (tail, last.next_offset());
+        }
+    }
+}
+
+/// Splits runs of whole batches, without a copy.
+pub fn single_batches(runs: &[Bytes]) -> impl Iterator<Item = Bytes> {
+    runs.iter().flat_map(|run| {
+        batches(run)
+            .flatten()
+            .map(|(at, header)| run.slice(at..at + header.size_bytes()))
+    })
+}
