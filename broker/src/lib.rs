@@ -8,7 +8,9 @@ pub mod config;
 pub mod metrics;
 
 pub mod blocking;
+pub mod disk_readers;
 pub mod disk_watch;
+pub mod fetch_memory;
 mod folder_owner;
 pub mod folder_watch;
 pub mod memory;

@@ -12,6 +12,7 @@ use chronik_tier::reader::Reader;
 use prometheus_client::registry::Registry;
 
 use crate::config::Config;
+use crate::disk_readers::DiskReaders;
 use crate::rpc::data::produce::ProduceMemory;
 
 pub const NEEDS: Needs = Needs {
@@ -32,6 +33,8 @@ pub struct Memory {
     pub link_bytes: usize,
     /// Reads from the disk for consumers.
     pub fetch: Pool,
+    /// The threads of those reads.
+    pub readers: DiskReaders,
     /// Reads from the disk for Raft instances that open or apply entries.
     pub replay: Pool,
     pub mirror: Pool,
@@ -51,6 +54,7 @@ impl Memory {
             produce: ProduceMemory::new(log_bytes.map_or(share(16, 128), |bytes| bytes / 2)),
             link_bytes: share(16, 64),
             fetch: Pool::new(share(8, 512)),
+            readers: DiskReaders::default(),
             replay: Pool::new(share(32, 64)),
             mirror: Pool::new(share(16, 256)),
             compaction_bytes: config
@@ -66,6 +70,7 @@ impl Memory {
     }
 
     pub fn register(self, registry: &mut Registry, storage: Storage, tier: Option<Arc<Reader>>) {
+        self.readers.register(registry);
         self.budget.register(registry, move || {
             let mut pools = vec![
                 Usage {

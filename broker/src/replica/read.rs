@@ -51,6 +51,15 @@ pub struct ReadResult {
     pub is_cold: bool,
 }
 
+impl ReadResult {
+    pub fn ends(&self) -> Ends {
+        Ends {
+            high_watermark: self.high_watermark,
+            last_stable_offset: self.last_stable_offset,
+        }
+    }
+}
+
 impl From<StorageError> for ReadError {
     fn from(error: StorageError) -> Self {
         match error {
@@ -94,6 +103,26 @@ impl Replica {
     /// Committed batches for a consumer; leader only. A leader that was replaced unnoticed may report an existing
     /// offset as past its log end: confirm with `leads_still` before you return that error.
     pub async fn read(&self, request: ReadRequest) -> Result<ReadResult, ReadError> {
+        let begun = self.begin_read(&request, false).await?;
+        self.end_read(&request, false, begun, None).await
+    }
+
+    /// Committed batches for a consumer, from any replica. Whatever only the leader can decide ends in `NotLeader`: an
+    /// offset that is missing here may exist there.
+    pub async fn read_as_follower(&self, request: ReadRequest) -> Result<ReadResult, ReadError> {
+        let begun = self.begin_as_follower(&request)?;
+        self.end_read(&request, true, begun, None).await
+    }
+
+    /// The first half of either read: its checks, and a result without records.
+    pub async fn begin_read(
+        &self,
+        request: &ReadRequest,
+        as_follower: bool,
+    ) -> Result<ReadResult, ReadError> {
+        if as_follower {
+            return self.begin_as_follower(request);
+        }
         let leader_epoch = self
             .check_leader(request.current_leader_epoch)?
             .leader_epoch;
@@ -115,38 +144,50 @@ impl Replica {
         } else {
             ends
         };
-        match self.divergence(&request) {
-            None => self.read_up_to(ends, &request).await,
-            diverging => Ok(ReadResult {
-                diverging,
-                ..self.empty_result(ends)
-            }),
-        }
+        Ok(ReadResult {
+            diverging: self.divergence(request),
+            ..self.empty_result(ends)
+        })
     }
 
-    /// Committed batches for a consumer, from any replica. Whatever only the leader can decide ends in `NotLeader`: an
-    /// offset that is missing here may exist there.
-    pub async fn read_as_follower(&self, request: ReadRequest) -> Result<ReadResult, ReadError> {
+    fn begin_as_follower(&self, request: &ReadRequest) -> Result<ReadResult, ReadError> {
         let requested = request.current_leader_epoch;
         let leader_epoch = self.state.leadership.borrow().leader_epoch;
         let (ends, log_start_offset) = (self.ends(), self.log_start_offset());
-        let not_leader = || ReadError::NotLeader {
-            leader: self.leader_hint(),
-        };
         if (requested != NO_EPOCH && requested != leader_epoch)
             || request.last_fetched_epoch != NO_EPOCH
             || self.awaits_offsets()
             || !(log_start_offset..=ends.high_watermark).contains(&request.offset)
         {
-            return Err(not_leader());
+            return Err(ReadError::NotLeader {
+                leader: self.leader_hint(),
+            });
         }
-        let read = self.read_up_to(ends, &request).await;
-        read.map_err(|_| not_leader())
+        Ok(self.empty_result(ends))
     }
 
-    /// Whether a read from `offset` would copy records from the disk.
-    pub fn reads_disk(&self, offset: Offset) -> bool {
-        offset < self.high_watermark() && self.log.is_only_on_disk(offset)
+    /// The second half adds the records. `runs` are those that the caller has read from the log, below `begun`'s ends.
+    pub async fn end_read(
+        &self,
+        request: &ReadRequest,
+        as_follower: bool,
+        begun: ReadResult,
+        runs: Option<Vec<Bytes>>,
+    ) -> Result<ReadResult, ReadError> {
+        if begun.diverging.is_some() {
+            return Ok(begun);
+        }
+        match self.read_up_to(begun.ends(), request, runs).await {
+            Err(_) if as_follower => Err(ReadError::NotLeader {
+                leader: self.leader_hint(),
+            }),
+            read => read,
+        }
+    }
+
+    /// Whether a read from `offset` up to `end` would copy records from the disk.
+    pub fn reads_disk(&self, offset: Offset, end: Offset) -> bool {
+        offset < end && self.log.is_only_on_disk(offset) && offset >= self.local_start_offset()
     }
 
     /// How far consumers may read now.
@@ -179,9 +220,14 @@ impl Replica {
         }
     }
 
-    async fn read_up_to(&self, ends: Ends, request: &ReadRequest) -> Result<ReadResult, ReadError> {
+    async fn read_up_to(
+        &self,
+        ends: Ends,
+        request: &ReadRequest,
+        runs: Option<Vec<Bytes>>,
+    ) -> Result<ReadResult, ReadError> {
         if !self.is_cold(request.offset) {
-            match self.read_local(ends, request).await {
+            match self.read_local(ends, request, runs).await {
                 // The records have just left the disk.
                 Err(ReadError::OffsetOutOfRange { .. }) if self.is_cold(request.offset) => {}
                 Err(ReadError::OffsetOutOfRange { offset, .. }) => {
@@ -209,12 +255,20 @@ impl Replica {
         }
     }
 
-    async fn read_local(&self, ends: Ends, request: &ReadRequest) -> Result<ReadResult, ReadError> {
+    async fn read_local(
+        &self,
+        ends: Ends,
+        request: &ReadRequest,
+        mut runs: Option<Vec<Bytes>>,
+    ) -> Result<ReadResult, ReadError> {
         let mut result = self.empty_result(ends);
         let limit = ends.of(request.isolation);
         let mut next = Some(request.offset);
         while let Some(from) = next {
-            result.records = self.read_below(limit, from, request.max_bytes).await?;
+            result.records = match runs.take() {
+                Some(runs) if from >= self.local_start_offset() => runs,
+                _ => self.read_below(limit, from, request.max_bytes).await?,
+            };
             next = filler::skip(&result.records, limit);
         }
         filler::strip(&mut result.records);
@@ -300,7 +354,7 @@ impl Replica {
         if let Some(batches) = self.log.read_cached(from, limit, max_bytes) {
             return Ok(batches);
         }
-        self.on_disk(move |log| log.read(from, limit, max_bytes))
+        self.on_disk(move |log| log.read_shared(from, limit, max_bytes))
             .await
     }
 

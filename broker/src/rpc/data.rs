@@ -5,7 +5,6 @@
 
 mod aborted;
 mod fetch;
-mod fetch_memory;
 pub mod produce;
 mod share;
 mod transactions;
@@ -36,6 +35,7 @@ use uuid::Uuid;
 
 use self::produce::ProduceMemory;
 use super::error::{WireError, leader};
+use crate::disk_readers::DiskReaders;
 use crate::memory::Memory;
 use crate::peers::LinkTable;
 use crate::replica::{Isolation, ReadError, Replica};
@@ -57,6 +57,7 @@ pub struct DataService {
     folder: PathBuf,
     produce_memory: ProduceMemory,
     fetch_memory: Pool,
+    readers: DiskReaders,
     gateways: turns::Gateways,
     shares: Arc<SharePartitions>,
 }
@@ -74,6 +75,7 @@ impl DataService {
             replicas,
             produce_memory: memory.produce.clone(),
             fetch_memory: memory.fetch.clone(),
+            readers: memory.readers.clone(),
             gateways: turns::Gateways::default(),
             links,
             storage,
@@ -229,6 +231,7 @@ impl Data for DataService {
             replicas: self.replicas.clone(),
             links: self.links.clone(),
             memory: gateway.memory.clone(),
+            readers: self.readers.clone(),
         };
         let shares = share::ShareSessions::new(self.shares.clone(), self.replicas.clone());
         let session = fetch::FetchSession::new(source, shares);

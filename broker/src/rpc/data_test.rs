@@ -1,5 +1,6 @@
 //! Tests of the service `Data` over a real connection, as a gateway uses it.
 
+mod disk_test;
 mod follower_test;
 mod stand_still_test;
 mod transaction_test;
@@ -59,6 +60,19 @@ async fn serve_replicas(
     links: watch::Receiver<LinkTable>,
     produce_memory: usize,
 ) -> DataClient<Channel> {
+    let memory = Memory {
+        produce: ProduceMemory::new(produce_memory),
+        ..Memory::new(&Default::default())
+    };
+    serve_in(&memory, replicas, storage, links).await
+}
+
+async fn serve_in(
+    memory: &Memory,
+    replicas: Replicas,
+    storage: Storage,
+    links: watch::Receiver<LinkTable>,
+) -> DataClient<Channel> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let shares = SharePartitions::new(
@@ -70,11 +84,7 @@ async fn serve_replicas(
         Default::default(),
         Default::default(),
     );
-    let memory = Memory {
-        produce: ProduceMemory::new(produce_memory),
-        ..Memory::new(&Default::default())
-    };
-    let service = DataService::new(replicas, links, storage, "/data".into(), shares, &memory);
+    let service = DataService::new(replicas, links, storage, "/data".into(), shares, memory);
     let service = DataServer::new(service);
     let incoming = TcpListenerStream::new(listener);
     tokio::spawn(

@@ -55,6 +55,8 @@ pub struct Delivery {
     pub acquired: Vec<Acquired>,
     /// The batches that contain them.
     pub records: Vec<Bytes>,
+    /// Size of the read that they are from, all of which they may keep in memory.
+    pub read_bytes: usize,
 }
 
 impl SharePartition {
@@ -115,12 +117,8 @@ impl SharePartition {
             };
             let offset_count =
                 usize::try_from(last.offsets.end - first.offsets.start).unwrap_or(usize::MAX);
-            *record_bytes = read
-                .records
-                .iter()
-                .map(Bytes::len)
-                .sum::<usize>()
-                .div_ceil(offset_count.max(1));
+            let read_bytes: usize = read.records.iter().map(Bytes::len).sum();
+            *record_bytes = read_bytes.div_ceil(offset_count.max(1));
             let acquire = |window: &mut Window| {
                 let acquired =
                     window.acquire((from, &batches), demand, holder, (Instant::now(), rules));
@@ -132,11 +130,22 @@ impl SharePartition {
             let (acquired, has_skipped) = self.change(acquire, has_changed).unwrap_or_default();
             if !has_skipped {
                 let records = with_records(read.records, &batches, &acquired);
-                return Ok(Delivery { acquired, records });
+                return Ok(Delivery {
+                    acquired,
+                    records,
+                    read_bytes,
+                });
             }
             // Nothing of it was for the group, but there may be more.
             tokio::task::yield_now().await;
         }
+    }
+
+    /// Whether the next available records are only on the disk.
+    pub fn reads_disk(&self, replica: &Replica, rules: &ShareRules) -> bool {
+        let end = replica.ends().of(Isolation::new(rules.read_committed));
+        self.next_available(replica, rules)
+            .is_some_and(|from| replica.reads_disk(Offset(from), end))
     }
 
     pub fn acknowledge(

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use chronik_coordinator::consumer_group::config::ShareRules;
 use chronik_types::id::{PartitionIndex, RaftGroupId, TopicId};
 use tokio::sync::{Mutex, Notify};
@@ -20,6 +19,7 @@ use super::partitions::Attachment;
 use super::store::ShareKey;
 use super::window::{Acknowledgement, Demand, Holder};
 use super::{ShareError, SharePartitions};
+use crate::fetch_memory::FetchMemory;
 
 /// How long an answer waits for the coordinator, as Kafka's `share.coordinator.write.timeout.ms`.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,6 +53,7 @@ pub struct ShareSession {
     partitions: Arc<SharePartitions>,
     group: Arc<str>,
     holder: Holder,
+    memory: FetchMemory,
     /// Notified when one of the partitions may have records.
     wake: Arc<Notify>,
     is_ended: AtomicBool,
@@ -83,12 +84,14 @@ impl ShareSession {
         partitions: Arc<SharePartitions>,
         group: Arc<str>,
         member: Arc<str>,
+        memory: FetchMemory,
     ) -> ShareSession {
         let session = partitions.new_session();
         ShareSession {
             partitions,
             group,
             holder: Holder { member, session },
+            memory,
             wake: Arc::default(),
             is_ended: AtomicBool::new(false),
             attached: Mutex::default(),
@@ -188,6 +191,7 @@ impl ShareSession {
         rules: &ShareRules,
     ) {
         let (mut demand, mut max_bytes) = limits;
+        let (mut memory, mut read_bytes) = (None, 0);
         let (later, first) = parts.split_at_mut(turn % parts.len());
         for part in first.iter_mut().chain(later).filter(|part| part.is_fetched) {
             let fetch = async {
@@ -197,6 +201,11 @@ impl ShareSession {
                     .replicas
                     .get(part.group_id)
                     .ok_or(ShareError::UnknownPartition)?;
+                // Only once, and before the partition is locked: a member that has memory may wait for that lock.
+                if memory.is_none() && partition.reads_disk(&replica, rules) {
+                    let reserved = self.memory.reserve(max_bytes).await;
+                    (max_bytes, memory) = (max_bytes.min(reserved.bytes()), Some(reserved));
+                }
                 let delivery = partition
                     .fetch(&replica, (demand, max_bytes), &self.holder, rules)
                     .await?;
@@ -218,11 +227,23 @@ impl ShareSession {
                     .iter()
                     .map(|one| one.offsets.end - one.offsets.start);
                 demand.records_max -= counts.sum::<i64>();
-                max_bytes = max_bytes.saturating_sub(delivery.records.iter().map(Bytes::len).sum());
+                max_bytes = max_bytes.saturating_sub(delivery.read_bytes);
+                read_bytes += delivery.read_bytes;
                 if demand.records_max <= 0 || max_bytes == 0 {
-                    return;
+                    break;
                 }
             }
+        }
+        if let Some(mut memory) = memory {
+            let mut deliveries = parts
+                .iter_mut()
+                .rev()
+                .flat_map(|part| &mut part.answer.fetched);
+            memory.grow_to(read_bytes);
+            memory.keep(
+                read_bytes,
+                deliveries.find_map(|delivery| delivery.records.last_mut()),
+            );
         }
     }
 

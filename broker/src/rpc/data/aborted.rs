@@ -6,12 +6,12 @@
 
 use bytes::Bytes;
 use chronik_records::edit;
-use chronik_storage::AbortedTransaction;
+use chronik_storage::{AbortedTransaction, single_batches};
 use chronik_types::record_batch::BatchHeader;
 
 use crate::replica::AbortedBatches;
 
-/// Returns the batches, those of the aborted transactions without their records. Both are as a read gives them: single
+/// Returns the batches, those of the aborted transactions without their records. Both are as a read gives them: whole
 /// batches in order, and the transactions by first offset.
 pub fn without_aborted(records: Vec<Bytes>, aborted: &[AbortedTransaction]) -> Vec<Bytes> {
     let mut hidden = AbortedBatches::new(aborted);
@@ -26,7 +26,7 @@ pub fn without_aborted(records: Vec<Bytes>, aborted: &[AbortedTransaction]) -> V
     };
     match aborted.is_empty() {
         true => records,
-        false => records.into_iter().map(&mut visible).collect(),
+        false => single_batches(&records).map(&mut visible).collect(),
     }
 }
 
@@ -66,7 +66,7 @@ mod tests {
             producer_id: ProducerId(7),
             first_offset: Offset(10),
         };
-        let left = without_aborted(records.clone(), &[aborted]);
+        let left = without_aborted(vec![records.concat().into()], &[aborted]);
         assert_eq!(left.len(), records.len());
         let header = BatchHeader::parse(&left[0]).unwrap();
         assert_eq!(header.verify_crc(&left[0]), Ok(()));

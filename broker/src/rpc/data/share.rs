@@ -13,6 +13,7 @@ use chronik_types::id::{RaftGroupId, TopicId};
 use uuid::Uuid;
 
 use super::fetch::{MAX_BYTES_MAX, MAX_WAIT_MAX};
+use crate::fetch_memory::FetchMemory;
 use crate::replicas::Replicas;
 use crate::rpc::error::{WireError, leader};
 use crate::share::session::{Acknowledgements, Answer, Asked, Request, ShareSession};
@@ -39,10 +40,16 @@ impl ShareSessions {
         &mut self,
         request_id: u64,
         wire: v1::ShareRequest,
+        memory: &FetchMemory,
     ) -> impl Future<Output = v1::FetchResponse> + use<> {
         let session = self.open.entry(wire.session_id).or_insert_with(|| {
             let (group, member) = (wire.group.as_str().into(), wire.member_id.as_str().into());
-            Arc::new(ShareSession::new(self.partitions.clone(), group, member))
+            Arc::new(ShareSession::new(
+                self.partitions.clone(),
+                group,
+                member,
+                memory.clone(),
+            ))
         });
         let session = session.clone();
         if wire.is_last {

@@ -3,6 +3,11 @@
 use super::*;
 
 impl Cluster {
+    /// What all partitions of a node have read from files.
+    pub fn disk_read_bytes(&self, n: usize) -> u64 {
+        self.nodes[n].disk.read_bytes()
+    }
+
     /// Opens a replica, and lets others reach it.
     pub fn open_replica(
         &self,

@@ -17,7 +17,6 @@ use crate::segment::span::{Found, Span};
 const SPAN_MAX_BYTES: usize = 1 << 20;
 
 /// The batches of a read, at least one. It does not keep their segments from being deleted.
-#[derive(Clone)]
 pub struct Located {
     log: PartitionLog,
     spans: Vec<Span>,

@@ -27,6 +27,7 @@ const TESTS: [(&str, &[&str]); 6] = [
     (
         "chronik_gateway_",
         &[
+            "gateway/src/testing/gateway_test/fetch_test.rs",
             "gateway/src/testing/gateway_test/listeners_test.rs",
             "gateway/src/testing/gateway_test/listeners_test/sasl_test.rs",
             "gateway/src/testing/gateway_test/rest_records_test.rs",
@@ -43,6 +44,7 @@ const TESTS: [(&str, &[&str]); 6] = [
     (
         "",
         &[
+            "broker/src/rpc/data_test/disk_test.rs",
             "broker/src/testing/cluster_test/metrics_test.rs",
             "broker/src/testing/cluster_test/mirror_test/copy_test.rs",
             "broker/src/testing/cluster_test/mirror_test/fault_test.rs",

@@ -1,5 +1,5 @@
-//! Bounds the memory of the records that fetches read from the disk. Those in the log's memory or the tier's cache are
-//! not copied, so they need none and never wait.
+//! Bounds the memory of the records that fetches and share groups read from the disk. Those in the log's memory or the
+//! tier's cache are not copied, so they need none and never wait.
 //!
 //! Invariant: a gateway gets half of the pool, so that one that stops reading does not stop the others. Fetches
 //! get smaller before they have to wait.
@@ -70,20 +70,27 @@ impl Reserved {
     }
 
     /// Keeps what the records of an answer need of this memory, until the last of them is dropped.
-    pub fn keep_with(mut self, partitions: &mut [v1::PartitionFetchResult]) {
+    pub fn keep_with(self, partitions: &mut [v1::PartitionFetchResult]) {
         let bytes: usize = partitions
             .iter()
             .flat_map(|one| &one.records)
             .map(Bytes::len)
             .sum();
+        self.keep(
+            bytes,
+            partitions
+                .iter_mut()
+                .rev()
+                .find_map(|one| one.records.last_mut()),
+        );
+    }
+
+    /// Keeps up to `bytes` of this memory until `last` is dropped.
+    pub fn keep(mut self, bytes: usize, last: Option<&mut Bytes>) {
         self.0
             .iter_mut()
             .for_each(|held| held.resize(bytes.min(held.bytes())));
-        if let Some(last) = partitions
-            .iter_mut()
-            .rev()
-            .find_map(|one| one.records.last_mut())
-        {
+        if let Some(last) = last {
             *last = Bytes::from_owner(Last {
                 records: std::mem::take(last),
                 _memory: self,

@@ -1,0 +1,132 @@
+//! Runs the disk reads of fetches in parallel, and reads ahead.
+//!
+//! Invariant: a fetch always gets one thread. Further threads, and those that read ahead, are bounded for the whole
+//! broker and never waited for. So a slow disk does not multiply the threads that consumers block.
+
+use std::iter::{from_fn, once};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_storage::Located;
+use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::registry::Registry;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+
+const READ_BYTES: &str = "chronik_broker_fetch_segment_bytes";
+const AHEAD_BYTES: &str = "chronik_broker_fetch_read_ahead_bytes";
+
+const THREADS_PER_FETCH: usize = 4;
+const FURTHER_THREADS_MAX: usize = 24;
+const AHEAD_THREADS_MAX: usize = 8;
+/// Of smaller reads, the kernel stays ahead by itself.
+const AHEAD_MIN_BYTES: usize = 64 * 1024;
+
+/// One per broker. Clones share the bounds.
+#[derive(Clone)]
+pub struct DiskReaders {
+    further: Arc<Semaphore>,
+    ahead: Arc<Semaphore>,
+    read_bytes: Counter,
+    ahead_bytes: Counter,
+}
+
+impl Default for DiskReaders {
+    fn default() -> Self {
+        DiskReaders {
+            further: Arc::new(Semaphore::new(FURTHER_THREADS_MAX)),
+            ahead: Arc::new(Semaphore::new(AHEAD_THREADS_MAX)),
+            read_bytes: Counter::default(),
+            ahead_bytes: Counter::default(),
+        }
+    }
+}
+
+impl DiskReaders {
+    pub fn register(&self, registry: &mut Registry) {
+        let help = "Bytes of records in reads for fetches that began in a segment, on the disk or in the page cache";
+        registry.register(READ_BYTES, help, self.read_bytes.clone());
+        let help =
+            "Bytes of segments that the kernel was asked to load for consumers' next fetches";
+        registry.register(AHEAD_BYTES, help, self.ahead_bytes.clone());
+    }
+
+    /// The result of `Located::read` for each. What follows them is loaded while the answer travels.
+    pub async fn read(&self, mut all: Vec<Arc<Located>>) -> Vec<Option<Vec<Bytes>>> {
+        let read = self.map(all.clone(), |one| one.read()).await;
+        self.read_bytes
+            .inc_by(all.iter().map(|one| one.size_bytes() as u64).sum());
+        all.retain(|one| one.size_bytes() >= AHEAD_MIN_BYTES);
+        if !all.is_empty()
+            && let Ok(permit) = self.ahead.clone().try_acquire_owned()
+        {
+            let counter = self.ahead_bytes.clone();
+            spawn_blocking(move || {
+                counter.inc_by(all.iter().map(|one| one.read_ahead()).sum());
+                drop(permit);
+            });
+        }
+        read
+    }
+
+    /// The results of `work`, in order; also `None` if the runtime shuts down. If the future is dropped, no further
+    /// item begins.
+    pub async fn map<T: Send + 'static, R: Send + 'static>(
+        &self,
+        items: Vec<T>,
+        work: fn(T) -> Option<R>,
+    ) -> Vec<Option<R>> {
+        let mut results = Vec::from_iter(items.iter().map(|_| None));
+        let queue = Arc::new(Mutex::new(items.into_iter().enumerate()));
+        let further = from_fn(|| self.further.clone().try_acquire_owned().ok());
+        let mut threads = Vec::new();
+        for permit in once(None)
+            .chain(further.map(Some))
+            .take(results.len().min(THREADS_PER_FETCH))
+        {
+            let queue = Arc::downgrade(&queue);
+            threads.push(spawn_blocking(move || {
+                let _permit = permit;
+                let items = from_fn(|| queue.upgrade()?.lock().next());
+                Vec::from_iter(items.map(|(place, item)| (place, work(item))))
+            }));
+        }
+        for thread in threads {
+            for (place, result) in thread.await.unwrap_or_default() {
+                results[place] = result;
+            }
+        }
+        results
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+
+    use super::*;
+    use crate::testing::cluster::LIMIT;
+
+    #[tokio::test]
+    async fn reads_run_at_the_same_time() {
+        let (mut senders, receivers): (Vec<_>, Vec<_>) =
+            (0..THREADS_PER_FETCH).map(|_| channel()).unzip();
+        // Each waits for the next one.
+        senders.rotate_right(1);
+        let items = senders.into_iter().zip(receivers).enumerate().collect();
+        let readers = DiskReaders::default();
+        let received = readers.map(items, |(number, (sender, receiver))| {
+            sender.send(number).ok()?;
+            receiver.recv_timeout(LIMIT).ok()
+        });
+        assert_eq!(received.await, [1, 2, 3, 0].map(Some));
+    }
+
+    #[tokio::test]
+    async fn a_fetch_does_not_wait_for_further_threads() {
+        let readers = DiskReaders::default();
+        readers.further.forget_permits(FURTHER_THREADS_MAX);
+        assert_eq!(readers.map(vec![1, 2, 3], Some).await, [1, 2, 3].map(Some));
+    }
+}

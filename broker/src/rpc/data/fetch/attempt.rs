@@ -1,0 +1,413 @@
+//! One pass over the partitions of a fetch. It shares out the bytes in the order of the request, and reads records from
+//! the disk only once the answer is due.
+//!
+//! Invariant: the records stay within the fetch's limit, except for the first batch, which could otherwise block a
+//! client for ever. Nothing is read for a partition that gets no bytes.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use chronik_proto::v1;
+use chronik_storage::Located;
+use chronik_types::epoch::LeaderEpoch;
+use chronik_types::id::RaftGroupId;
+use chronik_types::offset::Offset;
+use chronik_types::record_batch;
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
+use futures::stream::FuturesUnordered;
+
+use super::{MAX_BYTES_MAX, Source, epoch_end};
+use crate::fetch_memory::{READ_MIN_BYTES, Reserved};
+use crate::replica::{Isolation, ReadError, ReadRequest, ReadResult, Replica};
+use crate::rpc::data::aborted::without_aborted;
+use crate::rpc::error::{WireError, leader};
+
+/// Each ends when a partition's records have come from the bucket.
+type Downloads = FuturesUnordered<BoxFuture<'static, ()>>;
+
+pub struct Attempt<'a> {
+    source: &'a Source,
+    start: &'a v1::FetchStart,
+    partitions: Vec<v1::PartitionFetchResult>,
+    /// Shared out so far.
+    bytes: usize,
+    limit: usize,
+    /// The records of a partition did not fit any more.
+    is_full: bool,
+    /// Place and size of a first batch that is too large for the gateway.
+    withheld: Option<(usize, usize)>,
+    /// A partition has more to report than records, so the response must not wait.
+    urgent: bool,
+    /// A limit, or the end of a chunk, has cut a read short. Waiting would add nothing to it.
+    has_backlog: bool,
+    beyond_end: Vec<Part>,
+    downloads: Downloads,
+    /// From the first search of the disk on.
+    memory: Option<Reserved>,
+    /// What searches have found for later partitions, by place.
+    located: HashMap<usize, Option<Located>>,
+    search_count: usize,
+    unread: Vec<(Part, ReadResult, Arc<Located>)>,
+}
+
+/// One partition of the fetch.
+#[derive(Clone)]
+struct Part {
+    place: usize,
+    replica: Arc<Replica>,
+    request: ReadRequest,
+    as_follower: bool,
+    /// From before the read.
+    leader_epoch: LeaderEpoch,
+}
+
+impl<'a> Attempt<'a> {
+    pub fn new(source: &'a Source, start: &'a v1::FetchStart) -> Self {
+        Attempt {
+            source,
+            start,
+            partitions: Vec::with_capacity(start.partitions.len()),
+            bytes: 0,
+            limit: (start.max_bytes as usize).min(MAX_BYTES_MAX),
+            is_full: false,
+            withheld: None,
+            urgent: false,
+            has_backlog: false,
+            beyond_end: Vec::new(),
+            downloads: Downloads::new(),
+            memory: None,
+            located: HashMap::new(),
+            search_count: 0,
+            unread: Vec::new(),
+        }
+    }
+
+    /// Takes the records that are in memory, and locates the others.
+    pub async fn share_out(&mut self) {
+        for (place, asked) in self.start.partitions.iter().enumerate() {
+            let Some(replica) = self.source.replicas.get(RaftGroupId(asked.raft_group_id)) else {
+                self.urgent = true;
+                self.partitions
+                    .push(failed(asked.raft_group_id, &WireError::unknown_partition()));
+                continue;
+            };
+            let leader_epoch = replica.leadership().borrow().leader_epoch;
+            let mut part = Part {
+                place,
+                request: self.request(asked),
+                as_follower: asked.from_follower && self.source.can_read_as_follower(&replica),
+                leader_epoch,
+                replica,
+            };
+            let read = self.begin(&mut part).await;
+            let result = self.result(part, read);
+            self.partitions.push(result);
+        }
+    }
+
+    pub fn is_enough(&self) -> bool {
+        self.urgent
+            || self.has_backlog
+            || self.partitions.is_empty()
+            || self.bytes >= self.start.min_bytes as usize
+    }
+
+    /// Drops all else: a long poll holds no memory.
+    pub fn into_downloads(self) -> Downloads {
+        self.downloads
+    }
+
+    pub async fn answer(&mut self) -> Vec<v1::PartitionFetchResult> {
+        if !self.unread.is_empty() {
+            Box::pin(self.read_disk()).await;
+        }
+        self.confirm().await;
+        if let Some((place, size)) = self.withheld {
+            self.partitions[place].withheld_bytes = u32::try_from(size).unwrap_or(u32::MAX);
+        }
+        if let Some(memory) = self.memory.take() {
+            memory.keep_with(&mut self.partitions);
+        }
+        std::mem::take(&mut self.partitions)
+    }
+
+    fn left_bytes(&self) -> usize {
+        self.limit.saturating_sub(self.bytes)
+    }
+
+    fn request(&self, asked: &v1::PartitionFetch) -> ReadRequest {
+        ReadRequest {
+            offset: Offset(asked.fetch_offset),
+            max_bytes: (asked.max_bytes as usize).min(self.left_bytes()),
+            current_leader_epoch: LeaderEpoch(asked.current_leader_epoch),
+            last_fetched_epoch: LeaderEpoch(asked.last_fetched_epoch),
+            isolation: Isolation::new(self.start.read_committed),
+        }
+    }
+
+    /// Without records if they are on the disk.
+    async fn begin(&mut self, part: &mut Part) -> Result<ReadResult, ReadError> {
+        let begun = part
+            .replica
+            .begin_read(&part.request, part.as_follower)
+            .await?;
+        let end = begun.ends().of(part.request.isolation);
+        if begun.diverging.is_none() && part.replica.reads_disk(part.request.offset, end) {
+            if self.is_full || self.bytes >= self.limit.max(1) {
+                self.has_backlog = true;
+                return Ok(begun);
+            }
+            let located = Box::pin(self.locate(part, end)).await;
+            // Otherwise the log has changed or is damaged, and the plain read finds out which.
+            if let Some(located) = located.filter(|located| located.next_offset() <= end) {
+                self.has_backlog |= located.next_offset() < end;
+                if self.admit(part.place, located.size_bytes(), true) {
+                    self.unread
+                        .push((part.clone(), begun.clone(), Arc::new(located)));
+                }
+                return Ok(begun);
+            }
+        }
+        let read = part
+            .replica
+            .end_read(&part.request, part.as_follower, begun, None)
+            .await?;
+        let mut read = self.warm(part, read)?;
+        self.has_backlog |= is_cut_short(&read, end);
+        // The cache drops a chunk that was read to its end, so a withheld batch would be downloaded again.
+        if !self.admit(part.place, size_of_records(&read), !read.is_cold) {
+            (read.records, read.aborted) = (Vec::new(), Vec::new());
+        }
+        Ok(read)
+    }
+
+    /// Gives a partition `size` bytes of the answer, if they fit.
+    fn admit(&mut self, place: usize, size: usize, may_withhold: bool) -> bool {
+        let (fits, is_first) = (size <= self.left_bytes(), self.bytes == 0);
+        let first_max = self.start.first_batch_max_bytes.filter(|_| may_withhold);
+        if !fits && is_first && first_max.is_some_and(|max| size > max as usize) {
+            self.withheld.get_or_insert((place, size));
+        }
+        if self.withheld.is_some() || !(fits || is_first) {
+            (self.has_backlog, self.is_full) = (true, true);
+            return false;
+        }
+        self.bytes += size;
+        if let Some(memory) = &mut self.memory {
+            memory.grow_to(self.bytes);
+        }
+        true
+    }
+
+    /// Waits for memory the first time, which may lower the limits.
+    async fn locate(&mut self, part: &mut Part, end: Offset) -> Option<Located> {
+        if self.memory.is_none() {
+            // A partition's first batch may exceed its limit.
+            let limits = self.start.partitions[part.place..].iter();
+            let wanted = limits
+                .map(|one| (one.max_bytes as usize).max(READ_MIN_BYTES))
+                .sum();
+            let reserved = self
+                .source
+                .memory
+                .reserve(self.left_bytes().min(wanted))
+                .await;
+            self.limit = self.limit.min(self.bytes + reserved.bytes());
+            self.memory = Some(reserved);
+        }
+        let left = self.left_bytes();
+        part.request.max_bytes = part.request.max_bytes.min(left);
+        let most = match self.located.remove(&part.place) {
+            None => usize::MAX,
+            // The partitions before it have left less than it was searched with.
+            Some(Some(found)) if found.size_bytes() > left && found.first_batch_bytes() <= left => {
+                1
+            }
+            Some(found) => return found,
+        };
+        self.search(part, end, most).await;
+        self.located.remove(&part.place)?
+    }
+
+    /// Locates up to `most` partitions in parallel: this one, and the next ones that are likely to get bytes.
+    async fn search(&mut self, first: &Part, end: Offset, most: usize) {
+        let mut places = vec![first.place];
+        let mut searches = vec![(first.replica.log().clone(), first.request, end)];
+        let mut bytes = first.request.max_bytes;
+        for (place, asked) in self
+            .start
+            .partitions
+            .iter()
+            .enumerate()
+            .skip(first.place + 1)
+        {
+            // Partitions may have far less than their limits, so each search takes more of them.
+            if places.len() >= most
+                || bytes >= self.left_bytes() && places.len() > self.search_count
+            {
+                break;
+            }
+            let Some(replica) = self.source.replicas.get(RaftGroupId(asked.raft_group_id)) else {
+                continue;
+            };
+            let request = self.request(asked);
+            let end = replica.ends().of(request.isolation);
+            if replica.reads_disk(request.offset, end) {
+                bytes += request.max_bytes;
+                places.push(place);
+                searches.push((replica.log().clone(), request, end));
+            }
+        }
+        self.search_count += 1;
+        let found = self.source.readers.map(searches, |(log, request, end)| {
+            log.locate(request.offset, end, request.max_bytes)
+        });
+        self.located.extend(places.into_iter().zip(found.await));
+    }
+
+    async fn read_disk(&mut self) {
+        let unread = std::mem::take(&mut self.unread);
+        let located = Vec::from_iter(unread.iter().map(|(_, _, located)| located.clone()));
+        let all = self.source.readers.read(located).await;
+        for ((mut part, begun, located), runs) in unread.into_iter().zip(all) {
+            let (place, share) = (part.place, located.size_bytes());
+            part.request.max_bytes = share;
+            let mut read = part
+                .replica
+                .end_read(&part.request, part.as_follower, begun, runs)
+                .await;
+            // The batch after fillers, or that of a replaced segment, may be larger than what was located.
+            if let Ok(read) = &mut read
+                && size_of_records(read) > share
+                && !self.admit(place, size_of_records(read) - share, false)
+                && self.partitions[..place]
+                    .iter()
+                    .any(|one| !one.records.is_empty())
+            {
+                (read.records, read.aborted) = (Vec::new(), Vec::new());
+            }
+            self.partitions[place] = self.result(part, read);
+        }
+    }
+
+    /// Completes a read with what the cache has of the bucket. Otherwise it stays without records for now.
+    fn warm(&mut self, part: &Part, read: ReadResult) -> Result<ReadResult, ReadError> {
+        // The records would not fit, but would count as read.
+        if !read.is_cold || self.is_full || self.bytes > 0 && part.request.max_bytes == 0 {
+            return Ok(read);
+        }
+        let (replica, request, empty) = (part.replica.clone(), part.request, read.clone());
+        let mut cold = async move { replica.read_cold(request, read).await }.boxed();
+        (&mut cold).now_or_never().unwrap_or_else(|| {
+            self.downloads.push(cold.map(drop).boxed());
+            Ok(empty)
+        })
+    }
+
+    fn result(
+        &mut self,
+        part: Part,
+        read: Result<ReadResult, ReadError>,
+    ) -> v1::PartitionFetchResult {
+        let (asked, replica) = (&self.start.partitions[part.place], &part.replica);
+        let mut result = match read {
+            Ok(mut read) => {
+                self.urgent |= read.diverging.is_some();
+                if !self.start.knows_aborted {
+                    read.records = without_aborted(read.records, &read.aborted);
+                }
+                found(asked.raft_group_id, read)
+            }
+            Err(error) => {
+                self.urgent |= !matches!(error, ReadError::Tier(_));
+                if matches!(error, ReadError::NotLeader { .. }) && !asked.from_follower {
+                    self.source.replicas.miss_leader(replica.group_id());
+                }
+                if error.is_beyond_end() {
+                    self.beyond_end.push(part.clone());
+                }
+                let mut result = failed(asked.raft_group_id, &WireError::from(&error));
+                if let ReadError::OffsetOutOfRange {
+                    log_start_offset, ..
+                } = error
+                {
+                    result.log_start_offset = log_start_offset.0;
+                    let ends = replica.ends();
+                    result.high_watermark = ends.high_watermark.0;
+                    result.last_stable_offset = ends.last_stable_offset.0;
+                }
+                result
+            }
+        };
+        if result.leader.is_none() {
+            result.leader = replica.leader_hint().as_ref().map(leader);
+        }
+        result
+    }
+
+    /// Confirms with a majority that a replica still leads before it reports an offset past its log end. Without that
+    /// check:
+    ///
+    /// 1. Another replica is elected. The old leader has not noticed, and its log is shorter.
+    /// 2. A consumer that has read from the new leader asks the old one for its next offset.
+    /// 3. The old leader reports the offset as out of range, and the consumer resets its position.
+    async fn confirm(&mut self) {
+        let ask = |part: Part| async move {
+            (
+                part.place,
+                part.replica.leads_still(part.leader_epoch).await,
+            )
+        };
+        for (place, leads) in join_all(self.beyond_end.drain(..).map(ask)).await {
+            if let Some(result) = self.partitions.get_mut(place).filter(|_| !leads) {
+                let error = ReadError::NotLeader { leader: None };
+                *result = failed(result.raft_group_id, &WireError::from(&error));
+            }
+        }
+    }
+}
+
+fn size_of_records(read: &ReadResult) -> usize {
+    read.records.iter().map(Bytes::len).sum()
+}
+
+/// Whether records below `end` follow those that were read.
+fn is_cut_short(read: &ReadResult, end: Offset) -> bool {
+    let last = read
+        .records
+        .last()
+        .and_then(|bytes| record_batch::batches(bytes).flatten().last());
+    last.is_some_and(|(_, header)| header.next_offset() < end)
+}
+
+fn found(raft_group_id: u64, read: ReadResult) -> v1::PartitionFetchResult {
+    let aborted = read.aborted.iter().map(|one| v1::AbortedTransaction {
+        producer_id: one.producer_id.0,
+        first_offset: one.first_offset.0,
+    });
+    v1::PartitionFetchResult {
+        raft_group_id,
+        high_watermark: read.high_watermark.0,
+        last_stable_offset: read.last_stable_offset.0,
+        log_start_offset: read.log_start_offset.0,
+        records: read.records,
+        diverging_epoch: read.diverging.as_ref().map(epoch_end),
+        aborted_transactions: aborted.collect(),
+        ..Default::default()
+    }
+}
+
+fn failed(raft_group_id: u64, error: &WireError) -> v1::PartitionFetchResult {
+    v1::PartitionFetchResult {
+        raft_group_id,
+        error: error.error.into(),
+        error_message: error.message.clone(),
+        high_watermark: -1,
+        last_stable_offset: -1,
+        log_start_offset: -1,
+        leader: error.leader,
+        ..Default::default()
+    }
+}
