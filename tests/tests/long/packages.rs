@@ -14,6 +14,8 @@ const SERVICES: &str = "chronik-controller chronik-broker chronik-gateway";
 
 fn package(kind: &str) -> PathBuf {
     let mut command = Command::new(project_root().join("scripts/packages.sh"));
+    // The default level takes a minute for each package.
+    command.env("DPKG_DEB_COMPRESSOR_LEVEL", "0");
     let file = run_ok(command.arg(kind), "", BUILD_DEADLINE);
     PathBuf::from(file.trim())
 }
