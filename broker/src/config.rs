@@ -32,8 +32,13 @@ settings! {
     pub struct StorageSettings {
         /// Size of one WAL file.
         wal_file_size_bytes: u64 = 64 * 1024 * 1024, at_least 1024 * 1024;
+        /// The more partitions are written, the longer the WAL grows between two checkpoints: about 1 MiB for each.
+        /// At this size, or at five files if that is more, a checkpoint begins in any case. Lower it for a faster
+        /// start after a crash, at the cost of more fsyncs.
+        checkpoint_interval_max_bytes: u64 = 2 * 1024 * 1024 * 1024;
         /// An append of at least this size goes straight into its segment, and is not written to the WAL first. That
         /// halves the bytes, but takes an fsync of its own: lower it for disks with a capped rate and a fast fsync.
+        /// If an fsync takes over 1 ms, the size rises in proportion, up to sixfold.
         prewrite_from_bytes: usize = 128 * 1024, at_least 1;
         /// Memory for the newest batches of all partitions together. Those that are already in segments get a quarter.
         /// Not set: a share of `memory-budget-bytes`, at most 256 MiB.

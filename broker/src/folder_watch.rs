@@ -88,6 +88,7 @@ impl FolderWatch {
         metrics.disk_size_bytes.set(gauge(stats.total_bytes));
         metrics.wal_files.set(gauge(stats.wal_files));
         metrics.disk_reserved_bytes.set(gauge(stats.reserve_bytes));
+        metrics.writes.publish(&stats);
         let incomplete = self.storage.incomplete_logs().len();
         metrics.replicas_incomplete.set(gauge(incomplete as u64));
     }

@@ -4,6 +4,7 @@
 
 mod gauges;
 mod traffic;
+mod writes;
 
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ use crate::upkeep::tier::TierMetrics;
 
 pub use gauges::ReplicaGauges;
 pub use traffic::{TopicTraffic, Traffic, TrafficCounters};
+pub use writes::WriteMetrics;
 
 const PREFIX: &str = "chronik_broker";
 pub const REPLICAS: &str = "chronik_broker_replicas";
@@ -78,6 +80,7 @@ pub struct BrokerMetrics {
     pub disk_size_bytes: Gauge,
     pub wal_files: Gauge,
     wal_written_bytes: Counter,
+    pub writes: WriteMetrics,
     pub replicas_incomplete: Gauge,
     pub peers_connected: Gauge,
     pub peer_connections: Gauge,
@@ -187,6 +190,7 @@ impl BrokerMetrics {
             disk_size_bytes: add_to(registry, DISK_SIZE_BYTES, "Size of the data folder's disk"),
             wal_files: add_to(registry, WAL_FILES, "Files of the WAL that are in use"),
             wal_written_bytes: add_to(registry, WAL_WRITTEN_BYTES, "Bytes written to the WAL"),
+            writes: WriteMetrics::register(registry),
             forced_recoveries: add_to(
                 registry,
                 FORCED_RECOVERIES,

@@ -448,6 +448,7 @@ async fn open_storage(
     let storage = StorageConfig {
         dir: folder.join("storage"),
         wal_file_size_bytes: config.storage.wal_file_size_bytes,
+        checkpoint_interval_max_bytes: config.storage.checkpoint_interval_max_bytes,
         prewrite_from_bytes: config.storage.prewrite_from_bytes,
         memory_max_bytes: memory.log_bytes,
         reserve_bytes: config.storage.reserve_bytes,

@@ -14,8 +14,11 @@ pub struct StorageConfig {
     pub wal_file_size_bytes: u64,
     /// With more WAL files in use than this, the oldest ones are flushed and recycled.
     pub wal_files_max: usize,
+    /// With many written logs, the WAL grows beyond `wal_files_max` so that checkpoints are rare. At this size, one
+    /// begins in any case.
+    pub checkpoint_interval_max_bytes: u64,
     /// An append of at least this size is written once, to its segment, instead of to the WAL first. That takes an
-    /// fsync of its own.
+    /// fsync of its own, so the size rises up to sixfold on a disk with a slow one.
     pub prewrite_from_bytes: usize,
     /// Memory budget for log entries, over all partitions. Appends of records beyond it fail with `Overloaded`.
     pub memory_max_bytes: usize,
@@ -40,6 +43,7 @@ impl Default for StorageConfig {
             dir: PathBuf::from("data"),
             wal_file_size_bytes: 64 << 20,
             wal_files_max: 4,
+            checkpoint_interval_max_bytes: 2 << 30,
             prewrite_from_bytes: 128 << 10,
             memory_max_bytes: 256 << 20,
             segment_bytes: 1 << 30,

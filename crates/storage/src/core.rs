@@ -12,7 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::counters::Counters;
 use crate::error::{CANNOT_SYNC, StorageError};
-use crate::flusher::Signals;
+use crate::flusher::{MissedPrewrites, Signals};
 use crate::incomplete::Incomplete;
 use crate::memory::Memory;
 use crate::partition_log::Log;
@@ -31,6 +31,7 @@ pub struct Core {
     pub incomplete: Incomplete,
     pub prewriter: Arc<Prewriter>,
     pub prewrite_from_bytes: usize,
+    pub missed: MissedPrewrites,
     pub memory: Memory,
     pub signals: Signals,
     pub poison: Arc<Poison>,
@@ -50,6 +51,11 @@ pub struct Core {
 }
 
 impl Core {
+    /// The size from which an append is prewritten on this disk.
+    pub fn prewrite_threshold_bytes(&self) -> usize {
+        self.prewriter.cost.scale(self.prewrite_from_bytes.max(1))
+    }
+
     /// Writes a piece of a file that no log refers to yet.
     pub fn write_file(
         &self,

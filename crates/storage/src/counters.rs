@@ -13,6 +13,8 @@ pub struct Counters {
     pub wal_observer: OnceLock<WalObserver>,
     wal_syncs: AtomicU64,
     wal_sync_micros: AtomicU64,
+    pub checkpoints: AtomicU64,
+    pub checkpoint_syncs: AtomicU64,
     pub flush_retries: AtomicU64,
     pub segments_deleted: AtomicU64,
     pub segment_bytes_deleted: AtomicU64,
@@ -52,6 +54,12 @@ pub struct StorageStats {
     pub wal_sync_micros: u64,
     /// Bytes of batches that went straight to their segments.
     pub prewritten_bytes: u64,
+    pub prewrite_syncs: u64,
+    /// The size from which an append is prewritten now.
+    pub prewrite_threshold_bytes: u64,
+    pub checkpoints: u64,
+    /// Their fsyncs of segment files and folders.
+    pub checkpoint_syncs: u64,
     /// How often the flusher retried because the disk had been full.
     pub flush_retries: u64,
     pub segments_deleted: u64,
@@ -71,6 +79,8 @@ impl StorageStats {
         StorageStats {
             wal_syncs: get(&counters.wal_syncs),
             wal_sync_micros: get(&counters.wal_sync_micros),
+            checkpoints: get(&counters.checkpoints),
+            checkpoint_syncs: get(&counters.checkpoint_syncs),
             flush_retries: get(&counters.flush_retries),
             segments_deleted: get(&counters.segments_deleted),
             segment_bytes_deleted: get(&counters.segment_bytes_deleted),

@@ -53,11 +53,13 @@ impl Driver {
 
     /// Does what the flusher does a second after a write.
     pub fn tick(&mut self) -> Result<(), StorageError> {
-        self.flusher.tick()
+        self.flusher.tick()?;
+        self.flusher.end_checkpoint()
     }
 
     /// Like `Storage::delete_logs`.
     pub fn delete_logs(&mut self, groups: &[RaftGroupId]) -> Result<(), StorageError> {
+        self.flusher.end_checkpoint()?;
         self.flusher.delete(groups)?;
         finish_deletions(&self.flusher.core, &self.flusher.logs)
     }
@@ -65,6 +67,7 @@ impl Driver {
     /// Like `Storage::close`: flushes everything; later calls fail with `Closed`.
     pub fn close(mut self) -> Result<(), StorageError> {
         self.flusher.core.wal.close();
+        self.flusher.end_checkpoint()?;
         self.flusher.close()
     }
 }

@@ -18,7 +18,9 @@ use crate::counters::{Counters, StorageStats, WalObserver};
 use crate::disk::{Disk, LockGuard};
 use crate::driver::Driver;
 use crate::error::{Damage, OpenError, StorageError};
-use crate::flusher::{Flusher, QuietWatch, Signals, finish_deletions};
+use crate::flusher::{
+    Flusher, MissedPrewrites, QuietWatch, Signals, Spacing, finish_deletions, flush_threads,
+};
 use crate::memory::{Memory, size_of};
 use crate::partition_log::{DamageChanges, FLUSH_FROM_BYTES, Log, PartitionLog};
 use crate::poison::{Failed, Poison};
@@ -206,6 +208,8 @@ impl Storage {
             is_full: space.is_full,
             wal_files: self.owner.wal_files.live_count() as u64,
             prewritten_bytes: core.prewriter.written_bytes(),
+            prewrite_syncs: core.prewriter.syncs(),
+            prewrite_threshold_bytes: core.prewrite_threshold_bytes() as u64,
             damaged_logs: self.damaged().len() as u64,
             ..StorageStats::of(&core.counters)
         }
@@ -274,10 +278,11 @@ impl Owner {
 
         let first_generation = recovered.first_generation();
         let poison = Arc::new(Poison::default());
-        let prewriter = Prewriter::new(disk.clone(), partitions, poison.clone());
+        let prewriter = Prewriter::new(disk.clone(), partitions, poison.clone(), is_driven);
         let core = Arc::new(Core {
             prewriter: Arc::new(prewriter),
             prewrite_from_bytes: config.prewrite_from_bytes,
+            missed: MissedPrewrites::new(&config),
             files,
             wal_end: recovered.wal_end,
             incomplete: recovered.incomplete,
@@ -333,9 +338,10 @@ impl Owner {
             disk,
             dir: config.dir.clone(),
             storage_id,
-            wal_files_max: config.wal_files_max,
+            spacing: Spacing::new(&config),
+            flush_threads: flush_threads(is_driven),
             driven_wal: None,
-            relocated_bytes: 0,
+            under_way: None,
             quiet,
         };
         let owner = Owner {
@@ -430,7 +436,7 @@ fn when_wal_grows(core: &Arc<Core>, files: &Arc<WalFiles>, max: usize) -> Box<dy
     let (core, files) = (core.clone(), files.clone());
     Box::new(move || {
         if files.live_count() > max {
-            core.signals.recycle_wal();
+            core.signals.checkpoint_if_due();
         } else if files.wants_spare() {
             core.signals.prepare_spare();
         }

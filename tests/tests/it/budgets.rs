@@ -87,8 +87,10 @@ fn an_unbatched_request_stays_within_its_wakes_and_system_calls() {
 #[test]
 fn large_batches_are_written_once_and_survive_kill_9() {
     const RECORDS: u64 = 40_000;
-    let options =
-        Options::smallest().with_setting("CHRONIK_BROKER_STORAGE__WAL_FILE_SIZE_BYTES", 2 << 20);
+    let options = Options::smallest()
+        .with_setting("CHRONIK_BROKER_STORAGE__WAL_FILE_SIZE_BYTES", 2 << 20)
+        // The batches are above six times this, so the speed of the disk does not matter.
+        .with_setting("CHRONIK_BROKER_STORAGE__PREWRITE_FROM_BYTES", 64 << 10);
     let mut cluster = Cluster::start_with("written-once", options);
     cluster.rest().create_topic("once", 1, 1, json!({}));
     // Includes what goes to sockets, which is little without followers and consumers.
@@ -110,6 +112,11 @@ fn large_batches_are_written_once_and_survive_kill_9() {
     ));
     // A spare WAL file may be written meanwhile.
     assert!(factor < 1.3, "{factor}");
+    cluster.expect_metrics(
+        "broker",
+        "prewritten_bytes_total > 3e7; prewrite_fsyncs_total > 0; prewrite_threshold_bytes > 65535;
+        checkpoints_total > 0; checkpoint_fsyncs_total > 0",
+    );
     cluster.crash_and_restart("broker-1", DEADLINE);
     assert_eq!(
         numbered::read(&cluster, "once"),

@@ -49,7 +49,7 @@ pub struct GroupCheckpoint {
 }
 
 impl GroupCheckpoint {
-    /// Requires that everything that is flushed is fsynced.
+    /// Everything that is flushed has to be fsynced before the result is written.
     pub fn capture(group: RaftGroupId, state: &mut LogState) -> Self {
         let starts = state.term_starts.iter();
         let term_starts = starts

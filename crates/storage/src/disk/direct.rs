@@ -6,6 +6,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
@@ -39,11 +40,18 @@ impl DirectFile {
         let mut options = OpenOptions::new();
         // Not every file system allows it.
         let file = options.write(true).custom_flags(libc::O_DIRECT).open(path);
+        let file = file.ok().filter(|file| !is_in_memory(file));
         DirectFile {
             cached,
-            direct: Mutex::new(file.and_then(Writer::new).ok()),
+            direct: Mutex::new(file.and_then(|file| Writer::new(file).ok())),
         }
     }
+}
+
+/// A RAM disk is the page cache, so a direct write would only add a copy.
+fn is_in_memory(file: &File) -> bool {
+    // SAFETY: the file is open, and the call touches no memory of ours. Only files in memory have seals.
+    unsafe { libc::fcntl(file.as_raw_fd(), libc::F_GET_SEALS) >= 0 }
 }
 
 impl Writer {

@@ -1,18 +1,17 @@
-//! Moves entries of one log from memory to its segments, fsyncs segments, and frees memory.
+//! Moves entries of one log from memory to its segments, and frees memory.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
-use std::panic::resume_unwind;
-use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::thread;
 
 use chronik_types::clock::now_ms;
-use chronik_types::id::RaftGroupId;
 
 use super::Flusher;
-use crate::error::{CANNOT_SYNC, StorageError};
+use super::parallel::in_parallel;
+use super::sync::found_missing;
+use crate::error::StorageError;
 use crate::memory::size_of;
 use crate::partition_log::state::{LogState, TailEntry};
 use crate::partition_log::{FLUSH_FROM_BYTES, Log};
@@ -21,8 +20,15 @@ use crate::wal::Record;
 
 /// Bytes that are written at a time.
 const FLUSH_MAX_BYTES: usize = 8 << 20;
-const SYNCS_PER_THREAD: usize = 4;
-const SYNC_THREADS_MAX: usize = 8;
+const FLUSH_THREADS_MAX: usize = 4;
+
+/// How many logs are flushed at once. A flush only copies to the page cache, so each needs a core.
+pub fn flush_threads(is_driven: bool) -> usize {
+    match thread::available_parallelism() {
+        Ok(cores) if !is_driven => cores.get().min(FLUSH_THREADS_MAX),
+        _ => 1,
+    }
+}
 
 impl Flusher {
     /// Flushes a log from the queue if enough of it is ready.
@@ -39,6 +45,10 @@ impl Flusher {
     pub(super) fn flush(&self, log: &Arc<Log>) -> Result<(), StorageError> {
         while self.flush_some(log)? {}
         Ok(())
+    }
+
+    pub(super) fn flush_all(&self, logs: &[Arc<Log>]) -> Result<(), StorageError> {
+        in_parallel(self.flush_threads, logs, &|log| self.flush(log))
     }
 
     /// Like `Core::announce_files`, for the thread that may have to run the WAL writer itself.
@@ -135,7 +145,7 @@ impl Flusher {
             let made = self.core.files.open(log.group, active.id(), kind, true);
             made.map_err(|e| StorageError::io("cannot create", file, e))?;
         }
-        self.found_missing(log.group, active.id(), kind, file);
+        found_missing(log, active.id(), kind);
         Ok(true)
     }
 
@@ -150,81 +160,6 @@ impl Flusher {
             self.core.evictable.push(log.clone());
         }
         self.core.evict();
-    }
-
-    /// Fsyncs everything that was flushed. The indexes of sealed segments are included. Those of
-    /// active segments may be lost, since lookups work without them. Only the index of transaction
-    /// markers may not: reading a segment instead would take too long for each fetch.
-    pub(super) fn sync_all(&self, with_indexes: bool) -> Result<(), StorageError> {
-        let threads_max = match self.driven_wal {
-            Some(_) => 1,
-            None => SYNC_THREADS_MAX,
-        };
-        let mut dirty = Vec::new();
-        let mut files = Vec::new();
-        let mut dirs = Vec::new();
-        for log in self.logs.all() {
-            let state = log.lock();
-            if state.is_deleted || (state.dirty_from.is_none() && !state.has_new_files) {
-                continue;
-            }
-            let dirty_from = state.dirty_from.unwrap_or(u64::MAX);
-            let is_dirty = |segment: &&Segment| segment.next_index > dirty_from;
-            for segment in state.segments.iter().filter(is_dirty) {
-                for kind in FileKind::ALL {
-                    let may_be_lost = kind.is_index() && kind != FileKind::MarkerIndex;
-                    let is_needed = !may_be_lost || segment.is_sealed || with_indexes;
-                    if is_needed && segment.file_bytes(kind) > 0 {
-                        files.push((log.group, segment.id(), kind));
-                    }
-                }
-            }
-            if state.has_new_files {
-                dirs.push(dir_of(self.core.files.partitions(), log.group));
-            }
-            drop(state);
-            dirty.push(log);
-        }
-        if !dirs.is_empty() {
-            dirs.push(self.core.files.partitions().clone());
-        }
-        in_parallel(threads_max, &files, &|(group, id, kind)| {
-            let path = self.core.files.path(*group, *id, *kind);
-            let file = match self.core.files.open(*group, *id, *kind, false) {
-                // The file is missing: this log is damaged, the others are not.
-                Err(error) if error.kind() == ErrorKind::NotFound => {
-                    self.found_missing(*group, *id, *kind, &path);
-                    return Ok(());
-                }
-                file => file,
-            };
-            file.and_then(|file| file.sync_data())
-                .map_err(|e| StorageError::io(CANNOT_SYNC, &path, e))?;
-            self.core.files.synced(*group, *id, *kind);
-            Ok(())
-        })?;
-        in_parallel(threads_max, &dirs, &|dir| {
-            self.disk
-                .sync_dir(dir)
-                .map_err(|e| StorageError::io(CANNOT_SYNC, dir, e))
-        })?;
-        self.core.prewriter.check()?;
-        for log in dirty {
-            let mut state = log.lock();
-            state.dirty_from = None;
-            state.has_new_files = false;
-        }
-        Ok(())
-    }
-
-    fn found_missing(&self, group: RaftGroupId, id: SegmentId, kind: FileKind, path: &Path) {
-        // Lookups work without an index.
-        if let Some(log) = self.logs.get(group).filter(|_| !kind.is_index()) {
-            let error = StorageError::corrupt(path, 0, "the file is missing");
-            if log.lock().note_damage(group, id, &error) {
-                self.core.damage.notify();
-            }
-        }
     }
 
     /// Flushes until memory is within its bounds. Only the flusher can free memory when evicting
@@ -246,13 +181,13 @@ impl Flusher {
         };
         let mut logs: Vec<_> = self.logs.all().into_iter().map(with_ready_bytes).collect();
         logs.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
-        for (bytes, log) in logs {
-            if bytes == 0 || memory.pinned() <= may_stay {
-                break;
+        logs.retain(|(bytes, _)| *bytes > 0);
+        in_parallel(self.flush_threads, &logs, &|(_, log)| {
+            if memory.pinned() > may_stay {
+                self.flush(log)?;
             }
-            self.flush(&log)?;
-        }
-        Ok(())
+            Ok(())
+        })
     }
 }
 
@@ -269,29 +204,4 @@ fn ready_entries(state: &LogState) -> Vec<TailEntry> {
         entries.push(entry.clone());
     }
     entries
-}
-
-/// Runs fsyncs in parallel: they wait for the disk, and many at once take little longer than one.
-fn in_parallel<T: Sync>(
-    threads_max: usize,
-    items: &[T],
-    run: &(dyn Fn(&T) -> Result<(), StorageError> + Sync),
-) -> Result<(), StorageError> {
-    let threads = items.len().div_ceil(SYNCS_PER_THREAD).min(threads_max);
-    if threads <= 1 {
-        return items.iter().try_for_each(run);
-    }
-    let next = AtomicUsize::new(0);
-    let work = || {
-        while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed)) {
-            run(item)?;
-        }
-        Ok(())
-    };
-    thread::scope(|scope| {
-        let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
-        workers
-            .into_iter()
-            .try_for_each(|worker| worker.join().unwrap_or_else(|panic| resume_unwind(panic)))
-    })
 }

@@ -1,19 +1,25 @@
 //! The flusher thread: moves committed entries from memory to segments, keeps memory within its
 //! budget, recycles old WAL files, and deletes logs and segments. Only this thread writes
-//! checkpoints and changes the segments of a log.
+//! checkpoints and changes the segments of a log, with helpers that it waits for.
 //!
 //! Invariant: it works only on request; an idle storage has no timer and no polling.
 
+mod checkpoint;
 mod delete;
 mod flush;
 mod install;
+mod parallel;
 mod prewrite;
 mod recycle;
 mod replace;
+mod spacing;
+mod sync;
 mod tick;
 mod trim;
 
 pub use delete::{finish_deletions, remove_dirs};
+pub use flush::flush_threads;
+pub use spacing::{MissedPrewrites, Spacing};
 pub use tick::QuietWatch;
 
 use std::collections::VecDeque;
@@ -26,6 +32,7 @@ use chronik_types::id::RaftGroupId;
 use parking_lot::{Condvar, Mutex};
 use uuid::Uuid;
 
+use self::checkpoint::UnderWay;
 use crate::core::{Core, Logs};
 use crate::counters::Counters;
 use crate::disk::Disk;
@@ -57,7 +64,10 @@ struct Pending {
     to_flush_now: VecDeque<(Arc<Log>, Reply)>,
     to_install: VecDeque<(InstallRequest, Reply)>,
     to_replace: VecDeque<(Arc<Log>, Replacement, Reply)>,
-    recycle_wal: bool,
+    checkpoint_if_due: bool,
+    checkpoint: Stage,
+    /// Calls that have waited for the last checkpoint. They go before the next one.
+    overdue_calls: usize,
     free_memory: bool,
     prepare_spare: bool,
     store_marks: bool,
@@ -68,6 +78,15 @@ struct Pending {
     stop: bool,
 }
 
+/// How far the current checkpoint is.
+#[derive(Default, PartialEq, Eq)]
+enum Stage {
+    #[default]
+    Idle,
+    Syncing,
+    Synced,
+}
+
 enum Work {
     Delete(Vec<RaftGroupId>, Reply),
     Trim(Arc<Log>),
@@ -75,7 +94,8 @@ enum Work {
     FlushNow(Arc<Log>, Reply),
     Install(Box<InstallRequest>, Reply),
     Replace(Arc<Log>, Box<Replacement>, Reply),
-    RecycleWal,
+    CheckpointIfDue,
+    EndCheckpoint,
     FreeMemory,
     Flush(Arc<Log>),
     PrepareSpare,
@@ -92,29 +112,21 @@ impl Pending {
         if self.stop {
             return Some(Work::Stop);
         }
-        if let Some((groups, reply)) = self.to_delete.pop_front() {
-            return Some(Work::Delete(groups, reply));
+        if self.checkpoint == Stage::Synced {
+            return Some(Work::EndCheckpoint);
         }
-        if let Some(log) = self.to_trim.pop_front() {
-            return Some(Work::Trim(log));
+        let may_change = self.checkpoint == Stage::Idle;
+        if may_change && let Some(work) = self.take_urgent_change() {
+            return Some(work);
         }
-        if std::mem::take(&mut self.recycle_wal) {
-            return Some(Work::RecycleWal);
+        if std::mem::take(&mut self.checkpoint_if_due) {
+            return Some(Work::CheckpointIfDue);
         }
         if std::mem::take(&mut self.free_memory) {
             return Some(Work::FreeMemory);
         }
-        if let Some((request, reply)) = self.to_install.pop_front() {
-            return Some(Work::Install(Box::new(request), reply));
-        }
-        if let Some((log, replacement, reply)) = self.to_replace.pop_front() {
-            return Some(Work::Replace(log, Box::new(replacement), reply));
-        }
-        if let Some((log, reply)) = self.to_flush_now.pop_front() {
-            return Some(Work::FlushNow(log, reply));
-        }
-        if let Some((log, reply)) = self.to_roll.pop_front() {
-            return Some(Work::Roll(log, reply));
+        if may_change && let Some(work) = self.take_call() {
+            return Some(work);
         }
         if std::mem::take(&mut self.store_marks) {
             return Some(Work::StoreMarks);
@@ -125,7 +137,33 @@ impl Pending {
         if std::mem::take(&mut self.prepare_spare) {
             return Some(Work::PrepareSpare);
         }
-        self.close.take().map(Work::Close)
+        self.close.take_if(|_| may_change).map(Work::Close)
+    }
+
+    fn take_urgent_change(&mut self) -> Option<Work> {
+        if let Some((groups, reply)) = self.to_delete.pop_front() {
+            return Some(Work::Delete(groups, reply));
+        }
+        if let Some(log) = self.to_trim.pop_front() {
+            return Some(Work::Trim(log));
+        }
+        self.overdue_calls = self.overdue_calls.checked_sub(1)?;
+        self.take_call()
+    }
+
+    fn take_call(&mut self) -> Option<Work> {
+        if let Some((request, reply)) = self.to_install.pop_front() {
+            return Some(Work::Install(Box::new(request), reply));
+        }
+        if let Some((log, reply)) = self.to_flush_now.pop_front() {
+            return Some(Work::FlushNow(log, reply));
+        }
+        if let Some((log, reply)) = self.to_roll.pop_front() {
+            return Some(Work::Roll(log, reply));
+        }
+        // Last, since it may begin a checkpoint.
+        let (log, replacement, reply) = self.to_replace.pop_front()?;
+        Some(Work::Replace(log, Box::new(replacement), reply))
     }
 }
 
@@ -154,8 +192,25 @@ impl Signals {
         }
     }
 
-    pub fn recycle_wal(&self) {
-        self.signal(|pending| pending.recycle_wal = true);
+    pub fn checkpoint_if_due(&self) {
+        self.signal(|pending| pending.checkpoint_if_due = true);
+    }
+
+    fn checkpoint_began(&self) {
+        self.inner.lock().checkpoint = Stage::Syncing;
+    }
+
+    fn checkpoint_synced(&self) {
+        self.signal(|pending| pending.checkpoint = Stage::Synced);
+    }
+
+    fn checkpoint_ended(&self) {
+        let mut pending = self.inner.lock();
+        pending.checkpoint = Stage::Idle;
+        pending.overdue_calls = pending.to_install.len()
+            + pending.to_replace.len()
+            + pending.to_flush_now.len()
+            + pending.to_roll.len();
     }
 
     pub fn prepare_spare(&self) {
@@ -237,10 +292,15 @@ impl Signals {
             if let Some(work) = pending.take() {
                 return work;
             }
-            if pending.retry_at.take_if(|at| *at <= now).is_some() {
+            // A retry trims, so it waits for the checkpoint.
+            let retry_at = pending
+                .retry_at
+                .filter(|_| pending.checkpoint == Stage::Idle);
+            if retry_at.is_some_and(|at| at <= now) {
+                pending.retry_at = None;
                 return Work::Retry;
             }
-            match pending.tick_at.into_iter().chain(pending.retry_at).min() {
+            match pending.tick_at.into_iter().chain(retry_at).min() {
                 Some(at) => _ = self.changed.wait_until(&mut pending, at),
                 None => self.changed.wait(&mut pending),
             }
@@ -276,12 +336,12 @@ pub struct Flusher {
     pub disk: Arc<dyn Disk>,
     pub dir: PathBuf,
     pub storage_id: Uuid,
-    pub wal_files_max: usize,
+    pub spacing: Spacing,
+    pub flush_threads: usize,
     /// The WAL writer, if it has no thread of its own. The flusher then runs it whenever it waits
     /// for the WAL, and starts no threads.
     pub driven_wal: Option<Arc<Mutex<WalWriter>>>,
-    /// Bytes that the last recycling had to write again. The more there are, the later the next one starts.
-    pub relocated_bytes: usize,
+    pub under_way: Option<UnderWay>,
     pub quiet: QuietWatch,
 }
 
@@ -292,6 +352,9 @@ impl Flusher {
         loop {
             let work = self.core.signals.next();
             if let Work::Stop = work {
+                if let Some(under_way) = self.under_way.take() {
+                    under_way.abandon();
+                }
                 return;
             }
             self.work(work);
@@ -301,7 +364,8 @@ impl Flusher {
     /// One round of `run` without waiting. Returns false if there was nothing to do.
     pub fn step(&mut self) -> bool {
         let work = self.core.signals.inner.lock().take();
-        match work {
+        // A checkpoint ends last, so that flushes run during it, as they do with threads.
+        match work.or(self.under_way.as_ref().map(|_| Work::EndCheckpoint)) {
             None | Some(Work::Stop) => false,
             Some(work) => {
                 self.work(work);
@@ -319,9 +383,10 @@ impl Flusher {
             Work::FlushNow(log, reply) => (self.flush(&log), Some(reply)),
             Work::Install(request, reply) => (self.install(*request), Some(reply)),
             Work::Replace(log, replacement, reply) => {
-                (self.replace(&log, *replacement), Some(reply))
+                return self.begin_replace(log, *replacement, reply);
             }
-            Work::RecycleWal => (self.recycle_if_due(), None),
+            Work::CheckpointIfDue => (self.checkpoint_if_due(), None),
+            Work::EndCheckpoint => (self.end_checkpoint(), None),
             Work::FreeMemory => (self.free_memory(), None),
             Work::Flush(log) => (self.flush_due(&log), None),
             Work::PrepareSpare => (self.prepare_spare(), None),
@@ -330,6 +395,11 @@ impl Flusher {
             Work::Retry => (self.retry(), None),
             Work::Stop => (Ok(()), None),
         };
+        self.report(result, reply);
+    }
+
+    /// Answers the caller, if there is one. A failure leads to a retry, or stops the storage.
+    fn report(&self, result: Result<(), StorageError>, reply: Option<Reply>) {
         let result = result.map_err(|error| match error {
             StorageError::Poisoned { .. } | StorageError::Closed => error,
             // Only the caller needs these errors: the operation can be repeated.
@@ -360,7 +430,7 @@ impl Flusher {
             self.flush_due(&log)?;
         }
         self.free_memory()?;
-        self.recycle_if_due()?;
+        self.core.signals.checkpoint_if_due();
         self.logs.all().iter().try_for_each(|log| self.trim(log))?;
         self.core.incomplete.store()
     }

@@ -1,4 +1,4 @@
-//! Recycles old WAL files, and writes checkpoints.
+//! Recycles old WAL files. `spacing` decides when, and `checkpoint` continues from the fsyncs on.
 //!
 //! Recycling takes these steps; a crash after any of them loses nothing:
 //!
@@ -21,20 +21,17 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use chronik_types::id::RaftGroupId;
 
 use super::{Flusher, finish_deletions};
-use crate::checkpoint::{Checkpoint, GroupCheckpoint};
 use crate::entry::LogEntry;
 use crate::error::StorageError;
 use crate::memory::size_of;
 use crate::partition_log::Log;
 use crate::partition_log::state::LogState;
-use crate::segment::Segment;
 use crate::wal::queue::Item;
-use crate::wal::recovery::WalStart;
 use crate::wal::{Done, Record, WalFile, Written};
 
 /// A log with less than this in old WAL files is not flushed: writing a few bytes again costs less
 /// than syncing files of its own. So an idle partition has no files.
-const RELOCATE_BELOW_BYTES: usize = 64 << 10;
+pub(super) const RELOCATE_BELOW_BYTES: usize = 64 << 10;
 const RELOCATE_BELOW_BYTES_AT_CLOSE: usize = 4 << 10;
 /// Size at which a relocated record is split.
 const RELOCATE_PART_BYTES: usize = 4 << 20;
@@ -48,23 +45,6 @@ struct Relocated {
 }
 
 impl Flusher {
-    /// Recycles the oldest WAL files if too many are in use.
-    pub(super) fn recycle_if_due(&mut self) -> Result<(), StorageError> {
-        self.core.poison.check()?;
-        let file_size = self.wal_files.file_size_bytes().max(1);
-        let extra = (2 * self.relocated_bytes as u64).div_ceil(file_size) as usize;
-        let live = self.wal_files.live();
-        if live.len() > self.wal_files_max + extra {
-            let keep = (self.wal_files_max / 2).max(1).min(live.len());
-            let first_kept = live[live.len() - keep];
-            self.recycle(first_kept, RELOCATE_BELOW_BYTES, false)?;
-        }
-        if self.wal_files.wants_spare() {
-            self.core.signals.prepare_spare();
-        }
-        Ok(())
-    }
-
     /// Flushes everything, and leaves an almost empty WAL.
     pub fn close(&mut self) -> Result<(), StorageError> {
         self.core.poison.check()?;
@@ -81,16 +61,17 @@ impl Flusher {
         let first_kept = live.into_iter().find(|file| file.sequence == sequence);
         let first_kept = first_kept.expect("the mark's file is in use until it is recycled");
         self.trim_all()?;
-        self.recycle(first_kept, RELOCATE_BELOW_BYTES_AT_CLOSE, true)?;
+        self.empty_files_before(first_kept, RELOCATE_BELOW_BYTES_AT_CLOSE)?;
+        self.wal_files.set_stretched(false);
+        self.checkpoint_now(first_kept, true)?;
         self.core.incomplete.store()
     }
 
-    /// Makes the WAL files before `first_kept` unnecessary, and recycles them.
-    fn recycle(
+    /// Makes the WAL files before `first_kept` unnecessary for the next checkpoint.
+    pub(super) fn empty_files_before(
         &mut self,
         first_kept: WalFile,
         relocate_below: usize,
-        is_close: bool,
     ) -> Result<(), StorageError> {
         let mut old: Vec<(usize, Arc<Log>)> = Vec::new();
         for log in self.logs.all() {
@@ -105,16 +86,18 @@ impl Flusher {
         old.sort_unstable_by_key(|(bytes, _)| *bytes);
         let mut budget =
             usize::try_from(self.wal_files.file_size_bytes() / 4).unwrap_or(usize::MAX);
+        let mut large = Vec::new();
         for (bytes, log) in &old {
             if *bytes < relocate_below && *bytes <= budget {
                 budget -= bytes;
             } else {
-                self.flush(log)?;
+                large.push(log.clone());
             }
         }
+        self.flush_all(&large)?;
         // Relocate only after all flushes have succeeded: a relocated log immediately counts as one that
         // needs no old file. Until its copy is durable, only the WAL can fail, which ends the process.
-        self.relocated_bytes = 0;
+        self.spacing.relocated_bytes = 0;
         let mut relocated = Vec::new();
         for (_, log) in old {
             self.relocate(log, first_kept.sequence, &mut relocated);
@@ -133,10 +116,6 @@ impl Flusher {
         if self.logs.has_leftovers_before(first_kept.first_record) {
             finish_deletions(&self.core, &self.logs)?;
         }
-        self.sync_all(is_close)?;
-        self.write_checkpoint(first_kept, is_close)?;
-        self.wal_files.retire_before(first_kept.sequence)?;
-        self.logs.forget_deleted_before(first_kept.first_record);
         Ok(())
     }
 
@@ -155,7 +134,7 @@ impl Flusher {
             return;
         }
         state.was_cut = false;
-        self.relocated_bytes += state.pinned_bytes();
+        self.spacing.relocated_bytes += state.pinned_bytes();
         let answers = self.append_again(log.group, &state);
         drop(state);
         relocated.push(Relocated { log, answers });
@@ -204,50 +183,5 @@ impl Flusher {
             while wal.lock().step() {}
         }
         answer.recv().unwrap_or(Err(StorageError::Closed))
-    }
-
-    /// Adds everything that is in segments now to the checkpoint; the WAL stays as it is.
-    pub(super) fn checkpoint_now(&self) -> Result<(), StorageError> {
-        let live = self.wal_files.live();
-        let first = *live.first().expect("the WAL always has a file in use");
-        self.sync_all(false)?;
-        self.write_checkpoint(first, false)
-    }
-
-    fn write_checkpoint(&self, first_kept: WalFile, is_close: bool) -> Result<(), StorageError> {
-        let mut groups = Vec::new();
-        let mut recorded = Vec::new();
-        for log in self.logs.all() {
-            let mut state = log.lock();
-            if !state.is_deleted {
-                groups.push(GroupCheckpoint::capture(log.group, &mut state));
-                recorded.push((state.flushed_next, log.clone()));
-            }
-        }
-        // Read last, so that it covers every frame that the captured state rests on.
-        let (confirmed_frame, next_record) = self.wal_files.confirmed();
-        let wal = WalStart {
-            sequence: first_kept.sequence,
-            frame: first_kept.first_frame,
-            record: first_kept.first_record,
-            confirmed_frame,
-        };
-        // With files that no log refers to, the next start has to search the directories.
-        let is_clean = is_close && !self.core.unfinished.has_any();
-        let clean_at_record = is_clean.then_some(next_record);
-        let checkpoint = Checkpoint {
-            storage_id: self.storage_id,
-            wal,
-            clean_at_record,
-            groups,
-        };
-        checkpoint.write(&*self.disk, &self.dir)?;
-        for (next, log) in recorded {
-            let mut state = log.lock();
-            state.recorded_next = next;
-            let has_file = |last: &&Segment| !last.is_sealed && last.log_bytes > 0;
-            state.prewrite_segment = state.segments.last().filter(has_file).map(Segment::id);
-        }
-        Ok(())
     }
 }

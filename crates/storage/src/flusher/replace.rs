@@ -10,15 +10,34 @@
 
 use std::sync::Arc;
 
-use super::Flusher;
+use super::{Flusher, Reply};
 use crate::error::StorageError;
 use crate::partition_log::{Log, Origin, Replacement};
 use crate::segment::SegmentId;
 use crate::wal::Record;
 
 impl Flusher {
+    /// Replaces the segments now, or at the end of a checkpoint that names them.
+    pub(super) fn begin_replace(&mut self, log: Arc<Log>, replacement: Replacement, reply: Reply) {
+        let needs_checkpoint = {
+            let state = log.lock();
+            let place = state
+                .place_of(&replacement.old)
+                .filter(|_| !state.is_deleted);
+            // A replacement without old segments names the first one.
+            let last = place.and_then(|place| state.segments.get(place.end.max(1) - 1));
+            last.is_some_and(|last| last.is_sealed && last.next_index > state.recorded_next)
+        };
+        if needs_checkpoint && self.core.poison.check().is_ok() {
+            self.begin_checkpoint(self.oldest_wal_file()).waiting = Some((log, replacement, reply));
+        } else {
+            let replaced = self.replace(&log, replacement);
+            self.report(replaced, Some(reply));
+        }
+    }
+
     pub(super) fn replace(
-        &self,
+        &mut self,
         log: &Arc<Log>,
         mut replacement: Replacement,
     ) -> Result<(), StorageError> {
@@ -52,7 +71,8 @@ impl Flusher {
             (state.incarnation, is_recorded, has_last)
         };
         if !is_recorded {
-            self.checkpoint_now()?;
+            // The active segment is among them, and must not grow meanwhile.
+            self.checkpoint_now(self.oldest_wal_file(), false)?;
         }
         if has_last {
             self.end_prewrites(log)?;

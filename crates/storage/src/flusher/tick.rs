@@ -7,10 +7,13 @@ use crate::error::StorageError;
 
 /// A checkpoint is written after this many ticks without a prewrite.
 const QUIET_TICKS: u32 = 10;
+/// With this much written per tick, a checkpoint of many files is left to `spacing`.
+const BUSY_BYTES: u64 = 1 << 20;
 
 /// Finds the end of a series of prewrites. Until a checkpoint has them, a start has to read them all.
 pub struct QuietWatch {
     prewritten_bytes: u64,
+    wal_used_bytes: u64,
     /// Since the last prewrite; `None` if the checkpoint has it.
     ticks: Option<u32>,
 }
@@ -19,6 +22,7 @@ impl QuietWatch {
     pub fn new(has_recovered_prewrites: bool) -> Self {
         QuietWatch {
             prewritten_bytes: 0,
+            wal_used_bytes: 0,
             ticks: has_recovered_prewrites.then_some(0),
         }
     }
@@ -27,7 +31,12 @@ impl QuietWatch {
 impl Flusher {
     pub fn tick(&mut self) -> Result<(), StorageError> {
         self.core.poison.check()?;
-        self.core.wal_end.sync();
+        if let Some(took) = self.core.wal_end.sync().filter(|_| !self.core.is_driven) {
+            self.core.prewriter.cost.probed(took);
+        }
+        let used_bytes = self.wal_files.used_bytes();
+        let is_busy = used_bytes - std::mem::replace(&mut self.quiet.wal_used_bytes, used_bytes)
+            >= BUSY_BYTES;
         let bytes = self.core.prewriter.written_bytes();
         if std::mem::replace(&mut self.quiet.prewritten_bytes, bytes) != bytes {
             self.quiet.ticks = Some(0);
@@ -41,8 +50,9 @@ impl Flusher {
         else {
             return Ok(());
         };
-        if ticks < QUIET_TICKS {
-            self.quiet.ticks = Some(ticks + 1);
+        let is_costly = || self.backlog().price_bytes > self.wal_files.file_size_bytes();
+        if ticks < QUIET_TICKS || self.under_way.is_some() || is_busy && is_costly() {
+            self.quiet.ticks = Some(ticks % QUIET_TICKS + 1);
             self.core.signals.tick_later();
             return Ok(());
         }
@@ -51,6 +61,7 @@ impl Flusher {
                 self.flush(&log)?;
             }
         }
-        self.checkpoint_now()
+        self.begin_checkpoint(self.oldest_wal_file());
+        Ok(())
     }
 }

@@ -55,6 +55,27 @@ impl LogState {
         self.set_flushed(next)
     }
 
+    /// The files that a checkpoint has to fsync. The indexes of sealed segments are included. Those of active segments
+    /// may be lost, since lookups work without them. Only the index of transaction markers may not: reading a segment
+    /// instead would take too long for each fetch.
+    pub fn dirty_files(&self, with_indexes: bool) -> impl Iterator<Item = (SegmentId, FileKind)> {
+        let dirty_from = self.dirty_from.unwrap_or(u64::MAX);
+        let dirty = self
+            .segments
+            .iter()
+            .filter(move |segment| segment.next_index > dirty_from);
+        dirty.flat_map(move |segment| {
+            let is_needed = move |kind: &FileKind| {
+                let may_be_lost = kind.is_index() && *kind != FileKind::MarkerIndex;
+                (!may_be_lost || segment.is_sealed || with_indexes) && segment.file_bytes(*kind) > 0
+            };
+            FileKind::ALL
+                .into_iter()
+                .filter(is_needed)
+                .map(|kind| (segment.id(), kind))
+        })
+    }
+
     pub fn active_segment(&self) -> Option<Segment> {
         self.segments.last().filter(|last| !last.is_sealed).copied()
     }

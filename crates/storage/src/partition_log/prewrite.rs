@@ -12,22 +12,32 @@
 //! - Nothing is prewritten while a truncation is not durable, since a crash would bring the old entries back.
 
 use super::state::{LogState, TailEntry};
+use crate::core::Core;
 use crate::segment::{Segment, SegmentId};
 
 impl LogState {
     /// The segment and position for the batches of `entries`, which are appended next. `None`: they go to the WAL.
     pub fn prewrite_place(
-        &self,
+        &mut self,
         entries: &[TailEntry],
-        from_bytes: usize,
+        core: &Core,
     ) -> Option<(SegmentId, u64)> {
         let size = batch_bytes(entries.iter());
-        if size < from_bytes.max(1) as u64 || !self.pending_truncations.is_empty() {
+        if size < core.prewrite_threshold_bytes() as u64 || !self.pending_truncations.is_empty() {
             return None;
         }
         let active = self.segments.last();
-        let active = active
-            .filter(|active| !active.is_sealed && Some(active.id()) == self.prewrite_segment)?;
+        let Some(active) =
+            active.filter(|active| !active.is_sealed && Some(active.id()) == self.prewrite_segment)
+        else {
+            if self.segment_bytes >= core.missed.segment_bytes_min {
+                self.has_missed_prewrite = true;
+                if core.missed.add(size) {
+                    core.signals.checkpoint_if_due();
+                }
+            }
+            return None;
+        };
         let position = self.position_in(active, self.next_index());
         let next_offset = entries.iter().map(|entry| entry.next_offset).max()?;
         let fits = active.may_grow_to(position + size, next_offset, self.segment_bytes);

@@ -54,6 +54,8 @@ pub struct LogState {
     pub has_new_files: bool,
     /// The segment that takes prewrites, as long as it is the last one.
     pub prewrite_segment: Option<SegmentId>,
+    /// A large append went through the WAL because the last checkpoint does not name the active segment.
+    pub has_missed_prewrite: bool,
     /// Index after the last prewritten entry that a crash could bring back; 0 if none was prewritten.
     pub prewritten_next: u64,
     pub tail: VecDeque<TailEntry>,

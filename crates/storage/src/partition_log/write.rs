@@ -75,7 +75,7 @@ impl PartitionLog {
         }
         let entries = prepared.iter().map(|prepared| &prepared.entry);
         let record = Record::entries(self.log.group, false, state.committed_next, entries);
-        let place = state.prewrite_place(&prepared, core.prewrite_from_bytes);
+        let place = state.prewrite_place(&prepared, core);
         let prewrite = place.map(|(segment, position)| Prewrite {
             group: self.log.group,
             segment,

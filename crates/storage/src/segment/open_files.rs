@@ -115,7 +115,7 @@ impl OpenFiles {
         file.sync_data()
     }
 
-    /// Call this after an fsync, before the file is written again.
+    /// Call this after an fsync, before the file is written again. Or before the fsync, while holding the file.
     pub fn synced(&self, group: RaftGroupId, id: SegmentId, kind: FileKind) {
         self.inner.lock().unsynced.remove(&(group, id, kind));
     }

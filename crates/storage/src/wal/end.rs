@@ -9,6 +9,7 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use chronik_types::record_batch::crc32c;
 use uuid::Uuid;
@@ -60,10 +61,16 @@ impl WalEnd {
     }
 
     /// A failure leaves an earlier number on the disk, which is still true.
-    pub fn sync(&self) {
-        if self.is_dirty.swap(false, Ordering::AcqRel) {
-            self.warn_once(self.sync_file());
+    /// Returns how long the fsync took, if there was one.
+    pub fn sync(&self) -> Option<Duration> {
+        if !self.is_dirty.swap(false, Ordering::AcqRel) {
+            return None;
         }
+        let began = Instant::now();
+        let synced = self.sync_file();
+        let took = synced.is_ok().then(|| began.elapsed());
+        self.warn_once(synced);
+        took
     }
 
     /// Lowers the number durably, after the loss of frames has been recorded.

@@ -1,13 +1,13 @@
 //! The files of the WAL: those in use, and spares for reuse.
 //!
 //! Invariant: all blocks of a spare were written before, so an fdatasync of it never has to write
-//! to the file system's journal.
+//! to the file system's journal. The exception is the first use of a file that stretches the WAL (`flusher::spacing`).
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
@@ -16,6 +16,7 @@ use crate::error::{CANNOT_SYNC, StorageError};
 
 /// Size of a file that was not prepared ahead. It is small, so that a new broker starts at once.
 const UNPREPARED_FILE_MAX_BYTES: u64 = 4 << 20;
+/// A stretched WAL keeps more: as many as it has just used.
 const SPARES_MAX: usize = 4;
 /// A spare is written in pieces of this size. Commits wait for one piece at most.
 const SPARE_PIECE_BYTES: u64 = 256 << 10;
@@ -41,6 +42,8 @@ pub struct WalFiles {
     /// Number of the next frame and of the next record; all before them are confirmed.
     confirmed_frames: AtomicU64,
     confirmed_records: AtomicU64,
+    used_bytes: AtomicU64,
+    backed_up_from: AtomicUsize,
 }
 
 #[derive(Default)]
@@ -48,8 +51,16 @@ struct Inner {
     live: VecDeque<WalFile>,
     spares: Vec<PathBuf>,
     spares_made: u64,
+    is_stretched: bool,
     /// How much of the next spare should be written by now. None: it failed, so wait for the next file.
     spare_due: Option<u64>,
+}
+
+impl Inner {
+    /// For a stretched WAL, gigabytes of zeroes would cost more than the journal does during one use.
+    fn wants_spare(&self) -> bool {
+        self.spares.is_empty() && !self.is_stretched
+    }
 }
 
 impl WalFiles {
@@ -62,6 +73,8 @@ impl WalFiles {
             preparing: Mutex::default(),
             confirmed_frames: AtomicU64::new(0),
             confirmed_records: AtomicU64::new(0),
+            used_bytes: AtomicU64::new(0),
+            backed_up_from: AtomicUsize::new(usize::MAX),
         }
     }
 
@@ -74,6 +87,29 @@ impl WalFiles {
     pub fn confirmed(&self) -> (u64, u64) {
         let frames = self.confirmed_frames.load(Ordering::Acquire);
         (frames, self.confirmed_records.load(Ordering::Acquire))
+    }
+
+    pub fn add_used(&self, bytes: u64) {
+        self.used_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Bytes of all frames so far, and of the prewrites that they refer to.
+    pub fn used_bytes(&self) -> u64 {
+        self.used_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Lasts until files are retired.
+    pub fn set_stretched(&self, is_stretched: bool) {
+        self.inner.lock().is_stretched = is_stretched;
+    }
+
+    pub fn set_backed_up_from(&self, live_count: usize) {
+        self.backed_up_from.store(live_count, Ordering::Relaxed);
+    }
+
+    /// Whether appends will soon have to wait for the checkpoint that is under way.
+    pub fn is_backed_up(&self) -> bool {
+        self.live_count() >= self.backed_up_from.load(Ordering::Relaxed)
     }
 
     pub fn file_size_bytes(&self) -> u64 {
@@ -91,6 +127,7 @@ impl WalFiles {
 
     /// Sets the files that recovery found in use.
     pub fn set_live(&self, live: Vec<WalFile>) {
+        self.add_used(live.len().saturating_sub(1) as u64 * self.file_size_bytes);
         self.inner.lock().live = live.into();
     }
 
@@ -104,7 +141,7 @@ impl WalFiles {
     }
 
     pub fn wants_spare(&self) -> bool {
-        self.inner.lock().spares.is_empty()
+        self.inner.lock().wants_spare()
     }
 
     /// Reports how much of the current file is used. A spare grows twice as fast, so that it is ready in time and yet
@@ -112,7 +149,7 @@ impl WalFiles {
     pub fn pace_spare(&self, used_bytes: u64) -> bool {
         let due = (2 * used_bytes + 1).next_multiple_of(SPARE_PIECE_BYTES);
         let mut inner = self.inner.lock();
-        let is_due = inner.spares.is_empty() && inner.spare_due.is_some_and(|before| before < due);
+        let is_due = inner.wants_spare() && inner.spare_due.is_some_and(|before| before < due);
         if is_due {
             inner.spare_due = Some(due);
         }
@@ -168,7 +205,15 @@ impl WalFiles {
                 }
                 self.disk.open_for_appends(path, false)?
             }
-            None => self.disk.open_for_appends(path, true)?,
+            None => {
+                if self.inner.lock().is_stretched {
+                    let file = self.disk.open(path, true)?;
+                    // Without room for all of it, the file is a small one.
+                    let allocated = file.allocate(self.file_size_bytes);
+                    file.set_size(allocated.map_or(0, |()| self.file_size_bytes))?;
+                }
+                self.disk.open_for_appends(path, true)?
+            }
         };
         let size = file.size()?;
         let capacity = if size >= self.file_size_bytes {
@@ -186,11 +231,24 @@ impl WalFiles {
 
     /// Recycles the files before `sequence`, which the checkpoint no longer needs.
     pub fn retire_before(&self, sequence: u64) -> Result<(), StorageError> {
+        let (spares_max, surplus) = {
+            let mut inner = self.inner.lock();
+            let spares_max = if std::mem::take(&mut inner.is_stretched) {
+                inner.live.len().max(SPARES_MAX)
+            } else {
+                SPARES_MAX
+            };
+            let kept = inner.spares.len().min(spares_max);
+            (spares_max, inner.spares.split_off(kept))
+        };
+        for path in surplus {
+            self.recycle(&path, 0)?;
+        }
         let first = || self.inner.lock().live.front().copied();
         while let Some(file) = first().filter(|file| file.sequence < sequence) {
             // If a file cannot be renamed for lack of room, it stays in use with all later ones,
             // for the next try.
-            self.recycle(&path_of(&self.dir, file.sequence))?;
+            self.recycle(&path_of(&self.dir, file.sequence), spares_max)?;
             self.inner.lock().live.pop_front();
         }
         self.disk
@@ -199,7 +257,7 @@ impl WalFiles {
     }
 
     /// Turns an unused file into a spare, or removes it.
-    pub fn recycle(&self, path: &Path) -> Result<(), StorageError> {
+    fn recycle(&self, path: &Path, spares_max: usize) -> Result<(), StorageError> {
         let failed = |e| StorageError::io("cannot recycle", path, e);
         let size = self
             .disk
@@ -208,7 +266,7 @@ impl WalFiles {
             .map_err(failed)?;
         let target = {
             let mut inner = self.inner.lock();
-            if size == self.file_size_bytes && inner.spares.len() < SPARES_MAX {
+            if size == self.file_size_bytes && inner.spares.len() < spares_max {
                 inner.spares_made += 1;
                 Some(self.dir.join(format!("spare-{}", inner.spares_made)))
             } else {
@@ -230,7 +288,9 @@ impl WalFiles {
         // New spares get higher numbers than all existing ones, so that no rename replaces a file.
         let highest = paths.iter().filter_map(|path| spare_number_of(path)).max();
         self.inner.lock().spares_made = highest.unwrap_or(0);
-        paths.iter().try_for_each(|path| self.recycle(path))
+        paths
+            .iter()
+            .try_for_each(|path| self.recycle(path, SPARES_MAX))
     }
 
     /// Writes what is due of a new spare. A failure costs only speed, and no disk space: the file gets its final name

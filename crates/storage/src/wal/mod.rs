@@ -16,6 +16,8 @@ pub mod prewrite;
 pub mod queue;
 pub mod record;
 pub mod recovery;
+mod sync_cost;
+mod syncers;
 pub mod writer;
 
 pub use end::WalEnd;

@@ -8,6 +8,7 @@ use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
 
 use chronik_types::id::RaftGroupId;
 use parking_lot::Mutex;
@@ -15,9 +16,11 @@ use parking_lot::Mutex;
 use super::lanes::Lane;
 use super::queue::{Abandon, Item, WalQueue};
 use super::record::Record;
-use crate::disk::{Disk, DiskFile};
+use super::sync_cost::SyncCost;
+use super::syncers::{NamedFile, Syncers, sync_in_turn};
+use crate::disk::Disk;
 use crate::entry::LogEntry;
-use crate::error::{CANNOT_SYNC, StorageError};
+use crate::error::StorageError;
 use crate::pace::{Priority, set_priority};
 use crate::poison::Poison;
 use crate::segment::{FileKind, SegmentId, dir_of, file_name};
@@ -43,17 +46,29 @@ pub struct Prewriter {
     partitions: PathBuf,
     poison: Arc<Poison>,
     /// Held from an fsync until its failure has poisoned the storage.
-    syncing: Mutex<()>,
+    syncing: Mutex<Syncers>,
+    /// A driven storage starts no threads, and never probes the cost.
+    is_driven: bool,
+    pub cost: SyncCost,
+    syncs: AtomicU64,
     written_bytes: AtomicU64,
 }
 
 impl Prewriter {
-    pub fn new(disk: Arc<dyn Disk>, partitions: PathBuf, poison: Arc<Poison>) -> Self {
+    pub fn new(
+        disk: Arc<dyn Disk>,
+        partitions: PathBuf,
+        poison: Arc<Poison>,
+        is_driven: bool,
+    ) -> Self {
         Prewriter {
             disk,
             partitions,
             poison,
             syncing: Mutex::default(),
+            is_driven,
+            cost: SyncCost::default(),
+            syncs: AtomicU64::new(0),
             written_bytes: AtomicU64::new(0),
         }
     }
@@ -61,6 +76,10 @@ impl Prewriter {
     /// Since the storage was opened.
     pub fn written_bytes(&self) -> u64 {
         self.written_bytes.load(Ordering::Relaxed)
+    }
+
+    pub fn syncs(&self) -> u64 {
+        self.syncs.load(Ordering::Relaxed)
     }
 
     /// Runs until the queue is finished.
@@ -110,12 +129,24 @@ impl Prewriter {
                 None => item.prewrite = None,
             }
         }
-        let _syncing = (!files.is_empty()).then(|| self.syncing.lock());
-        for (path, file) in files {
-            let failed = |e| StorageError::io(CANNOT_SYNC, &path, e).to_string();
-            file.sync_data().map_err(|e| self.poison.set(&failed(e)))?;
+        if !files.is_empty() {
+            self.sync(&files)?;
         }
         self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn sync(&self, files: &[NamedFile]) -> Result<(), StorageError> {
+        let mut syncers = self.syncing.lock();
+        let began = Instant::now();
+        let synced = if self.is_driven || self.cost.is_free() {
+            sync_in_turn(files)
+        } else {
+            syncers.sync(files)
+        };
+        synced.map_err(|error| self.poison.set(&error.to_string()))?;
+        self.cost.synced(began.elapsed());
+        self.syncs.fetch_add(files.len() as u64, Ordering::Relaxed);
         Ok(())
     }
 
@@ -124,7 +155,7 @@ impl Prewriter {
         &self,
         prewrite: &Prewrite,
         path: PathBuf,
-        files: &mut Vec<(PathBuf, Arc<dyn DiskFile>)>,
+        files: &mut Vec<NamedFile>,
     ) -> Result<Option<u64>, StorageError> {
         let open = files.iter().position(|(open, _)| *open == path);
         let file = match open {
@@ -145,7 +176,7 @@ impl Prewriter {
                 false => Err(error),
             };
         }
-        // The files of a group reach the disk together, although they are synced one after the other.
+        // The disk works on this file while the next one is written.
         file.start_write_back(prewrite.position..prewrite.position + size);
         if open.is_none() {
             files.push((path, file));

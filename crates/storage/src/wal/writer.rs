@@ -213,6 +213,7 @@ impl WalWriter {
         };
         open.position += frame_size;
         open.used += frame_size + prewritten;
+        self.files.add_used(frame_size + prewritten);
         let is_spare_due = self.files.pace_spare(open.used);
         self.next.next_frame += 1;
         self.next.next_record += group.len() as u64;

@@ -41,6 +41,8 @@ enum Op {
     /// last committed one.
     Copy(u64, u64, u8),
     Delete(u64),
+    /// Checkpoints hang in their fsyncs, until a crash or an operation that waits for them.
+    StallCheckpoints,
     Wait,
     Close,
     Crash(u64),
@@ -144,6 +146,7 @@ fn op() -> impl Strategy<Value = Op> {
         2 => (group.clone(), group.clone(), any::<u8>())
             .prop_map(|(from, to, back)| Op::Copy(from, to, back)),
         1 => group.prop_map(Op::Delete),
+        3 => Just(Op::StallCheckpoints),
         4 => Just(Op::Wait),
         1 => Just(Op::Close),
         2 => any::<u64>().prop_map(Op::Crash),
@@ -208,6 +211,9 @@ fn script(seed: u64) -> Vec<Op> {
             let number = random.next();
             ((number % 12) as u8, (number >> 8) as u16)
         });
+        if step % 12 == 6 {
+            ops.push(Op::StallCheckpoints);
+        }
         ops.push(Op::Append(group, kinds.collect()));
         match random.next() % 15 {
             0 => ops.push(Op::Truncate(group, 2)),

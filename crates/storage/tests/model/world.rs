@@ -6,6 +6,13 @@ use chronik_storage::disk::faulty::{Fault, Operation};
 
 use super::*;
 
+impl Drop for World {
+    /// After a failed assertion, the storage's threads must be able to end.
+    fn drop(&mut self) {
+        self.disk.stall_syncs(None);
+    }
+}
+
 impl World {
     pub(super) fn new(disk: FaultyDisk) -> Self {
         World {
@@ -22,7 +29,11 @@ impl World {
     }
 
     pub(super) fn apply(&mut self, op: &Op) {
+        if matches!(op, Op::Roll(_) | Op::Copy(..) | Op::Delete(_) | Op::Close) {
+            self.disk.stall_syncs(None);
+        }
         match op {
+            Op::StallCheckpoints => self.disk.stall_syncs(Some(".raft")),
             Op::Append(group, kinds) => self.append(*group, kinds),
             Op::Truncate(group, back) => self.truncate(*group, *back),
             Op::Vote(group, size) => {
@@ -338,6 +349,7 @@ impl World {
     /// Loses power and starts again. Anything that was confirmed before the failure must survive.
     pub(super) fn crash(&mut self, seed: u64) {
         let disk = lose_power(&self.disk, seed);
+        self.disk.stall_syncs(None);
         // All callbacks run; those whose data did not reach the disk get an error.
         self.wait();
         self.storage = None;

@@ -10,6 +10,7 @@ const TESTS: [(&str, &[&str]); 6] = [
     (
         "chronik_broker_",
         &[
+            "tests/tests/it/budgets.rs",
             "tests/tests/it/metrics/brokers.rs",
             "tests/tests/it/tier/metrics.rs",
         ],

@@ -180,6 +180,14 @@ impl DiskFile for FaultyFile {
 
     fn sync_data(&self) -> io::Result<()> {
         let mut inner = self.disk.inner.lock();
+        inner.stalled_syncs += 1;
+        while inner
+            .stalls_syncs_of
+            .is_some_and(|part| self.path.to_string_lossy().contains(part))
+        {
+            self.disk.resumed.wait(&mut inner);
+        }
+        inner.stalled_syncs -= 1;
         match inner.enter(Operation::Sync, &self.path, true) {
             Ok(fails) => power(fails)?,
             Err(error) => {

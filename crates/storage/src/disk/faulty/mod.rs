@@ -62,6 +62,8 @@ struct Inner {
     is_locked: bool,
     stalls_removals: bool,
     stalled_removals: usize,
+    stalls_syncs_of: Option<&'static str>,
+    stalled_syncs: usize,
     changing_calls: usize,
     syncs: usize,
     read_bytes: u64,
@@ -113,6 +115,17 @@ impl FaultyDisk {
     /// Number of calls that block because of `stall_removals`.
     pub fn stalled_removals(&self) -> usize {
         self.inner.lock().stalled_removals
+    }
+
+    /// Blocks the fsyncs of files whose path contains this, until it is changed.
+    pub fn stall_syncs(&self, path_contains: Option<&'static str>) {
+        self.inner.lock().stalls_syncs_of = path_contains;
+        self.resumed.notify_all();
+    }
+
+    /// Number of calls that block because of `stall_syncs`.
+    pub fn stalled_syncs(&self) -> usize {
+        self.inner.lock().stalled_syncs
     }
 
     /// Limits the bytes that the disk holds; `None`: no limit.

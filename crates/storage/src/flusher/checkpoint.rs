@@ -1,0 +1,196 @@
+//! Writes checkpoints. Their fsyncs run on other threads, so that flushes go on and memory does not fill up.
+//!
+//! ```text
+//! flusher             capture the logs ── only flushes ──────────────┬─ replace the file, recycle the WAL
+//! checkpoint thread                    └─ fsync what was captured ───┘
+//! ```
+//!
+//! Invariant: from the capture to the end, segments only grow. All other changes to them wait in their queues. So the
+//! old checkpoint and the new one both fit the files at any time.
+
+use std::panic::resume_unwind;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+
+use super::sync::DirtyFiles;
+use super::{Flusher, Reply};
+use crate::checkpoint::{Checkpoint, GroupCheckpoint};
+use crate::counters::Counters;
+use crate::error::StorageError;
+use crate::partition_log::{Log, Replacement};
+use crate::segment::Segment;
+use crate::wal::WalFile;
+use crate::wal::recovery::WalStart;
+
+/// A checkpoint that is captured, and not written yet.
+pub struct Captured {
+    checkpoint: Checkpoint,
+    /// In the order of the checkpoint's groups.
+    logs: Vec<Arc<Log>>,
+    dirty: Arc<DirtyFiles>,
+    wal_used_bytes: u64,
+}
+
+/// A checkpoint whose files are being fsynced.
+pub struct UnderWay {
+    captured: Captured,
+    /// Without one, the flusher runs the fsyncs at the end.
+    thread: Option<JoinHandle<Result<(), StorageError>>>,
+    /// With more WAL files than this, the flusher waits for the end. Memory then fills up, which slows producers down.
+    pub wal_files_max: usize,
+    /// A replacement of segments that only this checkpoint names.
+    pub waiting: Option<(Arc<Log>, Replacement, Reply)>,
+}
+
+impl UnderWay {
+    /// Waits for the thread, and writes nothing.
+    pub fn abandon(self) {
+        drop(self.thread.map(JoinHandle::join));
+    }
+}
+
+impl Flusher {
+    pub(super) fn oldest_wal_file(&self) -> WalFile {
+        *self
+            .wal_files
+            .live()
+            .first()
+            .expect("the WAL always has a file in use")
+    }
+
+    /// Begins a checkpoint of everything that is in segments now. No log may need a WAL file before `first_kept`.
+    pub(super) fn begin_checkpoint(&mut self, first_kept: WalFile) -> &mut UnderWay {
+        let captured = self.capture(first_kept, false);
+        let live = self.wal_files.live_count();
+        let (backed_up_from, wal_files_max) = self.spacing.limits_during_checkpoint(live);
+        self.wal_files.set_backed_up_from(backed_up_from);
+        self.core.signals.checkpoint_began();
+        let (core, dirty) = (self.core.clone(), captured.dirty.clone());
+        let sync = move || {
+            let synced = dirty.sync(&core);
+            core.signals.checkpoint_synced();
+            synced
+        };
+        let mut thread = None;
+        if !self.core.is_driven {
+            let started = thread::Builder::new()
+                .name("checkpoint".to_owned())
+                .spawn(sync);
+            thread = started
+                .inspect_err(|_| self.core.signals.checkpoint_synced())
+                .ok();
+        }
+        self.under_way.insert(UnderWay {
+            captured,
+            thread,
+            wal_files_max,
+            waiting: None,
+        })
+    }
+
+    /// Waits for the fsyncs of the checkpoint that is under way, if any, and writes it.
+    pub fn end_checkpoint(&mut self) -> Result<(), StorageError> {
+        let Some(UnderWay {
+            captured,
+            thread,
+            waiting,
+            ..
+        }) = self.under_way.take()
+        else {
+            return Ok(());
+        };
+        let written = self.complete(captured, thread);
+        self.core.signals.checkpoint_ended();
+        if let Some((log, replacement, reply)) = waiting {
+            let replaced = written
+                .clone()
+                .and_then(|()| self.replace(&log, replacement));
+            self.report(replaced, Some(reply));
+        }
+        // The next one may be due already.
+        written.inspect(|()| self.core.signals.checkpoint_if_due())
+    }
+
+    /// Writes a checkpoint, and flushes nothing meanwhile.
+    pub(super) fn checkpoint_now(
+        &mut self,
+        first_kept: WalFile,
+        is_close: bool,
+    ) -> Result<(), StorageError> {
+        let captured = self.capture(first_kept, is_close);
+        self.complete(captured, None)
+    }
+
+    fn capture(&self, first_kept: WalFile, is_close: bool) -> Captured {
+        assert!(self.under_way.is_none(), "two checkpoints at once");
+        let (mut groups, mut logs, mut dirty) = (Vec::new(), Vec::new(), DirtyFiles::default());
+        for log in self.logs.all() {
+            let mut state = log.lock();
+            if !state.is_deleted {
+                dirty.take_from(&log, &mut state, is_close);
+                groups.push(GroupCheckpoint::capture(log.group, &mut state));
+                logs.push(log.clone());
+            }
+        }
+        // Read last, so that it covers every frame that the captured state rests on.
+        let (confirmed_frame, next_record) = self.wal_files.confirmed();
+        let wal = WalStart {
+            sequence: first_kept.sequence,
+            frame: first_kept.first_frame,
+            record: first_kept.first_record,
+            confirmed_frame,
+        };
+        // With files that no log refers to, the next start has to search the directories.
+        let is_clean = is_close && !self.core.unfinished.has_any();
+        let checkpoint = Checkpoint {
+            storage_id: self.storage_id,
+            wal,
+            clean_at_record: is_clean.then_some(next_record),
+            groups,
+        };
+        Captured {
+            checkpoint,
+            logs,
+            dirty: Arc::new(dirty),
+            wal_used_bytes: self.wal_files.used_bytes(),
+        }
+    }
+
+    fn complete(
+        &mut self,
+        captured: Captured,
+        thread: Option<JoinHandle<Result<(), StorageError>>>,
+    ) -> Result<(), StorageError> {
+        self.wal_files.set_backed_up_from(0);
+        let synced = match thread {
+            Some(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
+            None => captured.dirty.sync(&self.core),
+        };
+        self.wal_files.set_backed_up_from(usize::MAX);
+        synced?;
+        // A flush or a prewrite may have been told of a failed write-back in place of those fsyncs.
+        self.core.prewriter.check()?;
+        let Captured {
+            checkpoint,
+            logs,
+            wal_used_bytes,
+            ..
+        } = captured;
+        checkpoint.write(&*self.disk, &self.dir)?;
+        Counters::add(&self.core.counters.checkpoints, 1);
+        for (log, group) in logs.iter().zip(&checkpoint.groups) {
+            let mut state = log.lock();
+            state.recorded_next = group.flushed_next;
+            let has_file = |last: &&Segment| !last.is_sealed && last.log_bytes > 0;
+            state.prewrite_segment = group.segments.last().filter(has_file).map(Segment::id);
+            state.has_missed_prewrite = false;
+        }
+        self.core.missed.reset();
+        if self.oldest_wal_file().sequence < checkpoint.wal.sequence {
+            self.wal_files.retire_before(checkpoint.wal.sequence)?;
+            self.logs.forget_deleted_before(checkpoint.wal.record);
+        }
+        self.spacing.checkpointed_bytes = wal_used_bytes;
+        Ok(())
+    }
+}

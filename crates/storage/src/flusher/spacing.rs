@@ -1,0 +1,189 @@
+//! Decides when a checkpoint is due. It costs two or three fsyncs for each partition that was written, so it waits
+//! until enough bytes have paid for them. The WAL is *stretched* meanwhile: it has more files than usual.
+//!
+//! Invariant: the WAL is stretched only as far as the settings, the free space and the memory of a start allow.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::Flusher;
+use super::recycle::RELOCATE_BELOW_BYTES;
+use crate::config::StorageConfig;
+use crate::error::StorageError;
+
+/// Bytes between two checkpoints for each of their fsyncs.
+const BYTES_PER_SYNC: u64 = 512 << 10;
+/// Small WAL files ask for a small WAL, so each pays for at least this many fsyncs.
+const SYNCS_PER_FILE_MIN: u64 = 128;
+/// What the checkpoint's own file counts for: this many fsyncs, and one more for every `LOGS_PER_SYNC` logs.
+const OWN_SYNCS: u64 = 8;
+const LOGS_PER_SYNC: u64 = 256;
+/// Memory that a start needs for each entry after the checkpoint, before it reads any batches.
+const REPLAY_BYTES_PER_ENTRY: u64 = 256;
+
+pub struct Spacing {
+    wal_files_max: usize,
+    stretched_files_max: usize,
+    bytes_per_sync: u64,
+    /// `WalFiles::used_bytes` when the last checkpoint was captured.
+    pub checkpointed_bytes: u64,
+    /// Bytes that the last recycling had to write again. The more there are, the later the next one starts.
+    pub relocated_bytes: usize,
+}
+
+/// Bytes of large appends that went through the WAL only because no checkpoint names their segment.
+pub struct MissedPrewrites {
+    bytes: AtomicU64,
+    /// From here on, they may pay for a checkpoint.
+    due_bytes: AtomicU64,
+    due_bytes_min: u64,
+    /// Smaller segments are sealed before a checkpoint for them pays off.
+    pub segment_bytes_min: u64,
+}
+
+/// What a checkpoint would have to record now.
+pub struct Backlog {
+    /// The bytes of appends that pay for its fsyncs.
+    pub price_bytes: u64,
+    flushed_entries: u64,
+}
+
+impl Spacing {
+    pub fn new(config: &StorageConfig) -> Self {
+        let files = config.checkpoint_interval_max_bytes / config.wal_file_size_bytes;
+        Spacing {
+            wal_files_max: config.wal_files_max,
+            stretched_files_max: usize::try_from(files).unwrap_or(usize::MAX),
+            bytes_per_sync: bytes_per_sync(config),
+            checkpointed_bytes: 0,
+            relocated_bytes: 0,
+        }
+    }
+
+    /// For a checkpoint that begins with `live` WAL files: with how many it is urgent, and how many there may be.
+    pub fn limits_during_checkpoint(&self, live: usize) -> (usize, usize) {
+        // What is above the bounds came during the last checkpoint, and must not raise the limit each time.
+        let live = live.min(self.stretched_files_max.max(self.wal_files_max + 1));
+        let more = (live / 2).max(self.wal_files_max);
+        (live + more.div_ceil(2), live + more)
+    }
+}
+
+impl MissedPrewrites {
+    pub fn new(config: &StorageConfig) -> Self {
+        let due_bytes_min = OWN_SYNCS * bytes_per_sync(config);
+        MissedPrewrites {
+            bytes: AtomicU64::new(0),
+            due_bytes: AtomicU64::new(due_bytes_min),
+            due_bytes_min,
+            segment_bytes_min: config.wal_file_size_bytes,
+        }
+    }
+
+    /// Returns whether a checkpoint may be due.
+    pub fn add(&self, bytes: u64) -> bool {
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.is_due()
+    }
+
+    pub fn reset(&self) {
+        self.bytes.store(0, Ordering::Relaxed);
+        self.due_bytes.store(self.due_bytes_min, Ordering::Relaxed);
+    }
+
+    fn is_due(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) >= self.due_bytes.load(Ordering::Relaxed)
+    }
+}
+
+impl Flusher {
+    pub(super) fn checkpoint_if_due(&mut self) -> Result<(), StorageError> {
+        self.core.poison.check()?;
+        if self.wal_files.wants_spare() {
+            self.core.signals.prepare_spare();
+        }
+        let live = self.wal_files.live();
+        if let Some(under_way) = &self.under_way {
+            if live.len() > under_way.wal_files_max {
+                self.end_checkpoint()?;
+            }
+            return Ok(());
+        }
+        let extra =
+            (2 * self.spacing.relocated_bytes as u64).div_ceil(self.wal_files.file_size_bytes());
+        let is_wal_long = live.len() > self.spacing.wal_files_max + extra as usize;
+        if !is_wal_long && !self.core.missed.is_due() {
+            return Ok(());
+        }
+        let backlog = self.backlog();
+        self.core
+            .missed
+            .due_bytes
+            .store(backlog.price_bytes, Ordering::Relaxed);
+        if is_wal_long && self.may_stretch(live.len(), &backlog) {
+            self.wal_files.set_stretched(true);
+        } else if is_wal_long {
+            let first_kept = live[live.len() - (self.spacing.wal_files_max / 2).max(1)];
+            self.flush_missed()?;
+            self.empty_files_before(first_kept, RELOCATE_BELOW_BYTES)?;
+            self.begin_checkpoint(first_kept);
+        } else if self.core.missed.is_due() {
+            self.flush_missed()?;
+            self.begin_checkpoint(live[0]);
+        }
+        Ok(())
+    }
+
+    pub(super) fn backlog(&self) -> Backlog {
+        let logs = self.logs.all();
+        let (mut syncs, mut flushed_entries) = (OWN_SYNCS + logs.len() as u64 / LOGS_PER_SYNC, 0);
+        for log in logs {
+            let state = log.lock();
+            let is_flushed_first =
+                state.ready_bytes >= RELOCATE_BELOW_BYTES || state.has_missed_prewrite;
+            // A flush writes the log file and the sidecar, and may create them.
+            let files =
+                (state.dirty_files(false).count() as u64).max(2 * u64::from(is_flushed_first));
+            let has_new_files =
+                state.has_new_files || is_flushed_first && state.active_segment().is_none();
+            syncs += files + u64::from(has_new_files);
+            flushed_entries += state.flushed_next.saturating_sub(state.recorded_next);
+        }
+        Backlog {
+            price_bytes: syncs * self.spacing.bytes_per_sync,
+            flushed_entries,
+        }
+    }
+
+    fn may_stretch(&self, live: usize, backlog: &Backlog) -> bool {
+        let paid_bytes = self.wal_files.used_bytes() - self.spacing.checkpointed_bytes;
+        let entries_max = self.core.memory.max_bytes as u64 / 2 / REPLAY_BYTES_PER_ENTRY;
+        paid_bytes < backlog.price_bytes
+            && live < self.spacing.stretched_files_max
+            && backlog.flushed_entries < entries_max
+            && live as u64 * self.wal_files.file_size_bytes() < self.room_for_wal() / 4
+    }
+
+    /// Free bytes beyond the reserve.
+    fn room_for_wal(&self) -> u64 {
+        let found = self.core.space.found();
+        match self.disk.space(self.wal_files.dir()) {
+            Ok(space) if !found.is_full => {
+                space.available_bytes.saturating_sub(found.reserve_bytes)
+            }
+            _ => 0,
+        }
+    }
+
+    /// Gives the logs that wait for prewrites a segment for the checkpoint to name.
+    fn flush_missed(&self) -> Result<(), StorageError> {
+        // After a failure, they have to pay again. Otherwise each of their appends would repeat it.
+        self.core.missed.bytes.store(0, Ordering::Relaxed);
+        let mut logs = self.logs.all();
+        logs.retain(|log| log.lock().has_missed_prewrite);
+        self.flush_all(&logs)
+    }
+}
+
+fn bytes_per_sync(config: &StorageConfig) -> u64 {
+    BYTES_PER_SYNC.min(config.wal_file_size_bytes / SYNCS_PER_FILE_MIN)
+}

@@ -1,0 +1,105 @@
+//! What an fsync costs on the disk of the segments, and from which size a prewrite is worth one.
+//!
+//! Invariant: only the shortest recent fsync counts. Longer ones show that the disk is busy, and a busy disk gains
+//! most from writing each byte once.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+/// `prewrite_from_bytes` holds up to this time per fsync. In it, a cloud disk writes about 128 KiB.
+const USUAL_MICROS: u64 = 1_000;
+/// A slower fsync raises the size no further, so that full entries are prewritten on any disk.
+const SLOW_MICROS: u64 = 6_000;
+/// Below this, an fsync is done before another thread has woken up.
+const FREE_MICROS: u64 = 20;
+const PROBES_MIN: u64 = 3;
+/// A time is forgotten after one to two periods.
+const PROBES_PER_PERIOD: u64 = 300;
+
+pub struct SyncCost {
+    micros: AtomicU64,
+    seen: Mutex<Seen>,
+}
+
+struct Seen {
+    probes: u64,
+    /// In this period and in the one before.
+    shortest: [Duration; 2],
+}
+
+impl Default for SyncCost {
+    fn default() -> Self {
+        SyncCost {
+            micros: AtomicU64::new(USUAL_MICROS),
+            seen: Mutex::new(Seen {
+                probes: 0,
+                shortest: [Duration::MAX; 2],
+            }),
+        }
+    }
+}
+
+impl SyncCost {
+    /// Reports the fsync of a single block. There is one each second with writes, also while nothing is prewritten.
+    pub fn probed(&self, took: Duration) {
+        let mut seen = self.seen.lock();
+        seen.probes += 1;
+        if seen.probes.is_multiple_of(PROBES_PER_PERIOD) {
+            seen.shortest = [took, seen.shortest[0]];
+        }
+        drop(seen);
+        self.synced(took);
+    }
+
+    /// Reports an fsync of any size.
+    pub fn synced(&self, took: Duration) {
+        let mut seen = self.seen.lock();
+        seen.shortest[0] = seen.shortest[0].min(took);
+        if seen.probes >= PROBES_MIN {
+            let shortest = seen.shortest[0].min(seen.shortest[1]);
+            self.micros
+                .store(shortest.as_micros() as u64, Ordering::Relaxed);
+        }
+    }
+
+    /// Raises a size that is worth a usual fsync to one that is worth an fsync of this disk.
+    pub fn scale(&self, bytes: usize) -> usize {
+        let micros = self
+            .micros
+            .load(Ordering::Relaxed)
+            .clamp(USUAL_MICROS, SLOW_MICROS);
+        bytes.max(bytes.saturating_mul(micros as usize) / USUAL_MICROS as usize)
+    }
+
+    pub fn is_free(&self) -> bool {
+        self.micros.load(Ordering::Relaxed) < FREE_MICROS
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_size_follows_the_shortest_recent_fsync() {
+        let cost = SyncCost::default();
+        let after = |probes, millis| {
+            (0..probes).for_each(|_| cost.probed(Duration::from_millis(millis)));
+            cost.scale(100)
+        };
+        assert_eq!(after(2, 80), 100, "too few to judge");
+        assert_eq!(after(1, 80), 600);
+        assert_eq!(cost.scale(usize::MAX), usize::MAX);
+        assert_eq!(after(1, 5), 500);
+        cost.synced(Duration::ZERO);
+        assert!(cost.is_free());
+        assert_eq!(
+            after(PROBES_PER_PERIOD, 3),
+            100,
+            "the disk may only be busy"
+        );
+        assert_eq!(after(PROBES_PER_PERIOD, 3), 300);
+    }
+}

@@ -1,0 +1,180 @@
+//! Fsyncs, bytes and WAL files for a load, with default settings.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use chronik_storage::{Driver, PartitionLog, Storage, StorageConfig};
+
+use crate::common::*;
+use crate::hollow::HollowDisk;
+
+struct Load {
+    disk: Arc<HollowDisk>,
+    storage: Storage,
+    driver: Driver,
+    logs: Vec<PartitionLog>,
+    bytes: u64,
+    most_wal_files: u64,
+}
+
+impl Load {
+    fn new(logs: u64, config: StorageConfig, disk: HollowDisk) -> Load {
+        let disk = Arc::new(disk);
+        let (storage, driver) = Storage::open_driven(config, disk.clone()).unwrap();
+        let logs = (1..=logs)
+            .map(|id| storage.open_log(group(id)).unwrap())
+            .collect();
+        Load {
+            disk,
+            storage,
+            driver,
+            logs,
+            bytes: 0,
+            most_wal_files: 0,
+        }
+    }
+
+    /// Appends and commits one batch in each log.
+    fn round(&mut self, size: usize) {
+        let index = next_index(&self.logs[0]);
+        let entry = data(index, 1, index as i64, &vec![7; size]);
+        for logs in self.logs.chunks(10) {
+            for log in logs {
+                log.append(vec![entry.clone()], Box::new(Result::unwrap))
+                    .unwrap();
+                log.set_committed(index);
+                self.bytes += size as u64;
+            }
+            while self.driver.step_wal() {}
+            while self.driver.step_flusher() {
+                self.most_wal_files = self.most_wal_files.max(self.storage.stats().wal_files);
+            }
+        }
+    }
+
+    fn until_checkpoint(&mut self, size: usize) {
+        let before = self.storage.stats().checkpoints;
+        while self.storage.stats().checkpoints == before {
+            assert!(self.most_wal_files < 100);
+            self.round(size);
+        }
+    }
+
+    fn files_in_wal_folder(&self) -> usize {
+        self.disk
+            .files
+            .lock()
+            .keys()
+            .filter(|path| path.starts_with("data/wal"))
+            .count()
+    }
+}
+
+#[test]
+fn checkpoints_of_1000_partitions_take_at_most_two_fsyncs_per_mb() {
+    let mut load = Load::new(1_000, StorageConfig::default(), HollowDisk::default());
+    for _ in 0..2 {
+        load.until_checkpoint(50_000);
+        let (syncs, mb) = (
+            load.disk.counts.syncs_outside_wal.load(Relaxed),
+            load.bytes / 1_000_000,
+        );
+        assert!((mb..=2 * mb).contains(&syncs), "{syncs} fsyncs for {mb} MB");
+    }
+    assert!(load.most_wal_files <= 27, "{}", load.most_wal_files);
+    let factor = load.disk.counts.written_bytes.load(Relaxed) as f64 / load.bytes as f64;
+    assert!(
+        factor < 2.15,
+        "the added WAL files are not filled with zeroes: {factor}"
+    );
+
+    load.logs.truncate(10);
+    (0..2).for_each(|_| load.until_checkpoint(100_000));
+    assert!(
+        load.files_in_wal_folder() <= 7,
+        "{}",
+        load.files_in_wal_folder()
+    );
+}
+
+#[test]
+fn the_wal_is_bounded_by_its_setting_the_free_space_and_the_memory_of_a_start() {
+    let most_files = |interval_mib: u64, free_mib: u64, batch_bytes| {
+        let config = StorageConfig {
+            wal_file_size_bytes: 1 << 20,
+            memory_max_bytes: 2 << 20,
+            checkpoint_interval_max_bytes: interval_mib << 20,
+            reserve_bytes: Some(100 << 20),
+            ..StorageConfig::default()
+        };
+        let disk = HollowDisk {
+            available_bytes: Some(free_mib << 20),
+            ..HollowDisk::default()
+        };
+        let mut load = Load::new(500, config, disk);
+        load.until_checkpoint(batch_bytes);
+        load.most_wal_files
+    };
+    assert!(most_files(100, 1_000, 5_000) > 10);
+    // Relocated entries may take one more file.
+    assert!(most_files(7, 1_000, 5_000) <= 8);
+    assert!(most_files(100, 128, 5_000) <= 8);
+    assert!(most_files(100, 1_000, 400) <= 6);
+}
+
+#[test]
+fn a_new_topic_is_written_once_after_its_first_megabytes() {
+    let mut load = Load::new(12, StorageConfig::default(), HollowDisk::default());
+    (0..20).for_each(|_| load.round(500_000));
+    let stats = load.storage.stats();
+    assert!(
+        load.bytes - stats.prewritten_bytes <= 30_000_000,
+        "{stats:?}"
+    );
+    assert_eq!(stats.checkpoints, 1);
+}
+
+#[test]
+fn uncommitted_appends_of_one_log_are_prewritten_and_share_an_fsync() {
+    let mut load = Load::new(1, StorageConfig::default(), HollowDisk::default());
+    load.until_checkpoint(200_000);
+    let log = &load.logs[0];
+    for _ in 0..3 {
+        for index in (next_index(log)..).take(4) {
+            log.append(
+                vec![data(index, 1, index as i64, &vec![7; 200_000])],
+                Box::new(Result::unwrap),
+            )
+            .unwrap();
+        }
+        assert!(load.driver.step_wal());
+    }
+    let stats = load.storage.stats();
+    assert_eq!(
+        (stats.prewritten_bytes / 200_000, stats.prewrite_syncs),
+        (12, 3)
+    );
+}
+
+#[test]
+fn at_5_ms_per_fsync_140_kb_take_no_more_fsyncs_than_120_kb() {
+    let disk = HollowDisk {
+        sync_time: Duration::from_millis(5),
+        ..HollowDisk::default()
+    };
+    let storage = Storage::open(StorageConfig::default(), Arc::new(disk)).unwrap();
+    let log = storage.open_log(group(1)).unwrap();
+    let syncs_for = |size| {
+        let (before, index) = (storage.stats(), next_index(&log));
+        append(&log, vec![data(index, 1, index as i64, &vec![7; size])]).unwrap();
+        log.set_committed(index);
+        storage.stats().prewrite_syncs - before.prewrite_syncs
+    };
+    eventually("the segment takes prewrites", || syncs_for(1_000_000) == 1);
+    eventually("the cost is known", || {
+        vote(&log, b"vote").unwrap();
+        storage.stats().prewrite_threshold_bytes >= 640 << 10
+    });
+    assert_eq!([120_000, 140_000, 1_000_000].map(syncs_for), [0, 0, 1]);
+}
