@@ -141,8 +141,10 @@ impl Link {
                     .queue
                     .limit(share, self.metrics.peer_appends_split.clone(), now);
             }
+            self.set_round_trip(Duration::ZERO);
+        } else {
+            self.session_window.store(Arc::new(SessionWindow::FIXED));
         }
-        self.session_window.store(Arc::new(SessionWindow::FIXED));
         self.replace_connections(connections.to_vec());
         self.publish(|status| {
             status.state = LinkState::Up;

@@ -13,7 +13,7 @@ use v1::peer_message::Message;
 use super::link_window::Room;
 use super::pieces::Pieces;
 
-/// Size limit of a frame's appends. A larger append shares its frame only with small messages.
+/// Size limit of a frame, except for one append that does not fit.
 pub const FRAME_SIZE_MAX: usize = 1024 * 1024;
 const FRAME_SIZE_MIN: usize = 16 * 1024;
 /// Counted for each message in addition to its payload.
@@ -54,6 +54,8 @@ pub struct Turns {
     /// Takes all turns of the large messages until it is sent.
     begun: Option<(RaftGroupId, Pieces)>,
     is_large_next: bool,
+    /// Small messages left no room for any other in the last frame.
+    is_overdue: bool,
     count: usize,
     pub appends_split: Counter,
 }
@@ -95,11 +97,11 @@ impl Turns {
             let has_large = self.begun.is_some() || !self.line(SizeClass::Large).is_empty();
             let is_large =
                 has_large && (self.is_large_next || self.line(SizeClass::Medium).is_empty());
-            // The first one always fits.
-            let left = if others == 0 {
+            // The peer reads a frame whole, so small messages leave on their own, but not twice in a row.
+            let left = if others == 0 && (small == 0 || self.is_overdue) {
                 usize::MAX
             } else {
-                limit.saturating_sub(others)
+                limit.saturating_sub(small + others)
             };
             let taken = if is_large {
                 self.take_large(left, limit, share_bytes)
@@ -107,6 +109,7 @@ impl Turns {
                 self.take_whole(SizeClass::Medium, left)
             };
             let Some((message, size)) = taken else {
+                self.is_overdue = others == 0 && self.count > 0;
                 return small + others;
             };
             self.is_large_next = !is_large;

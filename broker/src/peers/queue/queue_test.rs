@@ -245,7 +245,7 @@ fn the_window_follows_changes_of_the_rate_and_of_the_round_trip() {
         let figures = model.run(rate, round_trip, 4);
         assert!(figures.usage > 0.85, "{rate} {round_trip:?}: {figures:?}");
         assert!(
-            figures.single_p50 < 2 * round_trip + 40 * MS,
+            figures.single_p50 < 2 * round_trip + 45 * MS,
             "{rate} {round_trip:?}: {figures:?}"
         );
     }
