@@ -158,6 +158,9 @@ settings! {
         rack: Option<String> = None, name;
         /// Folder for all data of this broker. Only one process can use it at a time.
         data_dir: PathBuf = PathBuf::from("data/broker"), folder;
+        /// An existing folder for the WAL, on a disk of its own. Not set: in `data-dir`. After a change, the next start
+        /// moves the WAL, and needs both the old and the new folder.
+        wal_dir: Option<PathBuf> = None, folder;
         /// Address to listen on for gRPC from gateways and other brokers.
         rpc_listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 7101));
         /// Advertised address (`host:port`) for gateways and other brokers. Default: `rpc-listen`.
@@ -219,6 +222,9 @@ pub struct Args {
     /// Folder for all data of this broker.
     #[arg(long)]
     pub data_dir: Option<PathBuf>,
+    /// An existing folder for the WAL, on a disk of its own.
+    #[arg(long)]
+    pub wal_dir: Option<PathBuf>,
     /// Address to listen on for gRPC from gateways and other brokers.
     #[arg(long)]
     pub rpc_listen: Option<SocketAddr>,
@@ -246,6 +252,7 @@ impl Args {
         if !self.controllers.is_empty() {
             config.controllers = self.controllers;
         }
+        config.wal_dir = self.wal_dir.or(config.wal_dir);
         config.rack = self.rack.or(config.rack);
         config.rpc_advertised = self.rpc_advertised.or(config.rpc_advertised);
         config.validate()?;

@@ -1,12 +1,13 @@
 //! Detects a disk that hangs: WAL writes neither complete nor fail. The broker's links still work then, so without this
-//! check it would keep leading partitions whose records never become durable.
+//! check it would keep leading partitions whose records never become durable. A folder that has vanished, or
+//! whose probe hangs, has the same effect.
 //!
 //! Invariant: a pause of the whole process, such as SIGSTOP, is not mistaken for a hanging disk. A write is timed from
 //! the first check that sees it.
 
 use std::time::Duration;
 
-use chronik_storage::{Storage, WalProgress};
+use chronik_storage::{Folders, Storage, WalProgress};
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -21,6 +22,8 @@ const GAP_MIN: Duration = Duration::from_secs(1);
 pub struct DiskWatch {
     storage: Storage,
     checks: Checks,
+    /// Of the probes of the data folder.
+    probes: Checks,
     is_stuck: watch::Sender<bool>,
     metric: Gauge,
 }
@@ -30,9 +33,15 @@ impl DiskWatch {
     /// that long.
     pub fn new(storage: Storage, stuck_after: Duration, metric: Gauge) -> Self {
         let checks = Checks::new(storage.wal_progress(), stuck_after, Instant::now());
+        let probes = Checks::new(
+            storage.folders().data.probe_progress(),
+            stuck_after,
+            Instant::now(),
+        );
         Self {
             storage,
             checks,
+            probes,
             is_stuck: watch::Sender::new(false),
             metric,
         }
@@ -50,23 +59,38 @@ impl DiskWatch {
             .await
             .is_some()
         {
-            let is_stuck = self
-                .checks
-                .check(self.storage.wal_progress(), Instant::now());
+            let is_stuck = self.check(Instant::now());
             if is_stuck == *self.is_stuck.borrow() {
                 continue;
             }
-            match is_stuck {
-                true => tracing::error!(
+            if is_stuck {
+                let is_data = self.storage.folders().data.is_stuck();
+                tracing::error!(
                     limit_ms = self.checks.stuck_after.as_millis(),
-                    "disk is stuck: a WAL write takes longer than the limit; other brokers take over the partitions \
-                     led here until it recovers; check the disk of the data folder"
-                ),
-                false => tracing::info!("disk is no longer stuck: WAL writes complete again"),
+                    folder = if is_data { "data-dir" } else { "wal-dir" },
+                    "disk is stuck: a write takes longer than the limit, or the folder has vanished; other brokers \
+                     take over the partitions led here until it recovers; check the disk"
+                );
+            } else {
+                tracing::info!("disk is no longer stuck: WAL writes complete again");
             }
             self.metric.set(i64::from(is_stuck));
             self.is_stuck.send_replace(is_stuck);
         }
+    }
+
+    /// Returns whether either disk is stuck.
+    fn check(&mut self, now: Instant) -> bool {
+        let Folders { data, wal } = self.storage.folders();
+        let commit_hangs = self.checks.check(self.storage.wal_progress(), now);
+        let probe_hangs = self.probes.check(data.probe_progress(), now);
+        // A commit may also wait for a prewrite, which goes to the data folder.
+        let is_wal_at_fault = wal.is_some() && self.probes.is_calm(now);
+        data.set_stuck(data.is_missing() || probe_hangs || (commit_hangs && !is_wal_at_fault));
+        if let Some(wal) = wal {
+            wal.set_stuck(wal.is_missing() || (commit_hangs && is_wal_at_fault));
+        }
+        self.storage.folders().all().any(|folder| folder.is_stuck())
     }
 }
 
@@ -114,9 +138,12 @@ impl Checks {
         if waits > self.stuck_after / 5 {
             self.slow_at = now;
         }
-        let is_calm = now.saturating_duration_since(self.slow_at) > self.stuck_after;
-        self.is_stuck = waits > self.stuck_after || (self.is_stuck && !is_calm);
+        self.is_stuck = waits > self.stuck_after || (self.is_stuck && !self.is_calm(now));
         self.is_stuck
+    }
+
+    fn is_calm(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.slow_at) > self.stuck_after
     }
 }
 
@@ -130,6 +157,55 @@ mod tests {
     use chronik_types::id::RaftGroupId;
 
     use super::*;
+
+    #[test]
+    fn a_hanging_data_disk_is_noticed_while_the_wal_works() {
+        let disk = FaultyDisk::new();
+        let config = StorageConfig {
+            wal_dir: Some("/fast".into()),
+            ..StorageConfig::default()
+        };
+        let (storage, _driver) = Storage::open_driven(config, Arc::new(disk.clone())).unwrap();
+        let mut watch = DiskWatch::new(storage.clone(), Duration::from_secs(5), Gauge::default());
+        disk.stall_syncs(Some("data"));
+        let data = storage.folders().data.clone();
+        let probe = std::thread::spawn(move || data.probe(true));
+        while disk.stalled_syncs() == 0 && !probe.is_finished() {
+            std::thread::yield_now();
+        }
+        let now = Instant::now();
+        assert!((1..9).any(|second| watch.check(now + Duration::from_secs(second))));
+        assert!(storage.folders().data.is_stuck() && !storage.folders().of_wal().is_stuck());
+        disk.stall_syncs(None);
+        probe.join().unwrap();
+        assert!((9..19).any(|second| !watch.check(now + Duration::from_secs(second))));
+    }
+
+    #[test]
+    fn a_hanging_commit_is_put_down_to_the_folder_that_has_the_wal() {
+        for (wal_dir, expected) in [
+            (None, vec![true]),
+            (Some("/fast".into()), vec![false, true]),
+        ] {
+            let config = StorageConfig {
+                wal_dir,
+                ..StorageConfig::default()
+            };
+            let (storage, _driver) =
+                Storage::open_driven(config, Arc::new(FaultyDisk::new())).unwrap();
+            let mut watch =
+                DiskWatch::new(storage.clone(), Duration::from_secs(5), Gauge::default());
+            let log = storage.open_log(RaftGroupId(1)).unwrap();
+            log.save_vote(Bytes::from_static(b"mine"), Box::new(drop))
+                .unwrap();
+            let now = Instant::now();
+            assert!((1..9).any(|second| watch.check(now + Duration::from_secs(second))));
+            assert_eq!(
+                Vec::from_iter(storage.folders().all().map(|folder| folder.is_stuck())),
+                expected
+            );
+        }
+    }
 
     #[test]
     fn a_hanging_write_is_detected_and_a_slow_one_is_tolerated() {

@@ -1,5 +1,5 @@
 //! Watches the data folder: notices at the start that it is a copy, publishes how full its disk is, and saves the WAL
-//! positions of the peers' folders.
+//! positions of the peers' folders. It also probes that folder and the WAL's.
 //!
 //! Invariant: the two files of this module only help to detect stale folders. A broker runs without them.
 
@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use chronik_proto::v1;
-use chronik_storage::{Storage, StorageError};
+use chronik_storage::{Folder, Storage, StorageError};
+use futures::future::join_all;
 use prost::Message;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -64,10 +65,35 @@ impl FolderWatch {
 
     /// Runs until `stop` is cancelled.
     pub async fn run(self, metrics: BrokerMetrics, stop: CancellationToken) {
+        let probes = self
+            .storage
+            .folders()
+            .all()
+            .map(|folder| self.probe(folder));
+        tokio::join!(
+            stop.run_until_cancelled(join_all(probes)),
+            self.report(&metrics, &stop)
+        );
+    }
+
+    /// Never returns. An idle broker writes nothing for it.
+    async fn probe(&self, folder: &Arc<Folder>) {
+        let mut before = self.storage.wal_progress();
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let progress = self.storage.wal_progress();
+            let writes = std::mem::replace(&mut before, progress) != progress || progress.has_work;
+            let folder = folder.clone();
+            // It fails only when the process stops.
+            let _ = tokio::task::spawn_blocking(move || folder.probe(writes)).await;
+        }
+    }
+
+    async fn report(&self, metrics: &BrokerMetrics, stop: &CancellationToken) {
         let mut saved = v1::FolderPositions::default();
         let mut save_at = Instant::now();
         while !stop.is_cancelled() {
-            self.publish(&metrics);
+            self.publish(metrics);
             stop.run_until_cancelled(sleep(CHECK_INTERVAL)).await;
             let positions = self.folder.positions();
             if positions != saved && (stop.is_cancelled() || Instant::now() >= save_at) {
@@ -83,7 +109,7 @@ impl FolderWatch {
     fn publish(&self, metrics: &BrokerMetrics) {
         let gauge = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         let stats = self.storage.stats();
-        self.folder.set_full(stats.is_full);
+        self.folder.set_full(self.storage.is_full());
         metrics.disk_free_bytes.set(gauge(stats.available_bytes));
         metrics.disk_size_bytes.set(gauge(stats.total_bytes));
         metrics.wal_files.set(gauge(stats.wal_files));

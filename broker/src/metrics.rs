@@ -2,6 +2,7 @@
 //!
 //! Invariant: every metric registered here is updated by the code that holds its handle.
 
+pub(crate) mod disks;
 mod gauges;
 mod traffic;
 mod writes;
@@ -276,6 +277,7 @@ pub fn examples() -> Registry {
     let mut registry = Registry::default();
     BrokerMetrics::register(&mut registry);
     ReplicaGauges::register_examples(&mut registry);
+    disks::register_examples(&mut registry);
     TierMetrics::examples(&mut registry);
     crate::mirror::metrics::register_examples(&mut registry);
     registry

@@ -152,6 +152,7 @@ impl Parts {
         shards.register(&mut registry);
         let metrics = BrokerMetrics::register(&mut registry);
         metrics.observe_wal(&storage);
+        crate::metrics::disks::register(&mut registry, storage.clone());
         let (behind_sender, behind) = mpsc::channel(BEHIND_MAX);
         let disk_watch = disk_watch(config, &storage, &metrics);
         let is_disk_stuck = match &disk_watch {
@@ -286,7 +287,6 @@ impl Parts {
             replicas: self.replicas.clone(),
             view: self.client.view(),
             links: self.peers.links(),
-            disk_stuck: self.metrics.disk_stuck.clone(),
         }
     }
 
@@ -447,6 +447,7 @@ async fn open_storage(
     let folder = config.data_dir.clone();
     let storage = StorageConfig {
         dir: folder.join("storage"),
+        wal_dir: config.wal_dir.clone(),
         wal_file_size_bytes: config.storage.wal_file_size_bytes,
         checkpoint_interval_max_bytes: config.storage.checkpoint_interval_max_bytes,
         prewrite_from_bytes: config.storage.prewrite_from_bytes,

@@ -5,11 +5,10 @@
 use std::collections::BTreeSet;
 
 use chronik_proto::{uuid_bytes, v1};
-use chronik_storage::Storage;
+use chronik_storage::{Folder, Storage};
 use chronik_telemetry::rpc::server_step;
 use chronik_types::cluster_image::Partition;
 use chronik_types::id::{BrokerId, ReplicaId};
-use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
@@ -28,8 +27,6 @@ pub struct HealthService {
     pub replicas: Replicas,
     pub view: watch::Receiver<ClusterView>,
     pub links: watch::Receiver<LinkTable>,
-    /// Set by `disk_watch`.
-    pub disk_stuck: Gauge,
 }
 
 #[tonic::async_trait]
@@ -63,20 +60,14 @@ impl HealthService {
     fn report(&self) -> v1::DescribeHealthResponse {
         let image = self.view.borrow().image.clone();
         let links = self.links.borrow().clone();
-        let stats = self.storage.stats();
+        let folders = self.storage.folders();
         let failed = links
             .0
             .iter()
             .filter(|(_, link)| !link.is_answered() && link.state != LinkState::Connecting);
         let mut report = v1::DescribeHealthResponse {
-            disk: Some(v1::DiskHealth {
-                is_full: stats.is_full,
-                is_missing: false,
-                is_stuck: self.disk_stuck.get() > 0,
-                total_bytes: stats.total_bytes,
-                available_bytes: stats.available_bytes,
-                reserve_bytes: stats.reserve_bytes,
-            }),
+            disk: Some(disk_health(&folders.data)),
+            wal_disk: folders.wal.as_deref().map(disk_health),
             unreachable_peers: failed.map(|(peer, _)| peer.0).collect(),
             damaged: self
                 .storage
@@ -110,6 +101,18 @@ impl HealthService {
             }
         }
         report
+    }
+}
+
+fn disk_health(folder: &Folder) -> v1::DiskHealth {
+    let space = folder.space();
+    v1::DiskHealth {
+        is_full: space.is_full,
+        is_stuck: folder.is_stuck() || folder.is_missing(),
+        is_missing: folder.is_missing(),
+        total_bytes: space.total_bytes,
+        available_bytes: space.available_bytes,
+        reserve_bytes: space.reserve_bytes,
     }
 }
 

@@ -10,6 +10,8 @@ use crate::error::OpenError;
 pub struct StorageConfig {
     /// Directory that only this storage uses.
     pub dir: PathBuf,
+    /// An existing directory for the WAL; `None`: in `dir`. After a change, the next start moves the WAL.
+    pub wal_dir: Option<PathBuf>,
     /// Size of one WAL file.
     pub wal_file_size_bytes: u64,
     /// With more WAL files in use than this, the oldest ones are flushed and recycled.
@@ -41,6 +43,7 @@ impl Default for StorageConfig {
     fn default() -> Self {
         StorageConfig {
             dir: PathBuf::from("data"),
+            wal_dir: None,
             wal_file_size_bytes: 64 << 20,
             wal_files_max: 4,
             checkpoint_interval_max_bytes: 2 << 30,

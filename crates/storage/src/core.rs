@@ -11,8 +11,10 @@ use chronik_types::id::RaftGroupId;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::counters::Counters;
+use crate::disk::write_back_filled;
 use crate::error::{CANNOT_SYNC, StorageError};
 use crate::flusher::{MissedPrewrites, Signals};
+use crate::folders::Folders;
 use crate::incomplete::Incomplete;
 use crate::memory::Memory;
 use crate::partition_log::Log;
@@ -20,7 +22,6 @@ use crate::partition_log::damage::DamageSignal;
 use crate::poison::Poison;
 use crate::segment::open_files::OpenFiles;
 use crate::segment::{FileKind, SegmentId};
-use crate::space::SpaceWatch;
 use crate::transfer::Unfinished;
 use crate::wal::{Done, Prewriter, Record, WalEnd, WalQueue};
 
@@ -36,7 +37,7 @@ pub struct Core {
     pub signals: Signals,
     pub poison: Arc<Poison>,
     pub evictable: Evictable,
-    pub space: SpaceWatch,
+    pub space: Folders,
     pub counters: Counters,
     pub damage: Arc<DamageSignal>,
     /// The WAL has a record that makes recovery look for files without a log; see `announce_files`.
@@ -73,6 +74,7 @@ impl Core {
         let file = file.map_err(|e| self.write_failed(&path(), e))?;
         let written = file.write_at(&[IoSlice::new(bytes)], position);
         written.map_err(|e| self.write_failed(&path(), e))?;
+        write_back_filled(&*file, position..position + bytes.len() as u64);
         let kept = self.files.written(group, id, kind, file);
         kept.map_err(|e| self.sync_failed(&path(), e))
     }

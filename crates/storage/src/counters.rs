@@ -42,7 +42,7 @@ impl Counters {
 /// State of the storage, and what it has done since it was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StorageStats {
-    /// Free space on the disk, at most 100 ms old.
+    /// Free space on the disk of the data folder, at most 100 ms old.
     pub available_bytes: u64,
     pub total_bytes: u64,
     /// Records are refused when less than this is available.

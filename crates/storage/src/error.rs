@@ -187,6 +187,9 @@ pub enum OpenError {
         #[source]
         source: io::Error,
     },
+    /// The folder is not the one with this storage's WAL, or cannot take it. `why` says what to do.
+    #[error("the WAL folder {} {why}; see docs/disks.md", dir.display())]
+    WalFolder { dir: PathBuf, why: String },
     #[error("storage setting {name} is {value}; {why}")]
     InvalidConfig {
         name: &'static str,

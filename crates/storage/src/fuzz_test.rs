@@ -18,6 +18,7 @@ use crate::segment::sidecar::{self, SLOT_SIZE};
 use crate::segment::{Segment, SegmentId, marker_index, offset_index, time_index};
 use crate::transfer::{LogManifest, ManifestSegment};
 use crate::wal::frame::FrameHeader;
+use crate::wal::owner::Owner;
 use crate::wal::record::{self, Action, Record};
 use crate::wal::recovery::WalStart;
 
@@ -38,6 +39,18 @@ fn sealed(input: &[u8], at: usize, from: usize) -> Vec<u8> {
         place.copy_from_slice(&crc32c(covered).to_le_bytes());
     }
     sealed
+}
+
+fn owner(random: &mut Random) -> Vec<u8> {
+    let [storage_id, folder_id] =
+        [random.any(), random.any()].map(|id| Uuid::from_u64_pair(id, id));
+    let dir = "/wal".into();
+    Owner {
+        storage_id,
+        folder_id,
+        dir,
+    }
+    .encode()
 }
 
 fn segment(random: &mut Random) -> Segment {
@@ -240,6 +253,9 @@ fn broken_input_is_refused() {
         Subject::new("files of a segment", side_files, read_side_files),
         Subject::new("a checkpoint", checkpoint, |input| {
             let _ = Checkpoint::decode(&sealed(input, 8, 12));
+        }),
+        Subject::new("the owner of a WAL", owner, |input| {
+            drop(Owner::decode(input))
         }),
         Subject::new("a manifest", manifest, |input| {
             if let Ok(manifest) = LogManifest::decode(&sealed(input, 1, 5)) {

@@ -19,6 +19,7 @@ mod flusher;
 mod recovery;
 mod scrub;
 
+mod budget;
 mod checkpoint;
 mod incomplete;
 mod memory;
@@ -29,6 +30,7 @@ mod wal;
 mod codec;
 pub mod disk;
 mod error;
+mod folders;
 mod pace;
 mod poison;
 mod space;
@@ -41,6 +43,7 @@ mod fuzz_test;
 #[cfg(test)]
 mod producer_state_test;
 
+pub use budget::BudgetStats;
 pub use compaction::{
     CompactionDue, CompactionReason, CompactionReport, CompactionRequest, CompactionSettings,
 };
@@ -50,6 +53,7 @@ pub use disk::{Disk, RealDisk};
 pub use driver::Driver;
 pub use entry::{LogEntry, OnDurable, Payload, Purged, TermStart};
 pub use error::{Damage, OpenError, StorageError};
+pub use folders::{Folder, Folders};
 pub use pace::{Priority, set_priority};
 pub use partition_log::{
     AbortedTransaction, DamageChanges, Held, Located, PartitionLog, SegmentState, SegmentSummary,
@@ -57,6 +61,7 @@ pub use partition_log::{
 };
 pub use poison::Failed;
 pub use recovery::SetAside;
+pub use space::FreeSpace;
 pub use storage::Storage;
 pub use transfer::{Export, Installer, LogManifest, ManifestSegment, Rebuild, SegmentFile};
 pub use wal::WalProgress;

@@ -3,7 +3,7 @@
 //! Invariant: a thread of the storage sleeps only here, and never while it holds a lock that
 //! appends or reads need.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Priority of a thread, relative to the threads of all processes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,6 +22,10 @@ pub fn set_priority(priority: Priority) -> bool {
     unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, nice) == 0 }
 }
 
+pub fn rest(time: Duration) {
+    std::thread::sleep(time);
+}
+
 /// Limits work to half of the time of one core, on any machine.
 pub struct HalfOfTheTime {
     began: Instant,
@@ -36,7 +40,7 @@ impl HalfOfTheTime {
 
     /// Sleeps for as long as the work took since the last rest.
     pub fn rest(&mut self) {
-        std::thread::sleep(self.began.elapsed());
+        rest(self.began.elapsed());
         self.began = Instant::now();
     }
 }

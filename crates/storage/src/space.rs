@@ -41,9 +41,9 @@ pub struct SpaceWatch {
     followed_bytes: AtomicU64,
 }
 
-/// Result of the last query.
-#[derive(Debug, Clone, Copy)]
-pub struct Found {
+/// Result of the last query of a disk.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct FreeSpace {
     pub is_full: bool,
     pub available_bytes: u64,
     pub total_bytes: u64,
@@ -113,7 +113,7 @@ impl SpaceWatch {
         Ok(())
     }
 
-    pub fn found(&self) -> Found {
+    pub fn found(&self) -> FreeSpace {
         let now = self.now_ms();
         let due = self.next_look_ms.load(Ordering::Acquire);
         let next = now.saturating_add(LOOK_INTERVAL.as_millis() as u64);
@@ -126,7 +126,7 @@ impl SpaceWatch {
         if is_mine {
             self.look();
         }
-        Found {
+        FreeSpace {
             is_full: self.is_full.load(Ordering::Acquire),
             available_bytes: self.available_bytes.load(Ordering::Relaxed),
             total_bytes: self.total_bytes.load(Ordering::Relaxed),
@@ -155,6 +155,8 @@ impl SpaceWatch {
         self.has_no_room.store(false, Ordering::Release);
         let space = match self.disk.space(&self.dir) {
             Ok(space) => space,
+            // `Folder::probe` reports that.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return,
             Err(error) => {
                 tracing::warn!(%error, "cannot query the free space on the disk");
                 return;
@@ -179,11 +181,13 @@ impl SpaceWatch {
             let reserve_bytes = self.reserve_bytes.load(Ordering::Relaxed);
             match is_full {
                 true => tracing::error!(
+                    folder = %self.dir.display(),
                     available_bytes,
                     reserve_bytes,
                     "the disk is full: records are refused until there is room"
                 ),
                 false => tracing::info!(
+                    folder = %self.dir.display(),
                     available_bytes,
                     "the disk has room again: records are accepted"
                 ),

@@ -7,11 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::thread::{self, JoinHandle};
+use std::time::Instant;
 
 use chronik_types::id::RaftGroupId;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
+use crate::budget::{Budget, BudgetStats, BudgetedDisk, Commit};
 use crate::config::StorageConfig;
 use crate::core::{Core, Evictable, Logs};
 use crate::counters::{Counters, StorageStats, WalObserver};
@@ -21,15 +23,16 @@ use crate::error::{Damage, OpenError, StorageError};
 use crate::flusher::{
     Flusher, MissedPrewrites, QuietWatch, Signals, Spacing, finish_deletions, flush_threads,
 };
+use crate::folders::Folders;
 use crate::memory::{Memory, size_of};
 use crate::partition_log::{DamageChanges, FLUSH_FROM_BYTES, Log, PartitionLog};
 use crate::poison::{Failed, Poison};
 use crate::recovery::{self, SetAside};
 use crate::scrub::{Scrub, Stop};
 use crate::segment::open_files::OpenFiles;
-use crate::space::SpaceWatch;
 use crate::stalled::Stalled;
 use crate::transfer::Unfinished;
+use crate::wal::folder::WalFolder;
 use crate::wal::writer::{WalHooks, WalWriter};
 use crate::wal::{Prewriter, Record, WalFiles, WalProgress, WalQueue};
 
@@ -46,6 +49,7 @@ struct Owner {
     logs: Arc<Logs>,
     wal_files: Arc<WalFiles>,
     storage_id: Uuid,
+    budget: Arc<Budget>,
     stop_scrub: Arc<Stop>,
     stalled: Mutex<Stalled>,
     /// In start order: the scrub (if enabled), the prewrite thread, the WAL thread, the flusher.
@@ -134,9 +138,17 @@ impl Storage {
         }
     }
 
-    /// Whether the disk is too full for new records. Clears by itself when there is room again.
+    /// Whether a disk is too full for new records. Clears by itself when there is room again.
     pub fn is_full(&self) -> bool {
-        self.owner.core.space.found().is_full
+        self.folders().all().any(|folder| folder.space().is_full)
+    }
+
+    pub fn folders(&self) -> &Folders {
+        &self.owner.core.space
+    }
+
+    pub fn budget_stats(&self) -> BudgetStats {
+        self.owner.budget.stats()
     }
 
     /// Progress of the WAL. Two readings show whether it has stalled in between.
@@ -200,7 +212,7 @@ impl Storage {
     /// For metrics.
     pub fn stats(&self) -> StorageStats {
         let core = &self.owner.core;
-        let space = core.space.found();
+        let space = core.space.data.space();
         StorageStats {
             available_bytes: space.available_bytes,
             total_bytes: space.total_bytes,
@@ -262,13 +274,16 @@ impl Owner {
         let guard = take_folder(&*disk, &dir, &[&wal_dir, &partitions])?;
         let checkpoint = recovery::open_checkpoint(&*disk, &dir, &wal_dir, &partitions)?;
         let storage_id = checkpoint.storage_id;
+        let wal_folder = WalFolder::open(&disk, &config, &checkpoint)?;
         let wal_files = Arc::new(WalFiles::new(
             disk.clone(),
-            wal_dir,
+            wal_folder.dir.clone(),
             config.wal_file_size_bytes,
         ));
+        let guard: LockGuard = Box::new((wal_folder, guard));
+        let budget = Arc::new(Budget::new(disk.clone()));
         let files = OpenFiles::new(
-            disk.clone(),
+            Arc::new(BudgetedDisk(budget.clone())),
             partitions.clone(),
             config.open_files_max,
             config.unsynced_files_max,
@@ -291,7 +306,7 @@ impl Owner {
             signals: Signals::default(),
             evictable: Evictable::default(),
             poison: poison.clone(),
-            space: SpaceWatch::new(disk.clone(), dir, config.reserve_bytes),
+            space: Folders::new(&disk, &config),
             counters: Counters::default(),
             damage: Arc::default(),
             has_announced_files: AtomicBool::new(false),
@@ -326,7 +341,7 @@ impl Owner {
             WalHooks {
                 on_growth: when_wal_grows(&core, &wal_files, config.wal_files_max),
                 on_synced: when_wal_is_synced(core.clone()),
-                on_written: when_wal_is_written(core.clone()),
+                on_written: when_wal_is_written(core.clone(), wal_files.clone(), budget.clone()),
             },
         );
         writer.open_first()?;
@@ -349,6 +364,7 @@ impl Owner {
             core,
             logs,
             wal_files: flusher.wal_files.clone(),
+            budget,
             stop_scrub: Arc::default(),
             stalled: Mutex::default(),
             storage_id,
@@ -451,8 +467,22 @@ fn when_wal_is_synced(core: Arc<Core>) -> Box<dyn Fn(u64) + Send> {
     })
 }
 
-fn when_wal_is_written(core: Arc<Core>) -> WalObserver {
-    Box::new(move |size_bytes, took| core.counters.wal_written(size_bytes, took))
+fn when_wal_is_written(core: Arc<Core>, files: Arc<WalFiles>, budget: Arc<Budget>) -> WalObserver {
+    Box::new(move |size_bytes, took| {
+        core.counters.wal_written(size_bytes, took);
+        // A simulation has no real time, and must not sleep.
+        if core.is_driven {
+            return;
+        }
+        let commit = Commit {
+            size_bytes,
+            took,
+            prewritten_bytes: core.prewriter.written_bytes(),
+            is_backed_up: core.memory.pinned() > core.memory.max_bytes / 8 * 7
+                || files.is_backed_up(),
+        };
+        budget.committed(Instant::now(), commit);
+    })
 }
 
 /// Accounts for a recovered log's memory, and queues a flush if enough of it is ready.

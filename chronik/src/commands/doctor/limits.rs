@@ -42,7 +42,7 @@ pub fn disk(subject: &str, disk: &Disk) -> Finding {
 
 pub fn fsync(subject: &str, mean_ms: f64) -> Finding {
     let advice = "Every acknowledgement waits for a sync. Use an SSD, keep other programs off the disk \
-        (`iostat -x 1`), and check the volume's limits for IOPS and throughput.";
+        (`iostat -x 1`), check the volume's limits for IOPS and throughput, or give the WAL its own disk (`wal-dir`).";
     let status = Status::of(mean_ms >= FSYNC_MS[0], mean_ms >= FSYNC_MS[1]);
     Finding::new(
         "fsync",

@@ -31,7 +31,8 @@ const INDENT: usize = 22;
 
 #[derive(Args)]
 pub struct Doctor {
-    /// Check this machine instead of a cluster, with this folder for a service's data. Writes a small temporary file.
+    /// Check this machine instead of a cluster, with this folder for a service's data or a broker's WAL. Writes a small
+    /// temporary file.
     #[arg(long, value_name = "FOLDER")]
     data_dir: Option<PathBuf>,
     /// Also save the cluster's state as a .tar.gz for a bug report. It has no records, users, passwords or keys.

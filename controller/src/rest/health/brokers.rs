@@ -13,15 +13,19 @@ use crate::rest::dto::{HealthProblem, ProblemKind};
 pub fn problems(survey: &Survey) -> Vec<HealthProblem> {
     let (mut full, mut stuck) = (Vec::new(), Vec::new());
     for (broker, report) in &survey.reports {
-        let disk = report.disk.unwrap_or_default();
-        if disk.is_full {
-            let (free, reserve) = (disk.available_bytes >> 20, disk.reserve_bytes >> 20);
-            full.push(format!(
-                "broker {broker} ({free} MiB free, reserve {reserve} MiB)"
-            ));
-        }
-        if disk.is_stuck {
-            stuck.push(format!("broker {broker}"));
+        for (of, disk) in [("", report.disk), ("WAL of ", report.wal_disk)] {
+            let disk = disk.unwrap_or_default();
+            if disk.is_full {
+                let (free, reserve) = (disk.available_bytes >> 20, disk.reserve_bytes >> 20);
+                full.push(format!(
+                    "{of}broker {broker} ({free} MiB free, reserve {reserve} MiB)"
+                ));
+            }
+            if disk.is_missing {
+                stuck.push(format!("{of}broker {broker} (its folder has vanished)"));
+            } else if disk.is_stuck {
+                stuck.push(format!("{of}broker {broker}"));
+            }
         }
     }
     let found = [

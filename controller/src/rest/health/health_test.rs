@@ -112,6 +112,11 @@ fn bad_disks_are_named_and_can_make_a_partition_offline() {
     check_reports(|all| all[1].disk = full, &[&named(2)]);
     let both = [&named(2), "disks whose writes hang: broker 3", OFFLINE];
     check_reports(|all| (all[1].disk, all[2].disk) = (full, stuck), &both);
+    let both = both.map(|problem| problem.replace(": broker", ": WAL of broker"));
+    check_reports(
+        |all| (all[1].wal_disk, all[2].wal_disk) = (full, stuck),
+        &[&both[0], &both[1], OFFLINE],
+    );
 }
 
 #[test]

@@ -127,15 +127,18 @@ impl Survey {
     }
 }
 
+/// That of the data folder and, if it has its own, that of the WAL.
+pub fn disks(report: &Report) -> impl Iterator<Item = &v1::DiskHealth> {
+    report.disk.iter().chain(&report.wal_disk)
+}
+
 fn writable(reports: &BTreeMap<BrokerId, Report>) -> HashSet<RaftGroupId> {
     let mut not_running = HashSet::new();
     let mut blocked = HashSet::new();
     for (broker, report) in reports {
         not_running.extend(report.not_running.iter().map(|group| (broker.0, *group)));
         // Followers take records until half of the reserve is used.
-        if report
-            .disk
-            .is_some_and(|disk| disk.is_stuck || disk.available_bytes < disk.reserve_bytes / 2)
+        if disks(report).any(|disk| disk.is_stuck || disk.available_bytes < disk.reserve_bytes / 2)
         {
             blocked.insert(broker.0);
         }
@@ -149,7 +152,7 @@ fn writable(reports: &BTreeMap<BrokerId, Report>) -> HashSet<RaftGroupId> {
     };
     let with_room = reports
         .values()
-        .filter(|report| !report.disk.is_some_and(|disk| disk.is_full));
+        .filter(|report| !disks(report).any(|disk| disk.is_full));
     let led = with_room.flat_map(|report| &report.led);
     led.filter(can_commit)
         .map(|led| RaftGroupId(led.raft_group_id))

@@ -20,7 +20,7 @@ use crate::error::{OpenError, StorageError};
 use crate::segment::Segment;
 use crate::wal::recovery::WalStart;
 
-const NAME: &str = "checkpoint";
+pub const NAME: &str = "checkpoint";
 const MAGIC: &[u8; 7] = b"CHRCHKP";
 /// The newest version that is read. Version 1 had no log start, no purge and plain segments only.
 pub const VERSION: u8 = 3;

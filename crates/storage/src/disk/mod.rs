@@ -6,6 +6,7 @@
 mod direct;
 pub mod faulty;
 mod huge_page;
+mod page_cache;
 mod real;
 
 use std::io::{self, IoSlice};
@@ -27,6 +28,13 @@ pub struct DiskSpace {
     /// Available to this process.
     pub available_bytes: u64,
     pub total_bytes: u64,
+}
+
+/// Whose reads are counted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Readers {
+    Thread,
+    Process,
 }
 
 /// Operations on names. A new name survives a crash only after `sync_dir` of its directory.
@@ -63,6 +71,10 @@ pub trait Disk: Send + Sync {
             total_bytes: u64::MAX,
         })
     }
+    /// Bytes that the caller has asked devices for so far. Includes read-ahead, but not hits in the page cache.
+    fn input_bytes(&self, _readers: Readers) -> u64 {
+        0
+    }
     /// `None` if another process holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Option<LockGuard>>;
 }
@@ -90,6 +102,12 @@ pub trait DiskFile: Send + Sync {
     fn sync_data(&self) -> io::Result<()>;
     /// Starts writing these bytes to the disk, without waiting. Errors show in `sync_data`.
     fn start_write_back(&self, _bytes: Range<u64>) {}
+    /// Whether all of these bytes are in the page cache.
+    fn is_cached(&self, _bytes: Range<u64>) -> bool {
+        true
+    }
+    /// Drops these bytes from the page cache, as far as they are on the disk.
+    fn evict(&self, _bytes: Range<u64>) {}
     fn size(&self) -> io::Result<u64>;
     fn set_size(&self, size: u64) -> io::Result<()>;
     /// Reserves space for writes up to `size`, without changing the file's size. Does nothing on a
@@ -115,6 +133,17 @@ pub fn read_full_at(
         }
     }
     Ok(done)
+}
+
+/// Starts to write back the pieces of a file that a write has filled. Otherwise an fsync sends all of them at once, and
+/// commits of the WAL wait behind that.
+pub(crate) fn write_back_filled(file: &dyn DiskFile, written: Range<u64>) {
+    /// Smaller pieces cost throughput when there are many partitions.
+    const PIECE_BYTES: u64 = 2 << 20;
+    let [from, to] = [written.start, written.end].map(|end| end - end % PIECE_BYTES);
+    if from < to {
+        file.start_write_back(from..to);
+    }
 }
 
 /// Reads a whole file.

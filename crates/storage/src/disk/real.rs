@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::direct::DirectFile;
-use super::{Disk, DiskFile, DiskSpace, LockGuard};
+use super::{Disk, DiskFile, DiskSpace, LockGuard, Readers, page_cache};
 
 /// Most parts that one `pwritev` takes on Linux.
 const PARTS_MAX: usize = 1024;
@@ -95,6 +95,10 @@ impl Disk for RealDisk {
             available_bytes: found.f_bavail.saturating_mul(block),
             total_bytes: found.f_blocks.saturating_mul(block),
         })
+    }
+
+    fn input_bytes(&self, readers: Readers) -> u64 {
+        page_cache::input_bytes(readers)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<LockGuard>> {
@@ -212,6 +216,14 @@ impl DiskFile for RealFile {
                 libc::SYNC_FILE_RANGE_WRITE,
             )
         };
+    }
+
+    fn is_cached(&self, bytes: Range<u64>) -> bool {
+        page_cache::has(&self.0, bytes)
+    }
+
+    fn evict(&self, bytes: Range<u64>) {
+        page_cache::evict(&self.0, bytes);
     }
 
     fn size(&self) -> io::Result<u64> {

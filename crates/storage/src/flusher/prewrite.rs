@@ -53,7 +53,7 @@ impl Flusher {
 
     /// The WAL would wait for room, and only this thread can make some.
     fn check_room_in_wal(&self, bytes: usize) -> Result<(), StorageError> {
-        let available_bytes = self.core.space.found().available_bytes;
+        let available_bytes = self.core.space.of_wal().space().available_bytes;
         let reserve_bytes = bytes as u64 + self.wal_files.unprepared_size_bytes();
         match available_bytes < reserve_bytes {
             true => Err(StorageError::Full {

@@ -165,7 +165,7 @@ impl Flusher {
 
     /// Free bytes beyond the reserve.
     fn room_for_wal(&self) -> u64 {
-        let found = self.core.space.found();
+        let found = self.core.space.of_wal().space();
         match self.disk.space(self.wal_files.dir()) {
             Ok(space) if !found.is_full => {
                 space.available_bytes.saturating_sub(found.reserve_bytes)

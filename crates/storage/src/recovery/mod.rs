@@ -101,7 +101,7 @@ pub fn recover(
     wal: &WalFiles,
     checkpoint: Checkpoint,
 ) -> Result<Recovered, OpenError> {
-    let disk = files.disk();
+    let disk = wal.disk();
     let mut replays = Replays::new(checkpoint.groups, config.segment_bytes);
     let mut apply = |number, frame: &Frame, record| replays.apply(number, frame, record);
     let position = recover_wal(disk, wal, checkpoint.storage_id, checkpoint.wal, &mut apply)?;

@@ -14,12 +14,9 @@ use super::indexer::Indexer;
 use super::open_files::OpenFiles;
 use super::sidecar::Place;
 use super::{FileKind, Segment, SegmentId, dir_of, marker_index, sidecar};
+use crate::disk::write_back_filled;
 use crate::entry::{LogEntry, Payload};
 use crate::error::{CANNOT_SYNC, StorageError};
-
-/// A file goes to the disk in pieces of this size as they fill. Otherwise a checkpoint syncs all of them at once, and
-/// commits of the WAL wait behind that. Smaller pieces cost throughput when there are many partitions.
-const WRITE_BACK_BYTES: u64 = 2 << 20;
 
 /// Appends to the segments of one log.
 pub struct Appender<'a> {
@@ -210,11 +207,7 @@ impl<'a> Appender<'a> {
                 file.set_size(0)?;
             }
             file.write_at(parts, position)?;
-            let ends = [position, position + size];
-            let [from, to] = ends.map(|end| end - end % WRITE_BACK_BYTES);
-            if from < to {
-                file.start_write_back(from..to);
-            }
+            write_back_filled(&*file, position..position + size);
             Ok(file)
         };
         let file = write().map_err(|e| self.failed(kind, e))?;

@@ -121,6 +121,11 @@ impl WalFiles {
         self.file_size_bytes.min(UNPREPARED_FILE_MAX_BYTES)
     }
 
+    /// Without the disk budget.
+    pub fn disk(&self) -> &Arc<dyn Disk> {
+        &self.disk
+    }
+
     pub fn dir(&self) -> &Path {
         &self.dir
     }

@@ -10,8 +10,10 @@
 
 mod end;
 pub mod files;
+pub mod folder;
 pub mod frame;
 mod lanes;
+pub mod owner;
 pub mod prewrite;
 pub mod queue;
 pub mod record;

@@ -5,6 +5,7 @@ mod level;
 mod mixed;
 mod old_gateway;
 mod phase;
+mod wal_folder;
 
 use std::path::PathBuf;
 use std::time::Duration;

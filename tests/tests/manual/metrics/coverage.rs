@@ -13,6 +13,7 @@ const TESTS: [(&str, &[&str]); 6] = [
             "tests/tests/it/budgets.rs",
             "tests/tests/it/metrics/brokers.rs",
             "tests/tests/it/tier/metrics.rs",
+            "tests/tests/long/upgrade/wal_folder.rs",
         ],
     ),
     (

@@ -3,7 +3,7 @@
 //! Invariant: a call during which the power fails may or may not have taken effect.
 
 use std::io::{self, IoSlice};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::{
@@ -120,18 +120,18 @@ impl Disk for FaultyDisk {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<LockGuard>> {
-        struct Unlock(FaultyDisk);
+        struct Unlock(FaultyDisk, PathBuf);
         impl Drop for Unlock {
             fn drop(&mut self) {
-                self.0.inner.lock().is_locked = false;
+                self.0.inner.lock().locked.remove(&self.1);
             }
         }
         let mut inner = self.inner.lock();
         inner.enter(Operation::Other, path, false)?;
-        if std::mem::replace(&mut inner.is_locked, true) {
+        if !inner.locked.insert(path.to_owned()) {
             return Ok(None);
         }
-        Ok(Some(Box::new(Unlock(self.clone()))))
+        Ok(Some(Box::new(Unlock(self.clone(), path.to_owned()))))
     }
 }
 

@@ -6,7 +6,7 @@
 
 mod calls;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -59,7 +59,7 @@ struct Inner {
     /// How many more changing calls succeed before the power fails.
     fuse: Option<usize>,
     has_power_failed: bool,
-    is_locked: bool,
+    locked: BTreeSet<PathBuf>,
     stalls_removals: bool,
     stalled_removals: usize,
     stalls_syncs_of: Option<&'static str>,

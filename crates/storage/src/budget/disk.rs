@@ -1,0 +1,309 @@
+//! A disk whose files pass the budget. Under a limit, their bytes go to and from the device in small, evenly spaced
+//! pieces, so that a commit finds at most a few of them in the device's queue.
+//!
+//! Invariant: pieces are only hints to the page cache. The read or fsync that follows is the same as without a limit,
+//! and reports the errors.
+
+use std::io::{self, IoSlice};
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::Budget;
+use super::dirty::Dirty;
+use crate::disk::{Disk, DiskFile, DiskSpace, LockGuard, Readers};
+
+/// A read up to this size, as of an index entry, pays afterwards. Asking the page cache would cost more than the read.
+const SMALL_READ_BYTES: u64 = 4 << 10;
+/// More input than this during a read is the kernel's own read-ahead.
+const KERNEL_READ_AHEAD_BYTES: u64 = 64 << 10;
+
+pub struct BudgetedDisk(pub Arc<Budget>);
+
+struct BudgetedFile {
+    file: Arc<dyn DiskFile>,
+    budget: Arc<Budget>,
+    dirty: Arc<Dirty>,
+}
+
+impl Disk for BudgetedDisk {
+    fn open(&self, path: &Path, create: bool) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::new(BudgetedFile {
+            file: self.0.disk.open(path, create)?,
+            budget: self.0.clone(),
+            dirty: self.0.dirty.of(path),
+        }))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.0.disk.rename(from, to)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.0.disk.remove_file(path)
+    }
+
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.0.disk.remove_dir(path)
+    }
+
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.0.disk.create_dir_all(path)
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
+        self.0.disk.list(dir)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.0.disk.sync_dir(dir)
+    }
+
+    fn file_size(&self, path: &Path) -> io::Result<Option<u64>> {
+        self.0.disk.file_size(path)
+    }
+
+    fn space(&self, dir: &Path) -> io::Result<DiskSpace> {
+        self.0.disk.space(dir)
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Option<LockGuard>> {
+        self.0.disk.lock(path)
+    }
+
+    fn input_bytes(&self, readers: Readers) -> u64 {
+        self.0.disk.input_bytes(readers)
+    }
+}
+
+impl BudgetedFile {
+    /// Without a limit, the rest is one piece.
+    fn pieces(&self, mut bytes: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+        std::iter::from_fn(move || {
+            let start = bytes.start;
+            let end = |size: u64| (start - start % size).saturating_add(size).min(bytes.end);
+            bytes.start = self.budget.piece_bytes().map_or(bytes.end, end);
+            (start < bytes.start).then_some(start..bytes.start)
+        })
+    }
+
+    /// Starts to read what is not in the page cache, and returns the span of that.
+    fn bring_in(&self, bytes: Range<u64>) -> Option<Range<u64>> {
+        if self.file.is_cached(bytes.clone()) {
+            return None;
+        }
+        let mut cold: Option<Range<u64>> = None;
+        for piece in self
+            .pieces(bytes)
+            .filter(|piece| !self.file.is_cached(piece.clone()))
+        {
+            cold.get_or_insert(piece.clone()).end = piece.end;
+            let size = piece.end - piece.start;
+            self.budget.wait_to_read(size);
+            let ((), input) = self.budget.with_input(|| self.file.read_ahead(piece));
+            // Another reader may have asked for the same bytes.
+            self.budget.refund(size.saturating_sub(input));
+        }
+        cold
+    }
+
+    fn read<T>(
+        &self,
+        size: usize,
+        position: u64,
+        stays_cached: bool,
+        read: impl FnOnce() -> T,
+    ) -> T {
+        if self.budget.piece_bytes().is_none() {
+            return read();
+        }
+        let end = position.saturating_add(size as u64);
+        let cold = (size as u64 > SMALL_READ_BYTES).then(|| self.bring_in(position..end));
+        let (result, input) = self.budget.with_input(read);
+        if input > 0 {
+            self.budget.wait_to_read(input);
+        }
+        if input > KERNEL_READ_AHEAD_BYTES {
+            // The kernel has marked a page ahead, and reading that would start its next burst. Pages can be dropped
+            // only when they have arrived, so wait out the turn.
+            self.budget.wait_to_read(0);
+            self.file.evict(end..end.saturating_add(2 * input));
+        }
+        if let Some(cold) = cold.flatten().filter(|_| !stays_cached) {
+            self.file.evict(cold);
+        }
+        result
+    }
+
+    /// Passes the written bytes below `end` through the budget.
+    fn write_back(&self, end: u64) {
+        let due = self.dirty.take_below(end);
+        for piece in due.into_iter().flat_map(|range| self.pieces(range)) {
+            self.budget.wait_to_write(piece.end - piece.start);
+            if self.budget.piece_bytes().is_some() {
+                self.file.start_write_back(piece);
+            }
+        }
+    }
+}
+
+impl DiskFile for BudgetedFile {
+    fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.read(buffer.len(), position, true, || {
+            self.file.read_at(buffer, position)
+        })
+    }
+
+    fn read_exact_at(&self, size: usize, position: u64) -> io::Result<Vec<u8>> {
+        self.read(size, position, true, || {
+            self.file.read_exact_at(size, position)
+        })
+    }
+
+    fn read_uncached_at(&self, size: usize, position: u64) -> io::Result<Vec<u8>> {
+        self.read(size, position, false, || {
+            self.file.read_uncached_at(size, position)
+        })
+    }
+
+    fn read_ahead(&self, bytes: Range<u64>) {
+        if self.budget.piece_bytes().is_some() {
+            self.bring_in(bytes);
+        } else {
+            self.file.read_ahead(bytes);
+        }
+    }
+
+    fn is_cached(&self, bytes: Range<u64>) -> bool {
+        self.file.is_cached(bytes)
+    }
+
+    fn evict(&self, bytes: Range<u64>) {
+        self.file.evict(bytes);
+    }
+
+    fn write_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<()> {
+        self.file.write_at(parts, position)?;
+        let end = position + parts.iter().map(|part| part.len() as u64).sum::<u64>();
+        self.dirty.add(position..end);
+        Ok(())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.write_back(u64::MAX);
+        self.file.sync_data()
+    }
+
+    fn start_write_back(&self, bytes: Range<u64>) {
+        self.write_back(bytes.end);
+        self.file.start_write_back(bytes);
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        self.file.size()
+    }
+
+    fn set_size(&self, size: u64) -> io::Result<()> {
+        self.file.set_size(size)
+    }
+
+    fn allocate(&self, size: u64) -> io::Result<()> {
+        self.file.allocate(size)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use parking_lot::Mutex;
+
+    use super::*;
+    use crate::budget::Commit;
+    use crate::disk::FaultyDisk;
+
+    const KIB: u64 = 1 << 10;
+
+    /// Records its hints, in KiB. Its first 128 KiB are in the page cache.
+    #[derive(Default)]
+    struct Hints(Mutex<Vec<String>>);
+
+    impl Hints {
+        fn add(&self, what: &str, bytes: Range<u64>) {
+            self.0
+                .lock()
+                .push(format!("{what} {}..{}", bytes.start / KIB, bytes.end / KIB));
+        }
+    }
+
+    impl DiskFile for Hints {
+        fn read_at(&self, buffer: &mut [u8], _: u64) -> io::Result<usize> {
+            Ok(buffer.len())
+        }
+        fn read_ahead(&self, bytes: Range<u64>) {
+            self.add("read", bytes);
+        }
+        fn is_cached(&self, bytes: Range<u64>) -> bool {
+            bytes.end <= 128 * KIB
+        }
+        fn evict(&self, bytes: Range<u64>) {
+            self.add("evict", bytes);
+        }
+        fn write_at(&self, _: &[IoSlice<'_>], _: u64) -> io::Result<()> {
+            Ok(())
+        }
+        fn start_write_back(&self, bytes: Range<u64>) {
+            self.add("write", bytes);
+        }
+        fn sync_data(&self) -> io::Result<()> {
+            Ok(())
+        }
+        fn size(&self) -> io::Result<u64> {
+            Ok(0)
+        }
+        fn set_size(&self, _: u64) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    fn hints_of(budget: &Arc<Budget>) -> String {
+        let hints = Arc::new(Hints::default());
+        let file = BudgetedFile {
+            file: hints.clone(),
+            budget: budget.clone(),
+            dirty: budget.dirty.of(Path::new("a")),
+        };
+        file.read_exact_at(128 << 10, 0).unwrap();
+        file.read_uncached_at(200 << 10, 0).unwrap();
+        file.read_ahead(256 * KIB..384 * KIB);
+        for position in [0, 50 * KIB, 512 * KIB] {
+            file.write_at(&[IoSlice::new(&[0; 50 << 10])], position)
+                .unwrap();
+        }
+        file.sync_data().unwrap();
+        file.sync_data().unwrap();
+        hints.0.lock().join(", ")
+    }
+
+    #[test]
+    fn only_under_a_limit_cold_reads_and_write_back_go_in_pieces() {
+        let budget = Arc::new(Budget::new(Arc::new(FaultyDisk::new())));
+        assert_eq!(hints_of(&budget), "read 256..384");
+        // A late commit beside much write-back. It ends in the future, so that the limit outlasts the test.
+        budget.wait_to_write(50 << 20);
+        let took = Duration::from_secs(7200);
+        let commit = Commit {
+            size_bytes: 1 << 20,
+            took,
+            prewritten_bytes: 0,
+            is_backed_up: false,
+        };
+        budget.committed(Instant::now() + took / 2, commit);
+        assert_eq!(
+            hints_of(&budget),
+            "read 128..192, read 192..200, evict 128..200, read 256..320, read 320..384, \
+             write 0..64, write 64..100, write 512..562"
+        );
+        assert_eq!(budget.stats().cuts, 1);
+    }
+}

@@ -1,0 +1,161 @@
+//! The disk budget, which puts commits first. All other work on segment files passes it: reads that miss the page
+//! cache, read-ahead and write-back, whether for consumers, copies, uploads, compaction or the scrub.
+//!
+//! Invariant: the budget only delays work, in the order of arrival. It never changes what is read, written or durable.
+
+mod dirty;
+mod disk;
+mod rate;
+
+pub use disk::BudgetedDisk;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use self::dirty::DirtyFiles;
+use self::rate::{Rate, Totals};
+use crate::disk::{Disk, Readers};
+
+/// Committed records may be deleted before they are written back, so their claim on the budget is bounded.
+const OWED_MAX_BYTES: u64 = 2 << 30;
+
+/// One per storage.
+pub struct Budget {
+    disk: Arc<dyn Disk>,
+    dirty: DirtyFiles,
+    /// Saves the lock while there is no limit.
+    may_be_limited: AtomicBool,
+    state: Mutex<State>,
+}
+
+struct State {
+    rate: Rate,
+    wal_bytes: u64,
+    written_back_bytes: u64,
+    /// Bytes that went through the WAL and are not written back yet.
+    owed_bytes: u64,
+    is_backed_up: bool,
+    waited: Duration,
+}
+
+/// A frame that the WAL has written and fsynced.
+pub struct Commit {
+    pub size_bytes: u64,
+    pub took: Duration,
+    /// Since the storage was opened.
+    pub prewritten_bytes: u64,
+    /// Appends will soon wait for write-back. Holding that back would not help commits.
+    pub is_backed_up: bool,
+}
+
+/// For metrics.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct BudgetStats {
+    /// `None`: no limit.
+    pub bytes_per_second: Option<u64>,
+    /// How often late commits have lowered the rate.
+    pub cuts: u64,
+    /// By all threads together.
+    pub waited: Duration,
+}
+
+impl Budget {
+    pub fn new(disk: Arc<dyn Disk>) -> Budget {
+        let totals = Totals {
+            background: disk.input_bytes(Readers::Process),
+            earned: 0,
+        };
+        Budget {
+            disk,
+            dirty: DirtyFiles::default(),
+            may_be_limited: AtomicBool::new(false),
+            state: Mutex::new(State {
+                rate: Rate::new(Instant::now(), totals),
+                wal_bytes: 0,
+                written_back_bytes: 0,
+                owed_bytes: 0,
+                is_backed_up: false,
+                waited: Duration::ZERO,
+            }),
+        }
+    }
+
+    pub fn committed(&self, now: Instant, commit: Commit) {
+        let state = &mut *self.state.lock();
+        state.wal_bytes += commit.size_bytes;
+        state.owed_bytes = (state.owed_bytes + commit.size_bytes).min(OWED_MAX_BYTES);
+        state.is_backed_up = commit.is_backed_up;
+        let totals = || Totals {
+            background: self.disk.input_bytes(Readers::Process) + state.written_back_bytes,
+            earned: 2 * state.wal_bytes + commit.prewritten_bytes,
+        };
+        state
+            .rate
+            .committed(now, commit.size_bytes, commit.took, totals);
+        let is_limited = state.rate.bytes_per_second(now).is_some();
+        self.may_be_limited.store(is_limited, Ordering::Relaxed);
+    }
+
+    pub fn stats(&self) -> BudgetStats {
+        let mut state = self.state.lock();
+        BudgetStats {
+            bytes_per_second: state
+                .rate
+                .bytes_per_second(Instant::now())
+                .map(|rate| rate as u64),
+            cuts: state.rate.cuts,
+            waited: state.waited,
+        }
+    }
+
+    /// How much should go to the disk at once. `None`: no limit.
+    fn piece_bytes(&self) -> Option<u64> {
+        if !self.may_be_limited.load(Ordering::Relaxed) {
+            return None;
+        }
+        self.state.lock().rate.piece_bytes(Instant::now())
+    }
+
+    fn wait_to_read(&self, bytes: u64) {
+        self.wait(|state| state.rate.book(Instant::now(), bytes, false));
+    }
+
+    fn refund(&self, bytes: u64) {
+        self.state.lock().rate.refund(bytes);
+    }
+
+    fn wait_to_write(&self, bytes: u64) {
+        self.wait(|state| {
+            let is_owed = state.owed_bytes > 0;
+            state.owed_bytes = state.owed_bytes.saturating_sub(bytes);
+            state.written_back_bytes += bytes;
+            if is_owed && state.is_backed_up {
+                return Duration::ZERO;
+            }
+            state.rate.book(Instant::now(), bytes, is_owed)
+        });
+    }
+
+    fn wait(&self, book: impl FnOnce(&mut State) -> Duration) {
+        let mut state = self.state.lock();
+        let time = book(&mut state);
+        state.waited += time;
+        drop(state);
+        crate::pace::rest(time);
+    }
+
+    /// Also returns how many bytes `work` has asked the device for.
+    fn with_input<T>(&self, work: impl FnOnce() -> T) -> (T, u64) {
+        let before = self.disk.input_bytes(Readers::Thread);
+        let result = work();
+        (
+            result,
+            self.disk
+                .input_bytes(Readers::Thread)
+                .saturating_sub(before),
+        )
+    }
+}

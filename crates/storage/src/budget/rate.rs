@@ -1,0 +1,246 @@
+//! Decides how many bytes per second the disk gets besides commits. No I/O, and time is an input.
+//!
+//! There is no limit until a commit is *late*: clearly slower than commits are while the disk has little else to do.
+//! Late commits lower the rate. Without them it rises, slowly at first, and at last the limit is lifted.
+//!
+//! Invariant: the rate never falls below a floor that covers writing back and reading what is committed. Commits that
+//! are slow even then become the new normal, so a disk that is slow for other reasons does not hold readers back.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+/// The rate changes at most once in this time.
+const ROUND: Duration = Duration::from_millis(50);
+/// Bytes per second that the floor has on top of what commits earn.
+const FLOOR_MIN: f64 = 8e6;
+/// A limit begins no lower than this many bytes per second.
+const FIRST_RATE_MIN: f64 = 64e6;
+/// What is left of the rate after a late round, and after each further one in a row.
+const CUTS: [f64; 2] = [0.9, 0.8];
+/// Growth in the first calm round, and its factor from one round to the next.
+const GROWTH: (f64, f64) = (0.004, 1.2);
+/// The longest time that the disk's queue gets to drain after a late commit.
+const PAUSE_MAX: Duration = Duration::from_millis(20);
+const LIFT_WITHOUT_COMMITS: Duration = Duration::from_secs(1);
+const LIFT_WITHOUT_LATE_COMMITS: Duration = Duration::from_secs(30);
+/// A piece takes about this long, so a commit may wait that much without being late.
+const PIECE_TIME: Duration = Duration::from_millis(1);
+const PIECE_STEP_BYTES: u64 = 64 << 10;
+const PIECE_MAX_BYTES: u64 = 2 << 20;
+/// The time that a commit may take for each byte of its own: 100 MB/s.
+const NANOS_PER_BYTE: u64 = 10;
+/// The part of the rate that write-back of committed records may take ahead of other work.
+const WRITE_BACK_SHARE: f64 = 0.75;
+const QUIET_ROUNDS_KEPT: usize = 64;
+const QUIET_ROUNDS_AGE_MAX: Duration = Duration::from_secs(300);
+/// Stands in for the usual time of a commit until one is known.
+const USUAL_DEFAULT: Duration = Duration::from_millis(3);
+
+/// Bytes since the storage was opened.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Totals {
+    /// Read from the disk, or written back to it.
+    pub background: u64,
+    /// The write-back that commits cause, and one read of their records.
+    pub earned: u64,
+}
+
+pub struct Rate {
+    limit: Option<Limit>,
+    floor: f64,
+    round: Round,
+    /// Bytes per second of background work in the round before, if they were above the floor.
+    busy_before: Option<f64>,
+    /// The slowest commit of each recent round with little background work.
+    quiet: VecDeque<(Instant, Duration)>,
+    /// Nine in ten of those took no longer.
+    usual: Duration,
+    committed_at: Instant,
+    pub cuts: u64,
+}
+
+/// Only a commit ends a round, so a slow commit is judged together with the work that it waited for.
+struct Round {
+    began: Instant,
+    totals: Totals,
+    slowest: Duration,
+}
+
+struct Limit {
+    bytes_per_second: f64,
+    growth: f64,
+    cut_at: Instant,
+    changed_at: Instant,
+    /// When the next piece may start.
+    free_at: Instant,
+    write_back_free_at: Instant,
+}
+
+impl Rate {
+    pub fn new(now: Instant, totals: Totals) -> Rate {
+        Rate {
+            limit: None,
+            floor: FLOOR_MIN,
+            round: Round::new(now, totals),
+            busy_before: None,
+            quiet: VecDeque::with_capacity(QUIET_ROUNDS_KEPT),
+            usual: USUAL_DEFAULT,
+            committed_at: now,
+            cuts: 0,
+        }
+    }
+
+    /// `None`: no limit.
+    pub fn bytes_per_second(&mut self, now: Instant) -> Option<f64> {
+        let is_idle = now - self.committed_at > LIFT_WITHOUT_COMMITS;
+        self.limit
+            .take_if(|limit| is_idle || now - limit.cut_at > LIFT_WITHOUT_LATE_COMMITS);
+        self.limit.as_ref().map(|limit| limit.bytes_per_second)
+    }
+
+    /// How much should go to the disk at once. `None`: no limit.
+    pub fn piece_bytes(&mut self, now: Instant) -> Option<u64> {
+        let bytes = (self.bytes_per_second(now)? * PIECE_TIME.as_secs_f64()) as u64;
+        Some(
+            (bytes + PIECE_STEP_BYTES / 2).clamp(PIECE_STEP_BYTES, PIECE_MAX_BYTES)
+                / PIECE_STEP_BYTES
+                * PIECE_STEP_BYTES,
+        )
+    }
+
+    /// Books the next free turn, and returns the time until it. Work that `goes_ahead` delays the later turns instead.
+    pub fn book(&mut self, now: Instant, bytes: u64, goes_ahead: bool) -> Duration {
+        let Some(limit) = &mut self.limit else {
+            return Duration::ZERO;
+        };
+        let takes = limit.time_of(bytes);
+        // A thread that woke up late may make up for one piece.
+        let earliest = now.checked_sub(PIECE_TIME).unwrap_or(now);
+        let mut turn = limit.free_at.max(earliest);
+        limit.free_at = turn + takes;
+        if goes_ahead {
+            turn = limit.write_back_free_at.max(earliest);
+            limit.write_back_free_at = turn + takes.div_f64(WRITE_BACK_SHARE);
+        }
+        // Only a rate that holds something back has been tried out.
+        if turn > now && now - limit.changed_at >= ROUND {
+            limit.bytes_per_second *= 1.0 + limit.growth;
+            limit.growth = (limit.growth * GROWTH.1).min(0.25);
+            limit.changed_at = now;
+        }
+        turn - now
+    }
+
+    /// Gives back bytes that were booked and did not go to the disk.
+    pub fn refund(&mut self, bytes: u64) {
+        if let Some(limit) = &mut self.limit {
+            limit.free_at = limit
+                .free_at
+                .checked_sub(limit.time_of(bytes))
+                .unwrap_or(limit.free_at);
+        }
+    }
+
+    /// Reports a commit that ended `now`. Asks for the totals only at the end of a round.
+    pub fn committed(
+        &mut self,
+        now: Instant,
+        size_bytes: u64,
+        took: Duration,
+        totals: impl FnOnce() -> Totals,
+    ) {
+        let is_alone = now - self.committed_at > took + LIFT_WITHOUT_COMMITS;
+        self.committed_at = now;
+        let took = took.saturating_sub(Duration::from_nanos(size_bytes * NANOS_PER_BYTE));
+        self.round.slowest = self.round.slowest.max(took);
+        if self.is_late(took)
+            && self.busy_before.is_some()
+            && let Some(limit) = &mut self.limit
+        {
+            limit.free_at = limit.free_at.max(now) + ((took - self.usual) / 2).min(PAUSE_MAX);
+        }
+        if now - self.round.began >= ROUND {
+            self.end_round(now, totals());
+        }
+        if is_alone {
+            self.limit = None;
+        }
+    }
+
+    fn is_late(&self, took: Duration) -> bool {
+        took > self.usual * 3 / 2 + PIECE_TIME
+    }
+
+    fn end_round(&mut self, now: Instant, totals: Totals) {
+        let round = std::mem::replace(&mut self.round, Round::new(now, totals));
+        // After a long round, the work may all have been at its end.
+        let seconds = (now - round.began).as_secs_f64().min(1.0);
+        let floor = FLOOR_MIN + (totals.earned - round.totals.earned) as f64 / seconds;
+        self.floor += (floor - self.floor) * seconds;
+        let background = totals.background.saturating_sub(round.totals.background) as f64 / seconds;
+        let busy = Some(background).filter(|rate| *rate > 1.5 * self.floor.max(floor));
+        let before = std::mem::replace(&mut self.busy_before, busy);
+        match busy.or(before) {
+            Some(rate) if self.is_late(round.slowest) => self.cut(now, rate),
+            Some(_) => {}
+            None => self.quiet.push_back((now, round.slowest)),
+        }
+        if let Some(limit) = &mut self.limit {
+            limit.bytes_per_second = limit.bytes_per_second.max(self.floor);
+        }
+        self.update_usual(now);
+    }
+
+    fn cut(&mut self, now: Instant, observed: f64) {
+        self.cuts += 1;
+        let limit = self.limit.get_or_insert(Limit {
+            bytes_per_second: observed.max(FIRST_RATE_MIN),
+            growth: GROWTH.0,
+            cut_at: now,
+            changed_at: now,
+            free_at: now,
+            write_back_free_at: now,
+        });
+        let is_in_a_row = now - limit.cut_at < 2 * ROUND;
+        // A rate far above what the disk delivered would take many cuts to have any effect.
+        let rate = limit
+            .bytes_per_second
+            .min((2.0 * observed).max(limit.bytes_per_second / 2.0));
+        limit.bytes_per_second = rate * CUTS[usize::from(is_in_a_row)];
+        (limit.growth, limit.cut_at, limit.changed_at) = (GROWTH.0, now, now);
+    }
+
+    fn update_usual(&mut self, now: Instant) {
+        self.quiet
+            .retain(|(at, _)| now - *at < QUIET_ROUNDS_AGE_MAX);
+        let mut times = [USUAL_DEFAULT; QUIET_ROUNDS_KEPT];
+        for (time, (_, slowest)) in times.iter_mut().zip(&self.quiet) {
+            *time = *slowest;
+        }
+        let count = self.quiet.len().max(1);
+        self.usual = *times[..count].select_nth_unstable((count - 1) * 9 / 10).1;
+        if count == QUIET_ROUNDS_KEPT {
+            self.quiet.pop_front();
+        }
+    }
+}
+
+impl Round {
+    fn new(began: Instant, totals: Totals) -> Round {
+        Round {
+            began,
+            totals,
+            slowest: Duration::ZERO,
+        }
+    }
+}
+
+impl Limit {
+    fn time_of(&self, bytes: u64) -> Duration {
+        Duration::from_secs_f64(bytes as f64 / self.bytes_per_second)
+    }
+}
+
+#[cfg(test)]
+#[path = "rate_test.rs"]
+mod tests;

@@ -1,0 +1,159 @@
+//! The data folder and, if it has its own, the folder of the WAL: their free space, and whether they still answer.
+//!
+//! Invariant: records are accepted only while both folders exist and have room.
+
+use std::io::{self, IoSlice};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use crate::config::StorageConfig;
+use crate::disk::Disk;
+use crate::error::StorageError;
+use crate::space::{FreeSpace, SpaceWatch};
+use crate::wal::WalProgress;
+use crate::wal::owner::OWNER;
+
+/// The folders of one storage. Cheap to clone.
+#[derive(Clone)]
+pub struct Folders {
+    pub data: Arc<Folder>,
+    /// `None` if the WAL is in the data folder.
+    pub wal: Option<Arc<Folder>>,
+}
+
+/// One of the [`Folders`].
+pub struct Folder {
+    disk: Arc<dyn Disk>,
+    /// A file that the folder always has.
+    landmark: PathBuf,
+    /// A file for trying out the disk, if commits do not show that it works.
+    scratch: Option<PathBuf>,
+    space: SpaceWatch,
+    is_missing: AtomicBool,
+    is_stuck: AtomicBool,
+    /// Odd while a probe runs.
+    probe_steps: AtomicU64,
+}
+
+impl Folders {
+    pub(crate) fn new(disk: &Arc<dyn Disk>, config: &StorageConfig) -> Folders {
+        let folder = |dir: &Path, landmark: &str, scratch, reserve| {
+            Arc::new(Folder {
+                disk: disk.clone(),
+                landmark: dir.join(landmark),
+                scratch,
+                space: SpaceWatch::new(disk.clone(), dir.to_owned(), reserve),
+                is_missing: AtomicBool::new(false),
+                is_stuck: AtomicBool::new(false),
+                probe_steps: AtomicU64::new(0),
+            })
+        };
+        let wal_dir = config.wal_dir.as_deref();
+        let scratch = wal_dir.map(|_| config.dir.join("probe"));
+        Folders {
+            data: folder(
+                &config.dir,
+                crate::checkpoint::NAME,
+                scratch,
+                config.reserve_bytes,
+            ),
+            wal: wal_dir.map(|dir| folder(dir, OWNER, None, Some(config.wal_file_size_bytes))),
+        }
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Arc<Folder>> {
+        std::iter::once(&self.data).chain(&self.wal)
+    }
+
+    /// The folder that has the WAL.
+    pub fn of_wal(&self) -> &Folder {
+        self.wal.as_ref().unwrap_or(&self.data)
+    }
+
+    /// See [`SpaceWatch::check`].
+    pub(crate) fn check(&self, new_bytes: usize) -> Result<(), StorageError> {
+        self.all()
+            .try_for_each(|folder| folder.present()?.check(new_bytes))
+    }
+
+    /// See [`SpaceWatch::check_reserve`].
+    pub(crate) fn check_reserve(&self, new_bytes: usize) -> Result<(), StorageError> {
+        self.all()
+            .try_for_each(|folder| folder.present()?.check_reserve(new_bytes))
+    }
+
+    /// A write failed for lack of room.
+    pub(crate) fn found_no_room(&self) {
+        let full_wal = self.wal.as_ref().filter(|wal| wal.space().is_full);
+        full_wal.unwrap_or(&self.data).space.found_no_room();
+    }
+}
+
+impl Folder {
+    /// At most 100 ms old.
+    pub fn space(&self) -> FreeSpace {
+        self.space.found()
+    }
+
+    /// Whether the last probe found the folder deleted, renamed or unmounted.
+    pub fn is_missing(&self) -> bool {
+        self.is_missing.load(Ordering::Relaxed)
+    }
+
+    pub fn is_stuck(&self) -> bool {
+        self.is_stuck.load(Ordering::Relaxed)
+    }
+
+    /// Records what the owner of the storage has concluded from its progress.
+    pub fn set_stuck(&self, is_stuck: bool) {
+        self.is_stuck.store(is_stuck, Ordering::Relaxed);
+    }
+
+    /// Checks that the folder is still there and, with `writes`, that its disk completes a write. Blocks for as long
+    /// as the disk does. Run one at a time.
+    pub fn probe(&self, writes: bool) {
+        self.probe_steps.fetch_add(1, Ordering::Relaxed);
+        let is_missing = !matches!(self.disk.file_size(&self.landmark), Ok(Some(_)));
+        if self.is_missing.swap(is_missing, Ordering::Relaxed) != is_missing {
+            let file = self.landmark.display();
+            if is_missing {
+                tracing::error!(%file, "a folder has vanished: records are refused; check its disk and its mount");
+            } else {
+                tracing::info!(%file, "a vanished folder is back");
+            }
+        }
+        if let Some(scratch) = self.scratch.as_ref().filter(|_| writes && !is_missing)
+            && let Err(error) = self.write(scratch)
+        {
+            // Only its time matters. Writes of records report their own errors.
+            tracing::debug!(%error, "cannot probe the disk of the data folder");
+        }
+        self.probe_steps.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Two readings show whether a probe hangs.
+    pub fn probe_progress(&self) -> WalProgress {
+        let steps = self.probe_steps.load(Ordering::Relaxed);
+        WalProgress {
+            oldest_write: steps,
+            has_work: steps % 2 == 1,
+        }
+    }
+
+    fn write(&self, path: &Path) -> io::Result<()> {
+        let file = self.disk.open(path, true)?;
+        file.write_at(&[IoSlice::new(b"\n")], 0)?;
+        file.sync_data()
+    }
+
+    fn present(&self) -> Result<&SpaceWatch, StorageError> {
+        if self.is_missing() {
+            return Err(StorageError::Full {
+                available_bytes: 0,
+                reserve_bytes: 0,
+            });
+        }
+        Ok(&self.space)
+    }
+}

@@ -1,0 +1,368 @@
+//! Finds the folder of the WAL at a start, and moves the WAL if `wal-dir` has changed.
+//!
+//! While the WAL has a folder of its own, `wal/` holds only a pointer to it, and `wal-owner` there has the same ids.
+//!
+//! ```text
+//! a move                                            after a crash
+//! 1. note both folders in `wal-move`                the WAL is in the old folder, and the new one is cleared
+//! 2. write `wal-owner`, copy and fsync the files    as in 1
+//! 3. replace or remove the pointer                  the WAL is in the new folder, and the old one is cleared
+//! 4. clear the old folder, remove `wal-move`        as in 3
+//! ```
+//!
+//! Invariant: the pointer alone says where the WAL is. Files are removed only from a folder that `wal-move` names.
+
+use std::io::{self, ErrorKind, IoSlice};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::files::{PREPARING, WalFiles, sequence_of};
+use super::owner::{OWNER, Owner};
+use super::{WalEnd, recovery};
+use crate::checkpoint::Checkpoint;
+use crate::config::StorageConfig;
+use crate::disk::{Disk, LockGuard, read_all, replace_file};
+use crate::error::OpenError;
+
+/// Named like a WAL file far ahead. Release 0.1 misses the files before it, and so does not start without the WAL.
+const POINTER: &str = "09999999999999999999.wal";
+const MOVE: &str = "wal-move";
+const LOCK: &str = "wal-lock";
+/// An operator creates this file to start with a WAL that lacks its end.
+const ACCEPT_LOSS: &str = "accept-loss";
+const COPY_PIECE_BYTES: u64 = 1 << 20;
+/// Files that a disk must hold besides `wal_files_max`: those that await a checkpoint, spares, and the reserve.
+const EXTRA_FILES: u64 = 8;
+const IF_LOST: &str =
+    "If the WAL is lost, set the data folder aside (never delete it) and start with empty folders";
+
+/// The folder that has the WAL.
+pub struct WalFolder {
+    pub dir: PathBuf,
+    /// `None` in the data folder.
+    owner: Option<Owner>,
+    _lock: Option<LockGuard>,
+}
+
+struct Start<'a> {
+    disk: &'a Arc<dyn Disk>,
+    config: &'a StorageConfig,
+    checkpoint: &'a Checkpoint,
+    /// `wal/` in the data folder.
+    inside: PathBuf,
+}
+
+impl WalFolder {
+    /// Afterwards the WAL is where the config wants it. The data folder must be locked.
+    pub fn open(
+        disk: &Arc<dyn Disk>,
+        config: &StorageConfig,
+        checkpoint: &Checkpoint,
+    ) -> Result<WalFolder, OpenError> {
+        let start = Start {
+            disk,
+            config,
+            checkpoint,
+            inside: config.dir.join("wal"),
+        };
+        let absolute = |dir: &PathBuf| {
+            std::path::absolute(dir).map_err(|e| OpenError::io("cannot use", dir, e))
+        };
+        let wanted = config.wal_dir.as_ref().map(absolute).transpose()?;
+        if let Some(dir) = &wanted
+            && dir.starts_with(absolute(&config.dir)?)
+        {
+            return Err(refusal(
+                dir,
+                "is among the broker's other files: set wal-dir to a folder on another disk",
+            ));
+        }
+        let found = start.find(wanted.as_deref())?;
+        start.end_move(&found)?;
+        if found.owner.as_ref().map(|owner| &owner.dir) == wanted.as_ref() {
+            return Ok(found);
+        }
+        let moved = start.move_to(&found, wanted)?;
+        start.end_move(&moved)?;
+        tracing::info!(from = %found.dir.display(), to = %moved.dir.display(), "moved the WAL");
+        Ok(moved)
+    }
+}
+
+impl Start<'_> {
+    fn find(&self, wanted: Option<&Path>) -> Result<WalFolder, OpenError> {
+        let Some(pointer) = self.read_owner(&self.inside.join(POINTER))? else {
+            return self.take(None);
+        };
+        // The disk may be mounted elsewhere now.
+        let dir = match wanted {
+            Some(dir) if self.is_owned(dir, &pointer)? => dir,
+            _ => &pointer.dir,
+        };
+        match self.read_owner(&dir.join(OWNER))? {
+            Some(owner) if owner.folder_id == pointer.folder_id => {}
+            Some(other) => return Err(self.not_ours(dir, &other, IF_LOST)),
+            None => {
+                let why = "should have this broker's WAL, but is empty or missing: mount its disk, or set wal-dir to \
+                           where its files are now";
+                return Err(refusal(dir, format!("{why}. {IF_LOST}")));
+            }
+        }
+        let found = self.take(Some(Owner {
+            dir: dir.to_owned(),
+            ..pointer
+        }))?;
+        self.check_current(dir)?;
+        if dir != pointer.dir {
+            self.point_to(&found)?;
+        }
+        Ok(found)
+    }
+
+    fn take(&self, owner: Option<Owner>) -> Result<WalFolder, OpenError> {
+        let dir = owner
+            .as_ref()
+            .map_or(&self.inside, |owner| &owner.dir)
+            .clone();
+        let lock = |_| match self.disk.lock(&dir.join(LOCK)) {
+            Ok(lock) => lock.ok_or_else(|| OpenError::Locked { dir: dir.clone() }),
+            Err(error) if error.kind() == ErrorKind::NotFound => Err(refusal(
+                &dir,
+                "does not exist: mount its disk, and create the folder for the broker's user",
+            )),
+            Err(error) => Err(refusal(
+                &dir,
+                format!(
+                    "cannot be written ({error}): check its owner, and ReadWritePaths of a systemd unit"
+                ),
+            )),
+        };
+        let _lock = owner.as_ref().map(lock).transpose()?;
+        Ok(WalFolder { dir, owner, _lock })
+    }
+
+    /// Refuses a WAL that lacks confirmed frames. Recovery would give them up for good, but the right disk may exist.
+    fn check_current(&self, dir: &Path) -> Result<(), OpenError> {
+        let id = self.checkpoint.storage_id;
+        let files = WalFiles::new(
+            self.disk.clone(),
+            dir.to_owned(),
+            self.config.wal_file_size_bytes,
+        );
+        let found = match recovery::recover(
+            self.disk,
+            &files,
+            id,
+            self.checkpoint.wal,
+            &mut |_, _, _| {},
+        ) {
+            Err(OpenError::Corrupt {
+                file,
+                position,
+                why,
+            }) => {
+                let why = format!(
+                    "is damaged, or it or the data folder is an older copy ({} at byte {position}: {why}): mount the \
+                     current disks. {IF_LOST}",
+                    file.display()
+                );
+                return Err(refusal(dir, why));
+            }
+            found => found?,
+        };
+        let confirmed = WalEnd::new(self.disk.clone(), &self.config.dir, id).read();
+        let is_accepted = self.remove(dir, ACCEPT_LOSS)?;
+        if confirmed.is_some_and(|next| next > found.next_frame) && !is_accepted {
+            let why = format!(
+                "lacks the last confirmed writes, so it is an older copy or damaged: mount the current disk. If there \
+                 is none, create the file {ACCEPT_LOSS} in it, and the other replicas refill this broker"
+            );
+            return Err(refusal(dir, why));
+        }
+        Ok(())
+    }
+
+    fn move_to(&self, from: &WalFolder, wanted: Option<PathBuf>) -> Result<WalFolder, OpenError> {
+        let disk = &**self.disk;
+        let to = self.take(wanted.map(|dir| Owner {
+            storage_id: self.checkpoint.storage_id,
+            folder_id: Uuid::new_v4(),
+            dir,
+        }))?;
+        self.check_target(&to)?;
+        let both =
+            [from, &to].map(|folder| folder.owner.as_ref().map(Owner::encode).unwrap_or_default());
+        replace_file(disk, &self.config.dir, MOVE, &both.join(&0))?;
+        if let Some(owner) = &to.owner {
+            replace_file(disk, &to.dir, OWNER, &owner.encode())?;
+        }
+        for name in self.wal_files(&from.dir)? {
+            if sequence_of(&name).is_some_and(|sequence| sequence >= self.checkpoint.wal.sequence) {
+                let target = to.dir.join(&name);
+                let copied = copy(disk, &from.dir.join(&name), &target);
+                copied.map_err(|e| {
+                    OpenError::io("the WAL stays where it is: cannot copy it to", &target, e)
+                })?;
+            }
+        }
+        self.sync(&to.dir)?;
+        self.point_to(&to)?;
+        Ok(to)
+    }
+
+    fn check_target(&self, to: &WalFolder) -> Result<(), OpenError> {
+        let dir = &to.dir;
+        let advice = "If both are right, as after the loss of the data disk, move the files out of the WAL folder";
+        if let Some(other) = self.read_owner(&dir.join(OWNER))? {
+            return Err(self.not_ours(dir, &other, advice));
+        }
+        if !self.wal_files(dir)?.is_empty() {
+            return Err(refusal(
+                dir,
+                format!("has files of another WAL: check data-dir and wal-dir. {advice}"),
+            ));
+        }
+        let space = self
+            .disk
+            .space(dir)
+            .map_err(|e| OpenError::io("cannot use", dir, e))?;
+        let files = EXTRA_FILES.saturating_add(self.config.wal_files_max as u64);
+        let needed = self.config.wal_file_size_bytes.saturating_mul(files);
+        if to.owner.is_some() && space.available_bytes < needed {
+            let (free, needed) = (space.available_bytes >> 20, needed >> 20);
+            return Err(refusal(
+                dir,
+                format!("has {free} MiB free, and needs {needed} MiB: use a larger disk"),
+            ));
+        }
+        Ok(())
+    }
+
+    fn point_to(&self, folder: &WalFolder) -> Result<(), OpenError> {
+        match &folder.owner {
+            Some(owner) => Ok(replace_file(
+                &**self.disk,
+                &self.inside,
+                POINTER,
+                &owner.encode(),
+            )?),
+            None => self.remove(&self.inside, POINTER).map(drop),
+        }
+    }
+
+    /// Clears the other folder of the last move, whether that move was completed or not.
+    fn end_move(&self, current: &WalFolder) -> Result<(), OpenError> {
+        let Some(both) = self.read(&self.config.dir.join(MOVE))? else {
+            return Ok(());
+        };
+        // After a kill, the change of the pointer may not be durable yet.
+        self.sync(&self.inside)?;
+        let current_id = current.owner.as_ref().map(|owner| owner.folder_id);
+        if current_id.is_some() {
+            self.clear(&self.inside)?;
+        }
+        for other in both.split(|byte| *byte == 0).filter_map(Owner::decode) {
+            // A disk that failed during the move must not keep the broker from starting without it.
+            if Some(other.folder_id) != current_id
+                && self.is_owned(&other.dir, &other).unwrap_or(false)
+                && let Err(error) = self.clear(&other.dir)
+            {
+                tracing::warn!(%error, "cannot clear a folder that the WAL does not use");
+            }
+        }
+        self.remove(&self.config.dir, MOVE).map(drop)
+    }
+
+    fn clear(&self, dir: &Path) -> Result<(), OpenError> {
+        let names = self.wal_files(dir)?;
+        let mut names = names.iter().map(String::as_str).chain([OWNER, LOCK]);
+        names.try_for_each(|name| self.remove(dir, name).map(drop))
+    }
+
+    fn not_ours(&self, dir: &Path, found: &Owner, advice: &str) -> OpenError {
+        let what = if found.storage_id == self.checkpoint.storage_id {
+            "is from another time than the data folder"
+        } else {
+            "belongs to another data folder"
+        };
+        refusal(
+            dir,
+            format!("{what}: check data-dir, wal-dir and the disks mounted there. {advice}"),
+        )
+    }
+
+    fn is_owned(&self, dir: &Path, owner: &Owner) -> Result<bool, OpenError> {
+        let found = self.read_owner(&dir.join(OWNER))?;
+        Ok(found.is_some_and(|found| found.folder_id == owner.folder_id))
+    }
+
+    fn read_owner(&self, path: &Path) -> Result<Option<Owner>, OpenError> {
+        let damaged = || OpenError::Corrupt {
+            file: path.to_owned(),
+            position: 0,
+            why: "it does not name a WAL folder".to_owned(),
+        };
+        self.read(path)?
+            .map(|bytes| Owner::decode(&bytes).ok_or_else(damaged))
+            .transpose()
+    }
+
+    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, OpenError> {
+        match read_all(&**self.disk, path) {
+            Ok(bytes) => Ok(Some(bytes)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(OpenError::io(
+                "cannot open for reading and writing",
+                path,
+                error,
+            )),
+        }
+    }
+
+    fn wal_files(&self, dir: &Path) -> Result<Vec<String>, OpenError> {
+        let mut names = self
+            .disk
+            .list(dir)
+            .map_err(|e| OpenError::io("cannot list", dir, e))?;
+        names.retain(|name| {
+            name.starts_with("spare-") || name == PREPARING || sequence_of(name).is_some()
+        });
+        names.retain(|name| name != POINTER);
+        Ok(names)
+    }
+
+    /// Removes a file durably, and returns whether it was there.
+    fn remove(&self, dir: &Path, name: &str) -> Result<bool, OpenError> {
+        match self.disk.remove_file(&dir.join(name)) {
+            Ok(()) => self.sync(dir).map(|()| true),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+            Err(error) => Err(OpenError::io("cannot remove", &dir.join(name), error)),
+        }
+    }
+
+    fn sync(&self, dir: &Path) -> Result<(), OpenError> {
+        self.disk
+            .sync_dir(dir)
+            .map_err(|e| OpenError::io("cannot sync", dir, e))
+    }
+}
+
+fn copy(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
+    let (from, to) = (disk.open(from, false)?, disk.open(to, true)?);
+    let size = from.size()?;
+    for position in (0..size).step_by(COPY_PIECE_BYTES as usize) {
+        let bytes =
+            from.read_exact_at((size - position).min(COPY_PIECE_BYTES) as usize, position)?;
+        to.write_at(&[IoSlice::new(&bytes)], position)?;
+    }
+    to.sync_data()
+}
+
+fn refusal(dir: &Path, why: impl Into<String>) -> OpenError {
+    OpenError::WalFolder {
+        dir: dir.to_owned(),
+        why: why.into(),
+    }
+}
