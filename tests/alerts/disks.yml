@@ -18,6 +18,21 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'chronik_broker_wal_disk_free_bytes{instance="b1"}', values: 60x4 40x19 60x9 }
+      - { series: 'chronik_broker_wal_disk_reserved_bytes{instance="b1"}', values: 50x200 }
+    alert_rule_test:
+      - { alertname: ChronikDiskFull, eval_time: 5m }
+      - alertname: ChronikDiskFull
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: b1 }
+            exp_annotations:
+              summary: "The disk of b1 is full."
+              runbook: docs/runbooks.md#chronikdiskfull
+      - { alertname: ChronikDiskFull, eval_time: 25m }
+
+  - interval: 1m
+    input_series:
       - { series: 'chronik_broker_disk_free_bytes{instance="b1"}', values: 160x4 140x19 160x9 }
       - { series: 'chronik_broker_disk_size_bytes{instance="b1"}', values: 1000x40 }
     alert_rule_test:

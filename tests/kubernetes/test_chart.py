@@ -19,7 +19,7 @@ EVERYTHING = {
     "bucket": {"url": "s3://records/a", "endpoint": "http://127.0.0.1:9", "region": "a", "credentialsSecret": "s3"},
     "traces": {"endpoint": "http://127.0.0.1:9", "sampleRatio": 1},
     "monitoring": {"podMonitors": ON | {"labels": {"release": "a"}}, "alerts": ON, "dashboards": ON},
-    "broker": {"config": {"storage": {"reserve-bytes": 10_000_000_000}}},
+    "broker": {"config": {"storage": {"reserve-bytes": 10_000_000_000}}, "walStorage": {"size": "8Gi"}},
     "gateway": {"config": {"auto-create-topics-enable": False, "security": {"denied-users": ['a "b" \\ <ü>: #\n']}}},
 }
 DEFAULT, FULL = render({}), render(EVERYTHING)
@@ -190,6 +190,15 @@ class Chart(unittest.TestCase):
         self.assertEqual([port["port"] for one in balancers for port in one["ports"]], [443])
         self.assertIn("kafka.example.test:443", config(FULL, "gateway"))
         self.assertNotIn("cluster.local", json.dumps(FULL))
+
+    def test_the_wal_gets_a_volume_and_leaves_it_while_it_is_mounted(self) -> None:
+        vacated = render({"broker": {"walStorage": {"size": "8Gi", "vacate": True}}})
+        for objects, has_volume, is_used in ((DEFAULT, False, False), (FULL, True, True), (vacated, True, False)):
+            claims = [claim["metadata"]["name"] for claim in workload(objects, "broker")["volumeClaimTemplates"]]
+            self.assertEqual(claims, ["data", "wal"] if has_volume else ["data"])
+            mounts = pod(objects, "broker")["containers"][0]["volumeMounts"]
+            self.assertEqual({"name": "wal", "mountPath": "/wal"} in mounts, has_volume)
+            self.assertEqual("wal-dir" in config(objects, "broker"), is_used)
 
     def test_pods_and_claims_can_be_adjusted(self) -> None:
         placement = {"nodeSelector": {"a": "1"}, "tolerations": [{"operator": "Exists"}], "priorityClassName": "high"}

@@ -50,6 +50,8 @@ broker:
     limits: { memory: 2Gi }
   # Kubernetes allows no change of these after the installation. className: null is the default class, "" is none.
   storage: { size: 100Gi, className: null, labels: {}, annotations: {} }
+  # With a size, such as 8Gi, the WAL gets a volume of its own. vacate moves it back, before that volume is removed.
+  walStorage: { size: "", className: null, labels: {}, annotations: {}, vacate: false }
   # How long a terminating pod keeps serving while the cluster cannot do without it. 0: no check.
   stopCheckSeconds: 60
   # hard: never two on one node. soft: only if there is no other node. none: no rule.

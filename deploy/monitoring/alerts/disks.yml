@@ -3,7 +3,9 @@ groups:
   - name: chronik-disks
     rules:
       - alert: ChronikDiskFull
-        expr: chronik_broker_disk_free_bytes < chronik_broker_disk_reserved_bytes
+        expr: |
+          chronik_broker_disk_free_bytes < chronik_broker_disk_reserved_bytes
+          or chronik_broker_wal_disk_free_bytes < chronik_broker_wal_disk_reserved_bytes
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -13,6 +15,7 @@ groups:
       - alert: ChronikDiskLow
         expr: |
           chronik_broker_disk_free_bytes / chronik_broker_disk_size_bytes < 0.15
+          or chronik_broker_wal_disk_free_bytes / chronik_broker_wal_disk_size_bytes < 0.15
           or chronik_controller_disk_free_bytes / chronik_controller_disk_size_bytes < 0.15
         for: 10m
         labels: { severity: warning }

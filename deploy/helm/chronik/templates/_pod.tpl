@@ -133,6 +133,9 @@ lifecycle:
 {{- $ := first . }}{{ $role := last . -}}
 volumeMounts:
   - { name: data, mountPath: /data }
+  {{- if ((get $.Values $role).walStorage).size }}
+  - { name: wal, mountPath: /wal }
+  {{- end }}
   - { name: config, mountPath: /etc/chronik/config, readOnly: true }
   {{- if $.Values.security.enabled }}
   {{- include "chronik.secretMounts" $ | nindent 2 }}

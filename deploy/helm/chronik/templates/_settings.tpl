@@ -65,6 +65,9 @@ security:
 {{- define "chronik.settings.broker" -}}
 rpc-listen: "{{ .Values.listenHost }}:7101"
 http-listen: "{{ .Values.listenHost }}:9645"
+{{- if and (.Values.broker.walStorage).size (not .Values.broker.walStorage.vacate) }}
+wal-dir: /wal
+{{- end }}
 rack: {{ .Values.rack.name | default nil | toJson }}
 {{- end }}
 

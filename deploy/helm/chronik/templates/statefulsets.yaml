@@ -19,21 +19,25 @@ spec:
     {{- include "chronik.podTemplate" (list $ $role) | nindent 4 }}
   # These cannot change, so they have no label with a version.
   volumeClaimTemplates:
+    {{- range $name, $claim := dict "data" $own.storage "wal" $own.walStorage }}
+    {{- if ($claim).size }}
     - apiVersion: v1
       kind: PersistentVolumeClaim
       metadata:
-        name: data
-        {{- with $own.storage.labels }}
+        name: {{ $name }}
+        {{- with $claim.labels }}
         labels: {{ toJson . }}
         {{- end }}
-        {{- with $own.storage.annotations }}
+        {{- with $claim.annotations }}
         annotations: {{ toJson . }}
         {{- end }}
       spec:
         accessModes: [ReadWriteOnce]
-        {{- if kindIs "string" $own.storage.className }}
-        storageClassName: {{ quote $own.storage.className }}
+        {{- if kindIs "string" $claim.className }}
+        storageClassName: {{ quote $claim.className }}
         {{- end }}
         resources:
-          requests: { storage: {{ $own.storage.size }} }
+          requests: { storage: {{ $claim.size }} }
+    {{- end }}
+    {{- end }}
 {{- end }}
