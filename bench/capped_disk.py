@@ -1,0 +1,107 @@
+"""A disk like a cloud volume: reads and writes share one cap and one queue, and each takes a millisecond more.
+
+It is ext4 on a loop device, whose file this program serves from memory through FUSE. That needs root.
+"""
+
+import ctypes
+import errno
+import mmap
+import os
+import select
+import struct
+import subprocess
+import sys
+import tempfile
+import time
+from collections import deque
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+SIZE_BYTES = 4 << 30
+LATENCY_SECONDS = 0.001
+REQUEST_MAX_BYTES = 256 << 10
+# From linux/fuse.h.
+GETATTR, OPEN, READ, WRITE, STATFS, INIT, INTERRUPT = 3, 14, 15, 16, 17, 26, 36
+ASYNC_READ, BIG_WRITES, ASYNC_DIO, MAX_PAGES = 1, 1 << 5, 1 << 15, 1 << 22
+FEATURES = ASYNC_READ | BIG_WRITES | ASYNC_DIO | MAX_PAGES
+HEADER_BYTES, WRITE_HEADER_BYTES = 40, 80
+FIXED_ANSWERS = {
+    INIT: struct.pack("<4I2H2IH34x", 7, 31, 0, FEATURES, 4096, 4096, REQUEST_MAX_BYTES, 1, REQUEST_MAX_BYTES >> 12),
+    GETATTR: struct.pack("<Q8x2Q44x2I20x", 3600, 1, SIZE_BYTES, 0o100600, 1),
+    OPEN: bytes(16),
+    STATFS: bytes(80),
+}
+
+
+def is_available() -> bool:
+    return os.geteuid() == 0 and all(Path("/dev", name).exists() for name in ("fuse", "loop-control"))
+
+
+def run(*command: str | Path) -> str:
+    return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
+
+
+@contextmanager
+def capped_disk(mb_per_second: float) -> Iterator[Path]:
+    """Yields the folder where it is mounted, and removes everything afterwards."""
+    with ExitStack() as undo:
+        root = Path(undo.enter_context(tempfile.TemporaryDirectory(prefix="chronik-disk-")))
+        image, folder = root / "image", root / "mounted"
+        image.touch()
+        folder.mkdir()
+        with Path("/dev/fuse").open("r+b", buffering=0) as fuse:
+            options = f"fd={fuse.fileno()},rootmode=100000,user_id=0,group_id=0".encode()
+            if ctypes.CDLL(None, use_errno=True).mount(b"capped", bytes(image), b"fuse", 0, options):
+                raise OSError(ctypes.get_errno(), "cannot mount a FUSE file")
+            # In a session of its own, it outlives a Ctrl-C until the disk is unmounted.
+            command = [sys.executable, __file__, str(mb_per_second)]
+            server = undo.enter_context(subprocess.Popen(command, stdin=fuse, start_new_session=True))
+        undo.callback(server.kill)
+        undo.callback(run, "umount", "--lazy", image)
+        device = run("losetup", "--find", "--show", "--direct-io=on", image)
+        undo.callback(run, "losetup", "--detach", device)
+        run("mkfs.ext4", "-q", "-E", "nodiscard,lazy_itable_init=1,lazy_journal_init=1", device)
+        run("mount", "-o", "noinit_itable", device, folder)
+        undo.callback(run, "umount", "--lazy", folder)
+        yield folder
+
+
+def answer(unique: int, body: bytes | memoryview, error: int = 0) -> None:
+    os.writev(0, [struct.pack("<IiQ", 16 + len(body), -error, unique), body])
+
+
+def serve(bytes_per_second: float) -> None:
+    """Answers the requests on the standard input. Like a cloud volume, it has no cache that an fsync must empty."""
+    content = memoryview(mmap.mmap(-1, SIZE_BYTES, flags=mmap.MAP_PRIVATE))
+    request = memoryview(bytearray(2 * REQUEST_MAX_BYTES))
+    queue: deque[tuple[float, int, bytes | memoryview]] = deque()
+    free_at = 0.0
+    while True:
+        while queue and queue[0][0] <= time.monotonic():
+            answer(*queue.popleft()[1:])
+        if queue and not select.select([0], [], [], max(0, queue[0][0] - time.monotonic()))[0]:
+            continue
+        os.readv(0, [request])
+        kind, unique = struct.unpack_from("<4xIQ", request)
+        if kind in (READ, WRITE):
+            position, size = struct.unpack_from("<8xQI", request, HEADER_BYTES)
+            free_at = max(free_at, time.monotonic()) + size / bytes_per_second
+            place = content[position : position + size]
+            if kind == WRITE:
+                place[:] = request[WRITE_HEADER_BYTES : WRITE_HEADER_BYTES + size]
+            queue.append((free_at + LATENCY_SECONDS, unique, place if kind == READ else struct.pack("<I4x", size)))
+        elif kind in FIXED_ANSWERS:
+            answer(unique, FIXED_ANSWERS[kind])
+        elif kind != INTERRUPT:
+            answer(unique, b"", errno.ENOSYS)
+
+
+if __name__ == "__main__":
+    # A device does not wait for a core.
+    os.nice(-20)
+    try:
+        serve(float(sys.argv[1]) * 1e6)
+    except OSError as failure:
+        if failure.errno not in (errno.ENODEV, errno.ENOENT):
+            raise
