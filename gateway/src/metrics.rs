@@ -33,6 +33,7 @@ pub const BYTES_IN: &str = "chronik_gateway_received_bytes";
 pub const BYTES_OUT: &str = "chronik_gateway_sent_bytes";
 pub const PRODUCE_ERRORS: &str = "chronik_gateway_produce_partition_errors";
 pub const FETCH_ERRORS: &str = "chronik_gateway_fetch_partition_errors";
+pub const FETCH_DROPPED_BYTES: &str = "chronik_gateway_fetch_dropped_bytes";
 pub const FOLLOWER_READS: &str = "chronik_gateway_follower_reads";
 pub const CLIENT_METRICS_PUSHES: &str = "chronik_gateway_client_metrics_pushes";
 pub const CLIENT_METRICS_BYTES: &str = "chronik_gateway_client_metrics_bytes";
@@ -100,6 +101,7 @@ pub struct Metrics {
     pub bytes_out: Counter<u64, AtomicU64>,
     pub produce_errors: Family<ErrorLabels, Counter>,
     pub fetch_errors: Family<ErrorLabels, Counter>,
+    pub fetch_dropped_bytes: Counter,
     pub follower_reads: Counter,
     pub acls: AclMetrics,
     pub records: records::RecordMetrics,
@@ -142,6 +144,7 @@ impl Metrics {
             bytes_out: Counter::default(),
             produce_errors: Family::default(),
             fetch_errors: Family::default(),
+            fetch_dropped_bytes: Counter::default(),
             follower_reads: Counter::default(),
             acls: AclMetrics::new(registry),
             records: records::RecordMetrics::new(registry),
@@ -235,6 +238,11 @@ impl Metrics {
             FETCH_ERRORS,
             "Partitions of fetch requests answered with an error, by Kafka error code",
             self.fetch_errors.clone(),
+        );
+        registry.register(
+            FETCH_DROPPED_BYTES,
+            "Bytes of records from brokers that did not fit into their client's fetch",
+            self.fetch_dropped_bytes.clone(),
         );
         registry.register(
             FOLLOWER_READS,

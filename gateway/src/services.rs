@@ -2,7 +2,7 @@
 //! (`Context`).
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -105,6 +105,8 @@ pub struct Origin {
     pub metrics_instance: Mutex<Instance>,
     /// How many bytes of records its last fetch got from one broker. The next one asks for more (`handlers::fetch`).
     pub last_fetched_bytes: AtomicUsize,
+    /// Whether that fetch met a batch that was larger than its broker's share.
+    pub fetched_large_batches: AtomicBool,
     pub share_sessions: ShareSessions,
     pub cached_coordinators: CachedCoordinators,
 }
@@ -154,6 +156,7 @@ impl Origin {
             software: OnceLock::new(),
             metrics_instance: Mutex::default(),
             last_fetched_bytes: AtomicUsize::new(0),
+            fetched_large_batches: AtomicBool::new(false),
             share_sessions: ShareSessions::default(),
             cached_coordinators: CachedCoordinators::default(),
         }

@@ -63,6 +63,8 @@ pub async fn handle(
     retrieval.run().await;
     let last = &context.origin.last_fetched_bytes;
     last.store(retrieval.largest_answer_bytes(), Ordering::Relaxed);
+    let large = &context.origin.fetched_large_batches;
+    large.store(retrieval.has_large_batches(), Ordering::Relaxed);
     let (mut response, memory) = retrieval.response(&context.origin);
     let sessions = &services.fetch_sessions;
     sessions.finish(fetch, &mut response, Instant::now());
@@ -85,6 +87,7 @@ fn reading(context: &Context, request: &m::FetchRequest) -> Reading {
         max_bytes,
         last_bytes: context.origin.last_fetched_bytes.load(Ordering::Relaxed),
         shard: context.origin.home.shard(),
+        had_large_batches: context.origin.fetched_large_batches.load(Ordering::Relaxed),
         read_committed: request.isolation_level == READ_COMMITTED,
         rack: rack.map(str::to_owned),
     }

@@ -10,6 +10,7 @@
 //! memory only for clients that use it (`fetch_memory`).
 
 mod answer;
+mod shares;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
 
+use self::shares::Share;
 use crate::error::{CallError, ErrorCode};
 use crate::fetch_memory::FetchShare;
 use crate::fetch_sessions::WantedPartition;
@@ -41,8 +43,6 @@ const BUSY_MAX: Duration = Duration::from_secs(20);
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A nearby follower, the leader, and the broker that leads by now.
 const ROUNDS_MAX: usize = 3;
-/// How many times the size of its last answer a broker is asked for. Fast consumers reach their limit in a few fetches.
-const GROWTH: usize = 4;
 
 /// What a client requests for the whole fetch.
 pub struct Reading {
@@ -51,6 +51,8 @@ pub struct Reading {
     pub max_bytes: usize,
     /// How many bytes of records the client's last fetch got from one broker.
     pub last_bytes: usize,
+    /// Whether that fetch met a batch that was larger than its broker's share.
+    pub had_large_batches: bool,
     /// Of the client's connection.
     pub shard: usize,
     pub read_committed: bool,
@@ -67,6 +69,8 @@ struct Wanted {
     asked: Option<BrokerId>,
     /// Still has to be requested in this round.
     is_open: bool,
+    /// Size of the first batch, if the broker has withheld it.
+    withheld_bytes: usize,
 }
 
 pub struct Retrieval<'a> {
@@ -80,6 +84,8 @@ pub struct Retrieval<'a> {
     memory: FetchShare,
     received_bytes: usize,
     largest_answer_bytes: usize,
+    equal_share_bytes: usize,
+    has_large_batches: bool,
     span: Option<Span>,
     traceparent: String,
 }
@@ -102,6 +108,8 @@ impl<'a> Retrieval<'a> {
             memory,
             received_bytes: 0,
             largest_answer_bytes: 0,
+            equal_share_bytes: 0,
+            has_large_batches: false,
             span,
             traceparent: traceparent.unwrap_or_default(),
         }
@@ -178,6 +186,7 @@ impl<'a> Retrieval<'a> {
             place,
             asked: None,
             is_open: true,
+            withheld_bytes: 0,
         })
     }
 
@@ -214,6 +223,9 @@ impl<'a> Retrieval<'a> {
         for round in 1..=ROUNDS_MAX {
             let left = deadline.saturating_duration_since(Instant::now());
             self.round(left).await;
+            if self.reopen_withheld() {
+                Box::pin(self.round(deadline.saturating_duration_since(Instant::now()))).await;
+            }
             // After the last round, errors stay for the client.
             if round == ROUNDS_MAX || !self.reopen() {
                 return;
@@ -229,8 +241,10 @@ impl<'a> Retrieval<'a> {
 
     /// Requests all open partitions from their brokers.
     async fn round(&mut self, wait: Duration) {
-        let mut by_broker: BTreeMap<BrokerId, (Arc<BrokerLink>, Vec<usize>)> = BTreeMap::new();
+        let mut by_broker: BTreeMap<BrokerId, (Arc<BrokerLink>, Vec<usize>, usize)> =
+            BTreeMap::new();
         for at in 0..self.wanted.len() {
+            let withheld = std::mem::take(&mut self.wanted[at].withheld_bytes);
             if !std::mem::take(&mut self.wanted[at].is_open) {
                 continue;
             }
@@ -239,11 +253,11 @@ impl<'a> Retrieval<'a> {
                 continue;
             };
             self.wanted[at].asked = Some(link.broker_id);
-            by_broker
+            let (_, places, bytes) = by_broker
                 .entry(link.broker_id)
-                .or_insert_with(|| (link, Vec::new()))
-                .1
-                .push(at);
+                .or_insert_with(|| (link, Vec::new(), 0));
+            places.push(at);
+            *bytes += withheld;
         }
         let wait = if self.has_news() {
             Duration::ZERO
@@ -252,12 +266,15 @@ impl<'a> Retrieval<'a> {
         };
         let deadline = Instant::now() + wait + GRACE;
         let broker_count = by_broker.len().max(1);
-        let max_bytes = self.reserve(broker_count);
+        let share = self.share_out(
+            broker_count,
+            by_broker.values().map(|(.., bytes)| bytes).sum(),
+        );
         // If the brokers have enough together, at least one has its share.
         let min_bytes = self.reading.min_bytes.div_ceil(broker_count);
         let mut pending = Vec::with_capacity(by_broker.len());
-        for (link, places) in by_broker.into_values() {
-            let begun = self.begin(&link, &places, wait, min_bytes, max_bytes);
+        for (link, places, withheld) in by_broker.into_values() {
+            let begun = self.begin(&link, &places, wait, min_bytes, share(withheld));
             match timeout_at(deadline, begun).await {
                 Ok(Ok(answer)) => pending.push((places, answer)),
                 Ok(Err(_)) | Err(_) => self.fail(&places),
@@ -267,36 +284,26 @@ impl<'a> Retrieval<'a> {
         self.memory.set(self.received_bytes);
     }
 
-    /// Reserves memory for the records of the next round. Returns how many bytes each broker may send.
-    fn reserve(&mut self, broker_count: usize) -> usize {
-        let grown = self.reading.last_bytes.saturating_mul(GROWTH);
-        // Room for what the client waits for, so that it does not get less at a time than it asked for.
-        let awaited = self.reading.min_bytes.saturating_mul(2);
-        let wanted = grown.max(awaited).saturating_mul(broker_count);
-        let asked = self.memory.reserve(wanted.min(self.reading.max_bytes));
-        (asked / broker_count).min(self.reading.max_bytes)
-    }
-
     async fn begin(
         &self,
         link: &BrokerLink,
         places: &[usize],
         wait: Duration,
         min_bytes: usize,
-        max_bytes: usize,
+        share: Share,
     ) -> Result<Answer<FetchTraffic>, CallError> {
         let in_32_bits = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let start = v1::FetchStart {
             max_wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
             // The broker must not wait for more than it may send. It sends whole batches, so it may stop below the
             // limit.
-            min_bytes: in_32_bits(min_bytes.min(max_bytes.div_ceil(2))),
-            max_bytes: in_32_bits(max_bytes),
+            min_bytes: in_32_bits(min_bytes.min(share.max_bytes.div_ceil(2).max(1))),
+            max_bytes: in_32_bits(share.max_bytes),
             read_committed: self.reading.read_committed,
             partitions: places.iter().map(|at| self.wanted[*at].ask).collect(),
             traceparent: self.traceparent.clone(),
             knows_aborted: true,
-            first_batch_max_bytes: None,
+            first_batch_max_bytes: share.first_batch_max_bytes.map(in_32_bits),
         };
         let size = places.len().saturating_mul(size_of::<v1::PartitionFetch>());
         let is_bulk = self.reading.last_bytes >= BULK_BYTES;

@@ -95,6 +95,32 @@ async fn the_size_limit_of_a_fetch_applies_to_all_brokers_together() {
 }
 
 #[tokio::test]
+async fn of_batches_above_a_brokers_share_only_those_that_fit_are_asked_for() {
+    let cluster = Cluster::start(1).await;
+    for (at, size) in [1000, 9000, 8000].into_iter().enumerate() {
+        cluster.brokers[at].set_records(10 + at as u64, batch(&vec![0; size]));
+    }
+    let mut client = cluster.client(0).await;
+    // The partitions that the client gets, and how often each broker is asked.
+    let mut check = async |order: [i32; 3], limit, served: &[i32], asked: [usize; 3]| {
+        let response = client.call(&fetch("t", &order, 100, limit), 11).await;
+        let with_records = sizes(&response).into_iter().filter(|one| one.2 > 0);
+        assert_eq!(Vec::from_iter(with_records.map(|one| one.0)), served);
+        let count = |at: usize| cluster.brokers[at].state.fetches.lock().drain(..).count();
+        assert_eq!([0, 1, 2].map(count), asked);
+    };
+    // The small batch has arrived before the gateway learns of the large ones.
+    check([1, 0, 2], 9500, &[1], [1, 2, 1]).await;
+    cluster
+        .until_at_least("fetch_dropped_bytes_total", 1000.0)
+        .await;
+    check([0, 1, 2], 9500, &[0, 2], [2, 1, 2]).await;
+    check([2, 1, 0], 1, &[2], [1, 1, 2]).await;
+    check([0, 1, 2], 50_000, &[0, 1, 2], [2, 2, 2]).await;
+    check([0, 1, 2], 50_000, &[0, 1, 2], [1, 1, 1]).await;
+}
+
+#[tokio::test]
 async fn records_that_a_client_does_not_take_make_other_fetches_smaller() {
     let cluster =
         Cluster::start_with(1, |config| config.limits.fetched_max_bytes = Some(1 << 20)).await;

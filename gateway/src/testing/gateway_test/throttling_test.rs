@@ -29,7 +29,7 @@ impl Cluster {
         assert_eq!(client.call(&request, 1).await.entries[0].error_code, 0);
     }
 
-    async fn until_at_least(&self, metric: &str, least: f64) {
+    pub(super) async fn until_at_least(&self, metric: &str, least: f64) {
         let name = format!("chronik_gateway_{metric} ");
         until(metric, async || {
             let mut http = TcpStream::connect(self.gateway.http_address).await.unwrap();

@@ -28,13 +28,14 @@ impl Retrieval<'_> {
             let Some(wanted) = self
                 .by_group
                 .get(&group)
-                .and_then(|at| self.wanted.get(*at))
+                .and_then(|at| self.wanted.get_mut(*at))
             else {
                 continue;
             };
             if wanted.ask.from_follower && result.error() == PartitionError::None {
                 self.services.metrics.follower_reads.inc();
             }
+            wanted.withheld_bytes = result.withheld_bytes as usize;
             let (topic, partition) = wanted.place;
             let answer = &mut self.topics[topic].partitions[partition];
             *answer = answered(answer.index, self.reading.read_committed, result);
@@ -57,9 +58,12 @@ impl Retrieval<'_> {
             .flat_map(|topic| &mut topic.partitions)
         {
             let size = partition.records_size();
-            // Each broker has kept to the limit, but together they may exceed it. The next
-            // fetch returns what is left out.
+            // A first batch may have exceeded its share. The next fetch returns what is left out.
             if size > left && bytes > 0 {
+                self.services
+                    .metrics
+                    .fetch_dropped_bytes
+                    .inc_by(size as u64);
                 partition.records.clear();
                 partition
                     .aborted_transactions

@@ -76,12 +76,16 @@ impl BrokerService {
         let aborted = self.state.aborted.lock();
         let partitions = start.partitions.iter().map(|p| {
             let (error, leader) = self.leadership(p.raft_group_id);
+            let batch = records.get(&p.raft_group_id);
+            let size = batch.map_or(0, |batch| batch.len() as u32);
+            let fits = start.first_batch_max_bytes.is_none_or(|max| size <= max);
             v1::PartitionFetchResult {
+                withheld_bytes: if fits { 0 } else { size },
                 raft_group_id: p.raft_group_id,
                 error: error.into(),
                 high_watermark: 10,
                 last_stable_offset: 9,
-                records: records.get(&p.raft_group_id).cloned().into_iter().collect(),
+                records: batch.filter(|_| fits).cloned().into_iter().collect(),
                 aborted_transactions: match start.read_committed {
                     true => aborted.get(&p.raft_group_id).cloned().unwrap_or_default(),
                     false => Vec::new(),
@@ -208,7 +212,9 @@ impl v1::data_server::Data for BrokerService {
                             }
                             let answer = service.fetched(id, &start);
                             let is_new = |p: &v1::PartitionFetchResult| {
-                                p.error() != PartitionError::None || !p.records.is_empty()
+                                p.error() != PartitionError::None
+                                    || !p.records.is_empty()
+                                    || p.withheld_bytes > 0
                             };
                             if !answer.partitions.iter().any(is_new) {
                                 let wait = Duration::from_millis(u64::from(start.max_wait_ms));
