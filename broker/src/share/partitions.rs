@@ -276,3 +276,72 @@ impl Drop for Attachment {
             .detach(self.session, &self.partitions.rules(&self.group));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use chronik_telemetry::memory::{MIB, Pool};
+    use chronik_types::id::TopicId;
+
+    use super::*;
+    use crate::fetch_memory::FetchMemory;
+    use crate::share::session::{Asked, Request, ShareSession};
+    use crate::share::window::Demand;
+    use crate::testing::cluster::Cluster;
+    use crate::testing::wait::until;
+
+    #[tokio::test]
+    async fn a_read_from_the_disk_waits_for_memory_and_holds_it_until_it_is_sent() {
+        let mut cluster = Cluster::with_batches_on_disk(3, 1000).await;
+        let (group_id, replicas) = (RaftGroupId(1), Replicas::new());
+        replicas.insert(group_id, cluster.replica(0).clone());
+        let (own, image, earlier, config, given_up, stop) = Default::default();
+        let partitions =
+            SharePartitions::new(own, replicas, image, earlier, config, given_up, stop);
+        let (topic_id, partition) = (TopicId(Default::default()), 0.into());
+        // It needs no coordinator.
+        let loaded = SharePartition::new(cluster.replica(0).leadership().borrow().leader_epoch);
+        loaded.loaded(Window::new(0, &[]), false);
+        loaded.set_stored(Ok(u64::MAX));
+        let key = ShareKey {
+            group: "billing".into(),
+            topic_id,
+            partition,
+        };
+        partitions.lock().insert(key.clone(), Arc::new(loaded));
+
+        let pool = Pool::new(8 * MIB);
+        let session = ShareSession::new(
+            partitions,
+            key.group,
+            "reader".into(),
+            FetchMemory::new(pool.clone()),
+        );
+        let request = Request {
+            partitions: vec![Asked {
+                group_id,
+                topic_id,
+                partition,
+                acknowledgements: Ok(Vec::new()),
+                is_fetched: true,
+            }],
+            max_wait: Duration::ZERO,
+            max_bytes: MIB,
+            demand: Demand {
+                records_max: 1,
+                is_strict: true,
+            },
+        };
+        let all = pool.count(8 * MIB);
+        let answer = tokio::spawn(async move { session.exchange(request).await });
+        until("the read waits", || pool.has_waiters()).await;
+        drop(all);
+        let delivery = answer.await.unwrap().0.remove(0).fetched.unwrap();
+        // Its batch is a slice of a read of all three.
+        assert_eq!(pool.used_bytes(), 3 * delivery.records.concat().len());
+        drop(delivery);
+        assert_eq!(pool.used_bytes(), 0);
+        cluster.stop_all().await;
+    }
+}

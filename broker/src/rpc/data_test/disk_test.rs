@@ -1,11 +1,9 @@
 //! Fetches of records that are only on the disk: what they deliver, and how much they read for it.
 
-use chronik_types::offset::Offset;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 
 use super::*;
-use crate::testing::batches::value_once;
 use crate::testing::wait::until;
 
 const BATCHES: i64 = 6;
@@ -23,22 +21,7 @@ struct OnDisk {
 impl OnDisk {
     /// Serves one replica as each of the partitions.
     async fn start() -> OnDisk {
-        let mut cluster = Cluster::start(1, 1).await;
-        for _ in 0..BATCHES {
-            cluster
-                .ack(0, value_once(&"v".repeat(VALUE_BYTES as usize)))
-                .await;
-        }
-        cluster.stop(0).await;
-        cluster.open(0).await;
-        cluster.elect(0).await;
-        cluster.wait_for_watermark(0, BATCHES).await;
-        assert!(
-            cluster
-                .replica(0)
-                .log()
-                .is_only_on_disk(Offset(BATCHES - 1))
-        );
+        let cluster = Cluster::with_batches_on_disk(BATCHES, VALUE_BYTES as usize).await;
         let (replicas, memory) = (Replicas::new(), Memory::new(&Default::default()));
         for group in 0..PARTITIONS {
             replicas.insert(RaftGroupId(group as u64), cluster.replica(0).clone());

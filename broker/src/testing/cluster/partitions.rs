@@ -1,8 +1,23 @@
 //! Opens replicas on the nodes of a test cluster, also of further partitions.
 
 use super::*;
+use crate::testing::batches::value_once;
 
 impl Cluster {
+    /// One node, whose batches of one record each are no longer in memory.
+    pub async fn with_batches_on_disk(count: i64, value_bytes: usize) -> Cluster {
+        let mut cluster = Cluster::start(1, 1).await;
+        for _ in 0..count {
+            cluster.ack(0, value_once(&"v".repeat(value_bytes))).await;
+        }
+        cluster.stop(0).await;
+        cluster.open(0).await;
+        cluster.elect(0).await;
+        cluster.wait_for_watermark(0, count).await;
+        assert!(cluster.replica(0).log().is_only_on_disk(Offset(count - 1)));
+        cluster
+    }
+
     /// What all partitions of a node have read from files.
     pub fn disk_read_bytes(&self, n: usize) -> u64 {
         self.nodes[n].disk.read_bytes()
