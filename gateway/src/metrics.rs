@@ -261,7 +261,7 @@ impl Metrics {
         );
         registry.register(
             BROKER_LINKS_UP,
-            "Open produce and fetch streams to brokers",
+            "Open produce and fetch links: two for each reachable broker",
             self.broker_links_up.clone(),
         );
         registry.register(

@@ -52,7 +52,7 @@ enum Slot<T: Traffic> {
 }
 
 /// Ends all streams of a bundle, and all waits for its window, when it is dropped.
-pub(super) struct Ending<T: Traffic>(pub Arc<Bundle<T>>);
+pub(super) struct Ending<T: Traffic>(Arc<Bundle<T>>);
 
 impl<T: Traffic> Bundle<T> {
     pub(super) fn new(
@@ -71,6 +71,12 @@ impl<T: Traffic> Bundle<T> {
             turn: AtomicUsize::new(0),
             ended: CancellationToken::new(),
         }
+    }
+
+    /// Counts the link as up, until the result is dropped.
+    pub(super) fn begin(self: &Arc<Self>) -> Ending<T> {
+        self.peer.metrics.broker_links_up.inc();
+        Ending(self.clone())
     }
 
     /// The result may change from one call to the next. Requests that must keep their order use `find`.
@@ -172,6 +178,7 @@ impl<T: Traffic> Slot<T> {
 
 impl<T: Traffic> Drop for Ending<T> {
     fn drop(&mut self) {
+        self.0.peer.metrics.broker_links_up.dec();
         self.0.ended.cancel();
         self.0.first.common.window.close();
     }

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 use uuid::Uuid;
 
-use super::bundle::{Bundle, Ending, Way};
+use super::bundle::{Bundle, Way};
 use super::stream::{Answer, Opened, Traffic};
 use crate::error::CallError;
 use crate::metrics::Metrics;
@@ -173,7 +173,7 @@ impl<T: Traffic> Keeper<T> {
             reader.session.clone(),
             self.channel.peer_shards(),
         ));
-        let _ending = Ending(bundle.clone());
+        let _ending = bundle.begin();
         self.state.send_replace(State::Up(bundle));
         reader.run().await;
         // Before the requests fail, because other shards act on that at once.

@@ -305,7 +305,7 @@ impl<T: Traffic> Opened<T> {
     }
 
     pub fn start(self, peer: &Peer, common: Arc<Common>, is_bulk: bool) -> Reader<'_, T> {
-        peer.metrics.broker_links_up.inc();
+        peer.metrics.streams.open.inc();
         debug!(
             broker_id = peer.broker_id,
             stream = T::NAME,
@@ -355,7 +355,7 @@ impl<T: Traffic> Reader<'_, T> {
 
 impl<T: Traffic> Drop for Reader<'_, T> {
     fn drop(&mut self) {
-        self.peer.metrics.broker_links_up.dec();
+        self.peer.metrics.streams.open.dec();
         // Dropping the senders ends all sent requests with an unknown outcome.
         self.session.lock_unanswered().take();
     }

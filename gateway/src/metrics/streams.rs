@@ -22,6 +22,7 @@ struct StreamLabels {
 pub struct StreamMetrics {
     clients: Family<ClientLabels, Gauge>,
     requests: Family<StreamLabels, Counter>,
+    pub open: Gauge,
     pub pieces: Counter,
 }
 
@@ -42,6 +43,11 @@ impl StreamMetrics {
             "chronik_gateway_fetch_pieces",
             "Pieces of large fetch answers received from brokers",
             this.pieces.clone(),
+        );
+        registry.register(
+            "chronik_gateway_broker_streams",
+            "Open streams to brokers, with those for further shards and for bulk",
+            this.open.clone(),
         );
         this
     }

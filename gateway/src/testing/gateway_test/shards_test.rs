@@ -29,7 +29,7 @@ impl Cluster {
 
     async fn until_further_streams(&self, count: u32) {
         self.gateway
-            .until_metric("broker_links_up", |up| up == f64::from(6 + count))
+            .until_metric("broker_streams", |up| up == f64::from(6 + count))
             .await;
     }
 
@@ -238,6 +238,7 @@ async fn a_consumer_that_catches_up_gets_pieces_on_another_stream_than_one_that_
         read(records).await;
     }
     for (name, expected) in [
+        ("broker_links_up", 6.0),
         ("fetch_pieces_total", 12.0),
         ("broker_requests_total{stream=\"fetch\",size=\"bulk\"}", 2.0),
         (
