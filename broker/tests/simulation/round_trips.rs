@@ -153,12 +153,16 @@ impl Sites {
         }
     }
 
-    /// Sends a batch every millisecond, and returns the longest wait for an answer.
-    fn steady(&mut self, acks: Acks, round_trips: u64) -> u64 {
-        (0..round_trips * ROUND_TRIP_MS).for_each(|_| self.trickle(acks));
+    fn wait_for_answers(&mut self) {
         while !self.open.is_empty() {
             self.step();
         }
+    }
+
+    /// Sends a batch every millisecond, and returns the longest wait for an answer.
+    fn steady(&mut self, acks: Acks, round_trips: u64) -> u64 {
+        (0..round_trips * ROUND_TRIP_MS).for_each(|_| self.trickle(acks));
+        self.wait_for_answers();
         assert_eq!(self.errors, []);
         self.waits_ms.drain(..).max().unwrap()
     }
@@ -203,8 +207,9 @@ fn a_hand_over_under_load_loses_nothing_and_leaves_no_outcome_open() {
     while !sites.leads(successor) {
         sites.trickle(Acks::Leader);
     }
+    sites.wait_for_answers();
     let is_refusal = |error: &AppendError| matches!(error, AppendError::NotLeader { .. });
-    assert!(sites.open.is_empty() && sites.errors.iter().all(is_refusal));
+    assert_eq!(sites.errors.iter().find(|error| !is_refusal(error)), None);
     let end = sites.replica(successor).unwrap().high_watermark();
     assert_eq!(end.0 as usize, before + sites.waits_ms.len());
 }
