@@ -1,5 +1,7 @@
 //! Opens replicas on the nodes of a test cluster, also of further partitions.
 
+use chronik_types::offset::Offset;
+
 use super::*;
 use crate::testing::batches::value_once;
 
