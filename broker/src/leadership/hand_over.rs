@@ -27,7 +27,7 @@ const FOLLOWER_TIMEOUT: Duration = Duration::from_millis(700);
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long entries in flight may take to be committed before a hand-over. A successor needs all of them, and on a slow
 /// link they would use up its time.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many committed entries a follower may lack and still be chosen to take over.
 const LAG_MAX: u64 = 64;
 /// Hand-overs at the same time.

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 use super::{Driver, TaskEvent};
-use crate::leadership::hand_over::{HandOver, hand_over_to, is_caught_up};
+use crate::leadership::hand_over::{DRAIN_TIMEOUT, HandOver, hand_over_to, is_caught_up};
 use crate::replica::Members;
 
 /// Requested hand-overs that start in one pass, and the time between passes.
@@ -161,7 +161,12 @@ impl Driver {
             return;
         }
         group.handing_back = Some(successor);
-        group.yields_until = Some(now + YIELD_TIME);
+        let drain = if group.replica.is_drained() {
+            Duration::ZERO
+        } else {
+            DRAIN_TIMEOUT
+        };
+        group.yields_until = Some(now + drain + YIELD_TIME);
         let (replica, events) = (group.replica.clone(), self.events.clone());
         let (partition, to) = (group.replica.log().name(), successor.broker_id.0);
         if self.options.peers.folder().is_full() {
