@@ -28,7 +28,7 @@ def near(place: str, in_ram: bool) -> Iterator[Count]:
     with chronik(in_ram=in_ram) as cluster:
         load(cluster, "create", "near", partitions=1, replicas=3)
         small = load(
-            cluster, "records", "near", partitions=1, records=48_000, size=256, producers=32, linger="0s", in_flight=1
+            cluster, "records", "near", partitions=1, records=16_000, size=256, producers=32, linger="0s", in_flight=1
         )
         entries = metric(cluster, "broker", "chronik_broker_raft_batch_commits_total")
         yield Count(f"batches per entry, 32 producers, {place}", small["records"] / entries)

@@ -1,8 +1,8 @@
 //! The entries that a partition has in flight: decides when another may follow, and answers them in order.
 //!
 //! Invariant: an entry is proposed only after the leader's log has taken the one before it, in the same leader epoch.
-//! So Raft can refuse only the last one, and an entry that is committed has all before it in the log. After a refusal or
-//! a failure, nothing is proposed until the pipeline is empty and its staged producer state is dropped.
+//! So Raft can refuse only the last one, and an entry that is committed has all before it in the log. After a refusal
+//! or a failure, nothing is proposed until the pipeline is empty and its staged producer state is dropped.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;

@@ -1,7 +1,7 @@
 //! Checks batches and markers against the producer table and those before them that are not applied yet.
 //!
-//! Invariant: a batch may continue a staged one. Anything else that depends on a staged batch or marker is checked again
-//! after that is applied. So every refusal and every duplicate is decided by committed state alone.
+//! Invariant: a batch may continue a staged one. Anything else that depends on a staged batch or marker is checked
+//! again after that is applied. So every refusal and every duplicate is decided by committed state alone.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
