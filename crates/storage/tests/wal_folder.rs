@@ -176,7 +176,7 @@ fn a_wal_without_its_end_is_taken_only_on_request() {
 fn an_unfit_folder_is_refused() {
     let disk = written(None);
     assert_refused(&disk, Some("/data/wal"), "among the broker's other files");
-    mount(&disk, "/other", &written(None), "/data/wal");
+    mount(&disk, "/other", &written(None), "/data/wal/");
     assert_refused(&disk, OTHER, "has files of another WAL");
     disk.set_capacity(Some(disk.used_bytes() + 20_000));
     assert_refused(&disk, FAST, "use a larger disk");

@@ -296,9 +296,11 @@ mod tests {
             size_bytes: 1 << 20,
             took,
             prewritten_bytes: 0,
-            is_backed_up: false,
+            is_backed_up: true,
         };
         budget.committed(Instant::now() + took / 2, commit);
+        // Brings the next turn back to the present.
+        budget.refund(1 << 40);
         assert_eq!(
             hints_of(&budget),
             "read 128..192, read 192..200, evict 128..200, read 256..320, read 320..384, \
