@@ -212,7 +212,9 @@ fn entry_from_wire(wire: v1::RaftEntry, frame_size: usize) -> Result<Entry, Inva
 }
 
 fn unpinned(bytes: Bytes, frame_size: usize) -> Bytes {
-    if bytes.len() < frame_size / 4 {
+    /// A field of this size arrives in an HTTP/2 frame of its own.
+    const OWN_BUFFER_BYTES: usize = 64 * 1024;
+    if bytes.len() < OWN_BUFFER_BYTES.min(frame_size / 4) {
         Bytes::copy_from_slice(&bytes)
     } else {
         bytes
