@@ -28,7 +28,6 @@ pub struct Captured {
     /// In the order of the checkpoint's groups.
     logs: Vec<Arc<Log>>,
     dirty: Arc<DirtyFiles>,
-    wal_used_bytes: u64,
 }
 
 /// A checkpoint whose files are being fsynced.
@@ -113,7 +112,7 @@ impl Flusher {
 
     /// Writes a checkpoint, and flushes nothing meanwhile.
     pub(super) fn checkpoint_now(
-        &mut self,
+        &self,
         first_kept: WalFile,
         is_close: bool,
     ) -> Result<(), StorageError> {
@@ -152,12 +151,11 @@ impl Flusher {
             checkpoint,
             logs,
             dirty: Arc::new(dirty),
-            wal_used_bytes: self.wal_files.used_bytes(),
         }
     }
 
     fn complete(
-        &mut self,
+        &self,
         captured: Captured,
         thread: Option<JoinHandle<Result<(), StorageError>>>,
     ) -> Result<(), StorageError> {
@@ -171,10 +169,7 @@ impl Flusher {
         // A flush or a prewrite may have been told of a failed write-back in place of those fsyncs.
         self.core.prewriter.check()?;
         let Captured {
-            checkpoint,
-            logs,
-            wal_used_bytes,
-            ..
+            checkpoint, logs, ..
         } = captured;
         checkpoint.write(&*self.disk, &self.dir)?;
         Counters::add(&self.core.counters.checkpoints, 1);
@@ -190,7 +185,6 @@ impl Flusher {
             self.wal_files.retire_before(checkpoint.wal.sequence)?;
             self.logs.forget_deleted_before(checkpoint.wal.record);
         }
-        self.spacing.checkpointed_bytes = wal_used_bytes;
         Ok(())
     }
 }

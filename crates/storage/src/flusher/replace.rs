@@ -37,7 +37,7 @@ impl Flusher {
     }
 
     pub(super) fn replace(
-        &mut self,
+        &self,
         log: &Arc<Log>,
         mut replacement: Replacement,
     ) -> Result<(), StorageError> {

@@ -24,8 +24,8 @@ pub struct Spacing {
     wal_files_max: usize,
     stretched_files_max: usize,
     bytes_per_sync: u64,
-    /// `WalFiles::used_bytes` when the last checkpoint was captured.
-    pub checkpointed_bytes: u64,
+    /// `WalFiles::used_bytes` when the last recycling began.
+    recycled_at_bytes: u64,
     /// Bytes that the last recycling had to write again. The more there are, the later the next one starts.
     pub relocated_bytes: usize,
 }
@@ -54,7 +54,7 @@ impl Spacing {
             wal_files_max: config.wal_files_max,
             stretched_files_max: usize::try_from(files).unwrap_or(usize::MAX),
             bytes_per_sync: bytes_per_sync(config),
-            checkpointed_bytes: 0,
+            recycled_at_bytes: 0,
             relocated_bytes: 0,
         }
     }
@@ -101,7 +101,7 @@ impl Flusher {
         if self.wal_files.wants_spare() {
             self.core.signals.prepare_spare();
         }
-        let live = self.wal_files.live();
+        let (used_bytes, live) = (self.wal_files.used_bytes(), self.wal_files.live());
         if let Some(under_way) = &self.under_way {
             if live.len() > under_way.wal_files_max {
                 self.end_checkpoint()?;
@@ -125,6 +125,7 @@ impl Flusher {
             let first_kept = live[live.len() - (self.spacing.wal_files_max / 2).max(1)];
             self.flush_missed()?;
             self.empty_files_before(first_kept, RELOCATE_BELOW_BYTES)?;
+            self.spacing.recycled_at_bytes = used_bytes;
             self.begin_checkpoint(first_kept);
         } else if self.core.missed.is_due() {
             self.flush_missed()?;
@@ -155,7 +156,7 @@ impl Flusher {
     }
 
     fn may_stretch(&self, live: usize, backlog: &Backlog) -> bool {
-        let paid_bytes = self.wal_files.used_bytes() - self.spacing.checkpointed_bytes;
+        let paid_bytes = self.wal_files.used_bytes() - self.spacing.recycled_at_bytes;
         let entries_max = self.core.memory.max_bytes as u64 / 2 / REPLAY_BYTES_PER_ENTRY;
         paid_bytes < backlog.price_bytes
             && live < self.spacing.stretched_files_max
