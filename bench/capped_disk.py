@@ -15,7 +15,7 @@ import tempfile
 import time
 from collections import deque
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 SIZE_BYTES = 4 << 30
@@ -100,6 +100,8 @@ def serve(bytes_per_second: float) -> None:
 if __name__ == "__main__":
     # A device does not wait for a core.
     os.nice(-20)
+    with suppress(PermissionError):
+        os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
     try:
         serve(float(sys.argv[1]) * 1e6)
     except OSError as failure:
