@@ -18,7 +18,7 @@ const FIRST_RATE_MIN: f64 = 64e6;
 /// What is left of the rate after a late round, and after each further one in a row.
 const CUTS: [f64; 2] = [0.9, 0.8];
 /// Growth in the first calm round, and its factor from one round to the next.
-const GROWTH: (f64, f64) = (0.004, 1.2);
+const GROWTH: (f64, f64) = (0.002, 1.2);
 /// The longest time that the disk's queue gets to drain after a late commit.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 const LIFT_WITHOUT_COMMITS: Duration = Duration::from_secs(1);
@@ -157,7 +157,7 @@ impl Rate {
             && self.busy_before.is_some()
             && let Some(limit) = &mut self.limit
         {
-            limit.free_at = limit.free_at.max(now) + ((took - self.usual) / 2).min(PAUSE_MAX);
+            limit.free_at = limit.free_at.max(now) + (took - self.usual).min(PAUSE_MAX);
         }
         if now - self.round.began >= ROUND {
             self.end_round(now, totals());
