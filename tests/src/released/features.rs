@@ -135,7 +135,7 @@ pub fn assert_clients_continue(cluster: &Cluster, tools: &KafkaTools) {
     assert_eq!(left[1..], ["1:d", "1:e"]);
 }
 
-/// A broker prewrites only after its first checkpoint since the start. Full WAL files bring that about.
+/// A broker prewrites only after its first checkpoint since the start. Large appends bring that about.
 fn cause_checkpoint(cluster: &Cluster) {
     let file = cluster.data_dir().join("broker-1/storage/checkpoint");
     let checkpoint = || std::fs::read(&file).expect("the broker has a checkpoint");

@@ -15,7 +15,8 @@ const BROKER: &str = "broker-1";
 
 /// Starts a cluster with the topic `large`, and returns its number of records. The last three batches are prewritten.
 fn with_prewrites(name: &str, options: Options, replicas: u32) -> (Cluster, u64) {
-    let options = options.with_setting("CHRONIK_BROKER_STORAGE__WAL_FILE_SIZE_BYTES", 2 << 20);
+    // The batches are above six times this, so the speed of the disk does not matter.
+    let options = options.with_setting("CHRONIK_BROKER_STORAGE__PREWRITE_FROM_BYTES", 64 << 10);
     let cluster = Cluster::start_with(name, options);
     let configs = json!({"min.insync.replicas": replicas.to_string()});
     for topic in ["large", "other"] {
@@ -25,11 +26,14 @@ fn with_prewrites(name: &str, options: Options, replicas: u32) -> (Cluster, u64)
         cluster.rest().wait_until_healthy(topic, DEADLINE);
     }
     write(&cluster, "other", 0, 2);
-    // The first checkpoint comes with the fifth WAL file, the next one with the eighth.
-    let mut count = 20 * BATCH_RECORDS;
-    write_full_batches(&cluster, "large", 0, count);
-    let first = wal_folder(&cluster).join("00000000000000000001.wal");
-    wait_for("a checkpoint", DEADLINE, || holds(!first.exists(), "none"));
+    // A checkpoint comes after about 12 batches, and names the segment if the broker knows of a commit by then. The
+    // rest is too little for a second one.
+    let mut count = 0;
+    for batches in [1, 1, 18] {
+        write_full_batches(&cluster, "large", count, batches * BATCH_RECORDS);
+        count += batches * BATCH_RECORDS;
+    }
+    cluster.expect_metrics(BROKER, "checkpoints_total > 0");
     for _ in 0..3 {
         write_full_batches(&cluster, "large", count, BATCH_RECORDS);
         count += BATCH_RECORDS;
