@@ -20,7 +20,9 @@ def distant() -> Iterator[Count]:
         yield Count("round trips of a steady acks=all", steady["ack_p50_ms"] / ROUND_TRIP_MS, at_most=1.25)
         steady = write(records=150, rate=35, acks=1)
         yield Count("round trips of a steady acks=1", steady["ack_p50_ms"] / ROUND_TRIP_MS, at_most=0.25)
-        bulk = write(records=200, size=990_000, batch_bytes=1_000_000, in_flight=16, duration="8s")
+        # The links' windows grow during the first run.
+        for duration in ("2s", "5s"):
+            bulk = write(records=200, size=990_000, batch_bytes=1_000_000, in_flight=8, duration=duration)
         yield Count("MB per round trip", bulk["mb_per_second"] * ROUND_TRIP_MS / 1000, at_least=3)
 
 
