@@ -13,7 +13,7 @@ use v1::peer_message::Message;
 use super::link_window::Room;
 use super::pieces::Pieces;
 
-/// Size limit of a frame, except for one append that does not fit.
+/// Size limit of a frame's small messages, and of its others. One append may exceed it.
 pub const FRAME_SIZE_MAX: usize = 1024 * 1024;
 const FRAME_SIZE_MIN: usize = 16 * 1024;
 /// Counted for each message in addition to its payload.
@@ -53,6 +53,7 @@ pub struct Turns {
     later: HashMap<RaftGroupId, VecDeque<Queued>>,
     /// Takes all turns of the large messages until it is sent.
     begun: Option<(RaftGroupId, Pieces)>,
+    /// Medium and large messages take turns by frames, so that they get about equally many bytes.
     is_large_next: bool,
     /// Small messages left no room for any other in the last frame.
     is_overdue: bool,
@@ -92,16 +93,21 @@ impl Turns {
         };
         let limit = (share_bytes / 4).clamp(FRAME_SIZE_MIN, FRAME_SIZE_MAX);
         let (mut small, mut others) = (0, 0);
+        let prefers_large = self.is_large_next;
         loop {
             small += self.take_small(limit.saturating_sub(small), add);
             let has_large = self.begun.is_some() || !self.line(SizeClass::Large).is_empty();
-            let is_large =
-                has_large && (self.is_large_next || self.line(SizeClass::Medium).is_empty());
+            let is_large = has_large && (prefers_large || self.line(SizeClass::Medium).is_empty());
             // The peer reads a frame whole, so small messages leave on their own, but not twice in a row.
-            let left = if others == 0 && (small == 0 || self.is_overdue) {
+            let used = if self.is_overdue {
+                others
+            } else {
+                small + others
+            };
+            let left = if used == 0 {
                 usize::MAX
             } else {
-                limit.saturating_sub(small + others)
+                limit.saturating_sub(used)
             };
             let taken = if is_large {
                 self.take_large(left, limit, share_bytes)
@@ -112,7 +118,9 @@ impl Turns {
                 self.is_overdue = others == 0 && self.count > 0;
                 return small + others;
             };
-            self.is_large_next = !is_large;
+            if others == 0 {
+                self.is_large_next = !is_large;
+            }
             others += size;
             add(message);
         }
