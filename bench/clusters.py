@@ -205,7 +205,7 @@ class Kafka(Cluster):
             ]
             self.start_node(node, settings)
         for port, child in zip(brokers, self.children, strict=True):
-            wait_for_port(port, child, 60)
+            wait_for_port(port, child, 180)
         self.bootstrap = ",".join(f"127.0.0.1:{port}" for port in brokers)
         self.pids = self.broker_pids = [child.pid for child in self.children]
 
