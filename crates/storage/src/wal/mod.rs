@@ -19,7 +19,7 @@ pub mod queue;
 pub mod record;
 pub mod recovery;
 mod sync_cost;
-mod syncers;
+mod workers;
 pub mod writer;
 
 pub use end::WalEnd;

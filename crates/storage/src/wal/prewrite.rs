@@ -17,13 +17,20 @@ use super::lanes::Lane;
 use super::queue::{Abandon, Item, WalQueue};
 use super::record::Record;
 use super::sync_cost::SyncCost;
-use super::syncers::{NamedFile, Syncers, sync_in_turn};
-use crate::disk::Disk;
+use super::workers::Workers;
+use crate::disk::{Disk, DiskFile};
 use crate::entry::LogEntry;
-use crate::error::StorageError;
+use crate::error::{CANNOT_SYNC, StorageError};
 use crate::pace::{Priority, set_priority};
 use crate::poison::Poison;
 use crate::segment::{FileKind, SegmentId, dir_of, file_name};
+
+/// How many logs of a group are written and synced at once.
+const THREADS_MAX: usize = 16;
+
+/// Records for one thread, each with its place in the group.
+type Part = Vec<(usize, Item)>;
+type NamedFile = (PathBuf, Arc<dyn DiskFile>);
 
 /// An append whose batches go to `segment`, from `position` on.
 pub struct Prewrite {
@@ -46,9 +53,9 @@ pub struct Prewriter {
     partitions: PathBuf,
     poison: Arc<Poison>,
     /// Held from an fsync until its failure has poisoned the storage.
-    syncing: Mutex<Syncers>,
-    /// A driven storage starts no threads, and never probes the cost.
-    is_driven: bool,
+    syncing: Mutex<Workers<Part>>,
+    threads_max: usize,
+    /// A driven storage never probes it, so it stays the same there.
     pub cost: SyncCost,
     syncs: AtomicU64,
     written_bytes: AtomicU64,
@@ -66,7 +73,7 @@ impl Prewriter {
             partitions,
             poison,
             syncing: Mutex::default(),
-            is_driven,
+            threads_max: if is_driven { 1 } else { THREADS_MAX },
             cost: SyncCost::default(),
             syncs: AtomicU64::new(0),
             written_bytes: AtomicU64::new(0),
@@ -83,7 +90,7 @@ impl Prewriter {
     }
 
     /// Runs until the queue is finished.
-    pub fn run(&self, queue: Arc<WalQueue>) {
+    pub fn run(self: &Arc<Self>, queue: Arc<WalQueue>) {
         let _abandon = Abandon(queue.clone());
         // Like the WAL thread, it mostly waits for the disk, and appends wait for it.
         set_priority(Priority::First);
@@ -97,26 +104,40 @@ impl Prewriter {
     }
 
     /// One round of `run` without waiting.
-    pub fn step(&self, queue: &WalQueue) {
+    pub fn step(self: &Arc<Self>, queue: &WalQueue) {
         self.pass_on(queue.try_take_group(Lane::Prewrite), queue);
     }
 
     /// After a failure, the storage is poisoned: the WAL thread then writes no reference, and reports the error.
-    fn pass_on(&self, mut group: Vec<Item>, queue: &WalQueue) {
-        if self.poison.check().is_ok()
-            && let Err(error) = self.write(&mut group)
-        {
-            self.poison.set(&error.to_string());
-        }
-        queue.prewrite_ended(group);
+    fn pass_on(self: &Arc<Self>, group: Vec<Item>, queue: &WalQueue) {
+        let jobs = split(group, self.threads_max).into_iter().map(|mut part| {
+            let this = self.clone();
+            move || {
+                if this.poison.check().is_ok()
+                    && let Err(error) = this.write(&mut part)
+                {
+                    this.poison.set(&error.to_string());
+                }
+                part
+            }
+        });
+        let mut done: Part = self
+            .syncing
+            .lock()
+            .run(jobs)
+            .into_iter()
+            .flatten()
+            .collect();
+        done.sort_unstable_by_key(|(place, _)| *place);
+        queue.prewrite_ended(done.into_iter().map(|(_, item)| item).collect());
     }
 
     /// Makes prewrites durable, and replaces their records by references. An item that cannot be prewritten keeps its
     /// whole record, and loses its `prewrite`.
-    fn write(&self, group: &mut [Item]) -> Result<(), StorageError> {
+    fn write(&self, part: &mut Part) -> Result<(), StorageError> {
         let mut files = Vec::new();
         let mut bytes = 0;
-        for item in group {
+        for (_, item) in part {
             let Some(prewrite) = &item.prewrite else {
                 continue;
             };
@@ -137,14 +158,11 @@ impl Prewriter {
     }
 
     fn sync(&self, files: &[NamedFile]) -> Result<(), StorageError> {
-        let mut syncers = self.syncing.lock();
         let began = Instant::now();
-        let synced = if self.is_driven || self.cost.is_free() {
-            sync_in_turn(files)
-        } else {
-            syncers.sync(files)
-        };
-        synced.map_err(|error| self.poison.set(&error.to_string()))?;
+        for (path, file) in files {
+            file.sync_data()
+                .map_err(|e| StorageError::io(CANNOT_SYNC, path, e))?;
+        }
         self.cost.synced(began.elapsed());
         self.syncs.fetch_add(files.len() as u64, Ordering::Relaxed);
         Ok(())
@@ -176,7 +194,7 @@ impl Prewriter {
                 false => Err(error),
             };
         }
-        // The disk works on this file while the next one is written.
+        // The disk works on these bytes while the next ones are written.
         file.start_write_back(prewrite.position..prewrite.position + size);
         if open.is_none() {
             files.push((path, file));
@@ -190,4 +208,23 @@ impl Prewriter {
         let _syncing = self.syncing.lock();
         self.poison.check()
     }
+}
+
+/// All prewrites of a log go to one part, so that they share an fsync. Other records need no work.
+fn split(group: Vec<Item>, parts_max: usize) -> Vec<Part> {
+    let (mut logs, mut parts) = (Vec::new(), Vec::new());
+    for (place, item) in group.into_iter().enumerate() {
+        let at = item.prewrite.as_ref().map_or(0, |prewrite| {
+            if !logs.contains(&prewrite.group) {
+                logs.push(prewrite.group);
+            }
+            logs.iter()
+                .take_while(|log| **log != prewrite.group)
+                .count()
+                % parts_max
+        });
+        parts.resize_with(parts.len().max(at + 1), Part::new);
+        parts[at].push((place, item));
+    }
+    parts
 }

@@ -12,8 +12,6 @@ use parking_lot::Mutex;
 const USUAL_MICROS: u64 = 1_000;
 /// A slower fsync raises the size no further, so that full entries are prewritten on any disk.
 const SLOW_MICROS: u64 = 6_000;
-/// Below this, an fsync is done before another thread has woken up.
-const FREE_MICROS: u64 = 20;
 const PROBES_MIN: u64 = 3;
 /// A time is forgotten after one to two periods.
 const PROBES_PER_PERIOD: u64 = 300;
@@ -72,10 +70,6 @@ impl SyncCost {
             .clamp(USUAL_MICROS, SLOW_MICROS);
         bytes.max(bytes.saturating_mul(micros as usize) / USUAL_MICROS as usize)
     }
-
-    pub fn is_free(&self) -> bool {
-        self.micros.load(Ordering::Relaxed) < FREE_MICROS
-    }
 }
 
 #[cfg(test)]
@@ -94,7 +88,6 @@ mod tests {
         assert_eq!(cost.scale(usize::MAX), usize::MAX);
         assert_eq!(after(1, 5), 500);
         cost.synced(Duration::ZERO);
-        assert!(cost.is_free());
         assert_eq!(
             after(PROBES_PER_PERIOD, 3),
             100,

@@ -1,4 +1,4 @@
-//! What goes on during the fsyncs of a checkpoint, and what a power failure leaves of it.
+//! What goes on during the fsyncs of checkpoints and prewrites, and what a power failure leaves of it.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -149,4 +149,60 @@ fn a_stretched_wal_survives_a_power_failure_in_each_of_its_files() {
         );
     }
     assert!(most_files > 4, "{most_files}");
+}
+
+#[test]
+fn the_files_of_a_group_are_synced_at_once_and_one_failure_confirms_none() {
+    for fails in [false, true] {
+        let disk = FaultyDisk::new();
+        let storage = open_with(&disk, |config| {
+            (config.wal_file_size_bytes, config.segment_bytes) = (1 << 20, 1 << 20);
+        });
+        let logs = [1, 20, 21, 22, 23, 24].map(|id| storage.open_log(group(id)).unwrap());
+        let start = |log: &PartitionLog| {
+            let (done, durable) = callback();
+            log.append(vec![entry(next_index(log), 10_000)], done)
+                .unwrap();
+            log.set_committed(next_index(log) - 1);
+            durable
+        };
+        eventually("all logs take prewrites", || {
+            let before = storage.stats().prewrite_syncs;
+            for log in &logs {
+                answer(&start(log)).unwrap();
+                // Waits for a checkpoint that is due.
+                log.export(0).unwrap();
+            }
+            storage.stats().prewrite_syncs == before + 6
+        });
+        let stalled = Stalled {
+            disk,
+            storage,
+            log: logs[0].clone(),
+        };
+        // The others queue up behind the first log.
+        stalled
+            .disk
+            .stall_syncs(Some("/1/00000000000000000000.log"));
+        let first = start(&logs[0]);
+        eventually("the first hangs", || stalled.disk.stalled_syncs() > 0);
+        let others: Vec<_> = logs[1..].iter().map(start).collect();
+        stalled.disk.stall_syncs(Some("partitions/2"));
+        answer(&first).unwrap();
+        eventually("all others hang", || stalled.disk.stalled_syncs() >= 5);
+        if fails {
+            inject(&stalled.disk, Operation::Sync, "/21/", 0, ErrorKind::Other);
+        }
+        stalled.disk.stall_syncs(None);
+        assert!(
+            others
+                .iter()
+                .all(|durable| answer(durable).is_err() == fails)
+        );
+        let found = open(&stalled.disk.crash_copy());
+        for log in &logs[1..] {
+            let count = entries(&found.open_log(log.group_id()).unwrap()).len() as u64;
+            assert_eq!(count, next_index(log) - u64::from(fails));
+        }
+    }
 }
