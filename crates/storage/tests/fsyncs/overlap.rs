@@ -171,7 +171,7 @@ fn the_files_of_a_group_are_synced_at_once_and_one_failure_confirms_none() {
             for log in &logs {
                 answer(&start(log)).unwrap();
                 // Waits for a checkpoint that is due.
-                log.export(0).unwrap();
+                log.export(next_index(log) - 1).unwrap();
             }
             storage.stats().prewrite_syncs == before + 6
         });
