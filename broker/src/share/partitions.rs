@@ -293,7 +293,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_read_from_the_disk_waits_for_memory_and_holds_it_until_it_is_sent() {
-        let mut cluster = Cluster::with_batches_on_disk(3, 1000).await;
+        let mut cluster = Cluster::with_batches_on_disk(3, 70_000).await;
         let (group_id, replicas) = (RaftGroupId(1), Replicas::new());
         replicas.insert(group_id, cluster.replica(0).clone());
         let (own, image, earlier, config, given_up, stop) = Default::default();

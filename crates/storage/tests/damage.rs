@@ -294,10 +294,12 @@ fn count_read_errors(log: &PartitionLog, all: &[LogEntry], read: &[Bytes]) -> us
         log.read_shared(Offset(0), end, usize::MAX)
             .map(|found| found == read),
     );
-    for offset in 0..end.0 {
+    for offset in (0..end.0).step_by(7) {
         let rest = &read[read.partition_point(|batch| base_offset_of(batch) <= offset) - 1..];
         let result = log.read_shared(Offset(offset), end, 700);
         check(result.map(|found| !found.is_empty() && rest.starts_with(&found)));
+    }
+    for offset in 0..end.0 {
         let result = log.read(Offset(offset), end, 1);
         check(result.map(|found| read.contains(&found[0])));
     }

@@ -6,7 +6,7 @@ use super::*;
 use crate::testing::batches::value_once;
 
 impl Cluster {
-    /// One node, whose batches of one record each are no longer in memory.
+    /// One node, whose batches of one record each are no longer in memory. A few KiB would stay in the WAL.
     pub async fn with_batches_on_disk(count: i64, value_bytes: usize) -> Cluster {
         let mut cluster = Cluster::start(1, 1).await;
         for _ in 0..count {
