@@ -66,7 +66,9 @@ struct Pending {
     to_replace: VecDeque<(Arc<Log>, Replacement, Reply)>,
     checkpoint_if_due: bool,
     checkpoint: Stage,
-    /// Calls that have waited for the last checkpoint. They go before the next one.
+    /// Calls were waiting when the last checkpoint ended, and none has run since.
+    has_passed_calls: bool,
+    /// Calls that have waited for two checkpoints in a row. They go before the next one.
     overdue_calls: usize,
     free_memory: bool,
     prepare_spare: bool,
@@ -152,6 +154,7 @@ impl Pending {
     }
 
     fn take_call(&mut self) -> Option<Work> {
+        self.has_passed_calls = false;
         if let Some((request, reply)) = self.to_install.pop_front() {
             return Some(Work::Install(Box::new(request), reply));
         }
@@ -207,10 +210,13 @@ impl Signals {
     fn checkpoint_ended(&self) {
         let mut pending = self.inner.lock();
         pending.checkpoint = Stage::Idle;
-        pending.overdue_calls = pending.to_install.len()
+        let calls = pending.to_install.len()
             + pending.to_replace.len()
             + pending.to_flush_now.len()
             + pending.to_roll.len();
+        if std::mem::replace(&mut pending.has_passed_calls, calls > 0) {
+            pending.overdue_calls = calls;
+        }
     }
 
     pub fn prepare_spare(&self) {
