@@ -23,8 +23,7 @@ def measure() -> Iterator[Count]:
     with capped_disk(CAP_MB_PER_SECOND) as disk, chronik(brokers=1, parent=disk, broker=SETTINGS) as cluster:
         load(cluster, "create", "old", partitions=12, replicas=1)
         load(cluster, "create", "new", partitions=1, replicas=1)
-        written = load(cluster, "records", "old", partitions=12, read=False, **OLD)
-        yield Count("MB/s of a bulk load", written["mb_per_second"])
+        load(cluster, "records", "old", partitions=12, read=False, **OLD)
         evict(cluster)
         alone = load(cluster, "records", "new", records=8 * RATE, **STEADY)["ack_p99_ms"]
         # The producer begins first, so its figure includes the time until the broker reacts.
