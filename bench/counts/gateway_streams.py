@@ -24,7 +24,7 @@ def fetch_beside_bulk(cluster: Cluster) -> Count:
 
 
 def produce_beside_bulk(cluster: Cluster) -> Count:
-    bulk = started(cluster, "records", "wide", partitions=PARTITIONS, records=300, in_flight=32, **BULK)
+    bulk = started(cluster, "records", "wide", partitions=PARTITIONS, producers=4, records=320, in_flight=16, **BULK)
     single = load(cluster, "records", "small", partitions=1, records=30, in_flight=1, linger="0s", read=False)
     bulk.result()
     return Count("round trips of a single record beside bulk, p50", single["ack_p50_ms"] / ROUND_TRIP_MS, at_most=2)
