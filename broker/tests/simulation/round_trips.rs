@@ -208,7 +208,13 @@ fn a_hand_over_under_load_loses_nothing_and_leaves_no_outcome_open() {
         sites.trickle(Acks::Leader);
     }
     sites.wait_for_answers();
-    let is_refusal = |error: &AppendError| matches!(error, AppendError::NotLeader { .. });
+    // Behind a refused batch, the next ones are out of order.
+    let is_refusal = |error: &AppendError| {
+        matches!(
+            error,
+            AppendError::NotLeader { .. } | AppendError::Producer(_)
+        )
+    };
     assert_eq!(sites.errors.iter().find(|error| !is_refusal(error)), None);
     let end = sites.replica(successor).unwrap().high_watermark();
     assert_eq!(end.0 as usize, before + sites.waits_ms.len());
