@@ -14,7 +14,7 @@ from goal_rows import ROWS, Goal
 JIT_PERCENT_MAX = 10
 KAFKA = "Kafka"
 DETAILS = {"read_factor": "disk bytes per byte", "other_mb_per_second": "MB/s of the other load"}
-WIDTH, TOP, LINE_HEIGHT, PARITY_X, DOUBLING_WIDTH = 860, 70, 22, 530, 75
+WIDTH, TOP, LINE_HEIGHT, PARITY_X, DOUBLING_WIDTH = 900, 70, 22, 570, 75
 # The plot's axis, in doublings.
 LOWEST, HIGHEST = -3, 3
 MET, MISSED, INK, GRID = "#0969da", "#d4760a", "#1f2328", "#d0d7de"
@@ -63,12 +63,12 @@ class Report:
     halved: list[str] = field(default_factory=list)
 
     def lines(self) -> list[Line]:
-        """If no round of a row had warm JVMs, its last one counts."""
+        """If no round of a row had warm JVMs, the later half counts."""
         lines = []
         for name, rounds in self.rounds.items():
             if rounds and name not in self.failures:
                 warm = [one for one in rounds if jit_percent(one[-1]) <= JIT_PERCENT_MAX]
-                lines += [Line(goal, warm or rounds[-1:]) for goal in ROWS[name].goals]
+                lines += [Line(goal, warm or rounds[len(rounds) // 2 :]) for goal in ROWS[name].goals]
         return sorted(lines, key=lambda line: line.goal.title.replace(":", " ").lower())
 
     def markdown(self) -> str:
@@ -101,7 +101,7 @@ class Report:
             shapes.append(f'<path d="M{x} {TOP - 12}V{bottom - 8}" stroke="{INK if factor == 1 else GRID}"/>')
             shapes.append(f'<text x="{x}" y="{bottom + 8}" text-anchor="middle">{factor:g}x</text>')
         shapes += [bar(line, TOP + LINE_HEIGHT * at) for at, line in enumerate(lines)]
-        frame = f'width="{WIDTH}" viewBox="0 0 {WIDTH} {bottom + 20}" font-family="sans-serif" font-size="12"'
+        frame = f'viewBox="0 0 {WIDTH} {bottom + 20}" font-family="sans-serif" font-size="12"'
         return "\n".join([f'<svg xmlns="http://www.w3.org/2000/svg" {frame} fill="{INK}">', *shapes, "</svg>\n"])
 
     def save(self, folder: Path) -> None:

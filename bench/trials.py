@@ -138,7 +138,7 @@ class Trials:
     @contextmanager
     def topic(self, shape: Load, fsync: bool = False) -> Iterator[str]:
         name, before = next(self.names), self.stored_bytes()
-        load(self.cluster, "create", name, partitions=shape.partitions, fsync=fsync)
+        load(self.cluster, "create", name, partitions=shape.partitions, fsync=fsync, prime=True)
         yield name
         self.delete(name, before)
 

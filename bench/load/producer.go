@@ -88,7 +88,7 @@ func (p *producer) run(ctx context.Context, started time.Time, text []byte) {
 	for number := range p.due {
 		value := <-free
 		due := p.awaitTurn(started, number)
-		if p.duration > 0 && due.Sub(started) > p.duration {
+		if p.duration > 0 && number > 0 && due.Sub(started) > p.duration {
 			break
 		}
 		p.sent++

@@ -16,6 +16,7 @@ type options struct {
 	brokers     string
 	readFrom    string
 	fsync       bool
+	prime       bool
 	replicas    int
 	topic       string
 	partitions  int

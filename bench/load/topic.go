@@ -36,11 +36,13 @@ func changeTopic(change func(context.Context, *kgo.Client, options) error) func(
 		flag.IntVar(&o.partitions, "partitions", 6, "partitions of a new topic")
 		flag.IntVar(&o.replicas, "replicas", 3, "replication factor of a new topic")
 		flag.BoolVar(&o.fsync, "fsync", false, "give a new topic flush.messages=1: an fsync before each ack")
+		flag.BoolVar(&o.prime, "prime", false, "write a record that readers skip to each partition of a new topic")
 		o.defineFlags()
 		flag.Parse()
 		ctx, cancel := context.WithTimeout(context.Background(), topicTimeout)
 		defer cancel()
-		client, err := o.newClient(kgo.SeedBrokers(strings.Split(o.brokers, ",")...), kgo.MetadataMinAge(retryDelay))
+		client, err := o.newClient(kgo.SeedBrokers(strings.Split(o.brokers, ",")...), kgo.MetadataMinAge(retryDelay),
+			kgo.RecordPartitioner(kgo.ManualPartitioner()))
 		if err != nil {
 			return nil, err
 		}
@@ -80,10 +82,22 @@ func createTopic(ctx context.Context, client *kgo.Client, o options) error {
 		time.Sleep(retryDelay)
 		err = ctx.Err()
 	}
+	if err == nil && o.prime {
+		err = prime(ctx, client, o)
+	}
 	if err != nil {
 		return fmt.Errorf("creating %s: %w", o.topic, err)
 	}
 	return nil
+}
+
+// prime keeps the cost of a partition's first record out of a short run: new files, and followers that start late.
+func prime(ctx context.Context, client *kgo.Client, o options) error {
+	records := make([]*kgo.Record, o.partitions)
+	for number := range records {
+		records[number] = &kgo.Record{Topic: o.topic, Partition: int32(number), Key: []byte(primerKey)}
+	}
+	return client.ProduceSync(ctx, records...).FirstErr()
 }
 
 func areLeadersReady(ctx context.Context, client *kgo.Client, o options) bool {

@@ -15,7 +15,8 @@ import (
 const (
 	headerSize = 16 // producer u32, number u64, crc u32
 	// Larger than a batch, so that no record repeats within one.
-	textSize = 4 << 20
+	textSize  = 4 << 20
+	primerKey = "primer"
 )
 
 // newText returns the bytes from which `fill` takes the filling of records of this size. They compress like JSON.
@@ -71,6 +72,9 @@ func newCheck(o options) *check {
 
 // see returns the producer and number of a record, and whether it is intact and new.
 func (c *check) see(record *kgo.Record) (producer uint32, number uint64, isNew bool) {
+	if string(record.Key) == primerKey {
+		return 0, 0, false
+	}
 	value := record.Value
 	if len(value) != c.size || crc32.ChecksumIEEE(value[headerSize:]) != binary.BigEndian.Uint32(value[12:]) {
 		c.Corrupt++
