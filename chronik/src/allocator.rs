@@ -6,7 +6,6 @@
 //! Invariant: a block's size alone decides which allocator owns it.
 
 use std::alloc::{GlobalAlloc, Layout, System};
-use std::ffi::c_long;
 
 use mimalloc::MiMalloc;
 
@@ -15,23 +14,6 @@ static GLOBAL: BySize = BySize;
 
 /// Includes the buffer of a small request, which therefore takes no lock.
 const SMALL_MAX_BYTES: usize = 16 * 1024;
-/// mimalloc's `mi_option_purge_delay`, for which its bindings have no name.
-const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
-/// How long freed memory is kept for reuse. With the default of a second, small batches go back to the kernel under
-/// load, which then has to clear their pages again.
-const PURGE_DELAY_MS: c_long = 10_000;
-
-/// Call this before a thread is started. The variable `MIMALLOC_PURGE_DELAY` takes precedence.
-pub fn configure() {
-    // SAFETY: the call only stores a number.
-    unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MS) };
-}
-
-/// Returns the free pages of small blocks to the kernel. Services do that regularly.
-pub fn release() {
-    // SAFETY: the call touches only free memory.
-    unsafe { libmimalloc_sys::mi_collect(true) };
-}
 
 struct BySize;
 
@@ -101,12 +83,5 @@ mod tests {
         block.reserve_exact(1 << 20);
         block.shrink_to_fit();
         assert_eq!(block, [7; SMALL_MAX_BYTES]);
-    }
-
-    #[test]
-    fn the_option_is_still_the_purge_delay() {
-        // SAFETY: the call only reads a number.
-        let default = unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) };
-        assert_eq!(default, 1_000);
     }
 }

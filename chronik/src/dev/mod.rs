@@ -165,8 +165,6 @@ pub async fn run(arguments: DevArguments) -> anyhow::Result<()> {
     let reported = outcome.and_then(|up| {
         if up {
             report.up(&services, &processes, started.elapsed())?;
-            // From here on, this process only waits.
-            crate::allocator::release();
         }
         Ok(up)
     });

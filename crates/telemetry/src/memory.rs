@@ -2,7 +2,7 @@
 //!
 //! Invariant: a budget that is not set never prevents a start, however small the container is.
 
-pub(crate) mod heap;
+pub mod heap;
 mod limit;
 mod pool;
 

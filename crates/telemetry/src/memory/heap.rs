@@ -17,6 +17,14 @@ const INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// The next check is due when the process could have reached its budget at this rate.
 const GROWTH_BYTES_PER_MS: usize = MIB / 2;
 const WARN_INTERVAL: Duration = Duration::from_secs(600);
+/// mimalloc's `mi_option_purge_delay`, for which its bindings have no name.
+const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
+
+/// Call this first. Until the watch has run for a while, mimalloc keeps no free pages: those that a start leaves behind
+/// would be reused for a few small blocks each, and stay resident.
+pub fn start() {
+    keep_small_pages_for(Duration::ZERO);
+}
 
 /// Call this before other threads start. The watch ends when the result is dropped.
 pub fn watch(budget: Budget) -> Sender<()> {
@@ -31,6 +39,7 @@ pub fn watch(budget: Budget) -> Sender<()> {
             let (now, mut resident_bytes) = (Instant::now(), resident());
             if resident_bytes > budget_bytes || now >= released + KEPT_FOR {
                 release();
+                keep_small_pages_for(KEPT_FOR);
                 (released, resident_bytes) = (now, resident());
             }
             if resident_bytes / 5 > budget_bytes / 4 && now >= warn_from {
@@ -53,6 +62,14 @@ pub fn watch(budget: Budget) -> Sender<()> {
     running
 }
 
+/// The variable `MIMALLOC_PURGE_DELAY` takes precedence.
+fn keep_small_pages_for(time: Duration) {
+    // SAFETY: the call only stores a word, and other threads may use either value.
+    unsafe {
+        libmimalloc_sys::mi_option_set_default(PURGE_DELAY, time.as_millis() as libc::c_long)
+    };
+}
+
 /// One heap for all threads and sizes, which shrinks only in `release`.
 fn configure() {
     #[cfg(target_env = "gnu")]
@@ -67,12 +84,24 @@ fn configure() {
 }
 
 /// Returns all free pages. By itself, mimalloc does that only while the process frees more.
-pub fn release() {
+fn release() {
     // SAFETY: the call touches only free memory, and may run on any thread.
     unsafe { libmimalloc_sys::mi_collect(true) };
     // SAFETY: the call touches only free memory, under the heap's lock.
     #[cfg(target_env = "gnu")]
     unsafe {
         libc::malloc_trim(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_option_is_still_the_purge_delay() {
+        // SAFETY: the call only reads a number.
+        let default = unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) };
+        assert_eq!(default, 1_000);
     }
 }
