@@ -6,13 +6,11 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use chronik_types::id::ControllerId;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use parking_lot::Mutex;
-use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::transport::{self, Error};
@@ -83,11 +81,6 @@ impl Channel {
     /// How many shards the broker has, by its last response. Release 0.1 does not report that.
     pub fn peer_shards(&self) -> Option<usize> {
         Some(self.0.peer_shards.load(Ordering::Relaxed)).filter(|count| *count > 0)
-    }
-
-    /// The shortest time from a call to the start of its response, on the current connection.
-    pub fn round_trip(&self) -> Option<Duration> {
-        self.0.dialler.round_trip()
     }
 
     /// The address that the channel was made for.
@@ -164,9 +157,7 @@ impl Service<Request<Body>> for Channel {
         }
         let call = shared.transport.lock().clone().oneshot(request);
         Box::pin(async move {
-            let called = Instant::now();
             let response = call.await?;
-            shared.dialler.answered(called);
             let shards = number(response.headers(), &SHARDS_HEADER);
             shared
                 .peer_shards

@@ -105,10 +105,9 @@ async fn echo(channel: &Channel, size: usize) -> Bytes {
 #[tokio::test]
 async fn large_messages_pass_no_buffer_of_tonic_on_either_side() {
     let channel = records_channel(&serve(Shards::default()).await, &OwnCluster::default()).unwrap();
-    assert_eq!((channel.peer_shards(), channel.round_trip()), (None, None));
+    assert_eq!(channel.peer_shards(), None);
     echo(&channel, 3 << 20).await;
     assert_eq!(channel.peer_shards(), Some(1));
-    assert!(channel.round_trip().is_some());
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ use http::Uri;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint, Error};
 use tower::service_fn;
 
@@ -51,8 +51,6 @@ pub(super) struct Dialler {
     is_name: bool,
     /// Where the last connection went, and what was announced then.
     reached: Mutex<Option<(SocketAddr, Option<IpAddr>)>>,
-    /// When the last connection was opened, and its shortest round trip.
-    timing: Mutex<(Instant, Option<Duration>)>,
 }
 
 impl Dialler {
@@ -70,7 +68,6 @@ impl Dialler {
             cluster,
             controller,
             reached: Mutex::default(),
-            timing: Mutex::new((Instant::now(), None)),
         })
     }
 
@@ -122,17 +119,6 @@ impl Dialler {
         reached.is_some()
     }
 
-    /// Records that a call which began at `called` has got its response. Connecting does not count.
-    pub fn answered(&self, called: Instant) {
-        let (opened, shortest) = &mut *self.timing.lock();
-        let took = called.max(*opened).elapsed();
-        *shortest = Some(shortest.map_or(took, |shortest| shortest.min(took)));
-    }
-
-    pub fn round_trip(&self) -> Option<Duration> {
-        self.timing.lock().1
-    }
-
     fn connector(self: &Arc<Self>) -> impl Fn(Uri) -> Dialled + use<> {
         let this = self.clone();
         move |_| Box::pin(this.clone().dial())
@@ -147,7 +133,6 @@ impl Dialler {
             .race(&self.address, heeds_announced, |place| self.open(place))
             .await?;
         *self.reached.lock() = Some((socket, announced));
-        *self.timing.lock() = (Instant::now(), None);
         Ok(TokioIo::new(stream))
     }
 
