@@ -51,7 +51,8 @@ class Line(NamedTuple):
             return [self.goal.title, *figures, "", str(len(self.rounds)), "", self.result().goal()]
         ratios, jit = self.ratios(), median(jit_percent(one[1]) for one in self.rounds)
         rounds = f"{len(ratios)}: {min(ratios):.2f} to {max(ratios):.2f}" if len(ratios) > 1 else "1"
-        return [self.goal.title, *figures, f"{self.result().value:.2f}x", rounds, f"{jit:.0f}%", self.result().goal("x")]
+        result = self.result()
+        return [self.goal.title, *figures, f"{result.value:.2f}x", rounds, f"{jit:.0f}%", result.goal("x")]
 
 
 @dataclass
