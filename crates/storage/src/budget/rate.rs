@@ -18,7 +18,7 @@ const FIRST_RATE_MIN: f64 = 64e6;
 /// What is left of the rate after a late round, and after each further one in a row.
 const CUTS: [f64; 2] = [0.9, 0.8];
 /// Growth in the first calm round, and its factor from one round to the next.
-const GROWTH: (f64, f64) = (0.002, 1.2);
+const GROWTH: (f64, f64) = (0.002, 1.12);
 /// The longest time that the disk's queue gets to drain after a late commit.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 const LIFT_WITHOUT_COMMITS: Duration = Duration::from_secs(1);
@@ -56,6 +56,7 @@ pub struct Rate {
     /// Nine in ten of those took no longer.
     usual: Duration,
     committed_at: Instant,
+    last_took: Duration,
     pub cuts: u64,
 }
 
@@ -86,6 +87,7 @@ impl Rate {
             quiet: VecDeque::with_capacity(QUIET_ROUNDS_KEPT),
             usual: USUAL_DEFAULT,
             committed_at: now,
+            last_took: Duration::ZERO,
             cuts: 0,
         }
     }
@@ -152,6 +154,13 @@ impl Rate {
         let is_alone = now - self.committed_at > took + LIFT_WITHOUT_COMMITS;
         self.committed_at = now;
         let took = took.saturating_sub(Duration::from_nanos(size_bytes * NANOS_PER_BYTE));
+        // A queue at the disk delays one commit after the other. A single slow one has mostly waited for a core.
+        let before = std::mem::replace(&mut self.last_took, took);
+        let took = if took < PAUSE_MAX {
+            took.min(before)
+        } else {
+            took
+        };
         self.round.slowest = self.round.slowest.max(took);
         if self.is_late(took)
             && self.busy_before.is_some()

@@ -172,3 +172,21 @@ fn write_back_goes_ahead_of_waiting_reads_but_not_at_the_whole_rate() {
     assert!((1050 * MS..1400 * MS).contains(&rate.book(now, 0, true)));
     assert!(rate.book(now, 0, false) > 3700 * MS);
 }
+
+#[test]
+fn single_slow_commits_do_not_lower_the_rate() {
+    let Model {
+        mut rate,
+        mut now,
+        mut totals,
+        ..
+    } = Model::new(125e6);
+    for count in 0..1000 {
+        now += 10 * MS;
+        totals.background += 1 << 20;
+        rate.committed(now, 4096, if count % 20 == 0 { 9 * MS } else { MS }, || {
+            totals
+        });
+    }
+    assert_eq!(rate.cuts, 0);
+}

@@ -8,7 +8,7 @@ use std::ptr::null_mut;
 
 use super::Readers;
 
-/// False if that cannot be told. A read with RWF_NOWAIT would not do: it starts to read what is missing.
+/// False if that is unknown. A read with RWF_NOWAIT would not do: it starts to read what is missing.
 pub fn has(file: &File, bytes: Range<u64>) -> bool {
     // SAFETY: touches no memory.
     let page = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;

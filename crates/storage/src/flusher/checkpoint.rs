@@ -166,7 +166,7 @@ impl Flusher {
         };
         self.wal_files.set_backed_up_from(usize::MAX);
         synced?;
-        // A flush or a prewrite may have been told of a failed write-back in place of those fsyncs.
+        // A flush or a prewrite may have got the error of a failed write-back in place of those fsyncs.
         self.core.prewriter.check()?;
         let Captured {
             checkpoint, logs, ..

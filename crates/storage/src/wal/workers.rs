@@ -22,12 +22,12 @@ struct Worker<R> {
 }
 
 impl<R: Send + 'static> Workers<R> {
-    /// Returns the results in any order. The caller runs the last job, and those for which no thread can start.
+    /// Returns the results in any order. The caller runs a lone job, and those for which no thread can start.
     pub fn run(
         &mut self,
         mut jobs: impl ExactSizeIterator<Item = impl FnOnce() -> R + Send + 'static>,
     ) -> Vec<R> {
-        let others = jobs.len().saturating_sub(1);
+        let others = if jobs.len() > 1 { jobs.len() } else { 0 };
         while self.threads.len() < others
             && let Ok(worker) = Worker::start()
         {
