@@ -239,7 +239,7 @@ impl Data for DataService {
         if link.is_none() {
             return Ok(Response::new(Box::pin(answers)));
         }
-        Ok(Response::new(Box::pin(turns::Turns::new(answers, gateway))))
+        Ok(Response::new(Box::pin(turns::in_turns(answers, gateway))))
     }
 
     async fn list_offsets(

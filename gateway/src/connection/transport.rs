@@ -15,8 +15,11 @@ use futures::future::poll_immediate;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
 use tokio::task::coop::unconstrained;
+use tokio::task::yield_now;
 
 const IO_SLICES_MAX: usize = 64;
+/// After about so many bytes of one answer, the shard serves its other connections.
+const TURN_BYTES: usize = 512 * 1024;
 
 pub struct ReadHalf(Arc<Mutex<Stream>>);
 
@@ -84,11 +87,21 @@ impl ReadHalf {
 
 impl WriteHalf {
     pub async fn write_all(&mut self, pieces: &mut [Bytes]) -> io::Result<()> {
-        let mut at = 0;
+        let (mut at, mut turn_bytes) = (0, 0);
         while at < pieces.len() {
+            if turn_bytes >= TURN_BYTES {
+                turn_bytes = 0;
+                yield_now().await;
+            }
+            let mut offered = turn_bytes;
             let slices: Vec<IoSlice<'_>> = pieces[at..]
                 .iter()
                 .take(IO_SLICES_MAX)
+                .take_while(|piece| {
+                    let has_room = offered < TURN_BYTES;
+                    offered += piece.len();
+                    has_room
+                })
                 .map(|piece| IoSlice::new(piece))
                 .collect();
             let mut written = poll_fn(|context| {
@@ -98,6 +111,7 @@ impl WriteHalf {
             if written == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
             }
+            turn_bytes += written;
             while at < pieces.len() && written >= pieces[at].len() {
                 written -= pieces[at].len();
                 at += 1;

@@ -11,7 +11,7 @@ use chronik_proto::pieces::{Cut, PIECE_BYTES};
 use chronik_proto::v1;
 use chronik_telemetry::memory::{Held, Pool};
 use futures::stream::Fuse;
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tonic::Status;
 use uuid::Uuid;
@@ -32,7 +32,7 @@ pub struct Gateway {
 #[derive(Clone, Default)]
 pub struct Gateways(Arc<Mutex<HashMap<Uuid, Weak<Gateway>>>>);
 
-pub struct Turns<S> {
+struct Turns<S> {
     answers: Fuse<S>,
     gateway: Arc<Gateway>,
     waiting: VecDeque<(Cut, Held)>,
@@ -57,8 +57,22 @@ impl Gateways {
     }
 }
 
+/// The messages for `answers`. Before each piece, the shard reads its sockets, so that a commit does not wait for the
+/// megabytes of a fast consumer.
+pub fn in_turns<S>(answers: S, gateway: Arc<Gateway>) -> impl Stream<Item = S::Item>
+where
+    S: Stream<Item = Result<v1::FetchResponse, Status>> + Unpin,
+{
+    Turns::new(answers, gateway).and_then(|message| async {
+        if !message.piece.is_empty() {
+            tokio::task::yield_now().await;
+        }
+        Ok(message)
+    })
+}
+
 impl<S: Stream> Turns<S> {
-    pub fn new(answers: S, gateway: Arc<Gateway>) -> Self {
+    fn new(answers: S, gateway: Arc<Gateway>) -> Self {
         Turns {
             answers: answers.fuse(),
             gateway,
@@ -133,7 +147,7 @@ mod tests {
 
     async fn sent(answers: Vec<v1::FetchResponse>, pool_bytes: usize) -> Vec<v1::FetchResponse> {
         let gateway = Gateways::default().get(Uuid::nil(), &Pool::new(pool_bytes));
-        Turns::new(stream::iter(answers).map(Ok), gateway)
+        in_turns(stream::iter(answers).map(Ok), gateway)
             .map(Result::unwrap)
             .collect()
             .await
