@@ -11,7 +11,7 @@ from clusters import CACHE, Cluster
 from counting import Count, Figures, chronik, load, thread_seconds
 from security import cpu_seconds
 
-ROUNDS = 5
+ROUNDS = 8
 IN_FLIGHT_BYTES = 8_000_000
 STORAGE_THREADS = ("wal", "prewrite", "flusher", "checkpoint")
 
@@ -42,12 +42,14 @@ def batch_sizes() -> Iterator[Count]:
         # Not measured: the broker times its first fsyncs, and a checkpoint names the segments.
         load(cluster, "records", "synced", partitions=64, records=40, rate=10, read=False)
         write(cluster, 64, 120, 350)
-        rounds = [{kb: write(cluster, 64, kb, 100) for kb in (120, 140, 900)} for _ in range(ROUNDS)]
+        # Each size follows the other equally often, because a run inherits the flushes of the one before it.
+        orders = [(120, 140), (140, 120)] * (ROUNDS // 2)
+        rounds = [{kb: write(cluster, 64, kb, 150) for kb in order} for order in orders]
     for kb in rounds[0]:
         yield Count(f"batches of {kb} KB: MB/s", median(one[kb]["mb_per_second"] for one in rounds))
         yield Count(f"batches of {kb} KB: fsyncs per MB", sum(one[kb]["fsyncs"] for one in rounds) / ROUNDS)
     ratio = median(one[140]["mb_per_second"] / one[120]["mb_per_second"] for one in rounds)
-    yield Count("MB/s with 140 KB / 120 KB (equal, within the noise)", ratio, at_least=0.9)
+    yield Count("MB/s with 140 KB / 120 KB", ratio, at_least=1)
 
 
 def checkpoints() -> Iterator[Count]:

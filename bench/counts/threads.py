@@ -4,7 +4,6 @@ import sys
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack
-from itertools import product
 from statistics import median
 
 from clusters import Cluster
@@ -12,7 +11,7 @@ from counting import Count, chronik, load, load_with_events, thread_seconds
 from security import cpu_seconds
 
 SHARDS = (1, 4)
-ROUNDS = 3
+ROUNDS = 6
 # A gateway spreads connections over its shards, so one client could not use them all.
 PRODUCERS = 8
 # The bytes of a round over all replicas, by partitions and batch size. Each batch is one record.
@@ -71,15 +70,17 @@ def in_turns(replicas: int, secure: bool, partitions: int, size: int) -> list[Us
             # Not measured: it creates the files of each partition.
             load(cluster, "records", "spread", **flags)
             usages.append(Usage(cluster))
-        for _, usage in product(range(ROUNDS), usages):
-            usage.add_round(flags)
+        for turn in range(ROUNDS):
+            for usage in reversed(usages) if turn % 2 else usages:
+                usage.add_round(flags)
         return usages
 
 
 def measure_case(replicas: int, secure: bool, partitions: int, size: int) -> tuple[float, float, float]:
     """With four shards: the busiest threads' percentages in brokers and gateway, and CPU time divided by one's."""
     one, four = in_turns(replicas, secure, partitions, size)
-    cost = sum(four.ms_per_mb) / sum(one.ms_per_mb)
+    # The median, because a round that gets untouched pages of a virtual machine costs up to half more.
+    cost = median(many / single for many, single in zip(four.ms_per_mb, one.ms_per_mb, strict=True))
     print(f"{partitions} partitions, RF {replicas}, {'TLS' if secure else 'no TLS'}: {cost:.2f}x", file=sys.stderr)
     print(f"  one shard: {one.describe()}\n  four shards: {four.describe()}", file=sys.stderr)
     return four.busiest(four.cluster.broker_pids)[0], four.busiest(four.cluster.gateway_pids)[0], cost
