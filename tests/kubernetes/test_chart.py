@@ -60,7 +60,7 @@ def mount(spec: Object, contents: Object, root: Path) -> None:
     """Writes the files of a pod's ConfigMaps and Secrets below `root`."""
     volumes = {volume["name"]: volume for volume in spec["volumes"]}
     for one in spec["containers"][0]["volumeMounts"]:
-        if one["name"] != "data":
+        if one["name"] not in ("data", "wal"):
             source = volumes[one["name"]].get("secret") or volumes[one["name"]]["configMap"]
             data = contents[source.get("secretName") or source["name"]]
             folder = root / one["mountPath"].lstrip("/")

@@ -71,12 +71,14 @@ def hold(topic: str) -> None:
 
 def read(topic: str, group: str) -> None:
     settings = {"auto.offset.reset": "earliest", "auto.commit.interval.ms": 200, "fetch.wait.max.ms": 50}
-    consumer = Consumer({**SETTINGS, **settings, "group.id": group})
+    # With its own store, librdkafka can commit past the unread rest of a transaction when it closes.
+    consumer = Consumer({**SETTINGS, **settings, "group.id": group, "enable.auto.offset.store": False})
     consumer.subscribe([topic])
     while not stopped.is_set():
         record = consumer.poll(0.05)
         if record is not None and not record.error():
             print(record.partition(), record.offset(), flush=True)
+            consumer.store_offsets(record)
     consumer.close()
 
 
