@@ -50,7 +50,7 @@ impl Staging {
             return Ok(StagedVerdict::Later);
         }
         if let Some(staged) = self.staged.get(&batch.producer_id) {
-            // Either a retry or an error. The table can tell once the staged batches are applied.
+            // Either a retry or an error. The table decides once the staged batches are applied.
             if staged
                 .at
                 .is_none_or(|at| table.check_next(batch, confirmation, at).is_err())
