@@ -170,7 +170,7 @@ impl DiskFile for BudgetedFile {
         if self.budget.piece_bytes().is_some() {
             self.bring_in(bytes);
         } else {
-            self.file.read_ahead(bytes);
+            self.file.read_ahead_at_least(bytes);
         }
     }
 
@@ -243,6 +243,9 @@ mod tests {
         fn read_ahead(&self, bytes: Range<u64>) {
             self.add("read", bytes);
         }
+        fn read_ahead_at_least(&self, bytes: Range<u64>) {
+            self.add("read at least", bytes);
+        }
         fn is_cached(&self, bytes: Range<u64>) -> bool {
             bytes.end <= 128 * KIB
         }
@@ -288,7 +291,7 @@ mod tests {
     #[test]
     fn only_under_a_limit_cold_reads_and_write_back_go_in_pieces() {
         let budget = Arc::new(Budget::new(Arc::new(FaultyDisk::new())));
-        assert_eq!(hints_of(&budget), "read 256..384");
+        assert_eq!(hints_of(&budget), "read at least 256..384");
         // A late commit beside much write-back. It ends in the future, so that the limit outlasts the test.
         budget.wait_to_write(50 << 20);
         let took = Duration::from_secs(7200);

@@ -97,6 +97,10 @@ pub trait DiskFile: Send + Sync {
     }
     /// Starts loading these bytes into the page cache. Errors show when they are read.
     fn read_ahead(&self, _bytes: Range<u64>) {}
+    /// Like `read_ahead`, with less CPU time and fewer requests to the device, but it may load more than `bytes`.
+    fn read_ahead_at_least(&self, bytes: Range<u64>) {
+        self.read_ahead(bytes);
+    }
     /// Writes all parts, one after the other.
     fn write_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<()>;
     fn sync_data(&self) -> io::Result<()>;

@@ -174,6 +174,18 @@ impl DiskFile for RealFile {
         }
     }
 
+    /// The advice fills single pages. The kernel's own read-ahead fills large ones, and a read of one byte keeps it
+    /// going. Older kernels start nothing for a read that must not wait, so the advice follows for what is missing.
+    fn read_ahead_at_least(&self, bytes: Range<u64>) {
+        // SAFETY: the file is open, and the call touches no memory of ours.
+        unsafe { libc::posix_fadvise(self.0.as_raw_fd(), 0, 0, libc::POSIX_FADV_SEQUENTIAL) };
+        for from in bytes.clone().step_by(ADVICE_MAX_BYTES) {
+            // Fails until the byte has arrived.
+            let _ = self.read_with(libc::RWF_NOWAIT, 1, from);
+            self.read_ahead(from..bytes.end.min(from + ADVICE_MAX_BYTES as u64));
+        }
+    }
+
     fn write_at(&self, parts: &[IoSlice<'_>], mut position: u64) -> io::Result<()> {
         for chunk in parts.chunks(PARTS_MAX) {
             let size: usize = chunk.iter().map(|part| part.len()).sum();
