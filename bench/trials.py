@@ -82,7 +82,8 @@ class Trials:
         # It outlasts the single records, so that they do not meet its reading back.
         other = Load(round(rate * (SINGLE_SECONDS * self.factor + 0.5)), rate=rate)
         other = other._replace(records=min(other.records, round(BULK_BYTES_MAX / other.size)))
-        with self.topic(other) as other_topic, self.topic(shape) as topic:
+        # The large topic is deleted first, or the wait for the files of the small one would time out.
+        with self.topic(shape) as topic, self.topic(other) as other_topic:
             self.settle(steady=True)
             bulk = started(self.cluster, "records", other_topic, **other._asdict(), timeout=TIMEOUT)
             return self.write(topic, shape) | {"other_mb_per_second": bulk.result()["mb_per_second"]}
