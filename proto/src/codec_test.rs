@@ -13,7 +13,7 @@ use tonic::codegen::tokio_stream::Stream;
 use tonic::{Status, Streaming};
 
 use crate::codec::Codec;
-use crate::splice::LARGE_BYTES;
+use crate::splice::SPLICED_BYTES_MIN;
 use crate::v1::PartitionFetchResult;
 use crate::{MESSAGE_SIZE_MAX, gather, splice};
 
@@ -51,9 +51,9 @@ fn the_bytes_stay_the_same_and_large_fields_are_shared() {
         message(&[]),
         message(&[0]),
         message(&[40_000]),
-        message(&[LARGE_BYTES - 1, 1, LARGE_BYTES - 1]),
-        message(&[LARGE_BYTES]),
-        message(&[3, LARGE_BYTES, LARGE_BYTES + 1, 7]),
+        message(&[SPLICED_BYTES_MIN - 1, 1, SPLICED_BYTES_MIN - 1]),
+        message(&[SPLICED_BYTES_MIN]),
+        message(&[3, SPLICED_BYTES_MIN, SPLICED_BYTES_MIN + 1, 7]),
     ];
     let count = kinds.len();
     for number in 0..count.pow(3) {
@@ -63,7 +63,7 @@ fn the_bytes_stay_the_same_and_large_fields_are_shared() {
         assert!(spliced.iter().all(|frame| !frame.is_empty()));
         for field in messages.iter().flat_map(|message| &message.records) {
             let is_shared = spliced.iter().any(|frame| frame.as_ptr() == field.as_ptr());
-            assert_eq!(is_shared, field.len() >= LARGE_BYTES, "{number}");
+            assert_eq!(is_shared, field.len() >= SPLICED_BYTES_MIN, "{number}");
         }
     }
 }
@@ -72,7 +72,7 @@ fn the_bytes_stay_the_same_and_large_fields_are_shared() {
 fn the_next_message_is_not_taken_before_a_large_one_is_sent() {
     let taken = Arc::new(AtomicUsize::new(0));
     let counter = taken.clone();
-    let messages = std::iter::repeat_n(message(&[LARGE_BYTES]), 3).inspect(move |_| {
+    let messages = std::iter::repeat_n(message(&[SPLICED_BYTES_MIN]), 3).inspect(move |_| {
         counter.fetch_add(1, Ordering::Relaxed);
     });
     let mut body = splice(body(messages));
@@ -118,7 +118,7 @@ fn receive(frames: Vec<Bytes>) -> Result<Vec<PartitionFetchResult>, Status> {
 fn mixed() -> Vec<PartitionFetchResult> {
     let sizes: [&[usize]; 6] = [
         &[],
-        &[3, LARGE_BYTES, 0, LARGE_BYTES + 1],
+        &[3, SPLICED_BYTES_MIN, 0, SPLICED_BYTES_MIN + 1],
         &[],
         &[9],
         &[20_000],
@@ -151,7 +151,9 @@ fn messages_are_the_same_wherever_their_frames_end() {
 
 #[test]
 fn a_cut_compressed_oversized_or_invalid_message_is_an_error() {
-    let sent = frames(body([message(&[LARGE_BYTES])])).unwrap().concat();
+    let sent = frames(body([message(&[SPLICED_BYTES_MIN])]))
+        .unwrap()
+        .concat();
     for end in [1, 4, 5, 6, sent.len() - 1] {
         assert!(receive(vec![sent[..end].to_vec().into()]).is_err(), "{end}");
     }

@@ -26,7 +26,7 @@ mod fuzz_test;
 
 pub use convert::{InvalidMessage, resource_kind, uuid, uuid_bytes};
 pub use gather::gather;
-pub use splice::splice;
+pub use splice::{SPLICED_BYTES_MIN, splice};
 pub use watch::{decode_image, encode_image};
 
 /// Before each gRPC message: a flag for compression, and the length.

@@ -10,7 +10,7 @@ use crate::v1::{FetchResponse, FetchedRecords};
 
 pub const PIECE_BYTES: usize = 256 * 1024;
 /// A cut leaves no smaller part, because `splice` would copy it. So pieces differ from `PIECE_BYTES` by up to this.
-const PART_BYTES_MIN: usize = 64 * 1024;
+const PART_BYTES_MIN: usize = crate::SPLICED_BYTES_MIN;
 
 /// An answer that is being sent.
 pub struct Cut {

@@ -19,8 +19,9 @@ use tonic::body::Body;
 
 use crate::{MESSAGE_PREFIX_SIZE, MESSAGE_SIZE_MAX};
 
-/// For smaller fields, another write to the socket costs more than the copy.
-pub(crate) const LARGE_BYTES: usize = 64 * 1024;
+/// A field of this size travels in HTTP/2 frames of its own. For smaller ones, another write to the socket costs more
+/// than the copy.
+pub const SPLICED_BYTES_MIN: usize = 64 * 1024;
 /// tonic takes no further message once its buffer has so many bytes. This is its default.
 pub(crate) const YIELD_BYTES: usize = 32 * 1024;
 /// So large that it is the last message of its frame, and back-pressure works as if the message were there. It is not
@@ -43,7 +44,7 @@ pub fn splice(body: Body) -> Body {
 /// Holds a message of `size` bytes back if that pays. The caller then writes [`PLACEHOLDER`] instead of it.
 pub(crate) fn hold(message: &impl Message, size: usize) -> bool {
     // tonic has to see a message that is too large, to reject it.
-    if !(LARGE_BYTES..=MESSAGE_SIZE_MAX).contains(&size) {
+    if !(SPLICED_BYTES_MIN..=MESSAGE_SIZE_MAX).contains(&size) {
         return false;
     }
     let held = HELD.try_with(|held| held.replace(Parts::of(message, size)));
@@ -142,7 +143,7 @@ unsafe impl BufMut for Parts {
     }
 
     fn put<T: Buf>(&mut self, mut field: T) {
-        if field.remaining() < LARGE_BYTES {
+        if field.remaining() < SPLICED_BYTES_MIN {
             return self.copied.put(field);
         }
         self.done.push(self.copied.split().freeze());

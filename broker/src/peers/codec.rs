@@ -212,9 +212,7 @@ fn entry_from_wire(wire: v1::RaftEntry, frame_size: usize) -> Result<Entry, Inva
 }
 
 fn unpinned(bytes: Bytes, frame_size: usize) -> Bytes {
-    /// A field of this size arrives in an HTTP/2 frame of its own.
-    const OWN_BUFFER_BYTES: usize = 64 * 1024;
-    if bytes.len() < OWN_BUFFER_BYTES.min(frame_size / 4) {
+    if bytes.len() < chronik_proto::SPLICED_BYTES_MIN.min(frame_size / 4) {
         Bytes::copy_from_slice(&bytes)
     } else {
         bytes
