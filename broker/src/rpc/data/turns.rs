@@ -126,7 +126,7 @@ mod tests {
     use bytes::Bytes;
     use chronik_proto::pieces::Joiner;
     use chronik_telemetry::memory::MIB;
-    use futures::stream;
+    use futures::{FutureExt, stream};
 
     use super::*;
 
@@ -171,6 +171,17 @@ mod tests {
             "102304000"
         );
         assert_eq!(order(&[MIB, MIB / 2], 2 * MIB).await, "00000111");
+    }
+
+    #[tokio::test]
+    async fn a_piece_lets_other_tasks_run_first_and_a_small_answer_does_not() {
+        let is_sent_at_once = |size| {
+            sent(vec![answer(0, &[&[size]])], 8 * MIB)
+                .now_or_never()
+                .is_some()
+        };
+        assert!(is_sent_at_once(PIECE_BYTES));
+        assert!(!is_sent_at_once(PIECE_BYTES + 1));
     }
 
     #[tokio::test]

@@ -1,4 +1,4 @@
-//! A broker's server and its clients: large messages, and shards.
+//! The servers and their clients: large messages, and shards.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -17,6 +17,7 @@ use tonic::codec::{Codec as _, EncodeBody};
 use tonic::server::NamedService;
 use tonic::service::Routes;
 use tower::Service;
+use tower::util::MapRequestLayer;
 
 use super::*;
 
@@ -108,6 +109,22 @@ async fn large_messages_pass_no_buffer_of_tonic_on_either_side() {
     assert_eq!(channel.peer_shards(), None);
     echo(&channel, 3 << 20).await;
     assert_eq!(channel.peer_shards(), Some(1));
+}
+
+#[tokio::test]
+async fn a_controllers_large_answer_passes_no_buffer_of_tonic() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, cluster) = (
+        listener.local_addr().unwrap().to_string(),
+        OwnCluster::default(),
+    );
+    // Only brokers receive without a copy, but `Echo` needs that.
+    let gathered: OnRequest = |request| request.map(gather);
+    let router = server(&cluster)
+        .layer(MapRequestLayer::new(gathered))
+        .add_routes(Routes::new(Echo));
+    tokio::spawn(router.serve_with_incoming(incoming(listener, &cluster)));
+    echo(&records_channel(&address, &cluster).unwrap(), 3 << 20).await;
 }
 
 #[tokio::test]
