@@ -104,7 +104,7 @@ impl HealthService {
     }
 }
 
-fn disk_health(folder: &Folder) -> v1::DiskHealth {
+pub(super) fn disk_health(folder: &Folder) -> v1::DiskHealth {
     let space = folder.space();
     v1::DiskHealth {
         is_full: space.is_full,

@@ -14,6 +14,7 @@ use chronik_types::id::RaftGroupId;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
+use super::health::disk_health;
 use crate::metrics::{BrokerMetrics, Traffic};
 use crate::replica::engine::EngineStatus;
 use crate::replica::{Replica, recovery};
@@ -91,6 +92,7 @@ impl SamplesService {
             total_bytes: stats.total_bytes,
             available_bytes: stats.available_bytes,
             reserve_bytes: stats.reserve_bytes,
+            wal_disk: self.storage.folders().wal.as_deref().map(disk_health),
             wal_syncs: stats.wal_syncs,
             wal_sync_micros: stats.wal_sync_micros,
             traffic: Some(traffic(self.metrics.traffic.total())),

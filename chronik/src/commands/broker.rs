@@ -101,9 +101,10 @@ pub(super) fn render_details(broker: &Broker) -> String {
     let mut text = render(std::slice::from_ref(broker)) + "\n";
     let mut line = |label: &str, value: String| text += &format!("{label:<15}{value}\n");
     line("process", cell(&broker.incarnation_id));
-    if let Some(disk) = &broker.disk {
+    for (name, disk) in [("disk", broker.disk), ("WAL disk", broker.wal_disk)] {
+        let Some(disk) = disk else { continue };
         let mib = |bytes: u64| format!("{} MiB", bytes >> 20);
-        line("disk size", mib(disk.total_bytes));
+        line(&format!("{name} size"), mib(disk.total_bytes));
         line("  free", mib(disk.available_bytes));
         line("  reserve", mib(disk.reserve_bytes));
     }

@@ -72,6 +72,7 @@ export interface components {
       replica_count: number;
       rpc_address: string;
       version?: string | null;
+      wal_disk?: components["schemas"]["Disk"] | null;
     };
     Brokers: {
       brokers: components["schemas"]["Broker"][];
@@ -83,6 +84,7 @@ export interface components {
       disk_bytes?: Int | null;
       fsync_ms?: number | null;
       process?: components["schemas"]["ProcessUsage"] | null;
+      wal_disk?: components["schemas"]["Disk"] | null;
     };
     Cluster: {
       broker_count: number;

@@ -63,7 +63,7 @@ function MayStop({ path }: Props) {
 }
 
 function Numbers({ broker, stats }: { broker: Api["Broker"]; stats?: Api["BrokerStats"] }) {
-  const { disk } = broker;
+  const { disk, wal_disk: wal } = broker;
   const usage = stats?.process;
   return (
     <>
@@ -86,6 +86,7 @@ function Numbers({ broker, stats }: { broker: Api["Broker"]; stats?: Api["Broker
           Epoch: exact(broker.broker_epoch),
           "Disk size": bytes(disk?.total_bytes),
           Reserve: bytes(disk?.reserve_bytes),
+          ...(wal && { "WAL disk": `${bytes(wal.available_bytes)} of ${bytes(wal.total_bytes)} free` }),
           "Memory budget": bytes(usage?.memory_budget_bytes),
           "Open files": count(usage?.open_files),
         }}

@@ -107,13 +107,10 @@ pub async fn describe_broker(
         .find(|broker| broker.broker_id == broker_id);
     let broker = broker
         .ok_or_else(|| ApiError::not_found(format!("broker {broker_id} is not registered")))?;
-    let disk = survey.reports.values().find_map(|report| report.disk);
+    let report = survey.reports.get(&BrokerId(broker_id));
     Ok(Json(dto::Broker {
-        disk: disk.map(|disk| dto::Disk {
-            total_bytes: disk.total_bytes,
-            available_bytes: disk.available_bytes,
-            reserve_bytes: disk.reserve_bytes,
-        }),
+        disk: report.and_then(|one| one.disk).map(convert::disk),
+        wal_disk: report.and_then(|one| one.wal_disk).map(convert::disk),
         problems: health::brokers::problems(&survey),
         ..broker
     }))
@@ -165,6 +162,7 @@ fn brokers(api: &Api, survey: &Survey) -> Vec<dto::Broker> {
                 .get(&broker.broker_id)
                 .map(|report| report.version.clone()),
             disk: None,
+            wal_disk: None,
             problems: Vec::new(),
         })
         .collect()

@@ -114,6 +114,14 @@ pub fn reassignment(state: v1::ReassignmentState) -> dto::Reassignment {
     }
 }
 
+pub fn disk(disk: v1::DiskHealth) -> dto::Disk {
+    dto::Disk {
+        total_bytes: disk.total_bytes,
+        available_bytes: disk.available_bytes,
+        reserve_bytes: disk.reserve_bytes,
+    }
+}
+
 pub fn drain_kind(drain: image::Drain) -> dto::DrainKind {
     match drain {
         image::Drain::None => dto::DrainKind::None,

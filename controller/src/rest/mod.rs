@@ -9,7 +9,7 @@ mod balancer;
 mod broker_calls;
 mod cluster;
 mod controllers;
-mod convert;
+pub(crate) mod convert;
 mod events;
 mod groups;
 mod guard;

@@ -8,6 +8,7 @@ use super::View;
 use super::brokers::ClockOffset;
 use super::rates::{fsync_ms, rounded};
 use crate::controller::Controller;
+use crate::rest::convert;
 
 pub(super) fn stats(controller: &Controller, view: &View) -> dto::Stats {
     let (image, sample) = (controller.image(), &view.sample);
@@ -88,6 +89,7 @@ fn broker(
             available_bytes: report.available_bytes,
             reserve_bytes: report.reserve_bytes,
         }),
+        wal_disk: report.wal_disk.map(convert::disk),
         fsync_ms: rates
             .fsync_ms
             .get(&id)

@@ -32,12 +32,15 @@ pub struct Broker {
     /// Only in the description of one broker, if it answers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<Disk>,
+    /// Like `disk`, for a broker with `wal-dir`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wal_disk: Option<Disk>,
     /// Only in the description of one broker, if it has problems.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<HealthProblem>,
 }
 
-/// The file system of a broker's data folder.
+/// The file system of a broker's data folder or WAL folder.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
 pub struct Disk {
     pub total_bytes: u64,

@@ -47,6 +47,9 @@ pub struct BrokerStats {
     pub disk_bytes: Option<u64>,
     /// Null if the broker did not answer, or is older than 0.2.
     pub disk: Option<Disk>,
+    /// Only for a broker with `wal-dir`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wal_disk: Option<Disk>,
     /// Mean time of the WAL's syncs between the last two samples. If there were none: since the broker's start.
     pub fsync_ms: Option<f64>,
     /// Null if the broker did not answer, or is older than 0.2.

@@ -20,6 +20,15 @@ pub const CLOCK_ADVICE: &str = "Run NTP on every machine (`timedatectl set-ntp t
     timestamps, and certificates depend on the time.";
 
 pub fn disk(subject: &str, disk: &Disk) -> Finding {
+    free_space(subject, disk, DISK_ADVICE)
+}
+
+pub fn wal_disk(broker: &str, disk: &Disk) -> Finding {
+    let advice = "Enlarge the WAL's disk, or move other programs' files off it. Never delete files of the WAL.";
+    free_space(&format!("WAL of {broker}"), disk, advice)
+}
+
+fn free_space(subject: &str, disk: &Disk, advice: &'static str) -> Finding {
     let free = disk.available_bytes;
     let is_low =
         free < disk.total_bytes / 100 * DISK_FREE_PERCENT_MIN || free / 2 < disk.reserve_bytes;
@@ -36,7 +45,7 @@ pub fn disk(subject: &str, disk: &Disk) -> Finding {
         subject,
         Status::of(is_low, free <= disk.reserve_bytes),
         detail,
-        DISK_ADVICE,
+        advice,
     )
 }
 

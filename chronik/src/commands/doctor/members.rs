@@ -16,6 +16,7 @@ pub fn check(stats: &Stats) -> Vec<Finding> {
                     .as_ref()
                     .map_or(unknown("disk", &name), |disk| limits::disk(&name, disk)),
             );
+            findings.extend(broker.wal_disk.map(|disk| limits::wal_disk(&name, &disk)));
             findings.push(broker.fsync_ms.map_or(unknown("fsync", &name), |millis| {
                 limits::fsync(&name, millis)
             }));

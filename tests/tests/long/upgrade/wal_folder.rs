@@ -5,6 +5,7 @@ use std::process::Command;
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kcat::Kcat;
+use chronik_tests::operator::Operator;
 use chronik_tests::ports::Ports;
 use chronik_tests::tools::run;
 use chronik_tests::wait::{holds, wait_for};
@@ -49,6 +50,15 @@ fn the_wal_moves_out_and_back_and_no_release_starts_without_it() {
         "wal_disk_free_bytes > 0; wal_disk_size_bytes > 0; wal_disk_reserved_bytes = 1048576; folder_missing = 0;
          disk_budget_bytes = 0; disk_budget_cuts_total < 100; disk_budget_wait_seconds_total < 1",
     );
+    for (command, words) in [
+        ("broker describe 1", "WAL disk size"),
+        ("doctor --output json", "WAL of broker 1"),
+    ] {
+        wait_for(words, DEADLINE, || {
+            let shown = Operator::of(&cluster).run(command).stdout;
+            holds(shown.contains(words), shown)
+        });
+    }
 
     fs::rename(&wal, &away).unwrap();
     cluster.expect_metrics(
@@ -74,6 +84,13 @@ fn the_wal_moves_out_and_back_and_no_release_starts_without_it() {
     cluster.start_service(BROKER);
     cluster.wait_until_ready(BROKER, DEADLINE);
     write(&cluster, "back\n");
+    assert!(
+        !cluster
+            .rest()
+            .text("/v1/brokers/1")
+            .unwrap()
+            .contains("wal_disk")
+    );
     assert_eq!(
         Kcat::of(&cluster, "orders", DEADLINE).read("-o beginning"),
         "inside\noutside\nback\n"
