@@ -233,6 +233,10 @@ func (s scriptedTransactions) send(to partitionName, value []byte) error {
 
 func (s scriptedTransactions) end(commit bool) (unknown bool, err error) {
 	if !commit {
+		// Otherwise librdkafka may use the sequence numbers of unanswered records again (docs/transactions.md).
+		if err = s.ask("flush %s\n", s.name); err != nil {
+			return false, err
+		}
 		return false, s.ask("abort %s\n", s.name)
 	}
 	err = s.ask("commit %s\n", s.name)

@@ -9,6 +9,7 @@ Usage: transactions.py BOOTSTRAP
     queue <producer> <topic> <partition> <value>   does not wait
     offset <producer> <group> <topic> <offset>     commits the offset of partition 0 with the transaction
     brokers <producer>                             refreshes its metadata
+    flush <producer>                               waits until each queued record is delivered or has failed
     commit <producer>
     abort <producer>
     drop <producer>                                ends the producer, and leaves its transaction open
@@ -73,6 +74,8 @@ def run(producers, command, name, rest):
         producer.send_offsets_to_transaction([TopicPartition(topic, 0, int(offset))], metadata, SECONDS)
     elif command == "brokers":
         producer.list_topics(timeout=SECONDS)
+    elif command == "flush":
+        producer.flush(SECONDS)
     elif command == "commit":
         repeated(producer.commit_transaction)
     elif command == "abort":
