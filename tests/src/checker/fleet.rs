@@ -121,7 +121,7 @@ pub struct Fleet {
     /// Leads the services to the bucket.
     environment: Vec<(String, String)>,
     /// `None` in a second cluster.
-    s3: Option<S3Server>,
+    pub(super) s3: Option<S3Server>,
     // Keeps the ports reserved while their services are down.
     _ports: Ports,
 }

@@ -17,4 +17,6 @@ pub mod workload;
 mod balancer;
 pub mod fleet;
 pub mod network;
+mod socket_table;
 pub mod stall;
+mod tier;

@@ -15,13 +15,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+use super::socket_table::socket_inode;
 use crate::wait::within;
 
 /// Bytes per read, and the number of chunks that may wait per direction of a connection.
 const CHUNK_SIZE: usize = 64 * 1024;
 const CHUNKS_MAX: usize = 32;
-/// Time limit for finding the owner of a connection. The kernel's table is read in pieces, so a line may be missed
-/// while it changes.
+/// Time limit for finding the owner of a connection. A process may connect before it is listed as an owner.
 const OWNER_WITHIN: Duration = Duration::from_secs(1);
 /// With more at a time, all searches on a busy machine outlast the callers' timeouts, which causes new ones.
 const SEARCHES_MAX: usize = 4;
@@ -328,28 +328,6 @@ fn owner_of(inode: u64, owners: &Owners) -> Option<String> {
     };
     let (_, name) = candidates.into_iter().find(|(pid, _)| has_it(pid))?;
     Some(name)
-}
-
-/// The inode of the socket from `there` to `here` in the kernel's table. The same local address may have other
-/// connections, and closed ones, which have no owner.
-fn socket_inode(there: SocketAddr, here: SocketAddr) -> Option<u64> {
-    let (there, here) = (in_table(there)?, in_table(here)?);
-    let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
-    table.lines().skip(1).find_map(|line| {
-        let mut fields = line.split_whitespace().skip(1);
-        let found = fields.next() == Some(&there) && fields.next() == Some(&here);
-        let inode: u64 = found.then(|| fields.nth(6)?.parse().ok()).flatten()?;
-        (inode != 0).then_some(inode)
-    })
-}
-
-/// An address as written in the kernel's table.
-fn in_table(address: SocketAddr) -> Option<String> {
-    let SocketAddr::V4(address) = address else {
-        return None;
-    };
-    let ip = u32::from_le_bytes(address.ip().octets());
-    Some(format!("{ip:08X}:{:04X}", address.port()))
 }
 
 #[cfg(test)]

@@ -13,10 +13,11 @@ use super::judge::{Verdict, judge};
 use super::mistakes::Mistake;
 use super::nemesis::{Nemesis, WHOLE_DEADLINE};
 use super::schedule::{Extent, Family, Fault, Step, add_mistakes, plan};
+use super::tier;
 use super::workload::{Load, OTHER_TOPICS, TIERED, TOPICS, WORKLOADS, Workload};
 use crate::agreement::controllers_agree;
 use crate::turn::Turn;
-use crate::wait::{holds, measure_over, within};
+use crate::wait::{measure_over, within};
 
 const START_DEADLINE: Duration = Duration::from_secs(60);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -338,26 +339,7 @@ fn read_back_from_fewer(
     whole(fleet);
     late.extend(incomplete);
     late.extend(controllers_agree(&fleet.rest(), AGREE_DEADLINE).err());
-    late.extend(within(WHOLE_DEADLINE, || tier_is_whole(fleet)).err());
+    late.extend(within(WHOLE_DEADLINE, || tier::is_whole(fleet, say)).err());
     say("read back without each broker in turn, and after kill -9 of everything");
     late
-}
-
-/// Checks that the bucket has what the manifests name and nothing else, and that the readers did need it.
-fn tier_is_whole(fleet: &Fleet) -> Result<(), String> {
-    let rest = fleet.rest();
-    let checked = rest.get("/v1/tier/check")?;
-    holds(
-        checked["problems"] == json!([]) && checked["orphan_count"] == 0,
-        format!("the tier is not whole: {checked}"),
-    )?;
-    let status = rest.get(&format!("/v1/tier?topic={}", TIERED[0]))?;
-    let mut partitions = status["topics"][0]["partitions"]
-        .as_array()
-        .into_iter()
-        .flatten();
-    holds(
-        partitions.all(|one| one["local_start_offset"].as_i64() > Some(0)),
-        format!("no record has left the disks: {status}"),
-    )
 }
