@@ -12,7 +12,7 @@ use super::fleet::{Fleet, Shape};
 use super::judge::{Verdict, judge};
 use super::mistakes::Mistake;
 use super::nemesis::{Nemesis, WHOLE_DEADLINE};
-use super::schedule::{Extent, Family, Fault, Step, add_mistakes, plan};
+use super::schedule::{Extent, Family, Fault, Step, add_mistakes, covering_plan};
 use super::tier;
 use super::workload::{Load, OTHER_TOPICS, TIERED, TOPICS, WORKLOADS, Workload};
 use crate::agreement::controllers_agree;
@@ -252,7 +252,7 @@ fn schedule(options: &Options) -> Vec<Step> {
         gateways: options.shape.gateways,
         partitions: TOPICS.iter().map(|(_, partitions)| partitions).sum(),
     };
-    let mut steps = plan(options.seed, options.length, extent, &options.families);
+    let mut steps = covering_plan(options.seed, options.length, extent, &options.families);
     add_mistakes(&mut steps, options.seed, options.length, &options.mistakes);
     steps
 }

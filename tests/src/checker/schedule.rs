@@ -86,6 +86,8 @@ pub enum Fault {
     Mistake(Mistake, u64),
 }
 
+const COVERING_FROM: Duration = Duration::from_secs(300);
+
 /// The names of all faults except mistakes.
 pub const ALL_KINDS: [&str; 12] = [
     "Kill",
@@ -168,8 +170,30 @@ pub struct Extent {
     pub partitions: usize,
 }
 
+/// Like `plan`, but a long run with all families has every kind of fault. A slow machine completes too few runs to
+/// leave that to chance.
+pub fn covering_plan(
+    seed: u64,
+    length: Duration,
+    extent: Extent,
+    families: &[Family],
+) -> Vec<Step> {
+    let must_cover = length >= COVERING_FROM && families == ALL_FAMILIES;
+    let (mut steps, mut further_seeds) = (plan(seed, length, extent, families), Random(seed));
+    while must_cover && !has_all_kinds(&steps) {
+        steps = plan(further_seeds.below(u64::MAX), length, extent, families);
+    }
+    steps
+}
+
+fn has_all_kinds(steps: &[Step]) -> bool {
+    ALL_KINDS
+        .iter()
+        .all(|kind| steps.iter().any(|step| step.fault.kind() == *kind))
+}
+
 /// The schedule of a seed.
-pub fn plan(seed: u64, length: Duration, extent: Extent, families: &[Family]) -> Vec<Step> {
+fn plan(seed: u64, length: Duration, extent: Extent, families: &[Family]) -> Vec<Step> {
     let mut chooser = Chooser {
         random: Random(seed),
         extent,
@@ -455,6 +479,14 @@ mod tests {
                 .filter(|s| !matches!(s.fault, Fault::Move { .. }));
             assert!(harmful.count() >= 2, "seed {seed}: {steps:?}");
         }
+    }
+
+    #[test]
+    fn a_long_run_has_every_kind_of_fault() {
+        let all_cover = |plan: fn(u64, Duration, Extent, &[Family]) -> Vec<Step>| {
+            (0..20).all(|seed| has_all_kinds(&plan(seed, COVERING_FROM, EXTENT, ALL_FAMILIES)))
+        };
+        assert!(!all_cover(plan) && all_cover(covering_plan));
     }
 
     #[test]
