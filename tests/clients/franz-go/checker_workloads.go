@@ -73,7 +73,7 @@ func (c *checker) comeAndGo(random *rand.Rand) {
 }
 
 // pipeline keeps many requests of a connection in flight, without sequence numbers: either with librdkafka's defaults,
-// or without retries, so that every error is seen.
+// or without retries, so that errors are seen (tests/clients/python/resends.py has the exception).
 func (c *checker) pipeline(random *rand.Rand) {
 	patience, done := c.patience()
 	defer done()

@@ -21,6 +21,7 @@ import threading
 
 import login
 from confluent_kafka import KafkaException, Producer
+from resends import Resends
 
 CLOSE_SECONDS = 600
 
@@ -33,6 +34,9 @@ def answer(*words):
 class Client:
     def __init__(self, name, settings):
         self.name = name
+        self.resends = Resends()
+        if settings.get("message.send.max.retries") == "0":
+            settings |= self.resends.settings()
         self.producer = Producer(settings)
         self.closing = threading.Event()
         self.thread = threading.Thread(target=self.serve, daemon=True)
@@ -45,8 +49,14 @@ class Client:
         answer("closed", self.name)
 
     def send(self, number, topic, partition, value):
+        unanswered = self.resends.unanswered[topic, partition]
+        unanswered.add(number)
+
         def delivered(error, message):
-            if error is None:
+            unanswered.discard(number)
+            if error is None and number in self.resends.overtaken:
+                answer("failed", self.name, number, "resent after a change of connection")
+            elif error is None:
                 answer("ok", self.name, number, message.offset())
             else:
                 answer("failed", self.name, number, error.name(), error.str())
