@@ -21,6 +21,8 @@ use crate::raft::NO_MEMBER;
 /// Pause between two looks at this controller's own state, and between two questions to the others.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 const ASK_INTERVAL: Duration = Duration::from_millis(200);
+/// Longest wait for the revision of the peers, before everything is checked again.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Answers the probes at once. All other requests wait for the router that is sent to the returned channel.
 pub fn early_router(health: Health) -> (Router, watch::Sender<Option<Router>>) {
@@ -62,32 +64,58 @@ pub async fn watch(
             continue;
         }
         let revision = *recorded_at.get_or_insert(controller.image().revision);
-        if let Some(why) = obstacle_at_peers(&controller, revision).await {
-            health.set_ready(false, &why);
-            tokio::time::sleep(ASK_INTERVAL).await;
-        } else {
-            health.set_ready(true, "");
-            controller.node().presence().until_outside().await;
+        match ask_peers(&controller, revision).await {
+            Err(why) => {
+                health.set_ready(false, &why);
+                tokio::time::sleep(ASK_INTERVAL).await;
+            }
+            Ok(newest) if reaches_revision(&controller, newest, &health).await => {
+                health.set_ready(true, "");
+                controller.node().presence().until_outside().await;
+            }
+            Ok(_) => {}
         }
     }
 }
 
-/// `revision` has this controller's IP address. A peer needs that on its disk before it is restarted in turn.
-async fn obstacle_at_peers(controller: &Controller, revision: u64) -> Option<String> {
+/// Raft's commit index is not enough: it is too low in a message that was delayed, or that comes from a new leader.
+async fn reaches_revision(controller: &Controller, revision: u64, health: &Health) -> bool {
+    let why =
+        format!("this controller has not applied revision {revision} of the other controllers yet");
+    health.set_ready(false, &why);
+    let mut images = controller.feed().subscribe();
+    let applied = images.wait_for(|image| image.revision >= revision);
+    matches!(
+        tokio::time::timeout(APPLY_TIMEOUT, applied).await,
+        Ok(Ok(_))
+    )
+}
+
+/// Returns the newest revision of any peer, or why this controller is not ready. `revision` has this controller's IP
+/// address. A peer needs that on its disk before it is restarted in turn.
+async fn ask_peers(controller: &Controller, revision: u64) -> Result<u64, String> {
     let (node, voters) = (controller.node(), controller.node().voter_ids());
     let answers = join_all(voters.iter().map(|id| node.ask_to_call_back(*id))).await;
     if answers.iter().flatten().count() < voters.len() / 2 {
-        return Some("no majority of the controllers answers".to_owned());
+        return Err("no majority of the controllers answers".to_owned());
     }
     let announces = controller.config().rpc_advertised_ip.is_some();
-    voters.iter().zip(answers).find_map(|(id, answer)| {
-        let answer = answer.filter(|answer| answer.takes_part)?;
-        if !answer.reaches_caller? {
-            return Some(format!("controller {id} cannot connect to this one"));
+    let mut newest = 0;
+    for (id, answer) in voters.iter().zip(answers) {
+        let Some(answer) = answer.filter(|answer| answer.takes_part) else {
+            continue;
+        };
+        match answer.reaches_caller {
+            Some(false) => return Err(format!("controller {id} cannot connect to this one")),
+            Some(true) if announces && answer.revision < revision => {
+                return Err(format!(
+                    "controller {id} has not stored the address of this one"
+                ));
+            }
+            _ => newest = newest.max(answer.revision),
         }
-        (announces && answer.revision < revision)
-            .then(|| format!("controller {id} has not stored the address of this one"))
-    })
+    }
+    Ok(newest)
 }
 
 fn own_obstacle(

@@ -1,9 +1,12 @@
-//! A controller that has not applied the latest changes still answers requests correctly.
+//! A controller that has not applied the latest changes still answers requests correctly, and does not turn ready.
+
+use std::sync::Arc;
 
 use axum::http::{Method, StatusCode};
 use serde_json::json;
 
-use crate::common::{FakeBroker, Group};
+use crate::common::{FakeBroker, Group, until};
+use crate::disk::until_readiness_says;
 use crate::rest::{call, router};
 
 /// Regression: "there is no topic 't'" was the answer to the request that had created it.
@@ -44,4 +47,32 @@ async fn a_controller_that_lags_behind_shows_what_it_has_changed() {
         () = broker.lead_all(images) => panic!("the broker ended"),
         () = work => {}
     }
+}
+
+/// Raft sees no lag here, as after a leader's message with an old commit index.
+#[tokio::test]
+async fn a_restarted_controller_is_not_ready_while_a_peer_has_a_newer_image() {
+    let mut group = Group::start(3).await;
+    let leader = group.leader().await;
+    let (index, peer) = ((leader + 1) % 3, (leader + 2) % 3);
+    for follower in [index, peer] {
+        until_readiness_says(&group, follower, "200 OK").await;
+    }
+    let mut ahead = group.controller(peer).image();
+    Arc::make_mut(&mut ahead).revision = 1000;
+    let reason = "has not applied revision 1000";
+    let restart = async || {
+        group.kill(index).await;
+        group.controller(peer).feed().reset(ahead.clone());
+        group.restart(index).await;
+        let is_final = |text: &String| text.contains(reason) || text.contains("200 OK");
+        let probe = async || Some(group.http_get(index, "/readyz").await).filter(is_final);
+        let answer = until("the answers of the peers", probe).await;
+        // Any change replaces the peer's image.
+        Arc::ptr_eq(&group.controller(peer).image(), &ahead).then_some(answer)
+    };
+    let answer = until("a restart without a change meanwhile", restart).await;
+    assert!(answer.contains(reason), "{answer}");
+    FakeBroker::register(&group, group.leader().await, 1).await;
+    until_readiness_says(&group, index, "200 OK").await;
 }
