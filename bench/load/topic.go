@@ -140,7 +140,10 @@ func deleteTopic(ctx context.Context, client *kgo.Client, o options) error {
 	}
 	var failures []error
 	for _, topic := range response.Topics {
-		failures = append(failures, kerr.ErrorForCode(topic.ErrorCode))
+		// The client repeats a request whose outcome is unknown, and the first one may have deleted the topic.
+		if topic.ErrorCode != kerr.UnknownTopicOrPartition.Code {
+			failures = append(failures, kerr.ErrorForCode(topic.ErrorCode))
+		}
 	}
 	return errors.Join(failures...)
 }
