@@ -128,8 +128,11 @@ fn aborted_records_are_left_out(tiered: &Tiered) {
     let bootstrap = tiered.cluster.bootstrap();
     let arguments = words("-topic paid -partitions 1 -transactions 6 -records 1");
     run_franz_go("transact", &bootstrap, &arguments, DEADLINE);
-    // Each transaction has a marker.
-    tiered.wait_until_only_in_bucket("paid", 12);
+    // Each transaction has a marker, or two if its coordinator had to retry.
+    tiered.wait_until("paid", "all to be only in the bucket", |state| {
+        let end = &state["high_watermark"];
+        end.as_u64() >= Some(12) && state["local_start_offset"] == *end
+    });
     for (level, expected) in [
         ("read_committed", &[0, 1, 3, 4][..]),
         ("read_uncommitted", &[0, 1, 2, 3, 4, 5]),
@@ -137,17 +140,15 @@ fn aborted_records_are_left_out(tiered: &Tiered) {
         // First, while no broker has the records in its cache.
         let search = json!({"read_uncommitted": level == "read_uncommitted"});
         let newest_first = offsets(&Records::of(&tiered.cluster, "paid", None).all(search));
-        assert_eq!(
-            newest_first,
-            Vec::from_iter(expected.iter().rev().map(|number: &u64| 2 * number))
-        );
-        let options = format!("-X isolation.level={level}");
+        assert_eq!(newest_first.len(), expected.len());
+        let options = format!("-X isolation.level={level} -f %o=%s,");
         let found = tiered.kcat("paid").read(&options);
         assert_eq!(
             found,
             expected
                 .iter()
-                .map(|number| format!("transact:{number}:0\n"))
+                .zip(newest_first.iter().rev())
+                .map(|(number, offset)| format!("{offset}=transact:{number}:0,"))
                 .collect::<String>()
         );
     }
