@@ -29,6 +29,8 @@ const (
 )
 
 func (s *session) apiVersions(version int16) {
+	// A connection that has named its software must follow leaders (decision 0020). The other scenarios do not.
+	defer s.disconnect(link{s.bootstrap, loginOfEnvironment()})
 	request := kmsg.NewPtrApiVersionsRequest()
 	request.ClientSoftwareName, request.ClientSoftwareVersion = versionsClientID, "1"
 	response := ask[*kmsg.ApiVersionsResponse](s, request, version)
