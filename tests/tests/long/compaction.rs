@@ -58,8 +58,10 @@ fn compaction_keeps_to_its_rate_and_writers_do_not_wait_for_it() {
         &input,
         DEADLINE,
     );
-    let before_bytes = log_files::size(&cluster, BROKERS[0]);
-    assert!(before_bytes > 100 * MIB, "{before_bytes} bytes");
+    let before_bytes = wait_for("the records to reach the segments", DEADLINE, || {
+        let bytes = log_files::size(&cluster, BROKERS[0]);
+        holds(bytes > 100 * MIB, format!("{bytes} bytes")).map(|()| bytes)
+    });
 
     let probe = probe::start(&cluster, "latest", 1);
     let quiet = now();
