@@ -1,5 +1,7 @@
 //! Errors of the S3 tier.
 
+use crate::bucket::Listed;
+
 /// Each message is complete: it is shown to operators as it is.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TierError {
@@ -19,6 +21,16 @@ pub enum TierError {
     /// The manifest is not that of this partition, or not as new as it has to be.
     #[error("manifest {key} {why}")]
     Foreign { key: String, why: String },
+    /// A new manifest would hide these segments of another writer.
+    #[error(
+        "manifest {key} is missing or damaged, but the partition has {} segments: run `chronik tier rebuild {topic}`",
+        segments.len()
+    )]
+    Unaccounted {
+        key: String,
+        topic: String,
+        segments: Vec<Listed>,
+    },
 }
 
 impl TierError {

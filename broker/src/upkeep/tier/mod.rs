@@ -6,6 +6,7 @@
 
 mod arrivals;
 mod backup;
+mod compare;
 mod load;
 mod metrics;
 mod mount;

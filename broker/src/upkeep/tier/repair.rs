@@ -10,7 +10,7 @@ use chronik_types::offset::Offset;
 use tracing::warn;
 
 use super::pass::{Pass, PassError};
-use super::{Tier, upload};
+use super::{Tier, compare, upload};
 
 /// Returns the writer, and whether the manifest was repaired. A backup's compaction turn must be held.
 pub async fn open(pass: &Pass, tier: &Tier, own: Manifest) -> Result<(Writer, bool), PassError> {
@@ -34,6 +34,15 @@ pub async fn open(pass: &Pass, tier: &Tier, own: Manifest) -> Result<(Writer, bo
             (
                 Writer::replace_lost(tier.bucket.clone(), place, own.clone()).await?,
                 true,
+            )
+        }
+        // Release 0.1 uploads the first segment before the manifest, and may have been interrupted between the two.
+        Err(TierError::Unaccounted { segments, .. })
+            if compare::are_copies(tier, replica, &segments).await? =>
+        {
+            (
+                Writer::start(tier.bucket.clone(), place, own.clone()).await?,
+                false,
             )
         }
         opened => (opened?, false),

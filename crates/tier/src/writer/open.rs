@@ -1,7 +1,7 @@
 //! Decides which cluster and leader may write a partition's manifest, and when a new one may be started.
 //!
 //! Invariant: no manifest is started over segments that nothing accounts for. The first manifest is written before the
-//! first segment, so segments without one mean that it was lost.
+//! first segment, so segments without one mean that it was lost, or that release 0.1 wrote them.
 
 use super::{Writer, read_manifest};
 use crate::bucket::{Condition, Result};
@@ -22,8 +22,7 @@ impl Writer {
                 return Err(TierError::Missing(place.manifest()));
             }
             check_accounted_for(&bucket, place, &own).await?;
-            let mut writer = Writer::new(bucket, place, own, Condition::Absent);
-            return writer.write().await.map(|()| writer);
+            return Writer::start(bucket, place, own).await;
         };
         if let Some(why) = refusal(&found, &own) {
             return Err(foreign(place, why));
@@ -42,6 +41,12 @@ impl Writer {
             needed,
             ..Writer::new(bucket, place, manifest, condition)
         })
+    }
+
+    /// Writes the first manifest. The caller has accounted for the segments that `open` has reported.
+    pub async fn start(bucket: Bucket, place: Place, own: Manifest) -> Result<Writer> {
+        let mut writer = Writer::new(bucket, place, own, Condition::Absent);
+        writer.write().await.map(|()| writer)
     }
 
     /// Begins to replace a manifest that is missing or damaged. Add all records of `own` before the first write.
@@ -171,21 +176,19 @@ fn refusal(found: &Manifest, own: &Manifest) -> Option<String> {
 
 /// Refuses if another writer has uploaded segments past the end of `own`. They may be the last copy of their records.
 async fn check_accounted_for(bucket: &Bucket, place: Place, own: &Manifest) -> Result<()> {
-    let (listed, tag) = (bucket.list(&place.prefix(), None).await?, own.tag());
-    let count = listed
-        .iter()
-        .filter(|one| one.key.ends_with(SEGMENT))
-        .filter_map(|one| place.name_of(&one.key))
-        .filter(|name| offset_in(name) >= Some(own.end_offset) && !has_tag(name, tag))
-        .count();
-    if count > 0 {
-        let why = format!(
-            "is missing or damaged, but the partition has {count} segments: run `chronik tier rebuild {}`",
-            own.topic
-        );
-        return Err(foreign(place, why));
+    let (mut segments, tag) = (bucket.list(&place.prefix(), None).await?, own.tag());
+    let is_unknown = |name: &str| offset_in(name) >= Some(own.end_offset) && !has_tag(name, tag);
+    segments.retain(|one| {
+        one.key.ends_with(SEGMENT) && place.name_of(&one.key).is_some_and(is_unknown)
+    });
+    if segments.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    Err(TierError::Unaccounted {
+        key: place.manifest(),
+        topic: own.topic.clone(),
+        segments,
+    })
 }
 
 fn foreign(place: Place, why: String) -> TierError {

@@ -4,7 +4,7 @@ mod compacted;
 
 use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use chronik_tests::bin_dir;
 use chronik_tests::kafka_tools::KafkaTools;
@@ -128,6 +128,49 @@ fn failed_writes_of_the_manifest_leave_one_segment(tiered: &Tiered) {
     assert!(tiered.segments("mended").len() <= before + 2);
     tiered.relay.heal();
     tiered.assert_whole("mended", 60);
+}
+
+/// Release 0.1 leaves such a segment if it is interrupted in a partition's first upload.
+#[test]
+fn a_segment_without_a_manifest_stops_uploads_only_if_the_log_lacks_its_records() {
+    let tiered = Tiered::start("tier-first-upload", &[AT_ONCE]);
+    let has_segment = AtomicBool::new(false);
+    tiered.relay.set(move |request| {
+        let is_interrupted = has_segment.fetch_or(request.is("PUT", ".log"), Ordering::Relaxed);
+        match is_interrupted && request.is("PUT", "manifest.json") {
+            true => error(412, "PreconditionFailed", ""),
+            false => request.forward(),
+        }
+    });
+    tiered.create("first", json!({}));
+    write(&tiered.cluster, "first", 0, 10);
+    tiered.wait_for_failure("first", "manifest.json");
+    let (prefix, copy) = (
+        tiered.prefix("first"),
+        tiered.s3.get(&tiered.segments("first")[0]),
+    );
+    let key = |number: u64| format!("{prefix}{:020}-{number:016x}.log", 0);
+    let flipped = |at: usize| {
+        let mut bytes = copy.clone();
+        bytes[at] ^= 1;
+        bytes
+    };
+    let (other_checksum, past_the_end) = (flipped(17), [&copy[..], &flipped(5)].concat());
+    let others = [&other_checksum, &past_the_end, &copy[..copy.len() - 1]];
+    // Each round adds a copy, so the count shows that the failure is of this round.
+    for (round, other) in (1..).zip(others) {
+        tiered.s3.put(&key(0), other);
+        tiered.s3.put(&key(round), &copy);
+        tiered.s3.delete(&format!("{prefix}manifest.json"));
+        tiered.wait_for_failure("first", &format!("has {} segments", round + 1));
+    }
+
+    tiered.s3.delete(&key(0));
+    tiered.relay.heal();
+    tiered.fill("first", 10, 20);
+    assert_eq!(read(&tiered.cluster, "first"), Vec::from_iter(0..20));
+    assert_eq!(tiered.s3.get(&key(1)), copy);
+    tiered.stop();
 }
 
 #[test]
