@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use chronik_types::cluster_image::{ImageChange, Partition, Restore, Topic};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::PartitionEpoch;
 use chronik_types::id::RaftGroupId;
 
 use crate::command::{HeldReplica, Outcome};
 use crate::state::State;
 
-/// Numbers rise by at least this much, in case the clock that chose the floor is wrong.
+/// Numbers rise by at least this much if the clock that chose the floor may be wrong.
 const STEP_MIN: u64 = 1 << 32;
 /// More changes than a partition goes through between a backup and its restore.
 const PARTITION_EPOCH_STEP: i32 = 1 << 20;
@@ -23,7 +24,13 @@ pub fn begin(state: &mut State, floor: u64, change: &mut ImageChange) -> Outcome
     let Some(pending) = state.pending_restore.take() else {
         return Outcome::Done;
     };
-    let above = |number: u64| number.saturating_add(STEP_MIN).max(floor);
+    // After an earlier restore, the numbers are times. A step could put them ahead of the clock, and the next restore
+    // would then fall below them. Release 0.1 always takes the step, and all controllers must agree.
+    let are_times = !state.image.restores.is_empty() && state.image.level() >= ClusterLevel::V0_2;
+    let above = |number: u64| match are_times && number < floor {
+        true => floor,
+        false => number.saturating_add(STEP_MIN).max(floor),
+    };
     change.revision = above(state.image.revision);
     state.next_raft_group_id = above(state.next_raft_group_id);
     let producer_id = u64::try_from(state.next_producer_id).unwrap_or(0);

@@ -1,6 +1,9 @@
 //! Tests how a restore affects ids, epochs, sessions and replicas.
 
+use std::sync::Arc;
+
 use chronik_types::cluster_image::Restore;
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use uuid::Uuid;
 
@@ -103,6 +106,30 @@ fn no_id_or_epoch_is_reused_after_a_restore() {
     // The state is the same after it was written and read.
     let dump = StateDump::from(&again);
     assert_eq!(StateDump::from(&State::from(dump.clone())), dump);
+}
+
+#[test]
+fn numbers_rise_with_each_of_several_restores_within_minutes() {
+    const MINUTE: u64 = 60_000_000;
+    let numbers = |state: State| {
+        [
+            state.image.revision,
+            state.next_raft_group_id,
+            state.next_producer_id.cast_unsigned(),
+        ]
+    };
+    let mut oldest = cluster();
+    let as_in_0_1 = restored(&restored(&oldest, FLOOR), FLOOR + MINUTE);
+    assert_eq!(numbers(as_in_0_1), [FLOOR + (1 << 32); 3]);
+
+    Arc::make_mut(&mut oldest.image).set_level(ClusterLevel::V0_2);
+    let newer = restored(&oldest, FLOOR);
+    for (minutes, backup) in (1..).zip([&newer, &newer, &oldest]) {
+        let now = FLOOR + minutes * MINUTE;
+        assert_eq!(numbers(restored(backup, now)), [now; 3]);
+    }
+    let clock_went_back = restored(&newer, FLOOR - MINUTE);
+    assert_eq!(numbers(clock_went_back), [FLOOR + (1 << 32); 3]);
 }
 
 #[test]
