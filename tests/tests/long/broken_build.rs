@@ -1,4 +1,4 @@
-//! Tests the consistency checker itself: within minutes, it must catch brokers that each break a guarantee. They are
+//! Tests the consistency checker itself: in a few runs, it must catch brokers that each break a guarantee. They are
 //! built with the feature `sabotage` (`scripts/test-all.sh`).
 
 use std::time::{Duration, Instant};
@@ -8,8 +8,8 @@ use chronik_tests::checker::run::{Options, Outcome, run, seed_from_environment};
 use chronik_tests::checker::schedule::Family;
 use chronik_tests::figures::report;
 
-/// Time limit for finding a broken broker.
-const BOUND: Duration = Duration::from_secs(300);
+/// Whether a run finds a broken broker depends on its faults and their timing.
+const RUNS_MAX: u64 = 8;
 /// How long faults are injected per run. Several short runs find more than a long one.
 const RUN: Duration = Duration::from_secs(30);
 
@@ -17,9 +17,9 @@ const RUN: Duration = Duration::from_secs(30);
 /// guarantee itself must show.
 fn is_caught(sabotage: &str, kinds: &[Kind]) {
     let began = Instant::now();
-    let mut seed = seed_from_environment();
-    loop {
-        let outcome = run(&broken(seed, sabotage), &|_| {});
+    let seed = seed_from_environment();
+    for runs in 1..=RUNS_MAX {
+        let outcome = run(&broken(seed + runs - 1, sabotage), &|_| {});
         let found: Vec<Kind> = kinds
             .iter()
             .copied()
@@ -28,15 +28,13 @@ fn is_caught(sabotage: &str, kinds: &[Kind]) {
         if !found.is_empty() {
             tell(sabotage, &found, &outcome, began.elapsed());
             let _ = std::fs::remove_dir_all(&outcome.folder);
-            assert!(began.elapsed() < BOUND, "{sabotage} was caught too late");
             return;
         }
         assert!(
-            began.elapsed() < BOUND,
-            "{sabotage} was not caught within {BOUND:?}: {outcome}"
+            runs < RUNS_MAX,
+            "{sabotage} was not caught in {RUNS_MAX} runs: {outcome}"
         );
         let _ = std::fs::remove_dir_all(&outcome.folder);
-        seed += 1;
     }
 }
 
