@@ -228,16 +228,14 @@ impl Lanes {
         let lane = lanes.get_mut(key).expect("it was added if it was missing");
         if let Some(failure) = &lane.failure
             && !self.end.is_cancelled()
-            && failure.is_seen_by(position, *is_pipelined, arrived)
+            && failure.is_seen_by(position, *is_pipelined, lane.is_ahead(arrived), arrived)
         {
             lane.failure = None;
             *turns += 1;
             lane.turn = *turns;
             lane.under_way = 0;
         }
-        let failure = lane.failure.as_ref();
-        *is_pipelined |= lane.unanswered > 0
-            || failure.is_some_and(|failure| failure.is_answered_after(arrived));
+        *is_pipelined |= lane.is_ahead(arrived);
         let ticket = Ticket {
             turn: lane.turn,
             order: lane.next_order,
@@ -352,6 +350,12 @@ impl Lane {
             position: ticket.position,
             answered,
         });
+    }
+
+    /// Whether a request that arrived at this time was sent before the client had all earlier answers.
+    fn is_ahead(&self, arrived: Instant) -> bool {
+        let failure = self.failure.as_ref();
+        self.unanswered > 0 || failure.is_some_and(|failure| failure.is_answered_after(arrived))
     }
 
     fn is_forgotten(&self, now: Instant) -> bool {

@@ -146,6 +146,43 @@ fn without_sequence_numbers_requests_are_accepted_again_after_a_pause() {
 }
 
 #[test]
+fn a_pause_does_not_count_while_a_refusal_is_unanswered() {
+    for (code, pause) in [(REFUSED, QUIET), (FAILED, QUIET), (FAILED, QUIET_MAX)] {
+        let mut client = Connection::new();
+        client.answer(client.send(None, leader(1, 3)), code);
+        // Its answer waits behind that of another partition.
+        let second = client.send(None, leader(1, 3));
+        client.now += pause;
+        assert_eq!(client.send(None, leader(1, 3)).1, Err(code));
+        client.answer(second, code);
+        assert_eq!(client.lanes.end.is_cancelled(), code == FAILED);
+    }
+}
+
+#[test]
+fn a_request_that_was_read_before_the_last_refusal_does_not_overtake_it() {
+    let mut client = Connection::new();
+    client.answer(client.send(None, leader(1, 3)), FAILED);
+    let second = client.send(None, leader(1, 3));
+    let arrived = client.now + QUIET_MAX;
+    client.now = arrived + QUIET;
+    client.answer(second, FAILED);
+    let third = client.lanes.enter(&client.key, None, leader(1, 3), arrived);
+    assert_eq!(third.1, Err(FAILED));
+    client.answer(third, FAILED);
+    assert!(client.lanes.end.is_cancelled());
+}
+
+#[test]
+fn a_client_that_never_pauses_is_served_again_on_a_connection_that_stays() {
+    let mut client = Connection::new();
+    client.answer(client.send(None, leader(1, 3)), REFUSED);
+    assert_eq!(client.send(None, leader(1, 3)).1, Err(REFUSED));
+    client.now += QUIET_MAX;
+    assert!(client.send(None, leader(1, 3)).1.is_ok());
+}
+
+#[test]
 fn a_leader_change_ends_the_connection_of_a_pipelining_client() {
     for position in [None, at(0)] {
         let mut client = Connection::new();

@@ -28,11 +28,13 @@ pub struct Failure {
 
 impl Failure {
     /// Whether a batch at `position` that arrived at this time shows that the client has seen the failure. A client
-    /// that has always waited for answers has most likely continued on another connection since.
+    /// that has always waited for answers has most likely continued on another connection since. `is_ahead`: the
+    /// client has sent this batch before it had all answers of the lane.
     pub fn is_seen_by(
         &self,
         position: Option<Position>,
         is_pipelined: bool,
+        is_ahead: bool,
         arrived: Instant,
     ) -> bool {
         let Some((first, last)) = self.answered.filter(|(first, _)| *first <= arrived) else {
@@ -48,6 +50,8 @@ impl Failure {
             }
             // The producer has a new id or epoch, so it has started again.
             (Some(_), Some(_)) => true,
+            // It would overtake a refused batch. Only a connection that stays open needs an end to the refusals.
+            _ if is_ahead => !fails_what_follows(self.code) && since(first) >= QUIET_MAX,
             _ => since(last) >= QUIET || since(first) >= QUIET_MAX,
         }
     }
