@@ -161,7 +161,10 @@ func (l *library) take(line string) {
 		// Given up in between.
 		return
 	}
-	if words[0] == "ok" {
+	if words[0] == "resent" {
+		l.checker.history.note("resent", `"c":%d,"p":%d,"s":%d`, f.id, sent.partition, sent.sequence)
+	}
+	if words[0] == "ok" || words[0] == "resent" {
 		offset, err := strconv.ParseInt(words[3], 10, 64)
 		if err != nil {
 			offset = -1

@@ -9,6 +9,7 @@ Usage: producers.py BOOTSTRAP
 A record is handed to librdkafka as soon as its line is read. Answers, as librdkafka reports them:
 
     ok <client> <number> <offset>
+    resent <client> <number> <offset>             like ok, but later records may have overtaken it (resends.py)
     failed <client> <number> <error>
     closed <client>
 
@@ -55,7 +56,7 @@ class Client:
         def delivered(error, message):
             unanswered.discard(number)
             if error is None and number in self.resends.overtaken:
-                answer("failed", self.name, number, "resent after a change of connection")
+                answer("resent", self.name, number, message.offset())
             elif error is None:
                 answer("ok", self.name, number, message.offset())
             else:

@@ -88,6 +88,11 @@ pub enum Event {
         transaction: u64,
         commits: bool,
     },
+    /// The client may have sent the value again on another connection, behind later ones. Its `Ok` follows.
+    Resent {
+        partition: PartitionNumber,
+        value: WrittenValue,
+    },
     /// Acknowledged at `offset`; `None` if the client got no offset.
     Ok {
         partition: PartitionNumber,

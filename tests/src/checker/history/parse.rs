@@ -134,7 +134,7 @@ fn event(fields: &Fields<'_>) -> Result<Event, String> {
         "undisturbed" => Event::Undisturbed {
             client: fields.number("c")?,
         },
-        "send" | "ok" | "fail" | "unknown" => return outcome(&kind, fields),
+        "send" | "resent" | "ok" | "fail" | "unknown" => return outcome(&kind, fields),
         "shared" | "delivered" | "accepted" => return of_share_group(&kind, fields),
         "ending" => Event::Ending {
             transaction: fields.number("x")?,
@@ -248,6 +248,7 @@ fn outcome(kind: &str, fields: &Fields<'_>) -> Result<Event, String> {
             value,
             transaction: fields.number("x").ok(),
         },
+        "resent" => Event::Resent { partition, value },
         "ok" => Event::Ok {
             partition,
             value,

@@ -62,6 +62,8 @@ pub struct Index {
     pub workloads: HashMap<u32, String>,
     /// Clients that wrote while no fault was active and no leader changed.
     pub undisturbed: HashSet<u32>,
+    /// Values that a client without retries may have sent again on another connection.
+    pub resent: HashSet<(PartitionNumber, WrittenValue)>,
     /// By partition.
     pub sends: Vec<HashMap<WrittenValue, Send>>,
     /// By partition and offset: the first sighting.
@@ -148,6 +150,9 @@ impl Index {
                 };
                 let before = self.sends[*partition].insert(*value, send);
                 assert!(before.is_none(), "values are sent once: {value:?}");
+            }
+            Event::Resent { partition, value } => {
+                self.resent.insert((*partition, *value));
             }
             Event::Ok {
                 partition,

@@ -52,6 +52,10 @@ fn event(line: &str) -> Event {
             transaction: number(1),
             commits: words[2] == "commit",
         },
+        "resent" => Event::Resent {
+            partition,
+            value: value(words[1]),
+        },
         "ok" => Event::Ok {
             partition,
             value: value(words[1]),
@@ -271,6 +275,25 @@ fn a_later_send_before_an_earlier_one_is_reordered() {
         &format!("{lines}; {}", read_by_all("3/0 2/0")),
         &[Kind::Reordered],
     );
+}
+
+#[test]
+fn a_resent_value_may_be_late_and_is_checked_for_everything_else() {
+    let check_log = |acks: &str, log: &str, kinds: &[Kind]| {
+        let lines = format!("send 4/0; send 4/1; {acks}; {}", read_by_all(log));
+        check(&lines, kinds);
+    };
+    let late = "ok 4/1 0; resent 4/0; ok 4/0 1";
+    check_log(late, "4/1 4/0", &[]);
+    check_log(late, "4/1", &[Kind::Lost]);
+    let wrong_offset = "unknown 4/1; resent 4/0; ok 4/0 0";
+    check_log(wrong_offset, "4/1 4/0", &[Kind::InconsistentOffset]);
+    // A resend explains no other value's delay.
+    let early = "ok 4/0 1; resent 4/1; ok 4/1 0";
+    check_log(early, "4/1 4/0", &[Kind::Reordered]);
+    // A value that was sent after its acknowledgement cannot overtake it.
+    let overtaken = "ok 4/1 0; resent 4/0; ok 4/0 2; send 4/2; ok 4/2 1";
+    check_log(overtaken, "4/1 4/2 4/0", &[Kind::Reordered]);
 }
 
 #[test]

@@ -166,7 +166,7 @@ fn numbered_in_order(index: &Index, partition: PartitionNumber, verdict: &mut Ve
 /// What a client sends on one connection without waiting for responses stays in order: everything if the client was
 /// undisturbed, otherwise what was acknowledged at the first attempt, since the client got an error for the rest. Only
 /// the first place of a value counts: when a broker disappears from the metadata, librdkafka resends unanswered records
-/// without an error, whatever its settings.
+/// without an error, whatever its settings. A value that it resent on another connection may be late, but never early.
 fn pipelined_in_order(index: &Index, partition: PartitionNumber, verdict: &mut Verdict) {
     let mut latest: HashMap<u32, WrittenValue> = HashMap::new();
     let mut seen: HashSet<WrittenValue> = HashSet::new();
@@ -182,7 +182,10 @@ fn pipelined_in_order(index: &Index, partition: PartitionNumber, verdict: &mut V
             continue;
         }
         let before = latest.entry(value.client).or_insert(value);
-        if value.sequence < before.sequence {
+        let is_late = value.sequence < before.sequence;
+        if is_late && index.resent.contains(&(partition, value)) {
+            verdict.note("values that librdkafka resent behind later ones");
+        } else if is_late {
             let what = format!(
                 "{} is at offset {offset}, behind value {} of its client, which got no error",
                 index.describe(partition, value),
