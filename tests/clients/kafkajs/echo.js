@@ -16,7 +16,7 @@ const file = name => setting(name) && readFileSync(setting(name))
 async function main(bootstrap, topic) {
   const kafka = new Kafka({
     brokers: [bootstrap],
-    ssl: file('CA_FILE') && { family: 4, ca: file('CA_FILE'), cert: file('CERT_FILE'), key: file('KEY_FILE') },
+    ssl: file('CA_FILE') && { ca: file('CA_FILE'), cert: file('CERT_FILE'), key: file('KEY_FILE') },
     sasl: setting('SASL_MECHANISM') && {
       mechanism: setting('SASL_MECHANISM'),
       username: setting('USER'),

@@ -33,6 +33,8 @@ struct Setup {
     sasl: String,
     mutual: String,
     misnamed: String,
+    /// This listener advertises a host name.
+    named: String,
 }
 
 #[test]
@@ -42,6 +44,7 @@ fn client_libraries_log_in_with_each_mechanism_that_they_have() {
         setup.writes_and_reads(library);
         setup.reports_why_it_fails(library);
     }
+    setup.kafkajs_bootstraps_with_an_advertised_address();
     setup.cluster.restart_with_config(GATEWAY, |text| {
         let table = "[security]\n";
         text.replace(
@@ -65,7 +68,12 @@ impl Setup {
         let mut cluster = Cluster::start_with("libraries", options);
         let names = Library::ALL.map(Library::name);
         for name in names {
-            cluster.rest().create_topic(name, 1, 1, json!({}));
+            if name == Library::Kafkajs.name() {
+                let topic = json!({"name": name, "assignments": [[1], [2]]});
+                cluster.rest().create_topic_in_the_end(&topic, DEADLINE);
+            } else {
+                cluster.rest().create_topic(name, 1, 1, json!({}));
+            }
             cluster.create_user(name, None);
             cluster.add_acl(&format!(
                 "--user {name} --producer --consumer --topic {name} --group *"
@@ -100,6 +108,13 @@ impl Setup {
         let sasl = listen("sasl", &local, &with_sasl);
         let mutual = listen("mutual", &local, &with_certificates);
         let misnamed = listen("misnamed", &foreign, &with_sasl);
+        let named = by_name(&listen("named", &local, &with_sasl));
+        cluster.edit_config(GATEWAY, |text| {
+            let list = text.lines().find(|line| line.starts_with("listeners = "));
+            let list = list.expect("the gateway has listeners");
+            let list = list.replace("\"named://127.0.0.1", "\"named://localhost");
+            format!("advertised-{list}\n{text}")
+        });
         cluster.restart_with_config(GATEWAY, |text| {
             let jwks = jwks.display();
             format!("{text}\n[oauth]\njwks-file = '{jwks}'\nissuer = '{ISSUER}'\naudience = '{AUDIENCE}'\n")
@@ -111,6 +126,7 @@ impl Setup {
             sasl,
             mutual,
             misnamed,
+            named,
         }
     }
 
@@ -125,6 +141,23 @@ impl Setup {
             let line = format!("{library:?} with {name}\n");
             let finished = self.client(library, address, proof).echo(&self.jvm, &line);
             assert_eq!(finished.output_of_success(&line), line);
+        }
+    }
+
+    /// This works at a name that the brokers share, and at an IP address with a port for each broker.
+    fn kafkajs_bootstraps_with_an_advertised_address(&self) {
+        let library = Library::Kafkajs;
+        for address in [&self.named, &self.cluster.kafka()[0]] {
+            let client = Client {
+                cluster: &self.cluster,
+                library,
+                address: address.clone(),
+                proof: Proof::Sasl(self.login(library, "PLAIN")),
+            };
+            // It writes to the partitions in turn, so each broker gets one record.
+            let lines = format!("first through {address}\nsecond through {address}\n");
+            let finished = client.echo(&self.jvm, &lines);
+            assert_eq!(finished.output_of_success(address), lines);
         }
     }
 
@@ -205,7 +238,12 @@ impl Setup {
         login.with_password(token.expect("each user has a token"))
     }
 
-    fn client<'a>(&'a self, library: Library, address: &'a str, proof: Proof) -> Client<'a> {
+    fn client(&self, library: Library, address: &str, proof: Proof) -> Client<'_> {
+        // With TLS, kafkajs loses records if it bootstraps at an IP address that brokers share (docs/compatibility.md).
+        let address = match library {
+            Library::Kafkajs => by_name(address),
+            _ => address.to_owned(),
+        };
         Client {
             cluster: &self.cluster,
             library,
@@ -213,4 +251,8 @@ impl Setup {
             proof,
         }
     }
+}
+
+fn by_name(address: &str) -> String {
+    address.replace("127.0.0.1", "localhost")
 }

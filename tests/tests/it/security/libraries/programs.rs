@@ -36,7 +36,7 @@ pub enum Proof {
 pub struct Client<'a> {
     pub cluster: &'a Cluster,
     pub library: Library,
-    pub address: &'a str,
+    pub address: String,
     pub proof: Proof,
 }
 
@@ -124,7 +124,7 @@ impl Client<'_> {
     }
 
     fn command(&self) -> Command {
-        let (name, address) = (self.library.name(), self.address);
+        let (name, address) = (self.library.name(), self.address.as_str());
         let sarama = |handshake| {
             let mut command = Command::new(cached("bin/sarama-client"));
             command.args(["echo", handshake, address, name]);
@@ -138,11 +138,7 @@ impl Client<'_> {
             Library::ConfluentKafka | Library::KafkaPython => {
                 python("echo.py", &[name, address, name])
             }
-            // It takes all brokers that have its bootstrap address for one (docs/compatibility.md).
-            Library::Kafkajs => node(
-                "echo.js",
-                &[&address.replace("127.0.0.1", "localhost"), name],
-            ),
+            Library::Kafkajs => node("echo.js", &[address, name]),
             Library::Java => kafka_tool(
                 "Echo",
                 &["--bootstrap-server", address, name, &self.properties_file()],
@@ -176,7 +172,7 @@ impl Client<'_> {
             ],
         };
         let mut command = kcat(mode);
-        command.args(["-b", self.address, "-t", self.library.name(), "-m", "60"]);
+        command.args(["-b", &self.address, "-t", self.library.name(), "-m", "60"]);
         command.arg("-Xssl.endpoint.identification.algorithm=https");
         command.args(
             settings
