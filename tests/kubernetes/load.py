@@ -15,7 +15,11 @@ from tools import wait_until
 
 TOPIC = "orders"
 PARTITIONS = 6
-PRODUCERS = 3
+# By default, librdkafka bootstraps again when its last connection closes. That alone takes it up to 2 s.
+STRATEGIES: dict[str, Object] = {"default": {}, "none": {"metadata.recovery.strategy": "none"}}
+EXTRA_PAUSE_SECONDS = {"default": 2, "none": 0}
+# The recovery strategy of each producer.
+PRODUCERS = [*STRATEGIES] * 3
 INTERVAL_SECONDS = 0.2
 Records = dict[tuple[int, int], bytes]
 
@@ -24,25 +28,25 @@ ACKNOWLEDGED: dict[str, Records] = defaultdict(dict)
 
 
 class Load:
-    """Idempotent producers that write to every partition, and a member of a consumer group."""
+    """For each recovery strategy, idempotent producers that write to every partition, and a consumer group."""
 
     def __init__(self, settings: Object) -> None:
-        # By default, librdkafka bootstraps again when its last connection closes. That alone takes it up to 2 s.
-        self.settings = settings | {"metadata.recovery.strategy": "none", "logger": logging.getLogger("librdkafka")}
+        self.settings = settings | {"logger": logging.getLogger("librdkafka")}
         self.name = uuid.uuid4().hex
         self.acknowledged = ACKNOWLEDGED[settings["bootstrap.servers"]]
-        self.consumed: Records = {}
+        self.consumed: dict[str, Records] = {strategy: {} for strategy in STRATEGIES}
         self.errors: list[str] = []
         self.count = 0
-        # The longest time from a send to its acknowledgement.
-        self.pause = 0.0
-        self.last_sent = {(number, partition): 0.0 for number in range(PRODUCERS) for partition in range(PARTITIONS)}
+        numbers = range(len(PRODUCERS))
+        # For each producer, the longest time from a send to its acknowledgement.
+        self.pauses = [0.0] * len(PRODUCERS)
+        self.last_sent = {(number, partition): 0.0 for number in numbers for partition in range(PARTITIONS)}
         self.stopping = threading.Event()
-        self.threads = [threading.Thread(target=self.produce, args=[number]) for number in range(PRODUCERS)]
-        self.threads.append(threading.Thread(target=self.consume))
+        self.threads = [threading.Thread(target=self.produce, args=[number]) for number in numbers]
+        self.threads += [threading.Thread(target=self.consume, args=[strategy]) for strategy in STRATEGIES]
 
     def produce(self, number: int) -> None:
-        producer = Producer(self.settings | {"enable.idempotence": True})
+        producer = Producer(self.settings | STRATEGIES[PRODUCERS[number]] | {"enable.idempotence": True})
         while not self.stopping.is_set():
             sent = time.monotonic()
             for partition in range(PARTITIONS):
@@ -63,18 +67,19 @@ class Load:
         if took > 1:
             logging.info("producer %d waited %.1f s for partition %d", number, took, record.partition())
         self.count += 1
-        self.pause = max(self.pause, took)
+        self.pauses[number] = max(self.pauses[number], took)
         self.last_sent[number, record.partition()] = sent
 
-    def consume(self) -> None:
-        consumer = Consumer(self.settings | {"group.id": self.name, "auto.offset.reset": "earliest"})
+    def consume(self, strategy: str) -> None:
+        group = {"group.id": f"{self.name}-{strategy}", "auto.offset.reset": "earliest"}
+        consumer = Consumer(self.settings | STRATEGIES[strategy] | group)
         consumer.subscribe([TOPIC])
         while not self.stopping.is_set():
             for record in consumer.consume(10_000, INTERVAL_SECONDS):
                 if record.error():
                     self.errors.append(str(record.error()))
                 else:
-                    self.consumed[record.partition(), record.offset()] = record.value()
+                    self.consumed[strategy][record.partition(), record.offset()] = record.value()
         consumer.close()
 
     def wait_for_writes(self) -> None:
@@ -84,7 +89,10 @@ class Load:
     def wait_for_all(self) -> None:
         self.wait_for_writes()
         written = self.acknowledged.copy()
-        wait_until("the group has read every record", lambda: written.items() <= self.consumed.copy().items())
+        wait_until(
+            "each group has read every record",
+            lambda: all(written.items() <= read.copy().items() for read in self.consumed.values()),
+        )
 
     def read_back(self) -> Records:
         consumer = Consumer(self.settings | {"group.id": "reader", "enable.partition.eof": True})
@@ -103,7 +111,7 @@ class Load:
 
     def check(self) -> None:
         assert not self.errors, f"{len(self.errors)} errors of clients: {self.errors[:3]}"
-        lost = set(self.acknowledged.copy().items()) | set(self.consumed.items())
+        lost = set(self.acknowledged.copy().items()).union(*(read.items() for read in self.consumed.values()))
         stored = self.read_back()
         lost -= set(stored.items())
         assert not lost, f"{len(lost)} records are lost, the first is {min(lost)}"
@@ -122,7 +130,7 @@ def clients(step: str, bootstrap: str, pause_max: float, settings: Object | None
         thread.start()
     try:
         load.wait_for_all()
-        load.pause = 0.0
+        load.pauses = [0.0] * len(PRODUCERS)
         logging.info("step: %s", step)
         yield load
         load.wait_for_all()
@@ -131,5 +139,9 @@ def clients(step: str, bootstrap: str, pause_max: float, settings: Object | None
         for thread in load.threads:
             thread.join()
     load.check()
-    print(f"        {step}: {load.count} records, none lost, longest pause {load.pause:.2f} s")
-    assert load.pause <= pause_max, f"{step}: writes paused for {load.pause:.2f} s, the limit is {pause_max} s"
+    print(f"        {step}: {load.count} records, none lost")
+    for strategy, extra in EXTRA_PAUSE_SECONDS.items():
+        pause = max(took for used, took in zip(PRODUCERS, load.pauses, strict=True) if used == strategy)
+        said = f"longest pause {pause:.2f} s with the recovery strategy '{strategy}'"
+        print(f"            {said}")
+        assert pause <= pause_max + extra, f"{step}: {said}, the limit is {pause_max + extra} s"
