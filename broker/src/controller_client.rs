@@ -15,7 +15,7 @@ use chronik_client::{
 use chronik_proto::v1;
 use chronik_telemetry::tls::ProcessTls;
 use chronik_types::cluster_image::{ClusterImage, TRANSACTION_VERSION};
-use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
 use chronik_types::epoch::BrokerEpoch;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::members::MemberId;
@@ -45,6 +45,7 @@ pub struct ClientOptions {
     pub registration: Registration,
     pub controllers: Vec<String>,
     pub data_dir: PathBuf,
+    pub level: RecordedLevel,
     pub held: HeldLogs,
     pub security: SecurityReporter,
     pub tls: ProcessTls,
@@ -102,6 +103,7 @@ impl ControllerClient {
             controllers: options.controllers,
             data_dir: options.data_dir,
             joins: Joins::ClusterOfData,
+            level: options.level,
             cluster: cluster.as_member(
                 MemberId::Broker(own.broker_id),
                 &own.rpc_address,

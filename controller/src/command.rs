@@ -3,6 +3,8 @@
 //! Invariant: the effect of a command depends only on the command and on the state that it is
 //! applied to. The leader chooses time, random values and ids before it proposes the command.
 
+mod level;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -20,12 +22,14 @@ use crate::decision::Decision;
 use crate::mirror::command::MirrorCommand;
 
 /// One change of the metadata. Stored in the Raft log as JSON, and applied by every controller.
+///
+/// All its types refuse unknown fields: a controller that ignored one would get another state than the others.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(tag = "command", rename_all = "snake_case")]
+#[serde(tag = "command", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Command {
     /// Every new leader proposes this first.
     BecomeLeader(BecomeLeader),
-    /// Records where a member is now. Needs `ClusterLevel::V0_2`.
+    /// Records where a member is now.
     LocateController {
         controller: Controller,
         ip: Option<IpAddr>,
@@ -97,7 +101,7 @@ pub enum Command {
         decision: Decision,
     },
     ChangeMirror(MirrorCommand),
-    /// Stores users, ACLs and quotas if `security_revision` is still `based_on`. Needs `ClusterLevel::V0_2`.
+    /// Stores users, ACLs and quotas if `security_revision` is still `based_on`.
     ChangeSecurity {
         based_on: u64,
         resources: Vec<Resource>,
@@ -105,6 +109,7 @@ pub enum Command {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct BecomeLeader {
     pub controller_id: ControllerId,
     /// Becomes the id of the cluster if it has none yet.
@@ -118,12 +123,14 @@ pub struct BecomeLeader {
 
 /// How a new cluster starts.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Founding {
     pub founding_id: Uuid,
     pub level: ClusterLevel,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct RegisterBroker {
     pub broker_id: BrokerId,
     pub incarnation_id: Uuid,
@@ -143,6 +150,7 @@ pub struct RegisterBroker {
 
 /// A log on a broker's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct HeldReplica {
     pub raft_group_id: RaftGroupId,
     /// Incarnation of the replica that the log belongs to; 0 if unknown.
@@ -151,6 +159,7 @@ pub struct HeldReplica {
 
 /// One session of a broker. It began with the registration that returned `broker_epoch`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct BrokerSession {
     pub broker_id: BrokerId,
     pub broker_epoch: BrokerEpoch,
@@ -158,6 +167,7 @@ pub struct BrokerSession {
 
 /// One session of a gateway: one run of its process.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct GatewaySession {
     pub gateway_id: String,
     pub incarnation_id: Uuid,
@@ -165,6 +175,7 @@ pub struct GatewaySession {
 
 /// A topic to create. The leader has already checked it and chosen its id and assignment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct TopicPlan {
     pub topic_id: TopicId,
     pub name: String,
@@ -178,6 +189,7 @@ pub struct TopicPlan {
 
 /// Partitions to add to a topic.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct PartitionsPlan {
     pub topic_id: TopicId,
     /// Number of partitions that the topic had when the plan was made.
@@ -193,6 +205,7 @@ pub struct PartitionsPlan {
 
 /// Replaces a topic's configs if they still equal `expected`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct SetTopicConfigs {
     pub topic_id: TopicId,
     pub expected: BTreeMap<String, String>,
@@ -200,6 +213,7 @@ pub struct SetTopicConfigs {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ReportPartitions {
     pub session: BrokerSession,
     pub reports: Vec<PartitionReport>,
@@ -207,6 +221,7 @@ pub struct ReportPartitions {
 
 /// What the leader of a partition reports about itself and its replicas.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct PartitionReport {
     pub raft_group_id: RaftGroupId,
     pub leader_epoch: LeaderEpoch,
@@ -220,6 +235,7 @@ pub struct PartitionReport {
 
 /// A partition and the epoch at which it was seen. A change based on it is skipped if the partition has changed since.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct PartitionAt {
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
@@ -228,6 +244,7 @@ pub struct PartitionAt {
 
 /// A move of one partition's replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ReassignmentChange {
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
@@ -244,6 +261,7 @@ pub struct ReassignmentChange {
 
 /// The leader that a partition should get; `None` if it may keep its present one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct WantedLeader {
     pub at: PartitionAt,
     pub leader: Option<BrokerId>,

@@ -245,13 +245,17 @@ impl Controller {
         }
     }
 
-    /// Proposes a command and waits until it is applied. Succeeds only on the leader.
+    /// Proposes a command and waits until it is applied. Succeeds only on the leader, and only if the cluster has
+    /// the level that the command needs.
     pub async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
         let command = match self.are_rules_known() {
             true => command,
             false => rules::hold_back(command),
         };
-        let result = self.inner.node.propose(&command).await;
+        let result = match self.feed().level.allow(&command, "this change") {
+            Ok(()) => self.inner.node.propose(&command).await,
+            Err(too_low) => Err(too_low.into()),
+        };
         self.inner.metrics.proposed(&result);
         result
     }

@@ -1,4 +1,4 @@
-//! Commands that only an operator gives. All came with `ClusterLevel::V0_2`.
+//! Commands that only an operator gives.
 //!
 //! Invariant: a decision names the state that it was planned on. If that has changed, nothing of it is applied.
 
@@ -17,7 +17,7 @@ use crate::placement::policy::PolicyChange;
 pub const NEW_INCARNATION: u64 = 0;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Decision {
     RaiseLevel(ClusterLevel),
     ChangeBalancer(PolicyChange),
@@ -34,6 +34,7 @@ pub enum Decision {
 
 /// Continues a partition without the majority of its replicas.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct PartitionRecovery {
     pub at: PartitionAt,
     pub source: RecoverySource,
@@ -44,6 +45,7 @@ pub struct PartitionRecovery {
 
 /// Brings back what restored controllers have forgotten of a topic.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct TopicRecovery {
     pub topic_id: TopicId,
     pub name: String,
@@ -58,6 +60,7 @@ pub struct TopicRecovery {
 
 /// Settles the configs of a group after a restore: on the forgotten ones, or on the restored ones.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct GroupRecovery {
     pub group: String,
     /// The configs when the plan was made.

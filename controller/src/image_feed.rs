@@ -11,6 +11,7 @@ use arc_swap::ArcSwap;
 use chronik_client::ChangeTraces;
 use chronik_proto::v1::{self, WatchEvent};
 use chronik_types::cluster_image::{ClusterImage, ImageChange};
+use chronik_types::cluster_level::RecordedLevel;
 use chronik_types::resource_configs::ResourceKind;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
@@ -34,6 +35,8 @@ pub struct ImageFeed {
     encoded: Arc<[tokio::sync::Mutex<Option<EncodedImage>>; 2]>,
     events: EventLog,
     pub traces: ChangeTraces,
+    /// The level in the database. It rises before an image with that level is published.
+    pub level: RecordedLevel,
 }
 
 /// What a watcher needs next.
@@ -101,6 +104,7 @@ impl ImageFeed {
         };
         Self {
             history: Arc::new(Mutex::new(history)),
+            level: RecordedLevel::at(image.level()),
             image: watch::Sender::new(image),
             census: Arc::default(),
             held_back: Arc::default(),

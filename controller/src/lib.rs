@@ -171,8 +171,12 @@ async fn start_parts(
 
     // 3. Services. Forwarded requests use connections of their own, separate from Raft's.
     feed.events().count_in(&metrics.events);
-    let bucket = Bucket::open(&config.bucket, metrics.bucket_requests.clone())
-        .context("cannot start threads")?;
+    let bucket = Bucket::open(
+        &config.bucket,
+        metrics.bucket_requests.clone(),
+        feed.level.clone(),
+    )
+    .context("cannot start threads")?;
     let controller = Controller::new(
         config.clone(),
         node.clone(),

@@ -216,14 +216,20 @@ impl Metrics {
                 ProposeError::NotLeader => ProposalFailure::NotLeader,
                 ProposeError::UnknownOutcome => ProposalFailure::UnknownOutcome,
                 ProposeError::Stopped(_) => ProposalFailure::Storage,
-                ProposeError::Unencodable(_) => ProposalFailure::Invalid,
+                ProposeError::Unencodable(_) | ProposeError::LevelTooLow(_) => {
+                    ProposalFailure::Invalid
+                }
             });
         }
         let result = match result {
             Ok(_) => "applied",
             Err(ProposeError::NotLeader) => "not_leader",
             Err(ProposeError::UnknownOutcome) => "unknown",
-            Err(ProposeError::Stopped(_) | ProposeError::Unencodable(_)) => "failed",
+            Err(
+                ProposeError::Stopped(_)
+                | ProposeError::Unencodable(_)
+                | ProposeError::LevelTooLow(_),
+            ) => "failed",
         };
         self.commands.get_or_create(&ResultLabel { result }).inc();
     }

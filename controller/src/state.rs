@@ -17,7 +17,7 @@ use uuid::Uuid;
 use crate::census::{Census, Tally};
 use crate::command::PartitionKey;
 
-/// Version of the tables and of `StateDump`. A snapshot with a higher version is refused.
+/// Version of `StateDump`. A snapshot with a higher one is refused, so it stays: new fields go by the cluster level.
 pub const SCHEMA_VERSION: u32 = 4;
 
 /// All metadata at one point of the log. Owned by the Raft state machine.
@@ -37,6 +37,7 @@ pub struct State {
 
 /// A restored backup from which no leader has resumed yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct PendingRestore {
     pub backup_id: Uuid,
     pub backup_revision: u64,
@@ -92,6 +93,7 @@ impl State {
 
 /// The whole state as plain rows, as snapshots and tables hold it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct StateDump {
     pub schema_version: u32,
     pub cluster_id: String,
@@ -119,6 +121,7 @@ pub struct StateDump {
 
 /// A broker, and what only controllers store about it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct BrokerRow {
     #[serde(flatten)]
     pub broker: Broker,

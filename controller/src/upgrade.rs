@@ -194,7 +194,8 @@ fn processes(image: &ClusterImage) -> impl Iterator<Item = (&'static str, String
     )
 }
 
-/// A new cluster starts at the top level. `None`: the cluster exists, or a controller may be of an earlier release.
+/// A new cluster starts at the highest level that all controllers support. `None`: the cluster exists, or a controller
+/// may be of a release before 0.2.
 pub async fn founding(controller: &Controller) -> Option<Founding> {
     if !controller.image().cluster_id.is_empty() || controller.feed().is_held_back() {
         return None;

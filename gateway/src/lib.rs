@@ -141,6 +141,7 @@ async fn start_parts(config: Config, console: Console) -> anyhow::Result<Running
         controllers: config.controllers.clone(),
         data_dir: config.data_dir.clone(),
         joins: Joins::AnyCluster,
+        level: Default::default(),
         cluster: OwnCluster::default()
             .with_tls(tls.clone())
             .with_names(Names::new(&config.name_servers)),

@@ -140,6 +140,7 @@ impl Parts {
             controllers: config.controllers.clone(),
             names: Names::new(&config.name_servers),
             data_dir: config.data_dir.clone(),
+            level: storage.level().clone(),
             held,
             security: SecurityReporter::new(&tls, &config.telemetry),
             tls: tls.clone(),
@@ -198,6 +199,7 @@ impl Parts {
             image.clone(),
             client.cluster(),
             tier_metrics,
+            storage.level().clone(),
         )
         .context("cannot start threads")?;
         let tier_reader = tier.as_ref().map(|tier| tier.reads.reader.clone());
@@ -462,6 +464,8 @@ async fn open_storage(
     let opened = tokio::task::spawn_blocking(move || {
         std::fs::create_dir_all(&storage.dir)
             .with_context(|| format!("cannot create {}; check data-dir", storage.dir.display()))?;
+        // Recovery would take the formats of a later release for damage.
+        storage.level.raise(chronik_client::level_of_data(&folder)?);
         Storage::open(storage, disk).context("cannot open the storage")
     });
     opened.await?

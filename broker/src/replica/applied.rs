@@ -5,8 +5,10 @@
 //! has already forgotten.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use chronik_storage::Format;
 use chronik_storage::producer_state::ProducerTable;
 use chronik_storage::versioned::{DecodeError, Reader, put_count};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::offset::Offset;
 
 use super::codec::{self};
@@ -49,21 +51,22 @@ impl Applied {
         }
     }
 
-    pub fn encode(&self) -> Bytes {
+    pub fn encode(&self, level: ClusterLevel) -> Bytes {
         let mut out = BytesMut::new();
-        out.put_u8(if self.mirror.is_some() {
+        let version = if self.mirror.is_some() {
             VERSION_WITH_MIRROR
         } else if self.tier.is_some() {
             VERSION_WITH_TIER
         } else {
             VERSION
-        });
+        };
+        out.put_u8(Format::ReplicaState.checked(version, level));
         put_log_id(&mut out, &self.log_id);
         out.put_i64(self.high_watermark.0);
         put_log_id(&mut out, self.membership.log_id());
         for part in [
             codec::encode_membership(self.membership.membership()),
-            self.producers.encode(),
+            self.producers.encode(level),
         ] {
             put_count(&mut out, part.len());
             out.put(part);
@@ -164,7 +167,7 @@ mod tests {
     #[test]
     fn the_state_round_trips_and_survives_truncation() {
         let applied = applied();
-        let bytes = applied.encode();
+        let bytes = applied.encode(ClusterLevel::V0_1);
         let decoded = Applied::decode(&bytes).unwrap();
         assert_eq!(decoded.log_id, applied.log_id);
         assert_eq!(decoded.membership, applied.membership);
@@ -183,14 +186,14 @@ mod tests {
             is_closed: true,
             ..TierState::default()
         });
-        let bytes = Applied { tier, ..applied() }.encode();
-        assert_eq!((applied().encode()[0], bytes[0]), (2, 3));
+        let bytes = Applied { tier, ..applied() }.encode(ClusterLevel::V0_1);
+        assert_eq!((applied().encode(ClusterLevel::V0_1)[0], bytes[0]), (2, 3));
         assert_eq!(Applied::decode(&bytes).unwrap().tier, tier);
     }
 
     #[test]
     fn a_state_of_the_first_version_is_read() {
-        let bytes = applied().encode();
+        let bytes = applied().encode(ClusterLevel::V0_1);
         let mut old = bytes[..bytes.len() - 8].to_vec();
         old[0] = VERSION_WITHOUT_LOG_START;
         let decoded = Applied::decode(&old).unwrap();
@@ -200,7 +203,7 @@ mod tests {
 
     #[test]
     fn a_log_start_above_the_high_watermark_is_refused() {
-        let mut bytes = applied().encode().to_vec();
+        let mut bytes = applied().encode(ClusterLevel::V0_1).to_vec();
         let at = bytes.len() - 8;
         bytes[at..].copy_from_slice(&1235i64.to_be_bytes());
         assert!(Applied::decode(&bytes).is_err());

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use chronik_storage::versioned::{DecodeError, Reader, put_count};
+use chronik_types::cluster_level::{ClusterLevel, Gated};
 use chronik_types::id::{BrokerId, ReplicaId};
 use chronik_types::offset::Offset;
 use openraft::vote::RaftLeaderId;
@@ -116,6 +117,16 @@ pub fn decode_membership(bytes: &[u8]) -> Result<Membership, DecodeError> {
 const CONTROL_LOG_START: u8 = 1;
 const CONTROL_TIER: u8 = 2;
 const CONTROL_MIRROR: u8 = 3;
+
+impl Gated for Control {
+    fn needed_level(&self) -> ClusterLevel {
+        match self {
+            Control::Tier(tier) if tier.is_backup => ClusterLevel::V0_2,
+            Control::LogStart(_) | Control::Tier(_) => ClusterLevel::V0_1,
+            Control::Mirror(entry) => entry.needed_level(),
+        }
+    }
+}
 
 pub fn encode_control(control: Control) -> Bytes {
     let mut out = BytesMut::with_capacity(10);

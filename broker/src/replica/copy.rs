@@ -98,7 +98,8 @@ impl Fetched {
             // have truncated it, and the entries after it were acknowledged.
             log.set_committed(last_index);
         } else {
-            self.installer.commit(self.applied.encode())?;
+            self.installer
+                .commit(self.applied.encode(log.level().get()))?;
         }
         Ok(self.applied)
     }
@@ -204,7 +205,7 @@ impl Replica {
             let offer = Arc::new(Offer {
                 last_log_id,
                 export,
-                state: applied.encode(),
+                state: applied.encode(self.log.level().get()),
                 created: Instant::now(),
                 used_ms: AtomicU64::new(0),
             });

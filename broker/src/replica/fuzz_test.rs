@@ -6,6 +6,7 @@ use chronik_coordinator::testing::sealed;
 use chronik_fuzz::{Random, Subject, check};
 use chronik_records::Limit;
 use chronik_storage::producer_state::ProducerTable;
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, ReplicaId};
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::BatchHeader;
@@ -92,7 +93,7 @@ fn state(random: &mut Random) -> Vec<u8> {
             leader_id: LeaderId::new(random.any(), replica(random)),
             committed: true,
         }),
-        _ => applied(random).encode(),
+        _ => applied(random).encode(ClusterLevel::TOP),
     };
     bytes.to_vec()
 }

@@ -99,6 +99,12 @@ impl Replica {
         leadership: &Leadership,
         deadline: Instant,
     ) -> Tried {
+        if let EntryData::Control(control) = &entry
+            && let Err(error) = self.log.level().allow(control, "this entry")
+        {
+            tracing::warn!(partition = %self.log.name(), %entry, %error, "the data folder lacks the cluster level");
+            return Tried::Failed(AppendError::Storage);
+        }
         let Ok(term) = u64::try_from(leadership.leader_epoch.0) else {
             return Tried::Failed(self.not_leader());
         };

@@ -12,6 +12,7 @@
 
 use bytes::BufMut;
 use chronik_storage::versioned::{DecodeError, Reader};
+use chronik_types::cluster_level::{ClusterLevel, Gated};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
 
@@ -188,6 +189,24 @@ impl MirrorEntry {
     }
 }
 
+impl Gated for MirrorEntry {
+    fn needed_level(&self) -> ClusterLevel {
+        use MirrorFailure::*;
+        use MirrorPhase::*;
+        match self.phase {
+            Starting
+            | Copying
+            | Stopping
+            | Stopped
+            | Sealed
+            | Failed(
+                OtherCluster | Deleted | Recreated | Truncated | Broken | OldFormat | Overtaken
+                | TooManyTransactions,
+            ) => ClusterLevel::V0_2,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -218,7 +237,7 @@ mod tests {
                     mirror: Some(entry),
                     ..Applied::default()
                 };
-                let read = Applied::decode(&applied.encode()).unwrap();
+                let read = Applied::decode(&applied.encode(ClusterLevel::TOP)).unwrap();
                 assert_eq!((read.tier, read.mirror), (tier, Some(entry)));
             }
         }

@@ -56,6 +56,8 @@ mod tiered;
 #[cfg(test)]
 mod engine_test;
 #[cfg(test)]
+mod formats_test;
+#[cfg(test)]
 mod fuzz_test;
 #[cfg(test)]
 mod log_life_test;

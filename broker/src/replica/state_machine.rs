@@ -192,7 +192,8 @@ impl ReplicaState {
         applied.producers.expire(now_ms());
         let Some(log_id) = applied.log_id else { return };
         // Still under the lock: of two concurrent saves, the newer state must come last.
-        self.log.save_replica_state(log_id.index, applied.encode());
+        self.log
+            .save_replica_state(log_id.index, applied.encode(self.log.level().get()));
     }
 
     /// Applies one entry and returns the ends after it.
@@ -347,7 +348,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> io::Result<PartitionSnapshot> {
         let began = Instant::now();
         let applied = self.state.snapshot();
-        let snapshot = applied.encode();
+        let snapshot = applied.encode(self.state.log.level().get());
         let meta = SnapshotMeta {
             last_log_id: applied.log_id,
             last_membership: applied.membership,
@@ -408,7 +409,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             None => Applied::decode(&data).map_err(io::Error::other)?,
         };
         self.unsaved_bytes = 0;
-        *self.told.lock() = Some((meta.clone(), applied.encode()));
+        *self.told.lock() = Some((meta.clone(), applied.encode(self.state.log.level().get())));
         self.state.install(applied)?;
         let took = began.elapsed().as_secs_f64();
         self.state.metrics.snapshot_install_seconds.observe(took);

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_storage::disk::faulty::FaultyDisk;
 use chronik_storage::{SegmentFile, Storage, StorageConfig};
+use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use chronik_types::leadership::Leadership;
 use futures::stream::StreamExt;
@@ -370,6 +371,7 @@ impl Cluster {
     pub async fn open(&mut self, n: usize) {
         let config = StorageConfig {
             dir: PathBuf::from("/data"),
+            level: RecordedLevel::at(ClusterLevel::TOP),
             wal_file_size_bytes: 4 << 20,
             memory_max_bytes: self.memory_max_bytes,
             ..StorageConfig::default()

@@ -6,13 +6,14 @@
 
 use std::path::Path;
 
+use chronik_types::cluster_level::ClusterLevel;
 use crc_fast::{CrcAlgorithm, Digest};
 use futures::TryStreamExt;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, SqliteConnection};
 use uuid::Uuid;
 
-use super::migrations::{self, migrate};
+use super::migrations::{self, has_table, migrate, stored_level};
 use super::raft_tables::{self, LogPosition, VoteRow};
 use super::state_tables::{self, AppliedRow};
 use super::{DbError, execute, identity, private};
@@ -91,7 +92,11 @@ pub async fn read(copy: &Path) -> Result<(StateDump, BackupLabel), BackupError> 
             return Err(BackupError::Damaged("its checksum is wrong".to_owned()));
         }
     }
-    migrate(&mut connection)
+    let level = stored_level(&mut connection).await.map_err(damaged)?;
+    if level > ClusterLevel::TOP {
+        return Err(BackupError::Newer);
+    }
+    migrate(&mut connection, level)
         .await
         .map_err(|error| BackupError::Damaged(error.to_string()))?;
     let (_, dump) = state_tables::load(&mut connection).await?;
@@ -137,15 +142,6 @@ async fn is_newer(connection: &mut SqliteConnection) -> Result<bool, sqlx::Error
     Ok(versions
         .into_iter()
         .any(|version| !migrations::exists(version)))
-}
-
-async fn has_table(connection: &mut SqliteConnection, name: &str) -> Result<bool, sqlx::Error> {
-    sqlx::query_scalar(
-        "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = ?)",
-    )
-    .bind(name)
-    .fetch_one(connection)
-    .await
 }
 
 /// Id, creation time and checksum of the backup; `None` if the file is not labelled as a backup.
@@ -212,12 +208,10 @@ fn options(file: &Path) -> SqliteConnectOptions {
         .disable_statement_logging()
 }
 
+/// Begins the only transaction of a new file. `state_tables::replace` creates its tables.
 async fn create(file: &Path) -> Result<SqliteConnection, DbError> {
     private::open(file).map_err(sqlx::Error::Io)?;
     let mut connection = options(file).connect().await?;
-    migrate(&mut connection)
-        .await
-        .map_err(|error| DbError::Migrate(std::sync::Arc::new(error)))?;
     execute(&mut connection, "BEGIN IMMEDIATE").await?;
     Ok(connection)
 }

@@ -1,83 +1,128 @@
-//! The steps that bring a database of any released version to the current schema.
+//! The steps that bring a database of any released version to the schema of its cluster level.
+//!
+//! Invariant: a database has no migration above its level, because earlier releases refuse one that they do not have.
+//! A level and its migrations are stored in one transaction.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
-use sqlx::migrate::{MigrateError, Migration, MigrationType, Migrator};
+use chronik_types::cluster_level::ClusterLevel;
+use sqlx::migrate::{Migration, MigrationType, Migrator};
 use sqlx::{SqlSafeStr, SqliteConnection};
 
-/// Version, description and SQL of each step. A released one never changes: the database holds its checksum.
+use super::DbError;
+
+/// Version, level, description and SQL.
+type Step = (i64, ClusterLevel, &'static str, &'static str);
+
+/// Versions rise, and levels never fall. A released step never changes: the database holds its checksum.
 ///
 /// `sqlx::migrate!` would collect them, but it compiles SQLite a second time, for the compiler's own use.
-const MIGRATIONS: [(i64, &str, &str); 10] = [
+const MIGRATIONS: &[Step] = &[
     (
         1,
+        ClusterLevel::V0_1,
         "create raft",
         include_str!("../../../migrations/0001_create_raft.sql"),
     ),
     (
         2,
+        ClusterLevel::V0_1,
         "create state",
         include_str!("../../../migrations/0002_create_state.sql"),
     ),
     (
         3,
+        ClusterLevel::V0_1,
         "add reassignment",
         include_str!("../../../migrations/0003_add_reassignment.sql"),
     ),
     (
         4,
+        ClusterLevel::V0_1,
         "add broker drain",
         include_str!("../../../migrations/0004_add_broker_drain.sql"),
     ),
     (
         5,
+        ClusterLevel::V0_1,
         "add cluster settings",
         include_str!("../../../migrations/0005_add_cluster_settings.sql"),
     ),
     (
         6,
+        ClusterLevel::V0_1,
         "create identity",
         include_str!("../../../migrations/0006_create_identity.sql"),
     ),
     (
         7,
+        ClusterLevel::V0_1,
         "add restores",
         include_str!("../../../migrations/0007_add_restores.sql"),
     ),
     (
         8,
+        ClusterLevel::V0_1,
         "create backup",
         include_str!("../../../migrations/0008_create_backup.sql"),
     ),
     (
         9,
+        ClusterLevel::V0_1,
         "add transaction version",
         include_str!("../../../migrations/0009_add_transaction_version.sql"),
     ),
     (
         10,
+        ClusterLevel::V0_1,
         "create resource configs",
         include_str!("../../../migrations/0010_create_resource_configs.sql"),
     ),
+    #[cfg(test)]
+    tests::STEP,
 ];
 
 static MIGRATOR: LazyLock<Migrator> = LazyLock::new(|| {
-    let migration = |(version, description, sql): (i64, &'static str, &'static str)| {
-        let sql = sql.into_sql_str();
+    let migration = |&(version, _, description, sql): &Step| {
+        let (sql, has_no_own_transaction) = (sql.into_sql_str(), true);
         Migration::new(
             version,
             description.into(),
             MigrationType::Simple,
             sql,
-            false,
+            has_no_own_transaction,
         )
     };
-    Migrator::with_migrations(MIGRATIONS.map(migration).into())
+    Migrator::with_migrations(MIGRATIONS.iter().map(migration).collect())
 });
 
-pub async fn migrate(connection: &mut SqliteConnection) -> Result<(), MigrateError> {
+/// Runs the missing migrations up to `level`, in the caller's transaction.
+pub async fn migrate(
+    connection: &mut SqliteConnection,
+    level: ClusterLevel,
+) -> Result<(), DbError> {
+    if level > ClusterLevel::TOP {
+        return Err(DbError::LevelTooHigh(level));
+    }
+    let last = MIGRATIONS.iter().rfind(|(_, needed, ..)| *needed <= level);
+    let last = last.map_or(0, |(version, ..)| *version);
     // `run_direct`, because the future of `run` is not `Send`.
-    MIGRATOR.run_direct(None, connection, false).await
+    let done = MIGRATOR.run_direct(Some(last), connection, false).await;
+    done.map_err(|error| DbError::Migrate(Arc::new(error)))
+}
+
+/// The level of a database of any release, also of a later one. It is level 1 if none is stored.
+pub async fn stored_level(connection: &mut SqliteConnection) -> Result<ClusterLevel, sqlx::Error> {
+    if !has_table(connection, "resource_configs").await? {
+        return Ok(ClusterLevel::V0_1);
+    }
+    let level = sqlx::query_scalar(
+        "SELECT CAST(configs->>'value' AS INTEGER) FROM resource_configs
+         WHERE kind = 'cluster' AND name = 'level'",
+    )
+    .fetch_optional(connection)
+    .await?;
+    Ok(level.map_or(ClusterLevel::V0_1, ClusterLevel))
 }
 
 /// Whether this version of the program has the migration.
@@ -85,23 +130,15 @@ pub fn exists(version: i64) -> bool {
     MIGRATOR.version_exists(version)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_file_is_a_migration() {
-        let mut files: Vec<_> = std::fs::read_dir("../migrations")
-            .unwrap()
-            .map(|file| file.unwrap().file_name().into_string().unwrap())
-            .collect();
-        files.sort();
-        let listed: Vec<_> = MIGRATIONS
-            .iter()
-            .map(|(version, description, _)| {
-                format!("{version:04}_{}.sql", description.replace(' ', "_"))
-            })
-            .collect();
-        assert_eq!(listed, files);
-    }
+pub async fn has_table(connection: &mut SqliteConnection, name: &str) -> Result<bool, sqlx::Error> {
+    sqlx::query_scalar(
+        "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = ?)",
+    )
+    .bind(name)
+    .fetch_one(connection)
+    .await
 }
+
+#[cfg(test)]
+#[path = "migrations_test.rs"]
+mod tests;

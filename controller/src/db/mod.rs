@@ -29,7 +29,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
-use migrations::migrate;
+use migrations::{migrate, stored_level};
 pub use raft_tables::{KIND_BLANK, KIND_COMMAND, KIND_MEMBERSHIP, LogPosition, LogRow, VoteRow};
 pub use state_tables::{AppliedRow, ClusterRow, StateRows};
 
@@ -170,9 +170,10 @@ impl Db {
                 source: Arc::new(source),
             })?;
         let mut connection = connect(&file).await?;
-        migrate(&mut connection)
-            .await
-            .map_err(|error| DbError::Migrate(Arc::new(error)))?;
+        execute(&mut connection, "BEGIN").await?;
+        let level = stored_level(&mut connection).await?;
+        migrate(&mut connection, level).await?;
+        execute(&mut connection, "COMMIT").await?;
         let contents = load(&mut connection).await?;
         let (jobs, queue) = mpsc::channel(JOBS_MAX);
         let worker = tokio::spawn(

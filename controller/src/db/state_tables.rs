@@ -1,6 +1,7 @@
 //! Reads and writes the state tables: cluster, controllers, brokers, gateways, topics, partitions, raft_applied.
 //!
 //! Rows are passed in lists, so that a change of thousands of partitions takes few statements.
+//! Inserts name their columns, so that they work before and after a migration that adds one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use chronik_rest_types::Event;
 use chronik_types::cluster_image::{
     Broker, ClusterSettings, Controller, Gateway, Partition, Restore, Topic,
 };
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
 use chronik_types::id::{BrokerId, ControllerId, PartitionIndex, RaftGroupId, TopicId};
 use chronik_types::resource_configs::Resource;
@@ -18,6 +20,7 @@ use sqlx::{QueryBuilder, Row, Sqlite, SqliteConnection};
 use uuid::Uuid;
 
 use super::DbError;
+use super::migrations::migrate;
 use super::raft_tables::{LogPosition, signed, unsigned};
 use crate::state::{BrokerRow, PendingRestore, SCHEMA_VERSION, StateDump};
 
@@ -64,6 +67,9 @@ pub struct StateRows {
 }
 
 pub async fn save(connection: &mut SqliteConnection, rows: &StateRows) -> Result<(), DbError> {
+    if let Some(level) = ClusterLevel::set_by(&rows.resources) {
+        migrate(connection, level).await?;
+    }
     save_applied(connection, &rows.applied).await?;
     save_cluster(connection, &rows.cluster).await?;
     super::events::append(connection, &rows.events).await?;
@@ -106,6 +112,8 @@ pub async fn replace(
     dump: &StateDump,
     applied: &AppliedRow,
 ) -> Result<(), DbError> {
+    let level = ClusterLevel::set_by(&dump.resources).unwrap_or(ClusterLevel::V0_1);
+    migrate(connection, level).await?;
     for sql in [
         "DELETE FROM controllers",
         "DELETE FROM brokers",
@@ -184,21 +192,25 @@ pub async fn load(
     Ok((applied, Some(dump)))
 }
 
-const PUT_CONTROLLERS: &str = "INSERT OR REPLACE INTO controllers
+const PUT_CONTROLLERS: &str =
+    "INSERT OR REPLACE INTO controllers (controller_id, rpc_address, rest_address)
     SELECT value->>'controller_id', value->>'rpc_address', value->>'rest_address'
     FROM json_each(?)";
 const PUT_BROKERS: &str = "INSERT OR REPLACE INTO brokers
+    (broker_id, incarnation_id, broker_epoch, rpc_address, rack, fenced, storage_id, drain,
+     transaction_version)
     SELECT value->>'broker_id', value->>'incarnation_id', value->>'broker_epoch',
            value->>'rpc_address', value->>'rack', value->>'fenced', value->>'storage_id',
            value->>'drain', value->>'transaction_version'
     FROM json_each(?)";
 const PUT_GATEWAYS: &str = "INSERT OR REPLACE INTO gateways
+    (gateway_id, incarnation_id, rack, endpoints, transaction_version)
     SELECT value->>'gateway_id', value->>'incarnation_id', value->>'rack', value->'endpoints',
            value->>'transaction_version'
     FROM json_each(?)";
-const PUT_TOPICS: &str = "INSERT OR REPLACE INTO topics
+const PUT_TOPICS: &str = "INSERT OR REPLACE INTO topics (topic_id, name, configs)
     SELECT value->>'topic_id', value->>'name', value->'configs' FROM json_each(?)";
-const PUT_RESOURCES: &str = "INSERT OR REPLACE INTO resource_configs
+const PUT_RESOURCES: &str = "INSERT OR REPLACE INTO resource_configs (kind, name, configs)
     SELECT value->>'kind', value->>'name', value->'configs' FROM json_each(?) ORDER BY key";
 const DELETE_EMPTY_RESOURCES: &str = "DELETE FROM resource_configs WHERE configs = '{}'
     AND (kind, name) IN (SELECT value->>'kind', value->>'name' FROM json_each(?))";
@@ -238,7 +250,9 @@ async fn put_partitions(
 }
 
 fn insert_of(partitions: &[(TopicId, &Partition)]) -> Result<QueryBuilder<Sqlite>, DbError> {
-    let mut insert = QueryBuilder::<Sqlite>::new("INSERT OR REPLACE INTO partitions VALUES ");
+    let mut insert = QueryBuilder::<Sqlite>::new("INSERT OR REPLACE INTO partitions (topic_id, partition_index, raft_group_id, replicas, isr,
+             leader, leader_epoch, partition_epoch, reassignment, wanted_leader)
+         VALUES ");
     for (at, (topic_id, partition)) in partitions.iter().enumerate() {
         let moving = partition
             .reassignment
@@ -305,14 +319,18 @@ async fn save_applied(
     connection: &mut SqliteConnection,
     applied: &AppliedRow,
 ) -> Result<(), DbError> {
-    sqlx::query("INSERT OR REPLACE INTO raft_applied VALUES (1, ?, ?, ?, ?, ?)")
-        .bind(applied.position.map(|p| signed(p.index)))
-        .bind(applied.position.map(|p| signed(p.term)))
-        .bind(applied.membership_position.map(|p| signed(p.index)))
-        .bind(applied.membership_position.map(|p| signed(p.term)))
-        .bind(&applied.membership)
-        .execute(connection)
-        .await?;
+    sqlx::query(
+        "INSERT OR REPLACE INTO raft_applied
+             (id, log_index, term, membership_log_index, membership_term, membership)
+         VALUES (1, ?, ?, ?, ?, ?)",
+    )
+    .bind(applied.position.map(|p| signed(p.index)))
+    .bind(applied.position.map(|p| signed(p.term)))
+    .bind(applied.membership_position.map(|p| signed(p.index)))
+    .bind(applied.membership_position.map(|p| signed(p.term)))
+    .bind(&applied.membership)
+    .execute(connection)
+    .await?;
     Ok(())
 }
 
@@ -324,17 +342,21 @@ async fn save_cluster(
     let pending_restore = pending_restore
         .map(|pending| text("pending restore", pending))
         .transpose()?;
-    sqlx::query("INSERT OR REPLACE INTO cluster VALUES (1, ?, ?, ?, ?, ?, ?, ?, ?)")
-        .bind(&cluster.cluster_id)
-        .bind(signed(cluster.revision))
-        .bind(cluster.controller_leader.map(|id| signed(id.0)))
-        .bind(signed(cluster.next_raft_group_id))
-        .bind(cluster.next_producer_id)
-        .bind(text("settings", &cluster.settings)?)
-        .bind(text("restores", &cluster.restores)?)
-        .bind(pending_restore)
-        .execute(connection)
-        .await?;
+    sqlx::query(
+        "INSERT OR REPLACE INTO cluster (id, cluster_id, revision, controller_leader,
+             next_raft_group_id, next_producer_id, settings, restores, pending_restore)
+         VALUES (1, ?, ?, ?, ?, ?, ?, ?, ?)",
+    )
+    .bind(&cluster.cluster_id)
+    .bind(signed(cluster.revision))
+    .bind(cluster.controller_leader.map(|id| signed(id.0)))
+    .bind(signed(cluster.next_raft_group_id))
+    .bind(cluster.next_producer_id)
+    .bind(text("settings", &cluster.settings)?)
+    .bind(text("restores", &cluster.restores)?)
+    .bind(pending_restore)
+    .execute(connection)
+    .await?;
     Ok(())
 }
 

@@ -16,6 +16,7 @@ use crate::controller::Controller;
 use crate::rpc::error;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct MirrorCommand {
     pub name: String,
     /// The mirror's resource when the command was planned; empty if there was none.
@@ -24,7 +25,7 @@ pub struct MirrorCommand {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Action {
     /// Replaces the mirror's resource, and changes the states of topics: all of it, or nothing.
     Store {
@@ -41,6 +42,7 @@ pub enum Action {
 
 /// The next state of a topic.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Step {
     pub topic_id: TopicId,
     /// When the step was planned. `None`: the topic belonged to no mirror.

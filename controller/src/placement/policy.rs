@@ -18,6 +18,7 @@ pub const MODE: &str = "balancer";
 const EXCLUDED: &str = "balancer-excludes/";
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct PolicyChange {
     pub mode: Option<BalancerMode>,
     pub exclude: BTreeSet<TopicId>,

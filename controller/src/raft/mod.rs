@@ -18,6 +18,8 @@ mod state_machine;
 mod type_config;
 
 #[cfg(test)]
+mod formats_test;
+#[cfg(test)]
 mod fuzz_test;
 #[cfg(test)]
 mod tests;

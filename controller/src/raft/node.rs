@@ -11,6 +11,7 @@ use chronik_telemetry::metrics::{LogEnds, RaftMetrics};
 use chronik_telemetry::process::ServiceConfig;
 use chronik_telemetry::step::Step;
 use chronik_types::clock::now_ms;
+use chronik_types::cluster_level::LevelTooLow;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::type_config::async_runtime::WatchReceiver;
 use openraft::{Raft, ServerState, SnapshotPolicy};
@@ -59,6 +60,8 @@ pub enum ProposeError {
     Stopped(String),
     #[error("the command cannot be encoded: {0}")]
     Unencodable(String),
+    #[error(transparent)]
+    LevelTooLow(#[from] LevelTooLow),
 }
 
 /// Numbers for metrics and the REST API.

@@ -14,7 +14,6 @@ use chronik_telemetry::metrics::RaftMetrics;
 use chronik_telemetry::step::Step;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::{ClusterImage, ImageChange};
-use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, ControllerId, TopicId};
 use chronik_types::resource_configs::Resource;
 use futures::{FutureExt, Stream, StreamExt};
@@ -63,9 +62,6 @@ impl StateMachine {
         watch_history_max: usize,
     ) -> Result<(Self, ImageFeed), DbError> {
         let mut state = contents.state.take().map(State::from).unwrap_or_default();
-        if state.image.level() > ClusterLevel::TOP {
-            return Err(DbError::LevelTooHigh(state.image.level()));
-        }
         let (applied, membership) = match &contents.applied {
             Some(row) => codec::applied_from_row(row)?,
             None => Default::default(),
@@ -180,6 +176,7 @@ impl StateMachine {
 
     async fn finish(&mut self, rows: StateRows, batch: Batch) -> io::Result<()> {
         self.db.save_state(rows).await?;
+        self.feed.level.raise(self.state.image.level());
         self.feed.events().append(batch.events);
         self.feed.set_census(self.state.census());
         if batch.resets_image {

@@ -285,7 +285,6 @@ async fn a_data_folder_is_locked_by_one_process() {
     assert!(second.unwrap_err().to_string().contains("in use"));
 }
 
-/// `decode` is the same in all releases.
 #[test]
 fn a_trace_does_not_change_a_command() {
     let trace = chronik_telemetry::trace::TraceContext::parse(

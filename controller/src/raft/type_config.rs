@@ -73,12 +73,7 @@ impl Proposal {
 
     /// `None` if a release before 0.2 proposed the command.
     pub fn time_ms(&self) -> Option<i64> {
-        self.0
-            .strip_suffix('}')?
-            .rsplit_once(PROPOSED_MS)?
-            .1
-            .parse()
-            .ok()
+        Some(split_time(&self.0)?.1)
     }
 
     /// The command's name, before a trace is added. Serde writes the tag first.
@@ -95,9 +90,22 @@ impl Proposal {
         TraceContext::parse(self.0.strip_prefix(TRACED)?.split_once('"')?.0)
     }
 
+    /// Refuses every unknown field, so the trace and the time are taken off first.
     pub fn decode(&self) -> Result<Command, serde_json::Error> {
-        serde_json::from_str(&self.0)
+        let traced = self
+            .0
+            .strip_prefix(TRACED)
+            .and_then(|rest| rest.split_once("\","));
+        let (start, rest) = traced.map_or(("", &*self.0), |(_, rest)| ("{", rest));
+        let (fields, end) = split_time(rest).map_or((rest, ""), |(fields, _)| (fields, "}"));
+        serde_json::from_str(&[start, fields, end].concat())
     }
+}
+
+/// The text before the time of a dated command, and that time.
+fn split_time(json: &str) -> Option<(&str, i64)> {
+    let (fields, time_ms) = json.strip_suffix('}')?.rsplit_once(PROPOSED_MS)?;
+    Some((fields, time_ms.parse().ok()?))
 }
 
 /// A command can hold credentials.

@@ -6,7 +6,7 @@ use chronik_client::rpc;
 use chronik_proto::v1;
 use chronik_proto::v1::decisions_server::Decisions;
 use chronik_telemetry::rpc::server_step;
-use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::cluster_level::Gated;
 use tonic::{Request, Response, Status};
 
 use super::error;
@@ -60,7 +60,7 @@ impl DecisionsRpc {
             if image.level() < level && !blockers.is_empty() {
                 return Ok(Some(blockers.join("; ")));
             }
-        } else if let Err(too_low) = image.require_level(ClusterLevel::V0_2, feature) {
+        } else if let Err(too_low) = image.require_level(decision.needed_level(), feature) {
             return Ok(Some(too_low.to_string()));
         }
         if changes_members {

@@ -14,6 +14,7 @@ pub fn proposal(error: ProposeError) -> Status {
     match error {
         ProposeError::NotLeader => Status::unavailable(error.to_string()),
         ProposeError::UnknownOutcome | ProposeError::Stopped(_) => unknown_outcome(),
+        ProposeError::LevelTooLow(_) => Status::failed_precondition(error.to_string()),
         ProposeError::Unencodable(_) => Status::internal(error.to_string()),
     }
 }

@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 
 use chronik_tier::layout::BACKUPS;
-use chronik_tier::manifest::{Owner, decode, encode};
+use chronik_tier::manifest::{Owner, decode};
 use chronik_tier::{Bucket, TierError};
 use chronik_types::broker_config::ALL_BROKERS;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::ClusterSettings;
+use chronik_types::cluster_level::{ClusterLevel, Gated};
 use chronik_types::id::TopicId;
 use chronik_types::resource_configs::{Configs, Resource, ResourceConfigs};
 use chronik_types::topic_config::tier::TierConfig;
@@ -29,6 +30,7 @@ use crate::controller::Controller;
 const KEPT: usize = 100;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, serde(deny_unknown_fields))]
 pub struct Backup {
     pub cluster_id: String,
     pub created_ms: i64,
@@ -47,6 +49,7 @@ pub struct Backup {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, serde(deny_unknown_fields))]
 pub struct SavedTopic {
     pub topic_id: TopicId,
     pub name: String,
@@ -97,6 +100,12 @@ impl Backup {
             topic.configs.insert(name.to_owned(), value.to_owned());
         }
         topic
+    }
+}
+
+impl Gated for Backup {
+    fn needed_level(&self) -> ClusterLevel {
+        self.resources.needed_level()
     }
 }
 
@@ -188,7 +197,7 @@ async fn write_if_changed(
         "{BACKUPS}{folder}/{:020}-{:015}.json",
         dump.revision, backup.created_ms
     );
-    bucket.put(&key, encode(&backup)).await?;
+    bucket.put(&key, bucket.encode(&backup)?).await?;
     *last = backup;
     Ok(prune(bucket, &folder, &uploaded, KEPT).await?)
 }
@@ -340,7 +349,9 @@ mod tests {
             url,
             ..Default::default()
         };
-        let bucket = Bucket::open(&config, Default::default()).unwrap().unwrap();
+        let bucket = Bucket::open(&config, Default::default(), Default::default())
+            .unwrap()
+            .unwrap();
         let at = |offset| Ends::from([(topic_id(1), vec![offset])]);
         for time in 0..40 {
             let ends = Some(at(if time == 1 { UNKNOWN_END } else { time }));
@@ -350,7 +361,10 @@ mod tests {
                 ..Backup::default()
             };
             bucket
-                .put(&format!("{BACKUPS}c/{time:02}.json"), encode(&backup))
+                .put(
+                    &format!("{BACKUPS}c/{time:02}.json"),
+                    bucket.encode(&backup).unwrap(),
+                )
                 .await
                 .unwrap();
             let uploaded = at((time - 10).max(0));

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use chronik_tier::bucket::Listed;
 use chronik_tier::layout::{BACKUPS, TOPICS};
-use chronik_tier::manifest::{Owner, decode, encode};
+use chronik_tier::manifest::{Owner, decode};
 use chronik_tier::{Bucket, TierError, inventory};
+use chronik_types::cluster_level::{ClusterLevel, Gated};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -25,8 +26,15 @@ const ELECTION_TIME: Duration = Duration::from_secs(5);
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Serialize, Deserialize)]
-struct Heartbeat {
+#[cfg_attr(test, serde(deny_unknown_fields))]
+pub struct Heartbeat {
     interval_ms: u64,
+}
+
+impl Gated for Heartbeat {
+    fn needed_level(&self) -> ClusterLevel {
+        ClusterLevel::V0_1
+    }
 }
 
 /// Never returns.
@@ -45,7 +53,8 @@ pub async fn write(controller: &Controller, bucket: &Bucket) {
         let heartbeat = Heartbeat {
             interval_ms: interval(controller).as_millis() as u64,
         };
-        failure = bucket.put(&key, encode(&heartbeat)).await.err();
+        let put = async { bucket.put(&key, bucket.encode(&heartbeat)?).await };
+        failure = put.await.err();
     }
     controller.tier().health().heartbeat_failure = failure.map(|error| error.to_string());
 }

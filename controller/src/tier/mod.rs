@@ -4,17 +4,17 @@
 //! Invariant: only the leader writes to the bucket. Nothing else that a controller does waits for the bucket.
 
 mod adopt;
-mod backup;
+pub(crate) mod backup;
 pub mod contents;
 mod defaults;
 pub(crate) mod groups;
 pub mod health;
-mod heartbeat;
+pub(crate) mod heartbeat;
 mod mount;
 mod purge;
 mod repair;
 mod restore;
-mod rewind;
+pub(crate) mod rewind;
 mod rights;
 mod source;
 pub mod status;

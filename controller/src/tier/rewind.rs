@@ -7,9 +7,11 @@
 use std::collections::{BTreeMap, HashMap};
 
 use chronik_tier::layout::Place;
-use chronik_tier::manifest::{decode, encode};
+use chronik_tier::manifest::decode;
 use chronik_tier::{Bucket, TierError};
+use chronik_types::cluster_level::{ClusterLevel, Gated};
 use chronik_types::id::TopicId;
+use serde::{Deserialize, Serialize};
 
 use super::backup::{self, Backup};
 use super::groups::Offsets;
@@ -18,6 +20,17 @@ const RESTORES: &str = "restores/";
 
 /// An offset for each partition of the topics that are uploaded.
 pub type Ends = BTreeMap<TopicId, Vec<i64>>;
+
+/// The time of the backup that a restore has chosen.
+#[derive(Serialize, Deserialize)]
+pub struct Choice(i64);
+
+impl Gated for Choice {
+    fn needed_level(&self) -> ClusterLevel {
+        ClusterLevel::V0_1
+    }
+}
+
 /// The end of a partition whose leader did not answer. No upload reaches it.
 pub const UNKNOWN_END: i64 = i64::MAX;
 
@@ -97,7 +110,7 @@ pub async fn chosen_ms(bucket: &Bucket, from: &str, to: &str) -> Result<Option<i
     let key = format!("{RESTORES}{to}/{from}");
     match bucket.get(&key).await {
         Err(TierError::Missing(_)) => Ok(None),
-        found => decode(&key, &found?.bytes).map(Some),
+        found => decode(&key, &found?.bytes).map(|Choice(time_ms)| Some(time_ms)),
     }
 }
 
@@ -108,7 +121,10 @@ pub async fn save_choice(
     time_ms: i64,
 ) -> Result<(), TierError> {
     bucket
-        .put(&format!("{RESTORES}{to}/{from}"), encode(&time_ms))
+        .put(
+            &format!("{RESTORES}{to}/{from}"),
+            bucket.encode(&Choice(time_ms))?,
+        )
         .await
 }
 

@@ -20,6 +20,7 @@ use crate::security::{self, restores::listed};
 
 /// Apart from `Backup::resources`, where a kind that it does not know would stop release 0.1.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, serde(deny_unknown_fields))]
 pub struct SavedRights {
     acls: Vec<Acl>,
     quotas: Vec<QuotaChange>,

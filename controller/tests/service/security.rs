@@ -305,9 +305,17 @@ async fn before_the_upgrade_is_finalized_the_administrator_can_log_in_but_is_not
         metrics.contains("commands_total{result=\"applied\"} 1\n"),
         "{metrics}"
     );
+    // A caller that forgets to check the level gets no further.
+    let ungated = Command::ChangeSecurity {
+        based_on: 0,
+        resources: Vec::new(),
+    };
+    let refused = group.controller(0).propose(ungated).await.unwrap_err();
+    assert!(refused.to_string().contains("needs cluster level 2"));
     group
         .controller(0)
-        .propose(set_level(ClusterLevel::V0_2))
+        .node()
+        .propose(&set_level(ClusterLevel::V0_2))
         .await
         .unwrap();
     group

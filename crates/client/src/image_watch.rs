@@ -219,6 +219,7 @@ async fn take(
             image
         }
     };
+    client.record_level(&image).await;
     client.inner.learn(&image);
     client.view_sender().send_replace(ClusterView {
         image: Arc::new(image),
@@ -300,6 +301,7 @@ mod tests {
             cluster: rpc::OwnCluster::default(),
             data_dir: folder.path().to_owned(),
             joins: Joins::AnyCluster,
+            level: Default::default(),
             stop: CancellationToken::new(),
         })
         .unwrap();
@@ -320,6 +322,7 @@ mod tests {
                 controllers: Vec::new(),
                 data_dir: folder.path().to_owned(),
                 joins: Joins::ClusterOfData,
+                level: Default::default(),
                 cluster: rpc::OwnCluster::default(),
                 stop: CancellationToken::new(),
             });

@@ -23,7 +23,8 @@ use std::time::Duration;
 use chronik_proto::v1;
 use chronik_telemetry::build;
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -85,6 +86,8 @@ pub struct ClientOptions {
     /// Directory for the last cluster image.
     pub data_dir: PathBuf,
     pub joins: Joins,
+    /// With `Joins::ClusterOfData`, the client raises this whenever it has recorded a level in `data_dir`.
+    pub level: RecordedLevel,
     /// The certificates and names of this process. The client sets its cluster.
     pub cluster: OwnCluster,
     pub stop: CancellationToken,
@@ -121,6 +124,9 @@ struct Inner {
     seeds: String,
     data_dir: PathBuf,
     joins: Joins,
+    level: RecordedLevel,
+    /// Held while the level is written, which both the watch and the saver do.
+    recording: Mutex<()>,
     cluster: OwnCluster,
     /// For registrations, which controllers before 0.2 check too.
     cluster_id: OnceLock<String>,
@@ -142,10 +148,18 @@ impl Inner {
             .is_ok_and(|saved| saved == self.seeds.as_bytes())
     }
 
-    fn save(&self, image: &ClusterImage) -> std::io::Result<()> {
+    /// Blocks on the disk.
+    fn record_level(&self, image: &ClusterImage) -> std::io::Result<()> {
         if self.joins == Joins::ClusterOfData {
+            let _recording = self.recording.lock();
             image_file::raise_level(&self.data_dir, image)?;
         }
+        self.level.raise(image.level());
+        Ok(())
+    }
+
+    fn save(&self, image: &ClusterImage) -> std::io::Result<()> {
+        self.record_level(image)?;
         image_file::save(&self.data_dir, image)?;
         let is_needed =
             || self.controllers.learns_from(image) || self.data_dir.join(SEEDS_FILE).exists();
@@ -168,10 +182,7 @@ impl ControllerClient {
                     folder: folder.clone(),
                     source,
                 };
-                let level = image_file::load_level(&folder).map_err(unreadable)?;
-                if level > ClusterLevel::TOP {
-                    return Err(ClientError::LevelTooHigh { folder, level });
-                }
+                options.level.raise(level_of_data(&folder)?);
                 cluster_of_data(&folder, &view.image).map_err(unreadable)?
             }
         }
@@ -182,6 +193,8 @@ impl ControllerClient {
             warn!(%found, advice = DAMAGED_IDS, "ignored the saved cluster image: it belongs to another cluster");
             view = ClusterView::default();
         }
+        // An image is saved only after its level, so it stands in for a missing file.
+        options.level.raise(view.image.level());
         let cluster = options.cluster.with_identity(identity);
         let inner = Inner {
             controllers: Controllers::new(&options.controllers, &cluster)?,
@@ -191,6 +204,8 @@ impl ControllerClient {
             traces: ChangeTraces::default(),
             data_dir: folder,
             joins: options.joins,
+            level: options.level,
+            recording: Mutex::default(),
             cluster,
             cluster_id: cluster_id.map(OnceLock::from).unwrap_or_default(),
             stop: options.stop,
@@ -257,6 +272,15 @@ impl ControllerClient {
         self.inner.cluster_id.get().map_or("", String::as_str)
     }
 
+    /// Records a new level before its image is published, so that what the image asks for can be written.
+    pub(crate) async fn record_level(&self, image: &ClusterImage) {
+        if self.inner.joins == Joins::ClusterOfData && self.inner.level.get() < image.level() {
+            let (inner, image) = (self.inner.clone(), image.clone());
+            // After a failure, writers stay at the old level. The saver tries again, and logs the error.
+            drop(tokio::task::spawn_blocking(move || inner.record_level(&image)).await);
+        }
+    }
+
     /// Joins the cluster of the first image, and rejects the images of all others. Only the watch calls it.
     pub(crate) async fn admit(&self, image: &ClusterImage) -> Result<(), WatchError> {
         let theirs = ClusterIdentity::of(image).ok_or(WatchError::NoCluster)?;
@@ -280,6 +304,16 @@ impl ControllerClient {
         self.cluster().learn(image);
         info!(cluster_id, "joined a cluster");
         Ok(())
+    }
+}
+
+/// The level that a broker's folder has recorded. Refuses a folder that this release must not touch.
+pub fn level_of_data(folder: &Path) -> Result<ClusterLevel, ClientError> {
+    let folder = folder.to_owned();
+    match image_file::load_level(&folder) {
+        Ok(level) if level > ClusterLevel::TOP => Err(ClientError::LevelTooHigh { folder, level }),
+        Ok(level) => Ok(level),
+        Err(source) => Err(ClientError::ClusterId { folder, source }),
     }
 }
 
@@ -339,6 +373,7 @@ mod tests {
             data_dir: folder.to_owned(),
             cluster: OwnCluster::default(),
             joins,
+            level: RecordedLevel::default(),
             stop: CancellationToken::new(),
         })
     }
@@ -363,6 +398,22 @@ mod tests {
         let without_data = client(folder.path(), Joins::AnyCluster);
         assert!(admits(&without_data, "another").await);
         assert!(!admits(&without_data, "ours").await);
+    }
+
+    #[tokio::test]
+    async fn writers_get_a_level_only_once_the_folder_has_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let client = client(folder.path(), Joins::ClusterOfData);
+        let mut image = ClusterImage::default();
+        image.set_level(ClusterLevel::TOP);
+        let obstacle = folder.path().join("cluster-id");
+        std::fs::create_dir(&obstacle).unwrap();
+        client.record_level(&image).await;
+        assert_eq!(client.inner.level.get(), ClusterLevel::V0_1);
+        std::fs::remove_dir(&obstacle).unwrap();
+        client.record_level(&image).await;
+        assert_eq!(client.inner.level.get(), ClusterLevel::TOP);
+        assert_eq!(level_of_data(folder.path()).unwrap(), ClusterLevel::TOP);
     }
 
     #[tokio::test]

@@ -4,6 +4,7 @@
 //! Invariant: a seed always gives the same input, so a failing seed is a test case.
 
 mod budget;
+pub mod formats;
 mod memory;
 mod random;
 

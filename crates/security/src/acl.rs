@@ -75,6 +75,7 @@ kafka_enum!(Permission { Deny = 2 "DENY", Allow = 3 "ALLOW" });
 
 /// Stored as a resource whose name is the JSON array of these fields, so their order must not change.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Acl {
     pub resource_type: ResourceType,
     pub pattern_type: PatternType,

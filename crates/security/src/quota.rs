@@ -65,6 +65,7 @@ pub struct Quota {
 
 /// Sets and removes some quotas of one entity. It is text, so that it travels to the controllers as it is stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct QuotaChange {
     /// The name of the resource: the entity as a JSON object.
     pub entity: String,

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use chronik_types::cluster_level::RecordedLevel;
+
 use crate::error::OpenError;
 
 /// Settings of the storage.
@@ -12,6 +14,8 @@ pub struct StorageConfig {
     pub dir: PathBuf,
     /// An existing directory for the WAL; `None`: in `dir`. After a change, the next start moves the WAL.
     pub wal_dir: Option<PathBuf>,
+    /// Decides which formats may be written.
+    pub level: RecordedLevel,
     /// Size of one WAL file.
     pub wal_file_size_bytes: u64,
     /// With more WAL files in use than this, the oldest ones are flushed and recycled.
@@ -44,6 +48,7 @@ impl Default for StorageConfig {
         StorageConfig {
             dir: PathBuf::from("data"),
             wal_dir: None,
+            level: RecordedLevel::default(),
             wal_file_size_bytes: 64 << 20,
             wal_files_max: 4,
             checkpoint_interval_max_bytes: 2 << 30,

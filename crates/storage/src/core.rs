@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::mpsc::sync_channel;
 
+use chronik_types::cluster_level::RecordedLevel;
 use chronik_types::id::RaftGroupId;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -26,6 +27,7 @@ use crate::transfer::Unfinished;
 use crate::wal::{Done, Prewriter, Record, WalEnd, WalQueue};
 
 pub struct Core {
+    pub level: RecordedLevel,
     pub files: OpenFiles,
     pub wal: Arc<WalQueue>,
     pub wal_end: WalEnd,

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use chronik_fuzz::{Counted, Random, Subject, check};
 use chronik_records::marker::TransactionEnd;
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::{ProducerId, RaftGroupId};
 use chronik_types::offset::Offset;
@@ -108,7 +109,7 @@ fn checkpoint(random: &mut Random) -> Vec<u8> {
         clean_at_record: None,
         groups: (0..random.below(3)).map(|_| group(random)).collect(),
     };
-    checkpoint.encode()
+    checkpoint.encode(ClusterLevel::TOP)
 }
 
 fn manifest(random: &mut Random) -> Vec<u8> {
@@ -172,8 +173,8 @@ fn wal_records(random: &mut Random) -> Vec<u8> {
         Record::entries(id, false, random.any(), entries.iter()),
         Record::vote(id, &some_bytes(random)),
         Record::truncate(id, random.any()),
-        Record::replace(id, &replacement.encode()),
-        Record::install(id, &group(random).encode_alone()),
+        Record::replace(id, &replacement.encode(ClusterLevel::TOP)),
+        Record::install(id, &group(random).encode_alone(ClusterLevel::TOP)),
     ];
     let mut out = Vec::new();
     for record in &records {

@@ -142,9 +142,22 @@ impl Marks {
 
 #[cfg(test)]
 mod tests {
+    use chronik_fuzz::formats::{assert_pinned, hex};
+    use chronik_types::cluster_level::ClusterLevel;
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn the_format_is_that_of_the_level() {
+        let marks = Marks {
+            by_default: true,
+            exceptions: [RaftGroupId(7)].into(),
+        };
+        assert_pinned(ClusterLevel::TOP.0, &|_| {
+            vec![("incomplete logs", hex(&marks.encode()))]
+        });
+    }
 
     proptest! {
         #[test]

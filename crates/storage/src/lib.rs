@@ -31,6 +31,7 @@ mod codec;
 pub mod disk;
 mod error;
 mod folders;
+mod format;
 mod pace;
 mod poison;
 mod space;
@@ -38,6 +39,8 @@ mod stalled;
 pub mod versioned;
 mod wakers;
 
+#[cfg(test)]
+mod formats_test;
 #[cfg(test)]
 mod fuzz_test;
 #[cfg(test)]
@@ -54,6 +57,7 @@ pub use driver::Driver;
 pub use entry::{LogEntry, OnDurable, Payload, Purged, TermStart};
 pub use error::{Damage, OpenError, StorageError};
 pub use folders::{Folder, Folders};
+pub use format::Format;
 pub use pace::{Priority, set_priority};
 pub use partition_log::{
     AbortedTransaction, DamageChanges, Held, Located, PartitionLog, SegmentState, SegmentSummary,

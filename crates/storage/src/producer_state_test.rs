@@ -4,6 +4,7 @@ pub mod batches;
 mod staging_test;
 mod transaction_test;
 
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::ProducerEpoch;
 use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
@@ -135,7 +136,10 @@ fn tables_round_trip() {
     for n in 0..7 {
         apply(&mut table, 1, n, 1, i64::from(n));
     }
-    assert_eq!(ProducerTable::decode(&table.encode()), Ok(table));
+    assert_eq!(
+        ProducerTable::decode(&table.encode(ClusterLevel::V0_1)),
+        Ok(table)
+    );
 }
 
 proptest! {

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
+use chronik_types::cluster_level::RecordedLevel;
 use chronik_types::id::RaftGroupId;
 use parking_lot::Mutex;
 use uuid::Uuid;
@@ -103,6 +104,10 @@ impl Storage {
     /// Random id, created with the storage and kept for its whole life.
     pub fn storage_id(&self) -> Uuid {
         self.owner.storage_id
+    }
+
+    pub fn level(&self) -> &RecordedLevel {
+        &self.owner.core.level
     }
 
     /// The Raft groups that have a log.
@@ -272,7 +277,8 @@ impl Owner {
         let dir = config.dir.clone();
         let (wal_dir, partitions) = (dir.join("wal"), dir.join("partitions"));
         let guard = take_folder(&*disk, &dir, &[&wal_dir, &partitions])?;
-        let checkpoint = recovery::open_checkpoint(&*disk, &dir, &wal_dir, &partitions)?;
+        let checkpoint =
+            recovery::open_checkpoint(&*disk, &dir, &wal_dir, &partitions, config.level.get())?;
         let storage_id = checkpoint.storage_id;
         let wal_folder = WalFolder::open(&disk, &config, &checkpoint)?;
         let wal_files = Arc::new(WalFiles::new(
@@ -295,13 +301,14 @@ impl Owner {
         let poison = Arc::new(Poison::default());
         let prewriter = Prewriter::new(disk.clone(), partitions, poison.clone(), is_driven);
         let core = Arc::new(Core {
+            level: config.level.clone(),
             prewriter: Arc::new(prewriter),
             prewrite_from_bytes: config.prewrite_from_bytes,
             missed: MissedPrewrites::new(&config),
             files,
             wal_end: recovered.wal_end,
             incomplete: recovered.incomplete,
-            wal: Arc::new(WalQueue::new(poison.clone())),
+            wal: Arc::new(WalQueue::new(poison.clone(), config.level.clone())),
             memory: Memory::new(config.memory_max_bytes),
             signals: Signals::default(),
             evictable: Evictable::default(),

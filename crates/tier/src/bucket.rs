@@ -14,9 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chronik_types::cluster_level::{ClusterLevel, Gated, RecordedLevel};
 use futures::future::BoxFuture;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use serde::Serialize;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::sleep;
@@ -24,8 +26,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::attempts::{delay_after, transfer_time, unless_stalled};
 use self::conditions::EtagForm;
-use crate::TierError;
 use crate::config::{BucketConfig, Location};
+use crate::{TierError, manifest};
 
 /// Most keys in one request for deletion (S3's limit).
 const DELETED_MAX: usize = 1_000;
@@ -55,6 +57,7 @@ struct Shared {
     server: Arc<dyn Server>,
     config: BucketConfig,
     requests: Requests,
+    level: RecordedLevel,
     /// Known after the trial of conditions.
     etag_form: OnceCell<EtagForm>,
     handle: Handle,
@@ -137,7 +140,11 @@ macro_rules! call {
 
 impl Bucket {
     /// Sends no request. None: there is no tier.
-    pub fn open(config: &BucketConfig, requests: Requests) -> io::Result<Option<Bucket>> {
+    pub fn open(
+        config: &BucketConfig,
+        requests: Requests,
+        level: RecordedLevel,
+    ) -> io::Result<Option<Bucket>> {
         let server: Arc<dyn Server> = match config.location().map_err(io::Error::other)? {
             None => return Ok(None),
             Some(Location::Folder(root)) => Arc::new(folder::Folder(root)),
@@ -154,6 +161,7 @@ impl Bucket {
             server,
             config: config.clone(),
             requests,
+            level,
             etag_form: OnceCell::new(),
             handle: runtime.handle().clone(),
             runtime: Some(runtime),
@@ -166,6 +174,17 @@ impl Bucket {
 
     pub fn requests(&self) -> &Requests {
         &self.0.requests
+    }
+
+    /// A writer asks this before it uses a new field or a new kind of object.
+    pub fn level(&self) -> ClusterLevel {
+        self.0.level.get()
+    }
+
+    /// Encodes an object, unless the cluster's level does not allow it yet.
+    pub fn encode(&self, content: &(impl Serialize + Gated)) -> Result<Bytes> {
+        self.0.level.allow(content, "this object in the bucket")?;
+        Ok(manifest::encode(content))
     }
 
     /// Runs a task on the bucket's thread.

@@ -255,7 +255,9 @@ mod tests {
             url: Some("file:///unused".to_owned()),
             ..BucketConfig::default()
         };
-        let bucket = Bucket::open(&config, Default::default()).unwrap().unwrap();
+        let bucket = Bucket::open(&config, Default::default(), Default::default())
+            .unwrap()
+            .unwrap();
         Cache::new(bucket, max_bytes, |size| *size)
     }
 

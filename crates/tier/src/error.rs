@@ -1,5 +1,7 @@
 //! Errors of the S3 tier.
 
+use chronik_types::cluster_level::LevelTooLow;
+
 use crate::bucket::Listed;
 
 /// Each message is complete: it is shown to operators as it is.
@@ -21,6 +23,8 @@ pub enum TierError {
     /// The manifest is not that of this partition, or not as new as it has to be.
     #[error("manifest {key} {why}")]
     Foreign { key: String, why: String },
+    #[error(transparent)]
+    LevelTooLow(#[from] LevelTooLow),
     /// A new manifest would hide these segments of another writer.
     #[error(
         "manifest {key} is missing or damaged, but the partition has {} segments: run `chronik tier rebuild {topic}`",

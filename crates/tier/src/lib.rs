@@ -21,6 +21,8 @@ pub mod inventory;
 pub mod repair;
 
 #[cfg(test)]
+mod formats_test;
+#[cfg(test)]
 mod tier_test;
 
 pub use bucket::Bucket;

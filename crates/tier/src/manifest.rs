@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_level::{ClusterLevel, Gated};
 use chronik_types::record_batch::crc32c;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,7 @@ use crate::layout::offset_in;
 const FORMAT: u32 = 1;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, serde(deny_unknown_fields))]
 pub struct Manifest {
     /// The cluster that writes the partition.
     pub cluster_id: String,
@@ -65,6 +67,7 @@ pub struct Owner {
 
 /// A range of the log in one object, or the sum of a page's segments.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, serde(deny_unknown_fields))]
 pub struct Segment {
     pub name: String,
     pub start_offset: i64,
@@ -81,6 +84,7 @@ pub struct Segment {
 
 /// Whole batches of a segment, which are downloaded together. An index is the list of a segment's chunks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, serde(deny_unknown_fields))]
 pub struct Chunk {
     pub end_offset: i64,
     pub position: u64,
@@ -94,6 +98,7 @@ pub struct Chunk {
 }
 
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(test, serde(deny_unknown_fields))]
 struct Envelope<'a> {
     format: u32,
     /// Of the bytes of `content`.
@@ -206,7 +211,30 @@ impl Segment {
     }
 }
 
-pub fn encode(content: &impl Serialize) -> Bytes {
+impl Gated for Manifest {
+    fn needed_level(&self) -> ClusterLevel {
+        let own = match self.is_compacted {
+            true => ClusterLevel::V0_2,
+            false => ClusterLevel::V0_1,
+        };
+        self.parts().map(Gated::needed_level).fold(own, Ord::max)
+    }
+}
+
+impl Gated for Segment {
+    fn needed_level(&self) -> ClusterLevel {
+        ClusterLevel::V0_1
+    }
+}
+
+impl Gated for Chunk {
+    fn needed_level(&self) -> ClusterLevel {
+        ClusterLevel::V0_1
+    }
+}
+
+/// Writers use `Bucket::encode`, which checks the level.
+pub(crate) fn encode(content: &impl Serialize) -> Bytes {
     let content = serde_json::value::to_raw_value(content).expect("all keys of maps are strings");
     let envelope = Envelope {
         format: FORMAT,

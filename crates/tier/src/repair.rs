@@ -11,7 +11,7 @@ use futures::{StreamExt, stream};
 
 use crate::bucket::{Condition, Listed, Result};
 use crate::layout::{INDEX, Place, SEGMENT};
-use crate::manifest::{Chunk, Manifest, Segment, decode, encode, is_of_later_format};
+use crate::manifest::{Chunk, Manifest, Segment, decode, is_of_later_format};
 use crate::writer::read_page;
 use crate::{Bucket, TierError};
 
@@ -81,7 +81,7 @@ impl Present {
         // The sequence of a lost manifest is unknown, and no ETag may come back.
         let unused = || rand::random_range(1 << 40..1 << 52);
         manifest.sequence = self.manifest.map_or_else(unused, |old| old.sequence + 1);
-        let (key, bytes) = (self.place.manifest(), encode(&manifest));
+        let (key, bytes) = (self.place.manifest(), bucket.encode(&manifest)?);
         Manifest::decode(&key, &bytes)?;
         bucket.put_if(&key, bytes, self.condition).await.map(drop)
     }
@@ -305,7 +305,9 @@ mod tests {
             url,
             ..BucketConfig::default()
         };
-        let bucket = Bucket::open(&config, Default::default()).unwrap().unwrap();
+        let bucket = Bucket::open(&config, Default::default(), Default::default())
+            .unwrap()
+            .unwrap();
         let mut writer = Writer::open(bucket.clone(), place, Manifest::default())
             .await
             .unwrap();

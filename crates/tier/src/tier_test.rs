@@ -73,7 +73,9 @@ impl Scene {
             ..BucketConfig::default()
         };
         Scene {
-            bucket: Bucket::open(&config, Default::default()).unwrap().unwrap(),
+            bucket: Bucket::open(&config, Default::default(), Default::default())
+                .unwrap()
+                .unwrap(),
             folder,
             place: Place::default(),
         }

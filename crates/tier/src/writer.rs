@@ -25,7 +25,7 @@ pub use upload::{Batches, Upload};
 
 use crate::bucket::{Condition, Result};
 use crate::layout::{INDEX, PAGE, Place, SEGMENT, has_tag, offset_in, tagged_name};
-use crate::manifest::{Manifest, Segment, encode};
+use crate::manifest::{Manifest, Segment};
 use crate::{Bucket, TierError};
 
 /// The size that chunks should have.
@@ -92,7 +92,10 @@ impl Writer {
             let segments: Vec<Segment> = self.manifest.segments.drain(..PAGE_SEGMENTS).collect();
             let page = sum(&segments, self.manifest.tag());
             self.bucket
-                .put(&self.place.key(&page.name, PAGE), encode(&segments))
+                .put(
+                    &self.place.key(&page.name, PAGE),
+                    self.bucket.encode(&segments)?,
+                )
                 .await?;
             self.manifest.pages.push(page);
         }
@@ -162,7 +165,10 @@ impl Writer {
             if segments[0].start_offset > page.start_offset {
                 *page = sum(&segments, tag);
                 self.bucket
-                    .put(&self.place.key(&page.name, PAGE), encode(&segments))
+                    .put(
+                        &self.place.key(&page.name, PAGE),
+                        self.bucket.encode(&segments)?,
+                    )
                     .await?;
             }
         }
@@ -246,7 +252,7 @@ impl Writer {
     /// Replaces the manifest, which fences all writers that read it before.
     pub async fn write(&mut self) -> Result<()> {
         self.manifest.sequence += 1;
-        let (key, bytes) = (self.place.manifest(), encode(&self.manifest));
+        let (key, bytes) = (self.place.manifest(), self.bucket.encode(&self.manifest)?);
         self.condition = Condition::Matches(
             self.bucket
                 .put_if(&key, bytes, self.condition.clone())

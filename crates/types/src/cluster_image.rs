@@ -24,6 +24,7 @@ pub const TRANSACTION_VERSION: u32 = 2;
 
 /// A controller, with the addresses for brokers, gateways and operators.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Controller {
     pub controller_id: ControllerId,
     /// `host:port` of its gRPC services.
@@ -34,6 +35,7 @@ pub struct Controller {
 
 /// A registered broker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Broker {
     pub broker_id: BrokerId,
     /// Chosen by the broker process when it starts.
@@ -66,7 +68,7 @@ pub enum Drain {
 
 /// Settings of the whole cluster that operators change while it runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub struct ClusterSettings {
     /// How many partitions can be reassigned at the same time; 1 or more.
     pub reassignment_parallel_max: u32,
@@ -88,6 +90,7 @@ impl Default for ClusterSettings {
 
 /// One `host:port` that a gateway offers to Kafka clients.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Endpoint {
     pub host: String,
     pub port: u16,
@@ -98,6 +101,7 @@ pub struct Endpoint {
 
 /// A registered gateway. When its session expires, it is removed from the image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Gateway {
     pub gateway_id: String,
     pub incarnation_id: Uuid,
@@ -135,6 +139,7 @@ pub enum ReassignmentCause {
 /// target in its order, followed by the replicas that will be removed. It is complete when the
 /// leader has reported that exactly the target votes, and the target is in sync.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Reassignment {
     /// Brokers that will hold the partition afterwards, preferred leader first.
     pub target: Vec<BrokerId>,
@@ -146,6 +151,7 @@ pub struct Reassignment {
 
 /// One partition: where it should be (assignment) and what its leader last reported.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Partition {
     pub partition: PartitionIndex,
     pub raft_group_id: RaftGroupId,
@@ -252,6 +258,7 @@ impl Partition {
 
 /// A topic and its partitions, in index order without gaps.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Topic {
     pub topic_id: TopicId,
     pub name: Arc<str>,
@@ -282,6 +289,7 @@ impl Topic {
 /// A restore of the controllers' state from a backup. Revisions between the backup and the restore
 /// are forgotten, and are not used again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Restore {
     /// The revision of the backup.
     pub backup_revision: u64,

@@ -4,6 +4,8 @@
 //! are not stored, so an upgraded cluster has the same image as before until the upgrade is finalized.
 
 use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -23,10 +25,12 @@ impl ClusterLevel {
     pub const BASE: Self = Self(0);
     /// Consumer and share groups, and configs of brokers. Reached without a command, as release 0.1 does.
     pub const V0_1: Self = Self(1);
-    /// Recorded deletions, recoveries, and backups of compacted topics.
+    /// Users, ACLs, quotas, mirrors, the balancer, recorded deletions, recoveries, and backups of compacted topics.
     pub const V0_2: Self = Self(2);
+    /// Everything that release 0.2 cannot read.
+    pub const V0_3: Self = Self(3);
     /// The highest level that this program supports.
-    pub const TOP: Self = Self::V0_2;
+    pub const TOP: Self = Self::V0_3;
 
     /// The highest level that a member supports. Releases without levels report 0.
     pub fn reported(number: u32) -> Self {
@@ -36,11 +40,60 @@ impl ClusterLevel {
     pub fn resource(self) -> Resource {
         Resource::with_value(ResourceKind::Cluster, LEVEL, self)
     }
+
+    /// The level that these resources set, if they set one.
+    pub fn set_by(resources: &[Resource]) -> Option<Self> {
+        let is_level = |one: &&Resource| one.kind == ResourceKind::Cluster && one.name == LEVEL;
+        resources.iter().rfind(is_level)?.value().map(Self)
+    }
 }
 
 impl fmt::Display for ClusterLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
+    }
+}
+
+/// A value that is stored or replicated. Its writer checks it against the cluster's level.
+pub trait Gated {
+    /// The lowest level at which this value may be written, and at least level 1. `tests/formats/` pins the answers.
+    fn needed_level(&self) -> ClusterLevel;
+}
+
+impl<T: Gated> Gated for Vec<T> {
+    fn needed_level(&self) -> ClusterLevel {
+        self.iter()
+            .map(T::needed_level)
+            .fold(ClusterLevel::V0_1, Ord::max)
+    }
+}
+
+/// The level that a service has recorded in its data folder, which is the level at which it may write. It starts at
+/// level 1 and never falls. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct RecordedLevel(Arc<AtomicU32>);
+
+impl RecordedLevel {
+    pub fn at(level: ClusterLevel) -> Self {
+        Self(Arc::new(level.0.into()))
+    }
+
+    #[inline]
+    pub fn get(&self) -> ClusterLevel {
+        ClusterLevel(self.0.load(Ordering::Acquire)).max(ClusterLevel::V0_1)
+    }
+
+    /// Call this only after the level is durable in the data folder.
+    pub fn raise(&self, level: ClusterLevel) {
+        self.0.fetch_max(level.0, Ordering::AcqRel);
+    }
+
+    pub fn allow(&self, value: &dyn Gated, feature: &'static str) -> Result<(), LevelTooLow> {
+        let needed = value.needed_level();
+        if self.get() < needed {
+            return Err(LevelTooLow { feature, needed });
+        }
+        Ok(())
     }
 }
 

@@ -70,6 +70,7 @@ impl fmt::Display for TopicId {
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
+#[serde(deny_unknown_fields)]
 pub struct ReplicaId {
     pub broker_id: BrokerId,
     /// The controller's revision at which the replica was assigned.

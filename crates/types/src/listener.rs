@@ -21,6 +21,7 @@ pub enum SecurityProtocol {
 
 /// A client is only sent to endpoints of the listener that it is connected to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct NamedListener {
     pub name: String,
     pub protocol: SecurityProtocol,

@@ -12,6 +12,8 @@ use std::sync::Arc;
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster_level::{ClusterLevel, Gated};
+
 /// The only config of a resource that is a single value.
 const VALUE: &str = "value";
 
@@ -29,7 +31,7 @@ pub enum ResourceKind {
     DeletedTopic,
     /// See `broker_config`.
     Broker,
-    /// Single values; see `cluster_level` and `forgotten`. This kind and all later ones need `ClusterLevel::V0_2`.
+    /// Single values; see `cluster_level` and `forgotten`.
     Cluster,
     /// See `deleted_groups`.
     DeletedGroups,
@@ -56,6 +58,7 @@ impl ResourceKind {
 
 /// All configs of one resource. In a change, none means that the resource is gone.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Resource {
     pub kind: ResourceKind,
     pub name: String,
@@ -72,11 +75,27 @@ impl Resource {
         }
     }
 
+    /// Reads what `with_value` has stored.
+    pub fn value<T: FromStr>(&self) -> Option<T> {
+        self.configs.get(VALUE)?.parse().ok()
+    }
+
     pub fn removed(kind: ResourceKind, name: String) -> Self {
         Self {
             kind,
             name,
             configs: Configs::new(),
+        }
+    }
+}
+
+impl Gated for Resource {
+    fn needed_level(&self) -> ClusterLevel {
+        use ResourceKind::*;
+        match self.kind {
+            ClientMetrics | Group | DeletedTopic | Broker => ClusterLevel::V0_1,
+            Cluster | DeletedGroups | Partition | Role | Credentials | Acl | Quota | Mirror
+            | MirrorTopic => ClusterLevel::V0_2,
         }
     }
 }

@@ -5,6 +5,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use chronik_tests::{program, project_root, tools};
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::record_batch::crc32c;
 
 const RUN_DEADLINE: Duration = Duration::from_secs(20);
 
@@ -263,6 +265,24 @@ fn migrations_are_numbered_without_gaps_and_never_edited() {
             );
         }
     }
+}
+
+#[test]
+fn the_formats_of_released_levels_are_never_edited() {
+    // The CRC-32C of each file, from level 1 on. A release adds that of its level.
+    let released = [0x2230_ab15, 0x2fad_cd79];
+    for (level, checksum) in (1..).zip(released) {
+        let file = format!("tests/formats/level-{level}.txt");
+        let found = crc32c(text(Path::new(&file)).unwrap().as_bytes());
+        assert!(
+            found == checksum,
+            "{file} was edited after its release: it has {found:#x}"
+        );
+    }
+    assert!(
+        ClusterLevel::TOP.0 as usize <= released.len() + 1,
+        "a released level has no checksum"
+    );
 }
 
 #[test]

@@ -10,6 +10,7 @@ use std::time::Duration;
 use chronik_proto::v1::broker_mirrors_client::BrokerMirrorsClient;
 use chronik_proto::v1::{self, MirrorPartition, MirrorPhase, PartitionError};
 use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::{RaftGroupId, TopicId};
 use chronik_types::mirror::{Mirror, MirrorState, MirrorTopic};
@@ -56,8 +57,10 @@ impl Test {
             bytes_per_second,
             ..Mirror::default()
         };
-        self.controller
-            .change(|image| image.resource_configs.set(mirror.resource()));
+        self.controller.change(|image| {
+            image.set_level(ClusterLevel::V0_2);
+            image.resource_configs.set(mirror.resource());
+        });
     }
 
     fn set_state(&self, state: MirrorState) {

@@ -29,6 +29,7 @@ use chronik_tier::Bucket;
 use chronik_tier::reader::Reader;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_level::RecordedLevel;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;
 use chronik_types::topic_config::tier::is_backed_up;
@@ -129,8 +130,9 @@ impl Tier {
         image: Arc<ArcSwap<ClusterImage>>,
         cluster: OwnCluster,
         metrics: TierMetrics,
+        level: RecordedLevel,
     ) -> std::io::Result<Option<Arc<Tier>>> {
-        let Some(bucket) = Bucket::open(&config.bucket, metrics.requests.clone())? else {
+        let Some(bucket) = Bucket::open(&config.bucket, metrics.requests.clone(), level)? else {
             return Ok(None);
         };
         let settings = config.tier.clone();

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use axum::http::Method;
 use chronik_tier::layout::BACKUPS;
-use chronik_tier::manifest::{decode, encode};
+use chronik_tier::manifest::decode;
+use chronik_types::record_batch::crc32c;
 
 use super::*;
 use crate::backup::{back_up, restore_at};
@@ -61,7 +62,9 @@ async fn the_bucket_gets_and_gives_no_credential_and_no_role() {
     let mut backup: Value = decode("backup", text.as_bytes()).unwrap();
     backup["resources"] = json!(all_resources);
     backup["rights"]["acls"] = json!([acl("orders"), acl("")]);
-    fs::write(path, encode(&backup)).unwrap();
+    let checksum = crc32c(backup.to_string().as_bytes());
+    let object = json!({"format": 1, "crc32c": checksum, "content": backup});
+    fs::write(path, object.to_string()).unwrap();
 
     let new = start_with_bucket(bucket.path()).await;
     FakeBroker::register(&new, 0, 1).await;

@@ -71,7 +71,10 @@ fn checkpoint() -> Checkpoint {
 #[test]
 fn a_checkpoint_round_trips() {
     let checkpoint = checkpoint();
-    assert_eq!(Checkpoint::decode(&checkpoint.encode()), Ok(checkpoint));
+    assert_eq!(
+        Checkpoint::decode(&checkpoint.encode(ClusterLevel::V0_1)),
+        Ok(checkpoint)
+    );
 }
 
 #[test]
@@ -90,22 +93,22 @@ fn header_timestamps_stored_by_earlier_versions_are_not_trusted() {
 #[test]
 fn the_release_before_can_read_a_checkpoint_without_transaction_markers() {
     let mut checkpoint = checkpoint();
-    assert_eq!(checkpoint.encode()[MAGIC.len()], 2);
+    assert_eq!(checkpoint.encode(ClusterLevel::V0_1)[MAGIC.len()], 2);
     checkpoint.groups[0].segments[0].marker_index_entries = 5;
-    let bytes = checkpoint.encode();
+    let bytes = checkpoint.encode(ClusterLevel::V0_1);
     assert_eq!(bytes[MAGIC.len()], 3);
     assert_eq!(Checkpoint::decode(&bytes), Ok(checkpoint.clone()));
     let group = &checkpoint.groups[0];
     assert_eq!(
-        GroupCheckpoint::decode_alone(&group.encode_alone()).as_ref(),
+        GroupCheckpoint::decode_alone(&group.encode_alone(ClusterLevel::V0_1)).as_ref(),
         Some(group)
     );
-    assert_eq!(checkpoint.groups[1].encode_alone()[0], 2);
+    assert_eq!(checkpoint.groups[1].encode_alone(ClusterLevel::V0_1)[0], 2);
 }
 
 #[test]
 fn every_flipped_bit_and_truncation_is_detected() {
-    let bytes = checkpoint().encode();
+    let bytes = checkpoint().encode(ClusterLevel::V0_1);
     for bit in 0..bytes.len() * 8 {
         let mut damaged = bytes.clone();
         damaged[bit / 8] ^= 1 << (bit % 8);
@@ -162,7 +165,7 @@ fn a_checkpoint_of_the_previous_version_is_read() {
     assert_eq!(sealed, [true, false]);
     assert_eq!(group.segments[0].first_timestamp, 1000);
     assert_eq!(
-        Checkpoint::decode(&checkpoint.encode()),
+        Checkpoint::decode(&checkpoint.encode(ClusterLevel::V0_1)),
         Ok(checkpoint.clone())
     );
 }

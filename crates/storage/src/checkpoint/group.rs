@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use chronik_types::clock::now_ms;
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 
@@ -106,8 +107,8 @@ impl GroupCheckpoint {
     }
 
     /// Encodes the state and its version, for a WAL record.
-    pub fn encode_alone(&self) -> Bytes {
-        let mut out = vec![version_for(&self.segments)];
+    pub fn encode_alone(&self, level: ClusterLevel) -> Bytes {
+        let mut out = vec![version_for(&self.segments, level)];
         self.encode(&mut out);
         Bytes::from(out)
     }

@@ -10,6 +10,7 @@ pub use group::{GroupCheckpoint, SEGMENT_SIZE_MIN, decode_segment, encode_segmen
 use std::io;
 use std::path::Path;
 
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::record_batch::crc32c;
 use uuid::Uuid;
 
@@ -17,6 +18,7 @@ use self::group::{GROUP_SIZE_MIN, bounded};
 use crate::codec::Reader;
 use crate::disk::{Disk, read_all, replace_file};
 use crate::error::{OpenError, StorageError};
+use crate::format::Format;
 use crate::segment::Segment;
 use crate::wal::recovery::WalStart;
 
@@ -29,13 +31,15 @@ pub const VERSION: u8 = 3;
 const VERSION_WITHOUT_MARKERS: u8 = 2;
 
 /// The version in which these segments are written.
-pub fn version_for<'a>(segments: impl IntoIterator<Item = &'a Segment>) -> u8 {
+pub fn version_for<'a>(segments: impl IntoIterator<Item = &'a Segment>, level: ClusterLevel) -> u8 {
     let has_markers = |segment: &Segment| segment.marker_index_entries > 0;
-    match segments.into_iter().any(has_markers) {
+    let version = match segments.into_iter().any(has_markers) {
         true => VERSION,
         false => VERSION_WITHOUT_MARKERS,
-    }
+    };
+    Format::Checkpoint.checked(version, level)
 }
+
 /// Magic, version and checksum.
 const PREFIX_SIZE: usize = 12;
 const CRC_AT: usize = 8;
@@ -50,10 +54,10 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    pub fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self, level: ClusterLevel) -> Vec<u8> {
         let mut out = vec![0; PREFIX_SIZE];
         out[..MAGIC.len()].copy_from_slice(MAGIC);
-        out[MAGIC.len()] = version_for(self.groups.iter().flat_map(|group| &group.segments));
+        out[MAGIC.len()] = version_for(self.groups.iter().flat_map(|group| &group.segments), level);
         out.extend_from_slice(self.storage_id.as_bytes());
         let wal = self.wal;
         for number in [wal.sequence, wal.frame, wal.record, wal.confirmed_frame] {
@@ -111,8 +115,13 @@ impl Checkpoint {
     }
 
     /// Replaces the checkpoint of the storage in `dir`; durable when this returns.
-    pub fn write(&self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
-        replace_file(disk, dir, NAME, &self.encode())
+    pub fn write(
+        &self,
+        disk: &dyn Disk,
+        dir: &Path,
+        level: ClusterLevel,
+    ) -> Result<(), StorageError> {
+        replace_file(disk, dir, NAME, &self.encode(level))
     }
 
     /// Reads the checkpoint of the storage in `dir`; `None` if none was ever written.

@@ -171,7 +171,7 @@ impl Flusher {
         let Captured {
             checkpoint, logs, ..
         } = captured;
-        checkpoint.write(&*self.disk, &self.dir)?;
+        checkpoint.write(&*self.disk, &self.dir, self.core.level.get())?;
         Counters::add(&self.core.counters.checkpoints, 1);
         for (log, group) in logs.iter().zip(&checkpoint.groups) {
             let mut state = log.lock();

@@ -21,7 +21,7 @@ impl Flusher {
     pub(super) fn install(&self, request: InstallRequest) -> Result<(), StorageError> {
         self.core.poison.check()?;
         let InstallRequest { log, content } = request;
-        let body = content.encode_alone();
+        let body = content.encode_alone(self.core.level.get());
         let (answer, old) = {
             let mut state = log.lock();
             if state.is_deleted {

@@ -77,7 +77,7 @@ impl Flusher {
         if has_last {
             self.end_prewrites(log)?;
         }
-        let record = Record::replace(log.group, &replacement.encode());
+        let record = Record::replace(log.group, &replacement.encode(self.core.level.get()));
         // Only this thread changes the list of segments, so it stays the same while the WAL is written.
         let answer = self.push(record, false);
         self.wait_for(answer)?;

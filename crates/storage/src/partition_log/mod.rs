@@ -29,6 +29,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use chronik_types::cluster_level::RecordedLevel;
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 use parking_lot::{Mutex, MutexGuard};
@@ -157,6 +158,11 @@ impl PartitionLog {
 
     pub fn group_id(&self) -> RaftGroupId {
         self.log.group
+    }
+
+    /// Decides what may be written to this log.
+    pub fn level(&self) -> &RecordedLevel {
+        &self.log.core.level
     }
 
     /// Names the log in log lines, as in "orders-3". The name is not stored.

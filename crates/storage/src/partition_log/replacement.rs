@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::offset::Offset;
 
 use super::state::LogState;
@@ -48,8 +49,8 @@ pub struct Replacement {
 }
 
 impl Replacement {
-    pub fn encode(&self) -> Bytes {
-        let mut out = vec![version_for(&self.new)];
+    pub fn encode(&self, level: ClusterLevel) -> Bytes {
+        let mut out = vec![version_for(&self.new, level)];
         out.extend_from_slice(&self.cleaned_offset.0.to_le_bytes());
         out.extend_from_slice(&(self.old.len() as u32).to_le_bytes());
         for id in &self.old {
@@ -174,7 +175,7 @@ mod tests {
     }
 
     fn check_codec(replacement: &Replacement) {
-        let bytes = replacement.encode();
+        let bytes = replacement.encode(ClusterLevel::V0_1);
         assert_eq!(Replacement::decode(&bytes).as_ref(), Some(replacement));
         for size in 0..bytes.len() {
             assert_eq!(Replacement::decode(&bytes[..size]), None);
@@ -212,7 +213,13 @@ mod tests {
         with_markers.new[0].marker_index_entries = 5;
         check_codec(&with_markers);
         // The release before reads the first one.
-        assert_eq!((replacement.encode()[0], with_markers.encode()[0]), (2, 3));
+        assert_eq!(
+            (
+                replacement.encode(ClusterLevel::V0_1)[0],
+                with_markers.encode(ClusterLevel::V0_1)[0]
+            ),
+            (2, 3)
+        );
         check_codec(&Replacement {
             old: Vec::new(),
             new: Vec::new(),

@@ -4,11 +4,13 @@
 //! it.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::ProducerEpoch;
 use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
 
 use super::{BATCHES_MAX, Batch, NO_MARKER, PRODUCERS_MAX, Producer, ProducerTable};
+use crate::format::Format;
 use crate::versioned::{DecodeError, Reader, put_count};
 
 /// Without transactions.
@@ -29,8 +31,8 @@ impl ProducerTable {
         }
     }
 
-    pub fn encode(&self) -> Bytes {
-        let version = self.version();
+    pub fn encode(&self, level: ClusterLevel) -> Bytes {
+        let version = Format::ProducerState.checked(self.version(), level);
         let mut out = BytesMut::new();
         out.put_u8(version);
         put_count(&mut out, self.producers.len());

@@ -13,6 +13,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::path::Path;
 
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::RaftGroupId;
 use uuid::Uuid;
 
@@ -61,6 +62,7 @@ pub fn open_checkpoint(
     dir: &Path,
     wal_dir: &Path,
     partitions: &Path,
+    level: ClusterLevel,
 ) -> Result<Checkpoint, OpenError> {
     if let Some(checkpoint) = Checkpoint::read(disk, dir)? {
         return Ok(checkpoint);
@@ -90,7 +92,7 @@ pub fn open_checkpoint(
         clean_at_record: Some(1),
         groups: Vec::new(),
     };
-    checkpoint.write(disk, dir)?;
+    checkpoint.write(disk, dir, level)?;
     Ok(checkpoint)
 }
 

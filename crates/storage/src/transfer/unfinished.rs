@@ -323,6 +323,8 @@ fn decode(bytes: &[u8], generation: u32) -> Option<LogManifest> {
 
 #[cfg(test)]
 mod tests {
+    use chronik_fuzz::formats::{assert_pinned, hex};
+    use chronik_types::cluster_level::ClusterLevel;
     use chronik_types::offset::Offset;
 
     use super::*;
@@ -354,6 +356,16 @@ mod tests {
             cleaned_offset: Offset::ZERO,
             segments: vec![segment],
         }
+    }
+
+    #[test]
+    fn the_format_is_that_of_the_level() {
+        assert_pinned(ClusterLevel::TOP.0, &|_| {
+            vec![
+                ("manifest of a copy", hex(&manifest().encode())),
+                ("description of a copy", hex(&encode(3, &manifest()))),
+            ]
+        });
     }
 
     #[test]

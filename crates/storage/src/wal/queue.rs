@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_types::cluster_level::RecordedLevel;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::lanes::{Lane, Lanes};
@@ -61,6 +62,7 @@ pub struct WalQueue {
     /// By lane.
     work: [Condvar; 2],
     poison: Arc<Poison>,
+    level: RecordedLevel,
 }
 
 #[derive(Default)]
@@ -96,11 +98,12 @@ pub struct Reservation<'a> {
 }
 
 impl WalQueue {
-    pub fn new(poison: Arc<Poison>) -> Self {
+    pub fn new(poison: Arc<Poison>, level: RecordedLevel) -> Self {
         WalQueue {
             state: Mutex::default(),
             work: Default::default(),
             poison,
+            level,
         }
     }
 
@@ -154,6 +157,7 @@ impl WalQueue {
     /// Queues a record of the storage itself, beyond the bound and even while closing: the storage
     /// writes few of them and waits for each. It follows all records that are queued.
     pub fn push_unbounded(&self, item: Item) {
+        item.record.check(self.level.get());
         let mut state = self.state.lock();
         if state.is_abandoned {
             // Dropping the callback reports an error to its waiter.
@@ -168,6 +172,9 @@ impl WalQueue {
 
     /// Passes the records that the prewrite thread took on to the WAL thread.
     pub fn prewrite_ended(&self, group: Vec<Item>) {
+        for item in &group {
+            item.record.check(self.level.get());
+        }
         let mut state = self.state.lock();
         state.writing[Lane::Prewrite as usize] = None;
         if state.is_abandoned {
@@ -294,6 +301,7 @@ impl Reservation<'_> {
     }
 
     pub fn push_append(mut self, record: Record, prewrite: Option<Prewrite>, done: Done) {
+        record.check(self.queue.level.get());
         let mut state = self.queue.state.lock();
         // The record is slightly larger than its reservation, which covered only the payload.
         state.bytes = state.bytes - self.bytes + record.size_bytes();
@@ -359,7 +367,7 @@ mod tests {
 
     #[test]
     fn only_records_of_other_logs_overtake_a_prewrite() {
-        let queue = WalQueue::new(Arc::default());
+        let queue = WalQueue::new(Arc::default(), RecordedLevel::default());
         push(&queue, 1, false);
         push(&queue, 1, true);
         push(&queue, 2, false);
@@ -390,7 +398,7 @@ mod tests {
 
     #[test]
     fn commits_beside_a_hanging_prewrite_are_no_progress() {
-        let queue = WalQueue::new(Arc::default());
+        let queue = WalQueue::new(Arc::default(), RecordedLevel::default());
         push(&queue, 1, true);
         let hanging = queue.try_take_group(Lane::Prewrite);
         let before = queue.progress();

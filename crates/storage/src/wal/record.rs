@@ -4,6 +4,7 @@
 //! checksum of their own: the frame's covers them.
 
 use bytes::Bytes;
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::crc32c;
@@ -11,6 +12,7 @@ use chronik_types::record_batch::crc32c;
 use super::prewrite::Prewrite;
 use crate::codec::Reader;
 use crate::entry::{LogEntry, Payload, Purged};
+use crate::format::Format;
 use crate::segment::SegmentId;
 
 const KIND_APPEND: u8 = 1;
@@ -43,6 +45,8 @@ pub struct Record {
     /// Large payloads, each with the position in `head` before which it belongs.
     payloads: Vec<(usize, Bytes)>,
     size_bytes: usize,
+    /// The highest kind among its entries. A higher kind never has a lower level.
+    payload_kind_max: u8,
 }
 
 /// A record as read back. Payloads share the frame's bytes.
@@ -193,6 +197,12 @@ impl Record {
         Record::start(KIND_MARK, RaftGroupId(0)).finish()
     }
 
+    /// Panics if `level` does not allow the record.
+    pub fn check(&self, level: ClusterLevel) {
+        Format::WalRecord.checked(self.head[0], level);
+        Format::WalPayload.checked(self.payload_kind_max, level);
+    }
+
     pub fn group(&self) -> RaftGroupId {
         self.group
     }
@@ -238,6 +248,7 @@ impl Record {
             head,
             payloads: Vec::new(),
             size_bytes: 0,
+            payload_kind_max: PAYLOAD_BLANK,
         }
     }
 
@@ -284,6 +295,7 @@ impl Record {
     }
 
     fn push_entry_header(&mut self, kind: u8, entry: &LogEntry) {
+        self.payload_kind_max = self.payload_kind_max.max(kind);
         self.head.push(kind);
         self.head.extend_from_slice(&entry.index.to_le_bytes());
         self.head.extend_from_slice(&entry.term.to_le_bytes());

@@ -9,7 +9,7 @@ use super::{PART_BYTES, Writer};
 use crate::Bucket;
 use crate::bucket::{Multipart, Part, Result};
 use crate::layout::{INDEX, Place, SEGMENT, tagged_name};
-use crate::manifest::{Chunk, Segment, encode};
+use crate::manifest::{Chunk, Segment};
 
 /// Consecutive batches, of about `CHUNK_BYTES`. All their transactions have ended.
 pub struct Batches {
@@ -116,9 +116,12 @@ impl Upload {
         self.multipart = None;
         match &self.chunks[..] {
             [only] if only.aborted.is_empty() => self.segment.crc32c = Some(only.crc32c),
-            chunks => {
+            _ => {
                 self.bucket
-                    .put(&self.place.key(&self.segment.name, INDEX), encode(&chunks))
+                    .put(
+                        &self.place.key(&self.segment.name, INDEX),
+                        self.bucket.encode(&self.chunks)?,
+                    )
                     .await?
             }
         }

@@ -44,7 +44,9 @@ impl Scene {
             ..BucketConfig::default()
         };
         let scene = Scene {
-            bucket: Bucket::open(&config, Default::default()).unwrap().unwrap(),
+            bucket: Bucket::open(&config, Default::default(), Default::default())
+                .unwrap()
+                .unwrap(),
             _folder: folder,
             place: Place::default(),
         };
@@ -103,7 +105,7 @@ async fn segments_that_an_old_manifest_lacks_stay_until_they_are_replaced() {
     old.end_offset = 10;
     scene
         .bucket
-        .put(&scene.place.manifest(), encode(&old))
+        .put(&scene.place.manifest(), scene.bucket.encode(&old).unwrap())
         .await
         .unwrap();
     // Another Raft group has never had these records.

@@ -1,0 +1,46 @@
+//! The cluster level that each kind and version of a stored format needs.
+//!
+//! Invariant: nothing is written above the level that the data folder has recorded. A writer chooses its kind or
+//! version by that level, and this table stops one that has not. `tests/formats/` pins the table and the bytes.
+
+use chronik_types::cluster_level::ClusterLevel;
+
+/// A format with several kinds or versions. The other formats get a row here with their second version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Format {
+    WalRecord,
+    /// An entry in a WAL record.
+    WalPayload,
+    /// Also the WAL records that describe segments.
+    Checkpoint,
+    ProducerState,
+    /// What a replica saves with its log.
+    ReplicaState,
+}
+
+impl Format {
+    /// The level that a kind or version needs. No level allows one that is not listed.
+    #[inline]
+    pub fn level_of(self, number: u8) -> ClusterLevel {
+        match (self, number) {
+            (Self::WalRecord, 1..=10)
+            | (Self::WalPayload, 0..=4)
+            | (Self::Checkpoint, 1..=3)
+            | (Self::ProducerState, 1..=2)
+            | (Self::ReplicaState, 1..=3) => ClusterLevel::V0_1,
+            // Only a mirror's entry causes it. Its leader has checked the level, which a follower may get later.
+            (Self::ReplicaState, 4) => ClusterLevel::V0_1,
+            _ => ClusterLevel(u32::MAX),
+        }
+    }
+
+    /// Returns `number`. Panics if `level` does not allow it: a stopped broker can still go back to an earlier release.
+    #[inline]
+    pub fn checked(self, number: u8, level: ClusterLevel) -> u8 {
+        assert!(
+            self.level_of(number) <= level,
+            "{self:?} {number} must not be written at cluster level {level}"
+        );
+        number
+    }
+}

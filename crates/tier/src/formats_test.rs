@@ -1,0 +1,81 @@
+//! What is written to the bucket at each cluster level is what `tests/formats/` has.
+
+use chronik_fuzz::formats::{assert_json_pinned, assert_pinned};
+use chronik_types::cluster_level::{ClusterLevel, Gated, RecordedLevel};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::layout::{BACKUPS, INDEX, PAGE, Place, SEGMENT, tagged_name};
+use crate::manifest::{Chunk, Manifest, Segment};
+use crate::{Bucket, BucketConfig, TierError};
+
+fn recode<T: Serialize + DeserializeOwned + Gated>(json: &str) -> Result<(String, u32), String> {
+    let value: T = serde_json::from_str(json).map_err(|error| error.to_string())?;
+    Ok((
+        serde_json::to_string(&value).unwrap(),
+        value.needed_level().0,
+    ))
+}
+
+/// It gets no request.
+fn bucket(level: RecordedLevel) -> Bucket {
+    let config = BucketConfig {
+        url: Some("file:///unused".to_owned()),
+        ..Default::default()
+    };
+    Bucket::open(&config, Default::default(), level)
+        .unwrap()
+        .unwrap()
+}
+
+#[test]
+fn every_field_has_its_level() {
+    assert_json_pinned(
+        ClusterLevel::TOP.0,
+        &[
+            ("bucket manifest", recode::<Manifest>),
+            ("bucket page", recode::<Vec<Segment>>),
+            ("bucket index", recode::<Vec<Chunk>>),
+        ],
+    );
+}
+
+#[test]
+fn keys_and_the_envelope_are_those_of_the_level() {
+    assert_pinned(ClusterLevel::TOP.0, &|level| {
+        let (place, manifest) = (Place::default(), Manifest::default());
+        let object = bucket(RecordedLevel::at(ClusterLevel(level)))
+            .encode(&manifest)
+            .unwrap();
+        let mut name = tagged_name(7, manifest.tag());
+        name.replace_range(name.len() - 8.., "RANDOM");
+        let keys = [
+            &place.manifest(),
+            &place.key(&name, SEGMENT),
+            INDEX,
+            PAGE,
+            BACKUPS,
+        ]
+        .join(" ");
+        vec![
+            ("bucket object", String::from_utf8(object.into()).unwrap()),
+            ("bucket keys", keys),
+        ]
+    });
+}
+
+#[test]
+fn an_object_is_refused_until_the_cluster_has_its_level() {
+    let level = RecordedLevel::default();
+    let bucket = bucket(level.clone());
+    let manifest = Manifest {
+        is_compacted: true,
+        ..Manifest::default()
+    };
+    assert!(matches!(
+        bucket.encode(&manifest),
+        Err(TierError::LevelTooLow(_))
+    ));
+    level.raise(ClusterLevel::V0_2);
+    bucket.encode(&manifest).unwrap();
+}
