@@ -250,9 +250,11 @@ async fn put_partitions(
 }
 
 fn insert_of(partitions: &[(TopicId, &Partition)]) -> Result<QueryBuilder<Sqlite>, DbError> {
-    let mut insert = QueryBuilder::<Sqlite>::new("INSERT OR REPLACE INTO partitions (topic_id, partition_index, raft_group_id, replicas, isr,
-             leader, leader_epoch, partition_epoch, reassignment, wanted_leader)
-         VALUES ");
+    let mut insert = QueryBuilder::<Sqlite>::new(
+        "INSERT OR REPLACE INTO partitions (topic_id, partition_index, raft_group_id, replicas,
+             isr, leader, leader_epoch, partition_epoch, reassignment, wanted_leader)
+         VALUES ",
+    );
     for (at, (topic_id, partition)) in partitions.iter().enumerate() {
         let moving = partition
             .reassignment
