@@ -17,7 +17,6 @@ NOT_LINKED = {"benches", "examples", "sqlcipher", "tests"}
 REMARKS = {
     "libmimalloc-sys": "Bundles the C library mimalloc.",
     "libsqlite3-sys": "Bundles the C library SQLite, which is in the public domain.",
-    "openraft": "Modified: see patches/openraft in Chronik's source.",
     "ring": "Bundles C and assembly code from BoringSSL.",
     "zstd-sys": "Bundles the C library Zstandard, which is used under its BSD licence, not the GPL.",
 }

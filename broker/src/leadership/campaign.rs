@@ -11,7 +11,6 @@ use tokio::time::timeout;
 use crate::peers::Peers;
 use crate::peers::contact::CONTACT_TIMEOUT;
 use crate::replica::Replica;
-use crate::replica::voting::has_flushed;
 
 /// Maximum number of terms by which one campaign catches up with a rival. If the rival is further ahead, it refuses the
 /// vote request, and the refusal contains its term.
@@ -42,7 +41,9 @@ pub async fn take_over(replica: &Replica, limit: Duration) {
     let Ok(raft) = replica.wake().await else {
         return;
     };
-    if !has_flushed(&raft) {
+    // In an instance that has written nothing, the metrics may show another vote than a hand-over has to name.
+    let flushed = raft.watch_log_progress().get();
+    if flushed.is_none_or(|flushed| flushed.last_log_id.is_none()) {
         let _ = raft.trigger().elect(false).await;
         return;
     }

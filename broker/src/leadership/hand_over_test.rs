@@ -35,6 +35,29 @@ async fn a_follower_that_has_the_log_takes_over() {
     cluster.stop_all().await;
 }
 
+/// The successor needs the vote of the leader, which holds a lease.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_resting_follower_takes_over_without_the_third_voter() {
+    let mut cluster = cluster().await;
+    let (leader, next) = (cluster.replica(0).clone(), cluster.replica(1).clone());
+    let (engine, unreachable) = (next.engine(), Default::default());
+    let rests = async || {
+        engine
+            .close_if_idle(Duration::ZERO, &unreachable)
+            .await
+            .then_some(())
+    };
+    wait_for("the follower rests", rests).await;
+    leader.renew_lease(Instant::now() + LIMIT).await.unwrap();
+    cluster.router.cut(cluster.nodes[2].id);
+    assert_eq!(
+        hand_over_to(&leader, &[next.replica_id()]).await,
+        HandOver::Done
+    );
+    assert_eq!(cluster.ack(1, value("b")).await, 1);
+    cluster.stop_all().await;
+}
+
 /// The follower does not get the request to lead, as when its broker is paused. openraft then rejects writes until the
 /// leader's term ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

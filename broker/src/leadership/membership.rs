@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use chronik_types::id::ReplicaId;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
+use openraft::errors::{ChangeMembershipError, ClientWriteError, ForwardReason, RaftError};
 use openraft::{ChangeMembers, RaftMetrics, ServerState};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -85,7 +85,7 @@ enum Change {
     RemoveLearners(BTreeSet<ReplicaId>),
 }
 
-/// Makes one change. If the leader's lease has expired, as after a rest, the leader renews it first, as before a write.
+/// Makes one change. After a rest, the leader first has to renew its lease and to commit a blank entry.
 async fn carry_out(replica: &Replica, change: &Change) -> Result<(), MembershipError> {
     let deadline = Instant::now() + CHANGE_TIMEOUT;
     loop {
@@ -117,6 +117,16 @@ async fn carry_out(replica: &Replica, change: &Change) -> Result<(), MembershipE
             {
                 let renewed = replica.renew_lease(deadline).await;
                 renewed.map_err(|error| MembershipError::Raft(error.to_string()))?;
+            }
+            RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                ChangeMembershipError::UncommittedLeaderLog(first),
+            )) => {
+                let wait = raft.wait(Some(deadline.saturating_duration_since(Instant::now())));
+                let applied = wait.applied_index_at_least(
+                    Some(first.leader_log_id.index),
+                    "the leader's blank entry",
+                );
+                applied.await.map_err(|_| MembershipError::TimedOut)?;
             }
             error => return Err(MembershipError::Raft(error.to_string())),
         }
@@ -284,18 +294,20 @@ mod tests {
         let mut cluster = Cluster::start(3, 2).await;
         let leader = cluster.replica(0).clone();
         let ids: Vec<ReplicaId> = cluster.nodes.iter().map(|node| node.id).collect();
-        let [old, new] = [2, 3].map(|count| BTreeSet::from_iter(ids[..count].iter().copied()));
+        // Two new voters need a joint membership, since they alone are a majority.
+        let [old, new] = [1, 3].map(|count| BTreeSet::from_iter(ids[..count].iter().copied()));
         let raft = leader.raft().unwrap();
         raft.change_membership(old.clone(), true).await.unwrap();
         let has_members = async |what, holds: &(dyn Fn(Members) -> bool + Sync)| {
             wait_for(what, async || holds(Members::of(&leader)?).then_some(())).await;
         };
-        has_members("the third replica is a learner", &|members| {
+        has_members("the other replicas are learners", &|members| {
             members.eligible_for(&[]) == old
         })
         .await;
 
         cluster.router.cut(ids[1]);
+        cluster.router.cut(ids[2]);
         let is_proposed = |members: Members| members.all_voters() == new;
         let change = Change::Voters(new.clone());
         tokio::select! {
@@ -306,7 +318,11 @@ mod tests {
         let with_third = Members::of(&leader)
             .unwrap()
             .eligible_for(&[ids[2].broker_id]);
-        assert_eq!(with_third, new, "it was in the ISR already");
+        assert_eq!(
+            with_third,
+            [ids[0], ids[2]].into(),
+            "it was in the ISR already"
+        );
 
         cluster.router.heal();
         has_members("the joint membership is committed", &|members| {

@@ -9,8 +9,8 @@ use chronik_storage::versioned::DecodeError;
 use chronik_telemetry::trace::TraceContext;
 use chronik_types::id::{RaftGroupId, ReplicaId};
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::vote::RaftLeaderId;
 
@@ -18,8 +18,10 @@ use crate::replica::codec::{
     decode_control, decode_membership, encode_control, encode_membership, log_id, term,
 };
 use crate::replica::raft_config::{
-    Batches, Entry, EntryData, EntryPayload, LeaderId, LogId, TypeConfig, Vote,
+    AppendAnswer, Batches, Entry, EntryData, EntryPayload, LeaderId, LogId, Rejection, TypeConfig,
+    Vote,
 };
+use crate::replica::voting::{ignores_lease, vote_request};
 
 /// Why a peer's message is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -238,14 +240,14 @@ pub fn heartbeat_from_wire(
     })
 }
 
-pub fn outcome_to_wire(result: &StreamAppendResult<TypeConfig>) -> v1::AppendOutcome {
+pub fn outcome_to_wire(result: &AppendAnswer) -> v1::AppendOutcome {
     use v1::append_outcome::Outcome;
     let outcome = match result {
         Ok(matched) => Outcome::Matched(v1::MatchedLogId {
             log_id: matched.as_ref().map(log_id_to_wire),
         }),
-        Err(StreamAppendError::Conflict(id)) => Outcome::Conflict(log_id_to_wire(id)),
-        Err(StreamAppendError::HigherVote(vote)) => Outcome::HigherVote(vote_to_wire(vote)),
+        Err(Rejection::Conflict { log_id, hint: _ }) => Outcome::Conflict(log_id_to_wire(log_id)),
+        Err(Rejection::HigherVote(vote)) => Outcome::HigherVote(vote_to_wire(vote)),
     };
     v1::AppendOutcome {
         outcome: Some(outcome),
@@ -254,17 +256,18 @@ pub fn outcome_to_wire(result: &StreamAppendResult<TypeConfig>) -> v1::AppendOut
 
 pub fn outcome_from_wire(
     wire: Option<v1::AppendOutcome>,
-) -> Result<StreamAppendResult<TypeConfig>, InvalidPeerMessage> {
+) -> Result<AppendAnswer, InvalidPeerMessage> {
     use v1::append_outcome::Outcome;
     let outcome = wire
         .and_then(|wire| wire.outcome)
         .ok_or(InvalidPeerMessage::Missing("outcome"))?;
     Ok(match outcome {
         Outcome::Matched(matched) => Ok(matched.log_id.map(log_id_from_wire)),
-        Outcome::Conflict(id) => Err(StreamAppendError::Conflict(log_id_from_wire(id))),
-        Outcome::HigherVote(vote) => {
-            Err(StreamAppendError::HigherVote(vote_from_wire(Some(vote))?))
-        }
+        Outcome::Conflict(id) => Err(Rejection::Conflict {
+            log_id: log_id_from_wire(id),
+            hint: None,
+        }),
+        Outcome::HigherVote(vote) => Err(Rejection::HigherVote(vote_from_wire(Some(vote))?)),
     })
 }
 
@@ -298,7 +301,7 @@ pub fn vote_request_to_wire(request: &VoteRequest<TypeConfig>) -> v1::RaftVoteRe
     v1::RaftVoteRequest {
         vote: Some(vote_to_wire(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id_to_wire),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: ignores_lease(request),
     }
 }
 
@@ -306,9 +309,8 @@ pub fn vote_request_from_wire(
     wire: v1::RaftVoteRequest,
 ) -> Result<VoteRequest<TypeConfig>, InvalidPeerMessage> {
     let last_log_id = wire.last_log_id.map(log_id_from_wire);
-    let mut request = VoteRequest::new(vote_from_wire(wire.vote)?, last_log_id);
-    request.leadership_transfer = wire.leadership_transfer;
-    Ok(request)
+    let vote = vote_from_wire(wire.vote)?;
+    Ok(vote_request(vote, last_log_id, wire.leadership_transfer))
 }
 
 pub fn vote_answer_to_wire(response: &VoteResponse<TypeConfig>) -> v1::RaftVoteAnswer {
@@ -471,11 +473,14 @@ mod tests {
 
     #[test]
     fn outcomes_and_votes_round_trip() {
-        let results: [StreamAppendResult<TypeConfig>; 4] = [
+        let results: [AppendAnswer; 4] = [
             Ok(None),
             Ok(Some(log_id(1, 2))),
-            Err(StreamAppendError::Conflict(log_id(4, 5))),
-            Err(StreamAppendError::HigherVote(vote())),
+            Err(Rejection::Conflict {
+                log_id: log_id(4, 5),
+                hint: None,
+            }),
+            Err(Rejection::HigherVote(vote())),
         ];
         for result in results {
             assert_eq!(
@@ -484,7 +489,7 @@ mod tests {
             );
         }
         let mut request = VoteRequest::<TypeConfig>::new(vote(), Some(log_id(1, 1)));
-        request.leadership_transfer = true;
+        request.leadership_transfer_from = Some(request.vote);
         let back = vote_request_from_wire(vote_request_to_wire(&request));
         assert_eq!(back, Ok(request));
         let response = VoteResponse::<TypeConfig>::new(vote(), None, true);

@@ -6,19 +6,18 @@ use chronik_types::id::{RaftGroupId, ReplicaId};
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 use super::Peers;
 use crate::peers::contact::contact_follower;
-use crate::replica::raft_config::{LogId, TypeConfig, Vote};
+use crate::replica::raft_config::{AppendAnswer, LogId, TypeConfig, Vote};
 use crate::replica::voting::accept_transfer;
 use crate::replica::{Members, Replica, Stopped, append_session};
 use crate::replicas::WeakReplicas;
 
 pub type AppendRequests = BoxStream<'static, AppendEntriesRequest<TypeConfig>>;
-pub type AppendResults = BoxStream<'static, Result<StreamAppendResult<TypeConfig>, Stopped>>;
+pub type AppendResults = BoxStream<'static, Result<AppendAnswer, Stopped>>;
 
 /// A replica that answers its peers.
 pub trait RaftEndpoint: Send + Sync + 'static {
@@ -28,7 +27,7 @@ pub trait RaftEndpoint: Send + Sync + 'static {
     fn heartbeat(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> BoxFuture<'static, Result<StreamAppendResult<TypeConfig>, Stopped>>;
+    ) -> BoxFuture<'static, Result<AppendAnswer, Stopped>>;
     /// Called for a pre-vote only if no live leader is known.
     fn vote(
         &self,
@@ -90,19 +89,14 @@ impl RaftEndpoint for Replica {
     fn heartbeat(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> BoxFuture<'static, Result<StreamAppendResult<TypeConfig>, Stopped>> {
+    ) -> BoxFuture<'static, Result<AppendAnswer, Stopped>> {
         let engine = self.engine().clone();
         Box::pin(async move {
             if let Some(answer) = engine.follow_at_rest(&request).await {
                 return Ok(answer);
             }
-            let matched = request.prev_log_id;
             let raft = engine.wake().await.map_err(Stopped::because)?;
-            let response = raft
-                .append_entries(request)
-                .await
-                .map_err(Stopped::because)?;
-            Ok(response.into_stream_result(matched, matched))
+            raft.append_entries(request).await.map_err(Stopped::because)
         })
     }
 

@@ -6,12 +6,11 @@
 use std::time::Duration;
 
 use chronik_proto::v1;
-use openraft::raft::{StreamAppendError, StreamAppendResult};
 use tokio::time::timeout;
 use tracing::error;
 
 use super::{LinkError, Peers, Route};
-use crate::replica::TypeConfig;
+use crate::replica::raft_config::{AppendAnswer, Rejection};
 
 /// How long the follower may take to mark its logs.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,11 +39,13 @@ impl Peers {
     pub(super) fn check_outcome(
         &self,
         route: Route,
-        outcome: &StreamAppendResult<TypeConfig>,
+        outcome: &AppendAnswer,
         confirmed: impl FnOnce() -> Option<u64>,
     ) -> Result<(), LinkError> {
         match outcome {
-            Err(StreamAppendError::Conflict(denied)) if Some(denied.index) <= confirmed() => {
+            Err(Rejection::Conflict { log_id: denied, .. })
+                if Some(denied.index) <= confirmed() =>
+            {
                 self.refill(route, denied.index);
                 Err(LinkError::LostEntries(route.to.broker_id))
             }

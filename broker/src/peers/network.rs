@@ -1,9 +1,9 @@
 //! Implements openraft's network traits over the links between brokers.
 //!
 //! Invariants, each required by the way openraft works:
-//! - a session polls its input before it fails, because openraft runs its backoff inside the input; if a session failed
-//!   earlier, openraft would retry without a delay;
 //! - a session that lost a message ends with an error, because openraft waits for answers with no timeout;
+//! - a session ends when its replica stops leading. openraft would wait for its last answer, and a follower with a full
+//!   disk gives none, while the session holds a share of the link's budget;
 //! - a heartbeat client takes one request, answers it and ends.
 
 use std::collections::VecDeque;
@@ -27,8 +27,8 @@ use openraft::network::{
     RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
@@ -40,7 +40,7 @@ use super::codec::{self, Route};
 use super::connection::{ReplicationSession, SessionEvent};
 use super::link::{Link, LinkError};
 use super::notices::Notices;
-use crate::replica::raft_config::{EntryData, TypeConfig, Vote};
+use crate::replica::raft_config::{AppendAnswer, EntryData, TypeConfig, Vote};
 use crate::replica::read_memory::poll_session;
 use crate::replica::voting::SURVEY_TERM;
 use crate::throttle::Ticket;
@@ -49,7 +49,7 @@ use crate::throttle::Ticket;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 
-type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type AppendResult = Result<AppendAnswer, RPCError<TypeConfig>>;
 
 /// Creates the clients with which one replica reaches the others of its group.
 #[derive(Clone)]
@@ -155,18 +155,44 @@ impl NetStreamAppend<TypeConfig> for ReplicaClient {
                 notices: Notices::default(),
                 filled: &mut self.filled,
             };
-            Box::pin(unfold(Some(replication), |state| async move {
-                let mut replication = state?;
-                let result = replication.next().await?;
+            let deposed = Box::pin(until_deposed(&self.peers, self.route.group));
+            Box::pin(unfold(Some((replication, deposed)), |state| async move {
+                let (mut replication, mut deposed) = state?;
+                let result = tokio::select! {
+                    biased;
+                    result = replication.next() => result?,
+                    () = &mut deposed => {
+                        let error = Unreachable::from_string("the replica no longer leads");
+                        Err(RPCError::Unreachable(error))
+                    }
+                };
                 if result.is_err() {
                     let appends = replication.peers.metrics().rpc(RpcKind::Append);
                     appends.errors.inc_by(replication.open_calls);
                 }
                 let goes_on = matches!(result, Ok(Ok(_)));
-                Some((result, goes_on.then_some(replication)))
+                Some((result, goes_on.then_some((replication, deposed))))
             }))
         };
         Box::pin(async move { Ok(output) })
+    }
+}
+
+/// Waits until the leadership ends that the group's replica holds, or is about to publish.
+async fn until_deposed(peers: &Peers, group: RaftGroupId) {
+    let leadership = peers.groups().replica(group).map(|own| own.leadership());
+    let Some(mut leadership) = leadership else {
+        return std::future::pending().await;
+    };
+    // Both waits fail once the replica is dropped.
+    let led = leadership
+        .wait_for(|now| now.is_leader)
+        .await
+        .map(|now| now.leader_epoch);
+    if let Ok(epoch) = led {
+        let _ = leadership
+            .wait_for(|now| !now.is_leader || now.leader_epoch != epoch)
+            .await;
     }
 }
 

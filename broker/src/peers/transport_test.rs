@@ -19,8 +19,7 @@ use futures::stream::{BoxStream, StreamExt};
 use openraft::errors::RPCError;
 use openraft::network::{NetSnapshot, NetStreamAppend, NetVote, RPCOption, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::vote::RaftLeaderId;
 use parking_lot::Mutex;
@@ -38,7 +37,8 @@ use super::*;
 use crate::replica::Stopped;
 use crate::replica::codec::log_id;
 use crate::replica::raft_config::{
-    Batches, Entry, EntryData, EntryPayload, LeaderId, LogId, TypeConfig, Vote,
+    AppendAnswer, Batches, Entry, EntryData, EntryPayload, LeaderId, LogId, Rejection, TypeConfig,
+    Vote,
 };
 use crate::throttle::Throttle;
 
@@ -128,11 +128,11 @@ impl RaftEndpoint for FakeReplica {
     fn heartbeat(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-    ) -> BoxFuture<'static, Result<StreamAppendResult<TypeConfig>, Stopped>> {
+    ) -> BoxFuture<'static, Result<AppendAnswer, Stopped>> {
         let conflict = request.prev_log_id.is_some_and(|id| id.index > 100);
         Box::pin(async move {
             Ok(match request.prev_log_id {
-                Some(id) if conflict => Err(StreamAppendError::Conflict(id)),
+                Some(log_id) if conflict => Err(Rejection::Conflict { log_id, hint: None }),
                 id => Ok(id),
             })
         })
@@ -145,7 +145,8 @@ impl RaftEndpoint for FakeReplica {
     ) -> BoxFuture<'static, Result<VoteResponse<TypeConfig>, Stopped>> {
         let longer = Some(log_id(3, 50));
         // Like a replica whose Raft instance was just opened, which starts a lease.
-        let granted = request.last_log_id >= longer && (pre_vote || request.leadership_transfer);
+        let granted = request.last_log_id >= longer
+            && (pre_vote || request.leadership_transfer_from.is_some());
         if self.is_stuck {
             return Box::pin(std::future::pending());
         }

@@ -11,15 +11,14 @@ use std::task::{Context, Poll};
 use futures::stream::{BoxStream, StreamExt, unfold};
 use futures::{Stream, ready};
 use openraft::errors::Fatal;
-use openraft::raft::StreamAppendResult;
 use parking_lot::Mutex;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::engine::Engine;
-use super::raft_config::{AppendRequest, TypeConfig};
+use super::raft_config::{AppendAnswer, AppendRequest, TypeConfig};
 use super::room::Requests;
 
-type Answer = StreamAppendResult<TypeConfig>;
+type Answer = AppendAnswer;
 
 /// Why the session ended.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -21,6 +21,7 @@ use chronik_storage::PartitionLog;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::{BrokerId, ReplicaId};
 use futures::future::BoxFuture;
+use openraft::raft::VoteRequest;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
@@ -45,8 +46,6 @@ pub type Start =
 
 /// How an instance starts.
 pub struct Beginning {
-    /// Start as the leader, in the term of the stored vote.
-    pub leads_on: bool,
     /// Dropped together with the instance's state machine.
     pub ended: DropGuard,
     /// Cancelled when the instance is being closed.
@@ -203,7 +202,6 @@ impl Engine {
         }
         let (closing, ended) = (CancellationToken::new(), CancellationToken::new());
         let beginning = Beginning {
-            leads_on: self.may_lead_on(),
             ended: ended.clone().drop_guard(),
             closing: closing.clone(),
         };
@@ -215,12 +213,10 @@ impl Engine {
                 return Err(error.into());
             }
         };
-        // `is_initialized` answers only after openraft has published what it found in the log. Until then its metrics
-        // show an empty state, which must not be published as this replica's leadership.
-        if let Err(fatal) = raft.is_initialized().await {
+        if let Err(error) = self.resume(&raft).await {
             stop(raft, &ended, &self.log).await;
             self.not_opened();
-            return Err(OpenError::Raft(fatal.to_string()).into());
+            return Err(error.into());
         }
         let mut inner = self.lock();
         inner.opened += 1;
@@ -246,6 +242,36 @@ impl Engine {
             raft,
             engine: self.clone(),
         })
+    }
+
+    /// Brings a new instance to the state that the replica had at rest, and waits until its metrics show that state.
+    /// What they show earlier must not be published as this replica's leadership.
+    ///
+    /// openraft starts a former leader as a follower, since a crash may have taken entries from its log that it had
+    /// sent. A resting leader has lost none. So it grants itself its committed vote again, which makes openraft lead in
+    /// the same term and append a blank entry (decision 0029).
+    async fn resume(&self, raft: &Raft) -> Result<(), OpenError> {
+        let failed = |error: &dyn std::error::Error| OpenError::Raft(error.to_string());
+        if !self.leads_at_rest() {
+            return raft
+                .is_initialized()
+                .await
+                .map(drop)
+                .map_err(|fatal| failed(&fatal));
+        }
+        let vote = self.held_at_rest();
+        let granted = raft.vote(VoteRequest::new(vote, self.last_log_id())).await;
+        if !granted.map_err(|fatal| failed(&fatal))?.vote_granted {
+            return Err(OpenError::Raft(
+                "the leader's own vote was refused".to_owned(),
+            ));
+        }
+        let wait = raft.wait(None);
+        let resumed = wait.metrics(
+            |now| now.state.is_leader() || now.vote > vote,
+            "the end of a rest",
+        );
+        resumed.await.map(drop).map_err(|error| failed(&error))
     }
 
     /// Waits for appends that the previous instance left in flight. openraft takes every entry that it finds at its
@@ -277,7 +303,7 @@ impl Engine {
             engine.finish(running).await;
             engine.state.save();
             // A request may have arrived while the instance was closing.
-            if !engine.may_lead_on() {
+            if !engine.leads_applied_log() {
                 engine.lead_no_more_at_rest();
             }
             engine.publish_at_rest();

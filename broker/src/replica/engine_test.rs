@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::StreamExt;
-use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
@@ -57,36 +56,6 @@ async fn to_rest(replica: &Arc<Replica>) {
         .await
         .expect("the replica rests in time");
     assert_eq!(replica.engine().status(), EngineStatus::AtRest);
-}
-
-/// openraft is patched to publish these only while they are read.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn raft_metrics_are_published_only_for_a_reader_and_are_current_for_it() {
-    let cluster = with_one_record().await;
-    let raft = cluster.replica(0).raft().unwrap();
-    let data = raft.data_metrics();
-    let append = async || {
-        cluster.ack(0, value("b")).await;
-        let last = raft.with_raft_state(|state| state.local_committed().copied());
-        let last = last.await.unwrap();
-        spin_until("it is applied", || {
-            data.borrow_watched().last_applied == last
-        })
-        .await;
-        last
-    };
-    let first = append().await;
-    // The receiver alone does not count as a reader.
-    let published = raft.wait(None).rx.clone();
-    assert_eq!(published.borrow_watched().last_applied, first);
-    let second = append().await;
-    assert_eq!(published.borrow_watched().last_applied, first);
-
-    let wait = raft.wait(Some(LIMIT));
-    assert_eq!(published.borrow_watched().last_applied, second);
-    let third = append().await;
-    let is_applied = wait.metrics(|metrics| metrics.last_applied == third, "third");
-    is_applied.await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -93,7 +93,7 @@ impl Replica {
         if leadership.is_leader {
             all.in_sync += self.in_sync().0;
             self.state.with_membership(|m| {
-                all.add_members(m.voter_ids().count(), m.learner_ids().count())
+                all.add_members(m.voter_ids().count(), m.non_write_voter_ids().count())
             });
             for (broker, lag) in self.follower_lags() {
                 all.add_follower(broker.0.into(), lag);

@@ -222,7 +222,7 @@ async fn a_copy_of_entries_that_the_replica_already_has_does_no_harm() {
         leader_commit: None,
     };
     let raft = follower.wake().await.unwrap();
-    raft.append_entries(request).await.unwrap();
+    raft.append_entries(request).await.unwrap().unwrap();
     drop(raft);
     let last = last_log_id(&leader).unwrap();
     assert_eq!(last_log_id(&follower), Some(last));

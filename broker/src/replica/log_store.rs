@@ -18,7 +18,6 @@ use chronik_types::backoff::Backoff;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch;
-use futures::{Stream, stream};
 use openraft::entry::EntryPayload;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
@@ -314,48 +313,6 @@ impl RaftLogReader<TypeConfig> for LogStore {
         self.read(range, REPLICATION_READ_SIZE_MAX).await
     }
 
-    /// For apply: reads piece by piece, so that a long catch-up is never in memory as a whole.
-    async fn entries_stream<RB>(
-        &mut self,
-        range: RB,
-    ) -> impl Stream<Item = io::Result<Entry>> + Send
-    where
-        RB: RangeBounds<u64> + Clone + Debug + Send,
-    {
-        struct State {
-            store: LogStore,
-            range: std::ops::Range<u64>,
-            ready: std::vec::IntoIter<Entry>,
-        }
-        let range = self.visible(range);
-        let state = State {
-            store: self.clone(),
-            range,
-            ready: Vec::new().into_iter(),
-        };
-        Box::pin(stream::try_unfold(state, |mut state| async move {
-            if let Some(entry) = state.ready.next() {
-                return Ok(Some((entry, state)));
-            }
-            if state.range.is_empty() {
-                return Ok(None);
-            }
-            let part = state
-                .store
-                .read(state.range.clone(), REPLICATION_READ_SIZE_MAX)
-                .await?;
-            let Some(last) = part.last() else {
-                return Err(invalid(format!(
-                    "log entry {} is missing",
-                    state.range.start
-                )));
-            };
-            state.range.start = last.log_id.index + 1;
-            state.ready = part.into_iter();
-            Ok(state.ready.next().map(|entry| (entry, state)))
-        }))
-    }
-
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         self.log
             .vote()
@@ -389,6 +346,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let bytes = codec::encode_vote(vote);
+        // As after a leader's rest. The stored vote is durable: a replica saves one at a time, and waits for it.
+        if self.log.vote().as_ref() == Some(&bytes) {
+            return Ok(());
+        }
         durably(|on_durable| self.log.save_vote(bytes, on_durable)).await
     }
 

@@ -238,7 +238,6 @@ pub struct Replica {
     queue: Queue,
     window: pipeline::Window,
     absences: Arc<Absences>,
-    confirm: lease::Confirm,
     cause: cause::Cause,
     traffic: Arc<TrafficCounters>,
     log_ends: Mutex<LogEnds>,
@@ -285,13 +284,8 @@ impl Replica {
         let state = Arc::new(ReplicaState::load(log.clone(), upkeep)?);
         let heartbeat_interval = Duration::from_millis(raft_config.heartbeat_interval);
         let (raft_log, raft_state) = (log.clone(), state.clone());
-        let confirm = lease::confirm_over(network.clone());
         let start: engine::Start = Box::new(move |beginning| {
-            let Beginning {
-                leads_on,
-                ended,
-                closing,
-            } = beginning;
+            let Beginning { ended, closing } = beginning;
             let log_store = LogStore::new(
                 raft_log.clone(),
                 raft_state.traces.clone(),
@@ -301,10 +295,7 @@ impl Replica {
             );
             let state_machine = StateMachine::new(raft_state.clone()).telling(ended);
             let network = network.clone();
-            let config = match leads_on {
-                true => raft_config::leading_on(&raft_config),
-                false => raft_config.clone(),
-            };
+            let config = raft_config.clone();
             Box::pin(async move {
                 Raft::new(replica_id, config, network, log_store, state_machine)
                     .await
@@ -322,7 +313,6 @@ impl Replica {
             absences: Arc::default(),
             traffic,
             log_ends: Mutex::default(),
-            confirm,
             cause: cause::Cause::default(),
             partition,
         }))

@@ -34,7 +34,9 @@ impl openraft::RaftTypeConfig for TypeConfig {
     /// At most one leader per term, so that the term can serve as Kafka's leader epoch.
     type LeaderId = leader_id_std::LeaderId<u64, ReplicaId>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<Self::D, Self::NodeId, Self::Node>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<ReplicaId, ()>;
+    type Payload = EntryPayload;
     type Entry = openraft::alias::DefaultEntryOf<Self>;
     type AsyncRuntime = openraft::impls::TokioRuntime;
     type Responder<T>
@@ -50,7 +52,7 @@ impl openraft::RaftTypeConfig for TypeConfig {
 
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
 pub type Entry = openraft::alias::EntryOf<TypeConfig>;
-pub type EntryPayload = openraft::EntryPayload<EntryData, ReplicaId, ()>;
+pub type EntryPayload = openraft::EntryPayload<EntryData, Membership>;
 pub type LogId = openraft::alias::LogIdOf<TypeConfig>;
 pub type Vote = openraft::alias::VoteOf<TypeConfig>;
 pub type LeaderId = openraft::alias::LeaderIdOf<TypeConfig>;
@@ -60,6 +62,9 @@ pub type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 /// An AppendEntries request from a leader.
 pub type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
+/// A follower's answer to it: the last entry that matches, or why it rejected the request.
+pub type AppendAnswer = openraft::raft::AppendResult<TypeConfig>;
+pub type Rejection = openraft::raft::AppendError<TypeConfig>;
 pub type PartitionSnapshot = openraft::alias::SnapshotOf<TypeConfig, Bytes>;
 
 /// The data of one Raft entry.
@@ -157,7 +162,7 @@ impl fmt::Display for AppendResult {
     }
 }
 
-/// Timing of partitions' Raft groups. openraft's ticks are off, so it starts no elections itself:
+/// Timing of partitions' Raft groups. openraft's timers are off, so it starts no elections itself:
 /// `election_timeout_max` is only the length of the leader lease, and `election_timeout_min` has no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RaftTiming {
@@ -194,12 +199,11 @@ pub fn raft_config(timing: RaftTiming) -> Arc<openraft::Config> {
         election_timeout_max: millis(timing.election_timeout_max),
         heartbeat_min_interval: Some(millis(timing.heartbeat_interval)),
         enable_tick: false,
+        enable_elect: false,
         enable_pre_vote: Some(true),
         // The probe would also hold back the heartbeat that wakes a resting group.
         quorum_loss_probe_interval: None,
-        // A restarted leader must not continue in its old term. Entries that it wrote in that term before the restart
-        // may not be applied yet, so having applied the term's first entry would no longer mean that its producer state
-        // is complete.
+        // The leadership driver decides whether a former leader campaigns.
         enable_leader_restore: Some(false),
         // The replica decides when to take snapshots and to purge (`purge`).
         snapshot_policy: SnapshotPolicy::Never,
@@ -208,18 +212,7 @@ pub fn raft_config(timing: RaftTiming) -> Arc<openraft::Config> {
         api_channel_size: Some(CHANNEL_SIZE),
         notification_channel_size: Some(CHANNEL_SIZE),
         state_machine_channel_size: Some(64),
-        // For statistics that are compiled out; openraft allocates the buffer anyway.
-        log_stage_capacity: Some(1),
         ..openraft::Config::default()
-    })
-}
-
-/// Settings for an instance that continues as the leader after the previous instance of this process was closed for
-/// rest. Everything that was sent in its term is then in the log and applied.
-pub fn leading_on(config: &openraft::Config) -> Arc<openraft::Config> {
-    Arc::new(openraft::Config {
-        enable_leader_restore: Some(true),
-        ..config.clone()
     })
 }
 
@@ -231,12 +224,5 @@ mod tests {
     fn openraft_accepts_the_default_timing() {
         let config = raft_config(RaftTiming::default());
         openraft::Config::clone(&config).validate().unwrap();
-        // Even with ticks, a suppressed heartbeat would not look like a dead leader.
-        let tick = config.heartbeat_interval * 13 / 64;
-        let longest_silence = config.heartbeat_interval * 2 + tick;
-        assert!(
-            longest_silence < config.election_timeout_min,
-            "{longest_silence}"
-        );
     }
 }

@@ -19,17 +19,18 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{RwLock, mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::replica::copy::Fetched;
 use crate::replica::engine::RaftHandle;
-use crate::replica::raft_config::{RaftTiming, TypeConfig, Vote, raft_config};
+use crate::replica::raft_config::{AppendAnswer, RaftTiming, TypeConfig, Vote, raft_config};
+use crate::replica::voting::accept_transfer;
 use crate::replica::{
     Acks, AppendError, Appended, Isolation, LogConfig, PartitionState, ProduceItem, RecordConfig,
     Replica, ReplicaOptions, Upkeep, append_session,
@@ -52,6 +53,8 @@ struct Routes {
     cut: HashSet<ReplicaId>,
     loses_hand_overs: bool,
     loses_heartbeats: bool,
+    entries_sent: usize,
+    append_answers: Arc<RwLock<()>>,
 }
 
 impl Router {
@@ -101,6 +104,15 @@ impl Router {
         self.0.lock().loses_heartbeats = true;
     }
 
+    /// Answers to requests with entries are delayed while this is locked for writing.
+    pub fn append_answers(&self) -> Arc<RwLock<()>> {
+        self.0.lock().append_answers.clone()
+    }
+
+    pub fn entries_sent(&self) -> usize {
+        self.0.lock().entries_sent
+    }
+
     pub fn heal(&self) {
         let mut routes = self.0.lock();
         routes.cut.clear();
@@ -143,10 +155,12 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendAnswer, RPCError<TypeConfig>> {
         let replica = self.router.replica(self.from, self.to)?;
         let unreachable = |why| RPCError::Unreachable(Unreachable::from_string(why));
-        if rpc.entries.is_empty() && self.router.0.lock().loses_heartbeats {
+        self.router.0.lock().entries_sent += rpc.entries.len();
+        let has_entries = !rpc.entries.is_empty();
+        if !has_entries && self.router.0.lock().loses_heartbeats {
             return Err(unreachable("the heartbeat is lost".to_owned()));
         }
         // The session ends with this call, whatever the result.
@@ -156,12 +170,11 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         let answer = Box::pin(append_session::answers(replica.engine().clone(), requests))
             .next()
             .await;
-        let response = match answer.ok_or_else(|| unreachable("no answer".to_owned()))? {
-            Ok(Ok(_)) => AppendEntriesResponse::Success,
-            Ok(Err(StreamAppendError::HigherVote(vote))) => AppendEntriesResponse::HigherVote(vote),
-            Ok(Err(StreamAppendError::Conflict(_))) => AppendEntriesResponse::Conflict,
-            Err(stopped) => return Err(unreachable(stopped.to_string())),
-        };
+        let answer = answer.ok_or_else(|| unreachable("no answer".to_owned()))?;
+        let response = answer.map_err(|stopped| unreachable(stopped.to_string()))?;
+        if has_entries {
+            drop(self.router.append_answers().read().await);
+        }
         // The answer crosses the network as well.
         self.router.replica(self.from, self.to)?;
         Ok(response)
@@ -219,7 +232,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             return Err(Unreachable::from_string("the hand-over is lost").into());
         }
         let raft = self.router.find(self.from, self.to).await?;
-        raft.handle_transfer_leader(req)
+        accept_transfer(&raft, req)
             .await
             .map_err(|fatal| remote(RaftError::Fatal(fatal)))
     }

@@ -289,16 +289,20 @@ pub fn vote_request_to_wire(
         to,
         vote: Some(vote_to_wire(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id_to_wire),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
+/// `held` is the receiver's vote. The wire does not name the leader that hands over, but a successor campaigns in the
+/// next term, and a term has one leader.
 pub fn vote_request_from_wire(
     wire: v1::ControllerVoteRequest,
+    held: RaftVote,
 ) -> Result<VoteRequest<TypeConfig>, DecodeError> {
     let last_log_id = wire.last_log_id.map(log_id_from_wire);
-    let mut request = VoteRequest::new(vote_from_wire(wire.vote)?, last_log_id);
-    request.leadership_transfer = wire.leadership_transfer;
+    let mut request = VoteRequest::<TypeConfig>::new(vote_from_wire(wire.vote)?, last_log_id);
+    let is_next_term = request.vote.leader_id.term.checked_sub(1) == Some(held.leader_id.term);
+    request.leadership_transfer_from = (wire.leadership_transfer && is_next_term).then_some(held);
     Ok(request)
 }
 

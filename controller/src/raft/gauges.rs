@@ -47,7 +47,10 @@ impl RaftNode {
         };
         state.add_group(role, status.term, log);
         let members = now.membership_config.membership();
-        state.add_members(members.voter_ids().count(), members.learner_ids().count());
+        state.add_members(
+            members.voter_ids().count(),
+            members.non_write_voter_ids().count(),
+        );
         if let Some(quorum) = self.quorum() {
             self.add_followers(&quorum, &mut state);
         }

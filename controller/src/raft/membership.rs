@@ -133,7 +133,7 @@ impl RaftNode {
             }
             self.removed(change(raft.change_membership(voters, false)).await)?;
         }
-        let learners = BTreeSet::from_iter(membership(raft).learner_ids().filter(is_its));
+        let learners = BTreeSet::from_iter(membership(raft).non_write_voter_ids().filter(is_its));
         if !learners.is_empty() {
             self.removed(
                 change(raft.change_membership(ChangeMembers::RemoveNodes(learners), false)).await,

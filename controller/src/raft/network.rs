@@ -15,10 +15,11 @@ use chronik_proto::v1::controller_raft_client::ControllerRaftClient;
 use chronik_proto::v1::controller_raft_server::ControllerRaft;
 use chronik_telemetry::metrics::{RaftMetrics, RpcKind};
 use openraft::OptionalSend;
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use prost::Message;
@@ -113,7 +114,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> RpcResult<AppendEntriesResponse<TypeConfig>> {
+    ) -> RpcResult<AppendResult<TypeConfig>> {
         let wire = codec::append_to_wire(self.target, &request);
         let kind = if request.entries.is_empty() {
             RpcKind::Heartbeat
@@ -122,8 +123,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             RpcKind::Append
         };
         let response = self.call(kind, self.client()?.append(wire)).await?;
-        let response = append_response_from_wire(response)?;
-        if let AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) = response {
+        let response = append_response_from_wire(&request, response)?;
+        if response.is_err() {
             self.metrics.appends_rejected.inc();
         }
         Ok(response)
@@ -224,35 +225,38 @@ fn network_error<E: From<NetworkError<TypeConfig>>>(why: impl ToString) -> E {
 }
 
 fn append_response_from_wire(
+    request: &AppendEntriesRequest<TypeConfig>,
     wire: v1::ControllerAppendResponse,
-) -> RpcResult<AppendEntriesResponse<TypeConfig>> {
+) -> RpcResult<AppendResult<TypeConfig>> {
     use v1::controller_append_response::Outcome;
     Ok(match wire.outcome() {
-        Outcome::Success => AppendEntriesResponse::Success,
-        Outcome::PartialSuccess => {
-            AppendEntriesResponse::PartialSuccess(wire.last_log_id.map(codec::log_id_from_wire))
+        Outcome::Success => {
+            let last = request.entries.last().map(|entry| entry.log_id);
+            Ok(last.or(request.prev_log_id))
         }
-        Outcome::Conflict => AppendEntriesResponse::Conflict,
-        Outcome::HigherVote => AppendEntriesResponse::HigherVote(
+        Outcome::PartialSuccess => Ok(wire.last_log_id.map(codec::log_id_from_wire)),
+        Outcome::Conflict => match request.prev_log_id {
+            Some(log_id) => Err(AppendError::Conflict { log_id, hint: None }),
+            None => return Err(unreachable("conflict before the first entry")),
+        },
+        Outcome::HigherVote => Err(AppendError::HigherVote(
             codec::vote_from_wire(wire.vote).map_err(network_error::<RPCError<TypeConfig>>)?,
-        ),
+        )),
         Outcome::Unspecified => return Err(unreachable("answer without an outcome")),
     })
 }
 
-fn append_response_to_wire(
-    response: AppendEntriesResponse<TypeConfig>,
-) -> v1::ControllerAppendResponse {
+fn append_response_to_wire(response: AppendResult<TypeConfig>) -> v1::ControllerAppendResponse {
     use v1::controller_append_response::Outcome;
-    let (outcome, last_log_id, vote) = match response {
-        AppendEntriesResponse::Success => (Outcome::Success, None, None),
-        AppendEntriesResponse::PartialSuccess(last) => (Outcome::PartialSuccess, last, None),
-        AppendEntriesResponse::Conflict => (Outcome::Conflict, None, None),
-        AppendEntriesResponse::HigherVote(vote) => (Outcome::HigherVote, None, Some(vote)),
+    let (outcome, vote) = match response {
+        // openraft accepts a request as a whole.
+        Ok(_) => (Outcome::Success, None),
+        Err(AppendError::Conflict { .. }) => (Outcome::Conflict, None),
+        Err(AppendError::HigherVote(vote)) => (Outcome::HigherVote, Some(vote)),
     };
     v1::ControllerAppendResponse {
         outcome: outcome.into(),
-        last_log_id: last_log_id.as_ref().map(codec::log_id_to_wire),
+        last_log_id: None,
         vote: vote.as_ref().map(codec::vote_to_wire),
     }
 }
@@ -342,7 +346,7 @@ impl ControllerRaft for RaftRpc {
         }
         let committed = request.leader_commit.map(|log_id| log_id.index);
         let response = raft.append_entries(request).await.map_err(stopped)?;
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(response, Err(AppendError::HigherVote(_))) {
             self.node.presence().heard_leader(committed);
         }
         Ok(Response::new(append_response_to_wire(response)))
@@ -354,7 +358,8 @@ impl ControllerRaft for RaftRpc {
     ) -> Result<Response<v1::ControllerVoteResponse>, Status> {
         let wire = request.into_inner();
         let raft = self.raft(wire.to)?;
-        let request = codec::vote_request_from_wire(wire).map_err(malformed)?;
+        let held = raft.server_metrics().borrow_watched().vote;
+        let request = codec::vote_request_from_wire(wire, held).map_err(malformed)?;
         let response = raft.vote(request).await.map_err(stopped)?;
         Ok(Response::new(codec::vote_response_to_wire(&response)))
     }
@@ -365,7 +370,8 @@ impl ControllerRaft for RaftRpc {
     ) -> Result<Response<v1::ControllerVoteResponse>, Status> {
         let wire = request.into_inner();
         let raft = self.raft(wire.to)?;
-        let request = codec::vote_request_from_wire(wire).map_err(malformed)?;
+        let held = raft.server_metrics().borrow_watched().vote;
+        let request = codec::vote_request_from_wire(wire, held).map_err(malformed)?;
         let response = raft.pre_vote(request).await.map_err(stopped)?;
         Ok(Response::new(codec::vote_response_to_wire(&response)))
     }

@@ -455,11 +455,6 @@ fn raft_config(config: &Config, member_count: usize) -> Result<openraft::Config,
         notification_channel_size: Some(1024),
         state_machine_channel_size: Some(64),
         enable_pre_vote: Some(true),
-        // If a leader could go on leading after a restart, the controllers could hold different states for ever:
-        // 1. The leader sends an entry to the others before its own disk has it.
-        // 2. It is killed, and is back before the others notice.
-        // 3. It gives the entry's index to another entry in the same term.
-        enable_leader_restore: Some(false),
         // Detects a leader that a partial network partition keeps without a majority. That takes more than 3 voters.
         quorum_loss_probe_interval: (member_count.max(config.founder_ids().len()) > 3)
             .then(|| raft.election_timeout_max_ms.saturating_mul(3)),

@@ -25,9 +25,11 @@ impl openraft::RaftTypeConfig for TypeConfig {
     // One leader per term, so that (term, index) identifies an entry.
     type LeaderId = leader_id_std::LeaderId<u64, u64>;
     type Vote = Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<Self::D, Self::NodeId, Self::Node>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, ()>;
+    type Payload = openraft::EntryPayload<Proposal, Membership>;
     type Entry = openraft::alias::DefaultEntryOf<Self>;
-    type AsyncRuntime = openraft_runtime::Runtime;
+    type AsyncRuntime = openraft::impls::TokioRuntime;
     type Responder<T>
         = OneshotResponder<Self, T>
     where
@@ -37,12 +39,6 @@ impl openraft::RaftTypeConfig for TypeConfig {
     where
         T: openraft::OptionalSend + 'static;
     type ErrorSource = BoxedErrorSource;
-}
-
-mod openraft_runtime {
-    // openraft re-exports it under a deprecated name; its own crate is not a dependency of ours.
-    #[allow(deprecated)]
-    pub use openraft::impls::TokioRuntime as Runtime;
 }
 
 pub type LogId = openraft::alias::LogIdOf<TypeConfig>;

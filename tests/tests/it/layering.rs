@@ -28,7 +28,6 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "kafka-client",
             "client",
-            "openraft",
             "proto",
             "rest",
             "rest-types",
@@ -74,7 +73,6 @@ const EDGES: &[(&str, &[&str])] = &[
             "kafka-client",
             "storage",
             "client",
-            "openraft",
             "proto",
             "records",
             "tier",
@@ -97,7 +95,6 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("fuzz", &[]),
-    ("openraft", &[]),
 ];
 
 const MAY_USE_ANYTHING: &[&str] = &["tests"];
@@ -105,7 +102,7 @@ const MAY_USE_ANYTHING: &[&str] = &["tests"];
 /// Dependencies that only some crates may use.
 const RESERVED: &[(&str, &[&str])] = &[
     ("sqlx", &["controller"]),
-    ("openraft", &["openraft"]),
+    ("openraft", &["broker", "controller"]),
     ("aws-sdk-s3", &["tier"]),
     ("rustls", &["tls"]),
     ("kafka-wire", &["gateway", "kafka-client"]),

@@ -182,7 +182,7 @@ async fn the_second_candidate_waits_less_as_groups_get_leaders() {
     };
     driver.wait_less();
     let long = Duration::from_secs(19);
-    assert!(waits(&driver) > long);
+    assert!(waits(&driver) > long, "{:?}", waits(&driver));
     driver.leaderless = 6_000;
     driver.wait_less();
     assert!(waits(&driver) > long, "most still have no leader");

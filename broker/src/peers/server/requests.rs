@@ -18,9 +18,10 @@ use crate::peers::codec::{self, InvalidPeerMessage, Route};
 use crate::peers::endpoint::RaftEndpoint;
 use crate::peers::{Behind, Nudge};
 use crate::replica::Stopped;
-use crate::replica::voting::SURVEY_TERM;
+use crate::replica::voting::{SURVEY_TERM, ignores_lease, vote_request};
 
-/// How long a replica may take to answer, as a multiple of `LinkTiming::silence`. Senders do not wait that long.
+/// How long a replica may take to answer, as a multiple of `LinkTiming::silence`. openraft has no limit of its
+/// own, and sends no further heartbeat while one is unanswered.
 const ANSWER_SILENCES: u32 = 5;
 
 impl InboundPeer {
@@ -193,7 +194,6 @@ impl InboundPeer {
         };
         let peers = self.peers.clone();
         Box::pin(async move {
-            let mut request = request;
             let is_alive = peers.leader_is_alive(route, &*endpoint);
             if pre_vote && is_alive {
                 // A group at rest has no lease in Raft. The connection to its leader's broker takes the place of the
@@ -206,15 +206,15 @@ impl InboundPeer {
             }
             // The links decide whether there is a leader. If there is none, ignore Raft's lease, which runs on for a
             // while after the leader's broker is gone.
-            request.leadership_transfer |= !is_alive;
+            let is_leaderless = ignores_lease(&request) || !is_alive;
+            let request = vote_request(request.vote, request.last_log_id, is_leaderless);
             let candidate_last = request.last_log_id;
             // In a pre-vote, the candidate has not taken the term yet.
             let term = request.vote.leader_id.term;
             let term = term.saturating_sub(u64::from(pre_vote));
-            let may_nudge = request.leadership_transfer;
             let result = endpoint.vote(request, pre_vote).await;
             if let Ok(response) = &result
-                && may_nudge
+                && is_leaderless
                 && !response.vote_granted
                 && response.last_log_id > candidate_last
             {

@@ -2,7 +2,7 @@
 
 use super::*;
 
-type Output<'a> = BoxStream<'a, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+type Output<'a> = BoxStream<'a, Result<AppendAnswer, RPCError<TypeConfig>>>;
 
 pub(super) async fn session<'a>(
     client: &'a mut ReplicaClient,

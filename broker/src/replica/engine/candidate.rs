@@ -21,6 +21,7 @@ use super::leader::{RestingLeader, sole_voters};
 use crate::replica::codec;
 use crate::replica::log_store::durably;
 use crate::replica::raft_config::{AppendRequest, Entry, LeaderId, LogId, TypeConfig, Vote};
+use crate::replica::voting::vote_request;
 
 /// What a resting candidate puts into its vote requests.
 #[derive(Debug, Clone)]
@@ -33,9 +34,7 @@ pub struct Candidacy {
 impl Candidacy {
     /// `by_force`: the previous leader is certainly gone, so voters need not wait for its lease to end.
     pub fn request(&self, by_force: bool) -> VoteRequest<TypeConfig> {
-        let mut request = VoteRequest::new(self.vote, self.last_log_id);
-        request.leadership_transfer = by_force;
-        request
+        vote_request(self.vote, self.last_log_id, by_force)
     }
 }
 

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use chronik_storage::{LogEntry, Payload};
 use futures::future::join;
 use openraft::entry::EntryPayload;
-use openraft::raft::{StreamAppendError, StreamAppendResult, VoteRequest, VoteResponse};
+use openraft::raft::{VoteRequest, VoteResponse};
 
 use super::{Engine, Seat};
 use crate::replica::codec;
 use crate::replica::log_store::durably;
-use crate::replica::raft_config::{AppendRequest, LogId, TypeConfig, Vote};
-
-type AppendAnswer = StreamAppendResult<TypeConfig>;
+use crate::replica::raft_config::{
+    AppendAnswer, AppendRequest, LogId, Rejection, TypeConfig, Vote,
+};
 
 /// What a leader's request changes on a resting replica.
 struct Follow {
@@ -68,7 +68,7 @@ impl Engine {
         let follow = async move {
             let _turn = engine.turn.lock().await;
             if let Some(higher) = engine.higher_vote(&request) {
-                return Some(Err(StreamAppendError::HigherVote(higher)));
+                return Some(Err(Rejection::HigherVote(higher)));
             }
             let follow = engine.asks(&request)?;
             engine.follow(follow).await
@@ -97,7 +97,7 @@ impl Engine {
     }
 
     async fn grant(&self, request: &VoteRequest<TypeConfig>) -> Option<VoteResponse<TypeConfig>> {
-        // There is no leader lease to check: a newly opened instance has none either.
+        // A resting replica keeps no lease. The link to its leader takes that place (`peers/server`).
         if !self.is_at_rest() {
             return None;
         }

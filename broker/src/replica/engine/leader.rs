@@ -2,11 +2,9 @@
 //!
 //! Invariant: a replica leads at rest only in the process that won the election or in which its Raft led: after a
 //! restart, its log may lack entries that it had sent. An instance opened later continues as the leader of the same
-//! term if the whole log is committed and applied. Otherwise it starts as a follower and may campaign, because a
-//! restored openraft leader does not count its own copy of the entries that it wrote before.
+//! term (`Engine::resume`).
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use chronik_types::id::{BrokerId, ReplicaId};
 use openraft::ServerState;
@@ -15,7 +13,7 @@ use parking_lot::MutexGuard;
 
 use super::{Engine, OpenRaft, Seat, epoch};
 use crate::replica::codec;
-use crate::replica::raft_config::{AppendRequest, LogId, Membership, Raft};
+use crate::replica::raft_config::{AppendRequest, LogId, Membership};
 use crate::replica::{FollowerProgress, Progress};
 
 /// A leader without an open Raft instance.
@@ -62,8 +60,8 @@ impl Engine {
         held.committed && held.leader_id.voted_for == self.replica_id
     }
 
-    /// Whether an instance opened now would continue as the leader.
-    pub(super) fn may_lead_on(&self) -> bool {
+    /// Whether this replica leads at rest, and its whole log is committed and applied.
+    pub(super) fn leads_applied_log(&self) -> bool {
         self.leads_at_rest() && self.state.applied_index() == self.last_log_id().map(|id| id.index)
     }
 
@@ -75,18 +73,6 @@ impl Engine {
     /// Ends leading at rest: the replica steps down, or its Raft instance leads from now on.
     pub(super) fn lead_no_more_at_rest(&self) {
         *self.leads() = None;
-    }
-
-    /// The open instance of a leader that may rest and whose followers all have all entries. Does not count as a use.
-    pub fn about_to_rest(&self, idle: Duration) -> Option<Raft> {
-        let inner = self.lock();
-        let Seat::Open(running) = &inner.seat else {
-            return None;
-        };
-        let may_rest = inner.users == 0
-            && inner.last_used.elapsed() >= idle
-            && self.settled_leader(running, &BTreeSet::new()).is_some();
-        may_rest.then(|| running.raft.clone())
     }
 
     /// If the group is settled, keeps the followers' progress that the leader's Raft reports. False: it is not settled.
@@ -172,7 +158,7 @@ impl Engine {
     pub fn speak_at_rest(&self) -> Option<AppendRequest> {
         let vote = self.held_at_rest();
         let last = self.last_log_id()?;
-        self.may_lead_on().then(|| AppendRequest {
+        self.leads_applied_log().then(|| AppendRequest {
             vote,
             prev_log_id: Some(last),
             entries: Vec::new(),
@@ -184,7 +170,7 @@ impl Engine {
     /// committed.
     pub fn behind_at_rest(&self, away: &BTreeSet<BrokerId>) -> Vec<ReplicaId> {
         // Checked first, since most replicas are followers.
-        if self.leads_in().is_none() || !self.may_lead_on() {
+        if self.leads_in().is_none() || !self.leads_applied_log() {
             return Vec::new();
         }
         let leader = self.leads();
@@ -232,8 +218,8 @@ impl Engine {
 
 impl OpenRaft {
     /// Followers' progress as the leader's Raft reports it. An instance that continues for a resting leader starts
-    /// without any progress and searches the followers' logs again. The progress known before (`floor`) still holds as
-    /// a minimum, since matched logs only grow within a term.
+    /// without any progress. The progress known before (`floor`) still holds as a minimum, since matched
+    /// logs only grow within a term.
     fn progress(&self, me: ReplicaId) -> Option<Progress> {
         let term = self
             .raft

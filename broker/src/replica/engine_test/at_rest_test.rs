@@ -7,7 +7,7 @@ use chronik_storage::LogEntry;
 use chronik_types::id::{BrokerId, ReplicaId};
 use futures::stream::{StreamExt, iter};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{StreamAppendError, StreamAppendResult, VoteRequest};
+use openraft::raft::VoteRequest;
 use openraft::storage::RaftLogReader;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -16,7 +16,9 @@ use tokio::time::timeout;
 use super::{NOW, to_rest, try_to_rest, with_one_record};
 use crate::replica::engine::EngineStatus;
 use crate::replica::log_store::to_raft;
-use crate::replica::raft_config::{AppendRequest, Entry, LogId, TypeConfig, Vote};
+use crate::replica::raft_config::{
+    AppendAnswer, AppendRequest, Entry, LogId, Rejection, TypeConfig, Vote,
+};
 use crate::replica::traces::Traces;
 use crate::replica::{Replica, append_session, codec};
 use crate::testing::batches::value;
@@ -91,7 +93,7 @@ async fn a_resting_replica_handles_only_simple_requests() {
     let mut older = vote;
     older.leader_id.term -= 1;
     let old = entryless(older, Some(last), Some(last));
-    let refused = Some(Err(StreamAppendError::HigherVote(vote)));
+    let refused = Some(Err(Rejection::HigherVote(vote)));
     assert_eq!(engine.follow_at_rest(&old).await, refused);
     let (end, before) = (Some(last), at(term, last.index - 1));
     let (beyond, of_other_log) = (at(term, last.index + 1), at(term + 1, last.index));
@@ -151,10 +153,7 @@ impl Twins {
         self.agree(opened).await;
     }
 
-    async fn appended(
-        replica: &Replica,
-        request: &AppendRequest,
-    ) -> StreamAppendResult<TypeConfig> {
+    async fn appended(replica: &Replica, request: &AppendRequest) -> AppendAnswer {
         let requests = iter([request.clone()]).boxed();
         let mut answers = append_session::answers(replica.engine().clone(), requests);
         timeout(LIMIT, answers.next())
@@ -266,7 +265,7 @@ async fn play(random: &mut StdRng, twins: &Twins, first: &[LogEntry], candidates
                 let candidate = candidates[random.random_range(0..2)];
                 let vote = Vote::new(term + 1 - late, candidate);
                 let mut request = VoteRequest::<TypeConfig>::new(vote, id(&log, log.len() - short));
-                request.leadership_transfer = true;
+                request.leadership_transfer_from = Some(request.vote);
                 twins.vote(&request).await;
                 if late == 0 && twins.open.vote().leader_id.term > term {
                     (term, leader, leads) = (term + 1, candidate, false);

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use chronik_storage::producer_state::{Confirmation, NO_MARKER};
 use chronik_types::offset::Offset;
@@ -181,6 +180,7 @@ async fn a_leader_stays_open_while_a_reachable_follower_lacks_entries() {
     drop(leader.wake().await.unwrap());
     cluster.wait_for_watermark(2, 1).await;
     to_rest(&leader).await;
+    let last = last_log_id(&leader).map(|log_id| log_id.index);
     assert_eq!(matched(&leader), [last, last]);
     // Followers count as behind until they have confirmed that everything is committed.
     let last = last_log_id(&leader).unwrap();
@@ -205,39 +205,23 @@ async fn a_leader_stays_open_while_a_reachable_follower_lacks_entries() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_purges_its_raft_log_before_it_rests() {
+async fn a_reopened_leader_appends_one_blank_entry_and_sends_no_earlier_one() {
     let mut cluster = Cluster::start(3, 2).await;
     for n in 0..40 {
         cluster.ack(0, value(&n.to_string())).await;
     }
     let leader = cluster.replica(0).clone();
-    let remembered = || {
-        let last = leader.log().last_entry_id().map_or(0, |(index, _)| index);
-        last - leader.log().first_index()
-    };
-    // Nothing is purged while a follower lacks entries.
-    cluster.router.cut(cluster.nodes[2].id);
-    cluster.ack(0, value("more")).await;
-    leader.purge_before_rest(NOW).await.unwrap();
-    assert!(remembered() > 40, "{}", remembered());
-    cluster.router.heal();
-    for n in [1, 2] {
-        cluster.wait_for_watermark(n, 41).await;
-    }
-    cluster.wait_for_followers(0).await;
-    // The purge does not count as a use, so the instance can be closed at once.
-    let idle = Duration::from_millis(20);
-    until("the leader was idle", || leader.engine().idle_for() >= idle).await;
-    leader.purge_before_rest(idle).await.unwrap();
-    assert_eq!(remembered(), 0);
-    assert!(try_to_rest(&leader, idle).await);
-    cluster.router.cut(cluster.nodes[2].id);
-    assert_eq!(cluster.ack(0, value("b")).await, 41);
-    cluster.router.heal();
+    to_rest(&leader).await;
+    let mut blank = last_log_id(&leader).unwrap();
+    blank.index += 1;
+    let sent = cluster.router.entries_sent();
+    drop(leader.wake().await.unwrap());
+    to_rest(&leader).await;
     for n in [0, 1, 2] {
-        cluster.wait_for_watermark(n, 42).await;
-        assert_eq!(cluster.read_all(n).await.len(), 42);
+        assert_eq!(last_log_id(cluster.replica(n)), Some(blank));
     }
+    assert_eq!(cluster.router.entries_sent() - sent, 2);
+    assert_eq!(cluster.ack(0, value("b")).await, 40);
     cluster.stop_all().await;
 }
 
@@ -283,7 +267,7 @@ async fn a_resting_follower_applies_entries_without_records_after_a_power_failur
     }
 }
 
-/// A newly opened Raft searches the followers' logs again, but their known progress is kept.
+/// A newly opened Raft has not heard from the followers yet, but their known progress is kept.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reopened_leader_keeps_the_known_progress_of_its_followers() {
     let mut cluster = Cluster::start(3, 2).await;
@@ -295,17 +279,12 @@ async fn a_reopened_leader_keeps_the_known_progress_of_its_followers() {
     }
     let leader = cluster.replica(0).clone();
     to_rest(&leader).await;
-    let known = leader.progress();
-    assert!(known.is_some());
+    let known = leader.progress().unwrap().followers;
     for n in [1, 2] {
         cluster.router.cut(cluster.nodes[n].id);
     }
-    let open = leader.wake().await.unwrap();
-    assert_eq!(leader.progress(), known);
-    // The known progress is enough to rest again.
-    drop(open);
-    to_rest(&leader).await;
-    assert_eq!(leader.progress(), known);
+    drop(leader.wake().await.unwrap());
+    assert_eq!(leader.progress().unwrap().followers, known);
     cluster.router.heal();
     cluster.ack(0, value("more")).await;
     cluster.stop_all().await;
@@ -382,7 +361,7 @@ async fn an_election_at_rest_succeeds_without_one_of_the_voters() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_whose_raft_opens_during_its_election_campaigns_again() {
+async fn a_replica_whose_raft_opens_before_its_first_commit_keeps_its_term() {
     for one_has_it in [false, true] {
         let mut cluster = resting_leader().await;
         let message = win(&cluster).await;
@@ -395,10 +374,8 @@ async fn a_replica_whose_raft_opens_during_its_election_campaigns_again() {
         drop(next.wake().await.unwrap());
         assert!(!next.engine().commit_at_rest(first).await);
         let led = next.leadership();
-        until("the replica steps down", || !led.borrow().is_leader).await;
-        assert_eq!(next.progress(), None);
-        cluster.elect(1).await;
-        assert!(next.vote() > message.vote, "another term");
+        until("the leader is ready", || led.borrow().ready).await;
+        assert_eq!(next.vote(), message.vote, "no other election");
         assert_eq!(cluster.ack(1, value("b")).await, 1);
         cluster.wait_for_watermark(0, 2).await;
         cluster.wait_for_watermark(2, 2).await;

@@ -100,16 +100,27 @@ async fn a_resting_leader_renews_its_lease_and_writes() {
 }
 
 #[tokio::test]
-async fn answers_to_appends_do_not_confirm_a_leader() {
+async fn answers_to_earlier_appends_do_not_confirm_a_leader() {
     let mut cluster = Cluster::start(3, 2).await;
     let leader = cluster.replica(0);
     let epoch = leader.leadership().borrow().leader_epoch;
     let confirmed = async || leader.leads_still(epoch).await.then_some(());
     crate::testing::wait::wait_for("the leader is confirmed", confirmed).await;
     assert!(!leader.leads_still(LeaderEpoch(epoch.0 + 1)).await);
-    // openraft cannot tell which request such an answer belongs to, so it may be older than the question.
-    cluster.router.lose_heartbeats();
-    let write = cluster.produce(0, value("a"), Acks::All, SHORT);
-    assert!(!tokio::join!(leader.leads_still(epoch), write).0);
+    let delayed = cluster.router.append_answers().write_owned().await;
+    let question = async {
+        let has_record = |n| cluster.replica(n).log().log_end_offset().0 == 1;
+        crate::testing::wait::until("both followers have the record", || {
+            has_record(1) && has_record(2)
+        })
+        .await;
+        cluster.router.lose_heartbeats();
+        // The question is asked first.
+        tokio::join!(biased; leader.leads_still(epoch), async { drop(delayed) }).0
+    };
+    assert_eq!(
+        tokio::join!(cluster.ack(0, value("a")), question),
+        (0, false)
+    );
     cluster.stop_all().await;
 }

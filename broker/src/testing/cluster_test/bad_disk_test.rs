@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use chronik_proto::v1::PartitionError;
 use chronik_storage::disk::faulty::{Fault, Operation};
+use chronik_telemetry::metrics::RpcKind;
 use chronik_types::offset::Offset;
 
 use super::harness::{
@@ -69,6 +70,29 @@ async fn a_follower_whose_disk_is_full_votes_for_the_next_leader() {
     assert_eq!(cluster.read(THIRD, GROUP, wrote.len()).await, wrote);
     cluster.start_broker(LEADER, None);
     all_in_sync(&controller, "every replica is in sync again").await;
+    cluster.end();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_leader_ends_its_session_to_a_follower_whose_disk_is_full() {
+    let (cluster, _controller) = start().await;
+    cluster.produce(GROUP, "with room").await;
+    let full = cluster.started_replica_of(FULL, GROUP).await.log().clone();
+    until("broker 2 has the record", || {
+        full.log_end_offset() == Offset(1)
+    })
+    .await;
+    cluster.fill_disk(FULL, RESERVE_BYTES / 4).await;
+    let leader = cluster.replica_of(LEADER, GROUP);
+    let appends = leader.metrics().rpc(RpcKind::Append);
+    let (sent, failed) = (appends.calls.get(), appends.errors.get());
+    cluster.produce(GROUP, "held back").await;
+    until("it is sent to both", || appends.calls.get() >= sent + 2).await;
+    leader.step_down().await;
+    until("the unanswered append fails", || {
+        appends.errors.get() > failed
+    })
+    .await;
     cluster.end();
 }
 

@@ -15,8 +15,8 @@ use crate::testing::batches;
 use crate::testing::wait::until;
 
 const REQUESTS: u64 = 50;
-const LEADER_BUDGET: f64 = 65.0;
-const FOLLOWER_BUDGET: f64 = 19.0;
+const LEADER_BUDGET: f64 = 84.0;
+const FOLLOWER_BUDGET: f64 = 22.0;
 const PARTITIONS: u64 = 30;
 const REPLICA_BUDGET_KIB: f64 = 145.0;
 

@@ -48,7 +48,7 @@ const LIBRARIES: &[&str] = &[
 /// Modules of openraft that log an error when a call meets a Raft instance that was stopped on purpose, as when a topic
 /// is deleted. The caller gets that error too, and a failed instance logs its own cause.
 const SILENCED: &str = "openraft::raft::stream_append=off,openraft::raft::raft_inner=off,\
-                        openraft::core::heartbeat::worker=off,";
+                        openraft::core::heartbeat=off,";
 
 /// Returns the filter for this text, or what is wrong with it.
 pub(super) fn parse(filter: &str) -> Result<EnvFilter, String> {
