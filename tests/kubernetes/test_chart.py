@@ -113,6 +113,13 @@ class Chart(unittest.TestCase):
             said = refusal(lambda line=line, env=env: run(PROGRAM, *line, "--profile", profile, env=env))
             self.assertIn(str(profile), said)
 
+    def test_the_values_of_each_release_are_accepted(self) -> None:
+        files = list(ROOT.glob("tests/fixtures/*/chart-values.yaml"))
+        self.assertTrue(files)
+        for file in files:
+            # The schema refuses a value that the chart has lost.
+            self.assertIn("StatefulSet/chronik-broker", render(yaml.safe_load(file.read_text())))
+
     def test_nothing_is_generated(self) -> None:
         self.assertEqual(render(EVERYTHING), FULL)
         self.assertEqual(of_kind(FULL, "Secret"), [])

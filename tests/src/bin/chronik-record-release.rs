@@ -1,17 +1,14 @@
 //! Records the stored data and the interfaces of a release as fixtures, against which later versions are tested
 //! (`tests/fixtures/README.md`). `CHRONIK_BIN_DIR` has the binaries of that release.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
+use std::path::PathBuf;
 
 use anyhow::Context as _;
 use chronik_tests::cluster::Cluster;
-use chronik_tests::released::{content, features, programs, services, text_of};
-use chronik_tests::tools::run_ok;
+use chronik_tests::released::folders::{self, Outside};
+use chronik_tests::released::{content, features, level_2, programs, services, text_of};
+use chronik_tests::rest::Rest;
 use clap::Parser;
-
-const PACK_DEADLINE: Duration = Duration::from_secs(60);
 
 #[derive(Parser)]
 struct Arguments {
@@ -27,41 +24,32 @@ fn main() -> anyhow::Result<()> {
     write("flags.txt", text_of(programs::flags()))?;
     write("settings.txt", text_of(programs::settings()))?;
 
-    let bucket = tempfile::tempdir()?;
-    let options = features::with_bucket(content::options_of_maker(), bucket.path());
+    let outside = Outside::create();
+    let options = level_2::with_credentials(content::options_of_maker());
+    let options = outside.with_wal(outside.with_bucket(options));
     let mut cluster = Cluster::start_with("record-release", options);
+    let mut source = cluster.start_another("record-source", content::options_of_maker());
+    level_2::fill(&mut cluster, &outside.wal(), &source);
     let producer = content::fill(&mut cluster);
+    level_2::copy(&cluster, &source, "after the restart\n");
     let apis = services::kafka_apis(&cluster).into_iter();
     let apis = apis.map(|(key, lowest, highest)| format!("{key} {lowest} {highest}\n"));
     write("kafka-apis.txt", apis.collect())?;
     write("metrics.txt", text_of(services::metrics(&cluster)))?;
-    write("rest-api.txt", text_of(services::rest_api(&cluster)))?;
+    let of_controller = services::rest_api(&cluster.rest());
+    let of_gateway = services::rest_api(&Rest::at_url(&cluster.console_url()));
     write(
-        "rest-answers.txt",
-        text_of(services::rest_answers(&cluster)),
+        "gateway-rest-api.txt",
+        text_of(&of_gateway - &of_controller),
     )?;
+    write("rest-api.txt", text_of(of_controller))?;
+    let answers = services::rest_answers(&cluster.rest(), services::ANSWERED);
+    write("rest-answers.txt", text_of(answers))?;
+    write("metadata.txt", text_of(level_2::describe(&cluster)))?;
     write("content.txt", content::describe(&cluster) + &producer)?;
-    cluster.kill_9_everything();
-    std::fs::rename(bucket.path(), cluster.data_dir().join("bucket"))?;
-    features::assert_stored(&cluster.data_dir());
-    pack(&cluster, &folder.join("data.tar.gz"));
+    folders::kill(&mut cluster);
+    source.stop();
+    folders::pack(&cluster, &outside, &source, &folder);
+    features::assert_stored(folders::unpack(&folder).path());
     Ok(())
-}
-
-/// Packs the services' data folders and the bucket, without what belongs to this machine: ports, configuration, logs.
-fn pack(cluster: &Cluster, to: &Path) {
-    // WAL files are preallocated with zeroes.
-    let sparse = cluster.file("sparse");
-    let mut copy = Command::new("cp");
-    copy.args(["--archive", "--sparse=always"]);
-    run_ok(copy.arg(cluster.data_dir()).arg(&sparse), "", PACK_DEADLINE);
-    let mut pack = Command::new("tar");
-    pack.args(["--create", "--gzip", "--sparse", "--sort=name"]);
-    pack.args(["--owner=0", "--group=0", "--numeric-owner"]);
-    pack.arg("--file").arg(to).arg("--directory").arg(sparse);
-    run_ok(
-        pack.args(["controller-1", "broker-1", "gateway-1", "bucket"]),
-        "",
-        PACK_DEADLINE,
-    );
 }

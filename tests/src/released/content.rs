@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::features;
 use super::requests::{self, Refused, Sequence};
+use super::{features, folders};
 use crate::cluster::{Cluster, Options};
 use crate::log_files;
 use crate::tools::{kcat, run, run_ok, words};
@@ -163,7 +163,7 @@ pub fn fill(cluster: &mut Cluster) -> String {
     commit(cluster);
     features::fill_before_restart(cluster);
     cluster.stop();
-    cluster.launch();
+    folders::start(cluster);
 
     features::fill_after_restart(cluster);
     write(cluster, "plain", 0, "e\tafter the restart\n", &[]);

@@ -4,20 +4,19 @@
 //! Invariant: nothing that is checked expires, so the checks hold however old a fixture is.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use serde_json::json;
 
 use super::content::{SENT_MS, create, in_the_end};
+use super::folders::{files_with, wal_in};
 use super::requests::{committed_offset, transaction};
-use crate::cluster::{Cluster, Options};
+use crate::cluster::Cluster;
 use crate::kafka_tools::{CONSOLE_CONSUMER, CONSUMER_GROUPS, KafkaTools};
 use crate::kcat::Kcat;
 use crate::operator::Operator;
-use crate::s3::bucket_setting;
 use crate::share_group;
-use crate::tools::{run, run_franz_go, words};
+use crate::tools::{run_franz_go, words};
 use crate::wait::{holds, wait_for};
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -29,13 +28,6 @@ const OPEN: &str = "in an open transaction";
 /// The third transaction of each producer was aborted.
 const COMMITTED: &str = "early:0:0\nearly:1:0\nlate:0:0\nlate:1:0\n";
 const ENDED: &str = "early:0:0\nearly:1:0\nearly:2:0\nlate:0:0\nlate:1:0\nlate:2:0\n";
-
-/// The bucket is a folder, so that it can be packed with the data.
-pub fn with_bucket(mut options: Options, folder: &Path) -> Options {
-    let url = format!("file://{}", folder.display());
-    options.environment.extend(bucket_setting("URL", &url));
-    options
-}
 
 /// Writes what ends up in segments, the checkpoint and the bucket.
 pub(super) fn fill_before_restart(cluster: &Cluster) {
@@ -49,14 +41,18 @@ pub(super) fn fill_before_restart(cluster: &Cluster) {
     share_group::start_at_earliest(&tools);
     assert_eq!(share_group::consume(&tools, 2, &[]), ["1:a", "1:b"]);
     assert_eq!(consume_in_group(&tools, 2), "a\nb\n");
+    upload(cluster, "tiered", UPLOADED);
+}
 
+/// Creates a topic with one record, which is only in the bucket.
+pub(super) fn upload(cluster: &Cluster, name: &str, value: &str) {
     let tiered =
         json!({"remote.storage.enable": "true", "local.retention.ms": "1", "segment.ms": "1"});
-    create(cluster, "tiered", 1, tiered);
-    topic(cluster, "tiered").write("", &format!("{UPLOADED}\n"));
+    create(cluster, name, 1, tiered);
+    topic(cluster, name).write("", &format!("{value}\n"));
     let rest = cluster.rest();
     wait_for("the record to leave the disk", DEADLINE, || {
-        let tier = rest.get("/v1/tier?topic=tiered")?;
+        let tier = rest.get(&format!("/v1/tier?topic={name}"))?;
         holds(
             tier["topics"][0]["partitions"][0]["local_start_offset"] == 1,
             tier,
@@ -80,14 +76,8 @@ pub(super) fn fill_after_restart(cluster: &Cluster) {
 
 /// Asserts that records are where only the tier, a prewrite and a kill leave them. No service has run on `data` since.
 pub fn assert_stored(data: &Path) {
-    let [wal, segments] = ["broker-1/storage/wal", "broker-1/storage/partitions"];
-    let has = |folder: &str, value: &str| {
-        let mut grep = Command::new("grep");
-        grep.args(["-rqF", value]).arg(data.join(folder));
-        let found = run(&mut grep, "", DEADLINE);
-        assert_eq!(found.stderr, "");
-        found.success
-    };
+    let [wal, segments] = [wal_in(data), "broker-1/storage/partitions"];
+    let has = |folder: &str, value: &str| !files_with(&data.join(folder), value).is_empty();
     assert!(has(segments, "early:2:0"));
     assert!(has("bucket", UPLOADED) && !has(segments, UPLOADED));
     assert!(has(segments, &prewritten()) && !has(wal, &prewritten()));
@@ -161,7 +151,7 @@ fn prewritten() -> String {
     "large".repeat(200)
 }
 
-fn topic(cluster: &Cluster, name: &str) -> Kcat {
+pub(super) fn topic(cluster: &Cluster, name: &str) -> Kcat {
     Kcat::of(cluster, name, DEADLINE)
 }
 

@@ -6,6 +6,8 @@
 pub mod content;
 pub mod contracts;
 pub mod features;
+pub mod folders;
+pub mod level_2;
 pub mod programs;
 pub mod requests;
 pub mod services;

@@ -13,8 +13,8 @@ use crate::tools::{kcat, run};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Routes that only read.
-const ANSWERED: [&str; 12] = [
+/// Routes that only read. Their answers are recorded.
+pub const ANSWERED: &[&str] = &[
     "/v1/cluster",
     "/v1/cluster/settings",
     "/v1/controllers",
@@ -27,6 +27,16 @@ const ANSWERED: [&str; 12] = [
     "/v1/partitions",
     "/v1/reassignments",
     "/v1/cluster/health",
+    "/v1/cluster/upgrade",
+    "/v1/topics/plain/configs",
+    "/v1/topics/plain/offsets",
+    "/v1/groups/readers",
+    "/v1/transactions/open",
+    "/v1/users",
+    "/v1/acls",
+    "/v1/quotas",
+    "/v1/recovery/partitions",
+    "/v1/recovery/kept-logs",
 ];
 const SCHEMA_DEPTH_MAX: usize = 8;
 
@@ -79,11 +89,8 @@ pub fn kafka_apis(cluster: &Cluster) -> Vec<(i16, i16, i16)> {
 }
 
 /// A line for each route, each parameter, and each field of requests and responses, from `/openapi.json`.
-pub fn rest_api(cluster: &Cluster) -> BTreeSet<String> {
-    let document = cluster
-        .rest()
-        .get("/openapi.json")
-        .expect("the description");
+pub fn rest_api(rest: &Rest) -> BTreeSet<String> {
+    let document = rest.get("/openapi.json").expect("the description");
     let mut lines = BTreeSet::new();
     for (path, route) in members(&document["paths"]) {
         for (method, operation) in members(route) {
@@ -155,10 +162,9 @@ fn add_schema(
 
 /// A line for each field of real responses, with the type of its value. A null value gives no line, since it fits any
 /// type.
-pub fn rest_answers(cluster: &Cluster) -> BTreeSet<String> {
-    let rest = cluster.rest();
+pub fn rest_answers(rest: &Rest, routes: &[&str]) -> BTreeSet<String> {
     let mut lines = BTreeSet::new();
-    for route in ANSWERED {
+    for route in routes {
         let answer = rest.get(route).unwrap_or_else(|error| panic!("{error}"));
         add_answer(&answer, &format!("GET {route} gives"), "", &mut lines);
     }

@@ -8,14 +8,15 @@ use chronik_tests::cluster::Cluster;
 use chronik_tests::kafka_tools::KafkaTools;
 use chronik_tests::operator::Operator;
 use chronik_tests::project_root;
+use chronik_tests::released::folders::{self, Outside};
 use chronik_tests::released::requests::{Refused, Sequence, batch, commit_offset, produce};
-use chronik_tests::released::{content, contracts, features, programs, services};
+use chronik_tests::released::{content, contracts, features, level_2, programs, services};
 use chronik_tests::released::{folder, missing, read, text_of};
-use chronik_tests::tools::run_ok;
+use chronik_tests::rest::Rest;
 use chronik_tests::wait::{holds, wait_for, wait_quietly_for};
-use tempfile::TempDir;
 
 const DEADLINE: Duration = Duration::from_secs(60);
+const TOP_LEVEL: u32 = 3;
 /// Kafka's OUT_OF_ORDER_SEQUENCE_NUMBER.
 const OUT_OF_ORDER: Refused = Refused(45);
 
@@ -71,32 +72,29 @@ fn has_features(release: &Path) -> bool {
     !release.ends_with("bf0f52f")
 }
 
-/// Starts today's programs on the data of a release. The folder is the cluster's bucket, if it has one.
-fn open(release: &Path) -> (TempDir, Cluster) {
-    let bucket = tempfile::tempdir().expect("the temporary folder is writable");
+/// The cluster level of a release's data, once today's programs have opened it.
+fn level(release: &Path) -> u32 {
+    if release.join("metadata.txt").exists() {
+        2
+    } else {
+        1
+    }
+}
+
+/// Starts today's programs on the data of a release.
+fn open(release: &Path) -> (Outside, Cluster) {
+    let (outside, data) = (Outside::create(), folders::unpack(release));
     let mut options = content::options();
     if has_features(release) {
-        options = features::with_bucket(options, bucket.path());
+        features::assert_stored(data.path());
+        options = outside.with_bucket(options);
+    }
+    if level(release) >= 2 {
+        options = outside.with_wal(options);
     }
     let mut cluster = Cluster::start_with("released", options);
-    // The cluster has its own ports and configuration for this machine; only the data is replaced.
-    cluster.kill_9_everything();
-    let data = cluster.data_dir();
-    for service in ["controller-1", "broker-1", "gateway-1"] {
-        std::fs::remove_dir_all(data.join(service)).expect("the folder of a service");
-    }
-    let mut unpack = std::process::Command::new("tar");
-    unpack
-        .args(["--extract", "--gzip", "--file"])
-        .arg(release.join("data.tar.gz"));
-    run_ok(unpack.arg("--directory").arg(&data), "", DEADLINE);
-    if has_features(release) {
-        features::assert_stored(&data);
-        std::fs::remove_dir_all(&bucket).expect("the first start's bucket");
-        std::fs::rename(data.join("bucket"), &bucket).expect("the release's bucket");
-    }
-    cluster.launch();
-    (bucket, cluster)
+    folders::restart_on(&mut cluster, Some(&outside), data.path());
+    (outside, cluster)
 }
 
 /// What clients see of the logs and groups. Settings may have been added, and the producer is not part of it.
@@ -104,6 +102,11 @@ fn logs(content: &str) -> Vec<&str> {
     let others = ["setting ", "config ", "producer "];
     let is_other = |line: &&str| others.iter().any(|other| line.starts_with(other));
     content.lines().filter(|line| !is_other(line)).collect()
+}
+
+fn settings_in(content: &str) -> String {
+    let is_setting = |line: &&str| line.starts_with("setting ") || line.starts_with("config ");
+    Vec::from_iter(content.lines().filter(is_setting)).join("\n")
 }
 
 fn records(content: &str) -> Vec<&str> {
@@ -117,16 +120,16 @@ fn records(content: &str) -> Vec<&str> {
 fn the_data_of_a_release_can_be_read_and_extended() {
     for release in releases() {
         let stored = read(&release.join("content.txt"));
-        let (_bucket, mut cluster) = open(&release);
+        let (_outside, mut cluster) = open(&release);
         let found = content::describe(&cluster);
         assert_eq!(logs(&found), logs(&stored));
-        let (settings, _) = stored.rsplit_once("producer ").expect("a producer");
-        assert_kept("settings and configs", settings, &found);
+        assert_kept("settings and configs", &settings_in(&stored), &found);
 
         go_on_in_sequence(&cluster, &stored);
         let partitions = stored
             .lines()
-            .filter_map(|line| line.strip_prefix("partition "));
+            .filter_map(|line| line.strip_prefix("partition "))
+            .filter(|partition| !partition.starts_with(level_2::MIRRORED));
         let partitions: Vec<&str> = partitions.collect();
         for partition in &partitions {
             let (topic, rest) = partition.split_once(' ').expect("a topic");
@@ -141,14 +144,15 @@ fn the_data_of_a_release_can_be_read_and_extended() {
         }
         let address = &cluster.kafka()[0];
         commit_offset(address, "outside", ("compressed", 0), 9, "later").expect("it is taken");
-        finalize(&cluster);
+        finalize(&cluster, &release);
         let written = content::describe(&cluster);
-        cluster.kill_9_everything();
-        cluster.launch();
+        folders::kill(&mut cluster);
+        folders::start(&mut cluster);
         let kept = content::describe(&cluster);
         assert_eq!(logs(&kept), logs(&written));
+        assert_kept("settings and configs", &settings_in(&stored), &kept);
         let lost = missing(&records(&stored).join("\n"), &kept).len();
-        // One new record for each partition, and the producer's next one.
+        // One new record for each writable partition, and the producer's next one.
         let new = records(&kept).len() - records(&stored).len();
         assert_eq!((lost, new), (0, partitions.len() + 1), "{kept}");
         cluster.assert_sound();
@@ -159,12 +163,12 @@ fn the_data_of_a_release_can_be_read_and_extended() {
 #[test]
 fn transactions_groups_and_the_tier_of_a_release_continue() {
     for release in releases().iter().filter(|release| has_features(release)) {
-        let (_bucket, mut cluster) = open(release);
+        let (_outside, mut cluster) = open(release);
         let tools = KafkaTools::start(&cluster);
         features::assert_served(&cluster, &tools);
-        finalize(&cluster);
-        cluster.kill_9_everything();
-        cluster.launch();
+        finalize(&cluster, release);
+        folders::kill(&mut cluster);
+        folders::start(&mut cluster);
         features::assert_served(&cluster, &tools);
         features::assert_clients_continue(&cluster, &tools);
         cluster.assert_sound();
@@ -172,10 +176,39 @@ fn transactions_groups_and_the_tier_of_a_release_continue() {
     }
 }
 
+#[test]
+fn users_rights_quotas_and_the_mirror_of_a_release_continue() {
+    for release in releases().iter().filter(|release| level(release) >= 2) {
+        let (_outside, mut cluster) = open(release);
+        let stored = read(&release.join("metadata.txt"));
+        let assert_stored = |cluster: &Cluster| {
+            assert_kept("metadata", &stored, &text_of(level_2::describe(cluster)));
+            level_2::assert_copy_is_read_only(cluster);
+        };
+        assert_stored(&cluster);
+        level_2::assert_enforced(&mut cluster);
+        finalize(&cluster, release);
+        folders::kill(&mut cluster);
+        folders::start(&mut cluster);
+        assert_stored(&cluster);
+
+        let mut source = cluster.start_another("released-source", content::options());
+        let data = folders::unpack(release);
+        folders::restart_on(&mut source, None, &data.path().join(folders::SOURCE));
+        level_2::assert_mirror_continues(&cluster, &source);
+        level_2::assert_enforced(&mut cluster);
+        cluster.assert_sound();
+        cluster.stop();
+    }
+}
+
 /// The cluster stays at the level of its release until an operator raises it.
-fn finalize(cluster: &Cluster) {
+fn finalize(cluster: &Cluster, release: &Path) {
     let operator = Operator::of(cluster);
-    assert_eq!(operator.chronik("cluster upgrade status")["level"], 1);
+    assert_eq!(
+        operator.chronik("cluster upgrade status")["level"],
+        level(release)
+    );
     let nothing = serde_json::json!({"partitions": []});
     let refused = cluster.rest().ask(
         reqwest::Method::POST,
@@ -183,13 +216,17 @@ fn finalize(cluster: &Cluster) {
         Some(&nothing),
     );
     let why = refused.expect("an answer").body.to_string();
-    assert!(why.contains("chronik cluster upgrade finalize"), "{why}");
+    let must_finalize = why.contains("chronik cluster upgrade finalize");
+    assert_eq!(must_finalize, level(release) < 2, "{why}");
     // The fixture's gateway is registered until its session expires.
     wait_for("the levels of all members", DEADLINE, || {
         let status = operator.chronik("cluster upgrade status");
         holds(status["blockers"][0].is_null(), &status)
     });
-    assert_eq!(operator.chronik("cluster upgrade finalize")["level"], 2);
+    assert_eq!(
+        operator.chronik("cluster upgrade finalize")["level"],
+        TOP_LEVEL
+    );
 }
 
 /// Continues as a producer that was writing when everything was killed: repeats its last batch, and sends the next.
@@ -212,7 +249,7 @@ fn go_on_in_sequence(cluster: &Cluster, stored: &str) {
 #[test]
 fn the_interfaces_of_a_release_still_exist() {
     for release in releases() {
-        let (_bucket, cluster) = open(&release);
+        let (_outside, cluster) = open(&release);
         let released = |name: &str| read(&release.join(name));
         // Some metrics appear at their first use.
         content::describe(&cluster);
@@ -223,12 +260,14 @@ fn the_interfaces_of_a_release_still_exist() {
             let gone = missing(&metrics, &text_of(services::metrics(&cluster)));
             holds(gone.is_empty(), gone.join("\n"))
         });
-        let offers = [
-            ("rest-api.txt", services::rest_api(&cluster)),
-            ("rest-answers.txt", services::rest_answers(&cluster)),
-        ];
-        for (file, now) in offers {
-            assert_kept(file, &released(file), &text_of(now));
+        assert_rest_kept(&cluster.rest(), &release, &["rest-api.txt"]);
+        if level(&release) >= 2 {
+            let gateway = Rest::at_url(&cluster.console_url());
+            assert_rest_kept(
+                &gateway,
+                &release,
+                &["rest-api.txt", "gateway-rest-api.txt"],
+            );
         }
         let now = services::kafka_apis(&cluster);
         for line in released("kafka-apis.txt").lines() {
@@ -247,6 +286,18 @@ fn the_interfaces_of_a_release_still_exist() {
             );
         }
     }
+}
+
+fn assert_rest_kept(rest: &Rest, release: &Path, descriptions: &[&str]) {
+    let described = text_of(services::rest_api(rest));
+    for file in descriptions {
+        assert_kept(file, &read(&release.join(file)), &described);
+    }
+    let released = read(&release.join("rest-answers.txt"));
+    let mut routes = Vec::from_iter(released.lines().filter_map(|line| line.split(' ').nth(1)));
+    routes.dedup();
+    let answers = text_of(services::rest_answers(rest, &routes));
+    assert_kept("rest-answers.txt", &released, &answers);
 }
 
 /// Brokers and gateways of a release work with today's controllers, and the other way round, as long as no field or
