@@ -19,6 +19,7 @@ use chronik_coordinator::transactions::Transactions;
 use chronik_storage::{Disk, RealDisk, Storage};
 use chronik_telemetry::http::{Health, ServedMetrics, serve_http};
 use chronik_telemetry::shards::{ShardThreads, Shards};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -180,6 +181,13 @@ impl Running {
     /// Runs until `stop` is cancelled, then shuts down cleanly. If something fails, it stops at once with an error.
     pub async fn run_until(mut self, stop: CancellationToken) -> anyhow::Result<()> {
         let failed = self.storage.failed();
+        // The folder of a broker that was down during `finalize` still has the old level.
+        let mut view = self.client.view();
+        let outdated = async move {
+            view.wait_for(|view| view.image.level() > ClusterLevel::TOP)
+                .await
+                .map(|view| view.image.level())
+        };
         tokio::select! {
             () = stop.cancelled() => self.shut_down().await,
             why = failed => {
@@ -187,6 +195,10 @@ impl Running {
                 self.health.set_ready(false, "the storage failed");
                 self.abort();
                 Err(anyhow::Error::new(why).context("the storage failed, the broker must stop"))
+            }
+            Ok(level) = outdated => {
+                self.abort();
+                anyhow::bail!("the cluster is at level {level}, which needs a later release")
             }
             ended = self.tasks.join_next() => {
                 self.abort();

@@ -94,7 +94,13 @@ pub async fn run(
         let closed = futures::stream::iter(due)
             .map(|(replica, idle)| {
                 let unreachable = &unreachable;
-                async move { replica.engine().close_if_idle(idle, unreachable).await }
+                async move {
+                    if let Err(error) = replica.purge_before_rest(idle).await {
+                        let partition = replica.log().name();
+                        debug!(%partition, %error, "replica log not purged before rest");
+                    }
+                    replica.engine().close_if_idle(idle, unreachable).await
+                }
             })
             .buffer_unordered(PARALLEL_MAX)
             .filter(|closed| std::future::ready(*closed))

@@ -2,8 +2,8 @@
 //!
 //! Invariants, each required by the way openraft works:
 //! - a session that lost a message ends with an error, because openraft waits for answers with no timeout;
-//! - a session ends when its replica stops leading. openraft would wait for its last answer, and a follower with a full
-//!   disk gives none, while the session holds a share of the link's budget;
+//! - a session ends when its leader steps down or its follower leaves the group. openraft would wait for the last
+//!   answer, which a follower with a full disk never gives, while the session holds memory and delays purges;
 //! - a heartbeat client takes one request, answers it and ends.
 
 use std::collections::VecDeque;
@@ -48,6 +48,8 @@ use crate::throttle::Ticket;
 /// Delay between two attempts to replicate to a replica that does not answer, and its upper limit.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
+/// openraft does not report that it has closed a session, so the session checks that itself.
+const OBSOLETE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 type AppendResult = Result<AppendAnswer, RPCError<TypeConfig>>;
 
@@ -155,14 +157,14 @@ impl NetStreamAppend<TypeConfig> for ReplicaClient {
                 notices: Notices::default(),
                 filled: &mut self.filled,
             };
-            let deposed = Box::pin(until_deposed(&self.peers, self.route.group));
-            Box::pin(unfold(Some((replication, deposed)), |state| async move {
-                let (mut replication, mut deposed) = state?;
+            let obsolete = Box::pin(until_obsolete(&self.peers, self.route));
+            Box::pin(unfold(Some((replication, obsolete)), |state| async move {
+                let (mut replication, mut obsolete) = state?;
                 let result = tokio::select! {
                     biased;
                     result = replication.next() => result?,
-                    () = &mut deposed => {
-                        let error = Unreachable::from_string("the replica no longer leads");
+                    () = &mut obsolete => {
+                        let error = Unreachable::from_string("the session is obsolete");
                         Err(RPCError::Unreachable(error))
                     }
                 };
@@ -171,28 +173,28 @@ impl NetStreamAppend<TypeConfig> for ReplicaClient {
                     appends.errors.inc_by(replication.open_calls);
                 }
                 let goes_on = matches!(result, Ok(Ok(_)));
-                Some((result, goes_on.then_some((replication, deposed))))
+                Some((result, goes_on.then_some((replication, obsolete))))
             }))
         };
         Box::pin(async move { Ok(output) })
     }
 }
 
-/// Waits until the leadership ends that the group's replica holds, or is about to publish.
-async fn until_deposed(peers: &Peers, group: RaftGroupId) {
-    let leadership = peers.groups().replica(group).map(|own| own.leadership());
-    let Some(mut leadership) = leadership else {
+/// Waits until the sender no longer replicates to the receiver in the current term.
+async fn until_obsolete(peers: &Peers, route: Route) {
+    let sender = || peers.groups().replica(route.group);
+    let Some(began) = sender().map(|own| own.vote().leader_id) else {
         return std::future::pending().await;
     };
-    // Both waits fail once the replica is dropped.
-    let led = leadership
-        .wait_for(|now| now.is_leader)
-        .await
-        .map(|now| now.leader_epoch);
-    if let Ok(epoch) = led {
-        let _ = leadership
-            .wait_for(|now| !now.is_leader || now.leader_epoch != epoch)
-            .await;
+    loop {
+        sleep(OBSOLETE_CHECK_INTERVAL).await;
+        let progress = sender()
+            .filter(|own| own.vote().leader_id == began)
+            .and_then(|own| own.engine().progress());
+        let mut followers = progress.iter().flat_map(|progress| &progress.followers);
+        if !followers.any(|follower| follower.replica == route.to) {
+            return;
+        }
     }
 }
 

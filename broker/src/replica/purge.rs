@@ -30,6 +30,10 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A purge takes longer if a follower still reads the entries. Compaction then starts with the next upkeep.
 const COMPACTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// How many entries a resting leader may keep in its Raft log. Its next instance has to find the position of a
+/// follower that lags among them; with so few, it simply sends them all.
+const REMEMBERED_AT_REST_MAX: u64 = 16;
+
 /// Where a replica runs, and how it requests upkeep from `log_life`, reads what has left its disk, and counts its work.
 #[derive(Debug, Clone)]
 pub struct Upkeep {
@@ -224,6 +228,24 @@ impl Replica {
         let raft = self.wake().await;
         let raft = raft.map_err(|error| PurgeError::Stopped(error.to_string()))?;
         self.purge_upto(&raft, index).await
+    }
+
+    /// Called before the Raft of a leader that may rest is closed. The leader's next instance has to find its
+    /// followers' positions among the entries that Raft keeps. Since all followers have all entries, the last one is
+    /// enough.
+    pub async fn purge_before_rest(&self, idle: Duration) -> Result<(), PurgeError> {
+        let last = self.log().last_entry_id().map_or(0, |(index, _)| index);
+        if last.saturating_sub(self.log().first_index()) <= REMEMBERED_AT_REST_MAX {
+            return Ok(());
+        }
+        let Some(raft) = self.engine().about_to_rest(idle) else {
+            return Ok(());
+        };
+        let Some(index) = self.purge_limit(last - 1) else {
+            return Ok(());
+        };
+        self.purge_upto(&raft, index).await?;
+        await_purge(&raft, index, SNAPSHOT_TIMEOUT).await
     }
 
     /// Like `purge_awake`, and waits a moment for the purge to be durable, since compaction can start only then.

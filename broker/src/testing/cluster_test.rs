@@ -8,6 +8,7 @@ mod links;
 mod bad_disk_test;
 mod budget_test;
 mod cut_off_test;
+mod level_test;
 mod life_test;
 mod lost_entries_test;
 mod metrics_test;

@@ -11,10 +11,13 @@ use chronik_types::resource_configs::ResourceKind::{Acl, Credentials, Role};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::warn;
 
+use crate::reminder::Reminder;
 use crate::{ClusterView, Inner, image_file};
 
 /// Time from a change of the image until it is saved, so that several changes take one write.
 const SAVE_DELAY: Duration = Duration::from_millis(200);
+/// A failed save is repeated, since the folder's level is saved with the image.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 const BYTES_PER_SECOND: u64 = 500_000;
 
 pub(crate) async fn save_images(inner: Arc<Inner>) {
@@ -22,6 +25,7 @@ pub(crate) async fn save_images(inner: Arc<Inner>) {
     // With the level, because a complete image can replace an incomplete one of the same revision.
     let version_of = |image: &ClusterImage| (image.revision, image.level());
     let (mut saved, mut due) = (view.borrow().image.clone(), Instant::now());
+    let failures = Reminder::default();
     while !inner.stop.is_cancelled() {
         let is_new =
             |view: &ClusterView| view.live && version_of(&view.image) != version_of(&saved);
@@ -35,17 +39,20 @@ pub(crate) async fn save_images(inner: Arc<Inner>) {
         if !is_new(&last) {
             continue;
         }
-        // After a failed save, the next image is saved instead of trying again.
-        saved = last.image.clone();
-        let saver = inner.clone();
+        let (saver, image) = (inner.clone(), last.image.clone());
         let save = move || {
             saver.save(&last.image)?;
             image_file::size_bytes(&saver.data_dir)
         };
         match tokio::task::spawn_blocking(save).await {
-            Ok(Ok(size_bytes)) => due = Instant::now() + pause_after(size_bytes),
-            Ok(Err(error)) => warn!(%error, "cannot save the cluster image; check data-dir"),
-            Err(_) => {}
+            Ok(Ok(size_bytes)) => (saved, due) = (image, Instant::now() + pause_after(size_bytes)),
+            Ok(Err(error)) => {
+                if failures.is_due() {
+                    warn!(%error, "cannot save the cluster image; check data-dir");
+                }
+                inner.stop.run_until_cancelled(sleep(RETRY_DELAY)).await;
+            }
+            Err(_) => return,
         }
     }
 }

@@ -417,6 +417,34 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_failed_save_is_repeated_without_a_new_image() {
+        let folder = tempfile::tempdir().unwrap();
+        let client = client(folder.path(), Joins::ClusterOfData);
+        let obstacle = folder.path().join("cluster-image");
+        std::fs::create_dir(&obstacle).unwrap();
+        let steps = async {
+            client.inner.view.send_modify(|view| {
+                view.live = true;
+                Arc::make_mut(&mut view.image).set_level(ClusterLevel::TOP);
+            });
+            let mut checks = tokio::time::interval(Duration::from_millis(150));
+            // The level is the first step of a save.
+            while client.inner.level.get() < ClusterLevel::TOP {
+                checks.tick().await;
+            }
+            std::fs::remove_dir(&obstacle).unwrap();
+            while !obstacle.is_file() {
+                checks.tick().await;
+            }
+            client.inner.stop.cancel();
+        };
+        let both = async { tokio::join!(image_saver::save_images(client.inner.clone()), steps) };
+        tokio::time::timeout(Duration::from_secs(20), both)
+            .await
+            .unwrap();
+    }
+
+    #[tokio::test]
     async fn a_folder_is_refused_by_releases_below_its_level() {
         let folder = tempfile::tempdir().unwrap();
         let raise = |level| {

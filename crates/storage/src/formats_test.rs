@@ -310,6 +310,16 @@ fn every_kind_that_is_read_has_a_level() {
     assert!(Format::Checkpoint.level_of(VERSION) <= ClusterLevel::TOP);
 }
 
+/// A broker of 0.2 recovers its storage before it reads the level. Only an unknown checkpoint stops it in time.
+#[test]
+fn the_first_new_format_comes_with_a_new_checkpoint_version() {
+    let has_new_format = kinds(ClusterLevel::TOP) != kinds(ClusterLevel::V0_2);
+    assert_eq!(
+        Format::Checkpoint.level_of(VERSION) > ClusterLevel::V0_2,
+        has_new_format
+    );
+}
+
 #[test]
 fn a_writer_stops_below_the_level_of_its_format() {
     assert!(catch_unwind(|| Record::mark().check(ClusterLevel::BASE)).is_err());

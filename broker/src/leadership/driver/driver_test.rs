@@ -33,7 +33,7 @@ async fn open(storage: &Storage, peers: &Peers, voters: &[ReplicaId]) -> Arc<Rep
         records: RecordConfig::default(),
         log: LogConfig::default(),
     };
-    let replica = Replica::open(ReplicaOptions {
+    let replica = Replica::open_at_rest(ReplicaOptions {
         replica_id: voters[0],
         log: storage.open_log(GROUP).unwrap(),
         network: peers.network(GROUP, voters[0]),
@@ -41,7 +41,7 @@ async fn open(storage: &Storage, peers: &Peers, voters: &[ReplicaId]) -> Arc<Rep
         state: watch::channel(state).1,
         upkeep: Upkeep::default(),
     });
-    let replica = replica.await.unwrap();
+    let replica = replica.unwrap();
     replica
         .initialize(voters.iter().copied().collect::<BTreeSet<_>>())
         .await
@@ -113,6 +113,7 @@ async fn a_campaign_blocked_by_a_rival_ends_and_the_next_uses_a_higher_term() {
     let voters = [1, 2, 3].map(replica_on);
     let storage = storage(folder.path());
     let replica = open(&storage, &driver.options.peers, &voters).await;
+    replica.campaign(false).await.unwrap();
     until("the first election", || held_vote(&replica).term == 1).await;
     driver.group_event(opened(&voters, &replica));
     let nudge = |term| Nudge { group: GROUP, term };
@@ -182,7 +183,7 @@ async fn the_second_candidate_waits_less_as_groups_get_leaders() {
     };
     driver.wait_less();
     let long = Duration::from_secs(19);
-    assert!(waits(&driver) > long, "{:?}", waits(&driver));
+    assert!(waits(&driver) > long);
     driver.leaderless = 6_000;
     driver.wait_less();
     assert!(waits(&driver) > long, "most still have no leader");

@@ -5,6 +5,7 @@
 //! term (`Engine::resume`).
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use chronik_types::id::{BrokerId, ReplicaId};
 use openraft::ServerState;
@@ -13,7 +14,7 @@ use parking_lot::MutexGuard;
 
 use super::{Engine, OpenRaft, Seat, epoch};
 use crate::replica::codec;
-use crate::replica::raft_config::{AppendRequest, LogId, Membership};
+use crate::replica::raft_config::{AppendRequest, LogId, Membership, Raft};
 use crate::replica::{FollowerProgress, Progress};
 
 /// A leader without an open Raft instance.
@@ -73,6 +74,18 @@ impl Engine {
     /// Ends leading at rest: the replica steps down, or its Raft instance leads from now on.
     pub(super) fn lead_no_more_at_rest(&self) {
         *self.leads() = None;
+    }
+
+    /// The open instance of a leader that may rest and whose followers all have all entries. Does not count as a use.
+    pub fn about_to_rest(&self, idle: Duration) -> Option<Raft> {
+        let inner = self.lock();
+        let Seat::Open(running) = &inner.seat else {
+            return None;
+        };
+        let may_rest = inner.users == 0
+            && inner.last_used.elapsed() >= idle
+            && self.settled_leader(running, &BTreeSet::new()).is_some();
+        may_rest.then(|| running.raft.clone())
     }
 
     /// If the group is settled, keeps the followers' progress that the leader's Raft reports. False: it is not settled.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_storage::producer_state::{Confirmation, NO_MARKER};
 use chronik_types::offset::Offset;
@@ -222,6 +223,43 @@ async fn a_reopened_leader_appends_one_blank_entry_and_sends_no_earlier_one() {
     }
     assert_eq!(cluster.router.entries_sent() - sent, 2);
     assert_eq!(cluster.ack(0, value("b")).await, 40);
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_purges_its_raft_log_before_it_rests() {
+    let mut cluster = Cluster::start(3, 2).await;
+    for n in 0..40 {
+        cluster.ack(0, value(&n.to_string())).await;
+    }
+    let leader = cluster.replica(0).clone();
+    let remembered = || {
+        let last = leader.log().last_entry_id().map_or(0, |(index, _)| index);
+        last - leader.log().first_index()
+    };
+    // Nothing is purged while a follower lacks entries.
+    cluster.router.cut(cluster.nodes[2].id);
+    cluster.ack(0, value("more")).await;
+    leader.purge_before_rest(NOW).await.unwrap();
+    assert!(remembered() > 40, "{}", remembered());
+    cluster.router.heal();
+    for n in [1, 2] {
+        cluster.wait_for_watermark(n, 41).await;
+    }
+    cluster.wait_for_followers(0).await;
+    // The purge does not count as a use, so the instance can be closed at once.
+    let idle = Duration::from_millis(20);
+    until("the leader was idle", || leader.engine().idle_for() >= idle).await;
+    leader.purge_before_rest(idle).await.unwrap();
+    assert_eq!(remembered(), 0);
+    assert!(try_to_rest(&leader, idle).await);
+    cluster.router.cut(cluster.nodes[2].id);
+    assert_eq!(cluster.ack(0, value("b")).await, 41);
+    cluster.router.heal();
+    for n in [0, 1, 2] {
+        cluster.wait_for_watermark(n, 42).await;
+        assert_eq!(cluster.read_all(n).await.len(), 42);
+    }
     cluster.stop_all().await;
 }
 

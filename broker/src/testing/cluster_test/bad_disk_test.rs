@@ -13,6 +13,7 @@ use super::harness::{
     BROKERS, Cluster, RESERVE_BYTES, all_in_sync, all_registered, create_topic, first_leader,
     preferred_leaders, read_log, roll, until_others_lead,
 };
+use crate::replica::{Members, Replica};
 use crate::testing::fake_controller::FakeController;
 use crate::testing::wait::{stays, until, wait_for};
 
@@ -75,6 +76,25 @@ async fn a_follower_whose_disk_is_full_votes_for_the_next_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_former_leader_ends_its_session_to_a_follower_whose_disk_is_full() {
+    assert_ends_session_to_full_disk(async |leader| leader.step_down().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_ends_its_session_to_a_removed_follower_whose_disk_is_full() {
+    assert_ends_session_to_full_disk(async |leader| {
+        let mut voters = Members::of(leader).unwrap().all_voters();
+        voters.retain(|voter| voter.broker_id.0 != FULL);
+        leader
+            .raft()
+            .unwrap()
+            .change_membership(voters, false)
+            .await
+            .unwrap();
+    })
+    .await;
+}
+
+async fn assert_ends_session_to_full_disk(cause: impl AsyncFnOnce(&Replica)) {
     let (cluster, _controller) = start().await;
     cluster.produce(GROUP, "with room").await;
     let full = cluster.started_replica_of(FULL, GROUP).await.log().clone();
@@ -88,7 +108,7 @@ async fn a_former_leader_ends_its_session_to_a_follower_whose_disk_is_full() {
     let (sent, failed) = (appends.calls.get(), appends.errors.get());
     cluster.produce(GROUP, "held back").await;
     until("it is sent to both", || appends.calls.get() >= sent + 2).await;
-    leader.step_down().await;
+    cause(&leader).await;
     until("the unanswered append fails", || {
         appends.errors.get() > failed
     })
