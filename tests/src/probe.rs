@@ -14,6 +14,8 @@ const DEADLINE: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy)]
 pub struct Ack {
     pub partition: usize,
+    /// Counts the writes to the partition, from 0.
+    pub sequence: usize,
     pub began: u128,
     pub ended: u128,
 }
@@ -23,11 +25,12 @@ impl Ack {
     pub fn parse(line: &str) -> Option<Ack> {
         let mut words = line.strip_prefix("ack ")?.split(' ');
         let partition = words.next()?.parse().ok()?;
-        let _sequence = words.next()?;
+        let sequence = words.next()?.parse().ok()?;
         let began = words.next()?.parse().ok()?;
         let ended = words.next()?.parse().ok()?;
         Some(Ack {
             partition,
+            sequence,
             began,
             ended,
         })

@@ -1,5 +1,5 @@
 //! The end-to-end tests of `make test`: one binary, one module per behaviour. Each test starts what it needs itself, on
-//! free ports, and depends on no other test.
+//! free ports, or joins the shared cluster. It depends on no other test.
 
 mod layering;
 mod tidy;
@@ -46,6 +46,7 @@ mod coordinators;
 mod copies;
 mod damage;
 mod durability;
+mod failover;
 mod follower_reads;
 mod full_disk;
 mod health;

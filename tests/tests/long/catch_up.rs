@@ -48,7 +48,8 @@ fn a_replica_that_missed_a_gibibyte_catches_up_while_clients_write() {
         median_of(|round| round.seconds_per_gigabyte),
         RATE_GOAL,
     );
-    Allowance::of_this_run().hold(
+    // A ratio within one run needs no allowance for a slow machine.
+    Allowance::NONE.hold(
         "catch-up: p99 of other writes, relative to before",
         median_of(|round| round.p99_ratio),
         P99_GOAL,
