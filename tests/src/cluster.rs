@@ -8,6 +8,7 @@ mod logs;
 mod metrics;
 mod restore;
 mod secured;
+mod shared;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -25,6 +26,8 @@ use crate::process::{OwnChild, ProcessId, Talking};
 use crate::rest::Rest;
 use crate::turn::Turn;
 use crate::wait::{holds, wait_for};
+
+pub use shared::SharedCluster;
 
 const START_DEADLINE: Duration = Duration::from_secs(120);
 const STOP_DEADLINE: Duration = Duration::from_secs(90);
@@ -193,12 +196,21 @@ impl Cluster {
     }
 
     fn start_in(turn: Option<Turn>, name: &str, options: Options) -> Self {
+        let mut cluster = Self::new(turn, name, options);
+        if cluster.options.service_tls {
+            cluster.issue_service_certificates();
+        }
+        cluster.launch();
+        cluster
+    }
+
+    fn new(turn: Option<Turn>, name: &str, options: Options) -> Self {
         let folder = tempfile::Builder::new()
             .prefix(&format!("chronik-test-{name}-"))
             .tempdir()
             .expect("the temporary folder is writable")
             .keep();
-        let mut cluster = Self {
+        Self {
             name: name.to_owned(),
             options,
             folder,
@@ -211,12 +223,7 @@ impl Cluster {
             login: None,
             ports: Ports::default(),
             _turn: turn,
-        };
-        if cluster.options.service_tls {
-            cluster.issue_service_certificates();
         }
-        cluster.launch();
-        cluster
     }
 
     /// Starts `chronik dev` with the cluster's folder. May be called again after `kill_9_everything` or `stop`.
@@ -225,7 +232,7 @@ impl Cluster {
         let binary = bin_dir().join("chronik");
         assert!(
             binary.is_file(),
-            "{} is missing: cargo build --release",
+            "{} is missing: cargo build -p chronik",
             binary.display()
         );
         let mut command = Command::new(binary);
@@ -477,8 +484,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        let failed = std::thread::panicking();
-        if failed {
+        if std::thread::panicking() {
             self.show_logs();
         }
         self.restarted.clear();
@@ -487,10 +493,14 @@ impl Drop for Cluster {
         for service in self.services.values() {
             service.process.signal(libc::SIGKILL);
         }
-        if !failed && std::env::var_os("CHRONIK_TEST_KEEP").is_none() {
+        if !keeps_files() {
             let _ = std::fs::remove_dir_all(&self.folder);
         }
     }
+}
+
+fn keeps_files() -> bool {
+    std::thread::panicking() || std::env::var_os("CHRONIK_TEST_KEEP").is_some()
 }
 
 impl Service {

@@ -71,7 +71,7 @@ impl Producers {
 
 #[test]
 fn librdkafka_commits_aborts_and_is_fenced() {
-    let mut cluster = Cluster::start("transactions-librdkafka");
+    let cluster = Cluster::shared("transactions-librdkafka");
     cluster.rest().create_topic("t", 2, 3, json!({}));
     let mut producers = Producers::start(&cluster);
     producers.run(&[
@@ -107,8 +107,7 @@ fn librdkafka_commits_aborts_and_is_fenced() {
     let committed = ["kept-1", "kept-2", "kept-3", "kept-4"];
     expect_committed(&cluster, "t", 0, &committed);
     producers.0.finish(DEADLINE);
-    cluster.assert_sound();
-    cluster.stop();
+    cluster.leave();
 }
 
 #[test]

@@ -122,8 +122,13 @@ fn keys_go_where_kafka_clients_send_them(cluster: &Cluster) {
 
 #[test]
 fn a_large_record_is_cut_says_so_and_can_be_downloaded() {
-    let mut cluster = Cluster::start_with("records-large", Options::smallest());
-    let topic = Records::create(&cluster, "t", 1, json!({"max.message.bytes": "20000000"}));
+    let cluster = Cluster::shared("records-large");
+    let topic = Records::create(
+        &cluster,
+        "large",
+        1,
+        json!({"max.message.bytes": "20000000"}),
+    );
     let value = "€".repeat(6_000_000) + "needle";
     topic.write(
         "none",
@@ -137,5 +142,5 @@ fn a_large_record_is_cut_says_so_and_can_be_downloaded() {
     assert!(topic.download("/0/0") == value);
     assert_eq!(topic.get("/0/1").content_type, "application/octet-stream");
     assert!(values(&topic.all(json!({"from": "oldest", "whole": true}))) == [&value, "small"]);
-    cluster.stop();
+    cluster.leave();
 }
