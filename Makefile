@@ -12,8 +12,10 @@ help: ## show this list
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1	/p' $(MAKEFILE_LIST)
 
 run: ## build, then run a whole cluster on this machine (Ctrl-C stops it)
-	cargo build --release -p chronik
-	@exec $(TARGET)/release/chronik dev $(ARGS)
+	@scripts/system-packages.sh run
+	@test -x $(TARGET)/debug/chronik || echo "The first build takes about 8 minutes on two cores."
+	cargo build -p chronik
+	@exec $(TARGET)/debug/chronik dev $(ARGS)
 
 test: ## what every change must pass
 	scripts/test.sh
@@ -52,8 +54,8 @@ test-mirror: ## the migration guide against Apache Kafka, mirrors through faults
 
 check: ## format and lints, without changing anything
 	cargo fmt --all --check
-	cargo clippy --release --workspace --all-targets -- -D warnings
-	cargo clippy --release --workspace --test it --test long -- -D warnings
+	cargo clippy --workspace --all-targets -- -D warnings
+	cargo clippy --workspace --test it --test long -- -D warnings
 	scripts/lint.sh
 	scripts/audit.sh licenses bans sources
 
@@ -102,6 +104,6 @@ console: ## format the web console and rebuild console/dist, which the program e
 
 fix: ## format, apply what the lints can mend, write generated pages
 	cargo fmt --all
-	cargo clippy --release --workspace --all-targets --fix --allow-dirty --allow-staged
-	cargo clippy --release --workspace --test it --test long --fix --allow-dirty --allow-staged
-	UPDATE_DOCS=1 cargo test --release --workspace --test manual are_listed
+	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+	cargo clippy --workspace --test it --test long --fix --allow-dirty --allow-staged
+	UPDATE_DOCS=1 cargo test --workspace --test manual are_listed

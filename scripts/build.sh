@@ -3,7 +3,7 @@
 #
 #   pgo       the default: `dist`, guided by a profile of the load in bench/train.py. Needs Go and Python 3
 #   dist      with link-time optimisation
-#   release   as `make run` does; builds soonest, and the program needs the most CPU time
+#   release   as `cargo install` does; builds soonest
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 

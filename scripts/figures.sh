@@ -10,9 +10,10 @@ set -uo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/stages.sh"
 
 stage "test tools" check scripts/install-test-tools.sh
-stage "build" check cargo build --release --locked "${product[@]}"
-stage "previous release" check scripts/build-release.sh 23a93f5
-stage "figures" cargo_tests env CHRONIK_HOLD_GOALS=true timeout -k 30 3600 \
-    cargo test --release --locked --no-fail-fast --workspace --test long -- --test-threads=1 \
+stage "optimised build" check use_optimised_build
+stage "release 0.1" check scripts/build-release.sh 23a93f5
+stage "release 0.2" check scripts/build-release.sh 2a4ab0a
+export CHRONIK_HOLD_GOALS=true
+stage "figures" cargo_tests linted 3600 test --no-fail-fast --test long -- --test-threads=1 \
     figures:: failover:: scale catch_up replication_lag compaction sites:: tier upgrade::
 summary

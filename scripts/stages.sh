@@ -6,8 +6,8 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root" || exit 1
 
 target=${CARGO_TARGET_DIR:-$root/target}
-export CHRONIK_BIN_DIR=${CHRONIK_BIN_DIR:-$target/release}
-product=(-p chronik)
+given_bin_dir=${CHRONIK_BIN_DIR:-}
+export CHRONIK_BIN_DIR=${given_bin_dir:-$target/debug}
 
 passed=0
 failed=0
@@ -63,11 +63,16 @@ cargo_tests() {
     fi
 }
 
-# linted_tests SECONDS ARGUMENT...: runs cargo test, for at most so many seconds. Clippy's lints are checked in the same
-# run, because a run of their own would compile every crate once more.
-linted_tests() {
-    RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings \
-        timeout -k 30 "$1" cargo --config scripts/tests.toml test --release --locked --workspace "${@:2}"
+# linted SECONDS build|test ARGUMENT...: runs cargo with Clippy's lints, for at most so many seconds.
+linted() {
+    RUSTC_WORKSPACE_WRAPPER=$root/scripts/compile-linted.sh CLIPPY_ARGS=-Dwarnings \
+        timeout -k 30 "$1" cargo "$2" --locked --workspace "${@:3}"
+}
+
+# Builds the optimised program, which all later stages run. For tests that measure, or that move gigabytes.
+use_optimised_build() {
+    CHRONIK_BIN_DIR=${given_bin_dir:-$target/release}
+    cargo build --release --locked -p chronik
 }
 
 summary() {

@@ -2,8 +2,8 @@
 # `make test-all`: runs `make test`, then tests that take longer or need more of the machine: traces read back from a
 # real Jaeger, the container images with the compose file, answers compared with those of a live Apache Kafka,
 # deliberately broken brokers that the consistency checker has to find, Kafka's own applications through kills, a
-# rolling restart, an upgrade from the previous release and back, the catch-up of a replica, compaction, replication
-# lag, and 10,000 partitions. Needs root for the container engine, and the git history for the previous release.
+# rolling restart, upgrades from earlier releases and back, the catch-up of a replica, compaction, replication
+# lag, and 10,000 partitions. Needs root for the container engine, and the git history for those releases.
 #
 # Long tests that hang are stopped, which counts as a failure.
 #
@@ -38,13 +38,13 @@ stage "CoreDNS" check scripts/install-test-tools.sh coredns
 stage "Jaeger" check scripts/install-test-tools.sh jaeger
 stage "schema registry" check scripts/install-test-tools.sh schemas
 stage "container engine" check scripts/install-test-tools.sh containers
-stage "previous release" check scripts/build-release.sh 23a93f5
+stage "release 0.1" check scripts/build-release.sh 23a93f5
+stage "release 0.2" check scripts/build-release.sh 2a4ab0a
+stage "optimised build" check use_optimised_build
 stage "build for packages" check scripts/build.sh
 # The broken broker is a separate binary; nothing of it is in the product.
-stage "broken broker" check cargo build --release --locked "${product[@]}" -p chronik-broker --features chronik-broker/sabotage \
+stage "broken broker" check cargo build --release --locked -p chronik -p chronik-broker --features chronik-broker/sabotage \
     --bin chronik-broker-sabotaged
-stage "long tests" cargo_tests timeout -k 30 7200 \
-    cargo test --release --locked --no-fail-fast --workspace --test long -- --test-threads=1
-stage "build of the checker" check cargo build --release --locked --workspace --bin chronik-checker
-stage "checker with security on" check timeout -k 30 3600 "$target/release/chronik-checker" --secure --minutes 2
+stage "long tests" cargo_tests linted 7200 test --no-fail-fast --test long -- --test-threads=1
+stage "checker with security on" check timeout -k 30 3600 "$target/debug/chronik-checker" --secure --minutes 2
 summary

@@ -10,9 +10,9 @@ set -uo pipefail
 
 stage "test tools" check scripts/install-test-tools.sh
 stage "MirrorMaker 2" check scripts/install-test-tools.sh apps
-stage "build of the tests" check linted_tests 3600 --no-run --test it --test long
-stage "build" check cargo build --release --locked "${product[@]}"
-stage "mirrors" cargo_tests linted_tests 1800 --no-fail-fast --test it --test long -- mirror \
+stage "build of the tests" check linted 3600 build --test it --test long
+stage "optimised build" check use_optimised_build
+stage "mirrors" cargo_tests linted 1800 test --no-fail-fast --test it --test long -- mirror \
     --test-threads="${CHRONIK_TEST_THREADS:-2}"
-stage "three sites" cargo_tests linted_tests 900 --test long -- sites:: --test-threads=1
+stage "three sites" cargo_tests linted 900 test --test long -- sites:: --test-threads=1
 summary

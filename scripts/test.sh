@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# `make test`: runs what every change must pass: formatting, lints, unit and property tests, then the end-to-end tests
-# with real clients against real clusters. No test is skipped: missing tools are installed first, and a tool that cannot
-# be installed is a failure.
+# `make test`: runs what every change must pass: formatting, lints, end-to-end tests with real clients against real
+# clusters, and unit and property tests. No test is skipped: missing tools are installed first, and a tool that cannot be
+# installed is a failure.
 #
 # Lints and tests always cover the whole workspace: for a selection of packages, cargo enables other features and builds
 # their dependencies again.
@@ -15,43 +15,56 @@ set -uo pipefail
 # shellcheck source=scripts/stages.sh
 . "$(dirname "${BASH_SOURCE[0]}")/stages.sh"
 
-# Downloads leave the processor to the build.
-tools_log=$(mktemp)
-trap 'rm -f "$tools_log"' EXIT
-scripts/install-test-tools.sh >"$tools_log" 2>&1 &
-tools=$!
-test_tools() {
-    local status=0
-    wait "$tools" || status=$?
-    cat "$tools_log"
-    return "$status"
+stage "system packages" check scripts/system-packages.sh test
+[ "$failed" -eq 0 ] || summary || exit
+
+results=$(mktemp -d)
+trap 'rm -rf "$results"' EXIT
+
+# ahead NAME COMMAND...: runs a command at the lowest priority, and keeps its output and status for `outcome`.
+ahead() {
+    (renice -n 19 -p "$BASHPID" >/dev/null && "${@:2}") >"$results/$1.log" 2>&1 && touch "$results/$1.passed"
 }
 
-# Many tests wait more than they compute, so the product is built meanwhile, at the lowest priority. That starts with the
-# first test, when cargo has released its lock. The stage "build" shows any errors.
-unit_tests() {
-    linted_tests 1800 --no-fail-fast --tests 2>&1 | {
+outcome() {
+    wait
+    cat "$results/$1.log" && [ -e "$results/$1.passed" ]
+}
+
+# Without --tests, rustdoc would read every crate for tests in its documentation. There are none
+# (tests/tests/it/tidy.rs).
+build_other_tests() { linted 3600 build --tests --examples && linted 3600 build --test long; }
+
+other_checks() {
+    ahead other-tests build_other_tests
+    ahead lints scripts/lint.sh
+    ahead lint-test scripts/lint-test.sh
+    ahead chart "${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}/chart-python/bin/python" -X utf8 \
+        tests/kubernetes/test_chart.py
+    ahead audit scripts/audit.sh licenses bans sources
+}
+
+# These tests wait much of the time, so the other checks run meanwhile. They start when cargo has released its lock.
+end_to_end_tests() {
+    linted 2400 test --no-fail-fast --test it -- --test-threads="$threads" 2>&1 | {
         sed --unbuffered '/^ *Running /q'
-        nice -n 19 cargo build --release --locked "${product[@]}" >/dev/null 2>&1 &
+        other_checks </dev/null &
         cat
         wait
     }
 }
 
+threads=${CHRONIK_TEST_THREADS:-3}
+# Downloads leave the processor to the build.
+{ scripts/install-test-tools.sh >"$results/tools.log" 2>&1 && touch "$results/tools.passed"; } &
 stage "format" check cargo fmt --all --check
-# Without --tests, rustdoc would read every crate for tests in its documentation. There are none
-# (tests/tests/it/tidy.rs).
-stage "lints, and build of unit and property tests" check linted_tests 3600 --no-run --tests --examples
-stage "unit and property tests, and build" cargo_tests unit_tests
-# After the unit tests, which leave a `chronik` of their own behind.
-stage "build" check cargo build --release --locked "${product[@]}"
-stage "lints, and build of end-to-end tests" check linted_tests 3600 --no-run --test it --test long
-stage "test tools" check test_tools
-stage "lints of other languages" check scripts/lint.sh
-stage "test of those lints" check scripts/lint-test.sh
-stage "Helm chart" check "${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}/chart-python/bin/python" -X utf8 \
-    tests/kubernetes/test_chart.py
-stage "licences and sources of dependencies" check scripts/audit.sh licenses bans sources
-stage "end-to-end tests" cargo_tests linted_tests 2400 --no-fail-fast --test it -- \
-    --test-threads="${CHRONIK_TEST_THREADS:-3}"
+stage "lints, and build of the program and the end-to-end tests" check linted 3600 build --bins --test it
+stage "test tools" check outcome tools
+stage "end-to-end tests, and the next five stages" cargo_tests end_to_end_tests
+stage "lints, and build of the other tests" check outcome other-tests
+stage "lints of other languages" check outcome lints
+stage "test of those lints" check outcome lint-test
+stage "Helm chart" check outcome chart
+stage "licences and sources of dependencies" check outcome audit
+stage "unit and property tests" cargo_tests linted 1800 test --no-fail-fast --tests -- --test-threads="$threads"
 summary

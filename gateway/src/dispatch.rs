@@ -201,12 +201,14 @@ fn encode<A: KafkaEncode + ErrorCodes>(
 ) -> Reply {
     match m::encode(api, version, correlation_id, answer) {
         Ok(response) => Reply::Send(response),
-        Err(error) => {
-            // A bug in the gateway. The client must not wait for ever.
-            error!(%error, "cannot encode a response");
-            Reply::Close("the response cannot be encoded")
-        }
+        Err(error) => unencodable(&error),
     }
+}
+
+/// A bug in the gateway. The client must not wait for ever. Outside `encode`, which is compiled for each API.
+fn unencodable(error: &dyn std::fmt::Display) -> Reply {
+    error!(%error, "cannot encode a response");
+    Reply::Close("the response cannot be encoded")
 }
 
 /// Refuses a version that is not supported, in the format of the nearest one that is. A response without

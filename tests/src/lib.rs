@@ -57,7 +57,7 @@ pub fn project_root() -> PathBuf {
 pub fn bin_dir() -> PathBuf {
     match std::env::var_os("CHRONIK_BIN_DIR") {
         Some(folder) => PathBuf::from(folder),
-        None => project_root().join("target/release"),
+        None => project_root().join("target/debug"),
     }
 }
 

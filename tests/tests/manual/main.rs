@@ -46,7 +46,7 @@ fn check_generated(page: &str, text: &str) {
     assert!(
         written == text,
         "docs/{page} is not what the code says. To write it: \
-         UPDATE_DOCS=1 cargo test --release --workspace --test manual are_listed{}",
+         UPDATE_DOCS=1 cargo test --workspace --test manual are_listed{}",
         first_difference().collect::<String>()
     );
 }

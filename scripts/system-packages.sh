@@ -1,0 +1,47 @@
+#!/usr/bin/env bash
+# Checks for the system's programs that `make run` or `make test` needs. Root installs the missing ones. Any other user
+# gets the one command that does so, before anything is built.
+#
+#   scripts/system-packages.sh run|test
+set -euo pipefail
+
+missing=()
+# need COMMAND DEBIAN-PACKAGE
+need() { command -v "$1" >/dev/null || missing+=("$2"); }
+
+command -v cargo >/dev/null || {
+    echo "cargo is missing: install rustup, which needs no root" >&2
+    exit 1
+}
+need cc build-essential
+if [ "${1:?usage: $0 run|test}" = test ]; then
+    need curl curl
+    need git git
+    need go golang-go
+    need javac default-jdk-headless
+    need kcat kcat
+    need mvn maven
+    need node nodejs
+    need npm npm
+    need openssl openssl
+    [ -n "${CHRONIK_CHROMIUM:-}" ] || need chromium chromium
+    python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
+    # Any user can unpack Prometheus from its package, once apt has its lists.
+    [ "$(id -u)" = 0 ] || [ -x "${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}/prometheus/promtool" ] ||
+        apt-cache show prometheus >/dev/null 2>&1 || need promtool prometheus
+fi
+[ "${#missing[@]}" -gt 0 ] || exit 0
+
+install="apt-get install --yes --no-install-recommends ${missing[*]}"
+if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
+    echo "installing ${missing[*]}" >&2
+    apt-get update -qq || echo "apt-get update failed, continuing with the existing package lists" >&2
+    DEBIAN_FRONTEND=noninteractive exec $install -qq >/dev/null
+fi
+cat >&2 <<END
+make $1 needs programs that only root can install. On Debian and Ubuntu, run this, and then make $1 again:
+
+    sudo sh -c 'apt-get update && $install'
+
+END
+exit 1
