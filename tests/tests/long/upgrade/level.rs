@@ -5,16 +5,8 @@ use chronik_tests::wait::{holds, wait_quietly_for};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::Release::{Current, Previous};
+use super::Release::{Current, V0_1};
 use super::{DEADLINE, DOWN, Upgrade};
-
-const PREVIOUS_VERSION: &str = "0.1.0";
-const TOO_OLD: &str = "supports only level 1";
-/// What the previous release logs when it exits on a finalized folder. A gateway has no data to protect.
-const EXITS: [(&str, &str); 2] = [
-    ("controller", "unreadable resource"),
-    ("broker", "cannot read the cluster id"),
-];
 
 impl Upgrade {
     /// `last` is the only service that runs the previous release.
@@ -28,13 +20,14 @@ impl Upgrade {
             let status = operator.chronik("cluster upgrade status");
             let is_right = |member: &Value| {
                 if member["role"] == role && member["id"] == id {
-                    member["version"] == PREVIOUS_VERSION
+                    member["version"] == self.previous.version()
                 } else {
                     is_current(member)
                 }
             };
-            // A controller of the previous release drops the versions from the heartbeats that it forwards.
-            let is_shown = |member: &&Value| role != "controller" || member["role"] == role;
+            // A controller of 0.1 drops the versions from the heartbeats that it forwards.
+            let shows_all = self.previous != V0_1 || role != "controller";
+            let is_shown = |member: &&Value| shows_all || member["role"] == role;
             holds(
                 members(&status).iter().filter(is_shown).all(is_right),
                 &status,
@@ -43,10 +36,13 @@ impl Upgrade {
         });
         assert_eq!(
             status["blockers"][0],
-            format!("{role} {id} {TOO_OLD}: upgrade it")
+            format!("{role} {id} {}: upgrade it", self.too_old())
         );
-        operator.assert_fails("cluster upgrade finalize", TOO_OLD);
-        assert_eq!(operator.chronik("cluster upgrade status")["level"], 1);
+        operator.assert_fails("cluster upgrade finalize", &self.too_old());
+        assert_eq!(
+            operator.chronik("cluster upgrade status")["level"],
+            self.previous.level()
+        );
     }
 
     pub(super) fn finalize(&mut self) {
@@ -63,9 +59,12 @@ impl Upgrade {
             let are_all = current.count() == self.fleet.names("").len();
             holds(are_all && status["blockers"] == json!([]), status)
         });
-        assert!(recovery_names_the_command());
+        assert_eq!(recovery_names_the_command(), self.previous == V0_1);
         self.workload.note("finalize");
-        assert_eq!(operator.chronik("cluster upgrade finalize")["level"], 2);
+        assert_eq!(
+            operator.chronik("cluster upgrade finalize")["level"],
+            Current.level()
+        );
         self.wait_until_served();
         self.workload.note("finalize");
         assert!(!recovery_names_the_command());
@@ -76,8 +75,8 @@ impl Upgrade {
         for role in self.roles {
             let name = self.shuffled(role).remove(0);
             self.stop(&name);
-            self.fleet.install(&name, &Previous.binary());
-            if let Some((_, reason)) = EXITS.iter().find(|(exiting, _)| *exiting == role) {
+            self.fleet.install(&name, &self.previous.binary());
+            if let Some(reason) = self.previous.exit_reason(role) {
                 let refusal = self.fleet.refusal_to_start(&name);
                 assert!(
                     matches!(&refusal, Ok(Some(log)) if log.contains(reason)),
@@ -88,12 +87,16 @@ impl Upgrade {
                 self.fleet.start_service(&name);
                 wait_quietly_for("the registration to be refused", DEADLINE, || {
                     let log = self.fleet.log(&name).split_off(logged);
-                    holds(log.contains(TOO_OLD), log)
+                    holds(log.contains(&self.too_old()), log)
                 });
                 self.fleet.kill(DOWN, std::slice::from_ref(&name));
             }
             self.start_as(Current, &[name]);
         }
+    }
+
+    fn too_old(&self) -> String {
+        format!("supports only level {}", self.previous.level())
     }
 }
 
@@ -102,5 +105,5 @@ fn members(status: &Value) -> &[Value] {
 }
 
 fn is_current(member: &Value) -> bool {
-    member["version"] == env!("CARGO_PKG_VERSION") && member["commit"].is_string()
+    member["version"] == Current.version() && member["commit"].is_string()
 }

@@ -4,7 +4,7 @@
 
 use chronik_tests::checker::fleet::Fleet;
 use chronik_tests::kcat::Kcat;
-use chronik_tests::rest::Rest;
+use chronik_tests::rest::{Partition, Rest};
 use chronik_tests::wait::{holds, wait_for, wait_quietly_for};
 use reqwest::Method;
 use serde_json::json;
@@ -69,22 +69,29 @@ impl Upgrade {
         self.crash_into(release, std::slice::from_ref(&name));
         let logged = self.fleet.log(&name).len();
         replicas[0] = receiver;
-        let body = json!({"partitions": [{"topic": TOPIC, "partition": 0, "replicas": replicas}]});
-        let answer = rest.ask(Method::POST, "/v1/reassignments", Some(&body));
-        assert_eq!(answer.expect("a controller answers").status, 200);
-        wait_quietly_for("the new replica to lead", DEADLINE, || {
-            let now = rest.partition(TOPIC, 0)?;
-            holds(
-                now.replicas == replicas && now.leader == Some(receiver),
-                format!("{now:?}"),
-            )
-        });
+        self.reassign(TOPIC, &replicas);
         let log = self.fleet.log(&name).split_off(logged);
         assert!(log.contains("replica installed a copy"), "{name}: {log}");
         assert!(
             topic(&self.fleet).read("") == records(),
             "{name} serves other records"
         );
+    }
+
+    /// Gives partition 0 these replicas, and waits until the first of them leads.
+    pub(super) fn reassign(&self, topic: &str, replicas: &[i64]) -> Partition {
+        let rest = self.fleet.rest();
+        let body = json!({"partitions": [{"topic": topic, "partition": 0, "replicas": replicas}]});
+        let answer = rest.ask(Method::POST, "/v1/reassignments", Some(&body));
+        assert_eq!(answer.expect("a controller answers").status, 200);
+        wait_quietly_for("the first replica to lead", DEADLINE, || {
+            let now = rest.partition(topic, 0)?;
+            holds(
+                now.replicas == replicas && now.leader == Some(replicas[0]),
+                format!("{now:?}"),
+            )
+            .map(|()| now)
+        })
     }
 
     fn log_index(&self, controller: &str, position: &str) -> u64 {

@@ -1,45 +1,42 @@
-//! From the previous release to this build and back, under the load and the judge of the consistency checker.
+//! From each earlier release to this build and back, under the load and the judge of the consistency checker.
 //! `CHRONIK_CHECKER_SEED` repeats the order of the services.
 
+mod hand_over;
 mod level;
 mod mixed;
 mod old_gateway;
 mod phase;
+mod release;
 mod wal_folder;
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_fuzz::Random;
 use chronik_tests::agreement::mixed_controllers_agree;
-use chronik_tests::bin_dir;
 use chronik_tests::checker::fleet::{Fleet, Shape};
 use chronik_tests::checker::judge::judge;
 use chronik_tests::checker::run::{create_topics, seed_from_environment};
 use chronik_tests::checker::workload::{Load, Workload};
+use chronik_tests::cluster::ONLY_HEALING;
 use chronik_tests::figures::report;
-use chronik_tests::tools::cache_dir;
 use chronik_tests::turn::Turn;
 use chronik_tests::wait::{holds, wait_quietly_for};
 use serde_json::json;
 
-use self::Release::{Current, Previous};
 use self::phase::Phase;
+use self::release::Release::{self, Current, V0_1, V0_2};
 
-/// `scripts/build-release.sh` builds it.
-const PREVIOUS_COMMIT: &str = "23a93f5";
 const DEADLINE: Duration = Duration::from_secs(90);
 /// The number of the one fault by which this test keeps services down.
 const DOWN: usize = 0;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Release {
-    Previous,
-    Current,
-}
-
 /// The cluster and its clients.
 struct Upgrade {
+    /// The release that has founded the cluster.
+    previous: Release,
+    /// What each service runs now.
+    releases: BTreeMap<String, Release>,
     fleet: Fleet,
     workload: Workload,
     random: Random,
@@ -48,44 +45,36 @@ struct Upgrade {
 }
 
 #[test]
-fn a_cluster_goes_up_and_back_under_load_until_it_is_finalized() {
+fn a_cluster_of_0_2_goes_up_and_back_under_load_until_it_is_finalized() {
     let _turn = Turn::alone();
-    let mut upgrade = Upgrade::start(seed_from_environment());
-    upgrade.roll("up", Current);
-    upgrade.roll("back", Previous);
-    for release in [Current, Previous] {
-        upgrade.send_snapshot_to(release);
-        upgrade.copy_segments_to(release);
-        upgrade.crash_into(release, &upgrade.fleet.names(""));
-    }
-    upgrade.roll("up again", Current);
-    upgrade.finalize();
-    upgrade.assert_previous_release_is_refused();
+    let mut upgrade = Upgrade::start(V0_2, seed_from_environment());
+    upgrade.hand_over_and_move("mixed");
+    upgrade.go_up_and_back_until_finalized();
+    upgrade.judge(&["mixed", "up", "back", "up again", "finalize"]);
+}
+
+#[test]
+fn a_cluster_of_0_1_goes_up_and_back_under_load_until_it_is_finalized() {
+    let _turn = Turn::alone();
+    let mut upgrade = Upgrade::start(V0_1, seed_from_environment());
+    upgrade.go_up_and_back_until_finalized();
     upgrade.judge(&["up", "back", "up again", "finalize"]);
 }
 
-impl Release {
-    fn binary(self) -> PathBuf {
-        match self {
-            Previous => cache_dir().join(format!("releases/{PREVIOUS_COMMIT}/chronik")),
-            Current => bin_dir().join("chronik"),
-        }
-    }
-}
-
 impl Upgrade {
-    fn start(seed: u64) -> Self {
-        let binary = Previous.binary();
-        assert!(
-            binary.is_file(),
-            "run scripts/build-release.sh {PREVIOUS_COMMIT}"
-        );
+    fn start(previous: Release, seed: u64) -> Self {
+        let binary = previous.binary();
         let folder = tempfile::TempDir::with_prefix("chronik-test-upgrade-");
         let folder = folder.expect("the temporary folder is writable").keep();
         eprintln!("seed {seed}, files in {}", folder.display());
+        let mut controller_environment = mixed::short_raft_log();
+        // The balancer would undo this test's moves. 0.1 does not have the setting.
+        if previous != V0_1 {
+            controller_environment.push((ONLY_HEALING.0.to_owned(), ONLY_HEALING.1.to_owned()));
+        }
         let shape = Shape {
             binary,
-            controller_environment: mixed::short_raft_log(),
+            controller_environment,
             ..Shape::default()
         };
         let fleet = Fleet::start(&folder, &shape);
@@ -106,7 +95,10 @@ impl Upgrade {
         let workload = Workload::start(&fleet, &load);
         let (mut random, mut roles) = (Random(seed), ["controller", "broker", "gateway"]);
         shuffle(&mut random, &mut roles);
+        let names = fleet.names("").into_iter();
         let mut upgrade = Self {
+            previous,
+            releases: names.map(|name| (name, previous)).collect(),
             fleet,
             workload,
             random,
@@ -114,6 +106,19 @@ impl Upgrade {
         };
         upgrade.wait_until_served();
         upgrade
+    }
+
+    fn go_up_and_back_until_finalized(&mut self) {
+        self.roll("up", Current);
+        self.roll("back", self.previous);
+        for release in [Current, self.previous] {
+            self.send_snapshot_to(release);
+            self.copy_segments_to(release);
+            self.crash_into(release, &self.fleet.names(""));
+        }
+        self.roll("up again", Current);
+        self.finalize();
+        self.assert_previous_release_is_refused();
     }
 
     /// Stops one service after the other with SIGTERM, and starts it as `release`. Another role begins each time.
@@ -126,11 +131,15 @@ impl Upgrade {
             if release == Current && Some(name) == order.last() {
                 self.assert_blocked_by(name);
             }
-            self.stop(name);
-            self.start_as(release, std::slice::from_ref(name));
+            self.restart_as(release, name);
         }
         self.workload.note(phase);
         self.assert_controllers_agree();
+    }
+
+    fn restart_as(&mut self, release: Release, name: &str) {
+        self.stop(name);
+        self.start_as(release, &[name.to_owned()]);
     }
 
     fn stop(&mut self, name: &str) {
@@ -150,6 +159,7 @@ impl Upgrade {
             .note(&format!("{names:?} start as {release:?}"));
         for name in names {
             self.fleet.install(name, &release.binary());
+            self.releases.insert(name.clone(), release);
         }
         self.fleet.lift(DOWN);
         self.fleet.settle();
@@ -197,7 +207,10 @@ impl Upgrade {
         let (crashes, folder) = (self.fleet.crashes(), self.fleet.folder().to_owned());
         drop(self.fleet);
         let verdict = judge(&history);
-        report(&format!("upgrade: {verdict}"));
+        report(&format!(
+            "upgrade from {}: {verdict}",
+            self.previous.version()
+        ));
         let phases: Vec<Phase> = orderly_phases
             .iter()
             .map(|name| Phase::of(&history, name))

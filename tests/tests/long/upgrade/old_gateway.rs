@@ -1,4 +1,4 @@
-//! A gateway of the previous release enforces nothing, so the brokers have to shut it out.
+//! A gateway of release 0.1 enforces nothing, so the brokers have to shut it out.
 
 use std::fs;
 use std::process::Command;
@@ -12,7 +12,7 @@ use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
 use super::DEADLINE;
-use super::Release::Previous;
+use super::Release::V0_1;
 
 #[test]
 fn an_old_gateway_with_a_saved_image_reaches_no_secured_broker() {
@@ -42,7 +42,7 @@ fn an_old_gateway_with_a_saved_image_reaches_no_secured_broker() {
     fs::write(folder.join("cluster-image"), image).unwrap();
     fs::write(folder.join("gateway.toml"), config).unwrap();
     let _old = OwnChild::spawn(
-        Command::new(Previous.binary())
+        Command::new(V0_1.binary())
             .args(["gateway", "--config", "gateway.toml"])
             .stderr(fs::File::create(folder.join("gateway.log")).unwrap())
             .current_dir(folder),

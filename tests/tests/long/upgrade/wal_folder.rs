@@ -1,4 +1,4 @@
-//! A broker's WAL moves to a folder of its own, which vanishes, and back. The previous release must not start between.
+//! A broker's WAL moves to a folder of its own, which vanishes, and back. Release 0.1 must not start between.
 
 use std::fs;
 use std::process::Command;
@@ -76,7 +76,7 @@ fn the_wal_moves_out_and_back_and_no_release_starts_without_it() {
     assert_refuses(Release::Current, &cluster, "mount its disk");
     fs::rename(&away, &wal).unwrap();
     assert_refuses(
-        Release::Previous,
+        Release::V0_1,
         &cluster,
         ".wal is corrupt at byte 0: the file is missing",
     );

@@ -1,0 +1,53 @@
+//! The programs that take part in an upgrade, and how they differ.
+
+use std::path::PathBuf;
+
+use chronik_tests::bin_dir;
+use chronik_tests::tools::cache_dir;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Release {
+    V0_1,
+    V0_2,
+    Current,
+}
+
+impl Release {
+    pub fn binary(self) -> PathBuf {
+        let commit = match self {
+            Self::V0_1 => "23a93f5",
+            Self::V0_2 => "2a4ab0a",
+            Self::Current => return bin_dir().join("chronik"),
+        };
+        let binary = cache_dir().join(format!("releases/{commit}/chronik"));
+        assert!(binary.is_file(), "run scripts/build-release.sh {commit}");
+        binary
+    }
+
+    pub fn version(self) -> &'static str {
+        match self {
+            Self::V0_1 => "0.1.0",
+            Self::V0_2 => "0.2.0",
+            Self::Current => env!("CARGO_PKG_VERSION"),
+        }
+    }
+
+    /// The highest cluster level that it supports.
+    pub fn level(self) -> u32 {
+        match self {
+            Self::V0_1 => 1,
+            Self::V0_2 => 2,
+            Self::Current => 3,
+        }
+    }
+
+    /// What it logs when it exits on a folder of a higher level. A gateway has no data to protect, and keeps running.
+    pub fn exit_reason(self, role: &str) -> Option<&'static str> {
+        match (self, role) {
+            (_, "gateway") => None,
+            (Self::V0_1, "controller") => Some("unreadable resource"),
+            (Self::V0_1, _) => Some("cannot read the cluster id"),
+            _ => Some("needs a later release"),
+        }
+    }
+}
