@@ -189,7 +189,15 @@ impl Tiered {
         self.wait_until_only_in_bucket(topic, end);
         assert_eq!(read(&self.cluster, topic), Vec::from_iter(0..end));
         wait_for("the remains of uploads to be deleted", DEADLINE, || {
-            let checked = self.operator().chronik(&format!("tier check {topic}"));
+            let check = self
+                .operator()
+                .run(&format!("tier check {topic} --output json"));
+            // After a restart, the leadership may be on its way back to the preferred replica.
+            holds(
+                !check.stdout.contains("its leader does not answer"),
+                &check.stdout,
+            )?;
+            let checked: Value = check.output_of_success("tier check").parse().expect("JSON");
             holds(checked["orphan_count"] == 0, checked)?;
             let unfinished = self.s3.unfinished();
             holds(unfinished.is_empty(), unfinished.join(", "))

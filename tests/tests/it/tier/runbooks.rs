@@ -159,7 +159,10 @@ fn a_drill_leaves_production_whole_and_taken_topics_come_back() {
     std::thread::scope(|scope| {
         let refused = scope.spawn(|| operator.assert_fails("tier restore", "is still running"));
         wait_for("the refusal", DEADLINE, || {
-            tiered.kcat("spare").write("-p 0", "more\n");
+            // To two manifests: one upload that stalls for some seconds would leave no sign of life.
+            for topic in ["orders", "spare"] {
+                tiered.kcat(topic).write("-p 0", "more\n");
+            }
             holds(refused.is_finished(), "the restore waits")
         });
     });
