@@ -53,11 +53,18 @@ pub fn project_root() -> PathBuf {
         .to_owned()
 }
 
-/// Folder of the program under test, which `scripts/test.sh` builds.
+/// Folder of the program under test. By default, it has the build profile of the tests.
 pub fn bin_dir() -> PathBuf {
     match std::env::var_os("CHRONIK_BIN_DIR") {
         Some(folder) => PathBuf::from(folder),
-        None => project_root().join("target/debug"),
+        None => {
+            let mut folder = std::env::current_exe().expect("a process knows its program");
+            folder.pop();
+            if folder.ends_with("deps") {
+                folder.pop();
+            }
+            folder
+        }
     }
 }
 
