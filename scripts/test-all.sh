@@ -43,8 +43,8 @@ stage "release 0.2" check scripts/build-release.sh 2a4ab0a
 stage "optimised build" check use_optimised_build
 stage "build for packages" check scripts/build.sh
 # The broken broker is a separate binary; nothing of it is in the product.
-stage "broken broker" check cargo build --release --locked -p chronik -p chronik-broker --features chronik-broker/sabotage \
-    --bin chronik-broker-sabotaged
+stage "broken broker" check cargo build --release --locked -p chronik -p chronik-broker \
+    --features chronik-broker/sabotage --bin chronik-broker-sabotaged
 stage "long tests" cargo_tests linted 7200 test --no-fail-fast --test long -- --test-threads=1
 stage "checker with security on" check timeout -k 30 3600 "$target/debug/chronik-checker" --secure --minutes 2
 summary

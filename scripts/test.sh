@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # `make test`: runs what every change must pass: formatting, lints, end-to-end tests with real clients against real
-# clusters, and unit and property tests. No test is skipped: missing tools are installed first, and a tool that cannot be
-# installed is a failure.
+# clusters, and unit and property tests. No test is skipped: missing tools are installed first, and a tool that cannot
+# be installed is a failure.
 #
 # Lints and tests always cover the whole workspace: for a selection of packages, cargo enables other features and builds
 # their dependencies again.
