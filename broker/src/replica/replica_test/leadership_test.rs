@@ -107,6 +107,14 @@ async fn answers_to_earlier_appends_do_not_confirm_a_leader() {
     let confirmed = async || leader.leads_still(epoch).await.then_some(());
     crate::testing::wait::wait_for("the leader is confirmed", confirmed).await;
     assert!(!leader.leads_still(LeaderEpoch(epoch.0 + 1)).await);
+    // A follower gets no record while the answer to its blank entry is delayed.
+    crate::testing::wait::until("both followers have answered", || {
+        leader.progress().is_some_and(|progress| {
+            let mut followers = progress.followers.iter();
+            followers.all(|follower| follower.matched == progress.last_index)
+        })
+    })
+    .await;
     let delayed = cluster.router.append_answers().write_owned().await;
     let question = async {
         let has_record = |n| cluster.replica(n).log().log_end_offset().0 == 1;
