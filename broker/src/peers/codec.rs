@@ -163,11 +163,8 @@ fn entry_to_wire(entry: Entry) -> v1::RaftEntry {
     }
 }
 
-/// `frame_size` is the size of the frame that contained the message. A much smaller payload is copied, so that a cached
-/// entry does not keep the whole frame in memory.
 pub fn append_from_wire(
     wire: v1::AppendEntries,
-    frame_size: usize,
 ) -> Result<AppendEntriesRequest<TypeConfig>, InvalidPeerMessage> {
     let prev_log_id = wire.prev_log_id.map(log_id_from_wire);
     let mut previous = prev_log_id.as_ref().map(|id| id.index);
@@ -182,7 +179,7 @@ pub fn append_from_wire(
             }
             _ => previous = Some(entry.index),
         }
-        entries.push(entry_from_wire(entry, frame_size)?);
+        entries.push(entry_from_wire(entry)?);
     }
     Ok(AppendEntriesRequest {
         vote: vote_from_wire(wire.vote)?,
@@ -192,12 +189,12 @@ pub fn append_from_wire(
     })
 }
 
-fn entry_from_wire(wire: v1::RaftEntry, frame_size: usize) -> Result<Entry, InvalidPeerMessage> {
+fn entry_from_wire(wire: v1::RaftEntry) -> Result<Entry, InvalidPeerMessage> {
     let payload = match wire.payload {
         None => EntryPayload::Blank,
         Some(v1::raft_entry::Payload::Batches(bytes)) => {
             let trace = TraceContext::parse(&wire.traceparent);
-            let batches = Batches::stamped(unpinned(bytes, frame_size), trace);
+            let batches = Batches::stamped(unpinned(bytes), trace);
             EntryPayload::Normal(EntryData::Batches(batches))
         }
         Some(v1::raft_entry::Payload::Control(bytes)) => {
@@ -213,8 +210,10 @@ fn entry_from_wire(wire: v1::RaftEntry, frame_size: usize) -> Result<Entry, Inva
     })
 }
 
-fn unpinned(bytes: Bytes, frame_size: usize) -> Bytes {
-    if bytes.len() < chronik_proto::SPLICED_BYTES_MIN.min(frame_size / 4) {
+/// A small payload is a slice of a receive buffer, which the log would keep alive and not count. A large one arrives in
+/// frames of its own.
+fn unpinned(bytes: Bytes) -> Bytes {
+    if bytes.len() < chronik_proto::SPLICED_BYTES_MIN {
         Bytes::copy_from_slice(&bytes)
     } else {
         bytes
@@ -442,12 +441,33 @@ mod tests {
         assert!(size > 11);
         let wire = v1::AppendEntries::decode(&wire.encode_to_vec()[..]).unwrap();
         assert_eq!(wire.session_id, 9);
-        let back = append_from_wire(wire, 1 << 20).unwrap();
+        let back = append_from_wire(wire).unwrap();
         assert_eq!(back.to_string(), request.to_string());
         let EntryPayload::Normal(EntryData::Batches(batches)) = &back.entries[2].payload else {
             panic!()
         };
         assert_eq!(&batches.bytes[..], b"batch bytes");
+    }
+
+    #[test]
+    fn a_small_entry_that_travels_alone_does_not_keep_its_receive_buffer() {
+        let keeps_buffer = |size_bytes| {
+            let batches = Batches::stamped(vec![0; size_bytes].into(), None);
+            let request = AppendEntriesRequest::<TypeConfig> {
+                vote: vote(),
+                prev_log_id: None,
+                entries: vec![Entry {
+                    log_id: log_id(3, 0),
+                    payload: EntryPayload::Normal(EntryData::Batches(batches)),
+                }],
+                leader_commit: None,
+            };
+            let buffer = Bytes::from(append_to_wire(9, request).0.encode_to_vec());
+            let wire = v1::AppendEntries::decode(buffer.clone()).unwrap();
+            let _received = append_from_wire(wire).unwrap();
+            !buffer.is_unique()
+        };
+        assert_eq!([90, 60_000, 70_000].map(keeps_buffer), [false, false, true]);
     }
 
     #[test]
@@ -461,7 +481,7 @@ mod tests {
             leader_commit: None,
         };
         let (wire, _) = append_to_wire(1, request);
-        let error = append_from_wire(wire, 0).unwrap_err();
+        let error = append_from_wire(wire).unwrap_err();
         assert_eq!(
             error,
             InvalidPeerMessage::Gap {
@@ -520,7 +540,7 @@ mod tests {
 
     #[test]
     fn incomplete_messages_are_rejected() {
-        assert!(append_from_wire(v1::AppendEntries::default(), 0).is_err());
+        assert!(append_from_wire(v1::AppendEntries::default()).is_err());
         assert!(route(Some(v1::RaftRoute::default())).is_err());
         assert!(outcome_from_wire(None).is_err());
         assert!(snapshot_from_wire(v1::RaftSnapshotRequest::default()).is_err());

@@ -226,13 +226,8 @@ impl ReplicationSession {
 impl Drop for ReplicationSession {
     fn drop(&mut self) {
         self.connection.waiting.lock().sessions.remove(&self.id);
-        let close = v1::AppendSessionClose {
-            session_id: self.id,
-        };
         // If the connection is closing, the peer's side of the session ends with it.
-        let _ = self
-            .connection
-            .send(self.group, Message::SessionClose(close), 0);
+        let _ = self.connection.queue.close_session(self.group, self.id);
     }
 }
 

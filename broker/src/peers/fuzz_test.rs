@@ -121,11 +121,11 @@ fn read_frame(input: &[u8]) {
         match message.message {
             Some(Message::AppendPiece(piece)) => {
                 if let Ok(Some(append)) = joiner.add(&piece) {
-                    let _ = append_from_wire(append, input.len());
+                    let _ = append_from_wire(append);
                 }
             }
             Some(Message::Append(append)) => {
-                let _ = append_from_wire(append, input.len());
+                let _ = append_from_wire(append);
             }
             Some(Message::AppendAnswer(answer)) => {
                 let _ = outcome_from_wire(answer.outcome);

@@ -79,6 +79,16 @@ impl FrameQueue {
         })
     }
 
+    /// Queues the end of a session. Its unsent appends are dropped, because the link's budget no longer counts them.
+    pub fn close_session(&self, group: RaftGroupId, session_id: u64) -> Result<(), Closed> {
+        self.change(|lanes| {
+            lanes.was_used = true;
+            lanes.sessions.drop_appends(group, session_id);
+            let close = Message::SessionClose(v1::AppendSessionClose { session_id });
+            lanes.sessions.push(group, close, 0);
+        })
+    }
+
     /// From now on, the messages of sessions keep within `window`, in pieces if need be.
     pub fn limit(&self, mut window: WindowShare, appends_split: Counter, now: Instant) {
         // A closed queue sends nothing anyway.

@@ -14,7 +14,6 @@ use chronik_proto::v1::peers_server::Peers as PeersApi;
 use chronik_types::id::BrokerId;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, FuturesUnordered, StreamExt};
-use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tokio_stream::wrappers::ReceiverStream;
@@ -102,7 +101,6 @@ async fn serve(peers: Peers, mut inbound: Frames, queue: Arc<FrameQueue>) {
                     }
                 };
                 silence.frame_arrived(Instant::now());
-                let frame_size = frame.encoded_len();
                 for message in frame.messages {
                     let Some(message) = message.message else { continue };
                     match &mut inbound_peer {
@@ -110,7 +108,7 @@ async fn serve(peers: Peers, mut inbound: Frames, queue: Arc<FrameQueue>) {
                             Some(peer) => inbound_peer = Some(peer),
                             None => return,
                         },
-                        Some(peer) => if let Err(error) = peer.receive(message, frame_size, &mut requests) {
+                        Some(peer) => if let Err(error) = peer.receive(message, &mut requests) {
                             warn!(peer = peer.broker.0, %error, "peer stream closed: invalid message");
                             return;
                         },
@@ -211,7 +209,6 @@ impl InboundPeer {
     fn receive(
         &mut self,
         message: Message,
-        frame_size: usize,
         requests: &mut FuturesUnordered<BoxFuture<'static, v1::PeerAnswer>>,
     ) -> Result<(), InvalidPeerMessage> {
         match message {
@@ -227,10 +224,10 @@ impl InboundPeer {
                 let _ = self.queue.push_control(Message::Pong(pong));
             }
             Message::SessionOpen(open) => self.open_session(open),
-            Message::Append(append) => self.append(append, frame_size),
+            Message::Append(append) => self.append(append),
             Message::AppendPiece(piece) => {
                 if let Some(append) = self.pieces.add(&piece)? {
-                    self.append(append, piece.total_bytes as usize);
+                    self.append(append);
                 }
             }
             Message::Receipt(_) => {
@@ -277,9 +274,9 @@ impl InboundPeer {
         self.peers.tasks().spawn(answers.run(id, receiver));
     }
 
-    fn append(&mut self, append: v1::AppendEntries, frame_size: usize) {
+    fn append(&mut self, append: v1::AppendEntries) {
         let id = append.session_id;
-        let request = match codec::append_from_wire(append, frame_size) {
+        let request = match codec::append_from_wire(append) {
             Ok(request) => request,
             Err(error) => return self.session_invalid(id, &error),
         };

@@ -83,6 +83,23 @@ impl Turns {
         }
     }
 
+    /// Drops the unsent appends of a session. One that is partly sent, or small and next in turn, is left.
+    pub fn drop_appends(&mut self, group: RaftGroupId, session_id: u64) {
+        let Some(later) = self.later.get_mut(&group) else {
+            return;
+        };
+        let is_dropped = |queued: &Queued| matches!(&queued.message, Message::Append(append) if append.session_id == session_id);
+        self.count -= later.len();
+        later.retain(|queued| !is_dropped(queued));
+        self.count += later.len();
+        for class in [SizeClass::Medium, SizeClass::Large] {
+            if let Some(at) = self.line(class).iter().position(is_dropped) {
+                self.line(class).remove(at);
+                return self.end_turn(group);
+            }
+        }
+    }
+
     /// Passes the messages for one frame to `add`, and returns their size.
     pub fn take(&mut self, room: Room, add: &mut impl FnMut(Message)) -> usize {
         let share_bytes = match room {

@@ -55,6 +55,25 @@ async fn control_and_small_messages_go_first_and_groups_take_turns_in_their_own_
     assert_eq!(next(&mut stream).await, [numbered(12), numbered(13)]);
 }
 
+#[tokio::test]
+async fn a_session_that_ends_leaves_no_appends_in_the_queue() {
+    let append = |session_id| {
+        Message::Append(v1::AppendEntries {
+            session_id,
+            ..v1::AppendEntries::default()
+        })
+    };
+    let (queue, mut stream) = FrameQueue::new();
+    for (id, size) in [(11, 100_000), (11, 10), (21, 100_000), (11, 100_000)] {
+        queue
+            .push_in_turn(RaftGroupId(id / 10), append(id), size)
+            .unwrap();
+    }
+    queue.close_session(RaftGroupId(1), 11).unwrap();
+    assert_eq!(next(&mut stream).await, [numbered(11), append(21)]);
+    assert_eq!(queue.lanes.lock().count(), 0);
+}
+
 #[test]
 fn pushes_fail_once_the_stream_is_gone() {
     let (queue, stream) = FrameQueue::new();

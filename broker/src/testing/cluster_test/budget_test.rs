@@ -16,7 +16,7 @@ use crate::testing::wait::until;
 
 const REQUESTS: u64 = 50;
 const LEADER_BUDGET: f64 = 84.0;
-const FOLLOWER_BUDGET: f64 = 22.0;
+const FOLLOWER_BUDGET: f64 = 25.0;
 const PARTITIONS: u64 = 30;
 const REPLICA_BUDGET_KIB: f64 = 145.0;
 
