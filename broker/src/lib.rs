@@ -14,7 +14,6 @@ pub mod fetch_memory;
 mod folder_owner;
 pub mod folder_watch;
 pub mod memory;
-pub mod memory_watch;
 pub mod replica;
 pub mod replicas;
 pub mod resting;

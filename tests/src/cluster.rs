@@ -53,6 +53,9 @@ pub const EAGER_BALANCER: [(&str, &str); 7] = [
 /// The brokers of the default cluster.
 pub const BROKERS: [&str; 3] = ["broker-1", "broker-2", "broker-3"];
 
+pub const LEAST_BUDGETS_MIB: [(&str, u32); 3] =
+    [("broker", 192), ("gateway", 128), ("controller", 96)];
+
 /// What to start. The default is what `make run` starts.
 #[derive(Debug, Clone)]
 pub struct Options {
@@ -116,6 +119,14 @@ impl Options {
             service_tls: true,
             ..self
         }
+    }
+
+    pub fn with_least_budgets(mut self) -> Self {
+        for (service, mib) in LEAST_BUDGETS_MIB {
+            let name = format!("CHRONIK_{}_MEMORY_BUDGET_BYTES", service.to_uppercase());
+            self = self.with_setting(&name, mib << 20);
+        }
+        self
     }
 
     /// Adds a variable to `environment`.

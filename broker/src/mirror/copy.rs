@@ -18,8 +18,8 @@ use super::partition::Led;
 use super::source::Source;
 use crate::blocking;
 use crate::replica::{
-    AppendError, MirrorEntry, MirrorFailure, MirrorPhase, MirroredBatches, SourceEpochs, filler,
-    memory_to_decode,
+    AppendError, ENTRY_SIZE_MAX, MirrorEntry, MirrorFailure, MirrorPhase, MirroredBatches,
+    SourceEpochs, filler, memory_to_decode,
 };
 
 /// How often a partition with new records commits its lag, for the next leader.
@@ -118,7 +118,7 @@ impl Answer {
                 .iter()
                 .map(|open| open.producer_id)
                 .collect(),
-            entry_max_bytes: replica.entry_max_bytes(),
+            entry_max_bytes: ENTRY_SIZE_MAX,
         };
         if is_plain {
             return Ok(input.check(Limit::WIDEST));

@@ -49,7 +49,7 @@ pub struct Link {
     /// Every shard reads it for every append.
     session_window: ArcSwap<SessionWindow>,
     metrics: BrokerMetrics,
-    /// Memory of entries that were read from the disk, and wait for the budget.
+    /// Memory of entries that were read from the log, and wait for the budget.
     pub(super) reads: Pool,
     table: watch::Sender<LinkTable>,
     pub(super) folder: Arc<DataFolder>,

@@ -189,7 +189,10 @@ impl Peers {
 
     /// Opens a replica on this network, at rest. Not generic, so that Raft is compiled with this crate, not again with
     /// each program that opens replicas.
-    pub fn open_replica(options: ReplicaOptions<GroupNetwork>) -> Result<Arc<Replica>, OpenError> {
+    pub fn open_replica(
+        mut options: ReplicaOptions<GroupNetwork>,
+    ) -> Result<Arc<Replica>, OpenError> {
+        options.upkeep.peer_disks = Some(Arc::new(options.network.peers.links()));
         Replica::open_at_rest(options)
     }
 

@@ -56,7 +56,7 @@ type AppendResult = Result<AppendAnswer, RPCError<TypeConfig>>;
 /// Creates the clients with which one replica reaches the others of its group.
 #[derive(Clone)]
 pub struct GroupNetwork {
-    peers: Peers,
+    pub(super) peers: Peers,
     group: RaftGroupId,
     from: ReplicaId,
 }
@@ -238,7 +238,7 @@ struct Replication<'s, S> {
     open_calls: u64,
     /// An append that waits for the window or for the link's budget.
     blocked: Option<Blocked>,
-    /// Its memory, if it was read from the disk.
+    /// Its share of the link's memory for reads.
     read_memory: Option<Held>,
     /// Holds no notice while an append is blocked.
     notices: Notices,

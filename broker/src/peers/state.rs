@@ -2,8 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chronik_types::id::BrokerId;
+use chronik_types::id::{BrokerId, ReplicaId};
+use tokio::sync::watch;
 use uuid::Uuid;
+
+use crate::replica::PeerDisks;
 
 /// The state of the link to one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,5 +79,48 @@ impl LinkTable {
         let links = self.0.iter();
         let unreachable = links.filter(|(_, status)| !status.is_up());
         unreachable.map(|(broker, _)| *broker).collect()
+    }
+}
+
+impl PeerDisks for watch::Receiver<LinkTable> {
+    /// Unreachable brokers alone prevent nothing here: their links may be back in a moment, or the leader steps down.
+    fn prevent_majority(&self, leader: BrokerId, voters: &BTreeSet<ReplicaId>) -> bool {
+        let table = self.borrow();
+        let followers = voters.iter().filter(|voter| voter.broker_id != leader);
+        let mut links = followers.map(|voter| table.status(voter.broker_id));
+        let unable = links.clone().filter(|one| one.is_disk_full || !one.is_up());
+        links.any(|one| one.is_disk_full) && unable.count() >= voters.len().div_ceil(2)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::values::replica_on;
+
+    /// Broker 1 leads. Each letter is another voter: up, full or down.
+    fn is_prevented(followers: &str) -> bool {
+        let status = |letter| LinkStatus {
+            state: match letter {
+                'd' => LinkState::Refused,
+                _ => LinkState::Up,
+            },
+            is_disk_full: letter == 'f',
+            ..LinkStatus::UNKNOWN
+        };
+        let links = (2..).map(BrokerId).zip(followers.chars().map(status));
+        let voters = (1..=followers.len() as i32 + 1).map(replica_on).collect();
+        let (_, table) = watch::channel(LinkTable(links.collect()));
+        table.prevent_majority(BrokerId(1), &voters)
+    }
+
+    #[test]
+    fn full_disks_prevent_a_majority_alone_or_with_unreachable_brokers() {
+        for followers in ["f", "ff", "fd", "uff", "ufdd"] {
+            assert!(is_prevented(followers), "{followers}");
+        }
+        for followers in ["", "u", "d", "uf", "dd", "uuf", "uuff"] {
+            assert!(!is_prevented(followers), "{followers}");
+        }
     }
 }

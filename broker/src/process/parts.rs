@@ -51,7 +51,7 @@ use crate::throttle::Throttle;
 use crate::upkeep::catch_up::{CatchUpOptions, CopiesInProgress, run_catch_up};
 use crate::upkeep::log_life::{CompactionLimits, LogLifeOptions, run_log_life};
 use crate::upkeep::tier::{Tier, TierMetrics};
-use crate::{memory_watch, mirror, resting};
+use crate::{mirror, resting};
 
 /// Queued requests to copy a leader's log. Leaders repeat those that do not fit.
 const BEHIND_MAX: usize = 1024;
@@ -216,6 +216,7 @@ impl Parts {
             client: client.clone(),
             groups: groups_sender,
             upkeep: Upkeep {
+                peer_disks: None,
                 shards: shards.clone(),
                 wanted: Some(wanted),
                 keep_bytes: config.log.raft_keep_bytes,
@@ -391,8 +392,6 @@ impl Parts {
         if let Some(watch) = self.disk_watch {
             tasks.spawn(named("disk watch", watch.run(self.stop.clone())));
         }
-        let memory_watch = memory_watch::run(self.storage.clone(), self.stop.clone());
-        tasks.spawn(named("memory watch", memory_watch));
         tasks.spawn(named("catch-up", run_catch_up(catch_up)));
         tasks.spawn(named("log life", run_log_life(log_life)));
         if let Some(tier) = self.tier {

@@ -28,7 +28,10 @@ impl Replica {
     /// future.
     pub fn enqueue(self: &Arc<Self>, item: ProduceItem) -> Result<AppendFuture, AppendError> {
         let header = BatchHeader::parse(&item.records);
-        let queued = self.enqueue_if(admission::admit, item);
+        let queued = self
+            .check_may_append(item.leader_epoch, item.records.len())
+            .and_then(|()| self.check_majority_has_room())
+            .and_then(|()| self.enqueue_if(admission::admit, item));
         if let Err(error) = &queued
             && error.is_retried()
             && let Ok(header) = header
@@ -44,7 +47,6 @@ impl Replica {
         admit: fn(&[u8], usize) -> Result<BatchHeader, AppendError>,
         item: ProduceItem,
     ) -> Result<AppendFuture, AppendError> {
-        self.check_may_append(item.leader_epoch, item.records.len())?;
         let (max_message_bytes, rules) = {
             let partition = self.partition.borrow();
             (partition.max_message_bytes, RecordRules::new(&partition))
@@ -79,6 +81,7 @@ impl Replica {
             confirmation,
             COORDINATOR_TIMEOUT,
         );
+        self.check_may_append(item.leader_epoch, item.records.len())?;
         let appended = self.enqueue_if(admission::admit_unnumbered, item)?;
         Ok(appended.await?.base_offset)
     }

@@ -52,7 +52,7 @@ pub enum AppendError {
     NotLeader { leader: Option<LeaderHint> },
     #[error("the outcome is unknown")]
     TimedOut,
-    #[error("the partition's replicas have committed nothing for a while")]
+    #[error("no majority of the partition's replicas accepts records")]
     NoProgress,
     #[error("{in_sync} replicas are in sync, {required} are required")]
     NotEnoughReplicas { in_sync: usize, required: usize },

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use chronik_storage::producer_state::Staging;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch;
@@ -100,6 +100,14 @@ impl InFlight {
         }
     }
 
+    /// Returns the items' memory to their pools, if the log has the entry. Otherwise they may be proposed again.
+    pub fn release_memory(&self) {
+        let mut state = self.lock();
+        if state.index.is_some() {
+            state.items.iter_mut().for_each(Queued::drop_records);
+        }
+    }
+
     pub fn poll_stage(&self, context: &mut Context<'_>, wanted: Stage) -> Poll<()> {
         let mut state = self.lock();
         if state.stage >= wanted {
@@ -147,8 +155,12 @@ impl Pending {
         state.base_offset = Some(base_offset);
         state.index = Some(index);
         let bytes = build(&mut state.items);
-        // From here on, the log counts their memory.
-        state.items.iter_mut().for_each(Queued::drop_records);
+        for queued in &mut state.items {
+            // A mirror's records carry their share of its pool, which is kept until the commit.
+            if !matches!(queued.admitted.source, Source::Mirror { .. }) {
+                queued.item.records = Bytes::new();
+            }
+        }
         drop(state);
         self.0.answer_appended(|acks| acks == Acks::None);
         self.0.reach(Stage::Appended);

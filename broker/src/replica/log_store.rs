@@ -31,7 +31,7 @@ use super::in_flight::Pending;
 use super::raft_config::{
     Batches, Entry, EntryData, LogId, REPLICATION_READ_SIZE_MAX, TypeConfig, Vote,
 };
-use super::read_memory::counted;
+use super::read_memory::{counted, try_count};
 use super::traces::Traces;
 use crate::blocking;
 
@@ -129,18 +129,33 @@ impl LogStore {
         if range.is_empty() {
             return Ok(Vec::new());
         }
-        let entries = match self.log.read_entries_cached(range.clone(), max_bytes) {
+        let cached = self.log.read_entries_cached(range.clone(), max_bytes);
+        let entries = match cached.filter(|entries| try_count(entries)) {
             Some(entries) => entries,
             None => {
-                let read = blocking::run(&self.log, move |log| log.read_entries(range, max_bytes));
-                let read = Box::pin(counted(&self.replay_memory, read)).await;
-                read.map_err(io::Error::other)?.map_err(io_error)?
+                Box::pin(counted(
+                    &self.replay_memory,
+                    self.read_any(range, max_bytes),
+                ))
+                .await?
             }
         };
         entries
             .into_iter()
             .map(|entry| to_raft(entry, &self.traces))
             .collect()
+    }
+
+    async fn read_any(
+        &self,
+        range: std::ops::Range<u64>,
+        max_bytes: usize,
+    ) -> io::Result<Vec<LogEntry>> {
+        if let Some(entries) = self.log.read_entries_cached(range.clone(), max_bytes) {
+            return Ok(entries);
+        }
+        let read = blocking::run(&self.log, move |log| log.read_entries(range, max_bytes));
+        read.await.map_err(io::Error::other)?.map_err(io_error)
     }
 
     /// Reads exactly the entries of `range`, whatever their size.
@@ -158,9 +173,9 @@ impl LogStore {
         Ok(out)
     }
 
-    /// Appends entries. Waits while the storage's memory is full, for as long as that takes: an error here would end
-    /// this Raft instance. Flushes, and commits of other groups, free memory. The wait ends if the storage fails or
-    /// closes, or if the instance is being closed, which waits for this call.
+    /// Appends entries. Waits while this broker's disk is behind, for as long as that takes: an error here would end
+    /// this Raft instance. It never waits for a commit. The wait ends if the storage fails or closes, or if the instance
+    /// is being closed, which waits for this call.
     ///
     /// Disk space was checked before the entries reached Raft, because Raft does nothing else during an append, not
     /// even vote.

@@ -14,6 +14,7 @@ use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::{batches, stamp};
+use futures::FutureExt;
 use openraft::StorageError;
 use openraft::entry::EntryPayload;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage, RaftLogStorageExt};
@@ -315,19 +316,25 @@ async fn replication_reads_are_bounded_by_bytes_and_apply_reads_everything() {
 }
 
 #[tokio::test]
-async fn an_append_waits_until_the_storage_has_room() {
-    let dir = tempfile::tempdir().unwrap();
+async fn an_append_waits_for_the_flusher_and_never_for_a_commit() {
     let config = StorageConfig {
+        dir: "/data".into(),
+        reserve_bytes: Some(0),
         memory_max_bytes: 64 * 1024,
-        ..config(&dir)
+        ..StorageConfig::default()
     };
-    let storage = Storage::open(config, Arc::new(RealDisk)).unwrap();
+    let (storage, mut driver) = Storage::open_driven(config, Arc::new(FaultyDisk::new())).unwrap();
     let log = |group| storage.open_log(RaftGroupId(group)).unwrap();
-    let (mut full, mut waits) = (store_of(&log(1)), store_of(&log(2)));
-    let body = "x".repeat(60 * 1024);
-    full.blocking_append([normal(0, 0, value(&body))])
-        .await
-        .unwrap();
+    let entry = || [normal(0, 0, value(&"x".repeat(60 * 1024)))];
+    for group in 1..=2 {
+        let appended = store_of(&log(group))
+            .append(entry(), IOFlushed::noop())
+            .now_or_never();
+        appended.expect("nothing is committed").unwrap();
+    }
+    while driver.step_wal() {}
+    log(1).set_committed(0);
+
     let closing = CancellationToken::new();
     let mut closed = LogStore::new(
         log(3),
@@ -336,20 +343,14 @@ async fn an_append_waits_until_the_storage_has_room() {
         Pool::new(1),
         closing.clone(),
     );
-    let append = closed.blocking_append([normal(0, 0, value(&body))]);
     closing.cancel();
-    let limit = std::time::Duration::from_secs(20);
-    let refused = tokio::time::timeout(limit, append).await.unwrap();
-    assert!(refused.is_err(), "it waits although it is closing");
-    let append = waits.blocking_append([normal(0, 0, value(&body))]);
-    tokio::pin!(append);
-    let early = tokio::time::timeout(std::time::Duration::from_millis(50), &mut append).await;
-    assert!(early.is_err(), "there is no free memory yet");
-    // Committed data moves to a segment and frees its memory.
-    full.save_committed(Some(codec::log_id(1, 0)))
-        .await
-        .unwrap();
-    tokio::time::timeout(limit, append).await.unwrap().unwrap();
-    assert_eq!(log(2).log_end_offset(), Offset(1));
-    storage.close().unwrap();
+    let refused = closed.append(entry(), IOFlushed::noop()).await;
+    assert!(refused.is_err(), "there is no free memory");
+
+    let mut waits = store_of(&log(4));
+    let mut append = std::pin::pin!(waits.append(entry(), IOFlushed::noop()));
+    assert!(append.as_mut().now_or_never().is_none());
+    while driver.step_flusher() {}
+    append.await.unwrap();
+    assert_eq!(log(4).log_end_offset(), Offset(1));
 }

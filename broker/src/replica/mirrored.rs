@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::admission::{Admitted, Source};
 use super::append::{COORDINATOR_TIMEOUT, internal};
 use super::contents::Contents;
-use super::queue::{ENTRY_SIZE_MAX, ENTRY_SIZE_MIN, Outcome};
+use super::queue::Outcome;
 use super::raft_config::{Control, EntryData};
 use super::{AppendError, AppendFuture, Appended, MirrorEntry, MirrorPhase, Replica};
 
@@ -146,13 +146,6 @@ impl Replica {
         self.queue.is_idle()
     }
 
-    /// The size that Raft entries should have now.
-    pub fn entry_max_bytes(&self) -> usize {
-        self.log
-            .entry_max_bytes()
-            .clamp(ENTRY_SIZE_MIN, ENTRY_SIZE_MAX)
-    }
-
     pub fn open_transactions(&self) -> Vec<ProducerDescription> {
         self.state
             .with_producers(|producers| open_in(producers).collect())
@@ -183,6 +176,7 @@ impl Replica {
         } = batches;
         let leader_epoch = Some(leadership.leader_epoch);
         self.check_may_append(leader_epoch, bytes.len())?;
+        self.check_majority_has_room()?;
         let admitted = Admitted {
             record_count: next_offset.0 - base_offset.0,
             source: Source::Mirror {

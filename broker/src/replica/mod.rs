@@ -106,10 +106,11 @@ pub use mirror_entry::{MirrorEntry, MirrorFailure, MirrorPhase, SourceEpochs};
 pub use mirrored::{MirrorGoal, MirroredBatches};
 pub use offsets::TimestampOffset;
 pub use purge::Upkeep;
-pub use queue::{Acks, AppendFuture, Appended, ProduceItem};
+pub use queue::{Acks, AppendFuture, Appended, ENTRY_SIZE_MAX, ProduceItem};
 pub use raft_config::{Batches, Raft, TypeConfig, Vote};
 pub use read::{EpochEnd, ReadRequest, ReadResult};
 pub use record_rules::RecordConfig;
+pub use room::PeerDisks;
 pub use tier_state::TierState;
 pub use tiered::TierReads;
 pub use watermark::{Ends, Isolation};
@@ -238,6 +239,7 @@ pub struct Replica {
     queue: Queue,
     window: pipeline::Window,
     absences: Arc<Absences>,
+    peer_disks: Option<Arc<dyn PeerDisks>>,
     cause: cause::Cause,
     traffic: Arc<TrafficCounters>,
     log_ends: Mutex<LogEnds>,
@@ -280,7 +282,7 @@ impl Replica {
         let topic_id = partition.borrow().log.place.topic_id;
         let traffic = upkeep.traffic.counters_of(topic_id);
         let shard = upkeep.shards.of(log.group_id().0);
-        let replay_memory = upkeep.replay_memory.clone();
+        let (replay_memory, peer_disks) = (upkeep.replay_memory.clone(), upkeep.peer_disks.clone());
         let state = Arc::new(ReplicaState::load(log.clone(), upkeep)?);
         let heartbeat_interval = Duration::from_millis(raft_config.heartbeat_interval);
         let (raft_log, raft_state) = (log.clone(), state.clone());
@@ -311,6 +313,7 @@ impl Replica {
             queue: Queue::default(),
             window: pipeline::Window::default(),
             absences: Arc::default(),
+            peer_disks,
             traffic,
             log_ends: Mutex::default(),
             cause: cause::Cause::default(),

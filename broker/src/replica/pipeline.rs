@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 
 use super::in_flight::Stage;
 use super::proposal::{Ended, Proposal};
-use super::queue::Queued;
+use super::queue::{ENTRY_SIZE_MAX, Queued};
 use super::sequence::sequence;
 use super::stand_still::progress;
 use super::{AppendError, Isolation, Replica};
@@ -192,6 +192,11 @@ impl<'a> Pipeline<'a> {
         {
             return Poll::Ready(Event::Refused);
         }
+        if self.replica.stands_still() && self.replica.log.has_room_for_stalled() {
+            for proposal in &self.proposals {
+                proposal.in_flight.release_memory();
+            }
+        }
         ready!(self.replica.queue.poll_bytes(context, 1));
         let current = *self.current.borrow();
         if !current.is_leader {
@@ -224,11 +229,7 @@ impl<'a> Pipeline<'a> {
         if reached(0, Stage::Durable, context).is_ready() {
             return Poll::Ready(());
         }
-        ready!(
-            self.replica
-                .queue
-                .poll_bytes(context, self.replica.entry_max_bytes() / 2)
-        );
+        ready!(self.replica.queue.poll_bytes(context, ENTRY_SIZE_MAX / 2));
         ready!(reached(0, Stage::Appended, context));
         reached(UNSYNCED_MAX - 1, Stage::Durable, context)
     }
@@ -241,6 +242,7 @@ impl<'a> Pipeline<'a> {
         let error = match ended {
             Ended::Applied => {
                 proposal.in_flight.release(&mut self.staging);
+                proposal.in_flight.release_memory();
                 return proposal.answer_applied(self.replica);
             }
             Ended::LeaseExpired => {

@@ -7,18 +7,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_types::leadership::Leadership;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::error::AppendError;
 use super::pipeline::Pipeline;
-use super::queue::Queued;
+use super::queue::{ENTRY_SIZE_MAX, Queued};
 use super::stand_still::progress;
 use super::{Replica, contents};
 
 /// How long one attempt to renew an expired lease may take.
 const LEASE_RETRY: Duration = Duration::from_secs(1);
-/// Delay between checks for free memory before a proposal.
-const MEMORY_RETRY: Duration = Duration::from_millis(5);
 
 /// The sequencer's task. Ends when no item waits or is in flight.
 pub(super) async fn run(replica: Arc<Replica>) {
@@ -32,7 +30,7 @@ pub(super) async fn run(replica: Arc<Replica>) {
         if pipeline.is_empty() && queue.stop_if_empty() {
             return;
         }
-        let items = queue.take(replica.entry_max_bytes());
+        let items = queue.take(ENTRY_SIZE_MAX);
         let mut items = pipeline.beside(contents::settled(log, queue, items)).await;
         if pipeline.is_empty() {
             let Some(leadership) = wait_until_ready(&replica, &mut items).await else {
@@ -56,28 +54,22 @@ async fn renew_lease(replica: &Replica) {
     }
 }
 
-/// Waits until this replica leads with complete producer state, and until uncommitted records of all partitions leave
-/// enough memory for more. Answers the items with an error if the replica does not lead.
+/// Waits until this replica leads with complete producer state. Answers the items with an error if it does not lead.
 async fn wait_until_ready(replica: &Arc<Replica>, items: &mut Vec<Queued>) -> Option<Leadership> {
     let mut receiver = replica.state.leadership.subscribe();
-    loop {
-        let settled = async {
-            let settled = receiver.wait_for(|l| !l.is_leader || l.ready).await;
-            settled.map(|leadership| *leadership).unwrap_or_default()
-        };
-        let put_back = || replica.queue.put_back(std::mem::take(items));
-        let leadership = progress(replica, Instant::now(), settled, put_back).await;
-        if !leadership.ready {
-            let error = replica.not_leader();
-            for queued in items {
-                queued.answer(Err(error.clone()));
-            }
-            replica.queue.fail_all(&error);
-            return None;
-        }
-        if !replica.log.is_overloaded() {
-            return Some(leadership);
-        }
-        sleep(MEMORY_RETRY).await;
+    let settled = async {
+        let settled = receiver.wait_for(|l| !l.is_leader || l.ready).await;
+        settled.map(|leadership| *leadership).unwrap_or_default()
+    };
+    let put_back = || replica.queue.put_back(std::mem::take(items));
+    let leadership = progress(replica, Instant::now(), settled, put_back).await;
+    if leadership.ready {
+        return Some(leadership);
     }
+    let error = replica.not_leader();
+    for queued in items {
+        queued.answer(Err(error.clone()));
+    }
+    replica.queue.fail_all(&error);
+    None
 }

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 
 use super::log_store;
 use super::raft_config::{Raft, TypeConfig};
-use super::{Replica, TierReads};
+use super::{PeerDisks, Replica, TierReads};
 use crate::metrics::TopicTraffic;
 
 /// Bytes between two marks.
@@ -43,6 +43,8 @@ pub struct Upkeep {
     /// Bytes of entries that Raft keeps for followers that are slightly behind.
     pub keep_bytes: u64,
     pub replay_memory: Pool,
+    /// Set by the transport that opens the replica.
+    pub peer_disks: Option<Arc<dyn PeerDisks>>,
     /// None: the broker has no bucket.
     pub tier_reads: Option<Arc<TierReads>>,
     pub metrics: Arc<metrics::RaftMetrics>,
@@ -56,6 +58,7 @@ impl Default for Upkeep {
             wanted: None,
             keep_bytes: 64 * 1024 * 1024,
             replay_memory: Pool::new(usize::MAX),
+            peer_disks: None,
             tier_reads: None,
             metrics: Arc::default(),
             traffic: TopicTraffic::default(),

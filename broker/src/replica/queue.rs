@@ -26,8 +26,6 @@ use super::refusals::Refusals;
 
 /// Maximum size of one Raft entry in bytes. A larger item gets an entry of its own.
 pub const ENTRY_SIZE_MAX: usize = 1024 * 1024;
-/// Entries may always be as large as this, however little memory is left.
-pub const ENTRY_SIZE_MIN: usize = 64 * 1024;
 
 /// When a produce item is answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +53,8 @@ pub struct ProduceItem {
     /// For transactional records. None: the transaction is open in the partition, or not confirmed yet.
     pub confirmation: Option<Confirmation>,
     pub trace: Option<TraceContext>,
-    /// The item's share of the memory for waiting records. Released when the item is in the log or rejected.
+    /// The item's share of the `produce` pool. It is kept until the item is committed or has failed, so that pool bounds
+    /// what this broker's partitions have uncommitted, on all their replicas.
     pub memory: Option<OwnedSemaphorePermit>,
 }
 

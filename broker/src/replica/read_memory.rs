@@ -1,53 +1,95 @@
-//! Bounds the memory of the entries that Raft reads from the disk, over all partitions.
+//! Bounds the memory of the entries that Raft reads from the log, over all partitions.
 //!
 //! Invariant: a read for a follower takes memory of the link to its broker, until it is sent. So a follower that is
 //! stuck delays no other. openraft does not pass the follower to the log, so the session names its pool while it polls.
 
 use std::cell::Cell;
+use std::io;
 
+use chronik_storage::LogEntry;
 use chronik_telemetry::memory::{Held, Pool};
 
 use super::raft_config::REPLICATION_READ_SIZE_MAX;
 use crate::memory::take_in_task;
+
+/// So few bytes are not counted, and never wait behind bulk. A session has one such read at a time.
+const UNCOUNTED_BYTES_MAX: usize = 4096;
 
 tokio::task_local! {
     /// The pool of the session that is being polled, and what a read leaves with it.
     static SESSION: (Pool, Cell<Option<Held>>);
 }
 
-/// Polls the input of a replication session. Also returns the memory of entries that have just come from the disk.
+/// Polls the input of a replication session. Also returns the memory of the entries that it has just read.
 pub fn poll_session<T>(pool: &Pool, poll: impl FnOnce() -> T) -> (T, Option<Held>) {
     SESSION.sync_scope((pool.clone(), Cell::new(None)), || {
         (poll(), SESSION.with(|(_, held)| held.take()))
     })
 }
 
+/// Counts entries that the log has in memory, if their link has room at once. The log may evict them while they wait to
+/// be sent. False: the caller has to drop them, and wait in `counted`.
+pub(super) fn try_count(entries: &[LogEntry]) -> bool {
+    let bytes = size_bytes(entries);
+    let count = |(pool, left): &(Pool, Cell<Option<Held>>)| {
+        let held = pool.try_take(bytes);
+        held.map(|held| left.set(Some(held))).is_some()
+    };
+    bytes <= UNCOUNTED_BYTES_MAX || SESSION.try_with(count).unwrap_or(true)
+}
+
 /// Runs `read` once there is memory. Outside a session, that is of `replay`, and the caller uses the entries at once.
-pub(super) async fn counted<T>(replay: &Pool, read: impl Future<Output = T>) -> T {
+pub(super) async fn counted(
+    replay: &Pool,
+    read: impl Future<Output = io::Result<Vec<LogEntry>>>,
+) -> io::Result<Vec<LogEntry>> {
     let of_link = SESSION.try_with(|(pool, _)| pool.clone()).ok();
-    let held = take_in_task(
-        of_link.as_ref().unwrap_or(replay),
-        REPLICATION_READ_SIZE_MAX,
-    )
-    .await;
-    let entries = read.await;
+    let pool = of_link.as_ref().unwrap_or(replay);
+    let mut held = take_in_task(pool, REPLICATION_READ_SIZE_MAX).await;
+    let entries = read.await?;
+    held.resize(size_bytes(&entries));
     let _ = SESSION.try_with(|(_, left)| left.set(Some(held)));
-    entries
+    Ok(entries)
+}
+
+fn size_bytes(entries: &[LogEntry]) -> usize {
+    entries.iter().map(|entry| entry.payload.size_bytes()).sum()
 }
 
 #[cfg(test)]
 mod tests {
+    use chronik_storage::Payload;
     use futures::FutureExt;
 
     use super::*;
 
+    fn entries(size_bytes: usize) -> Vec<LogEntry> {
+        vec![LogEntry {
+            index: 0,
+            term: 1,
+            payload: Payload::Control(vec![0; size_bytes].into()),
+        }]
+    }
+
     #[tokio::test]
     async fn entries_that_are_not_sent_delay_only_their_own_link() {
         let [replay, stuck, other] = [(); 3].map(|()| Pool::new(REPLICATION_READ_SIZE_MAX));
-        let read = || counted(&replay, async {}).now_or_never().is_some();
-        let (is_read, unsent) = poll_session(&stuck, read);
-        assert!(is_read && unsent.is_some());
+        let large = || async { Ok(entries(3 * REPLICATION_READ_SIZE_MAX)) };
+        let read = || counted(&replay, large()).now_or_never().is_some();
+        let (is_read, _unsent) = poll_session(&stuck, read);
+        assert!(is_read);
+        assert_eq!(stuck.used_bytes(), 3 * REPLICATION_READ_SIZE_MAX);
         assert!(!poll_session(&stuck, read).0);
         assert!(poll_session(&other, read).0 && read() && read());
+    }
+
+    #[test]
+    fn entries_from_memory_count_too_unless_they_are_small() {
+        let link = Pool::new(100_000);
+        let count = |size_bytes| poll_session(&link, || try_count(&entries(size_bytes)));
+        let (is_counted, _unsent) = count(99_000);
+        assert!(is_counted && !count(5_000).0 && count(4_000).0);
+        assert_eq!(link.used_bytes(), 99_000);
+        assert!(try_count(&entries(5_000)), "an apply does not wait");
     }
 }

@@ -1,27 +1,52 @@
-//! Holds back requests from the leader while the disk has no space for their records.
+//! Keeps records away from full disks. A leader rejects those for which no majority has space, and a follower holds back
+//! the requests of its leader.
 //!
 //! Invariant: batches reach Raft only if the disk has space for them, and are then always appended. An instance that
 //! waited for the disk during an append could not even vote.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::fmt::Debug;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use chronik_storage::PartitionLog;
+use chronik_types::id::{BrokerId, ReplicaId};
 use futures::stream::{BoxStream, StreamExt};
 use futures::{FutureExt, ready};
 use openraft::entry::EntryPayload;
 use tokio::time::{Instant, Sleep};
 
-use super::codec;
 use super::raft_config::{AppendRequest, EntryData};
+use super::{AppendError, Replica, codec};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of requests that are read ahead while the first one waits. Higher than the leader's send window
 /// (`peers/session_window.rs`), which also limits their size.
 const HELD_MAX: usize = 256;
+
+/// What the other brokers report about their disks.
+pub trait PeerDisks: Debug + Send + Sync {
+    /// Whether full disks leave no majority of `voters` that can take the records of `leader`.
+    fn prevent_majority(&self, leader: BrokerId, voters: &BTreeSet<ReplicaId>) -> bool;
+}
+
+impl Replica {
+    /// An entry that no majority can store would stay in memory until an operator has made room.
+    pub(super) fn check_majority_has_room(&self) -> Result<(), AppendError> {
+        let is_prevented = self.peer_disks.as_ref().is_some_and(|disks| {
+            self.state.with_membership(|membership| {
+                let mut voters = membership.get_joint_config().iter();
+                voters.any(|voters| disks.prevent_majority(self.replica_id.broker_id, voters))
+            })
+        });
+        match is_prevented {
+            true => Err(AppendError::NoProgress),
+            false => Ok(()),
+        }
+    }
+}
 
 /// The requests of one session, in order.
 pub struct Requests {

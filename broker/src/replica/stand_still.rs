@@ -1,8 +1,9 @@
 //! Handles a stalled partition: it has a leader but commits nothing for seconds, such as when its followers' disks are
 //! full.
 //!
-//! Invariant: such a partition keeps no memory that other partitions need, except for its entries in flight. Its
-//! clients get a retriable error, as in Apache Kafka when too few replicas are in sync. Without this:
+//! Invariant: such a partition returns its memory to the pools that other partitions need. Its entries in flight stay in
+//! the `log` pool, if that has room for them. Its clients get a retriable error, as in Apache Kafka when too few
+//! replicas are in sync. Without this:
 //!
 //! 1. Requests time out, but their records keep their place in the queue, and their memory.
 //! 2. Clients retry until the queue holds all the memory for waiting records.

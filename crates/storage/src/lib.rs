@@ -35,7 +35,6 @@ mod format;
 mod pace;
 mod poison;
 mod space;
-mod stalled;
 pub mod versioned;
 mod wakers;
 

@@ -1,7 +1,10 @@
 //! Accounts for the memory that all logs use together.
 //!
-//! Invariant: `pinned` bytes are in no segment yet and must stay in memory; the rest of `total` are
-//! copies that can be evicted at any time.
+//! `pinned` bytes are in no segment yet and must stay in memory; the rest of `total` are copies that can be evicted at
+//! any time.
+//!
+//! Invariant: an append waits only for memory that this broker's own disk frees, never for a commit. A commit may need
+//! that very append, here or on another broker. Leaders bound what is uncommitted, before they propose it.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -10,13 +13,6 @@ use crate::error::StorageError;
 
 /// Estimated memory of an entry besides its payload.
 const ENTRY_OVERHEAD_BYTES: usize = 128;
-
-/// How far appends may exceed the budget if they may commit earlier entries (see `check`). This is more than brokers
-/// have in flight.
-const EXCESS_MAX_BYTES: usize = 256 << 20;
-
-/// An entry gets at most this part of the budget. With the default budget, that is 1 MiB.
-const ENTRY_SHARE: usize = 256;
 
 /// Copies get at most this part of the budget. They serve followers and consumers that are slightly behind. The others
 /// read from the page cache, which holds the same bytes.
@@ -35,12 +31,8 @@ pub struct Memory {
     pinned: AtomicUsize,
     /// Bytes of pinned entries that are committed and durable, so they can be flushed.
     ready: AtomicUsize,
-    /// Largest append that was refused since the last call of `room_to_make`.
-    refused: AtomicUsize,
     /// Bytes reserved for decompressors.
     decoding: AtomicUsize,
-    /// Uncommitted bytes of logs that commit nothing, as of the last look (`Stalled`).
-    stalled: AtomicUsize,
 }
 
 impl Memory {
@@ -71,8 +63,8 @@ impl Memory {
 
     /// Entries were removed before they were flushed.
     pub fn remove(&self, bytes: usize) {
-        self.total.fetch_sub(bytes, Ordering::Relaxed);
-        self.pinned.fetch_sub(bytes, Ordering::Relaxed);
+        subtract(&self.total, bytes);
+        subtract(&self.pinned, bytes);
     }
 
     pub fn make_ready(&self, bytes: usize) {
@@ -80,18 +72,18 @@ impl Memory {
     }
 
     pub fn remove_ready(&self, bytes: usize) {
-        self.ready.fetch_sub(bytes, Ordering::Relaxed);
+        subtract(&self.ready, bytes);
     }
 
     /// Ready entries were written to segments.
     pub fn flushed(&self, bytes: usize) {
-        self.pinned.fetch_sub(bytes, Ordering::Relaxed);
-        self.ready.fetch_sub(bytes, Ordering::Relaxed);
+        subtract(&self.pinned, bytes);
+        subtract(&self.ready, bytes);
     }
 
     /// Copies of flushed entries were evicted.
     pub fn evicted(&self, bytes: usize) {
-        self.total.fetch_sub(bytes, Ordering::Relaxed);
+        subtract(&self.total, bytes);
     }
 
     /// Bytes above seven eighths of the budget. The last eighth is kept free for new entries, so
@@ -108,48 +100,27 @@ impl Memory {
         self.excess().max(above_share)
     }
 
-    /// Returns how many bytes may stay pinned when the flusher makes room, and whether an append
-    /// was refused since the last call. Half of the budget may stay, so that the flusher does not
-    /// have to run again soon; less if a refused append would not fit.
-    pub fn room_to_make(&self) -> (usize, bool) {
-        let refused = self.refused.swap(0, Ordering::Relaxed);
-        let may_stay = self.max_bytes.saturating_sub(refused);
-        (may_stay.min(self.max_bytes / 2), refused > 0)
+    /// Whether the flusher has to make room. If little is ready, the rest waits for its commit, and flushing hardly
+    /// helps.
+    pub fn needs_flush(&self) -> bool {
+        self.excess() > 0 && self.ready() > self.max_bytes / 16
     }
 
-    /// Bytes of entries that are not committed, or not durable.
+    /// Bytes of entries that are not committed, or not durable. The two counters are read one after the other, so
+    /// `ready` may be ahead.
     pub fn uncommitted(&self) -> usize {
         self.pinned().saturating_sub(self.ready())
     }
 
-    pub fn set_stalled(&self, bytes: usize) {
-        self.stalled.store(bytes, Ordering::Relaxed);
-    }
-
-    /// What is left of the budget beside logs that commit nothing.
-    fn unstalled(&self) -> usize {
-        let stalled = self.stalled.load(Ordering::Relaxed);
-        self.max_bytes.saturating_sub(stalled)
-    }
-
-    /// Whether uncommitted data uses more than half of the budget. The other half is for partitions
-    /// whose entries do get committed. Data of logs that commit nothing makes the budget smaller
-    /// instead. Otherwise enough such logs would stop all others.
-    pub fn is_overloaded(&self) -> bool {
-        let stalled = self.stalled.load(Ordering::Relaxed);
-        self.uncommitted().saturating_sub(stalled) > self.unstalled() / 2
-    }
-
-    /// Whether a log with `own_bytes` of uncommitted entries may get another. Stalled logs count here, so however many
-    /// stop, they hold at most a quarter of the budget beyond one entry each.
+    /// Whether a log with `own_bytes` of uncommitted entries may get another. However many logs stop committing, they
+    /// hold at most a quarter of the budget beyond one entry each.
     pub fn may_run_ahead(&self, own_bytes: usize) -> bool {
         own_bytes < self.max_bytes / 8 && self.uncommitted() < self.max_bytes / 4
     }
 
-    /// How large an entry should be at most. With many logs that stop one after the other, each takes a smaller part of
-    /// what is left, so there is always some room.
-    pub fn entry_max(&self) -> usize {
-        self.unstalled() / ENTRY_SHARE
+    /// Whether the budget can carry the entries of one more log that commits nothing.
+    pub fn has_room_for_stalled(&self) -> bool {
+        self.uncommitted() < self.max_bytes / 4 * 3
     }
 
     /// Reserves memory for a decompressor. All reservations together get half of the budget, on top
@@ -168,29 +139,24 @@ impl Memory {
     }
 
     pub fn release(&self, bytes: usize) {
-        self.decoding.fetch_sub(bytes, Ordering::Relaxed);
+        subtract(&self.decoding, bytes);
     }
 
-    /// Refuses an append that exceeds the budget.
-    ///
-    /// With `has_uncommitted`, the log has entries that are not committed yet. New entries may
-    /// carry their commit, and while nothing is ready to be flushed, only commits free memory. So
-    /// such an append may exceed the budget: if all logs were refused, they would wait for each
-    /// other forever. The excess is limited to what leaders have in flight.
-    pub fn check(&self, new_bytes: usize, has_uncommitted: bool) -> Result<(), StorageError> {
-        let pinned_bytes = self.pinned();
-        let may_exceed = pinned_bytes < self.max_bytes.saturating_add(EXCESS_MAX_BYTES);
-        if has_uncommitted && may_exceed && self.ready() == 0 {
-            return Ok(());
-        }
-        // With nothing pinned, any size is accepted: an entry larger than the budget must be storable.
-        if pinned_bytes > 0 && pinned_bytes.saturating_add(new_bytes) > self.max_bytes {
-            self.refused.fetch_max(new_bytes, Ordering::Relaxed);
+    /// Refuses an append while the budget is used up and the flusher is behind. Such a refusal implies `needs_flush`.
+    /// The size of the append does not matter, because its bytes are in memory already.
+    pub fn check(&self) -> Result<(), StorageError> {
+        let (pinned_bytes, max_bytes) = (self.pinned(), self.max_bytes);
+        if pinned_bytes >= max_bytes && self.ready() > max_bytes / 8 {
             return Err(StorageError::Overloaded {
                 pinned_bytes,
-                max_bytes: self.max_bytes,
+                max_bytes,
             });
         }
         Ok(())
     }
+}
+
+fn subtract(counter: &AtomicUsize, bytes: usize) {
+    let before = counter.fetch_sub(bytes, Ordering::Relaxed);
+    assert!(before >= bytes, "{bytes} bytes were freed of {before}");
 }

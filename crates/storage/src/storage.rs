@@ -31,7 +31,6 @@ use crate::poison::{Failed, Poison};
 use crate::recovery::{self, SetAside};
 use crate::scrub::{Scrub, Stop};
 use crate::segment::open_files::OpenFiles;
-use crate::stalled::Stalled;
 use crate::transfer::Unfinished;
 use crate::wal::folder::WalFolder;
 use crate::wal::writer::{WalHooks, WalWriter};
@@ -52,7 +51,6 @@ struct Owner {
     storage_id: Uuid,
     budget: Arc<Budget>,
     stop_scrub: Arc<Stop>,
-    stalled: Mutex<Stalled>,
     /// In start order: the scrub (if enabled), the prewrite thread, the WAL thread, the flusher.
     threads: Mutex<Vec<JoinHandle<()>>>,
     /// Released when all threads have ended.
@@ -243,19 +241,6 @@ impl Storage {
         self.owner.core.memory.total()
     }
 
-    /// Finds logs that have committed nothing since the last call, so that they do not keep others from adding entries.
-    /// Call this every second or so. It looks at the logs only if much memory is uncommitted.
-    pub fn find_stalled(&self) {
-        let memory = &self.owner.core.memory;
-        let mut stalled = self.owner.stalled.lock();
-        if memory.uncommitted() > memory.max_bytes / 4 {
-            memory.set_stalled(stalled.look(&self.owner.logs));
-        } else {
-            stalled.forget();
-            memory.set_stalled(0);
-        }
-    }
-
     /// Flushes everything and ends the threads, so that the next start has almost nothing to
     /// replay. Blocks on the disk. Later calls fail with `Closed`.
     pub fn close(&self) -> Result<(), StorageError> {
@@ -373,7 +358,6 @@ impl Owner {
             wal_files: flusher.wal_files.clone(),
             budget,
             stop_scrub: Arc::default(),
-            stalled: Mutex::default(),
             storage_id,
             threads: Mutex::default(),
             lock: Mutex::new(Some(Arc::new(guard))),

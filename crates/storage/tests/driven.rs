@@ -138,10 +138,9 @@ fn the_driver_flushes_recycles_closes_and_deletes() {
     assert!(matches!(refused, Err(StorageError::Closed)), "{refused:?}");
 }
 
-/// An append that is almost as large as the budget is refused until the last committed entries have
-/// left memory, however small they are. The refusal itself makes the flusher move them.
+/// The refusal itself makes the flusher move the committed entries, however small each log is.
 #[test]
-fn a_large_append_is_accepted_after_a_flush() {
+fn an_append_is_refused_only_until_the_flusher_has_run() {
     let disk = FaultyDisk::new();
     let config = StorageConfig {
         memory_max_bytes: 20_000,
@@ -149,14 +148,19 @@ fn a_large_append_is_accepted_after_a_flush() {
     };
     let (storage, mut driver) = Storage::open_driven(config, Arc::new(disk)).unwrap();
     let log = storage.open_log(GROUP).unwrap();
-    append(&log, 0, &Arc::default());
-    driver.step_wal();
-    let large = || data(1, 1, 1, &[7; 19_700]);
-    let refused = log.append(vec![large()], Box::new(|_| {}));
+    let append_large = |index: u64| {
+        let large = data(index, 1, index as i64, &[7; 30_000]);
+        log.append(vec![large], Box::new(|_| {}))
+    };
+    append_large(0).unwrap();
+    append_large(1).expect("only a commit could make room");
+    while driver.step_wal() {}
+    log.set_committed(0);
+    let refused = append_large(2);
     assert!(
         matches!(refused, Err(StorageError::Overloaded { .. })),
         "{refused:?}"
     );
     while driver.step_flusher() {}
-    log.append(vec![large()], Box::new(|_| {})).unwrap();
+    append_large(2).unwrap();
 }

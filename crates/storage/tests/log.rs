@@ -361,7 +361,7 @@ fn the_newest_flushed_entries_keep_a_quarter_of_the_memory_budget() {
 }
 
 #[test]
-fn memory_stays_within_its_budget_and_excess_uncommitted_data_is_rejected() {
+fn committed_entries_stay_within_the_memory_budget() {
     let (_, storage, log) = new_log();
     for index in 0..300 {
         // The flusher may be behind, since the budget is small.
@@ -375,46 +375,22 @@ fn memory_stays_within_its_budget_and_excess_uncommitted_data_is_rejected() {
     eventually("copies of flushed entries are dropped", || {
         storage.memory_bytes() <= 1 << 20
     });
-    eventually("nothing waits for its commit", || !log.is_overloaded());
-    // Entries that carry the commit of earlier ones are accepted, however much memory is used.
-    let mut index = 300;
-    for _ in 0..60 {
-        eventually("the flusher makes room of what is committed", || {
-            append(&log, vec![data(index, 1, index as i64, &[1; 20_000])]).is_ok()
-        });
-        index += 1;
-    }
-    // A log without uncommitted entries has to wait until there is room.
-    let other = storage.open_log(group(2)).unwrap();
-    assert!(other.is_overloaded());
-    let refused = append(&other, vec![data(0, 1, 0, &[1; 20_000])]);
-    assert!(matches!(refused, Err(StorageError::Overloaded { .. })));
-    append(&log, vec![blank(index, 2)]).unwrap();
-    assert!(storage.memory_bytes() < 2 << 20);
-    log.set_committed(index);
-    eventually("committed data makes room again", || {
-        append(&other, vec![data(0, 1, 0, &[1; 20_000])]).is_ok()
-    });
-    assert_eq!(entries(&log).len() as u64, index + 1);
+    assert_eq!(entries(&log).len(), 300);
 }
 
 #[test]
-fn logs_that_commit_nothing_leave_room_for_others() {
-    const STOPPED: u64 = 200;
+fn logs_that_commit_nothing_stop_no_other_and_are_flushed_after_their_commit() {
+    const STOPPED: u64 = 400;
     const BODY: [u8; 4_000] = [1; 4_000];
     let storage = open(&FaultyDisk::new());
     let log = |number| storage.open_log(group(number)).unwrap();
+    let works = log(STOPPED);
+    assert!(works.has_room_for_stalled() && works.may_run_ahead(0));
     for number in 0..STOPPED {
         append(&log(number), vec![data(0, 1, 0, &BODY)]).unwrap();
     }
-    let works = log(STOPPED);
-    let entry_max_bytes = works.entry_max_bytes();
-    assert!(works.is_overloaded());
-    storage.find_stalled();
-    assert!(works.is_overloaded(), "they may still commit something");
-    storage.find_stalled();
-    assert!(!works.is_overloaded());
-    assert!(works.entry_max_bytes() < entry_max_bytes / 2);
+    assert!(storage.memory_bytes() > 1 << 20);
+    assert!(!works.has_room_for_stalled() && !works.may_run_ahead(0));
     for index in 0..200 {
         eventually("committed entries make room for the next", || {
             append(&works, vec![data(index, 1, index as i64, &BODY)]).is_ok()
@@ -424,10 +400,10 @@ fn logs_that_commit_nothing_leave_room_for_others() {
     for number in 0..STOPPED {
         log(number).set_committed(0);
     }
-    eventually("the whole budget is there again", || {
-        storage.find_stalled();
-        works.entry_max_bytes() == entry_max_bytes
+    eventually("memory is within its budget again", || {
+        storage.memory_bytes() <= 1 << 20
     });
+    assert!(works.has_room_for_stalled());
 }
 
 #[test]

@@ -55,6 +55,7 @@ mod last_copy;
 mod log_life;
 mod lost_entries;
 mod lost_pages;
+mod overload;
 mod paused;
 mod paused_leader;
 mod pipelined;

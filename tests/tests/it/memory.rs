@@ -2,33 +2,20 @@
 
 use std::time::Duration;
 
-use chronik_tests::cluster::{Cluster, Options};
+use chronik_tests::cluster::{Cluster, LEAST_BUDGETS_MIB, Options};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(120);
-const BUDGETS: [(&str, u64); 3] = [
-    ("broker", 192 << 20),
-    ("gateway", 128 << 20),
-    ("controller", 96 << 20),
-];
 
 #[test]
 fn the_smallest_budgets_are_shown_and_pass_a_record_above_every_share() {
-    let options = BUDGETS
-        .iter()
-        .fold(Options::one_controller(), |options, (service, bytes)| {
-            options.with_setting(
-                &format!("CHRONIK_{}_MEMORY_BUDGET_BYTES", service.to_uppercase()),
-                bytes,
-            )
-        });
     let mut cluster = Cluster::start_with(
         "small-budgets",
         Options {
             brokers: 2,
-            ..options
+            ..Options::one_controller().with_least_budgets()
         },
     );
     let rest = cluster.rest();
@@ -47,7 +34,8 @@ fn the_smallest_budgets_are_shown_and_pass_a_record_above_every_share() {
     kcat.write("-X enable.idempotence=true", "bc\n");
     assert_eq!(kcat.read("-o beginning -f %S,"), "34000000,2,");
 
-    for (service, bytes) in BUDGETS {
+    let budgets = LEAST_BUDGETS_MIB.map(|(service, mib)| (service, mib << 20));
+    for (service, bytes) in budgets {
         let shown = format!(
             "chronik_memory_budget_bytes = {bytes}; chronik_memory_limit_bytes > 1e8; chronik_memory_peak_bytes > 1e6"
         );
@@ -58,7 +46,7 @@ fn the_smallest_budgets_are_shown_and_pass_a_record_above_every_share() {
         "chronik_memory_pool_size_bytes{pool=log} = 33554432; chronik_memory_pool_used_bytes{pool=fetch} = 0",
     );
     cluster.expect_metrics("gateway", "chronik_memory_pool_used_bytes = 0");
-    for (service, bytes) in &BUDGETS[..2] {
+    for (service, bytes) in &budgets[..2] {
         wait_for("the budget in the statistics", DEADLINE, || {
             let stats = rest.get("/v1/stats")?;
             holds(

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chronik_tests::cluster::{BROKERS, Cluster, Options};
+use chronik_tests::cluster::{BROKERS, Cluster, LEAST_BUDGETS_MIB, Options};
 use chronik_tests::figures::{peak_memory_mib, report};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::ledger::Production;
@@ -11,7 +11,6 @@ use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};
 
 const DEADLINE: Duration = Duration::from_secs(300);
-const BUDGETS_MIB: [(&str, u32); 3] = [("broker", 192), ("gateway", 128), ("controller", 96)];
 const PEAK_MAX: f64 = 1.25;
 const PARTITIONS: u32 = 48;
 /// Of 10 KB each: more than three times a broker's budget.
@@ -92,17 +91,11 @@ fn peaks_stay_within_the_budget_with_uploads_and_readers_of_the_tier() {
 }
 
 fn start(name: &str, options: Options, topic_configs: Value) -> Cluster {
-    let options = BUDGETS_MIB.iter().fold(options, |options, (service, mib)| {
-        options.with_setting(
-            &format!("CHRONIK_{}_MEMORY_BUDGET_BYTES", service.to_uppercase()),
-            mib << 20,
-        )
-    });
     let cluster = Cluster::start_with(
         name,
         Options {
             alone: true,
-            ..options
+            ..options.with_least_budgets()
         },
     );
     cluster
@@ -132,7 +125,7 @@ fn read_at_once(cluster: &Cluster) {
 }
 
 fn check_peaks(cluster: &Cluster, when: &str) {
-    let peaks = BUDGETS_MIB.map(|(kind, budget)| {
+    let peaks = LEAST_BUDGETS_MIB.map(|(kind, budget)| {
         let services = cluster
             .services()
             .filter(|service| service.name.starts_with(kind));

@@ -64,7 +64,7 @@ async fn a_partition_that_stands_still_gives_the_memory_of_its_clients_back() {
     let of_coordinator = item(value("c"), Acks::All, Instant::now() + LIMIT);
     let of_coordinator = cluster.replica(0).enqueue(of_coordinator).unwrap();
     let waiting = [(); 2].map(|()| enqueue(Acks::All).unwrap());
-    assert_eq!(memory.available_permits(), 1, "only waiting records count");
+    assert_eq!(memory.available_permits(), 0, "uncommitted records count");
     for future in waiting {
         assert_eq!(future.await, Err(AppendError::NoProgress));
     }

@@ -1,10 +1,8 @@
 //! Tests that stalled partitions block no healthy one.
 
 use futures::future::join_all;
-use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::memory_watch;
 use crate::testing::wait::until;
 
 const STOPPED: u64 = 200;
@@ -14,7 +12,7 @@ const MIB: usize = 1 << 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partitions_that_commit_nothing_leave_room_for_one_that_works() {
-    // One entry of each partition is more than half of the memory for entries, which is all that may be uncommitted.
+    // One entry of each partition is more than the memory for waiting records. The leaders do not know of the full disk.
     let mut cluster = Cluster::start_with_memory(2, 6 * MIB).await;
     let stopped = (0..STOPPED).map(|n| cluster.add_partition(RaftGroupId(100 + n), 2));
     let mut opened = join_all(stopped).await;
@@ -28,8 +26,6 @@ async fn partitions_that_commit_nothing_leave_room_for_one_that_works() {
     let follower = cluster.replica(1).log();
     until("the disk is full", || follower.check_room(1).is_err()).await;
 
-    let stop = CancellationToken::new();
-    let watch = tokio::spawn(memory_watch::run(cluster.storage(0), stop.clone()));
     let links = watch::channel(LinkTable::default()).1;
     // Clients send everything twice, which is more than the memory for waiting records.
     let mut client = serve_replicas(replicas, cluster.storage(0), links, 2 * MIB).await;
@@ -71,8 +67,6 @@ async fn partitions_that_commit_nothing_leave_room_for_one_that_works() {
         (answer.error() == PartitionError::None).then_some(())
     };
     wait_for("a partition takes records again", accepted).await;
-    stop.cancel();
-    watch.await.unwrap();
     for replica in opened.iter().flatten() {
         replica.shutdown().await;
     }

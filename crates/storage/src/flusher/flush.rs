@@ -52,7 +52,7 @@ impl Flusher {
     }
 
     /// Like `Core::announce_files`, for the thread that may have to run the WAL writer itself.
-    fn announce_files(&self) -> Result<(), StorageError> {
+    pub fn announce_files(&self) -> Result<(), StorageError> {
         if !self.core.has_announced_files.load(Ordering::Acquire) {
             let mark = self.push(Record::mark(), false);
             self.wait_for(mark)?;
@@ -71,7 +71,7 @@ impl Flusher {
             }
             // Entries that are purged and below the log start need no segment.
             if state.segments.is_empty() && state.has_to_trim() {
-                state.trim(&self.core.memory);
+                state.trim(Some(&self.core.memory));
                 return Ok(true);
             }
             // Only this thread changes the flushed part, so its end stays the same without the lock.
@@ -168,11 +168,7 @@ impl Flusher {
         self.core.poison.check()?;
         self.core.evict();
         let memory = &self.core.memory;
-        let (may_stay, is_refusing) = memory.room_to_make();
-        // If little is ready, the rest waits for its commit, and flushing hardly helps. But a
-        // refused append may need exactly that little.
-        let is_little = memory.excess() == 0 || memory.ready() <= memory.max_bytes / 16;
-        if is_little && !is_refusing {
+        if !memory.needs_flush() {
             return Ok(());
         }
         let with_ready_bytes = |log: Arc<Log>| {
@@ -183,7 +179,8 @@ impl Flusher {
         logs.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
         logs.retain(|(bytes, _)| *bytes > 0);
         in_parallel(self.flush_threads, &logs, &|(_, log)| {
-            if memory.pinned() > may_stay {
+            // Half of the budget is freed, so that this does not have to run again soon.
+            if memory.pinned() > memory.max_bytes / 2 {
                 self.flush(log)?;
             }
             Ok(())

@@ -34,7 +34,7 @@ impl Flusher {
             if !state.has_to_trim() {
                 return;
             }
-            let mut gone = state.trim(&self.core.memory);
+            let mut gone = state.trim(Some(&self.core.memory));
             let bytes = gone.iter().map(|segment| segment.log_bytes).sum();
             Counters::add(&self.core.counters.segments_deleted, gone.len() as u64);
             Counters::add(&self.core.counters.segment_bytes_deleted, bytes);

@@ -94,6 +94,9 @@ impl Log {
         if is_due {
             self.core.signals.flush(self.clone());
         }
+        if self.core.memory.needs_flush() {
+            self.core.signals.free_memory();
+        }
     }
 
     /// Call this after the log start or a purge has become durable, or segments have come from another replica.
@@ -326,21 +329,14 @@ impl PartitionLog {
         self.log.core.space.check_reserve(new_bytes)
     }
 
-    /// Whether uncommitted data of all logs has used up half of the memory budget. Then a leader
-    /// should refuse new data before it assigns offsets.
-    pub fn is_overloaded(&self) -> bool {
-        self.log.core.memory.is_overloaded()
-    }
-
     /// Whether there is memory for a leader to propose another entry while `own_bytes` wait for their commit.
     pub fn may_run_ahead(&self, own_bytes: usize) -> bool {
         self.log.core.memory.may_run_ahead(own_bytes)
     }
 
-    /// How large an entry with several batches should be at most, so that logs that commit nothing leave room for
-    /// others.
-    pub fn entry_max_bytes(&self) -> usize {
-        self.log.core.memory.entry_max()
+    /// Whether the memory of all logs can carry the entries of this one while it commits nothing.
+    pub fn has_room_for_stalled(&self) -> bool {
+        self.log.core.memory.has_room_for_stalled()
     }
 
     /// Reserves memory for decompressing records, until the value is dropped. All logs together get

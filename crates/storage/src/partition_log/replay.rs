@@ -16,7 +16,6 @@ use super::state::{LogState, ReplicaState, TailEntry};
 use super::write::check_batches;
 use crate::checkpoint::GroupCheckpoint;
 use crate::entry::{LogEntry, Payload, Purged};
-use crate::memory::Memory;
 use crate::segment::SegmentId;
 use crate::wal::recovery::Frame;
 use crate::wal::{Action, Reference};
@@ -335,8 +334,7 @@ impl Replay {
         let mut locations = self.locations;
         let last = locations.iter().rfind(|at| at.is_prewritten());
         state.prewritten_next = last.map_or(0, |last| last.index + 1);
-        // Memory is accounted for when all logs are recovered.
-        let has_leftovers = !state.trim(&Memory::default()).is_empty();
+        let has_leftovers = !state.trim(None).is_empty();
         locations.retain(|at| at.index >= state.flushed_next);
         Ok(Replayed {
             state,

@@ -366,12 +366,6 @@ impl LogState {
             .sum()
     }
 
-    pub fn uncommitted_bytes(&self) -> usize {
-        let from = self.committed_next.saturating_sub(self.tail_first) as usize;
-        let uncommitted = self.tail.range(from.min(self.tail.len())..);
-        uncommitted.map(|entry| size_of(&entry.entry)).sum()
-    }
-
     /// Takes over the content of another log. What belongs to the Raft group and to open handles stays.
     pub fn replace_content(&mut self, new: LogState) {
         let old = std::mem::take(self);

@@ -19,20 +19,22 @@ impl LogState {
     }
 
     /// Removes what is durably below the log start and purged. Returns the segments whose files
-    /// must be deleted.
-    pub fn trim(&mut self, memory: &Memory) -> Vec<Segment> {
+    /// must be deleted. `memory` is `None` during recovery, which accounts for the logs at its end.
+    pub fn trim(&mut self, memory: Option<&Memory>) -> Vec<Segment> {
         let count = self.segments.iter().take_while(|s| self.may_go(s)).count();
         let gone: Vec<Segment> = self.segments.drain(..count).collect();
         if self.segments.is_empty() {
             // These entries were never written to a segment, and never will be.
             let next = self.droppable_next();
             if next > self.flushed_next {
-                memory.flushed(self.set_flushed(next));
+                let bytes = self.set_flushed(next);
+                memory.inspect(|memory| memory.flushed(bytes));
             }
         }
         let first = self.segments.first().map(|segment| segment.first_index);
         self.first_index = first.unwrap_or(self.flushed_next).max(self.first_index);
-        memory.evicted(self.evict_below(self.first_index));
+        let bytes = self.evict_below(self.first_index);
+        memory.inspect(|memory| memory.evicted(bytes));
         self.forget_terms();
         gone
     }

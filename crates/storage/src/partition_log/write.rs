@@ -28,7 +28,7 @@ impl PartitionLog {
     /// Appends entries that continue the log in index and offset; they can be read when this
     /// returns. An empty log may start at any index. `on_durable` is called once from the WAL
     /// thread, after the fsync that covers the entries, but not if this returns an error.
-    /// `Overloaded`: try again later.
+    /// `Overloaded`: this broker's disk is behind; try again later.
     ///
     /// This does not check for disk space, and may use the reserve. Callers check before, with `check_room`.
     pub fn append(
@@ -47,17 +47,10 @@ impl PartitionLog {
             .any(|e| matches!(e.payload, Payload::Batches { .. }));
         let prepared = self.prepare(entries)?;
         if has_batches {
-            // Blank and membership entries are always accepted: without them nothing could be
-            // committed, and memory would never be freed.
-
             // If the WAL is closed, report that rather than the lack of memory.
             let refused = |error| core.wal.check_open().err().unwrap_or(error);
-            let has_uncommitted = {
-                let state = self.log.lock();
-                state.next_index() > state.committed_next
-            };
             core.memory
-                .check(bytes, has_uncommitted)
+                .check()
                 .inspect_err(|_| core.signals.free_memory())
                 .map_err(refused)?;
         }
@@ -108,7 +101,7 @@ impl PartitionLog {
         reservation.push_append(record, prewrite, done);
         drop(state);
         core.evict();
-        if core.memory.excess() > 0 {
+        if core.memory.needs_flush() {
             core.signals.free_memory();
         }
         Ok(())
