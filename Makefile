@@ -6,7 +6,7 @@ TOOLS := $(or $(CHRONIK_TEST_CACHE),$(HOME)/.cache/chronik-tests)
 
 .PHONY: help run test test-all figures check-consistency compare-kafka test-librdkafka test-franz-go
 .PHONY: test-kubernetes check audit bench bench-lists bench-security packages dashboards console fix
-.PHONY: test-mirror bench-mirror bench-scale bench-counts bench-goals
+.PHONY: soak test-mirror bench-mirror bench-scale bench-counts bench-goals
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1	/p' $(MAKEFILE_LIST)
@@ -31,6 +31,11 @@ check-consistency: ## clients against faults, judged, for as long as ARGS="--min
 	scripts/install-test-tools.sh
 	cargo build --release --locked --workspace --bin chronik-checker
 	CHRONIK_BIN_DIR=$(abspath $(TARGET))/release $(TARGET)/release/chronik-checker $(ARGS)
+
+soak: ## an hour of churn with the least memory budgets; memory, open files and disk must level off; ARGS="--minutes 120"
+	@scripts/system-packages.sh test
+	cargo build --release --locked --workspace --bin chronik --bin chronik-soak
+	CHRONIK_BIN_DIR=$(abspath $(TARGET))/release $(TARGET)/release/chronik-soak $(ARGS)
 
 compare-kafka: ## every API in every version against Chronik and a live Apache Kafka, answers compared field by field
 	cargo build --release --locked -p chronik
