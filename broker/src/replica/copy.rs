@@ -18,6 +18,7 @@ use super::applied::Applied;
 use super::codec::{self};
 use super::raft_config::{LogId, PartitionSnapshot, SnapshotMeta, Vote};
 use super::{Replica, log_store};
+use crate::blocking;
 
 /// A copy that was not read for this long is released, and Raft may purge past it.
 const OFFER_TTL: Duration = Duration::from_secs(60);
@@ -188,15 +189,16 @@ impl Replica {
         for _ in 0..OFFER_ATTEMPTS {
             let applied = self.state.snapshot();
             let last_log_id = applied.log_id.ok_or(CopyError::Empty)?;
-            let log = self.log().clone();
             // The receiver reads the rest from the bucket.
             let from = applied
                 .tier
                 .filter(|tier| !tier.is_closed)
                 .map(|tier| tier.end_offset)
                 .unwrap_or_default();
-            let export =
-                tokio::task::spawn_blocking(move || log.export_from(from, last_log_id.index)).await;
+            let export = blocking::run(self.log(), move |log| {
+                log.export_from(from, last_log_id.index)
+            })
+            .await;
             let export = export.map_err(|_| CopyError::Cancelled)??;
             // A log start that was applied in between may be above the end of this copy.
             if export.manifest().log_start_offset > applied.high_watermark {

@@ -107,14 +107,8 @@ impl Replica {
         self.end_read(&request, false, begun, None).await
     }
 
-    /// Committed batches for a consumer, from any replica. Whatever only the leader can decide ends in `NotLeader`: an
-    /// offset that is missing here may exist there.
-    pub async fn read_as_follower(&self, request: ReadRequest) -> Result<ReadResult, ReadError> {
-        let begun = self.begin_as_follower(&request)?;
-        self.end_read(&request, true, begun, None).await
-    }
-
-    /// The first half of either read: its checks, and a result without records.
+    /// The first half of a read: its checks, and a result without records. With `as_follower`, whatever only the leader
+    /// can decide ends in `NotLeader`: an offset that is missing here may exist there.
     pub async fn begin_read(
         &self,
         request: &ReadRequest,

@@ -398,13 +398,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Bytes) -> io::Result<()> {
         let began = Instant::now();
         let applied = match self.state.copies.take_fetched(meta.last_log_id) {
-            Some(fetched) => {
-                let log = self.state.log.clone();
-                tokio::task::spawn_blocking(move || fetched.install(&log))
-                    .await
-                    .map_err(io::Error::other)?
-                    .map_err(io::Error::other)?
-            }
+            Some(fetched) => crate::blocking::run(&self.state.log, move |log| fetched.install(log))
+                .await
+                .map_err(io::Error::other)?
+                .map_err(io::Error::other)?,
             // The log already has these entries; only the state is missing.
             None => Applied::decode(&data).map_err(io::Error::other)?,
         };

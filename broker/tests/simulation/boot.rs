@@ -1,5 +1,5 @@
-//! Starts and stops a simulated process, as `process.rs` and `reconcile.rs` do for a real broker, but with a fixed
-//! assignment.
+//! Starts and stops a simulated process, as `process.rs` and `reconcile.rs` do for a real broker. A broker keeps its
+//! replicas, also while they are not voters.
 //!
 //! Invariant: replicas are open before the first message of a peer is read. Leadership is handed over before anything
 //! else stops.
@@ -29,9 +29,10 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use crate::copies::{Sources, purge_every};
 use crate::host::replica_id;
 use crate::network::Network;
-use crate::plan::GroupPlan;
+use crate::plan::{GroupPlan, Pools};
 use crate::requests::{self, Request, Response};
 
 /// How long an orderly stop may take to hand over leadership.
@@ -45,6 +46,9 @@ pub struct Boot {
     pub network: Network,
     pub view: watch::Receiver<ClusterView>,
     pub groups: Vec<(GroupPlan, watch::Receiver<PartitionState>)>,
+    pub sources: Sources,
+    pub purge_every: Option<Duration>,
+    pub pools: Pools,
     pub stagger_ms: u64,
     pub rest_after: Option<Duration>,
     pub requests: mpsc::UnboundedReceiver<Request>,
@@ -59,6 +63,12 @@ impl Boot {
         let settings = ReplicationSettings::default();
         let end = CancellationToken::new();
         let (peers, nudges) = self.peers(&settings, &end);
+        let (sources, replicas) = (self.sources.clone(), self.replicas.clone());
+        tokio::spawn(sources.serve(self.broker_id, replicas));
+        if let Some(interval) = self.purge_every {
+            tokio::spawn(purge_every(interval, self.replicas.clone()));
+        }
+        let plans = self.groups.iter().map(|(group, _)| group.clone()).collect();
         let (events, groups) = mpsc::unbounded_channel();
         let (led, _led) = mpsc::unbounded_channel();
         let opener = Opener {
@@ -67,6 +77,7 @@ impl Boot {
             replicas: self.replicas.clone(),
             peers: peers.clone(),
             raft_config: raft_config(settings.raft_timing()),
+            view: self.view.clone(),
             events,
         };
         let opens = self
@@ -74,6 +85,7 @@ impl Boot {
             .into_iter()
             .map(|(group, state)| opener.open(group, state));
         futures::future::join_all(opens).await;
+        tokio::spawn(follow_voters(plans, self.view.clone(), opener.events));
         let draining = watch::Sender::new(false);
         let metrics = BrokerMetrics::register(&mut Registry::default());
         tokio::spawn(run_driver(DriverOptions {
@@ -99,7 +111,9 @@ impl Boot {
         tokio::spawn(rest);
         let mut listener = self.network.listen(self.broker_id);
         let (replicas, responses) = (self.replicas.clone(), self.responses);
-        tokio::spawn(requests::serve(replicas, self.requests, responses));
+        let memory_bytes = self.pools.produce_bytes;
+        let serve = requests::serve(replicas, memory_bytes, self.requests, responses);
+        tokio::spawn(serve);
         loop {
             tokio::select! {
                 biased;
@@ -137,15 +151,17 @@ impl Boot {
         tokio::spawn(watch.run(end.clone()));
         let folder = Arc::new(DataFolder::new(self.storage.clone(), Default::default()));
         tokio::spawn(watch_space(self.storage.clone(), folder.clone()));
+        let (behind, requests) = mpsc::channel(4);
+        let (storage, replicas) = (self.storage.clone(), self.replicas.clone());
+        tokio::spawn(self.sources.clone().catch_up(storage, replicas, requests));
         let (peers, nudges) = Peers::with_connector(
             PeersOptions {
-                link_bytes: 64 << 20,
+                link_bytes: self.pools.link_bytes,
                 broker_id: self.broker_id,
                 incarnation: Uuid::new_v4(),
                 timing: settings.link_timing(),
                 groups: Arc::new(self.replicas.downgrade()),
-                // No replica falls so far behind here that it needs a copy of segment files.
-                behind: mpsc::channel(1).0,
+                behind,
                 metrics: BrokerMetrics::default(),
                 fill_throttle: Throttle::of(None),
                 is_disk_stuck,
@@ -163,6 +179,32 @@ impl Boot {
             .collect();
         peers.set_addresses(&addresses);
         (peers, nudges)
+    }
+}
+
+/// Passes each change of the wanted voters to the leadership driver.
+async fn follow_voters(
+    groups: Vec<GroupPlan>,
+    mut view: watch::Receiver<ClusterView>,
+    events: mpsc::UnboundedSender<GroupEvent>,
+) {
+    while view.changed().await.is_ok() {
+        for group in &groups {
+            let assigned = assigned(group, &view.borrow());
+            events.send(GroupEvent::Assigned(assigned)).ok();
+        }
+    }
+}
+
+fn assigned(group: &GroupPlan, view: &ClusterView) -> Assigned {
+    let topic = view.image.topic(group.place.topic_id).unwrap();
+    let partition = topic.partition(group.place.partition).unwrap();
+    Assigned {
+        group: group.id,
+        place: group.place,
+        voters: partition.replicas.clone(),
+        replicas: group.replicas.clone(),
+        moving: None,
     }
 }
 
@@ -187,6 +229,7 @@ struct Opener {
     replicas: Replicas,
     peers: Peers,
     raft_config: Arc<openraft::Config>,
+    view: watch::Receiver<ClusterView>,
     events: mpsc::UnboundedSender<GroupEvent>,
 }
 
@@ -209,13 +252,7 @@ impl Opener {
             replica.initialize(voters).await.unwrap();
         }
         self.replicas.insert(group.id, replica.clone());
-        let assigned = Assigned {
-            group: group.id,
-            place: group.place,
-            voters: group.replicas.clone(),
-            replicas: group.replicas,
-            moving: None,
-        };
+        let assigned = assigned(&group, &self.view.borrow());
         self.events.send(GroupEvent::Opened(assigned, replica)).ok();
     }
 }

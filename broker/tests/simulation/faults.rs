@@ -1,6 +1,7 @@
 //! The faults of a run. They occur at random times, and each is repaired after a while.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::repeat;
 
 use chronik_types::id::{BrokerId, RaftGroupId};
 use rand::Rng;
@@ -17,12 +18,14 @@ enum Repair {
     Start(BrokerId),
     Heal(BrokerId, BrokerId),
     FastLink(BrokerId, BrokerId),
+    AnyRate(BrokerId, BrokerId),
     FastDisk(BrokerId),
     RoomyDisk(BrokerId),
     ReadableDisk(BrokerId),
     RestoreBackup(BrokerId),
     Unfence(BrokerId),
     AnyLeader(RaftGroupId),
+    AllVoters(RaftGroupId),
     WholeIsr(RaftGroupId),
 }
 
@@ -46,6 +49,7 @@ impl Faults {
                 revision: 1,
                 fenced: BTreeSet::new(),
                 leaders: BTreeMap::new(),
+                removed: BTreeMap::new(),
             },
         }
     }
@@ -71,16 +75,13 @@ impl Faults {
             self.next_at_ms = now_ms + random.random_range(mean / 4..mean * 2);
             // Marks on logs would hide what a sabotage breaks.
             let kinds = if cluster.plan.sabotage == Sabotage::None {
-                25
+                30
             } else {
                 21
             };
             let kind = random.random_range(0..kinds);
             match kind {
-                // A leader purges its log before it rests, and the simulation has no copies of segment files.
-                21..=23 if cluster.plan.rest_after.is_none() => {
-                    self.back_up(now_ms, cluster, hosts, random)
-                }
+                21..=23 => self.back_up(now_ms, cluster, hosts, random),
                 24 => {
                     event!("a power failure marks all logs as incomplete");
                     self.end_all(now_ms, cluster, hosts, random);
@@ -105,6 +106,7 @@ impl Faults {
         cluster.network.heal_all();
         self.wishes.fenced.clear();
         self.wishes.leaders.clear();
+        self.wishes.removed.clear();
         self.wishes.revision += 1;
         for group in &cluster.plan.groups {
             set_isr(group.id, &group.state().isr, hosts);
@@ -155,6 +157,7 @@ impl Faults {
             }
             Repair::Heal(from, to) => cluster.network.heal(from, to),
             Repair::FastLink(from, to) => cluster.network.set_slow(from, to, 0),
+            Repair::AnyRate(from, to) => cluster.network.set_rate(from, to, None),
             Repair::FastDisk(broker) => {
                 if let Some(host) = hosts.get_mut(&broker) {
                     host.fsync_max_ms = cluster.plan.fsync_max_ms;
@@ -162,7 +165,7 @@ impl Faults {
             }
             Repair::RoomyDisk(broker) => hosts[&broker].disk.set_capacity(None),
             Repair::ReadableDisk(broker) => {
-                // The simulation has no copies from other replicas, which would repair the disk without a restart.
+                // The simulation does not rebuild damaged segments, which would repair the disk without a restart.
                 if let Some(host) = hosts.get_mut(&broker).filter(|host| host.cannot_read) {
                     host.kill(&cluster.network);
                     cluster.network.set_frozen(broker, false);
@@ -186,6 +189,10 @@ impl Faults {
             }
             Repair::Unfence(broker) => {
                 self.wishes.fenced.remove(&broker);
+                self.wishes.revision += 1;
+            }
+            Repair::AllVoters(group) => {
+                self.wishes.removed.remove(&group);
                 self.wishes.revision += 1;
             }
             Repair::AnyLeader(group) => {
@@ -389,6 +396,25 @@ impl Faults {
                 self.wishes.leaders.insert(group.id, leader);
                 self.wishes.revision += 1;
                 self.later(now_ms + span, Repair::AnyLeader(group.id));
+            }
+            27..=29 => {
+                let group = cluster.plan.groups.choose(random).unwrap();
+                // Two voters stay, so a record outlasts the old disk that one of them may get.
+                if group.replicas.len() >= 3 {
+                    event!("broker {one} is to leave the voters of group {}", group.id);
+                    self.wishes.removed.insert(group.id, one);
+                    self.wishes.revision += 1;
+                    self.later(now_ms + span, Repair::AllVoters(group.id));
+                }
+            }
+            25 | 26 => {
+                let bytes_per_ms = random.random_range(50..1_000);
+                let ends = if kind == 25 { &brokers[..] } else { &[one] };
+                event!("the links to {ends:?} carry {bytes_per_ms} bytes per millisecond");
+                for (&from, &to) in brokers.iter().flat_map(|b| repeat(b).zip(ends)) {
+                    cluster.network.set_rate(from, to, Some(bytes_per_ms));
+                    self.later(now_ms + span, Repair::AnyRate(from, to));
+                }
             }
             _ => {}
         }

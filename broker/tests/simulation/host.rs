@@ -25,6 +25,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::boot::Boot;
+use crate::copies::Sources;
 use crate::disk::LyingDisk;
 use crate::network::Network;
 use crate::plan::{Plan, Sabotage};
@@ -39,6 +40,18 @@ pub const DISK_RESERVE_BYTES: u64 = 64 << 20;
 pub struct Cluster {
     pub plan: Plan,
     pub network: Network,
+    pub sources: Sources,
+}
+
+impl Cluster {
+    pub fn new(plan: Plan, network: Network) -> Cluster {
+        let sources = Sources::default();
+        Cluster {
+            plan,
+            network,
+            sources,
+        }
+    }
 }
 
 pub type Hosts = BTreeMap<BrokerId, Host>;
@@ -74,7 +87,7 @@ pub struct Running {
     pub process: Process,
     driver: Driver,
     /// Closed when it is dropped.
-    _storage: Storage,
+    pub storage: Storage,
     pub replicas: Replicas,
     pub requests: mpsc::UnboundedSender<Request>,
     pub responses: Arc<Mutex<Vec<Response>>>,
@@ -124,7 +137,7 @@ impl Host {
             wal_files_max: 2,
             // So that short runs have appends of both kinds.
             prewrite_from_bytes: 300,
-            memory_max_bytes: cluster.plan.memory_max_bytes,
+            memory_max_bytes: cluster.plan.pools.log_bytes,
             segment_bytes: cluster.plan.segment_bytes,
             open_files_max: 16,
             reserve_bytes: Some(DISK_RESERVE_BYTES),
@@ -158,6 +171,9 @@ impl Host {
             network: cluster.network.clone(),
             view: view.subscribe(),
             groups: Vec::new(),
+            sources: cluster.sources.clone(),
+            purge_every: cluster.plan.purge_every,
+            pools: cluster.plan.pools,
             stagger_ms: cluster.plan.stagger_ms,
             rest_after: cluster.plan.rest_after,
             requests: request_receiver,
@@ -177,7 +193,7 @@ impl Host {
         self.running = Some(Running {
             process,
             driver,
-            _storage: storage,
+            storage,
             replicas,
             requests: request_sender,
             responses,

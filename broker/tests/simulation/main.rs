@@ -11,6 +11,7 @@
 )]
 
 mod boot;
+mod copies;
 mod depths;
 mod disk;
 mod faults;
@@ -18,11 +19,13 @@ mod host;
 mod invariants;
 mod machine;
 mod network;
+mod overload;
 mod plan;
 mod process;
 mod producer;
 mod reader;
 mod requests;
+mod rig;
 mod round_trips;
 mod run;
 mod trace;
@@ -231,6 +234,17 @@ fn leaders_die_and_are_deposed_with_several_entries_in_flight() {
     search(Sabotage::None, |result| {
         let summary = result.as_ref().unwrap();
         assert!(summary.contains("died: ") && summary.contains("deposed: "));
+        missing.retain(|none| summary.contains(none));
+        missing.is_empty()
+    });
+}
+
+#[test]
+fn replicas_install_copies_and_voters_change() {
+    let mut missing = vec!["copies: 0,", "voter_changes: 0,"];
+    search(Sabotage::None, |result| {
+        let summary = result.as_ref().unwrap();
+        assert!(summary.contains("copies: ") && summary.contains("voter_changes: "));
         missing.retain(|none| summary.contains(none));
         missing.is_empty()
     });

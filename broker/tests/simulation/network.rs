@@ -1,4 +1,5 @@
-//! The network between simulated brokers. Packets have a latency, and wait while their direction is cut.
+//! The network between simulated brokers. Packets have a latency, may have to share a rate, and wait while their
+//! direction is cut.
 //!
 //! Invariant: like TCP, a connection delivers a prefix of what was sent, in order. A process sees a reset or the end of
 //! a connection only if its machine received the packet.
@@ -46,9 +47,20 @@ struct Inner {
     cuts: BTreeSet<(BrokerId, BrokerId)>,
     /// Extra latency in milliseconds, by direction.
     slow: BTreeMap<(BrokerId, BrokerId), u64>,
+    /// By direction. The others carry any number of bytes at once.
+    rates: BTreeMap<(BrokerId, BrokerId), Rate>,
+    /// When a broker last sent a message other than a ping or its answer.
+    last_sent_ms: u64,
     calls: Vec<Call>,
     connections: BTreeMap<u64, Connection>,
     connection_count: u64,
+}
+
+/// A slow link, which all connections in its direction share.
+struct Rate {
+    bytes_per_ms: u64,
+    /// When it will have carried all that was sent.
+    free_at_us: u64,
 }
 
 #[derive(Default)]
@@ -112,6 +124,8 @@ impl Network {
             machines: brokers.map(machine).collect(),
             cuts: BTreeSet::new(),
             slow: BTreeMap::new(),
+            rates: BTreeMap::new(),
+            last_sent_ms: 0,
             calls: Vec::new(),
             connections: BTreeMap::new(),
             connection_count: 0,
@@ -185,6 +199,22 @@ impl Network {
         self.lock().slow.insert((from, to), extra_ms);
     }
 
+    /// Limits the packets that are sent from now on. None: no limit.
+    pub fn set_rate(&self, from: BrokerId, to: BrokerId, bytes_per_ms: Option<u64>) {
+        let rate = bytes_per_ms.map(|bytes_per_ms| Rate {
+            bytes_per_ms,
+            free_at_us: 0,
+        });
+        match rate {
+            Some(rate) => self.lock().rates.insert((from, to), rate),
+            None => self.lock().rates.remove(&(from, to)),
+        };
+    }
+
+    pub fn last_sent_ms(&self) -> u64 {
+        self.lock().last_sent_ms
+    }
+
     pub fn set_window(&self, bytes: usize) {
         self.lock().window_bytes = bytes;
     }
@@ -193,6 +223,7 @@ impl Network {
         let mut inner = self.lock();
         inner.cuts.clear();
         inner.slow.clear();
+        inner.rates.clear();
     }
 
     /// Resets every connection between two brokers. Packets in flight are lost.
@@ -361,7 +392,13 @@ impl Inner {
             connection.sides[1 - side].broker,
             connection.sides[side].broker,
         );
-        let at_ms = self.now_ms + self.latency_ms(from, to);
+        let mut sent_ms = self.now_ms;
+        if let (Some(rate), Packet::Frame(bytes)) = (self.rates.get_mut(&(from, to)), &packet) {
+            let begins_us = rate.free_at_us.max(self.now_ms * 1000);
+            rate.free_at_us = begins_us + bytes.len() as u64 * 1000 / rate.bytes_per_ms;
+            sent_ms = rate.free_at_us / 1000;
+        }
+        let at_ms = sent_ms + self.latency_ms(from, to);
         let Some(connection) = self.connections.get_mut(&id) else {
             return;
         };

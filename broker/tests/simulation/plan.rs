@@ -18,6 +18,7 @@ use uuid::Uuid;
 use crate::host::replica_id;
 
 const TOPIC: TopicId = TopicId(Uuid::from_u128(1));
+pub const TINY_LOG_BYTES: u64 = 48 << 10;
 
 /// What is broken on purpose, to check that the simulation detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,6 +61,30 @@ pub struct GroupPlan {
 }
 
 impl GroupPlan {
+    /// Groups count from 1.
+    pub fn new(
+        id: u64,
+        replicas: Vec<ReplicaId>,
+        min_insync_replicas: usize,
+        segment_bytes: u64,
+    ) -> GroupPlan {
+        GroupPlan {
+            id: RaftGroupId(id),
+            place: Place {
+                topic_id: TOPIC,
+                partition: PartitionIndex(id as i32 - 1),
+            },
+            replicas,
+            min_insync_replicas,
+            segment_bytes,
+        }
+    }
+
+    fn voters(&self, wishes: &Wishes) -> Vec<ReplicaId> {
+        let stays = |replica: &&ReplicaId| wishes.removed.get(&self.id) != Some(&replica.broker_id);
+        self.replicas.iter().filter(stays).copied().collect()
+    }
+
     pub fn state(&self) -> PartitionState {
         PartitionState {
             isr: self.replicas.iter().map(|r| r.broker_id).collect(),
@@ -75,6 +100,25 @@ impl GroupPlan {
     }
 }
 
+/// The sizes of a broker's pools.
+#[derive(Debug, Clone, Copy)]
+pub struct Pools {
+    pub log_bytes: usize,
+    pub produce_bytes: usize,
+    pub link_bytes: usize,
+}
+
+impl Pools {
+    /// In the proportions of a real broker's shares.
+    pub fn beside_log(log_bytes: usize) -> Pools {
+        Pools {
+            log_bytes,
+            produce_bytes: log_bytes / 4,
+            link_bytes: log_bytes / 4,
+        }
+    }
+}
+
 /// What the controllers want at the moment.
 #[derive(Debug)]
 pub struct Wishes {
@@ -83,6 +127,8 @@ pub struct Wishes {
     pub fenced: BTreeSet<BrokerId>,
     /// The broker that should lead a partition.
     pub leaders: BTreeMap<RaftGroupId, BrokerId>,
+    /// The broker whose replica should leave the voters of a partition.
+    pub removed: BTreeMap<RaftGroupId, BrokerId>,
 }
 
 #[derive(Debug, Clone)]
@@ -99,14 +145,18 @@ pub struct Plan {
     pub stagger_ms: u64,
     /// None: replicas never rest.
     pub rest_after: Option<Duration>,
+    /// None: only leaders purge their logs, before they rest.
+    pub purge_every: Option<Duration>,
     /// Clients do not use a partition for a third of the time.
     pub has_quiet_times: bool,
     pub wal_file_size_bytes: u64,
     pub segment_bytes: u64,
-    pub memory_max_bytes: usize,
+    pub pools: Pools,
     /// Maximum number of records in a batch, and of bytes in a record.
     pub records_max: usize,
     pub record_bytes_max: usize,
+    /// The share of batches that are about as large as a tiny `log` pool, or larger.
+    pub large_share: f64,
     /// Minimum time between two batches of one producer.
     pub pace_ms: u64,
 }
@@ -120,6 +170,7 @@ impl Plan {
             .map(|id| group(id, &brokers, random))
             .collect();
         let pick = |values: &[u64], random: &mut StdRng| *values.choose(random).unwrap();
+        let log_bytes = pick(&[TINY_LOG_BYTES, TINY_LOG_BYTES, 1 << 20, 64 << 20], random);
         Plan {
             sabotage,
             groups,
@@ -134,12 +185,15 @@ impl Plan {
                 .copied()
                 .flatten()
                 .map(Duration::from_millis),
+            purge_every: Some(Duration::from_millis(pick(&[0, 0, 200, 1_000], random)))
+                .filter(|interval| !interval.is_zero()),
             has_quiet_times: random.random_bool(0.5),
             wal_file_size_bytes: pick(&[16 << 10, 64 << 10, 1 << 20], random),
             segment_bytes: pick(&[8 << 10, 64 << 10, 1 << 20], random),
-            memory_max_bytes: pick(&[1 << 20, 8 << 20, 64 << 20], random) as usize,
+            pools: Pools::beside_log(log_bytes as usize),
             records_max: pick(&[1, 5], random) as usize,
             record_bytes_max: pick(&[10, 200, 2_000], random) as usize,
+            large_share: pick(&[0, 1, 3], random) as f64 / 100.0,
             pace_ms: pick(&[10, 30, 100], random),
         }
     }
@@ -173,7 +227,7 @@ impl Plan {
         let partitions = (0..).zip(&self.groups).map(|(index, group)| Partition {
             partition: PartitionIndex(index),
             raft_group_id: group.id,
-            replicas: group.replicas.clone(),
+            replicas: group.voters(wishes),
             isr: group.state().isr,
             wanted_leader: wishes.leaders.get(&group.id).copied(),
             ..Partition::default()
@@ -207,15 +261,6 @@ fn group(id: u64, brokers: &[BrokerId], random: &mut StdRng) -> GroupPlan {
         1..=3 => 1,
         _ => factor / 2 + 1,
     };
-    GroupPlan {
-        id: RaftGroupId(id),
-        place: Place {
-            topic_id: TOPIC,
-            // Groups count from 1.
-            partition: PartitionIndex(id as i32 - 1),
-        },
-        replicas,
-        min_insync_replicas,
-        segment_bytes: *[8 << 10, 64 << 10, 1 << 20].choose(random).unwrap(),
-    }
+    let segment_bytes = *[8 << 10, 64 << 10, 1 << 20].choose(random).unwrap();
+    GroupPlan::new(id, replicas, min_insync_replicas, segment_bytes)
 }

@@ -17,7 +17,7 @@ use rand::seq::IndexedRandom;
 
 use crate::invariants::BatchKey;
 use crate::invariants::order_holds::OrderHolds;
-use crate::plan::{GroupPlan, Plan, Sabotage};
+use crate::plan::{GroupPlan, Plan, Sabotage, TINY_LOG_BYTES};
 use crate::requests::Ask;
 use crate::trace::event;
 use crate::transit::Transit;
@@ -80,6 +80,7 @@ pub struct Producer {
     is_known: bool,
     records_max: usize,
     record_bytes_max: usize,
+    large_share: f64,
     pace_ms: u64,
     pub has_quiet_times: bool,
     sent_acks: Acks,
@@ -116,6 +117,7 @@ impl Producer {
             is_known: kind != Kind::Idempotent,
             records_max: plan.records_max,
             record_bytes_max: plan.record_bytes_max,
+            large_share: plan.large_share,
             pace_ms: plan.pace_ms,
             has_quiet_times: plan.has_quiet_times,
             sent_acks,
@@ -257,7 +259,10 @@ impl Producer {
     fn make_batch(&mut self, random: &mut StdRng) -> Batch {
         self.batch_count += 1;
         let count = random.random_range(1..=self.records_max);
-        let size = random.random_range(1..=self.record_bytes_max);
+        let size = match random.random_bool(self.large_share) {
+            true => random.random_range(TINY_LOG_BYTES / 4..TINY_LOG_BYTES * 2) as usize / count,
+            false => random.random_range(1..=self.record_bytes_max),
+        };
         // The same value in each record is enough to distinguish batches.
         let mut value = format!("{} {} ", self.client, self.batch_count).into_bytes();
         value.resize(value.len() + size, b'x');

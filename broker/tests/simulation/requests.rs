@@ -1,5 +1,5 @@
-//! Clients' requests, and how a broker's process serves them: started in the order of their arrival, each answered when
-//! it is done.
+//! Clients' requests, and how a broker's process serves them. Writes start in the order of their arrival, and each
+//! request is answered when it is done.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_broker::replica::{
     Acks, AppendError, Appended, Isolation, ProduceItem, ReadError, ReadRequest, ReadResult,
+    Replica,
 };
 use chronik_broker::replicas::Replicas;
 use chronik_storage::producer_state::{Confirmation, Marker};
@@ -15,7 +16,7 @@ use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 /// How long a broker may take for a produce request.
 pub const PRODUCE_LIMIT: Duration = Duration::from_millis(2_000);
@@ -50,14 +51,18 @@ pub enum Answer {
     Read(Result<ReadResult, ReadError>),
 }
 
+/// Records for a replica, and how to answer them.
+type Write = (Arc<Replica>, ProduceItem, Box<dyn FnOnce(Answer) + Send>);
+
 /// Serves requests for the life of the process.
 pub async fn serve(
     replicas: Replicas,
+    memory_bytes: usize,
     mut requests: mpsc::UnboundedReceiver<Request>,
     responses: Arc<Mutex<Vec<Response>>>,
 ) {
-    // Never used up. It marks the records of clients, which a partition that stands still refuses.
-    let memory = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
+    let (writes, waiting) = mpsc::unbounded_channel();
+    tokio::spawn(serve_writes(memory_bytes, waiting));
     while let Some(Request { id, group, ask }) = requests.recv().await {
         let respond = {
             let responses = responses.clone();
@@ -77,25 +82,16 @@ pub async fn serve(
         };
         match ask {
             Ask::Produce(records, acks, confirmation) => {
-                let deadline = Instant::now() + PRODUCE_LIMIT;
                 let item = ProduceItem {
                     records,
                     acks,
-                    deadline,
+                    deadline: Instant::now() + PRODUCE_LIMIT,
                     leader_epoch: None,
                     confirmation,
                     trace: None,
-                    memory: memory.clone().try_acquire_owned().ok(),
+                    memory: None,
                 };
-                // Stage 1 is done before the next request is handled, so requests stay in order.
-                match replica.enqueue(item) {
-                    Err(error) => respond(Answer::Produced(Err(error))),
-                    Ok(appended) => {
-                        tokio::spawn(async move {
-                            respond(Answer::Produced(appended.until(deadline).await));
-                        });
-                    }
-                }
+                writes.send((replica, item, Box::new(respond))).ok();
             }
             Ask::End(marker) => {
                 tokio::spawn(async move {
@@ -112,17 +108,14 @@ pub async fn serve(
                         last_fetched_epoch,
                         ..read_request(offset, Isolation::ReadUncommitted)
                     };
-                    respond(Answer::Read(replica.read(request).await));
+                    respond(Answer::Read(fetch(&replica, request, false).await));
                 });
             }
             Ask::ReadStable(offset) => {
                 tokio::spawn(async move {
                     let request = read_request(offset, Isolation::ReadCommitted);
                     let is_leader = replica.leadership().borrow().is_leader;
-                    respond(Answer::Read(match is_leader {
-                        true => replica.read(request).await,
-                        false => replica.read_as_follower(request).await,
-                    }));
+                    respond(Answer::Read(fetch(&replica, request, !is_leader).await));
                 });
             }
             Ask::ReadAny(offset) => {
@@ -143,6 +136,46 @@ pub async fn serve(
             }
         }
     }
+}
+
+/// Queues the records of clients in the order of their arrival, each once it has its share of the `produce` pool.
+async fn serve_writes(memory_bytes: usize, mut writes: mpsc::UnboundedReceiver<Write>) {
+    let memory = Arc::new(Semaphore::new(memory_bytes));
+    while let Some((replica, mut item, respond)) = writes.recv().await {
+        let (bytes, deadline) = (item.records.len().min(memory_bytes) as u32, item.deadline);
+        // A gateway gives up a request that it could not send in time.
+        let Ok(share) = timeout_at(deadline, memory.clone().acquire_many_owned(bytes)).await else {
+            respond(Answer::Produced(Err(AppendError::TimedOut)));
+            continue;
+        };
+        item.memory = share.ok();
+        match replica.enqueue(item) {
+            Err(error) => respond(Answer::Produced(Err(error))),
+            Ok(appended) => {
+                tokio::spawn(async move {
+                    respond(Answer::Produced(appended.until(deadline).await));
+                });
+            }
+        }
+    }
+}
+
+/// Takes the steps of a fetch (`rpc/data/fetch/attempt.rs`): what is only on the disk is located first, and read after
+/// other tasks have run.
+async fn fetch(
+    replica: &Replica,
+    request: ReadRequest,
+    as_follower: bool,
+) -> Result<ReadResult, ReadError> {
+    let begun = replica.begin_read(&request, as_follower).await?;
+    let end = begun.ends().of(request.isolation);
+    let located = (replica.reads_disk(request.offset, end))
+        .then(|| replica.log().locate(request.offset, end, request.max_bytes))
+        .flatten()
+        .filter(|located| located.next_offset() <= end);
+    tokio::task::yield_now().await;
+    let runs = located.and_then(|located| located.read());
+    replica.end_read(&request, as_follower, begun, runs).await
 }
 
 fn read_request(offset: Offset, isolation: Isolation) -> ReadRequest {

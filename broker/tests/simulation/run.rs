@@ -1,10 +1,11 @@
 //! One run: a cluster and its clients go through the faults of a seed, and everything is healed. Then all machines lose
 //! their power once more, and the logs are compared with what clients were promised.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use chronik_broker::replica::Acks;
-use chronik_types::id::BrokerId;
+use chronik_broker::replica::{Acks, Members};
+use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
@@ -19,9 +20,9 @@ use crate::invariants::order_holds::OrderHolds;
 use crate::invariants::reads_are_final::ReadsAreFinal;
 use crate::invariants::refused_stays_out::RefusedStaysOut;
 use crate::invariants::replicas_agree::ReplicasAgree;
-use crate::invariants::stored;
 use crate::invariants::transactions_are_whole::TransactionsAreWhole;
 use crate::invariants::watermark_never_falls::WatermarkNeverFalls;
+use crate::invariants::{gets_quiet, stored};
 use crate::machine::{self, Simulated};
 use crate::network::Network;
 use crate::plan::{Plan, Sabotage};
@@ -55,6 +56,8 @@ pub struct Summary {
     pub simulated_ms: u64,
     pub acked: usize,
     pub elections: usize,
+    pub copies: usize,
+    pub voter_changes: usize,
     /// Time from the healing until all producers succeeded.
     pub healing_ms: u64,
     pub in_flight: Covered,
@@ -75,6 +78,9 @@ struct Run {
     depths: Depths,
     published_revision: u64,
     elections: usize,
+    /// The voters of each group, as its last leader had applied them.
+    voters: BTreeMap<RaftGroupId, Vec<BTreeSet<ReplicaId>>>,
+    voter_changes: usize,
 }
 
 /// Runs a seed on this thread, which must be new. Its faults end after `fault_ms_max` at the latest.
@@ -102,7 +108,7 @@ pub fn run(
         simulated,
         now_ms: 0,
         transit: Transit::new(plan.latency_max_ms),
-        cluster: Cluster { plan, network },
+        cluster: Cluster::new(plan, network),
         hosts,
         faults: Faults::new(),
         producers: Vec::new(),
@@ -112,6 +118,8 @@ pub fn run(
         depths: Depths::default(),
         published_revision: 1,
         elections: 0,
+        voters: BTreeMap::new(),
+        voter_changes: 0,
         random,
     };
     run.make_clients();
@@ -139,6 +147,8 @@ impl Run {
             simulated_ms: self.now_ms,
             acked: self.invariants.acked.count(),
             elections: self.elections,
+            copies: self.cluster.sources.installed_count(),
+            voter_changes: self.voter_changes,
             healing_ms,
             in_flight: self.depths.covered,
         })
@@ -188,8 +198,8 @@ impl Run {
         Ok(())
     }
 
-    /// Ends the faults. Waits until every partition accepts writes, then until all writes and reads are done. Returns
-    /// the time until writes succeeded.
+    /// Ends the faults. Waits until every partition accepts writes, then until all writes and reads are done, and
+    /// then until the cluster is quiet. Returns the time until writes succeeded.
     fn heal(&mut self) -> Result<u64, String> {
         self.faults.heal(&self.cluster, &mut self.hosts)?;
         let healed_at_ms = self.now_ms;
@@ -227,6 +237,7 @@ impl Run {
                 .collect()
         })?;
         self.wait_for(|run| run.not_caught_up())?;
+        self.wait_for(|run| gets_quiet::missing(run.now_ms, run.cluster.network.last_sent_ms()))?;
         Ok(healing_ms)
     }
 
@@ -281,7 +292,21 @@ impl Run {
         self.step_clients()?;
         self.step_hosts()?;
         self.depths.observe(&self.hosts);
+        if now_ms.is_multiple_of(100) {
+            self.count_voter_changes();
+        }
         self.observe()
+    }
+
+    fn count_voter_changes(&mut self) {
+        let running = self.hosts.values().flat_map(|host| &host.running);
+        for (group, replica) in running.flat_map(|running| running.replicas.all()) {
+            let members = Members::observe(&replica).filter(|members| members.is_applied);
+            if let Some(members) = members.filter(|_| replica.leadership().borrow().ready) {
+                let before = self.voters.insert(group, members.voters.clone());
+                self.voter_changes += usize::from(before.is_some_and(|old| old != members.voters));
+            }
+        }
     }
 
     fn publish_view(&mut self) {

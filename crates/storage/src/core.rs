@@ -132,6 +132,9 @@ impl Core {
         if self.has_announced_files.load(Ordering::Acquire) {
             return Ok(());
         }
+        if let Some(flusher) = self.signals.driven() {
+            return flusher.lock().announce_files();
+        }
         let (answer, receiver) = sync_channel(1);
         let done: Done = Box::new(move |written| {
             let _ = answer.send(written);

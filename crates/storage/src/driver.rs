@@ -1,7 +1,8 @@
 //! Runs the work of the WAL's threads and the flusher step by step on the calling thread, so that a
 //! simulation decides when a write is durable and when segments are written.
 //!
-//! Invariant: a step runs the same code as one round of the thread that it replaces.
+//! Invariant: a step runs the same code as one round of the thread that it replaces. A call that has to wait for the
+//! flusher runs it in place.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use crate::wal::writer::WalWriter;
 /// storage as a crash would.
 pub struct Driver {
     wal: Arc<Mutex<WalWriter>>,
-    flusher: Flusher,
+    flusher: Arc<Mutex<Flusher>>,
     _abandon: Abandon,
     _clear: Clear,
 }
@@ -28,6 +29,9 @@ impl Driver {
         let clear = Clear(flusher.core.clone());
         let wal = Arc::new(Mutex::new(writer));
         flusher.driven_wal = Some(wal.clone());
+        let core = flusher.core.clone();
+        let flusher = Arc::new(Mutex::new(flusher));
+        core.signals.drive_with(&flusher);
         Driver {
             wal,
             flusher,
@@ -38,7 +42,7 @@ impl Driver {
 
     /// Whether records wait to be written to the WAL.
     pub fn has_wal_work(&self) -> bool {
-        !self.flusher.core.wal.is_empty()
+        !self.flusher.lock().core.wal.is_empty()
     }
 
     /// Runs one group commit, including its callbacks. Returns false if there was nothing to write.
@@ -48,26 +52,29 @@ impl Driver {
 
     /// Runs one piece of the flusher's work, which may write to the WAL too. Returns false if there was none.
     pub fn step_flusher(&mut self) -> bool {
-        self.flusher.step()
+        self.flusher.lock().step()
     }
 
     /// Does what the flusher does a second after a write.
     pub fn tick(&mut self) -> Result<(), StorageError> {
-        self.flusher.tick()?;
-        self.flusher.end_checkpoint()
+        let mut flusher = self.flusher.lock();
+        flusher.tick()?;
+        flusher.end_checkpoint()
     }
 
     /// Like `Storage::delete_logs`.
     pub fn delete_logs(&mut self, groups: &[RaftGroupId]) -> Result<(), StorageError> {
-        self.flusher.end_checkpoint()?;
-        self.flusher.delete(groups)?;
-        finish_deletions(&self.flusher.core, &self.flusher.logs)
+        let mut flusher = self.flusher.lock();
+        flusher.end_checkpoint()?;
+        flusher.delete(groups)?;
+        finish_deletions(&flusher.core, &flusher.logs)
     }
 
     /// Like `Storage::close`: flushes everything; later calls fail with `Closed`.
-    pub fn close(mut self) -> Result<(), StorageError> {
-        self.flusher.core.wal.close();
-        self.flusher.end_checkpoint()?;
-        self.flusher.close()
+    pub fn close(self) -> Result<(), StorageError> {
+        let mut flusher = self.flusher.lock();
+        flusher.core.wal.close();
+        flusher.end_checkpoint()?;
+        flusher.close()
     }
 }

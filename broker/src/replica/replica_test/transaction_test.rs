@@ -71,10 +71,10 @@ async fn read(cluster: &Cluster, n: usize, offset: i64) -> ReadResult {
         ..fetch(offset)
     };
     let replica = cluster.replica(n);
-    match replica.leadership().borrow().is_leader {
-        true => replica.read(request).await.unwrap(),
-        false => replica.read_as_follower(request).await.unwrap(),
-    }
+    let as_follower = !replica.leadership().borrow().is_leader;
+    let begun = replica.begin_read(&request, as_follower).await.unwrap();
+    let read = replica.end_read(&request, as_follower, begun, None);
+    read.await.unwrap()
 }
 
 fn offsets(read: &ReadResult) -> Vec<i64> {

@@ -2,6 +2,7 @@
 //! describes a violation in its error.
 
 pub mod acked_records_survive;
+pub mod gets_quiet;
 pub mod idempotent_once_in_order;
 pub mod life_after_healing;
 pub mod one_leader_per_epoch;

@@ -6,7 +6,8 @@ use std::future::poll_fn;
 use std::task::Poll;
 
 use chronik_broker::peers::{ConnectError, Connector, FrameStream, Frames, LinkTiming, Peers};
-use chronik_proto::v1::PeerFrame;
+use chronik_proto::v1::peer_message::Message as Kind;
+use chronik_proto::v1::{PeerFrame, PeerMessage};
 use chronik_types::id::BrokerId;
 use futures::StreamExt;
 use futures::future::BoxFuture;
@@ -91,6 +92,9 @@ impl Port {
         let has_room = has_room.await;
         if has_room {
             let mut inner = self.network.lock();
+            if !frame.messages.iter().all(is_ping) {
+                inner.last_sent_ms = inner.now_ms;
+            }
             inner.send(self.connection, 1 - self.side, Packet::Frame(bytes));
         }
         has_room
@@ -107,6 +111,10 @@ impl Port {
             inner.send(self.connection, 1 - self.side, Packet::Reset);
         }
     }
+}
+
+fn is_ping(message: &PeerMessage) -> bool {
+    matches!(message.message, Some(Kind::Ping(_) | Kind::Pong(_)))
 }
 
 impl Drop for HangUp {

@@ -24,8 +24,8 @@ pub use tick::QuietWatch;
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use chronik_types::id::RaftGroupId;
@@ -53,6 +53,8 @@ type Reply = SyncSender<Result<(), StorageError>>;
 pub struct Signals {
     inner: Mutex<Pending>,
     changed: Condvar,
+    /// The flusher, if it has no thread of its own.
+    driven: OnceLock<Weak<Mutex<Flusher>>>,
 }
 
 #[derive(Default)]
@@ -178,6 +180,15 @@ impl Signals {
         self.changed.notify_one();
     }
 
+    pub fn drive_with(&self, flusher: &Arc<Mutex<Flusher>>) {
+        self.driven.get_or_init(|| Arc::downgrade(flusher));
+    }
+
+    /// The flusher, if the caller has to run it in order to wait for it.
+    pub fn driven(&self) -> Option<Arc<Mutex<Flusher>>> {
+        self.driven.get()?.upgrade()
+    }
+
     pub fn flush(&self, log: Arc<Log>) {
         self.signal(|pending| {
             if !pending.stop {
@@ -285,6 +296,9 @@ impl Signals {
                 request(pending, reply);
             }
         });
+        if let Some(flusher) = self.driven() {
+            while flusher.lock().step() {}
+        }
         answer.recv().unwrap_or(Err(StorageError::Closed))
     }
 
