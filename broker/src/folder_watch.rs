@@ -4,7 +4,7 @@
 //! Invariant: the two files of this module only help to detect stale folders. A broker runs without them.
 
 use std::fs;
-use std::io;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -46,7 +46,7 @@ impl FolderWatch {
             storage.mark_all_incomplete()?;
         }
         if is_original != Some(true)
-            && let Err(error) = record_birth(&birth_file)
+            && let Err(error) = record_birth(dir)
         {
             debug!(%error, "copies of this data folder cannot be recognized");
         }
@@ -120,12 +120,8 @@ impl FolderWatch {
     }
 
     async fn save(&self, positions: &v1::FolderPositions) -> io::Result<()> {
-        let (path, bytes) = (self.dir.join(POSITIONS_FILE), positions.encode_to_vec());
-        let write = move || {
-            let next = path.with_extension("next");
-            fs::write(&next, bytes)?;
-            fs::rename(next, path)
-        };
+        let (dir, bytes) = (self.dir.clone(), positions.encode_to_vec());
+        let write = move || chronik_client::replace_file(&dir, POSITIONS_FILE, &bytes);
         tokio::task::spawn_blocking(write).await?
     }
 }
@@ -137,9 +133,13 @@ fn is_original(path: &Path) -> Option<bool> {
     Some(birth_ns(path).ok()? == recorded)
 }
 
-fn record_birth(path: &Path) -> io::Result<()> {
-    fs::File::create(path)?;
-    fs::write(path, birth_ns(path)?.to_string())
+/// Writes in place, because the content is known only once the file exists. The next start replaces an empty file.
+fn record_birth(dir: &Path) -> io::Result<()> {
+    let path = dir.join(BIRTH_FILE);
+    let mut file = fs::File::create(&path)?;
+    file.write_all(birth_ns(&path)?.to_string().as_bytes())?;
+    file.sync_all()?;
+    fs::File::open(dir)?.sync_all()
 }
 
 fn birth_ns(path: &Path) -> io::Result<u128> {

@@ -1,8 +1,9 @@
 //! Writes files with keys and passwords.
 //!
-//! Invariant: only its owner can ever read such a file, and a reader finds it complete or not at all.
+//! Invariant: only its owner can ever read such a file, and a reader finds it complete or not at all, also
+//! after a power cut.
 
-use std::fs::Permissions;
+use std::fs::{File, Permissions};
 use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -39,7 +40,7 @@ impl Draft {
         Ok(self)
     }
 
-    /// Gives the file its name. Without `replace`, fails if that exists.
+    /// Gives the file its name, durably. Without `replace`, fails if that exists.
     pub fn keep(self, replace: bool) -> anyhow::Result<()> {
         let Self { file, path } = self;
         let kept = if replace {
@@ -47,8 +48,11 @@ impl Draft {
         } else {
             file.persist_noclobber(&path)
         };
-        kept.map(drop)
-            .map_err(|failed| failed.error)
+        let folder = path
+            .parent()
+            .filter(|folder| !folder.as_os_str().is_empty());
+        kept.map_err(|failed| failed.error)
+            .and_then(|_| File::open(folder.unwrap_or(Path::new(".")))?.sync_all())
             .with_context(|| failure(&path))
     }
 }

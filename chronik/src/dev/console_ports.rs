@@ -20,7 +20,8 @@ pub fn plan(
     data_dir: &Path,
     ports: &mut Ports,
 ) -> anyhow::Result<Vec<u16>> {
-    let file = data_dir.join("console-ports");
+    const NAME: &str = "console-ports";
+    let file = data_dir.join(NAME);
     let saved = std::fs::read_to_string(&file).unwrap_or_default();
     let mut planned: Vec<u16> = saved
         .split_whitespace()
@@ -45,7 +46,8 @@ pub fn plan(
     }
     let text: String = planned.iter().map(|port| port.to_string() + "\n").collect();
     if text != saved {
-        std::fs::write(&file, text).with_context(|| format!("cannot write {}", file.display()))?;
+        chronik_client::replace_file(data_dir, NAME, text.as_bytes())
+            .with_context(|| format!("cannot write {}", file.display()))?;
     }
     Ok(planned)
 }

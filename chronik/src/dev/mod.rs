@@ -239,6 +239,7 @@ async fn bring_up(
     report: &Report,
 ) -> anyhow::Result<bool> {
     for service in services {
+        // Every start writes it again, so it needs no fsync.
         std::fs::write(&service.config, &service.toml)
             .with_context(|| format!("cannot write {}", service.config.display()))?;
         processes.start(ProcessSpec {
@@ -314,7 +315,8 @@ fn plan_layout(
     data_dir: &Path,
     ports: &mut Ports,
 ) -> anyhow::Result<Layout> {
-    let path = data_dir.join("cluster.toml");
+    const NAME: &str = "cluster.toml";
+    let path = data_dir.join(NAME);
     let kept: Option<Layout> = match std::fs::read_to_string(&path) {
         Ok(text) => Some(toml::from_str(&text).with_context(|| {
             format!(
@@ -337,14 +339,11 @@ fn plan_layout(
     };
     let layout = Layout::plan(kept.clone(), wanted, ports)?;
     if kept.as_ref() != Some(&layout) {
-        // Replace the file by a rename, so that a crash leaves the old or the new one.
         let text = format!(
             "# Kept by `chronik dev`: the ports of this cluster, the same at every start.\n{}",
             toml::to_string(&layout)?
         );
-        let beside = data_dir.join("cluster.toml.new");
-        std::fs::write(&beside, text)
-            .and_then(|()| std::fs::rename(&beside, &path))
+        chronik_client::replace_file(data_dir, NAME, text.as_bytes())
             .with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok(layout)

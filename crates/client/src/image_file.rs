@@ -185,7 +185,7 @@ fn check_and_parse(expected_crc: u32, body: &[u8]) -> Result<ClusterImage, Strin
     decode_image(body.to_vec().into()).map_err(|error| error.to_string())
 }
 
-/// Replaces a small file as a whole. Blocks on the disk.
+/// Replaces a small file durably: a power cut leaves the old or the new one. Blocks on the disk.
 pub fn replace(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     replace_with_mode(folder, name, bytes, 0o666)
 }

@@ -45,6 +45,15 @@ fn text(path: &Path) -> Option<String> {
     std::fs::read_to_string(project_root().join(path)).ok()
 }
 
+/// Whether a file contains nothing but tests and their helpers.
+fn is_test(path: &&Path) -> bool {
+    let stem = path.file_stem().unwrap_or_default().to_string_lossy();
+    stem.ends_with("_test")
+        || stem.starts_with("test_")
+        || stem == "tests"
+        || path.iter().any(|part| part == "tests" || part == "testing")
+}
+
 /// Panics with all findings at once.
 fn check(rule: &str, findings: Vec<String>) {
     assert!(findings.is_empty(), "{rule}:\n  {}", findings.join("\n  "));
@@ -104,13 +113,6 @@ fn tests_sleep_only_between_two_checks() {
         "tests/src/checker/network.rs",
     ];
     // Only files that contain nothing but tests; tests in the same file as their subject are left to reviewers.
-    let is_test = |path: &&Path| {
-        let stem = path.file_stem().unwrap_or_default().to_string_lossy();
-        stem.ends_with("_test")
-            || stem.starts_with("test_")
-            || stem == "tests"
-            || path.iter().any(|part| part == "tests" || part == "testing")
-    };
     let files = files();
     let tests: Vec<&Path> = with_extension(&files, "rs").filter(is_test).collect();
     assert!(tests.len() > 50, "only {} files are tests", tests.len());
@@ -215,6 +217,46 @@ fn one_concept_has_one_word() {
         }
     }
     check("a forbidden word", findings);
+}
+
+/// A file that is written or renamed without fsyncs can be empty or missing after a power cut.
+#[test]
+fn files_are_written_durably() {
+    let allowed = [
+        // These sync the file before its rename, and the folder after it.
+        ("chronik/src/commands/backup.rs", ".persist"),
+        ("chronik/src/private_file.rs", ".persist"),
+        ("controller/src/backup.rs", "fs::rename("),
+        ("controller/src/db/journal.rs", "fs::rename("),
+        ("crates/client/src/image_file.rs", "fs::rename("),
+        ("crates/tier/src/bucket/folder.rs", "fs::rename("),
+        // The storage's tests cut the power around each call.
+        ("crates/storage/src/disk/real.rs", "fs::rename("),
+        // Nothing reads these after a power cut: the settings of one run, an old log, and the files of tests.
+        ("chronik/src/dev/mod.rs", "fs::write("),
+        ("chronik/src/dev/process.rs", "fs::rename("),
+        ("crates/tls/src/testing.rs", "fs::write("),
+    ];
+    let files = files();
+    let mut findings = Vec::new();
+    for path in with_extension(&files, "rs").filter(|path| !is_test(path)) {
+        let text = text(path).unwrap_or_default();
+        let code = text
+            .split("#[cfg(test)]\nmod tests {")
+            .next()
+            .unwrap_or_default();
+        let renames_temporary = code.contains("tempfile").then_some(".persist");
+        for call in ["fs::write(", "fs::rename("]
+            .into_iter()
+            .chain(renames_temporary)
+        {
+            let name = path.to_string_lossy();
+            if code.contains(call) && !allowed.contains(&(&*name, call)) {
+                findings.push(format!("{name}: {call}"));
+            }
+        }
+    }
+    check("use `chronik_client::replace_file`", findings);
 }
 
 #[test]
