@@ -11,6 +11,7 @@ pub mod blocking;
 pub mod disk_readers;
 pub mod disk_watch;
 pub mod fetch_memory;
+pub mod file_system;
 mod folder_owner;
 pub mod folder_watch;
 pub mod memory;

@@ -34,6 +34,7 @@ use self::parts::Parts;
 use self::serve::{Services, serve_rpc};
 use crate::config::Config;
 use crate::controller_client::ControllerClient;
+use crate::file_system::FileSystems;
 use crate::leadership::{Successors, hand_over_all};
 use crate::peers::{Connector, Peers};
 use crate::replicas::Replicas;
@@ -118,6 +119,7 @@ pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Run
     tasks.spawn(named("TLS reload", reloads));
     // 3. Open the storage, load the saved image, create the transport.
     let (shards, threads) = Shards::start(config.worker_threads).context("cannot start threads")?;
+    let file_systems = FileSystems::check(&config);
     let mut parts = Parts::open(&config, rpc_address, host, tls, &shards).await?;
     // 4. Open the replicas found on disk.
     let saved = parts.client.view().borrow().clone();
@@ -143,6 +145,7 @@ pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Run
             storage: parts.storage.clone(),
         },
         folder: config.data_dir.clone(),
+        file_systems,
         settings: crate::rpc::settings::service(&config),
         health: parts.health_service(),
     };

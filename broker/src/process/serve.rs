@@ -27,6 +27,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
+use crate::file_system::FileSystems;
 use crate::memory::Memory;
 use crate::metrics::BrokerMetrics;
 use crate::mirror::MirrorStatus;
@@ -60,6 +61,7 @@ pub(super) struct Services<'a> {
     pub(super) memory: &'a Memory,
     pub(super) holdings: HoldingsService,
     pub(super) folder: PathBuf,
+    pub(super) file_systems: FileSystems,
     pub(super) settings: SettingsService,
     pub(super) health: HealthService,
 }
@@ -102,6 +104,7 @@ pub(super) fn serve_rpc(
     };
     let samples = SamplesService {
         incarnation: services.health.incarnation,
+        file_systems: services.file_systems,
         storage: services.storage.clone(),
         replicas: services.replicas.clone(),
         groups: coordinators.clone(),

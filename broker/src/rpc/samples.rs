@@ -15,6 +15,7 @@ use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
 use super::health::disk_health;
+use crate::file_system::FileSystems;
 use crate::metrics::{BrokerMetrics, Traffic};
 use crate::replica::engine::EngineStatus;
 use crate::replica::{Replica, recovery};
@@ -23,6 +24,7 @@ use crate::replicas::Replicas;
 #[derive(Clone)]
 pub struct SamplesService {
     pub incarnation: Uuid,
+    pub file_systems: FileSystems,
     pub storage: Storage,
     pub replicas: Replicas,
     pub groups: Arc<ConsumerGroups>,
@@ -93,6 +95,8 @@ impl SamplesService {
             available_bytes: stats.available_bytes,
             reserve_bytes: stats.reserve_bytes,
             wal_disk: self.storage.folders().wal.as_deref().map(disk_health),
+            file_system: self.file_systems.data.clone(),
+            wal_file_system: self.file_systems.wal.clone(),
             wal_syncs: stats.wal_syncs,
             wal_sync_micros: stats.wal_sync_micros,
             traffic: Some(traffic(self.metrics.traffic.total())),

@@ -82,9 +82,11 @@ export interface components {
       broker_id: number;
       disk?: components["schemas"]["Disk"] | null;
       disk_bytes?: Int | null;
+      file_system?: string | null;
       fsync_ms?: number | null;
       process?: components["schemas"]["ProcessUsage"] | null;
       wal_disk?: components["schemas"]["Disk"] | null;
+      wal_file_system?: string | null;
     };
     Cluster: {
       broker_count: number;

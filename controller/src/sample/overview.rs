@@ -90,6 +90,8 @@ fn broker(
             reserve_bytes: report.reserve_bytes,
         }),
         wal_disk: report.wal_disk.map(convert::disk),
+        file_system: report.file_system.clone(),
+        wal_file_system: report.wal_file_system.clone(),
         fsync_ms: rates
             .fsync_ms
             .get(&id)

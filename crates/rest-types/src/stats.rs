@@ -50,6 +50,11 @@ pub struct BrokerStats {
     /// Only for a broker with `wal-dir`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wal_disk: Option<Disk>,
+    /// File system of the data folder, such as `ext4`. Null if the broker did not answer, or is older than 0.3.
+    pub file_system: Option<String>,
+    /// Only for a broker with `wal-dir`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wal_file_system: Option<String>,
     /// Mean time of the WAL's syncs between the last two samples. If there were none: since the broker's start.
     pub fsync_ms: Option<f64>,
     /// Null if the broker did not answer, or is older than 0.2.

@@ -1,5 +1,6 @@
 //! The thresholds of `chronik doctor`, each with its advice. No I/O.
 
+use chronik_broker::file_system::risk_of;
 use chronik_rest_types::Disk;
 
 use super::{Finding, Status};
@@ -46,6 +47,19 @@ fn free_space(subject: &str, disk: &Disk, advice: &'static str) -> Finding {
         Status::of(is_low, free <= disk.reserve_bytes),
         detail,
         advice,
+    )
+}
+
+pub fn file_system(subject: &str, name: &str) -> Finding {
+    let risk = risk_of(name);
+    Finding::new(
+        "file-system",
+        subject,
+        Status::of(risk.is_some(), false),
+        risk.map_or(name.to_owned(), |risk| {
+            format!("{name} is not supported: {risk}")
+        }),
+        "Use a disk or volume with ext4 or XFS.",
     )
 }
 

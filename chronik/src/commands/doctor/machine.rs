@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use chronik_broker::file_system;
 use chronik_rest_types::Disk;
 
 use super::{Finding, Status, limits};
@@ -25,7 +26,7 @@ pub fn check(folder: &Path) -> anyhow::Result<Vec<Finding>> {
         "{name} is not a folder"
     );
     let space = File::open(folder)
-        .and_then(|folder| file_system(&folder))
+        .and_then(|folder| space_of(&folder))
         .with_context(failure)?;
     let block = space.f_frsize as u64;
     let disk = Disk {
@@ -48,14 +49,14 @@ pub fn check(folder: &Path) -> anyhow::Result<Vec<Finding>> {
     };
     Ok(vec![
         limits::disk(&name, &disk),
-        durability(&name, &space),
+        limits::file_system(&name, &file_system::name_of(folder).with_context(failure)?),
         fsync,
         clock(),
         limits::open_files("this shell", None, open_files_max()?),
     ])
 }
 
-fn file_system(folder: &File) -> io::Result<libc::statfs> {
+fn space_of(folder: &File) -> io::Result<libc::statfs> {
     // SAFETY: all zeros are a valid `statfs`, and the call only writes to it.
     unsafe {
         let mut space = std::mem::zeroed();
@@ -76,33 +77,6 @@ fn open_files_max() -> io::Result<u64> {
     (code == 0)
         .then_some(limits.rlim_max)
         .ok_or_else(io::Error::last_os_error)
-}
-
-fn durability(name: &str, space: &libc::statfs) -> Finding {
-    let (status, detail) = match space.f_type {
-        libc::EXT4_SUPER_MAGIC => (Status::Ok, "ext4"),
-        libc::XFS_SUPER_MAGIC => (Status::Ok, "XFS"),
-        libc::BTRFS_SUPER_MAGIC => (Status::Ok, "Btrfs"),
-        libc::TMPFS_MAGIC => (
-            Status::Warning,
-            "tmpfs, which a restart of the machine empties",
-        ),
-        libc::OVERLAYFS_SUPER_MAGIC => (
-            Status::Warning,
-            "an overlay, which is deleted with its container",
-        ),
-        libc::NFS_SUPER_MAGIC | libc::FUSE_SUPER_MAGIC => {
-            (Status::Warning, "NFS or FUSE, which may ignore syncs")
-        }
-        _ => (Status::Unknown, "a type that this check does not recognize"),
-    };
-    Finding::new(
-        "file-system",
-        name,
-        status,
-        detail.to_owned(),
-        "Use a disk or volume with ext4 or XFS.",
-    )
 }
 
 fn mean_fsync(folder: &Path) -> io::Result<Duration> {

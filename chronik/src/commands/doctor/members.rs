@@ -17,6 +17,11 @@ pub fn check(stats: &Stats) -> Vec<Finding> {
                     .map_or(unknown("disk", &name), |disk| limits::disk(&name, disk)),
             );
             findings.extend(broker.wal_disk.map(|disk| limits::wal_disk(&name, &disk)));
+            let (data, wal) = (broker.file_system.as_ref(), broker.wal_file_system.as_ref());
+            findings.push(data.map_or(unknown("file-system", &name), |found| {
+                limits::file_system(&name, found)
+            }));
+            findings.extend(wal.map(|found| limits::file_system(&format!("WAL of {name}"), found)));
             findings.push(broker.fsync_ms.map_or(unknown("fsync", &name), |millis| {
                 limits::fsync(&name, millis)
             }));

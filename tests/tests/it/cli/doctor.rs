@@ -35,6 +35,7 @@ fn a_secured_cluster_is_checked_and_its_bundle_has_no_secrets() {
             "certificate",
             "clock",
             "disk",
+            "file-system",
             "fsync",
             "health",
             "open-files",
@@ -73,6 +74,40 @@ fn a_secured_cluster_is_checked_and_its_bundle_has_no_secrets() {
         assert!(!contents.contains(private), "the bundle has {private}");
     }
     operator.assert_fails(&line, "already exists");
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+#[test]
+fn a_wal_in_memory_is_reported_by_its_broker_and_by_doctor() {
+    let wal = tempfile::tempdir_in("/dev/shm").expect("/dev/shm is writable");
+    let options = Options::smallest()
+        .with_setting("CHRONIK_BROKER_WAL_DIR", wal.path().display())
+        .with_setting("CHRONIK_BROKER_STORAGE__WAL_FILE_SIZE_BYTES", 1 << 20);
+    let mut cluster = start("cli-doctor-tmpfs", options);
+    let log = cluster.log("broker-1");
+    let is_warning = |line: &str| {
+        ["WARN", "not supported", "tmpfs"]
+            .iter()
+            .all(|word| line.contains(word))
+    };
+    assert!(log.lines().any(is_warning), "{log}");
+    let operator = Operator::of(&cluster);
+    let finding = wait_for("a finding about the WAL", DEADLINE, || {
+        let findings = findings(&operator.run("doctor --output json"));
+        let is_wanted =
+            |one: &&Value| one["check"] == "file-system" && one["subject"] == "WAL of broker 1";
+        findings
+            .iter()
+            .find(is_wanted)
+            .cloned()
+            .ok_or(format!("{findings:?}"))
+    });
+    assert_eq!(finding["status"], "warning");
+    assert_eq!(
+        finding["detail"],
+        "tmpfs is not supported: a restart of the machine deletes the data"
+    );
     cluster.assert_no_panic();
     cluster.stop();
 }
