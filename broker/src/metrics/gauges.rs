@@ -53,6 +53,8 @@ struct Values {
     resting: usize,
     queued: usize,
     in_flight_bytes: usize,
+    producer_ids: usize,
+    producer_state_bytes: usize,
     log_bytes: u64,
     total: Traffic,
     topics: Vec<TopicValues>,
@@ -88,6 +90,8 @@ impl ReplicaGauges {
             values.resting += usize::from(replica.engine().status() == EngineStatus::AtRest);
             values.queued += replica.queued_count();
             values.in_flight_bytes += replica.in_flight_bytes();
+            values.producer_ids += replica.producer_count();
+            values.producer_state_bytes += replica.producer_state_bytes();
             *sizes
                 .entry(replica.log_config().place.topic_id)
                 .or_default() += replica.log().size_bytes();
@@ -139,6 +143,16 @@ impl Values {
             "chronik_broker_raft_in_flight_bytes",
             help,
             self.in_flight_bytes,
+        )?;
+        let help =
+            "Producers that the replicas remember, once for each replica; Kafka's ProducerIdCount";
+        scrape.gauge("chronik_broker_producer_ids", help, self.producer_ids)?;
+        let help =
+            "Estimated memory of the remembered producers; `producer.id.expiration.ms` limits it";
+        scrape.gauge(
+            "chronik_broker_producer_state_bytes",
+            help,
+            self.producer_state_bytes,
         )?;
         let help = "Topics without series of their own, beyond `telemetry.metrics-series-max`";
         scrape.gauge("chronik_broker_topics_left_out", help, self.topics_left_out)?;

@@ -376,6 +376,8 @@ impl Parts {
         };
         let log_life = LogLifeOptions {
             replicas: self.replicas.clone(),
+            image: self.image.clone(),
+            producer_bytes: self.memory.budget.part(8),
             wanted: self.upkeep_wanted,
             check_interval: Duration::from_millis(config.log.retention_check_interval_ms),
             compaction_check_interval: Duration::from_millis(

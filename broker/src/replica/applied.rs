@@ -79,7 +79,8 @@ impl Applied {
         if let Some(tier) = &self.tier {
             tier.put(&mut out);
         }
-        out.freeze()
+        // The log keeps these bytes, so they get a buffer without spare room.
+        Bytes::copy_from_slice(&out)
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Applied, DecodeError> {

@@ -1,10 +1,11 @@
-//! What a replica reports about the producers of its partition.
+//! What a replica reports about the producers of its partition, and when it forgets them.
 //!
-//! Invariant: only committed records and markers count.
+//! Invariant: only committed records and markers count. Neither counting nor forgetting producers wakes a replica.
 
 use chronik_storage::producer_state::{ProducerDescription, ProducerTable};
 use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
+use chronik_types::resource_configs::ResourceConfigs;
 
 use super::{ReadError, Replica};
 
@@ -25,6 +26,28 @@ impl Replica {
             .state
             .with_producers(|producers| producers.last_offsets().collect());
         offsets.into_iter()
+    }
+
+    /// Forgets the producers that were idle for `producer.id.expiration.ms`.
+    pub fn expire_producers(&self, configs: &ResourceConfigs, now_ms: i64) {
+        if self.producer_count() > 0 {
+            let brokers = self.state.voters().into_iter().map(|voter| voter.broker_id);
+            let expiration_ms = configs.producer_expiration_ms(brokers);
+            self.state
+                .expire_producers(now_ms.saturating_sub(expiration_ms));
+        }
+    }
+
+    pub fn producer_count(&self) -> usize {
+        self.state.with_producers(ProducerTable::len)
+    }
+
+    /// Estimated memory of the producer state, with the saved copy that the log keeps for checkpoints.
+    pub fn producer_state_bytes(&self) -> usize {
+        match self.state.with_producers(ProducerTable::memory_bytes) {
+            0 => 0,
+            bytes => bytes + self.log.replica_state().map_or(0, |(_, saved)| saved.len()),
+        }
     }
 
     /// Whether a transaction is open that its coordinator should have ended.

@@ -188,12 +188,26 @@ impl ReplicaState {
 
     /// Passes the state to the log, which writes it with its next checkpoint.
     pub fn save(&self) {
-        let mut applied = self.applied();
-        applied.producers.expire(now_ms());
+        let applied = self.applied();
         let Some(log_id) = applied.log_id else { return };
         // Still under the lock: of two concurrent saves, the newer state must come last.
         self.log
             .save_replica_state(log_id.index, applied.encode(self.log.level().get()));
+    }
+
+    /// Forgets the producers that were last seen at `time_ms` or before.
+    pub fn expire_producers(&self, time_ms: i64) {
+        let mut applied = self.applied();
+        if applied.producers.expire(time_ms) == 0 {
+            return;
+        }
+        // A resting replica has saved all that it applied, and saves nothing more. Others shrink with their next save.
+        if let Some((index, _)) = self.log.replica_state()
+            && applied.log_id.is_some_and(|last| last.index == index)
+        {
+            self.log
+                .rewrite_replica_state(index, applied.encode(self.log.level().get()));
+        }
     }
 
     /// Applies one entry and returns the ends after it.

@@ -4,7 +4,7 @@
 
 use chronik_proto::v1;
 use chronik_proto::v1::AdminError as E;
-use chronik_types::broker_config::{self, ALL_BROKERS};
+use chronik_types::broker_config::{self, ALL_BROKERS, PRODUCER_ID_EXPIRATION_MS};
 use chronik_types::client_metrics::{self, InvalidConfig};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
@@ -165,6 +165,11 @@ fn check_broker(image: &ClusterImage, name: &str, configs: &Configs) -> Result<(
         );
     }
     LeaderRacks::check_level(image, configs).map_err(invalid)?;
+    if configs.contains_key(PRODUCER_ID_EXPIRATION_MS) {
+        image
+            .require_level(ClusterLevel::V0_3, PRODUCER_ID_EXPIRATION_MS)
+            .map_err(invalid)?;
+    }
     if name != ALL_BROKERS && configs.contains_key(LEADER_RACKS) {
         return refuse(format!(
             "{LEADER_RACKS} can only be set for all brokers, or for a topic"
@@ -343,6 +348,13 @@ mod tests {
         );
         image.set_level(ClusterLevel::V0_2);
         assert_refused(&image, "1", &[(LEADER_RACKS, "a")], "for all brokers");
+        let an_hour = [(PRODUCER_ID_EXPIRATION_MS, "3600000")];
+        assert_refused(&image, ALL_BROKERS, &an_hour, "needs cluster level 3");
+        image.set_level(ClusterLevel::V0_3);
+        assert_eq!(
+            check_broker(&image, ALL_BROKERS, &configs(&an_hour)),
+            Ok(())
+        );
     }
 
     #[test]

@@ -2,14 +2,15 @@
 //! the answer of the first attempt, and no batch is appended twice, out of order, or to a transaction that has ended.
 //!
 //! Invariant: every replica builds the table from the committed log. Only `apply` adds to it, with committed batches,
-//! and `expire` only removes idle producers. A producer with an open transaction is never forgotten.
+//! and `expire` only removes idle producers. A producer with an open transaction is never forgotten. Replicas forget at
+//! different moments, which changes only their answer to a batch that comes after its producer has expired.
 
 mod codec;
 mod error;
 mod staging;
 mod transaction;
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap};
 
 use chronik_records::marker;
 use chronik_types::epoch::ProducerEpoch;
@@ -27,8 +28,6 @@ const BATCHES_MAX: usize = 5;
 pub const PRODUCERS_MAX: usize = 10_000;
 /// Open transactions per partition. Less than `PRODUCERS_MAX`, so that other producers are not forgotten for them.
 pub const TRANSACTIONS_MAX: usize = PRODUCERS_MAX / 2;
-/// Kafka's producer.id.expiration.ms.
-pub const PRODUCER_EXPIRATION_MS: i64 = 24 * 60 * 60 * 1000;
 /// The coordinator epoch of a producer without a marker.
 const NO_COORDINATOR: i32 = -1;
 
@@ -79,8 +78,9 @@ struct Batch {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Producer {
     epoch: ProducerEpoch,
-    /// Batches of the current epoch, oldest first, at most `BATCHES_MAX`.
-    batches: VecDeque<Batch>,
+    /// Batches of the current epoch, oldest first, at most `BATCHES_MAX`. It grows one by one, because most
+    /// short-lived producers write a single batch.
+    batches: Vec<Batch>,
     /// Offset of the last record in the current epoch; that of the last marker if there is none.
     last_offset: Offset,
     last_seen_ms: i64,
@@ -95,7 +95,7 @@ impl Producer {
     fn new(epoch: ProducerEpoch) -> Producer {
         Producer {
             epoch,
-            batches: VecDeque::with_capacity(BATCHES_MAX),
+            batches: Vec::new(),
             last_offset: NO_MARKER,
             last_seen_ms: 0,
             coordinator_epoch: NO_COORDINATOR,
@@ -112,7 +112,7 @@ impl Producer {
     fn position(&self) -> Position {
         Position {
             epoch: self.epoch,
-            last: self.batches.back().map(|batch| batch.last),
+            last: self.batches.last().map(|batch| batch.last),
             is_open: self.transaction_start.is_some(),
         }
     }
@@ -122,6 +122,20 @@ impl Producer {
             self.epoch = epoch;
             self.batches.clear();
         }
+    }
+
+    fn remember(&mut self, batch: Batch) {
+        let continues = |last: &Batch| batch.first == sequence_plus(last.last, 1);
+        if !self.batches.last().is_none_or(continues) {
+            // The leader had forgotten the producer. If this replica kept the earlier batches, it could take a new
+            // batch with the same numbers for a retry, and acknowledge it without appending it.
+            self.batches.clear();
+        }
+        if self.batches.len() == BATCHES_MAX {
+            self.batches.remove(0);
+        }
+        self.batches.reserve_exact(1);
+        self.batches.push(batch);
     }
 }
 
@@ -332,10 +346,7 @@ impl ProducerTable {
         let producer = producer.or_insert_with(|| Producer::new(sequence.epoch));
         producer.set_epoch(sequence.epoch);
         if sequence.is_numbered() {
-            if producer.batches.len() == BATCHES_MAX {
-                producer.batches.pop_front();
-            }
-            producer.batches.push_back(Batch {
+            producer.remember(Batch {
                 first: sequence.first,
                 last: sequence.last,
                 base_offset: header.base_offset,
@@ -377,10 +388,22 @@ impl ProducerTable {
         !self.open.is_empty() && self.producers.values().any(is_old)
     }
 
-    /// Forgets producers that were idle for a day.
-    pub fn expire(&mut self, now_ms: i64) {
-        let oldest = now_ms.saturating_sub(PRODUCER_EXPIRATION_MS);
-        self.retain(|producer| producer.last_seen_ms >= oldest);
+    /// Forgets the producers that were last seen at `time_ms` or before, and frees their memory. Returns how many.
+    pub fn expire(&mut self, time_ms: i64) -> usize {
+        let before = self.len();
+        self.retain(|producer| producer.last_seen_ms > time_ms);
+        if self.len() <= self.producers.capacity() / 4 {
+            self.producers.shrink_to_fit();
+        }
+        before - self.len()
+    }
+
+    /// An estimate that takes constant time. It assumes that each producer has all its batches.
+    pub fn memory_bytes(&self) -> usize {
+        // The map keeps an eighth of its slots free, and has one control byte for each.
+        let slots = self.producers.capacity() * 8 / 7;
+        slots * (size_of::<(ProducerId, Producer)>() + 1)
+            + self.len() * BATCHES_MAX * size_of::<Batch>()
     }
 
     /// The last offset that compaction keeps of each producer: that of its last record, or of its last marker if it has

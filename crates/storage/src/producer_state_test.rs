@@ -126,8 +126,32 @@ fn the_table_is_bounded_and_forgets_idle_producers() {
     };
     assert!(begin_anywhere(&table, 0));
     assert!(!begin_anywhere(&table, PRODUCERS_MAX as i64));
-    table.expire(PRODUCER_EXPIRATION_MS + PRODUCERS_MAX as i64);
+    assert!(table.memory_bytes() > 1 << 20);
+    table.expire(PRODUCERS_MAX as i64 - 1);
     assert_eq!(table.len(), 1);
+    assert!(table.memory_bytes() < 1 << 10, "{}", table.memory_bytes());
+    assert_eq!(
+        (table.expire(PRODUCERS_MAX as i64), table.memory_bytes()),
+        (1, 0)
+    );
+}
+
+#[test]
+fn a_replica_that_remembered_a_producer_agrees_with_the_leader_that_forgot_it() {
+    let mut follower = ProducerTable::default();
+    for n in 0..3 {
+        apply(&mut follower, 0, n, 1, i64::from(n));
+    }
+    let mut leader = follower.clone();
+    assert_eq!(leader.expire(0), 1);
+    // The producer starts its numbers again, which only the leader accepts.
+    assert_eq!(leader.check(&sequence(0, 0, 1), None), APPEND);
+    for table in [&mut leader, &mut follower] {
+        apply(table, 0, 0, 1, 3);
+        assert_eq!(table.check(&sequence(0, 1, 1), None), APPEND);
+        assert_eq!(table.check(&sequence(0, 0, 1), None), duplicate(3));
+    }
+    assert_eq!(leader, follower);
 }
 
 #[test]

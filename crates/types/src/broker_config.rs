@@ -1,5 +1,5 @@
-//! Broker configs that Kafka's tools can change while the cluster runs (KIP-226): the defaults of topic configs, and
-//! a few that have no effect here. They are set for one broker or for all.
+//! Broker configs that Kafka's tools can change while the cluster runs (KIP-226): the defaults of topic configs, the
+//! expiration of producers, and a few that have no effect here. They are set for one broker or for all.
 //!
 //! Invariant: a topic's value overrides the broker's, which overrides the cluster-wide default.
 
@@ -15,6 +15,22 @@ use crate::topic_config::{
 /// The name under which configs are set for all brokers. Those of one broker are under its id.
 pub const ALL_BROKERS: &str = "";
 
+pub const PRODUCER_ID_EXPIRATION_MS: &str = "producer.id.expiration.ms";
+
+/// Broker configs that have an effect, and are not defaults of topic configs.
+pub const WITH_EFFECT: &[ConfigKey] = &[ConfigKey {
+    name: PRODUCER_ID_EXPIRATION_MS,
+    broker_name: Some(PRODUCER_ID_EXPIRATION_MS),
+    default: "86400000",
+    kind: ConfigKind::Int {
+        min: 1,
+        max: i32::MAX as i64,
+    },
+    has_effect: true,
+    documentation: "Milliseconds without a record after which a partition forgets a producer that has no open \
+                    transaction. Keep it above the producers' delivery.timeout.ms: a later retry is a duplicate",
+}];
+
 const fn threads(name: &'static str, default: &'static str) -> ConfigKey {
     ConfigKey {
         name,
@@ -29,7 +45,7 @@ const fn threads(name: &'static str, default: &'static str) -> ConfigKey {
     }
 }
 
-/// Broker configs that are not defaults of topic configs, sorted by name.
+/// The other broker configs that are not defaults of topic configs, sorted by name.
 pub const WITHOUT_EFFECT: &[ConfigKey] = &[
     threads("background.threads", "10"),
     threads("log.cleaner.threads", "1"),
@@ -56,7 +72,10 @@ const THROTTLES: [&str; 3] = [
 
 /// All configs that can be changed, by their names among the broker configs.
 pub fn keys() -> impl Iterator<Item = (&'static str, &'static ConfigKey)> {
-    let all = TOPIC_CONFIGS.iter().chain(WITHOUT_EFFECT);
+    let all = TOPIC_CONFIGS
+        .iter()
+        .chain(WITH_EFFECT)
+        .chain(WITHOUT_EFFECT);
     all.filter_map(|key| Some((key.broker_name?, key)))
 }
 
@@ -119,6 +138,27 @@ impl ResourceConfigs {
             .filter_map(default)
             .chain(own.clone())
             .collect()
+    }
+
+    /// `producer.id.expiration.ms` for a partition with replicas on these brokers: the longest of their values. A
+    /// follower that forgot a producer before its leader would append a retry again once it leads.
+    pub fn producer_expiration_ms(&self, brokers: impl IntoIterator<Item = BrokerId>) -> i64 {
+        let of_all = self.get(ResourceKind::Broker, ALL_BROKERS);
+        let of_all = effective(of_all, PRODUCER_ID_EXPIRATION_MS);
+        // Stored values are valid. Any other one expires nothing.
+        let number = |value: &str| value.parse().unwrap_or(i64::MAX);
+        let of_broker = |broker: BrokerId| {
+            let own = self.get(ResourceKind::Broker, &broker.0.to_string());
+            number(
+                own.get(PRODUCER_ID_EXPIRATION_MS)
+                    .map_or(of_all, String::as_str),
+            )
+        };
+        brokers
+            .into_iter()
+            .map(of_broker)
+            .max()
+            .unwrap_or(number(of_all))
     }
 
     /// Checks the rules that involve several configs of a topic, with the defaults of each broker.
@@ -205,10 +245,28 @@ mod tests {
     }
 
     #[test]
+    fn one_broker_never_forgets_producers_alone() {
+        let mut all = ResourceConfigs::default();
+        assert_eq!(all.producer_expiration_ms([BrokerId(1)]), 86_400_000);
+        for (name, value) in [(ALL_BROKERS, 50), ("2", 10), ("3", 90)] {
+            all.set(Resource {
+                kind: ResourceKind::Broker,
+                name: name.to_owned(),
+                configs: configs(&format!("producer.id.expiration.ms={value}")),
+            });
+        }
+        for (brokers, expected) in [(&[][..], 50), (&[2], 10), (&[1, 2], 50), (&[1, 2, 3], 90)] {
+            let brokers = brokers.iter().copied().map(BrokerId);
+            assert_eq!(all.producer_expiration_ms(brokers), expected);
+        }
+    }
+
+    #[test]
     fn values_are_checked_like_those_of_topics() {
         assert_eq!(canonical("log.retention.ms", " 07"), Ok("7".to_owned()));
         for (name, value, hint) in [
             ("log.retention.ms", "-2", "at least -1"),
+            (PRODUCER_ID_EXPIRATION_MS, "0", "from 1 to 2147483647"),
             ("retention.ms", "1", "configuration files"),
             ("log.dirs", "/data", "configuration files"),
             (THROTTLES[0], "1", "chronik cluster set"),

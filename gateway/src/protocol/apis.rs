@@ -115,8 +115,9 @@ macro_rules! kafka_apis {
             IncrementalAlterConfigs (44, 0..=1, flexible 1) incremental_alter_configs []
                 {; ALTER_CONFIGS_TOPIC "for topics", ALTER_CONFIGS_GROUP "for groups",
                 ALTER_CONFIGS_CLUSTER "for brokers and client metrics"}
-                "Of the broker configs, the defaults of topic configs can be changed. The throttles of \
-                kafka-reassign-partitions are refused, with a hint to `chronik cluster set`.";
+                "Of the broker configs, the defaults of topic configs and `producer.id.expiration.ms` can be \
+                changed. The throttles of kafka-reassign-partitions are refused, with a hint to \
+                `chronik cluster set`.";
             AlterPartitionReassignments (45, 0..=1, flexible 0) alter_partition_reassignments
                 [AlterPartitionReassignmentsResponse]
                 {ALTER_CLUSTER} "";

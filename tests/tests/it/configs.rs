@@ -128,6 +128,7 @@ fn kafkas_tools_set_and_read_every_config(cluster: &Cluster) {
     let output = tools.ok(CONFIGS, &broker);
     let broker = described(&output);
     assert_eq!(broker["num.partitions"], "1", "{output}");
+    assert_eq!(broker["producer.id.expiration.ms"], "86400000");
     assert_eq!(broker["default.replication.factor"], "3");
     assert_eq!(broker["offsets.retention.minutes"], "10080");
     assert!(broker["log.dirs"].ends_with("broker-1"));

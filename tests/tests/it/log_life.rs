@@ -87,6 +87,27 @@ fn topics_and_records_are_deleted_by_kafkas_own_tools_on_every_replica() {
 }
 
 #[test]
+fn all_replicas_forget_producers_after_the_time_that_kafkas_tool_sets() {
+    let settings = [("RETENTION_CHECK_INTERVAL_MS", "500")];
+    let mut cluster = Cluster::with_log_settings("producer-expiration", &settings);
+    cluster.rest().create_topic("brief", 1, 3, json!({}));
+    cluster.rest().wait_until_healthy("brief", DEADLINE);
+    let client = Kcat::of(&cluster, "brief", DEADLINE);
+    (0..3).for_each(|_| client.write("-X enable.idempotence=true", "record\n"));
+    for broker in BROKERS {
+        cluster.expect_metrics(broker, "producer_ids = 3; producer_state_bytes > 0");
+    }
+    let alter = "--entity-type brokers --entity-default --alter --add-config producer.id.expiration.ms=1000";
+    KafkaTools::start(&cluster).ok(CONFIGS, &words(alter));
+    for broker in BROKERS {
+        cluster.expect_metrics(broker, "producer_ids = 0; producer_state_bytes = 0");
+    }
+    assert_eq!(client.read("-o beginning"), "record\n".repeat(3));
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+#[test]
 fn retention_by_size_and_age_frees_the_disks_of_all_replicas() {
     let settings = [("RETENTION_CHECK_INTERVAL_MS", "500")];
     let mut cluster = Cluster::with_log_settings("retention", &settings);

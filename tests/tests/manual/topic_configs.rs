@@ -1,7 +1,7 @@
 //! `docs/topic-configs.md`: each config that a topic may have.
 
 use chronik_types::broker_config;
-use chronik_types::topic_config::{ConfigKey, ConfigKind, TOPIC_CONFIGS};
+use chronik_types::topic_config::{self, ConfigKey, ConfigKind, TOPIC_CONFIGS};
 
 use super::{check_generated, item, sentence};
 
@@ -34,6 +34,13 @@ kafka-configs --bootstrap-server localhost:9092 --alter --entity-type brokers --
 - While a default is set, brokers of [the preview](../CHANGELOG.md) cannot join.
 ";
 
+const OF_BROKERS: &str = "
+## Of brokers only
+
+These are set like the defaults above. [Producers](transactions.md#when-producers-are-forgotten) has the details.
+
+";
+
 const WITHOUT_EFFECT: &str = "
 ## Without effect
 
@@ -51,7 +58,8 @@ fn describe(config: &ConfigKey) -> String {
         _ => String::new(),
     };
     let meaning = config.documentation.trim_start_matches("No effect: ");
-    let default = match config.broker_name {
+    let is_default = topic_config::key(config.name).is_some();
+    let default = match config.broker_name.filter(|_| is_default) {
         Some(name) => format!("{default}, `{name}`"),
         None => default,
     };
@@ -74,6 +82,9 @@ fn topic_configs_are_listed() {
     let others = broker_config::WITHOUT_EFFECT.iter();
     let others: Vec<_> = others.map(|config| format!("`{}`", config.name)).collect();
     let others = item(&format!("These configs of brokers: {}.", others.join(", ")));
-    let text = format!("{INTRODUCTION}\n## With effect\n\n{with}{WITHOUT_EFFECT}{without}{others}");
+    let of_brokers: String = broker_config::WITH_EFFECT.iter().map(describe).collect();
+    let text = format!(
+        "{INTRODUCTION}\n## With effect\n\n{with}{OF_BROKERS}{of_brokers}{WITHOUT_EFFECT}{without}{others}"
+    );
     check_generated("topic-configs.md", &text);
 }

@@ -109,6 +109,8 @@ pub struct Cluster {
     controller: String,
     tune: fn(&mut ReplicationSettings),
     shards: usize,
+    /// `log.retention-check-interval-ms` of the brokers that start from now on.
+    pub log_check_ms: Option<u64>,
     /// The links between brokers, which a test can cut.
     pub links: Links,
     /// Disks that a test can make fail, by broker. Brokers without one store their files in `folder`.
@@ -162,6 +164,7 @@ impl Cluster {
             controller: serving.address.clone(),
             tune,
             shards,
+            log_check_ms: None,
             links: Links::default(),
             disks,
             brokers: BTreeMap::new(),
@@ -186,6 +189,9 @@ impl Cluster {
             ..Config::default()
         };
         config.mirror.fail_after_ms = 0;
+        if let Some(interval_ms) = self.log_check_ms {
+            config.log.retention_check_interval_ms = interval_ms;
+        }
         config.storage.wal_file_size_bytes = 4 * 1024 * 1024;
         // No reserve on a real disk: the test must also run on a machine whose disk is nearly full.
         let reserve_bytes = match self.disks.contains_key(&id) {

@@ -1,11 +1,17 @@
 //! What a scrape does to replicas, and the metrics of faults that cannot be caused from outside the process.
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use chronik_proto::v1;
+use chronik_types::broker_config::{ALL_BROKERS, PRODUCER_ID_EXPIRATION_MS};
+use chronik_types::resource_configs::{Resource, ResourceKind};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::harness::{Cluster, all_registered};
+use crate::testing::batches::{idempotent, transactional};
 use crate::testing::fake_controller::FakeController;
 use crate::testing::wait::wait_for;
 
@@ -52,6 +58,49 @@ async fn scrapes_neither_keep_a_replica_awake_nor_wake_it() {
     assert!(engine.idle_for() >= scraped_for);
     assert_eq!(engine.opened(), opened);
     drop(engine);
+    cluster.end();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn producers_without_an_open_transaction_expire_while_their_replica_rests() {
+    let (mut cluster, controller) = Cluster::with_one_replica().await;
+    cluster.stop_in_order(1).await;
+    cluster.log_check_ms = Some(50);
+    cluster.start_broker(1, None);
+    cluster.started_replica_of(1, 1).await;
+    cluster.produce_at(&[1], 1, "two").await;
+    let confirmed = v1::TransactionConfirmation { last_marker: None };
+    let batches = (100..150).map(|id| (idempotent(id, 0, 0, 1), None));
+    for (batch, confirmation) in batches.chain([(transactional(7, 0, 0, 1), Some(confirmed))]) {
+        let written = cluster.produce_batch(Duration::from_secs(60), 1, 1, batch, confirmation);
+        assert_eq!(written.await, v1::PartitionError::default());
+    }
+    let shown = async |series| wait_for(series, async || cluster.shows(series).await).await;
+    shown("chronik_broker_replicas_resting 1").await;
+    let replica = cluster.replica_of(1, 1);
+    let count = replica.producer_count();
+    assert!(count >= 51, "{count}");
+    let saved_bytes = || replica.log().replica_state().unwrap().1.len();
+    let (opened, saved, memory) = (
+        replica.engine().opened(),
+        saved_bytes(),
+        replica.producer_state_bytes(),
+    );
+    let series = format!("chronik_broker_producer_state_bytes {memory}");
+    shown(&series).await;
+
+    controller.change(|image| {
+        image.resource_configs.set(Resource {
+            kind: ResourceKind::Broker,
+            name: ALL_BROKERS.to_owned(),
+            configs: [(PRODUCER_ID_EXPIRATION_MS.to_owned(), "1".to_owned())].into(),
+        })
+    });
+    shown("chronik_broker_producer_ids 1").await;
+    let left: Vec<_> = replica.active_producers().map(|(id, _)| id.0).collect();
+    assert_eq!((left, replica.engine().opened()), (vec![7], opened));
+    assert!(saved_bytes() < saved / 10 && replica.producer_state_bytes() < memory / 10);
+    drop(replica);
     cluster.end();
 }
 

@@ -1,5 +1,5 @@
 //! Log upkeep for this broker's replicas: leaders apply retention, unless records are in the bucket (`tier`); every
-//! replica seals segments, purges its Raft log and compacts on its own.
+//! replica forgets idle producers, seals segments, purges its Raft log and compacts on its own.
 //!
 //! Invariant: records are deleted only below a committed log start offset, or by compaction of committed entries that
 //! are purged from the Raft log. A check that finds nothing to do opens no Raft instance.
@@ -12,7 +12,9 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use chronik_types::clock::now_ms;
+use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::RaftGroupId;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
@@ -34,6 +36,10 @@ const PARALLEL_MAX: usize = 16;
 /// Inputs of [`run_log_life`].
 pub struct LogLifeOptions {
     pub replicas: Replicas,
+    /// Has `producer.id.expiration.ms`.
+    pub image: Arc<ArcSwap<ClusterImage>>,
+    /// The memory budget's share for producer state.
+    pub producer_bytes: usize,
     /// Groups whose logs need upkeep now.
     pub wanted: mpsc::UnboundedReceiver<RaftGroupId>,
     /// How often all replicas are checked.
@@ -58,6 +64,7 @@ pub struct CompactionLimits {
 
 struct Shared {
     replicas: Replicas,
+    image: Arc<ArcSwap<ClusterImage>>,
     limits: CompactionLimits,
     background: Background,
     metrics: BrokerMetrics,
@@ -68,6 +75,8 @@ struct Shared {
 pub async fn run_log_life(options: LogLifeOptions) {
     let LogLifeOptions {
         replicas,
+        image,
+        producer_bytes,
         mut wanted,
         check_interval,
         compaction_check_interval,
@@ -78,6 +87,7 @@ pub async fn run_log_life(options: LogLifeOptions) {
     } = options;
     let shared = Arc::new(Shared {
         replicas,
+        image,
         limits: compaction,
         background,
         metrics,
@@ -97,6 +107,7 @@ pub async fn run_log_life(options: LogLifeOptions) {
                 }
                 let late = late_transactions(&shared.replicas, now_ms());
                 shared.metrics.late_transactions.set(late);
+                check_producer_memory(&shared.replicas, producer_bytes);
             }
             _ = compaction_ticks.tick() => {
                 for (group, replica) in shared.replicas.all() {
@@ -147,6 +158,23 @@ fn late_transactions(replicas: &Replicas, now_ms: i64) -> i64 {
     let replicas = replicas.all().into_iter();
     let late = replicas.filter(|(_, replica)| is_late(replica)).count();
     i64::try_from(late).unwrap_or(i64::MAX)
+}
+
+/// Only warns. Forgetting producers early would append their retries again, and refusing new ones would stop writes
+/// until the old ones expire.
+fn check_producer_memory(replicas: &Replicas, share_bytes: usize) {
+    let replicas = replicas.all().into_iter();
+    let used_bytes: usize = replicas
+        .map(|(_, replica)| replica.producer_state_bytes())
+        .sum();
+    if used_bytes > share_bytes {
+        warn!(
+            used_bytes,
+            share_bytes,
+            "producer state exceeds its share of the memory budget: reuse producers, lower \
+             producer.id.expiration.ms, or raise memory-budget-bytes"
+        );
+    }
 }
 
 /// Groups with a waiting or running task.
@@ -214,6 +242,7 @@ impl Tasks {
 /// Does the upkeep that is due for one replica. Returns whether its log needs compaction.
 async fn look_after(shared: &Shared, replica: &Arc<Replica>) -> bool {
     replica.upkeep_begins();
+    replica.expire_producers(&shared.image.load().resource_configs, now_ms());
     let config = replica.log_config();
     let log = replica.log();
     log.set_segment_bytes(config.segment_bytes);

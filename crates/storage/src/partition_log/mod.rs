@@ -296,6 +296,19 @@ impl PartitionLog {
             .set_replica_state(ReplicaState { index, state });
     }
 
+    /// Replaces the saved state if it is as of `index`. Unlike `save_replica_state`, this may race with other saves and
+    /// with the installation of a copy.
+    pub fn rewrite_replica_state(&self, index: u64, state: Bytes) {
+        let mut log = self.log.lock();
+        if log
+            .replica_state
+            .as_ref()
+            .is_some_and(|saved| saved.index == index)
+        {
+            log.set_replica_state(ReplicaState { index, state });
+        }
+    }
+
     pub fn replica_state(&self) -> Option<(u64, Bytes)> {
         let state = self.log.lock();
         state

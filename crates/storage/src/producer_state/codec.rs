@@ -68,8 +68,10 @@ impl ProducerTable {
             let mut producer = Producer::new(ProducerEpoch(reader.i16()?));
             producer.last_offset = Offset(reader.i64()?);
             producer.last_seen_ms = reader.i64()?;
-            for _ in 0..reader.count(BATCHES_MAX)? {
-                producer.batches.push_back(Batch {
+            let count = reader.count(BATCHES_MAX)?;
+            producer.batches.reserve_exact(count);
+            for _ in 0..count {
+                producer.batches.push(Batch {
                     first: reader.i32()?,
                     last: reader.i32()?,
                     base_offset: Offset(reader.i64()?),

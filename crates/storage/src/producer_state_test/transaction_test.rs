@@ -142,7 +142,7 @@ fn a_marker_that_comes_late_does_not_end_the_next_transaction() {
     assert_eq!(table.check_marker(&ends(1)), Ok(()));
     end(&mut table, ends(1), 3);
     // The same holds if the partition has forgotten the producer.
-    table.expire(2 * PRODUCER_EXPIRATION_MS);
+    table.expire(i64::MAX);
     assert!(table.is_empty());
     assert_eq!(table.check_marker(&ends(1)), unconfirmed(3));
 }
@@ -155,10 +155,10 @@ fn an_open_transaction_keeps_its_producer_known() {
         commit(&mut table, idempotent(1_000 + n, 0, 0, 1), n, 0);
     }
     assert!(table.len() <= PRODUCERS_MAX);
-    table.expire(10 * PRODUCER_EXPIRATION_MS);
+    table.expire(i64::MAX);
     assert_eq!((table.len(), table.first_open()), (1, Some(Offset(0))));
     end(&mut table, commit_marker(0, 1), 50_000);
-    table.expire(10 * PRODUCER_EXPIRATION_MS);
+    table.expire(i64::MAX);
     assert!(table.is_empty());
     // A late batch is not mistaken for the first one of a new producer.
     let late = in_transaction(0, 1, 1);
@@ -228,7 +228,7 @@ fn a_table_with_transactions_round_trips_and_one_without_has_the_old_format() {
             assert!(ProducerTable::decode(&bytes[..size]).is_err(), "{size}");
         }
         // Producer 7 is forgotten, the offset of its marker is not.
-        table.expire(PRODUCER_EXPIRATION_MS + 1);
+        table.expire(0);
     }
     assert_eq!((table.len(), table.first_open()), (1, Some(Offset(2))));
 }
@@ -322,7 +322,7 @@ proptest! {
                         (epoch, next) = (epoch + 1, 0);
                     }
                 }
-                Step::Forget => table.expire(2 * PRODUCER_EXPIRATION_MS),
+                Step::Forget => _ = table.expire(i64::MAX),
                 Step::Late(_) | Step::End => {}
             }
             prop_assert_eq!(table.first_open().is_some(), is_open);

@@ -13,7 +13,7 @@ use chronik_types::broker_config::{self, ALL_BROKERS};
 use chronik_types::cluster_image::{Broker, ClusterImage};
 use chronik_types::id::{BrokerId, ControllerId};
 use chronik_types::resource_configs::ResourceKind;
-use chronik_types::topic_config::ConfigKey;
+use chronik_types::topic_config::{self, ConfigKey};
 use futures::future::join_all;
 use tokio::time::timeout;
 use tracing::debug;
@@ -454,7 +454,7 @@ fn changeable(image: &ClusterImage, broker: Option<BrokerId>) -> impl Iterator<I
             value_type: key.kind.into(),
             source,
             read_only: false,
-            documentation: match key.has_effect {
+            documentation: match key.has_effect && topic_config::key(key.name).is_some() {
                 true => format!("Default of {} of topics. {}", key.name, key.documentation),
                 false => key.documentation.to_owned(),
             },
