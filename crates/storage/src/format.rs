@@ -30,6 +30,7 @@ impl Format {
             | (Self::ReplicaState, 1..=3) => ClusterLevel::V0_1,
             // Only a mirror's entry causes it. Its leader has checked the level, which a follower may get later.
             (Self::ReplicaState, 4) => ClusterLevel::V0_1,
+            (Self::WalRecord, 11) | (Self::Checkpoint, 4) => ClusterLevel::V0_3,
             _ => ClusterLevel(u32::MAX),
         }
     }

@@ -161,9 +161,16 @@ fn wal_records(level: ClusterLevel) -> Lines {
             Record::install(GROUP, &group(0).encode_alone(level)),
         ),
     ];
+    let segments = (level >= ClusterLevel::V0_3).then(|| {
+        (
+            "WAL segments",
+            Record::segments(GROUP, &group(0).encode_alone(level)),
+        )
+    });
+    let records = records.into_iter().chain(segments);
     records
         .map(|(name, record)| (name, record.parts().map(hex).collect()))
-        .into()
+        .collect()
 }
 
 fn small_files(level: ClusterLevel) -> Lines {

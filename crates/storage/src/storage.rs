@@ -348,6 +348,7 @@ impl Owner {
             spacing: Spacing::new(&config),
             flush_threads: flush_threads(is_driven),
             driven_wal: None,
+            checkpoint_level: RecordedLevel::default(),
             under_way: None,
             quiet,
         };

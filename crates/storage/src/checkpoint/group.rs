@@ -77,6 +77,16 @@ impl GroupCheckpoint {
         }
     }
 
+    /// Like `capture`, without what other WAL records have, and what may be large.
+    pub fn capture_segments(group: RaftGroupId, state: &mut LogState) -> Self {
+        GroupCheckpoint {
+            term_starts: Vec::new(),
+            vote: None,
+            replica_state: None,
+            ..Self::capture(group, state)
+        }
+    }
+
     pub fn into_state(self, segment_bytes: u64) -> LogState {
         let flushed_next = self.flushed_next;
         LogState {

@@ -25,7 +25,9 @@ use crate::wal::recovery::WalStart;
 pub const NAME: &str = "checkpoint";
 const MAGIC: &[u8; 7] = b"CHRCHKP";
 /// The newest version that is read. Version 1 had no log start, no purge and plain segments only.
-pub const VERSION: u8 = 3;
+/// Version 4 has the content of version 3. It keeps release 0.2 from reading a WAL that has records of level 3.
+pub const VERSION: u8 = 4;
+const VERSION_WITH_MARKERS: u8 = 3;
 /// The version that is written as long as no segment has transaction markers, so that the release
 /// before can read it.
 const VERSION_WITHOUT_MARKERS: u8 = 2;
@@ -34,7 +36,7 @@ const VERSION_WITHOUT_MARKERS: u8 = 2;
 pub fn version_for<'a>(segments: impl IntoIterator<Item = &'a Segment>, level: ClusterLevel) -> u8 {
     let has_markers = |segment: &Segment| segment.marker_index_entries > 0;
     let version = match segments.into_iter().any(has_markers) {
-        true => VERSION,
+        true => VERSION_WITH_MARKERS,
         false => VERSION_WITHOUT_MARKERS,
     };
     Format::Checkpoint.checked(version, level)
@@ -57,7 +59,10 @@ impl Checkpoint {
     pub fn encode(&self, level: ClusterLevel) -> Vec<u8> {
         let mut out = vec![0; PREFIX_SIZE];
         out[..MAGIC.len()].copy_from_slice(MAGIC);
-        out[MAGIC.len()] = version_for(self.groups.iter().flat_map(|group| &group.segments), level);
+        out[MAGIC.len()] = match Format::Checkpoint.level_of(VERSION) <= level {
+            true => VERSION,
+            false => version_for(self.groups.iter().flat_map(|group| &group.segments), level),
+        };
         out.extend_from_slice(self.storage_id.as_bytes());
         let wal = self.wal;
         for number in [wal.sequence, wal.frame, wal.record, wal.confirmed_frame] {

@@ -5,12 +5,16 @@
 //! checkpoint thread                    └─ fsync what was captured ───┘
 //! ```
 //!
+//! The checkpoint of a single log ends with a WAL record instead, so that its cost does not depend on the other logs.
+//!
 //! Invariant: from the capture to the end, segments only grow. All other changes to them wait in their queues. So the
 //! old checkpoint and the new one both fit the files at any time.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
+
+use chronik_types::cluster_level::ClusterLevel;
 
 use super::sync::DirtyFiles;
 use super::{Flusher, Reply};
@@ -19,15 +23,19 @@ use crate::counters::Counters;
 use crate::error::StorageError;
 use crate::partition_log::{Log, Replacement};
 use crate::segment::Segment;
-use crate::wal::WalFile;
 use crate::wal::recovery::WalStart;
+use crate::wal::{Record, WalFile};
 
 /// A checkpoint that is captured, and not written yet.
 pub struct Captured {
-    checkpoint: Checkpoint,
-    /// In the order of the checkpoint's groups.
-    logs: Vec<Arc<Log>>,
+    content: Content,
     dirty: Arc<DirtyFiles>,
+}
+
+enum Content {
+    /// The logs are in the order of the checkpoint's groups.
+    AllLogs(Checkpoint, Vec<Arc<Log>>),
+    OneLog(GroupCheckpoint, Arc<Log>),
 }
 
 /// A checkpoint whose files are being fsynced.
@@ -59,7 +67,27 @@ impl Flusher {
 
     /// Begins a checkpoint of everything that is in segments now. No log may need a WAL file before `first_kept`.
     pub(super) fn begin_checkpoint(&mut self, first_kept: WalFile) -> &mut UnderWay {
-        let captured = self.capture(first_kept, false);
+        self.begin(self.capture(first_kept, false))
+    }
+
+    /// Begins a checkpoint that names the present segments of this log.
+    pub(super) fn begin_checkpoint_of(&mut self, log: &Arc<Log>) -> &mut UnderWay {
+        // Release 0.2 has to be stopped by the checkpoint file before it reads the record.
+        if self.checkpoint_level.get() < ClusterLevel::V0_3 {
+            return self.begin_checkpoint(self.oldest_wal_file());
+        }
+        let (mut state, mut dirty) = (log.lock(), DirtyFiles::default());
+        dirty.take_from(log, &mut state, false);
+        let segments = GroupCheckpoint::capture_segments(log.group, &mut state);
+        drop(state);
+        self.begin(Captured {
+            content: Content::OneLog(segments, log.clone()),
+            dirty: Arc::new(dirty),
+        })
+    }
+
+    fn begin(&mut self, captured: Captured) -> &mut UnderWay {
+        assert!(self.under_way.is_none(), "two checkpoints at once");
         let live = self.wal_files.live_count();
         let (backed_up_from, wal_files_max) = self.spacing.limits_during_checkpoint(live);
         self.wal_files.set_backed_up_from(backed_up_from);
@@ -148,8 +176,7 @@ impl Flusher {
             groups,
         };
         Captured {
-            checkpoint,
-            logs,
+            content: Content::AllLogs(checkpoint, logs),
             dirty: Arc::new(dirty),
         }
     }
@@ -168,10 +195,23 @@ impl Flusher {
         synced?;
         // A flush or a prewrite may have got the error of a failed write-back in place of those fsyncs.
         self.core.prewriter.check()?;
-        let Captured {
-            checkpoint, logs, ..
-        } = captured;
-        checkpoint.write(&*self.disk, &self.dir, self.core.level.get())?;
+        match captured.content {
+            Content::AllLogs(checkpoint, logs) => self.write_file(&checkpoint, &logs),
+            Content::OneLog(segments, log) => self.write_record(&segments, &log),
+        }
+    }
+
+    fn write_record(&self, segments: &GroupCheckpoint, log: &Log) -> Result<(), StorageError> {
+        let body = segments.encode_alone(self.core.level.get());
+        self.wait_for(self.push(Record::segments(log.group, &body), false))?;
+        log.lock().recorded_next = segments.flushed_next;
+        Ok(())
+    }
+
+    fn write_file(&self, checkpoint: &Checkpoint, logs: &[Arc<Log>]) -> Result<(), StorageError> {
+        let level = self.core.level.get();
+        checkpoint.write(&*self.disk, &self.dir, level)?;
+        self.checkpoint_level.raise(level);
         Counters::add(&self.core.counters.checkpoints, 1);
         for (log, group) in logs.iter().zip(&checkpoint.groups) {
             let mut state = log.lock();

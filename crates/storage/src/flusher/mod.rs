@@ -28,6 +28,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use chronik_types::cluster_level::RecordedLevel;
 use chronik_types::id::RaftGroupId;
 use parking_lot::{Condvar, Mutex};
 use uuid::Uuid;
@@ -361,6 +362,8 @@ pub struct Flusher {
     /// The WAL writer, if it has no thread of its own. The flusher then runs it whenever it waits
     /// for the WAL, and starts no threads.
     pub driven_wal: Option<Arc<Mutex<WalWriter>>>,
+    /// The level at which this process last wrote the checkpoint file.
+    pub checkpoint_level: RecordedLevel,
     pub under_way: Option<UnderWay>,
     pub quiet: QuietWatch,
 }

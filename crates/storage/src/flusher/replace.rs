@@ -3,7 +3,7 @@
 //! ```text
 //!                                                         after a crash
 //! 1. fsync the new segments' files and their names        old segments; new files are removed
-//! 2. write a checkpoint, unless one has the old segments  as in 1; replay needs them by name
+//! 2. record the old segments, unless that was done        as in 1; replay needs them by name
 //! 3. write a WAL record that names both                   new segments, from here on
 //! 4. update memory, delete the old files                  new segments; old files are removed
 //! ```
@@ -29,7 +29,8 @@ impl Flusher {
             last.is_some_and(|last| last.is_sealed && last.next_index > state.recorded_next)
         };
         if needs_checkpoint && self.core.poison.check().is_ok() {
-            self.begin_checkpoint(self.oldest_wal_file()).waiting = Some((log, replacement, reply));
+            let under_way = self.begin_checkpoint_of(&log);
+            under_way.waiting = Some((log, replacement, reply));
         } else {
             let replaced = self.replace(&log, replacement);
             self.report(replaced, Some(reply));

@@ -17,6 +17,8 @@ const SYNCS_PER_FILE_MIN: u64 = 128;
 /// What the checkpoint's own file counts for: this many fsyncs, and one more for every `LOGS_PER_SYNC` logs.
 const OWN_SYNCS: u64 = 8;
 const LOGS_PER_SYNC: u64 = 256;
+/// Bytes between two checkpoints for each byte of the replicas' states, which every checkpoint writes again.
+const BYTES_PER_STATE_BYTE: u64 = 8;
 /// Memory that a start needs for each entry after the checkpoint, before it reads any batches.
 const REPLAY_BYTES_PER_ENTRY: u64 = 256;
 
@@ -42,7 +44,7 @@ pub struct MissedPrewrites {
 
 /// What a checkpoint would have to record now.
 pub struct Backlog {
-    /// The bytes of appends that pay for its fsyncs.
+    /// The bytes of appends that pay for its fsyncs and its size.
     pub price_bytes: u64,
     flushed_entries: u64,
 }
@@ -137,8 +139,13 @@ impl Flusher {
     pub(super) fn backlog(&self) -> Backlog {
         let logs = self.logs.all();
         let (mut syncs, mut flushed_entries) = (OWN_SYNCS + logs.len() as u64 / LOGS_PER_SYNC, 0);
+        let mut state_bytes = 0;
         for log in logs {
             let state = log.lock();
+            state_bytes += state
+                .replica_state
+                .as_ref()
+                .map_or(0, |saved| saved.state.len() as u64);
             let is_flushed_first =
                 state.ready_bytes >= RELOCATE_BELOW_BYTES || state.has_missed_prewrite;
             // A flush writes the log file and the sidecar, and may create them.
@@ -150,7 +157,7 @@ impl Flusher {
             flushed_entries += state.flushed_next.saturating_sub(state.recorded_next);
         }
         Backlog {
-            price_bytes: syncs * self.spacing.bytes_per_sync,
+            price_bytes: syncs * self.spacing.bytes_per_sync + state_bytes * BYTES_PER_STATE_BYTE,
             flushed_entries,
         }
     }

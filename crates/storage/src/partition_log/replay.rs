@@ -191,6 +191,14 @@ impl Replay {
                 }
                 None => self.damage = Some(format!("record {record_number} is not valid")),
             },
+            Action::Segments(body) => {
+                if GroupCheckpoint::decode_alone(&body)
+                    .and_then(|synced| self.segments(synced))
+                    .is_none()
+                {
+                    self.damage = Some(format!("record {record_number} is not valid"));
+                }
+            }
             Action::Delete | Action::Mark | Action::Install(_) => {}
         }
     }
@@ -207,6 +215,31 @@ impl Replay {
         self.state.replace_content(new);
         // A later checkpoint may have this content while the WAL still has the records before it: skip them.
         self.state.replay_from_record = record_number.saturating_add(1);
+    }
+
+    /// Takes the segments in place of the entries that they hold. `None` if they do not fit the log.
+    fn segments(&mut self, synced: GroupCheckpoint) -> Option<()> {
+        let (state, next) = (&mut self.state, synced.flushed_next);
+        if next <= state.flushed_next {
+            // The checkpoint is newer.
+            return Some(());
+        }
+        let last = state.get(next - 1)?;
+        if last.next_offset != synced.flushed_offset || synced.first_index > next {
+            return None;
+        }
+        // Not up to `committed_next`: the checkpoint may have that for entries that later records replace.
+        let committed_next = std::mem::replace(&mut state.committed_next, next);
+        state.advance_ready();
+        state.committed_next = committed_next.max(next);
+        state.set_flushed(next);
+        state.evict_below(next);
+        state.segments = synced.segments;
+        state.first_index = synced.first_index;
+        state.generation = state.generation.max(synced.generation);
+        state.recorded_next = next;
+        self.locations.retain(|at| at.index >= next);
+        Some(())
     }
 
     fn purge(&mut self, purged: Purged, state_index: u64, bytes: &Bytes) {

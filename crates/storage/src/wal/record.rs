@@ -25,6 +25,7 @@ const KIND_PURGE: u8 = 7;
 const KIND_LOG_START: u8 = 8;
 const KIND_REPLACE: u8 = 9;
 const KIND_INSTALL: u8 = 10;
+const KIND_SEGMENTS: u8 = 11;
 
 const PAYLOAD_BLANK: u8 = 0;
 const PAYLOAD_MEMBERSHIP: u8 = 1;
@@ -94,6 +95,8 @@ pub enum Action {
     Replace(Bytes),
     /// Replaces the log's whole content; encoded as in a checkpoint.
     Install(Bytes),
+    /// The log's segments as far as they are fsynced; encoded as in a checkpoint. Later entries stay as they are.
+    Segments(Bytes),
 }
 
 impl Record {
@@ -189,6 +192,12 @@ impl Record {
 
     pub fn install(group: RaftGroupId, body: &Bytes) -> Record {
         let mut record = Record::start(KIND_INSTALL, group);
+        record.push_sized(body);
+        record.finish()
+    }
+
+    pub fn segments(group: RaftGroupId, body: &Bytes) -> Record {
+        let mut record = Record::start(KIND_SEGMENTS, group);
         record.push_sized(body);
         record.finish()
     }
@@ -365,6 +374,7 @@ fn decode_record(reader: &mut Reader<'_>, body: &Bytes) -> Result<Decoded, &'sta
         KIND_LOG_START => Action::LogStart(Offset(reader.i64().ok_or(SHORT)?)),
         KIND_REPLACE => Action::Replace(decode_sized(reader, body).ok_or(SHORT)?),
         KIND_INSTALL => Action::Install(decode_sized(reader, body).ok_or(SHORT)?),
+        KIND_SEGMENTS => Action::Segments(decode_sized(reader, body).ok_or(SHORT)?),
         _ => return Err("record is of an unknown kind"),
     };
     Ok(Decoded { group, action })

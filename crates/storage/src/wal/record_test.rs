@@ -45,6 +45,7 @@ proptest! {
             Record::log_start(group, Offset(9)),
             Record::install(group, &Bytes::from(vec![1; 3000])),
             Record::replace(group, &Bytes::from(vec![2; 30])),
+            Record::segments(group, &Bytes::from(vec![3; 30])),
         ];
         let mut body = Vec::new();
         for record in &records {
@@ -65,6 +66,7 @@ proptest! {
             Action::LogStart(Offset(9)),
             Action::Install(Bytes::from(vec![1; 3000])),
             Action::Replace(Bytes::from(vec![2; 30])),
+            Action::Segments(Bytes::from(vec![3; 30])),
         ]);
     }
 

@@ -20,6 +20,7 @@ use chronik_storage::{
     Export, Installer, LogEntry, LogManifest, OnDurable, OpenError, PartitionLog, Payload,
     SegmentFile, Storage, StorageConfig, StorageError,
 };
+use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
@@ -33,6 +34,7 @@ pub const FILES: [SegmentFile; 2] = [SegmentFile::Log, SegmentFile::Sidecar];
 pub fn small_config() -> StorageConfig {
     StorageConfig {
         dir: PathBuf::from(DIR),
+        level: RecordedLevel::at(ClusterLevel::TOP),
         wal_file_size_bytes: 4096,
         wal_files_max: 2,
         prewrite_from_bytes: 400,

@@ -1,9 +1,10 @@
 //! Compaction. `kept` tests the rules case by case. `model` checks that after any writes, compactions, copies and power
 //! failures, the last committed value of each key is found at its own offset, and nothing is invented. `committed`
-//! tests `read_committed`. This file has shared helpers.
+//! tests `read_committed`, and `checkpoints` what a compaction records. This file has shared helpers.
 
 #![allow(clippy::unwrap_used, reason = "tests may panic")]
 
+mod checkpoints;
 mod committed;
 #[path = "../common/mod.rs"]
 mod common;

@@ -1,0 +1,123 @@
+//! A compaction records the segments of its own log, and leaves the checkpoint of all logs alone.
+
+use std::path::Path;
+
+use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
+
+use super::*;
+
+const ROUNDS: usize = 5;
+
+/// The WAL is never recycled, so that only compactions ask for checkpoints.
+fn config(level: &RecordedLevel) -> StorageConfig {
+    StorageConfig {
+        level: level.clone(),
+        wal_file_size_bytes: 8192,
+        wal_files_max: 100,
+        segment_bytes: 1 << 20,
+        ..small_config()
+    }
+}
+
+fn open_at(disk: &FaultyDisk, level: &RecordedLevel) -> Storage {
+    Storage::open(config(level), Arc::new(disk.clone())).unwrap()
+}
+
+/// Overwrites one key and compacts, with an uncommitted entry behind the segments. `confirmed` follows the key's value.
+fn round(log: &PartitionLog, confirmed: &mut usize) -> Result<(), StorageError> {
+    let mut next = || -> Result<u64, StorageError> {
+        let (index, base_offset) = (next_index(log), log.log_end_offset());
+        let pairs = [pair("key", &format!("{}", *confirmed + 1))];
+        let payload = Payload::Batches {
+            bytes: keyed(base_offset.0, 10, 0, -1, &pairs),
+            base_offset,
+            next_offset: base_offset.plus(1),
+        };
+        append(
+            log,
+            vec![LogEntry {
+                index,
+                term: 1,
+                payload,
+            }],
+        )?;
+        *confirmed += 1;
+        Ok(index)
+    };
+    next()?;
+    let committed = next()?;
+    next()?;
+    log.set_committed(committed);
+    log.roll()?;
+    log.save_replica_state(committed, Bytes::new());
+    purge(log, committed)?;
+    let request = request_at(log, 0, MAP_BYTES);
+    log.compact(&request, &mut |_| ControlFlow::Continue(()))
+        .map(drop)
+}
+
+/// Each record has its offset plus one as its value.
+fn assert_whole(storage: &Storage, confirmed: usize) -> usize {
+    assert!(storage.damaged().is_empty(), "{:?}", storage.damaged());
+    let log = storage.open_log(group(1)).unwrap();
+    let end = log.log_end_offset().0 as usize;
+    assert!(
+        (confirmed..=confirmed + 1).contains(&end),
+        "{end}, {confirmed}"
+    );
+    let found = records(&log).unwrap();
+    assert_eq!(found.last().map_or(0, |(offset, _)| offset + 1), end as i64);
+    for (offset, found) in found {
+        assert_eq!(found, pair("key", &format!("{}", offset + 1)));
+    }
+    end
+}
+
+#[test]
+fn from_level_3_on_compactions_write_one_checkpoint_after_a_start() {
+    let (disk, level) = (FaultyDisk::new(), RecordedLevel::at(ClusterLevel::V0_2));
+    let storage = open_at(&disk, &level);
+    let log = storage.open_log(group(1)).unwrap();
+    let mut confirmed = 0;
+    let mut rounds = || {
+        let before = storage.stats().checkpoints;
+        (0..ROUNDS).for_each(|_| round(&log, &mut confirmed).unwrap());
+        let version = disk.content(&Path::new(DIR).join("checkpoint")).unwrap()[7];
+        (storage.stats().checkpoints - before, version)
+    };
+    assert_eq!(rounds(), (ROUNDS as u64, 2));
+    level.raise(ClusterLevel::V0_3);
+    assert_eq!(rounds(), (1, 4));
+    assert_eq!(rounds(), (0, 4));
+    let before = shown(&log);
+    assert_eq!(before, ["43:key=44", "44:key=45"]);
+
+    let storage = open_at(&lose_power(&disk, 1), &level);
+    assert_whole(&storage, confirmed);
+    assert_eq!(shown(&storage.open_log(group(1)).unwrap()), before);
+}
+
+#[test]
+fn power_can_fail_at_every_step_between_two_checkpoints() {
+    for level in [ClusterLevel::V0_2, ClusterLevel::V0_3].map(RecordedLevel::at) {
+        for step in 0.. {
+            let disk = FaultyDisk::new();
+            let storage = open_at(&disk, &level);
+            let (log, mut confirmed) = (storage.open_log(group(1)).unwrap(), 0);
+            disk.fail_power_after(step);
+            let is_done = (0..3).all(|_| round(&log, &mut confirmed).is_ok());
+            let disk = lose_power(&disk, step as u64);
+
+            // The second start has a checkpoint that is newer than the first records of segments.
+            let storage = open_at(&disk, &level);
+            confirmed = assert_whole(&storage, confirmed);
+            let log = storage.open_log(group(1)).unwrap();
+            (0..2).for_each(|_| round(&log, &mut confirmed).unwrap());
+            assert_whole(&open_at(&lose_power(&disk, step as u64), &level), confirmed);
+            if is_done {
+                assert!(step > 30, "{step}");
+                break;
+            }
+        }
+    }
+}
