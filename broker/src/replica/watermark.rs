@@ -66,14 +66,23 @@ impl Watermark {
     pub fn ends(&self) -> Ends {
         // In the opposite order to `advance`, so that the last stable offset is not above the high watermark.
         let last_stable_offset = Offset(self.last_stable_offset.load(Ordering::SeqCst));
+        let high_watermark = self.get();
+        assert!(
+            last_stable_offset <= high_watermark,
+            "last stable offset {last_stable_offset} is above high watermark {high_watermark}"
+        );
         Ends {
-            high_watermark: self.get(),
+            high_watermark,
             last_stable_offset,
         }
     }
 
     /// Moves the ends up and wakes those who wait for them; lower values change nothing.
     pub fn advance(&self, to: Ends) {
+        assert!(
+            (Offset::ZERO..=to.high_watermark).contains(&to.last_stable_offset),
+            "the last stable offset is not between 0 and the high watermark: {to:?}"
+        );
         let raise = |end: &AtomicI64, to: Offset| end.fetch_max(to.0, Ordering::SeqCst) < to.0;
         let has_more = raise(&self.high_watermark, to.high_watermark);
         let has_more_stable = raise(&self.last_stable_offset, to.last_stable_offset);
@@ -164,6 +173,12 @@ mod tests {
         watermark.advance(ends(3, 3));
         assert_eq!(watermark.ends(), ends(5, 4));
         assert_eq!(watermark.get(), Offset(5));
+    }
+
+    #[test]
+    #[should_panic(expected = "not between 0 and the high watermark")]
+    fn a_last_stable_offset_above_the_high_watermark_is_never_published() {
+        Watermark::default().advance(ends(4, 5));
     }
 
     #[tokio::test]

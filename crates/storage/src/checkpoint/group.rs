@@ -52,6 +52,7 @@ pub struct GroupCheckpoint {
 impl GroupCheckpoint {
     /// Everything that is flushed has to be fsynced before the result is written.
     pub fn capture(group: RaftGroupId, state: &mut LogState) -> Self {
+        state.assert_ordered();
         let starts = state.term_starts.iter();
         let term_starts = starts
             .filter(|s| s.first_index < state.flushed_next)

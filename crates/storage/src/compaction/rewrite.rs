@@ -228,9 +228,10 @@ impl<'a> Writer<'a> {
         let dir = crate::segment::dir_of(files.partitions(), self.log.group);
         let synced = files.disk().sync_dir(&dir);
         synced.map_err(|e| self.log.core.sync_failed(&dir, e))?;
-        debug_assert_eq!(
-            self.segment.file_bytes(FileKind::Sidecar) % SLOT_SIZE as u64,
-            0
+        let sidecar_bytes = self.segment.file_bytes(FileKind::Sidecar);
+        assert!(
+            sidecar_bytes.is_multiple_of(SLOT_SIZE as u64),
+            "a sidecar of {sidecar_bytes} bytes ends within a slot"
         );
         Ok(bytes)
     }

@@ -65,6 +65,7 @@ impl Flusher {
         state.tail.clear();
         state.tail_first = state.flushed_next;
         state.ready_next = state.flushed_next;
+        state.durable_next = state.flushed_next;
         state.ready_bytes = 0;
     }
 }

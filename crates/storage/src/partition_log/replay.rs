@@ -340,7 +340,9 @@ impl Replay {
             .committed_next
             .max(state.flushed_next)
             .clamp(state.first_index, state.next_index());
-        debug_assert!(state.tail_base >= Offset::ZERO);
+        if state.tail_base < Offset::ZERO {
+            return Err(format!("the segments end at offset {}", state.tail_base));
+        }
         state.advance_ready();
         if let Some(purged) = state.purged
             && purged.index >= state.next_index()

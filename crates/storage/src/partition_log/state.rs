@@ -194,9 +194,31 @@ impl LogState {
             .partition_point(|entry| entry.next_offset <= offset)
     }
 
+    /// Panics unless the indexes are in the order of this module's invariant.
+    #[track_caller]
+    pub fn assert_ordered(&self) {
+        let ordered = [
+            self.tail_first,
+            self.flushed_next,
+            self.ready_next,
+            self.durable_next,
+            self.next_index(),
+        ];
+        assert!(
+            ordered.is_sorted(),
+            "log {:?}: tail_first, flushed_next, ready_next, durable_next and next_index are {ordered:?}",
+            self.name
+        );
+    }
+
     /// Lets an empty log start at `index`.
     pub fn start_at(&mut self, index: u64) {
-        debug_assert!(self.may_start_anywhere());
+        assert!(
+            self.may_start_anywhere(),
+            "a log with entries {}..{} cannot start at {index}",
+            self.first_index,
+            self.next_index()
+        );
         self.first_index = index;
         self.tail_first = index;
         self.flushed_next = index;
@@ -207,6 +229,12 @@ impl LogState {
 
     /// Adds an entry, which must continue the log.
     pub fn push(&mut self, entry: TailEntry, now_ms: i64) {
+        assert_eq!(
+            entry.entry.index,
+            self.next_index(),
+            "an entry does not continue log {:?}",
+            self.name
+        );
         if self.flushed_next == self.next_index() {
             self.unflushed_since_ms = now_ms;
         }
@@ -229,6 +257,12 @@ impl LogState {
 
     /// Removes the entries from `next` on, which must not be flushed. Returns their bytes in memory.
     pub fn cut(&mut self, next: u64) -> usize {
+        assert!(
+            next >= self.ready_next,
+            "log {:?} is cut at {next}, but is committed and durable below {}",
+            self.name,
+            self.ready_next
+        );
         self.was_cut = true;
         let keep = next.saturating_sub(self.tail_first) as usize;
         let mut bytes = 0;
@@ -253,6 +287,7 @@ impl LogState {
             self.wal_runs.pop_back();
         }
         self.durable_next = self.durable_next.min(self.next_index());
+        self.assert_ordered();
         bytes
     }
 
@@ -266,6 +301,12 @@ impl LogState {
         if first >= next {
             return;
         }
+        assert!(
+            first <= self.durable_next,
+            "entries {first}..{next} of log {:?} are durable before entry {}",
+            self.name,
+            self.durable_next
+        );
         if self
             .wal_runs
             .back()
@@ -274,6 +315,7 @@ impl LogState {
             self.wal_runs.push_back((first, file_sequence));
         }
         self.durable_next = self.durable_next.max(next);
+        self.assert_ordered();
     }
 
     /// All entries that were in no segment were appended to the WAL again. Older files have none of
@@ -298,6 +340,12 @@ impl LogState {
             self.ready_next += 1;
         }
         self.ready_bytes += bytes;
+        self.assert_ordered();
+        assert_eq!(
+            self.ready_next, next,
+            "log {:?} has ready entries that are not committed and durable",
+            self.name
+        );
         bytes
     }
 
@@ -315,6 +363,13 @@ impl LogState {
 
     /// Marks entries below `next` as flushed. Returns their bytes in memory.
     pub fn set_flushed(&mut self, next: u64) -> usize {
+        assert!(
+            (self.flushed_next..=self.ready_next).contains(&next),
+            "log {:?} is flushed up to {next}, but entries {}..{} were ready",
+            self.name,
+            self.flushed_next,
+            self.ready_next
+        );
         let mut bytes = 0;
         while self.flushed_next < next {
             bytes += self

@@ -79,8 +79,12 @@ impl WalFiles {
     }
 
     pub fn set_confirmed(&self, frames: u64, records: u64) {
-        self.confirmed_records.store(records, Ordering::Release);
-        self.confirmed_frames.store(frames, Ordering::Release);
+        let records_before = self.confirmed_records.swap(records, Ordering::Release);
+        let frames_before = self.confirmed_frames.swap(frames, Ordering::Release);
+        assert!(
+            frames >= frames_before && records >= records_before,
+            "the WAL goes back from frame {frames_before}, record {records_before} to frame {frames}, record {records}"
+        );
     }
 
     /// Numbers of the next frame and the next record.
@@ -168,6 +172,14 @@ impl WalFiles {
         file: WalFile,
         frame_size: u64,
     ) -> Result<(Arc<dyn DiskFile>, u64), StorageError> {
+        // Recovery refuses a gap, and a file that is opened twice would be overwritten.
+        let last = self.inner.lock().live.back().copied();
+        assert!(
+            last.is_none_or(
+                |last| file.sequence == last.sequence + 1 && file.first_frame >= last.first_frame
+            ),
+            "{file:?} does not follow {last:?}"
+        );
         let path = path_of(&self.dir, file.sequence);
         let opened = self.open_file(&path, frame_size);
         let opened = opened.map_err(|e| StorageError::io("cannot create", &path, e))?;
@@ -238,6 +250,11 @@ impl WalFiles {
     pub fn retire_before(&self, sequence: u64) -> Result<(), StorageError> {
         let (spares_max, surplus) = {
             let mut inner = self.inner.lock();
+            let newest = inner.live.back();
+            assert!(
+                newest.is_some_and(|newest| newest.sequence >= sequence),
+                "retiring the WAL files before {sequence} would take the one in use, {newest:?}"
+            );
             let spares_max = if std::mem::take(&mut inner.is_stretched) {
                 inner.live.len().max(SPARES_MAX)
             } else {

@@ -65,11 +65,15 @@ impl Lanes {
 
     pub fn prewritten(&mut self, group: Vec<Item>) {
         for item in group {
-            if let Entry::Occupied(mut count) = self.detoured.entry(item.record.group()) {
-                *count.get_mut() -= 1;
-                if *count.get() == 0 {
-                    count.remove();
-                }
+            let group = item.record.group();
+            let Entry::Occupied(mut count) = self.detoured.entry(group) else {
+                panic!(
+                    "a record of Raft group {group} leaves the prewrite lane, but none had entered it"
+                );
+            };
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
             }
             self.push_to(Lane::Commit, item);
         }

@@ -283,8 +283,17 @@ impl State {
         if lane == Lane::Commit {
             self.records -= group.len();
         }
+        assert!(
+            self.records > 0 || self.bytes == 0,
+            "the WAL's queue counts {} bytes for no records",
+            self.bytes
+        );
         if !group.is_empty() {
-            self.writing[lane as usize] = Some(self.next_write);
+            let earlier = self.writing[lane as usize].replace(self.next_write);
+            assert_eq!(
+                earlier, None,
+                "two writes at once in lane {lane:?} could reorder records"
+            );
             self.next_write += 1;
         }
         group

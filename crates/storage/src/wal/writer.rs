@@ -186,6 +186,11 @@ impl WalWriter {
             _ => self.open_next_when_there_is_room(frame_size)?,
         }
         let open = self.open.as_mut().expect("a file was opened above");
+        assert!(
+            !group.is_empty(),
+            "frame {} has no records",
+            self.next.next_frame
+        );
         let header = FrameHeader {
             file_sequence: open.sequence,
             frame_number: self.next.next_frame,
@@ -198,6 +203,13 @@ impl WalWriter {
         let mut slices = Vec::with_capacity(group.len() * 2 + 1);
         slices.push(IoSlice::new(&header));
         slices.extend(parts().map(IoSlice::new));
+        // The next frame would overwrite the end of a longer one, and recovery would stop at a shorter one.
+        let slice_bytes: usize = slices.iter().map(|slice| slice.len()).sum();
+        assert_eq!(
+            slice_bytes as u64, frame_size,
+            "frame {} differs from the size in its header",
+            self.next.next_frame
+        );
         let began = Instant::now();
         open.file
             .write_at(&slices, open.position)
