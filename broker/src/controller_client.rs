@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use chronik_client::names::Names;
 use chronik_client::{
-    CALL_TIMEOUT, Joins, Member, Registered, SecurityReporter, Session, Sessions, rpc,
+    CALL_TIMEOUT, Joins, Member, Registered, SecurityReporter, Session, SessionThread, Sessions,
+    rpc,
 };
 use chronik_proto::v1;
 use chronik_telemetry::tls::ProcessTls;
@@ -94,12 +95,12 @@ struct Broker {
 
 impl ControllerClient {
     /// Loads the saved image. Contacts no controller before `start`.
-    pub fn open(options: ClientOptions) -> Result<Self, ClientError> {
+    pub fn open(options: ClientOptions, thread: &SessionThread) -> Result<Self, ClientError> {
         let own = &options.registration;
         let cluster = rpc::OwnCluster::default()
             .with_tls(options.tls)
             .with_names(options.names);
-        let client = chronik_client::ControllerClient::open(chronik_client::ClientOptions {
+        let client_options = chronik_client::ClientOptions {
             controllers: options.controllers,
             data_dir: options.data_dir,
             joins: Joins::ClusterOfData,
@@ -110,7 +111,8 @@ impl ControllerClient {
                 own.rpc_ip,
             ),
             stop: options.stop,
-        })?;
+        };
+        let client = chronik_client::ControllerClient::open_on(client_options, thread)?;
         let saved = incarnations(
             &client.view().borrow().image,
             options.registration.broker_id,

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use chronik_client::SessionThread;
 use chronik_coordinator::consumer_group::ConsumerGroups;
 use chronik_coordinator::transactions::Transactions;
 use chronik_storage::{Disk, RealDisk, Storage};
@@ -67,7 +68,7 @@ pub struct Running {
     /// Ends the gRPC and HTTP servers.
     stop_rpc: CancellationToken,
     tasks: JoinSet<anyhow::Result<&'static str>>,
-    _threads: ShardThreads,
+    _threads: (SessionThread, ShardThreads),
 }
 
 /// The network and the disk that a broker runs on. Tests replace them.
@@ -120,7 +121,8 @@ pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Run
     // 3. Open the storage, load the saved image, create the transport.
     let (shards, threads) = Shards::start(config.worker_threads).context("cannot start threads")?;
     let file_systems = FileSystems::check(&config);
-    let mut parts = Parts::open(&config, rpc_address, host, tls, &shards).await?;
+    let session = SessionThread::start(&shards).context("cannot start threads")?;
+    let mut parts = Parts::open(&config, rpc_address, host, tls, &shards, &session).await?;
     // 4. Open the replicas found on disk.
     let saved = parts.client.view().borrow().clone();
     parts.reconciler.reconcile(&saved).await;
@@ -176,7 +178,7 @@ pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Run
         stop: running.stop,
         stop_rpc,
         tasks,
-        _threads: threads,
+        _threads: (session, threads),
     })
 }
 

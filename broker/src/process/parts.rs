@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use arc_swap::ArcSwap;
-use chronik_client::SecurityReporter;
 use chronik_client::names::Names;
+use chronik_client::{SecurityReporter, SessionThread};
 use chronik_coordinator::consumer_group::ConsumerGroups;
 use chronik_coordinator::transactions::Transactions;
 use chronik_coordinator::transactions::markers::GrpcTransport;
@@ -107,6 +107,7 @@ impl Parts {
         host: Host,
         tls: ProcessTls,
         shards: &Shards,
+        session: &SessionThread,
     ) -> anyhow::Result<Parts> {
         let memory = Memory::new(config);
         let storage = open_storage(config, &memory, host.disk).await?;
@@ -125,7 +126,7 @@ impl Parts {
                 groups.map(|group| (group, incarnation(group))).collect()
             })
         };
-        let client = ControllerClient::open(ClientOptions {
+        let client_options = ClientOptions {
             registration: Registration {
                 broker_id,
                 incarnation_id: incarnation,
@@ -145,7 +146,8 @@ impl Parts {
             security: SecurityReporter::new(&tls, &config.telemetry),
             tls: tls.clone(),
             stop: stop.clone(),
-        })?;
+        };
+        let client = ControllerClient::open(client_options, session)?;
         client.cluster().limit_windows(memory.budget);
         let mut registry = Registry::default();
         tls.register(&mut registry, Vec::new());

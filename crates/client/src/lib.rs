@@ -15,6 +15,7 @@ mod reminder;
 pub mod rpc;
 mod security_report;
 mod session;
+mod session_thread;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -40,6 +41,8 @@ pub use process_sample::ProcessSampler;
 use rpc::{ClusterIdentity, OwnCluster};
 pub use security_report::SecurityReporter;
 pub use session::{Member, Registered, Session, Sessions};
+use session_thread::SessionPlace;
+pub use session_thread::SessionThread;
 
 /// Time limit for a controller to register a member, to accept a report or to open a watch.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -118,6 +121,8 @@ pub struct ControllerClient {
 }
 
 struct Inner {
+    /// Runs the session, and the connections of `controllers`.
+    place: SessionPlace,
     controllers: Controllers,
     for_downloads: Controllers,
     /// What `SEEDS_FILE` has for this process.
@@ -139,8 +144,9 @@ impl Inner {
     /// Must come before the image is published, so that connections to its members find them.
     fn learn(&self, image: &ClusterImage) {
         self.cluster.names().learn(image);
-        self.controllers.learn(image);
         self.for_downloads.learn(image);
+        let _entered = self.place.runtime.enter();
+        self.controllers.learn(image);
     }
 
     fn has_saved_seeds(&self) -> bool {
@@ -173,6 +179,15 @@ impl Inner {
 impl ControllerClient {
     /// Loads the saved image. Nothing is sent to a controller before the first call.
     pub fn open(options: ClientOptions) -> Result<Self, ClientError> {
+        Self::open_at(options, SessionPlace::here())
+    }
+
+    /// Like `open`, but the session runs on `thread`, so that a busy process keeps it.
+    pub fn open_on(options: ClientOptions, thread: &SessionThread) -> Result<Self, ClientError> {
+        Self::open_at(options, thread.place.clone())
+    }
+
+    fn open_at(options: ClientOptions, place: SessionPlace) -> Result<Self, ClientError> {
         let folder = options.data_dir;
         let mut view = saved_view(&folder);
         let (cluster_id, identity) = match options.joins {
@@ -196,8 +211,13 @@ impl ControllerClient {
         // An image is saved only after its level, so it stands in for a missing file.
         options.level.raise(view.image.level());
         let cluster = options.cluster.with_identity(identity);
+        let controllers = {
+            let _entered = place.runtime.enter();
+            Controllers::new(&options.controllers, &cluster)?
+        };
         let inner = Inner {
-            controllers: Controllers::new(&options.controllers, &cluster)?,
+            place,
+            controllers,
             for_downloads: Controllers::in_order(&options.controllers, &cluster)?,
             seeds: options.controllers.join("\n"),
             view: watch::Sender::new(view),
@@ -225,8 +245,8 @@ impl ControllerClient {
     pub fn start<M: Member>(&self, member: M, session: &Session<M::Session>) {
         let stop = &self.inner.stop;
         let session = session.clone().keep(self.clone(), member);
-        self.tasks
-            .spawn(stop.clone().run_until_cancelled_owned(session));
+        let session = stop.clone().run_until_cancelled_owned(session);
+        self.tasks.spawn_on(session, &self.inner.place.runtime);
         let follow = image_watch::follow(self.clone(), M::CHECKS_PASSWORDS);
         self.tasks
             .spawn(stop.clone().run_until_cancelled_owned(follow));

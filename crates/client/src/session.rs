@@ -138,6 +138,7 @@ impl<S: Copy + PartialEq + Send + Sync + 'static> Session<S> {
         let limit = interval.max(HEARTBEAT_TIMEOUT_MIN);
         let mut is_failing = false;
         loop {
+            client.inner.place.progress().await;
             let is_leaving = *leaves.borrow_and_update();
             let beat = |channel| member.heartbeat(rpc::sessions(channel), session, is_leaving);
             let wait = match client.controllers().ask_once(limit, beat).await {
@@ -177,6 +178,7 @@ async fn register<M: Member>(client: &ControllerClient, member: &M) -> (M::Sessi
     let other_cluster = Reminder::default();
     let mut last_log: Option<Instant> = None;
     loop {
+        client.inner.place.progress().await;
         let ours = client.cluster_id();
         let ask = |channel| member.register(rpc::sessions(channel), ours.to_owned());
         match client.controllers().ask_once(CALL_TIMEOUT, ask).await {

@@ -11,6 +11,7 @@ use chronik_types::id::ControllerId;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::transport::{self, Error};
@@ -32,6 +33,8 @@ pub struct Channel(Arc<Shared>);
 struct Shared {
     dialler: Arc<Dialler>,
     transport: Mutex<transport::Channel>,
+    /// Where the channel was made. It stays there, whichever task makes it reconnect.
+    runtime: Handle,
     /// `None` if the owner logs failures.
     reminder: Option<Reminder>,
     /// The shard of the broker that is to serve this connection.
@@ -66,6 +69,7 @@ impl Channel {
         Self(Arc::new(Shared {
             dialler,
             transport: Mutex::new(transport),
+            runtime: Handle::current(),
             reminder,
             shard: OnceLock::new(),
             peer_shards: AtomicUsize::new(0),
@@ -105,6 +109,7 @@ impl PartialEq for Channel {
 
 impl Shared {
     fn reconnect(&self) {
+        let _entered = self.runtime.enter();
         *self.transport.lock() = self.dialler.connect_lazy();
     }
 
