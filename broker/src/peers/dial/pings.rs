@@ -16,8 +16,13 @@ use crate::peers::link::Link;
 use crate::peers::silence::Silence;
 use crate::peers::state::LinkState;
 
-/// A silent connection is closed after this many times `LinkTiming::silence`.
-const SILENCES_MAX: u32 = 3;
+/// Pings the connections of a link after the first one.
+struct Others {
+    interval: Duration,
+    /// Advances by one interval with each ping, so that a pause of this process is no silence of the peer.
+    clock: Instant,
+    connections: Vec<(Arc<Connection>, Silence)>,
+}
 
 /// Returns why the link ended.
 pub(super) async fn run(
@@ -30,6 +35,7 @@ pub(super) async fn run(
     let connections = &dialled.connections.0;
     link.connected(connections, dialled.incarnation, dialled.has_windows);
     let mut silence = Silence::new(timing, Instant::now());
+    let mut others = Others::new(&connections[1..], timing);
     // The first ping leaves at once: it shows the peer that it is reached.
     let mut ping_at = Instant::now();
     let mut timer = pin!(sleep_until(ping_at));
@@ -65,7 +71,7 @@ pub(super) async fn run(
         if is_stuck() {
             return DialError::DiskStuck;
         }
-        if silence.length(now) > timing.silence * SILENCES_MAX {
+        if silence.length(now) > silence.close_after() {
             return DialError::Silent(silence.length(now));
         }
         let unanswered = now >= silence.deadline();
@@ -73,14 +79,14 @@ pub(super) async fn run(
             ping_at = next_ping(ends.beat, now, timing.ping_interval);
             // The pong returns it.
             let sequence = (now - ends.beat).as_micros() as u64;
-            if let Err(error) = send_pings(
-                connections,
-                v1::PeerPing {
-                    sequence,
-                    unanswered,
-                },
-                timing,
-            ) {
+            let ping = Message::Ping(v1::PeerPing {
+                sequence,
+                unanswered,
+            });
+            if connections[0].queue.push_control(ping).is_err() {
+                return DialError::Closed;
+            }
+            if let Err(error) = others.ping() {
                 return error;
             }
         }
@@ -93,21 +99,30 @@ pub(super) async fn run(
     }
 }
 
-fn send_pings(
-    connections: &[Arc<Connection>],
-    first: v1::PeerPing,
-    timing: LinkTiming,
-) -> Result<(), DialError> {
-    let pushed = connections[0].queue.push_control(Message::Ping(first));
-    pushed.map_err(|_| DialError::Closed)?;
-    for other in &connections[1..] {
-        // Counted in pings, so that a pause of this process is no silence of the peer.
-        let silence = timing.ping_interval * other.beat().map_err(|_| DialError::Closed)?;
-        if silence > timing.silence * SILENCES_MAX {
-            return Err(DialError::Silent(silence));
+impl Others {
+    fn new(connections: &[Arc<Connection>], timing: LinkTiming) -> Self {
+        let clock = Instant::now();
+        let watched = |other: &Arc<Connection>| (other.clone(), Silence::new(timing, clock));
+        Self {
+            interval: timing.ping_interval,
+            clock,
+            connections: connections.iter().map(watched).collect(),
         }
     }
-    Ok(())
+
+    fn ping(&mut self) -> Result<(), DialError> {
+        self.clock += self.interval;
+        for (connection, silence) in &mut self.connections {
+            let length = self.interval * connection.beat().map_err(|_| DialError::Closed)?;
+            if length > silence.close_after() {
+                return Err(DialError::Silent(length));
+            }
+            if length <= self.interval {
+                silence.frame_arrived(self.clock);
+            }
+        }
+        Ok(())
+    }
 }
 
 /// The time of the next ping. All links of a broker ping at the same times, so that an idle process wakes once for all.
