@@ -62,7 +62,7 @@ settings! {
         /// Time between two pings of a peer.
         ping_interval_ms: u64 = 250, at_least 1;
         /// A connected peer that sends nothing for this long counts as stopped. For 30 s after either broker was late,
-        /// the limit is up to twice as long.
+        /// the limit is up to twice as long, and up to eight times while they are late again and again.
         peer_silence_ms: u64 = 1_000;
         /// A broker whose WAL makes no progress for this long gives up leadership; 0: never.
         disk_stuck_ms: u64 = 5_000;
@@ -84,8 +84,9 @@ settings! {
         /// An idle replica closes its Raft instance after this time, which saves memory. The next use opens it again.
         /// 0: never.
         rest_after_ms: u64 = 30_000;
-        /// While more Raft instances than this are open, the longest idle ones close after only two seconds.
-        open_replicas_max: usize = 2_000;
+        /// Once this many Raft instances are open, the longest idle ones close, and records for resting partitions wait
+        /// for that. Not set: a share of `memory-budget-bytes`, at 90 KiB each.
+        open_replicas_max: Option<usize> = None;
     }
 }
 
@@ -117,10 +118,15 @@ impl ReplicationSettings {
         }
     }
 
-    pub fn rest_timing(&self) -> RestTiming {
+    /// The limit for open Raft instances, given how many their share of the memory holds. `None` if none ever closes.
+    pub fn open_max(&self, share: usize) -> Option<usize> {
+        (self.rest_after_ms > 0).then(|| self.open_replicas_max.unwrap_or(share))
+    }
+
+    pub fn rest_timing(&self, open_max: usize) -> RestTiming {
         match self.rest_after_ms {
             0 => RestTiming::NEVER,
-            idle => RestTiming::new(Duration::from_millis(idle), self.open_replicas_max),
+            idle => RestTiming::new(Duration::from_millis(idle), Some(open_max)),
         }
     }
 }

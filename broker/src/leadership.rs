@@ -8,6 +8,7 @@ pub mod campaign;
 mod campaigns;
 mod contention;
 mod driver;
+mod hand_back_limit;
 mod hand_over;
 #[cfg(test)]
 mod hand_over_test;
@@ -24,6 +25,7 @@ use std::time::Duration;
 use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::epoch::{LeaderEpoch, PartitionEpoch};
 use chronik_types::id::{BrokerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
+use tokio::time::Instant;
 
 pub use driver::{DriverOptions, run as run_driver};
 pub use hand_over::{HandOver, Successors, hand_over_all, hand_over_to, is_caught_up};
@@ -32,6 +34,9 @@ pub use reporter::{ReporterOptions, run as run_reporter};
 
 use crate::peers::{LeaderContact, LinkState, LinkTable};
 use crate::replica::Replica;
+
+/// The pre-vote or the request to take over, the vote, and the first entry of the term.
+const ELECTION_ROUND_TRIPS: u32 = 3;
 
 /// A group's replicas as assigned, preferred leader first.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -127,16 +132,16 @@ impl CampaignTiming {
         }
     }
 
-    /// An election takes three round trips: the pre-vote, the vote, and the first entry of the term.
+    /// Allows for round trips that are this much longer.
     #[must_use]
     pub fn with_round_trip(self, round_trip: Duration) -> Self {
-        let travel = round_trip * 3;
+        let travel = round_trip * ELECTION_ROUND_TRIPS;
         Self {
             stagger: self.stagger.saturating_add(travel),
             unconfirmed: self.unconfirmed + travel,
             lost: self.lost + travel,
             retry_min: self.retry_min + round_trip,
-            travel,
+            travel: self.travel + travel,
             ..self
         }
     }
@@ -195,6 +200,11 @@ impl LeaderStatus {
     fn is_certainly_gone(self) -> bool {
         matches!(self, Self::Restarted | Self::Dead | Self::Fenced)
     }
+}
+
+/// How much longer than usual an election takes now.
+fn slowdown(replica: &Replica) -> Duration {
+    replica.pace().round_trip(Instant::now()) * ELECTION_ROUND_TRIPS
 }
 
 pub fn leader_status(view: &GroupView<'_>, world: &World<'_>) -> LeaderStatus {

@@ -13,6 +13,7 @@ use prometheus_client::registry::Registry;
 
 use crate::config::Config;
 use crate::disk_readers::DiskReaders;
+use crate::replica::{INSTANCE_BYTES, Instances};
 use crate::rpc::data::produce::ProduceMemory;
 
 pub const NEEDS: Needs = Needs {
@@ -41,6 +42,8 @@ pub struct Memory {
     pub compaction_bytes: usize,
     pub tier_cache_bytes: usize,
     pub uploads_max: usize,
+    /// Open Raft instances.
+    pub instances: Instances,
 }
 
 impl Memory {
@@ -48,6 +51,7 @@ impl Memory {
         let budget = config.memory_budget();
         let share = |parts, max_mib: usize| budget.part(parts).min(max_mib * MIB);
         let log_bytes = config.storage.memory_max_bytes;
+        let open_max = config.replication.open_max(budget.part(4) / INSTANCE_BYTES);
         Memory {
             budget,
             log_bytes: log_bytes.unwrap_or(share(4, 256)),
@@ -66,6 +70,7 @@ impl Memory {
                 .tier
                 .uploads_max
                 .unwrap_or((budget.part(16) / UPLOAD_BYTES).clamp(1, 4)),
+            instances: Instances::new(open_max),
         }
     }
 
@@ -82,6 +87,7 @@ impl Memory {
                 self.fetch.usage("fetch"),
                 self.replay.usage("replay"),
                 self.mirror.usage("mirror"),
+                self.instances.usage(),
             ];
             pools.extend(tier.as_ref().map(|tier| Usage {
                 pool: "tier",

@@ -9,7 +9,7 @@ use chronik_types::id::RaftGroupId;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
-use crate::replica::Replica;
+use crate::replica::{Instances, Replica};
 
 type ByGroup = RwLock<HashMap<RaftGroupId, Arc<Replica>>>;
 
@@ -18,6 +18,7 @@ type ByGroup = RwLock<HashMap<RaftGroupId, Arc<Replica>>>;
 pub struct Replicas {
     by_group: Arc<ByGroup>,
     missed: Arc<Missed>,
+    instances: Instances,
 }
 
 /// Groups that clients asked for while no leader was known.
@@ -52,6 +53,18 @@ impl WeakReplicas {
 impl Replicas {
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// For replicas that count their Raft instances in `instances`.
+    pub fn with_instances(instances: Instances) -> Self {
+        Self {
+            instances,
+            ..Self::default()
+        }
+    }
+
+    pub fn instances(&self) -> &Instances {
+        &self.instances
     }
 
     pub fn downgrade(&self) -> WeakReplicas {

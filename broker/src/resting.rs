@@ -2,7 +2,7 @@
 //! milliseconds for the next message or request. Also makes resting leaders contact reachable followers that lag.
 //!
 //! Invariant: a pass checks each replica once, and between passes replicas cost nothing. The replica itself decides
-//! whether it can be closed.
+//! whether it can be closed. When the open instances have used up their memory, a pass runs at once.
 
 mod behind;
 
@@ -10,9 +10,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_types::id::RaftGroupId;
+use chronik_types::id::{BrokerId, RaftGroupId};
 use futures::StreamExt;
-use tokio::time::{Instant, MissedTickBehavior, interval_at};
+use futures::stream::FuturesUnordered;
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
@@ -24,35 +25,33 @@ use crate::replica::engine::EngineStatus;
 use crate::replicas::Replicas;
 
 /// Instances closed at the same time.
-const PARALLEL_MAX: usize = 16;
+const PARALLEL_MAX: usize = 64;
 /// Bounds of the time between two passes.
 const PASS_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const PASS_INTERVAL_MAX: Duration = Duration::from_secs(2);
+/// An instance that was used within this time stays open even without room, since its work is probably not over.
+const CROWDED_IDLE: Duration = Duration::from_millis(100);
+/// A pass makes room for this fraction of the instances that may be open.
+const ROOM_PARTS: usize = 8;
 
 /// When to close a replica's Raft instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RestTiming {
     /// After this time without use.
     pub idle: Duration,
-    /// If more instances than this are open, the longest idle ones close after only `crowded_idle`.
-    pub open_max: usize,
-    pub crowded_idle: Duration,
+    /// Once this many instances are open, the longest idle ones close earlier.
+    pub open_max: Option<usize>,
 }
 
 impl RestTiming {
     /// Closes no instance.
     pub const NEVER: RestTiming = RestTiming {
         idle: Duration::MAX,
-        open_max: usize::MAX,
-        crowded_idle: Duration::MAX,
+        open_max: None,
     };
 
-    pub fn new(idle: Duration, open_max: usize) -> Self {
-        Self {
-            idle,
-            open_max,
-            crowded_idle: idle.min(Duration::from_secs(2)),
-        }
+    pub fn new(idle: Duration, open_max: Option<usize>) -> Self {
+        Self { idle, open_max }
     }
 }
 
@@ -70,44 +69,34 @@ pub async fn run(
     let links = peers.links();
     let mut behind = LaggingFollowers::new(peers, stop.clone());
     let mut unreachable_before = BTreeSet::new();
+    let mut unreachable = Arc::default();
     loop {
-        tokio::select! {
+        let crowded = async {
+            replicas.instances().crowded().await;
+            sleep(PASS_INTERVAL_MIN).await;
+        };
+        let is_regular = tokio::select! {
+            biased;
             () = stop.cancelled() => return,
-            _ = passes.tick() => {}
-        }
+            _ = passes.tick() => true,
+            () = crowded => false,
+        };
         let all = replicas.all();
-        let (open, failed) = count(&all);
-        metrics.replicas_open.set(open);
-        metrics.replicas_failed.set(failed);
-        let table = links.borrow().clone();
-        behind.check(&all, &table);
-        // Followers on a broker that is unreachable, and already was in the previous pass, need not have all entries.
-        let unreachable_now = table.unreachable();
-        let unreachable = Arc::new(
-            unreachable_now
-                .intersection(&unreachable_before)
-                .copied()
-                .collect(),
-        );
-        unreachable_before = unreachable_now;
-        let due = due(all, &timing);
-        let closed = futures::stream::iter(due)
-            .map(|(replica, idle)| {
-                let unreachable = &unreachable;
-                async move {
-                    if let Err(error) = replica.purge_before_rest(idle).await {
-                        let partition = replica.log().name();
-                        debug!(%partition, %error, "replica log not purged before rest");
-                    }
-                    replica.engine().close_if_idle(idle, unreachable).await
-                }
-            })
-            .buffer_unordered(PARALLEL_MAX)
-            .filter(|closed| std::future::ready(*closed))
-            .count();
+        if is_regular {
+            let (open, failed) = count(&all);
+            metrics.replicas_open.set(open);
+            metrics.replicas_failed.set(failed);
+            let table = links.borrow().clone();
+            behind.check(&all, &table);
+            // Followers on a broker that is unreachable, and already was in the previous pass, need not have all
+            // entries.
+            let unreachable_now = table.unreachable();
+            unreachable = Arc::new(&unreachable_now & &unreachable_before);
+            unreachable_before = unreachable_now;
+        }
         let closed = tokio::select! {
             () = stop.cancelled() => return,
-            closed = closed => closed,
+            closed = close_idle(all, &timing, &unreachable) => closed,
         };
         if closed > 0 {
             debug!(closed, "replicas went to rest");
@@ -127,29 +116,49 @@ fn count(all: &[(RaftGroupId, Arc<Replica>)]) -> (i64, i64) {
     (open, failed)
 }
 
-/// Replicas to close now, each with the idle time that it must have reached.
-fn due(
+/// Closes the instances that have been idle for long enough, and more if there is no room. Returns how many.
+async fn close_idle(
     all: Vec<(RaftGroupId, Arc<Replica>)>,
     timing: &RestTiming,
-) -> Vec<(Arc<Replica>, Duration)> {
+    unreachable: &Arc<BTreeSet<BrokerId>>,
+) -> usize {
     let mut open: Vec<(Duration, Arc<Replica>)> = all
         .into_iter()
         .filter(|(_, replica)| replica.engine().status() == EngineStatus::Open)
         .map(|(_, replica)| (replica.engine().idle_for(), replica))
         .collect();
-    let excess = open.len().saturating_sub(timing.open_max);
-    if excess > 0 {
-        open.sort_unstable_by_key(|(idle, _)| std::cmp::Reverse(*idle));
-    }
-    let mut due = Vec::new();
-    for (place, (idle, replica)) in open.into_iter().enumerate() {
-        let needed = match place < excess {
-            true => timing.crowded_idle,
-            false => timing.idle,
-        };
-        if idle >= needed {
-            due.push((replica, needed));
+    let reached = timing.open_max.filter(|max| open.len() >= *max);
+    let excess = reached.map_or(0, |max| open.len() - max + max.div_ceil(ROOM_PARTS));
+    open.sort_unstable_by_key(|(idle, replica)| (*idle, replica.group_id()));
+    let mut closing = FuturesUnordered::new();
+    let mut closed = 0;
+    loop {
+        // An instance that refuses to close, as without a majority, leaves its place among the excess to the next.
+        while closing.len() < PARALLEL_MAX {
+            let needed = match closed + closing.len() < excess {
+                true => timing.idle.min(CROWDED_IDLE),
+                false => timing.idle,
+            };
+            let Some((_, replica)) = open.pop_if(|(idle, _)| *idle >= needed) else {
+                break;
+            };
+            closing.push(close(replica, needed, unreachable));
+        }
+        match closing.next().await {
+            Some(is_closed) => closed += usize::from(is_closed),
+            None => return closed,
         }
     }
-    due
+}
+
+async fn close(
+    replica: Arc<Replica>,
+    idle: Duration,
+    unreachable: &Arc<BTreeSet<BrokerId>>,
+) -> bool {
+    if let Err(error) = replica.purge_before_rest(idle).await {
+        let partition = replica.log().name();
+        debug!(%partition, %error, "replica log not purged before rest");
+    }
+    replica.engine().close_if_idle(idle, unreachable).await
 }

@@ -1,12 +1,15 @@
 //! Slows a group's campaigns down while its terms end without a leader. On an overloaded machine an election takes
 //! longer than the next candidate waits. Each campaign would then undo the last one, and add to the load.
 //!
-//! Invariant: an ordinary failover, also with one split vote, is not delayed.
+//! Invariant: while votes are fast, an ordinary failover is not delayed, also with one split vote.
 
 use std::time::Duration;
 
 use rand::Rng as _;
 use tokio::time::Instant;
+
+use super::campaign::HeldVote;
+use crate::replica::Pace;
 
 const TERMS_WITHOUT_PAUSE: u32 = 2;
 /// Doubles with each further term. A random part of up to the same length is added.
@@ -18,39 +21,81 @@ const DOUBLINGS_MAX: u32 = 4;
 pub(super) struct Contention {
     term: u64,
     term_count: u32,
+    /// When this term was first seen, as long as its winner is unknown.
+    undecided_since: Option<Instant>,
     paused_until: Option<Instant>,
 }
 
 impl Contention {
     /// Returns the time before which this replica starts no campaign, so that the election of this term can finish.
-    pub(super) fn observe(&mut self, term: u64, has_leader: bool, now: Instant) -> Option<Instant> {
-        let is_new = std::mem::replace(&mut self.term, term) != term;
+    /// Reports to `pace` how long an election took from the vote to the first entry, which is one round trip.
+    pub(super) fn observe(
+        &mut self,
+        vote: HeldVote,
+        has_leader: bool,
+        pace: &Pace,
+        now: Instant,
+    ) -> Option<Instant> {
+        let is_new = std::mem::replace(&mut self.term, vote.term) != vote.term;
+        if is_new {
+            self.undecided_since = (!vote.committed).then_some(now);
+        } else if let Some(since) = self.undecided_since.take_if(|_| vote.committed) {
+            pace.observe(since, now);
+        }
         if has_leader {
             (self.term_count, self.paused_until) = (0, None);
         } else if is_new {
             let doublings = self.term_count.checked_sub(TERMS_WITHOUT_PAUSE);
-            let pause = doublings.map(|count| PAUSE_MIN * (1 << count.min(DOUBLINGS_MAX)));
-            self.paused_until = pause.map(|pause| now + rand::rng().random_range(pause..pause * 2));
+            let least = doublings.map(|count| PAUSE_MIN * (1 << count.min(DOUBLINGS_MAX)));
+            let least = least.unwrap_or_default() + pace.round_trip(now) * 2;
+            let until = || now + rand::rng().random_range(least..least * 2);
+            self.paused_until = (!least.is_zero()).then(until);
             self.term_count = self.term_count.saturating_add(1);
         }
         self.paused_until
+    }
+
+    pub(super) fn is_paused(&self, now: Instant) -> bool {
+        self.paused_until.is_some_and(|until| now < until)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::values::replica_on;
+
+    fn vote(term: u64, committed: bool) -> HeldVote {
+        HeldVote {
+            term,
+            voted_for: replica_on(1),
+            committed,
+        }
+    }
 
     #[test]
     fn pauses_grow_with_each_term_and_end_with_a_leader() {
-        let (mut contention, now) = (Contention::default(), Instant::now());
+        let (mut contention, pace, now) = (Contention::default(), Pace::default(), Instant::now());
+        let mut observe = |term, is_led| contention.observe(vote(term, is_led), is_led, &pace, now);
         for (term, least_ms) in (1..).zip([0, 0, 200, 400, 800, 1600, 3200, 3200]) {
-            let until = contention.observe(term, false, now);
+            let until = observe(term, false);
             let pause_ms = until.map_or(0, |until| (until - now).as_millis());
             assert!((least_ms..=least_ms * 2).contains(&pause_ms), "term {term}");
-            assert_eq!(contention.observe(term, false, now), until);
+            assert_eq!(observe(term, false), until);
         }
-        assert_eq!(contention.observe(8, true, now), None);
-        assert_eq!(contention.observe(9, false, now), None);
+        assert_eq!(observe(8, true), None);
+        assert_eq!(observe(9, false), None);
+    }
+
+    #[test]
+    fn after_slow_elections_in_other_groups_a_voter_lets_its_candidate_finish() {
+        let (pace, began, took) = (Pace::default(), Instant::now(), Duration::from_secs(2));
+        for mut other in [Contention::default(), Contention::default()] {
+            assert_eq!(other.observe(vote(1, false), false, &pace, began), None);
+            other.observe(vote(1, true), true, &pace, began + took);
+        }
+        let (mut contention, now) = (Contention::default(), began + took);
+        contention.observe(vote(1, false), false, &pace, now);
+        assert!(contention.is_paused(now + took));
     }
 }

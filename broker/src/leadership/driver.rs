@@ -33,6 +33,7 @@ use self::hand_back::{HAND_BACK_INTERVAL, HAND_OVER_RETRY_MAX, HAND_OVER_RETRY_M
 use self::summary::Summary;
 use super::campaigns::CampaignQueue;
 use super::contention::Contention;
+use super::hand_back_limit::HandBackLimit;
 use super::hand_over::HandOver;
 use super::{Assigned, CampaignTiming, GroupEvent, LeaderStatus, Moving, Place};
 use crate::controller_client::ClusterView;
@@ -102,6 +103,8 @@ struct Group {
     rival_term: Option<u64>,
     /// The replica that was asked to take over, until it does or has failed to.
     handing_back: Option<ReplicaId>,
+    /// When a replica was last asked to.
+    handed_back_at: Option<Instant>,
     /// This replica is handing over and leaves the election to its successor until then.
     yields_until: Option<Instant>,
     contention: Contention,
@@ -138,6 +141,9 @@ struct Driver {
     next_hand_back: Option<Instant>,
     /// Replicas that did not take over when they were asked to.
     failed_hand_overs: Failures<(RaftGroupId, ReplicaId)>,
+    hand_back_limits: HashMap<BrokerId, HandBackLimit>,
+    /// The requested hand-overs that are running, with the brokers that they go to.
+    hand_backs: HashMap<RaftGroupId, BrokerId>,
     events: mpsc::UnboundedSender<TaskEvent>,
     campaigns: CampaignQueue,
     summary: Summary,
@@ -210,6 +216,8 @@ impl Driver {
             unsettled: BTreeSet::new(),
             next_hand_back: None,
             failed_hand_overs: Failures::new(HAND_OVER_RETRY_MIN, HAND_OVER_RETRY_MAX),
+            hand_back_limits: HashMap::new(),
+            hand_backs: HashMap::new(),
             events,
             campaigns: CampaignQueue::default(),
             summary: Summary::default(),
@@ -256,6 +264,7 @@ impl Driver {
                     running: None,
                     rival_term: None,
                     handing_back: None,
+                    handed_back_at: None,
                     yields_until: None,
                     contention: Contention::default(),
                     changing_voters: None,

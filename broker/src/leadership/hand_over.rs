@@ -17,11 +17,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{debug, warn};
 
+use super::slowdown;
 use crate::controller_client::ClusterView;
 use crate::peers::{LinkState, LinkStatus, LinkTable};
 use crate::replica::{Members, Replica};
 
-/// How long one follower may take to win its election.
+/// How long one follower may take to win its election, while elections are as fast as usual.
 const FOLLOWER_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long all followers together may take. They are tried one after the other.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -83,7 +84,8 @@ async fn try_hand_over(replica: &Replica, wanted: &[ReplicaId]) -> HandOver {
     }
     let step = replica.step("broker.hand_over");
     let _narrowed = replica.narrow(DRAIN_TIMEOUT).await;
-    let deadline = Instant::now() + HAND_OVER_TIMEOUT;
+    let slowdown = slowdown(replica);
+    let deadline = Instant::now() + HAND_OVER_TIMEOUT + slowdown;
     for follower in &followers {
         if !leadership.borrow().is_leader || Instant::now() >= deadline {
             break;
@@ -92,7 +94,7 @@ async fn try_hand_over(replica: &Replica, wanted: &[ReplicaId]) -> HandOver {
             // This replica no longer leads, or has stopped.
             return HandOver::Done;
         }
-        let limit = deadline.min(Instant::now() + FOLLOWER_TIMEOUT);
+        let limit = deadline.min(Instant::now() + FOLLOWER_TIMEOUT + slowdown);
         // Wait for a known leader: a follower that has only this replica's vote may still lose.
         let succeeded = leadership.wait_for(|now| !now.is_leader && is_led(now));
         if timeout_at(limit, succeeded).await.is_ok() {

@@ -5,26 +5,29 @@
 //! Raft's rules (dissertation, sections 3.4, 4.2.3 and 9.6). After an unexpected answer the Raft instance is opened and
 //! continues from the persisted state. `resting` contacts followers that do not answer.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_types::id::ReplicaId;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::network::{NetVote, RPCOption};
-use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
+use super::slowdown;
 use crate::peers::contact::{Reply, UNLIMITED, send, send_heartbeat};
-use crate::peers::{GroupNetwork, Peers};
+use crate::peers::{GroupNetwork, LinkTable, Peers};
 use crate::replica::Replica;
 use crate::replica::engine::Candidacy;
 
-/// How long followers may take to confirm the first entry of a term, and then its commit. `resting` contacts those that
-/// do not.
+/// How long followers that the majority does not need may take to confirm the first entry of a term, and then its
+/// commit. `resting` contacts those that do not.
 const FIRST_ENTRY_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the first entry of a term may take to be committed, including disk writes. After that the campaign counts
-/// as lost, though the term may still begin.
-const TERM_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long one step of an election may wait for a disk, or for voters that are connected. Only what hangs takes this
+/// long. Giving up on what is merely slow would repeat the work in a new term.
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How a replica campaigns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,7 +51,8 @@ pub enum Election {
     NeedsRaft,
 }
 
-/// Campaigns for a replica at rest. Waits for votes up to `limit`.
+/// Campaigns for a replica at rest. Waits for votes up to `limit`, and longer while connected voters can still give it
+/// a majority.
 pub async fn elect_at_rest(
     peers: &Peers,
     replica: &Arc<Replica>,
@@ -61,23 +65,23 @@ pub async fn elect_at_rest(
         Campaign::TakeOver | Campaign::Elect { .. } => 0,
     };
     let engine = replica.engine();
+    let held = replica.vote();
     let no_election = || match engine.leads_at_rest() {
         true => Election::AlreadyLeads,
+        false if replica.vote() != held => Election::Lost,
         false => Election::NeedsRaft,
     };
-    // The engine may write to a disk that hangs, so its steps have a limit too.
     if campaign == (Campaign::Elect { ask_first: true }) {
-        let candidacy = match timeout(limit, engine.candidacy(rival)).await {
+        let candidacy = match timeout(STEP_TIMEOUT, engine.candidacy(rival)).await {
             Ok(Some(candidacy)) => candidacy,
             Ok(None) => return no_election(),
             Err(_) => return Election::Lost,
         };
-        let granted = request_votes(&network, replica, &candidacy, Round::PreVote);
-        if timeout(limit, granted).await != Ok(true) {
+        if !request_votes(peers, replica, &candidacy, Round::PreVote, limit).await {
             return Election::Lost;
         }
     }
-    let candidacy = match timeout(limit, engine.stand(rival)).await {
+    let candidacy = match timeout(STEP_TIMEOUT, engine.stand_from(held, rival)).await {
         Ok(Some(candidacy)) => candidacy,
         Ok(None) => return no_election(),
         Err(_) => return Election::Lost,
@@ -85,15 +89,20 @@ pub async fn elect_at_rest(
     let round = Round::Vote {
         by_force: campaign == Campaign::TakeOver,
     };
-    let granted = request_votes(&network, replica, &candidacy, round);
-    if timeout(limit, granted).await != Ok(true) {
+    if !request_votes(peers, replica, &candidacy, round, limit).await {
         return Election::Lost;
     }
     // Begin the term in a separate task: if the caller stops waiting, the new leader must still send its first entry.
     let (committed, is_committed) = oneshot::channel();
-    let begin = begin_term(replica.clone(), network, candidacy, committed);
+    let begin = begin_term(
+        replica.clone(),
+        network,
+        peers.links(),
+        candidacy,
+        committed,
+    );
     peers.tasks().spawn(begin);
-    match timeout(TERM_TIMEOUT, is_committed).await {
+    match timeout(STEP_TIMEOUT, is_committed).await {
         Ok(Ok(())) => Election::Won,
         Ok(Err(_)) | Err(_) => Election::Lost,
     }
@@ -105,45 +114,96 @@ enum Round {
     Vote { by_force: bool },
 }
 
+/// The answers of the other voters to one request each.
+struct Answers<F> {
+    answers: FuturesUnordered<F>,
+    awaited: BTreeSet<ReplicaId>,
+    links: watch::Receiver<LinkTable>,
+    began: Instant,
+}
+
+impl<T, F: Future<Output = (ReplicaId, T)>> Answers<F> {
+    fn ask(
+        replica: &Replica,
+        candidacy: &Candidacy,
+        links: watch::Receiver<LinkTable>,
+        ask: impl FnMut(ReplicaId) -> F,
+    ) -> Self {
+        let mut awaited = candidacy.voters.clone();
+        awaited.remove(&replica.replica_id());
+        Self {
+            answers: awaited.iter().copied().map(ask).collect(),
+            awaited,
+            links,
+            began: Instant::now(),
+        }
+    }
+
+    /// The next answer. After `deadline`, waits only while connected voters can still give the `missing` ones.
+    async fn next(&mut self, missing: usize, deadline: Instant) -> Option<(ReplicaId, T)> {
+        let (awaited, links) = (&self.awaited, &mut self.links);
+        let is_needless = |links: &LinkTable| {
+            let is_up = |voter: &&ReplicaId| links.status(voter.broker_id).is_up();
+            missing == 0 || awaited.iter().filter(is_up).count() < missing
+        };
+        let needless = async {
+            sleep_until(deadline).await;
+            let needless = links.wait_for(is_needless);
+            drop(timeout_at(self.began + STEP_TIMEOUT, needless).await);
+        };
+        let (voter, answer) = tokio::select! {
+            biased;
+            answer = self.answers.next() => answer?,
+            () = needless => return None,
+        };
+        self.awaited.remove(&voter);
+        Some((voter, answer))
+    }
+}
+
 /// Whether a majority grants its votes.
 async fn request_votes(
-    network: &GroupNetwork,
+    peers: &Peers,
     replica: &Replica,
     candidacy: &Candidacy,
     round: Round,
+    limit: Duration,
 ) -> bool {
-    let me = replica.replica_id();
-    let others = candidacy.voters.iter().filter(|voter| **voter != me);
-    let mut answers: FuturesUnordered<_> = others
-        .map(|voter| {
-            let mut client = network.client(*voter, false);
-            async move {
-                let option = RPCOption::new(UNLIMITED);
-                match round {
-                    Round::PreVote => client.pre_vote(candidacy.request(false), option).await,
-                    Round::Vote { by_force } => {
-                        client.vote(candidacy.request(by_force), option).await
-                    }
-                }
-            }
-        })
-        .collect();
-    let majority = candidacy.voters.len() / 2 + 1;
+    let network = peers.network(replica.group_id(), replica.replica_id());
+    let mut answers = Answers::ask(replica, candidacy, peers.links(), |voter| {
+        let mut client = network.client(voter, false);
+        async move {
+            let option = RPCOption::new(UNLIMITED);
+            let answer = match round {
+                Round::PreVote => client.pre_vote(candidacy.request(false), option).await,
+                Round::Vote { by_force } => client.vote(candidacy.request(by_force), option).await,
+            };
+            (voter, answer)
+        }
+    });
+    let (majority, began) = (candidacy.voters.len() / 2 + 1, answers.began);
     let mut granted = 1;
     while granted < majority {
-        match answers.next().await {
-            Some(Ok(answer)) if answer.vote_granted => granted += 1,
-            Some(Ok(answer)) => {
+        let Some((_, answer)) = answers.next(majority - granted, began + limit).await else {
+            return false;
+        };
+        // A pre-vote does not wait for a disk, so it says little about the other steps.
+        if let (Round::Vote { .. }, Ok(_)) = (round, &answer) {
+            replica.pace().observe(began, Instant::now());
+        }
+        match answer {
+            Ok(answer) if answer.vote_granted => granted += 1,
+            Ok(answer) => {
                 // Store the higher term, or the next attempt would use a term that is too low again.
                 if answer.vote > replica.vote() {
-                    replica.engine().outvoted(answer.vote).await;
+                    let outvoted = replica.engine().outvoted(answer.vote);
+                    let _ = timeout(STEP_TIMEOUT, outvoted).await;
                     if let Round::Vote { .. } = round {
                         return false;
                     }
                 }
             }
-            Some(Err(_)) => {}
-            None => return false,
+            Err(_) => {}
         }
     }
     true
@@ -154,6 +214,7 @@ async fn request_votes(
 async fn begin_term(
     replica: Arc<Replica>,
     network: GroupNetwork,
+    links: watch::Receiver<LinkTable>,
     candidacy: Candidacy,
     committed: oneshot::Sender<()>,
 ) {
@@ -165,14 +226,11 @@ async fn begin_term(
         return;
     };
     let mut committed = Some(committed);
-    let me = replica.replica_id();
-    let others = candidacy.voters.iter().filter(|voter| **voter != me);
-    let mut answers: FuturesUnordered<_> = others
-        .map(|voter| {
-            let sent = send(&network, *voter, message.clone());
-            async move { (*voter, timeout(FIRST_ENTRY_TIMEOUT, sent).await) }
-        })
-        .collect();
+    let mut answers = Answers::ask(&replica, &candidacy, links, |voter| {
+        let sent = send(&network, voter, message.clone());
+        async move { (voter, sent.await) }
+    });
+    let limit = FIRST_ENTRY_TIMEOUT + slowdown(&replica);
     let majority = candidacy.voters.len() / 2 + 1;
     let (mut have_it, mut is_committed, mut all_match) = (1, false, true);
     let mut have_first = Vec::new();
@@ -188,17 +246,19 @@ async fn begin_term(
                 let _ = committed.send(());
             }
         }
-        match answers.next().await {
+        let missing = majority - have_it.min(majority);
+        match answers.next(missing, Instant::now() + limit).await {
             None => break,
-            Some((voter, Ok(Reply::Matches(matched)))) if matched >= first => {
+            Some((voter, Reply::Matches(matched))) if matched >= first => {
                 engine.matched_at_rest(voter, matched, false);
                 have_it += 1;
                 have_first.push(voter);
             }
-            Some((_, Ok(Reply::Missing) | Err(_))) => {}
-            Some((_, Ok(Reply::Matches(_) | Reply::Differs))) => all_match = false,
+            Some((_, Reply::Missing)) => {}
+            Some((_, Reply::Matches(_) | Reply::Differs)) => all_match = false,
         }
     }
+    drop(answers);
     if !is_committed || !all_match {
         // Raft continues with the followers that gave an unexpected answer, or the replica no longer leads.
         let _ = replica.wake().await;
@@ -206,7 +266,7 @@ async fn begin_term(
     }
     let heartbeats = have_first.into_iter().map(|follower| {
         let heartbeat = send_heartbeat(&network, &replica, follower);
-        timeout(FIRST_ENTRY_TIMEOUT, heartbeat)
+        timeout(limit, heartbeat)
     });
     // `resting` contacts followers that do not learn of the commit now.
     futures::future::join_all(heartbeats).await;

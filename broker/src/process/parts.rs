@@ -117,7 +117,7 @@ impl Parts {
         let broker_id = BrokerId(config.broker_id);
         crate::folder_owner::claim(&config.data_dir, broker_id, !storage.group_ids().is_empty())?;
         let incarnation = Uuid::new_v4();
-        let replicas = Replicas::new();
+        let replicas = Replicas::with_instances(memory.instances.clone());
         let held = {
             let (storage, replicas) = (storage.clone(), replicas.clone());
             HeldLogs::new(move || {
@@ -226,6 +226,8 @@ impl Parts {
                 tier_reads: tier.as_ref().map(|tier| tier.reads.clone()),
                 metrics: metrics.raft.clone(),
                 traffic: metrics.traffic.clone(),
+                pace: Arc::default(),
+                instances: memory.instances.clone(),
             },
             data_dir: config.data_dir.clone(),
             logs_kept: metrics.logs_kept.clone(),
@@ -408,7 +410,7 @@ impl Parts {
         let rest = resting::run(
             self.replicas.clone(),
             self.peers.clone(),
-            settings.rest_timing(),
+            settings.rest_timing(self.memory.instances.open_max()),
             rest_metrics,
             self.stop.clone(),
         );

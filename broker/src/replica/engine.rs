@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_storage::PartitionLog;
+use chronik_telemetry::memory::Held;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::{BrokerId, ReplicaId};
 use futures::future::BoxFuture;
@@ -32,9 +33,9 @@ use tracing::warn;
 use self::leader::RestingLeader;
 use self::reopening::Reopening;
 use self::watch::watch_leadership;
-use super::OpenError;
 use super::raft_config::Raft;
 use super::state_machine::ReplicaState;
+use super::{Instances, OpenError};
 
 pub use candidate::Candidacy;
 pub use handle::RaftHandle;
@@ -88,6 +89,7 @@ struct OpenRaft {
     ended: CancellationToken,
     /// For an instance that started as the leader: the followers' progress known before it was opened.
     floor: Option<RestingLeader>,
+    _memory: Held,
 }
 
 /// ```text
@@ -122,6 +124,7 @@ pub struct Engine {
     start: Start,
     /// Runs the instance and the proposer.
     pub(super) shard: Handle,
+    pub(super) instances: Instances,
     inner: Mutex<Inner>,
     /// Set while this process leads without an instance. Lock order: `inner` before `leads`.
     leads: Mutex<Option<RestingLeader>>,
@@ -140,6 +143,7 @@ impl Engine {
         state: Arc<ReplicaState>,
         start: Start,
         shard: Handle,
+        instances: Instances,
     ) -> Arc<Engine> {
         let inner = Inner {
             seat: Seat::Empty,
@@ -155,6 +159,7 @@ impl Engine {
             state,
             start,
             shard,
+            instances,
             inner: Mutex::new(inner),
             leads: Mutex::new(None),
             turn: tokio::sync::Mutex::new(()),
@@ -236,6 +241,7 @@ impl Engine {
             ended,
             // From here on the instance itself reports whether it leads.
             floor: self.leads().take(),
+            _memory: self.instances.count(),
         });
         drop(inner);
         Ok(RaftHandle {

@@ -5,11 +5,13 @@
 
 use std::time::Duration;
 
+use chronik_types::backoff::Backoff;
 use chronik_types::epoch::LeaderEpoch;
+use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::raft::ReadPolicy;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::error::AppendError;
 use super::raft_config::TypeConfig;
@@ -18,6 +20,8 @@ use super::{Replica, codec};
 /// How long a majority may take to confirm the leader. After that, the client gets an error that makes it look for the
 /// leader. Shorter than the time that gateways wait beyond the client's timeout (1 s).
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
+/// The longest pause between two heartbeats of a renewal, in heartbeat timeouts.
+const RENEWAL_PAUSES_MAX: u32 = 4;
 
 pub(super) fn stopped(fatal: &Fatal<TypeConfig>) -> AppendError {
     match fatal {
@@ -30,37 +34,60 @@ impl Replica {
     /// Renews the leader's lease by a heartbeat that a majority answers. Needed before a write if the lease has
     /// expired, as in a resting group, which sends no heartbeats.
     pub async fn renew_lease(&self, deadline: Instant) -> Result<(), AppendError> {
+        let renewed = timeout_at(deadline, self.renew_lease_while(|| true)).await;
+        renewed.unwrap_or(Err(AppendError::TimedOut))
+    }
+
+    /// Renews the lease for the records in the queue. Ends when none is left, and fails them if the leadership ends.
+    pub(super) async fn renew_lease_for_records(&self) {
+        let renewed = self.renew_lease_while(|| self.queue.waiting_count() > 0);
+        if let Err(error) = renewed.await {
+            self.queue.fail_all(&error);
+        }
+    }
+
+    /// Returns `Ok` once the lease is valid, or no longer needed.
+    async fn renew_lease_while(&self, is_needed: impl Fn() -> bool) -> Result<(), AppendError> {
         let Some(raft) = self.leading_raft().await else {
             return Err(self.not_leader());
         };
+        let lease = Duration::from_millis(raft.config().election_timeout_max);
         let mut metrics = raft.data_metrics();
-        let acked_before = metrics.borrow_and_update().last_quorum_acked;
+        // The lease runs from when the heartbeat was sent, so a late answer renews nothing.
+        let renewed = async {
+            loop {
+                let acked = metrics.borrow_and_update().last_quorum_acked;
+                if acked.is_some_and(|acked| acked.into_inner().elapsed() < lease) {
+                    return Ok(());
+                }
+                if metrics.changed().await.is_err() {
+                    return Err(AppendError::NotLeader { leader: None });
+                }
+            }
+        };
+        let heartbeats = async {
+            let limit = self.heartbeat_interval;
+            let mut pauses = Backoff::new(limit / 2, limit * RENEWAL_PAUSES_MAX);
+            loop {
+                let turn = self.pace.renewal().await;
+                if !is_needed() {
+                    return Ok(());
+                }
+                if let Err(fatal) = raft.trigger().heartbeat().await {
+                    return Err(stopped(&fatal));
+                }
+                // A group without a majority must not keep its turn from the others.
+                sleep(limit).await;
+                drop(turn);
+                sleep(pauses.next_delay_with_jitter()).await;
+            }
+        };
         let mut leadership = self.state.leadership.subscribe();
-        loop {
-            if let Err(fatal) = raft.trigger().heartbeat().await {
-                return Err(stopped(&fatal));
-            }
-            let retry_at = deadline.min(Instant::now() + self.heartbeat_interval);
-            let renewed = async {
-                while metrics.borrow_and_update().last_quorum_acked <= acked_before {
-                    if metrics.changed().await.is_err() {
-                        return false;
-                    }
-                }
-                true
-            };
-            tokio::select! {
-                biased;
-                () = async { drop(leadership.wait_for(|l| !l.is_leader).await) } => {
-                    return Err(self.not_leader());
-                }
-                renewed = timeout_at(retry_at, renewed) => match renewed {
-                    Ok(true) => return Ok(()),
-                    Ok(false) => return Err(AppendError::NotLeader { leader: None }),
-                    Err(_) if Instant::now() >= deadline => return Err(AppendError::TimedOut),
-                    Err(_) => {}
-                }
-            }
+        tokio::select! {
+            biased;
+            () = async { drop(leadership.wait_for(|l| !l.is_leader).await) } => Err(self.not_leader()),
+            renewed = renewed => renewed,
+            ended = heartbeats => ended,
         }
     }
 

@@ -32,10 +32,12 @@ pub mod error;
 mod gauges;
 mod growth;
 mod in_flight;
+mod instances;
 mod lease;
 pub mod log_start;
 pub mod log_store;
 pub mod offsets;
+mod pace;
 mod pipeline;
 mod proposal;
 mod proposer;
@@ -101,10 +103,12 @@ pub use error::{
     AppendError, InvalidRecordReason, InvalidRecords, LeaderHint, LogStartError, OpenError,
     ReadError, Stopped,
 };
+pub use instances::{INSTANCE_BYTES, Instances};
 pub use members::Members;
 pub use mirror_entry::{MirrorEntry, MirrorFailure, MirrorPhase, SourceEpochs};
 pub use mirrored::{MirrorGoal, MirroredBatches};
 pub use offsets::TimestampOffset;
+pub use pace::Pace;
 pub use purge::Upkeep;
 pub use queue::{Acks, AppendFuture, Appended, ENTRY_SIZE_MAX, ProduceItem};
 pub use raft_config::{Batches, Raft, TypeConfig, Vote};
@@ -235,6 +239,7 @@ pub struct Replica {
     log: PartitionLog,
     engine: Arc<Engine>,
     heartbeat_interval: Duration,
+    pace: Arc<Pace>,
     pub(crate) state: Arc<ReplicaState>,
     queue: Queue,
     window: pipeline::Window,
@@ -283,6 +288,7 @@ impl Replica {
         let traffic = upkeep.traffic.counters_of(topic_id);
         let shard = upkeep.shards.of(log.group_id().0);
         let (replay_memory, peer_disks) = (upkeep.replay_memory.clone(), upkeep.peer_disks.clone());
+        let (pace, instances) = (upkeep.pace.clone(), upkeep.instances.clone());
         let state = Arc::new(ReplicaState::load(log.clone(), upkeep)?);
         let heartbeat_interval = Duration::from_millis(raft_config.heartbeat_interval);
         let (raft_log, raft_state) = (log.clone(), state.clone());
@@ -306,9 +312,17 @@ impl Replica {
         });
         Ok(Arc::new(Replica {
             replica_id,
-            engine: Engine::new(replica_id, log.clone(), state.clone(), start, shard),
+            engine: Engine::new(
+                replica_id,
+                log.clone(),
+                state.clone(),
+                start,
+                shard,
+                instances,
+            ),
             log,
             heartbeat_interval,
+            pace,
             state,
             queue: Queue::default(),
             window: pipeline::Window::default(),
@@ -349,6 +363,11 @@ impl Replica {
     /// Opens and closes the Raft instance, and answers in its place while it is closed.
     pub fn engine(&self) -> &Arc<Engine> {
         &self.engine
+    }
+
+    /// The delays that the replicas of this broker have observed.
+    pub fn pace(&self) -> &Pace {
+        &self.pace
     }
 
     /// The vote that this replica holds.

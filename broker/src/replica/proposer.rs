@@ -4,19 +4,14 @@
 //! ends, an item fails together with all items that wait behind it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use chronik_types::leadership::Leadership;
 use tokio::time::Instant;
 
-use super::error::AppendError;
 use super::pipeline::Pipeline;
 use super::queue::{ENTRY_SIZE_MAX, Queued};
 use super::stand_still::progress;
 use super::{Replica, contents};
-
-/// How long one attempt to renew an expired lease may take.
-const LEASE_RETRY: Duration = Duration::from_secs(1);
 
 /// The sequencer's task. Ends when no item waits or is in flight.
 pub(super) async fn run(replica: Arc<Replica>) {
@@ -25,11 +20,13 @@ pub(super) async fn run(replica: Arc<Replica>) {
     loop {
         pipeline.wait_for_turn().await;
         if std::mem::take(&mut pipeline.needs_lease) {
-            progress(&replica, Instant::now(), renew_lease(&replica), || {}).await;
+            let renewal = replica.renew_lease_for_records();
+            progress(&replica, Instant::now(), renewal, || {}).await;
         }
         if pipeline.is_empty() && queue.stop_if_empty() {
             return;
         }
+        let _room = replica.room_to_open().await;
         let items = queue.take(ENTRY_SIZE_MAX);
         let mut items = pipeline.beside(contents::settled(log, queue, items)).await;
         if pipeline.is_empty() {
@@ -39,18 +36,6 @@ pub(super) async fn run(replica: Arc<Replica>) {
             pipeline.begin(leadership);
         }
         pipeline.propose(items).await;
-    }
-}
-
-/// Fails the waiting items if the replica stops leading first.
-async fn renew_lease(replica: &Replica) {
-    loop {
-        match replica.renew_lease(Instant::now() + LEASE_RETRY).await {
-            Ok(()) => return,
-            // Without a majority, this replica steps down soon or finds one again.
-            Err(AppendError::TimedOut) => {}
-            Err(error) => return replica.queue.fail_all(&error),
-        }
     }
 }
 

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 
 use super::log_store;
 use super::raft_config::{Raft, TypeConfig};
-use super::{PeerDisks, Replica, TierReads};
+use super::{Instances, Pace, PeerDisks, Replica, TierReads};
 use crate::metrics::TopicTraffic;
 
 /// Bytes between two marks.
@@ -49,6 +49,8 @@ pub struct Upkeep {
     pub tier_reads: Option<Arc<TierReads>>,
     pub metrics: Arc<metrics::RaftMetrics>,
     pub traffic: TopicTraffic,
+    pub pace: Arc<Pace>,
+    pub instances: Instances,
 }
 
 impl Default for Upkeep {
@@ -62,6 +64,8 @@ impl Default for Upkeep {
             tier_reads: None,
             metrics: Arc::default(),
             traffic: TopicTraffic::default(),
+            pace: Arc::default(),
+            instances: Instances::default(),
         }
     }
 }

@@ -13,6 +13,7 @@ mod life_test;
 mod lost_entries_test;
 mod metrics_test;
 mod mirror_test;
+mod overload_test;
 mod rebuild_test;
 mod resting_test;
 mod transactions_test;

@@ -30,6 +30,7 @@ pub struct FakeController {
     revision: watch::Sender<u64>,
     /// Leaders are not asked to hand over to preferred leaders.
     keeps_leaders: Arc<AtomicBool>,
+    heartbeats: Arc<Mutex<BTreeMap<i32, u64>>>,
 }
 
 /// A running fake controller. Stops when dropped.
@@ -55,6 +56,7 @@ impl FakeController {
             image: Arc::new(Mutex::new(image)),
             revision: watch::Sender::new(0),
             keeps_leaders: Arc::default(),
+            heartbeats: Arc::default(),
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -76,6 +78,11 @@ impl FakeController {
 
     pub fn image(&self) -> ClusterImage {
         self.lock().clone()
+    }
+
+    /// How many heartbeats that broker has sent.
+    pub fn heartbeats(&self, broker: i32) -> u64 {
+        self.heartbeats.lock().get(&broker).copied().unwrap_or(0)
     }
 
     fn lock(&self) -> MutexGuard<'_, ClusterImage> {
@@ -250,6 +257,7 @@ impl Sessions for FakeController {
     ) -> Result<Response<v1::BrokerHeartbeatResponse>, Status> {
         let request = request.into_inner();
         let id = BrokerId(request.broker_id);
+        *self.heartbeats.lock().entry(id.0).or_default() += 1;
         let fenced = |image: &ClusterImage| image.brokers.get(&id).is_none_or(|b| b.fenced);
         let is_fenced = fenced(&self.lock());
         if request.shutting_down && !is_fenced {

@@ -19,7 +19,7 @@ use super::{Driver, Group, TaskEvent, has_leader};
 use crate::leadership::campaign::{elect, held_vote, outbid, pass_on, take_over};
 use crate::leadership::rest_election::{Campaign, Election, elect_at_rest};
 use crate::leadership::{
-    GroupView, LeaderStatus, World, campaign_delay, leader_status, reaches_majority,
+    GroupView, LeaderStatus, World, campaign_delay, leader_status, reaches_majority, slowdown,
 };
 use crate::peers::{LinkTable, Nudge};
 use crate::replica::Members;
@@ -157,7 +157,8 @@ impl Driver {
         }
         group.leader_gone = true;
         if others > half {
-            let at = Instant::now() + RIVAL_WINS + self.options.timing.travel;
+            let at =
+                Instant::now() + RIVAL_WINS + self.options.timing.travel + slowdown(&group.replica);
             group.due = Some(at);
             self.due.push(Reverse((at, id)));
             return;
@@ -210,7 +211,8 @@ impl Driver {
             contact,
         };
         let status = leader_status(&view, &world);
-        let mut timing = self.options.timing;
+        let (pace, now) = (group.replica.pace(), Instant::now());
+        let mut timing = self.options.timing.with_round_trip(pace.round_trip(now));
         if !group.missed {
             let extra = STAGGER_PER_GROUP
                 .saturating_mul(self.leaderless.max(self.leaderless_soon))
@@ -248,7 +250,7 @@ impl Driver {
         group.leader_gone |= status.is_certainly_gone();
         let paused_until = group
             .contention
-            .observe(vote.term, has_leader(status), Instant::now());
+            .observe(vote, has_leader(status), pace, now);
         group.due = group.due.filter(|due| Some(*due) >= paused_until);
         let Some(delay) = delay.filter(|_| !group.campaigning && !*self.options.draining.borrow())
         else {
@@ -323,6 +325,12 @@ impl Driver {
                 group.campaigning = false;
                 continue;
             }
+            // Another replica has begun a term while this one was queued.
+            if group.rival_term.is_none() && group.contention.is_paused(Instant::now()) {
+                group.campaigning = false;
+                self.evaluate(id);
+                continue;
+            }
             self.campaign(id);
         }
     }
@@ -339,7 +347,7 @@ impl Driver {
         limit
             .saturating_mul(1 << group.attempts.min(3))
             .min(CAMPAIGN_TIMEOUT_MAX)
-            .saturating_add(self.options.timing.travel)
+            .saturating_add(self.options.timing.travel + slowdown(&group.replica))
     }
 
     /// Starts the campaign of a group that is marked as campaigning.
@@ -371,8 +379,13 @@ impl Driver {
             self.options.metrics.raft.clone(),
             self.options.peers.clone(),
         );
+        let held = held_vote(&replica);
         let campaign = async move {
-            let step = replica.election_step(held_vote(&replica).term);
+            // On a busy shard, another election may begin or end before this task runs.
+            if held_vote(&replica) != held {
+                return;
+            }
+            let step = replica.election_step(held.term);
             let won = || {
                 let trace = step.text("outcome", "won").context();
                 metrics
@@ -384,7 +397,7 @@ impl Driver {
                 None if by_force => Campaign::TakeOver,
                 // A replica that never voted campaigns in term 1, which cannot depose a leader: skip the pre-vote.
                 None => Campaign::Elect {
-                    ask_first: held_vote(&replica).term > 0,
+                    ask_first: held.term > 0,
                 },
             };
             match elect_at_rest(&peers, &replica, how, limit).await {

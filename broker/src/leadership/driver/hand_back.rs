@@ -2,7 +2,7 @@
 //!
 //! Invariant: a hand-over starts only to a replica that is connected, caught up and undamaged, and never from a disk
 //! with room to a full one. A failed one costs the partition a moment without a leader, so retries to the same replica
-//! use a growing backoff.
+//! use a growing backoff, and the other hand-overs to its broker pause.
 
 use std::time::Duration;
 
@@ -12,11 +12,12 @@ use tokio::time::Instant;
 use tracing::info;
 
 use super::{Driver, TaskEvent};
+use crate::leadership::hand_back_limit::RUNNING_MAX;
 use crate::leadership::hand_over::{DRAIN_TIMEOUT, HandOver, hand_over_to, is_caught_up};
+use crate::leadership::slowdown;
 use crate::replica::Members;
 
-/// Requested hand-overs that start in one pass, and the time between passes.
-const HAND_BACKS_MAX: usize = 96;
+/// The time between the passes that start requested hand-overs.
 pub(super) const HAND_BACK_INTERVAL: Duration = Duration::from_millis(300);
 /// After a hand-over, leave the election to the successor for this long.
 pub(super) const YIELD_TIME: Duration = Duration::from_secs(1);
@@ -74,8 +75,14 @@ impl Driver {
         let mut partitions: Vec<&Partition> = led
             .filter_map(|(id, group)| group.place.find(&image, *id))
             .collect();
-        partitions.sort_unstable_by_key(|partition| partition.raft_group_id);
-        let mut count = 0usize;
+        // Partitions whose hand-overs keep failing must not use up the turns of the others.
+        let turn = |id| {
+            (
+                self.groups.get(&id).and_then(|group| group.handed_back_at),
+                id,
+            )
+        };
+        partitions.sort_by_cached_key(|partition| turn(partition.raft_group_id));
         let is_full = self.options.peers.folder().is_full();
         for partition in partitions {
             self.catch_up_with_epoch(&image, partition);
@@ -85,13 +92,8 @@ impl Driver {
             let id = partition.raft_group_id;
             match self.successor(&image, partition, now) {
                 Successor::None => {}
-                Successor::Ready(successor) if count < HAND_BACKS_MAX => {
-                    count += 1;
-                    self.hand_back_to(id, successor, now);
-                }
-                Successor::Ready(_) | Successor::NotReady => {
-                    self.next_hand_back = Some(now + HAND_BACK_INTERVAL);
-                }
+                Successor::Ready(successor) => self.hand_back_to(id, successor, now),
+                Successor::NotReady => self.next_hand_back = Some(now + HAND_BACK_INTERVAL),
             }
         }
     }
@@ -130,10 +132,18 @@ impl Driver {
                 && is_sound
                 && has_room
                 && failed.is_none()
+                && self.may_hand_back_to(broker, now)
                 && is_caught_up(&group.replica, *successor)
         };
         let ready = successors.into_iter().find(can_take_over);
         ready.map_or(Successor::NotReady, Successor::Ready)
+    }
+
+    fn may_hand_back_to(&self, broker: BrokerId, now: Instant) -> bool {
+        let running = || self.hand_backs.values().filter(|to| **to == broker).count();
+        let limit = self.hand_back_limits.get(&broker);
+        self.hand_backs.len() < RUNNING_MAX
+            && limit.is_none_or(|limit| limit.allows(running(), now))
     }
 
     /// The brokers that may take over from this one while its disk is full, drained ones last. None unless a majority
@@ -161,12 +171,14 @@ impl Driver {
             return;
         }
         group.handing_back = Some(successor);
+        group.handed_back_at = Some(now);
+        self.hand_backs.insert(id, successor.broker_id);
         let drain = if group.replica.is_drained() {
             Duration::ZERO
         } else {
             DRAIN_TIMEOUT
         };
-        group.yields_until = Some(now + drain + YIELD_TIME);
+        group.yields_until = Some(now + drain + YIELD_TIME + slowdown(&group.replica));
         let (replica, events) = (group.replica.clone(), self.events.clone());
         let (partition, to) = (group.replica.log().name(), successor.broker_id.0);
         if self.options.peers.folder().is_full() {
@@ -201,6 +213,14 @@ impl Driver {
     /// Ends a hand-over. If no successor took over, this broker campaigns at once, because its followers still consider
     /// it the leader.
     pub(super) fn handed_over(&mut self, id: RaftGroupId, outcome: HandOver) {
+        if let Some(broker) = self.hand_backs.remove(&id) {
+            let limit = self.hand_back_limits.entry(broker).or_default();
+            match outcome {
+                HandOver::Done => limit.succeeded(),
+                HandOver::NoneReady => {}
+                HandOver::Failed => limit.failed(Instant::now()),
+            }
+        }
         let Some(group) = self.groups.get_mut(&id) else {
             return;
         };

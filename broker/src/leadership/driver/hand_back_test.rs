@@ -188,6 +188,19 @@ async fn a_drain_does_not_wait_for_a_replica_that_does_not_take_over() {
     scene.end().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_hand_over_of_another_partition_pauses_those_to_the_same_broker() {
+    let mut scene = Scene::start().await;
+    scene.open(image(partition(scene.replicas()), &[]));
+    let (other, failed_at) = (RaftGroupId(2), Instant::now());
+    scene.driver.hand_backs.insert(other, WANTED);
+    scene.driver.handed_over(other, HandOver::Failed);
+    scene.driver.hand_back(failed_at);
+    assert_eq!(scene.driver.groups[&GROUP].handing_back, None);
+    assert_eq!(scene.next_leader().await, WANTED);
+    scene.end().await;
+}
+
 /// Regression: the leader handed over after the whole move, which may wait for a new replica for hours.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hand_over_does_not_wait_for_a_replica_that_is_being_added() {

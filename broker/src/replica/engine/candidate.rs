@@ -1,5 +1,5 @@
-//! Wins an election for a resting replica without opening its Raft instance: `stand` starts a term and votes, `win`
-//! writes the term's first entry after a majority voted, and `commit_at_rest` commits it after a majority stored it.
+//! Wins an election for a resting replica without opening its Raft instance: `stand_from` starts a term and votes,
+//! `win` writes the term's first entry after a majority voted, and `commit_at_rest` commits it once a majority has it.
 //!
 //! Invariant: the replica writes and sends exactly what Raft would. Each step holds the `turn` lock, and first checks
 //! that nothing has changed since the previous step.
@@ -71,14 +71,15 @@ impl Engine {
 
     /// Takes a new term and votes for this replica (dissertation, section 3.4). None: Raft has to run the election, or
     /// the replica leads at rest. If the caller is cancelled before the lock is free, no term is taken: a term without
-    /// a campaign only disturbs the group.
-    pub async fn stand(self: &Arc<Self>, rival: u64) -> Option<Candidacy> {
+    /// a campaign only disturbs the group. Nor is one taken unless the replica still holds the vote `held`: another
+    /// election has begun or ended since, and a new term would undo it.
+    pub async fn stand_from(self: &Arc<Self>, held: Vote, rival: u64) -> Option<Candidacy> {
         let engine = self.clone();
         let gone = CancellationToken::new();
         let _caller = gone.clone().drop_guard();
         let stand = async move {
             let _turn = engine.turn.lock().await;
-            if gone.is_cancelled() {
+            if gone.is_cancelled() || engine.vote() != held {
                 return None;
             }
             let candidacy = engine.may_stand(rival)?;
@@ -87,6 +88,11 @@ impl Engine {
             Some(candidacy)
         };
         tokio::spawn(stand).await.ok().flatten()
+    }
+
+    #[cfg(test)]
+    pub async fn stand(self: &Arc<Self>, rival: u64) -> Option<Candidacy> {
+        self.stand_from(self.vote(), rival).await
     }
 
     /// Stores the higher vote of a voter that rejected this candidate, so that the next campaign uses a higher term.

@@ -351,7 +351,9 @@ async fn win(cluster: &Cluster) -> AppendEntriesRequest<TypeConfig> {
     }
     let next = cluster.replica(1);
     let before = next.vote().leader_id.term;
+    let outdated = next.vote();
     let candidacy = next.engine().stand(before + 4).await.unwrap();
+    assert!(next.engine().stand_from(outdated, 0).await.is_none());
     assert_eq!(candidacy.vote.leader_id.term, before + 5);
     assert_eq!(candidacy.voters.len(), 3);
     let request = candidacy.request(true);

@@ -1,18 +1,21 @@
-//! The links between the brokers, which a test can cut in either direction.
+//! The links between the brokers, which a test can cut in either direction, and on which it can delay answers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use chronik_client::rpc;
 use chronik_proto::v1;
+use chronik_proto::v1::peer_message::Message;
 use chronik_proto::v1::peers_client::PeersClient;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, Stream, StreamExt, unfold};
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
 use crate::peers::{ConnectError, Connector, FrameStream, Frames, LinkTiming};
@@ -25,6 +28,7 @@ pub type Direction = (i32, i32);
 pub struct Links {
     cut: Arc<watch::Sender<BTreeSet<Direction>>>,
     brokers: Arc<Mutex<BTreeMap<SocketAddr, i32>>>,
+    answer_delay: Arc<Mutex<Duration>>,
 }
 
 impl Links {
@@ -47,6 +51,36 @@ impl Links {
         self.cut.send_modify(BTreeSet::clear);
     }
 
+    /// From now on, votes, heartbeats and appends take this long to be answered, as by busy brokers. Pings do not.
+    pub fn delay_answers(&self, delay: Duration) {
+        *self.answer_delay.lock() = delay;
+    }
+
+    /// Holds back the answers among `frames`, and keeps their order.
+    fn slow(&self, frames: Frames) -> Frames {
+        let held: VecDeque<(Instant, v1::PeerMessage)> = VecDeque::new();
+        let state = (frames, held, self.answer_delay.clone());
+        let slowed = unfold(state, |(mut frames, mut held, delay)| async move {
+            let due = held.front().map(|(due, _)| *due);
+            let frame = tokio::select! {
+                biased;
+                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
+                    let messages = Vec::from_iter(held.pop_front().map(|(_, answer)| answer));
+                    Ok(v1::PeerFrame { messages })
+                }
+                frame = frames.next() => frame?.map(|mut frame| {
+                    let delay = *delay.lock();
+                    let is_slow = !delay.is_zero() || !held.is_empty();
+                    let answers = frame.messages.extract_if(.., |one| is_slow && is_answer(one));
+                    held.extend(answers.map(|answer| (Instant::now() + delay, answer)));
+                    frame
+                }),
+            };
+            Some((frame, (frames, held, delay)))
+        });
+        slowed.boxed()
+    }
+
     /// Holds back the items of `stream` while the direction is cut.
     fn gate<T: Send + 'static>(
         &self,
@@ -61,6 +95,13 @@ impl Links {
         });
         gated.boxed()
     }
+}
+
+fn is_answer(message: &v1::PeerMessage) -> bool {
+    matches!(
+        message.message,
+        Some(Message::Answer(_) | Message::AppendAnswer(_) | Message::SessionError(_))
+    )
 }
 
 /// Waits until none of the directions is cut.
@@ -124,7 +165,7 @@ impl Connector for CuttableConnector {
             let response = PeersClient::new(channel).exchange(outbound).await;
             let inbound =
                 response.map_err(|status: Status| ConnectError::Stream(Box::new(status)))?;
-            Ok(links.gate(inbound.into_inner().boxed(), (to, from)))
+            Ok(links.gate(links.slow(inbound.into_inner().boxed()), (to, from)))
         })
     }
 }
