@@ -60,6 +60,11 @@ def create_topic(cluster: Cluster, name: str, partitions: int) -> None:
     run(cluster, "create", name, partitions=partitions)
 
 
+def command_line(cluster: Cluster, command: str, topic: str, flags: Mapping[str, object]) -> list[str]:
+    named = [f"-{name.replace('_', '-')}={value}" for name, value in flags.items()]
+    return [str(PROGRAM), command, "-brokers", cluster.bootstrap, "-topic", topic, *named]
+
+
 def run(cluster: Cluster, command: str, topic: str, **flags: object) -> Run:
     """Like `run_with_events`, for a caller that needs none."""
     return run_with_events(cluster, command, topic, flags, lambda _: None)
@@ -73,12 +78,9 @@ def run_with_events(
     CPU time and writes are those between the events `begin` and `end`, or of the whole run if the command prints none.
     Reads are those after `end`.
     """
-    named = [f"-{name.replace('_', '-')}={value}" for name, value in flags.items()]
     used_at = {"begin": Used.so_far(cluster)}
     figures: dict[str, float] = {}
-    with subprocess.Popen(
-        [PROGRAM, command, "-brokers", cluster.bootstrap, "-topic", topic, *named], stdout=subprocess.PIPE
-    ) as load:
+    with subprocess.Popen(command_line(cluster, command, topic, flags), stdout=subprocess.PIPE) as load:
         for line in load.stdout or []:
             printed = json.loads(line)
             if "event" in printed:
