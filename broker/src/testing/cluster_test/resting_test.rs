@@ -97,6 +97,22 @@ async fn idle_replicas_rest_and_wake_up_for_records() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_resting_leader_keeps_few_entries_in_its_raft_log() {
+    let (cluster, controller) = Cluster::that_rests_soon().await;
+    create_topic(&controller, 1).await;
+    preferred_leaders(&controller).await;
+    for _ in 0..40 {
+        cluster.produce(1, "early").await;
+    }
+    let leader = cluster.produce(1, "last").await;
+    cluster.wait_for_rest().await;
+    let log = cluster.replica_of(leader, 1).log().clone();
+    let kept = log.last_entry_id().unwrap().0 - log.first_index();
+    assert!(kept <= 16, "{kept}");
+    cluster.end();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_returning_broker_causes_no_election() {
     let (mut cluster, controller) = Cluster::that_rests_soon().await;
     controller.keep_leaders();
