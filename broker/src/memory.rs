@@ -4,9 +4,10 @@
 //! cache makes better use of the rest.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use chronik_storage::Storage;
-use chronik_telemetry::memory::{Budget, Held, MIB, Needs, Pool, Usage};
+use chronik_telemetry::memory::{Budget, Held, MIB, Meter, Needs, Pool, Usage, Waits};
 use chronik_telemetry::process::ServiceConfig;
 use chronik_tier::reader::Reader;
 use prometheus_client::registry::Registry;
@@ -29,6 +30,7 @@ pub struct Memory {
     pub budget: Budget,
     /// The newest entries of all logs. Decompressors may reserve half as much again.
     pub log_bytes: usize,
+    pub log_waits: Waits,
     pub produce: ProduceMemory,
     /// Unanswered appends to each peer.
     pub link_bytes: usize,
@@ -55,6 +57,7 @@ impl Memory {
         Memory {
             budget,
             log_bytes: log_bytes.unwrap_or(share(4, 256)),
+            log_waits: Waits::default(),
             produce: ProduceMemory::new(log_bytes.map_or(share(16, 128), |bytes| bytes / 2)),
             link_bytes: share(16, 64),
             fetch: Pool::new(share(8, 512)),
@@ -74,7 +77,12 @@ impl Memory {
         }
     }
 
-    pub fn register(self, registry: &mut Registry, storage: Storage, tier: Option<Arc<Reader>>) {
+    pub fn register(
+        self,
+        registry: &mut Registry,
+        storage: Storage,
+        tier: Option<Arc<Reader>>,
+    ) -> Meter {
         self.readers.register(registry);
         self.budget.register(registry, move || {
             let mut pools = vec![
@@ -82,6 +90,7 @@ impl Memory {
                     pool: "log",
                     size_bytes: self.log_bytes,
                     used_bytes: storage.memory_bytes(),
+                    stalled_for: self.log_waits.stalled_for(),
                 },
                 self.produce.usage(),
                 self.fetch.usage("fetch"),
@@ -93,9 +102,11 @@ impl Memory {
                 pool: "tier",
                 size_bytes: self.tier_cache_bytes,
                 used_bytes: tier.cached_bytes(),
+                // A cache evicts, so nothing waits for it.
+                stalled_for: Duration::ZERO,
             }));
             pools
-        });
+        })
     }
 }
 

@@ -401,11 +401,14 @@ impl Reader {
             .bytes
             .acquire_many(in_32_bits(self.bytes_units - units));
         let of_gateway = self.services.memory.queued.clone();
-        let of_gateway = tokio::select! {
-            biased;
-            answered = others_answered => answered.map(|_| None),
-            memory = of_gateway.acquire_many_owned(in_32_bits(units)) => memory.map(Some),
+        let room = async {
+            tokio::select! {
+                biased;
+                answered = others_answered => answered.map(|_| None),
+                memory = of_gateway.acquire_many_owned(in_32_bits(units)) => memory.map(Some),
+            }
         };
+        let of_gateway = self.services.memory.queued_waits.during(room).await;
         Ok(Memory {
             _of_connection: of_connection,
             of_gateway: of_gateway.map_err(closed)?,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use chronik_client::{ClusterView, Member, Registered, SecurityReporter, Sessions};
 use chronik_proto::v1;
+use chronik_telemetry::memory::Meter;
 use chronik_types::cluster_image::Gateway;
 use chronik_types::cluster_level::ClusterLevel;
 use tokio::sync::watch;
@@ -29,6 +30,7 @@ pub struct GatewayMember {
     pub security: SecurityReporter,
     pub cache: Arc<MetadataCache>,
     pub sampler: Sampler,
+    pub memory: Meter,
 }
 
 impl Member for GatewayMember {
@@ -89,6 +91,7 @@ impl Member for GatewayMember {
             gateway_id: self.own.gateway_id.clone(),
             incarnation_id: chronik_proto::uuid_bytes(self.own.incarnation_id),
             sample: Some(sample),
+            memory: Some(chronik_client::memory_health(&self.memory)),
             leaving: leaves,
             rest_url: self.rest_url.clone(),
             offsets_topic: Some(self.offsets_topic),

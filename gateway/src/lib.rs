@@ -170,7 +170,7 @@ async fn start_parts(config: Config, console: Console) -> anyhow::Result<Running
         shards,
     )?);
     controllers.cluster().limit_windows(services.memory.budget);
-    services.memory.clone().register(&mut registry);
+    let memory = services.memory.clone().register(&mut registry);
     metrics::register_audit_log(&mut registry, services.audit.clone());
 
     // 3. Tasks. `drain` stops what brings new work, `stop` what the remaining work needs.
@@ -192,6 +192,7 @@ async fn start_parts(config: Config, console: Console) -> anyhow::Result<Running
     }
     let member = GatewayMember {
         sampler: sample::Sampler::new(metrics.clone(), services.memory.budget),
+        memory,
         offsets_topic: services.config.offsets_topic.to_wire(),
         own,
         rest_url,

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use chronik_telemetry::memory::{Budget, MIB, Needs, Pool, Usage};
+use chronik_telemetry::memory::{Budget, MIB, Meter, Needs, Pool, Usage, Waits};
 use chronik_telemetry::process::ServiceConfig;
 use prometheus_client::registry::Registry;
 use tokio::sync::Semaphore;
@@ -27,6 +27,7 @@ pub struct Memory {
     pub requests: Pool,
     /// Requests that are not the only one of their connection, in units of `connection::UNIT`.
     pub queued: Arc<Semaphore>,
+    pub queued_waits: Waits,
     queued_units: usize,
     /// Records on their way to consumers (`fetch_memory`).
     pub fetch: Pool,
@@ -41,23 +42,25 @@ impl Memory {
             budget,
             requests: Pool::new(budget.part(4)),
             queued: Arc::new(Semaphore::new(queued_units)),
+            queued_waits: Waits::default(),
             queued_units,
             fetch: Pool::new(queue(config.limits.fetched_max_bytes)),
         }
     }
 
-    pub fn register(self, registry: &mut Registry) {
+    pub fn register(self, registry: &mut Registry) -> Meter {
         self.budget.register(registry, move || {
             let queued = Usage {
                 pool: "queued",
                 size_bytes: self.queued_units * UNIT,
                 used_bytes: (self.queued_units - self.queued.available_permits()) * UNIT,
+                stalled_for: self.queued_waits.stalled_for(),
             };
             vec![
                 self.requests.usage("requests"),
                 queued,
                 self.fetch.usage("fetch"),
             ]
-        });
+        })
     }
 }

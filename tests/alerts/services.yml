@@ -61,6 +61,38 @@ tests:
               runbook: docs/runbooks.md#chronikopenfilesnearlimit
       - { alertname: ChronikOpenFilesNearLimit, eval_time: 25m }
 
+  # One short stall and a full pool that moves are quiet. Stalls that timeouts interrupt are not.
+  - interval: 1m
+    input_series:
+      - { series: 'chronik_memory_pool_stalled_seconds{instance="b1", pool="log"}', values: 0x4 25 0 25 0 25 0x20 }
+      - { series: 'chronik_memory_pool_stalled_seconds{instance="b1", pool="fetch"}', values: 0x4 25 0x24 }
+      - { series: 'chronik_memory_pool_stalled_seconds{instance="g1", pool="queued"}', values: 2x30 }
+    alert_rule_test:
+      - { alertname: ChronikMemoryPoolStalled, eval_time: 7m }
+      - alertname: ChronikMemoryPoolStalled
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: b1, pool: log }
+            exp_annotations:
+              summary: "Work waits without progress for the memory pool log of b1."
+              runbook: docs/runbooks.md#chronikmemorypoolstalled
+      - { alertname: ChronikMemoryPoolStalled, eval_time: 12m }
+
+  - interval: 1m
+    input_series:
+      - { series: 'process_resident_memory_bytes{job="chronik-gateway", instance="g1"}', values: 125x4 126x19 90x9 }
+      - { series: 'chronik_memory_budget_bytes{job="chronik-gateway", instance="g1"}', values: 100x40 }
+    alert_rule_test:
+      - { alertname: ChronikMemoryOverBudget, eval_time: 6m }
+      - alertname: ChronikMemoryOverBudget
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: chronik-gateway, instance: g1 }
+            exp_annotations:
+              summary: "g1 uses over 1.25 times its memory budget."
+              runbook: docs/runbooks.md#chronikmemoryoverbudget
+      - { alertname: ChronikMemoryOverBudget, eval_time: 25m }
+
   # All controllers of one cluster are down. Another cluster's leader does not hide that.
   - interval: 1m
     input_series:

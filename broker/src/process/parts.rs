@@ -17,6 +17,7 @@ use chronik_coordinator::transactions::Transactions;
 use chronik_coordinator::transactions::markers::GrpcTransport;
 use chronik_storage::{Disk, Storage, StorageConfig};
 use chronik_telemetry::http::Health;
+use chronik_telemetry::memory::Meter;
 use chronik_telemetry::process::open_files_limit;
 use chronik_telemetry::shards::Shards;
 use chronik_telemetry::tls::ProcessTls;
@@ -68,6 +69,7 @@ pub(super) struct Parts {
     pub(super) client: ControllerClient,
     pub(super) registry: Registry,
     pub(super) memory: Memory,
+    meter: Meter,
     pub(super) metrics: BrokerMetrics,
     pub(super) replicas: Replicas,
     pub(super) peers: Peers,
@@ -205,7 +207,7 @@ impl Parts {
         )
         .context("cannot start threads")?;
         let tier_reader = tier.as_ref().map(|tier| tier.reads.reader.clone());
-        memory
+        let meter = memory
             .clone()
             .register(&mut registry, storage.clone(), tier_reader);
         let reconciler = Reconciler::new(ReconcileOptions {
@@ -223,6 +225,7 @@ impl Parts {
                 wanted: Some(wanted),
                 keep_bytes: config.log.raft_keep_bytes,
                 replay_memory: memory.replay.clone(),
+                log_waits: memory.log_waits.clone(),
                 tier_reads: tier.as_ref().map(|tier| tier.reads.clone()),
                 metrics: metrics.raft.clone(),
                 traffic: metrics.traffic.clone(),
@@ -264,6 +267,7 @@ impl Parts {
             client,
             registry,
             memory,
+            meter,
             metrics,
             replicas,
             peers,
@@ -294,6 +298,7 @@ impl Parts {
             replicas: self.replicas.clone(),
             view: self.client.view(),
             links: self.peers.links(),
+            memory: self.meter.clone(),
         }
     }
 

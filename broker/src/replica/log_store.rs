@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use chronik_storage::{LogEntry, OnDurable, PartitionLog, Payload, StorageError};
-use chronik_telemetry::memory::Pool;
+use chronik_telemetry::memory::{Pool, Waits};
 use chronik_telemetry::{SpanKind, trace};
 use chronik_types::backoff::Backoff;
 use chronik_types::epoch::LeaderEpoch;
@@ -47,6 +47,7 @@ pub struct LogStore {
     traces: Arc<Traces>,
     growth: Arc<Growth>,
     replay_memory: Pool,
+    log_waits: Waits,
     /// Cancelled when the instance that uses this store is being closed: appends then stop waiting for memory.
     closing: CancellationToken,
 }
@@ -93,6 +94,7 @@ impl LogStore {
         traces: Arc<Traces>,
         growth: Arc<Growth>,
         replay_memory: Pool,
+        log_waits: Waits,
         closing: CancellationToken,
     ) -> LogStore {
         LogStore {
@@ -100,6 +102,7 @@ impl LogStore {
             traces,
             growth,
             replay_memory,
+            log_waits,
             closing,
         }
     }
@@ -442,7 +445,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 payload,
             });
         }
-        let appended = self.append_when_memory_allows(out, when_durable).await;
+        let append = self.append_when_memory_allows(out, when_durable);
+        let appended = self.log_waits.during(append).await;
         self.growth.grew(self.log.group_id());
         appended
     }

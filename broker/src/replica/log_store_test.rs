@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_storage::disk::FaultyDisk;
 use chronik_storage::{PartitionLog, RealDisk, Storage, StorageConfig};
-use chronik_telemetry::memory::Pool;
+use chronik_telemetry::memory::{Pool, Waits};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
@@ -159,6 +159,7 @@ impl StoreBuilder<TypeConfig, SuiteStore, StateMachine, Folder> for Builder {
                 state.traces.clone(),
                 Arc::default(),
                 Pool::new(1),
+                Waits::default(),
                 closing,
             ),
             purged: Arc::default(),
@@ -341,6 +342,7 @@ async fn an_append_waits_for_the_flusher_and_never_for_a_commit() {
         Arc::default(),
         Arc::default(),
         Pool::new(1),
+        Waits::default(),
         closing.clone(),
     );
     closing.cancel();

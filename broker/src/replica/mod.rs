@@ -287,7 +287,8 @@ impl Replica {
         let topic_id = partition.borrow().log.place.topic_id;
         let traffic = upkeep.traffic.counters_of(topic_id);
         let shard = upkeep.shards.of(log.group_id().0);
-        let (replay_memory, peer_disks) = (upkeep.replay_memory.clone(), upkeep.peer_disks.clone());
+        let (replay_memory, log_waits) = (upkeep.replay_memory.clone(), upkeep.log_waits.clone());
+        let peer_disks = upkeep.peer_disks.clone();
         let (pace, instances) = (upkeep.pace.clone(), upkeep.instances.clone());
         let state = Arc::new(ReplicaState::load(log.clone(), upkeep)?);
         let heartbeat_interval = Duration::from_millis(raft_config.heartbeat_interval);
@@ -299,6 +300,7 @@ impl Replica {
                 raft_state.traces.clone(),
                 raft_state.growth.clone(),
                 replay_memory.clone(),
+                log_waits.clone(),
                 closing,
             );
             let state_machine = StateMachine::new(raft_state.clone()).telling(ended);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use chronik_telemetry::memory::Pool;
+use chronik_telemetry::memory::{Pool, Waits};
 use chronik_telemetry::metrics;
 use chronik_telemetry::shards::Shards;
 use chronik_types::id::RaftGroupId;
@@ -43,6 +43,8 @@ pub struct Upkeep {
     /// Bytes of entries that Raft keeps for followers that are slightly behind.
     pub keep_bytes: u64,
     pub replay_memory: Pool,
+    /// The appends that wait for the `log` pool.
+    pub log_waits: Waits,
     /// Set by the transport that opens the replica.
     pub peer_disks: Option<Arc<dyn PeerDisks>>,
     /// None: the broker has no bucket.
@@ -60,6 +62,7 @@ impl Default for Upkeep {
             wanted: None,
             keep_bytes: 64 * 1024 * 1024,
             replay_memory: Pool::new(usize::MAX),
+            log_waits: Waits::default(),
             peer_disks: None,
             tier_reads: None,
             metrics: Arc::default(),

@@ -4,8 +4,10 @@
 
 use std::collections::BTreeSet;
 
+use chronik_client::memory_health;
 use chronik_proto::{uuid_bytes, v1};
 use chronik_storage::{Folder, Storage};
+use chronik_telemetry::memory::Meter;
 use chronik_telemetry::rpc::server_step;
 use chronik_types::cluster_image::Partition;
 use chronik_types::id::{BrokerId, ReplicaId};
@@ -27,6 +29,7 @@ pub struct HealthService {
     pub replicas: Replicas,
     pub view: watch::Receiver<ClusterView>,
     pub links: watch::Receiver<LinkTable>,
+    pub memory: Meter,
 }
 
 #[tonic::async_trait]
@@ -82,6 +85,7 @@ impl HealthService {
                 .map(|group| group.0)
                 .collect(),
             set_aside_file_count: self.storage.set_aside().file_count() as u64,
+            memory: Some(memory_health(&self.memory)),
             ..self.identity()
         };
         for partition in image.topics.values().flat_map(|topic| &topic.partitions) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use chronik_storage::PartitionLog;
-use chronik_telemetry::memory::Pool;
+use chronik_telemetry::memory::{Pool, Waits};
 use tokio_util::sync::CancellationToken;
 
 use crate::replica::log_store::{LogStore, purged};
@@ -19,6 +19,7 @@ pub fn store_of(log: &PartitionLog) -> LogStore {
         Arc::default(),
         Arc::default(),
         Pool::new(1),
+        Waits::default(),
         closing,
     )
 }

@@ -618,7 +618,9 @@ export interface components {
       | "tier-failing"
       | "backups-failing"
       | "objects-kept"
-      | "upgrade-not-finalized";
+      | "upgrade-not-finalized"
+      | "memory-pools-stalled"
+      | "memory-over-budget";
     ProcessUsage: {
       certificate_expiry_ms?: Int | null;
       clock_offset_ms?: Int | null;

@@ -108,10 +108,16 @@ pub async fn describe_broker(
     let broker = broker
         .ok_or_else(|| ApiError::not_found(format!("broker {broker_id} is not registered")))?;
     let report = survey.reports.get(&BrokerId(broker_id));
+    let mut problems = health::brokers::problems(&survey);
+    problems.extend(
+        health::memory::Findings::default()
+            .with_brokers(&survey)
+            .problem(),
+    );
     Ok(Json(dto::Broker {
         disk: report.and_then(|one| one.disk).map(convert::disk),
         wal_disk: report.and_then(|one| one.wal_disk).map(convert::disk),
-        problems: health::brokers::problems(&survey),
+        problems,
         ..broker
     }))
 }

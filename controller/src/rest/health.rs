@@ -6,6 +6,7 @@
 pub(super) mod brokers;
 pub(super) mod controllers;
 pub(super) mod may_stop;
+pub(crate) mod memory;
 pub(super) mod survey;
 
 use std::time::Duration;
@@ -33,16 +34,19 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 #[utoipa::path(get, path = "/v1/cluster/health", tag = "cluster",
     responses((status = 200, body = dto::ClusterHealth)))]
 pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth> {
-    let (mut problems, survey, unaccounted, mirrors, blocked, tier) = tokio::join!(
+    let (mut problems, survey, unaccounted, mirrors, blocked, tier, memory) = tokio::join!(
         controllers::problems(&api),
         Survey::take(&api.controller),
         super::recovery::problems(&api.controller),
         super::mirrors::warnings(&api),
         super::balancer::warnings(&api),
-        crate::tier::health::findings(&api.controller)
+        crate::tier::health::findings(&api.controller),
+        memory::Findings::of_gateways(&api.controller)
     );
+    let memory = memory.with_brokers(&survey);
     problems.extend(member_problems(&survey.image));
     problems.extend(brokers::problems(&survey));
+    problems.extend(memory.problem());
     problems.extend(partition_problems(&survey));
     problems.extend(unaccounted);
     let mut warnings = Vec::from_iter(too_few_replicas(&survey.image));
@@ -50,6 +54,7 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
     warnings.extend(mirrors);
     warnings.extend(brokers::files_set_aside(&survey));
     warnings.extend(blocked);
+    warnings.extend(memory.warning());
     let what = "partitions whose uploads or reads from the bucket fail";
     problems.extend(problem(ProblemKind::TierFailing, what, &tier.failing));
     let (what, cause) = (

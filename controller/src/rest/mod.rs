@@ -13,7 +13,7 @@ pub(crate) mod convert;
 mod events;
 mod groups;
 mod guard;
-mod health;
+pub(crate) mod health;
 mod mirrors;
 mod offsets;
 mod operations;

@@ -5,7 +5,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use chronik_proto::v1::GatewaySample;
+use chronik_proto::v1::{GatewaySample, MemoryHealth};
 use chronik_rest_types as dto;
 use chronik_types::cluster_image::{ClusterImage, Gateway};
 use parking_lot::Mutex;
@@ -14,6 +14,7 @@ use uuid::Uuid;
 use super::brokers::ClockOffset;
 use super::overview::process_usage;
 use super::rates::per_second;
+use crate::rest::health::memory::Findings;
 
 /// By incarnation id.
 #[derive(Default)]
@@ -22,6 +23,7 @@ pub struct Gateways(Mutex<HashMap<Uuid, Reports>>);
 #[derive(Default)]
 struct Reports {
     last: GatewaySample,
+    memory: Option<MemoryHealth>,
     /// When `last` arrived, by this controller's wall clock.
     arrived_ms: i64,
     clock: Option<ClockOffset>,
@@ -31,7 +33,13 @@ struct Reports {
 }
 
 impl Gateways {
-    pub fn report(&self, incarnation_id: Uuid, sample: GatewaySample, now_ms: i64) {
+    pub fn report(
+        &self,
+        incarnation_id: Uuid,
+        sample: GatewaySample,
+        memory: Option<MemoryHealth>,
+        now_ms: i64,
+    ) {
         let mut all = self.0.lock();
         let reports = all.entry(incarnation_id).or_default();
         if sample.uptime_ms < reports.last.uptime_ms {
@@ -47,7 +55,18 @@ impl Gateways {
                 round_trip_ms: trip.duration_ms,
             });
         }
-        (reports.last, reports.arrived_ms) = (sample, now_ms);
+        (reports.last, reports.memory, reports.arrived_ms) = (sample, memory, now_ms);
+    }
+
+    pub(super) fn memory_findings(&self, image: &ClusterImage) -> Findings {
+        let (all, mut findings) = (self.0.lock(), Findings::default());
+        for (id, gateway) in &image.gateways {
+            let reports = all.get(&gateway.incarnation_id);
+            if let Some(memory) = reports.and_then(|reports| reports.memory.as_ref()) {
+                findings.add(&format!("gateway {id}"), memory);
+            }
+        }
+        findings
     }
 
     /// Ends the interval of the rates.

@@ -26,6 +26,8 @@ pub enum Query {
     Stats,
     /// Not from the sample, but also only in the memory of the leader.
     Balancer,
+    /// From the gateways' last heartbeats. Since 0.3.
+    GatewayMemory,
     Topics(dto::TopicStatsQuery, PageQuery),
     Groups(dto::GroupQuery, PageQuery),
     History {
@@ -86,6 +88,7 @@ async fn evaluate(controller: &Controller, query: Query) -> Result<String, Statu
     match query {
         Query::Stats => json(&overview::stats(controller, &view(controller).await?)),
         Query::Balancer => json(&crate::placement::balancer::status::describe(controller).await?),
+        Query::GatewayMemory => json(&samples.gateways.memory_findings(&controller.image())),
         Query::Topics(query, page) => json(&lists::topics(
             &view(controller).await?,
             &controller.image(),

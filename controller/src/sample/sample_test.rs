@@ -315,14 +315,14 @@ fn a_slow_heartbeat_is_no_clock_offset() {
         clock_ms: 5000,
         ..Default::default()
     };
-    gateways.report(own.incarnation_id, sample, 5400);
+    gateways.report(own.incarnation_id, sample, None, 5400);
     gateways.advance(&image);
     sample.previous = Some(v1::gateway_sample::RoundTrip {
         clock_ms: 5000,
         duration_ms: 800,
     });
     (sample.clock_ms, sample.uptime_ms, sample.requests) = (7000, 2000, 30);
-    gateways.report(own.incarnation_id, sample, 7000);
+    gateways.report(own.incarnation_id, sample, None, 7000);
     // The second interval has no heartbeat.
     gateways.advance(&image);
     gateways.advance(&image);

@@ -194,6 +194,7 @@ impl FakeGateway {
             incarnation_id: uuid_bytes(Uuid::from_u128(self.incarnation)),
             leaving,
             sample: None,
+            memory: None,
             security: None,
             has_named_endpoints: false,
             transaction_version: 0,

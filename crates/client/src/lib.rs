@@ -9,6 +9,7 @@ mod controllers;
 mod image_file;
 mod image_saver;
 mod image_watch;
+mod memory_health;
 pub mod names;
 mod process_sample;
 mod reminder;
@@ -37,6 +38,7 @@ pub use image_file::{
     ImageFileError, load as load_image, replace as replace_file, save as save_image,
 };
 pub use image_watch::{WatchError, image_at};
+pub use memory_health::memory_health;
 pub use process_sample::ProcessSampler;
 use rpc::{ClusterIdentity, OwnCluster};
 pub use security_report::SecurityReporter;

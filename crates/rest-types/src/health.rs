@@ -70,4 +70,6 @@ pub enum ProblemKind {
     BackupsFailing,
     ObjectsKept,
     UpgradeNotFinalized,
+    MemoryPoolsStalled,
+    MemoryOverBudget,
 }

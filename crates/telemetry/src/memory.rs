@@ -5,14 +5,18 @@
 pub mod heap;
 mod limit;
 mod pool;
+mod waits;
 
 use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use tracing::{info, warn};
 
 use crate::metrics::on_scrape;
 pub use pool::{Held, Pool};
+pub use waits::{Wait, Waits};
 
 pub const MIB: usize = 1 << 20;
 /// Assumed if the system reports no limit, as without `/proc`.
@@ -35,11 +39,36 @@ pub struct Budget {
     base_bytes: usize,
 }
 
-/// One pool, for the metrics.
+/// One pool, for the metrics and the cluster's health.
 pub struct Usage {
     pub pool: &'static str,
     pub size_bytes: usize,
     pub used_bytes: usize,
+    /// How long work has waited for the pool without progress (`Waits`).
+    pub stalled_for: Duration,
+}
+
+/// Reads the memory of this process, as its metrics do. Cheap to clone.
+#[derive(Clone)]
+pub struct Meter {
+    pub budget: Budget,
+    pools: Arc<dyn Fn() -> Vec<Usage> + Send + Sync>,
+}
+
+/// The highest expected peak of a process: a quarter above its budget.
+pub fn peak_max_bytes(budget_bytes: u64) -> u64 {
+    budget_bytes.saturating_add(budget_bytes / 4)
+}
+
+impl Meter {
+    pub fn pools(&self) -> Vec<Usage> {
+        (self.pools)()
+    }
+
+    /// `None` if the system does not report it.
+    pub fn resident_bytes(&self) -> Option<usize> {
+        limit::own_status("VmRSS:")
+    }
 }
 
 impl Needs {
@@ -81,10 +110,11 @@ impl Budget {
         (self.bytes - self.base_bytes) / parts
     }
 
-    /// Whether the highest expected peak, a quarter above the budget, is within the limit.
+    /// Whether the highest expected peak is within the limit.
     fn fits(self) -> bool {
-        let peak_bytes = self.bytes.saturating_add(self.bytes / 4);
-        self.limit_bytes.is_none_or(|limit| peak_bytes <= limit)
+        let peak_bytes = peak_max_bytes(self.bytes as u64);
+        self.limit_bytes
+            .is_none_or(|limit| peak_bytes <= limit as u64)
     }
 
     pub(crate) fn log(self) {
@@ -100,12 +130,17 @@ impl Budget {
         }
     }
 
-    /// `pools` is called for each scrape.
+    /// `pools` is called for each scrape, and by the result.
     pub fn register(
         self,
         registry: &mut Registry,
         pools: impl Fn() -> Vec<Usage> + Send + Sync + 'static,
-    ) {
+    ) -> Meter {
+        let pools = Arc::new(pools);
+        let meter = Meter {
+            budget: self,
+            pools: pools.clone(),
+        };
         let gauge = |bytes: usize| i64::try_from(bytes).unwrap_or(i64::MAX);
         on_scrape(registry, move |scrape| {
             for (name, help, bytes) in [
@@ -143,8 +178,18 @@ impl Budget {
                 "Used or reserved part of each memory pool",
                 "pool",
                 used,
+            )?;
+            let stalled = pools
+                .iter()
+                .map(|one| (one.pool, one.stalled_for.as_secs_f64()));
+            scrape.gauges(
+                "chronik_memory_pool_stalled_seconds",
+                "How long work has waited for each memory pool while none got through",
+                "pool",
+                stalled,
             )
         });
+        meter
     }
 }
 

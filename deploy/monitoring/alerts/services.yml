@@ -36,6 +36,23 @@ groups:
           summary: "{{ $labels.instance }} uses over 90% of its limit of open files."
           runbook: docs/runbooks.md#chronikopenfilesnearlimit
 
+      # Requests that time out let others through, so a stalled pool shows as a saw tooth.
+      - alert: ChronikMemoryPoolStalled
+        expr: max_over_time(chronik_memory_pool_stalled_seconds[2m]) > 10
+        for: 3m
+        labels: { severity: critical }
+        annotations:
+          summary: "Work waits without progress for the memory pool {{ $labels.pool }} of {{ $labels.instance }}."
+          runbook: docs/runbooks.md#chronikmemorypoolstalled
+
+      - alert: ChronikMemoryOverBudget
+        expr: process_resident_memory_bytes{job=~"chronik-.+"} / chronik_memory_budget_bytes > 1.25
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses over 1.25 times its memory budget."
+          runbook: docs/runbooks.md#chronikmemoryoverbudget
+
       - alert: ChronikNoControllerLeader
         expr: count by (cluster) (up{job="chronik-controller"}) unless on (cluster) chronik_controller_is_leader == 1
         for: 1m

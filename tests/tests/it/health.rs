@@ -1,6 +1,7 @@
 //! What `cluster health` reports.
 
 mod commands;
+mod memory;
 mod restarts;
 mod starts;
 

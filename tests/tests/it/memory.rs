@@ -45,7 +45,10 @@ fn the_smallest_budgets_are_shown_and_pass_a_record_above_every_share() {
         "broker-1",
         "chronik_memory_pool_size_bytes{pool=log} = 33554432; chronik_memory_pool_used_bytes{pool=fetch} = 0",
     );
-    cluster.expect_metrics("gateway", "chronik_memory_pool_used_bytes = 0");
+    cluster.expect_metrics(
+        "gateway",
+        "chronik_memory_pool_used_bytes = 0; chronik_memory_pool_stalled_seconds = 0",
+    );
     for (service, bytes) in &budgets[..2] {
         wait_for("the budget in the statistics", DEADLINE, || {
             let stats = rest.get("/v1/stats")?;

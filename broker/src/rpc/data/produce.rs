@@ -8,13 +8,13 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use chronik_proto::v1;
 use chronik_storage::producer_state::Confirmation;
 use chronik_telemetry::SpanKind;
-use chronik_telemetry::memory::Usage;
+use chronik_telemetry::memory::{Usage, Wait, Waits};
 use chronik_telemetry::trace::{self, Span, TraceContext};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;
@@ -49,6 +49,7 @@ pub struct ProduceMemory {
     free: Arc<Semaphore>,
     free_for_small: Arc<Semaphore>,
     units_max: usize,
+    waits: Waits,
 }
 
 impl ProduceMemory {
@@ -59,6 +60,7 @@ impl ProduceMemory {
             free: Arc::new(Semaphore::new(units_max - units_max / SMALL_SHARE)),
             free_for_small: Arc::new(Semaphore::new(units_max / SMALL_SHARE)),
             units_max,
+            waits: Waits::default(),
         }
     }
 
@@ -68,6 +70,7 @@ impl ProduceMemory {
             pool: "produce",
             size_bytes: self.units_max * MEMORY_UNIT_BYTES,
             used_bytes: (self.units_max - free_units) * MEMORY_UNIT_BYTES,
+            stalled_for: self.waits.stalled_for(),
         }
     }
 
@@ -104,6 +107,7 @@ pub struct ProduceSession {
     bytes_in_flight: Arc<AtomicUsize>,
     memory: ProduceMemory,
     waits_for_memory: PollSemaphore,
+    wait: Option<Wait>,
     /// Memory for the request that is started next.
     reserved: Option<OwnedSemaphorePermit>,
 }
@@ -114,6 +118,7 @@ impl ProduceSession {
             replicas,
             bytes_in_flight: Arc::default(),
             waits_for_memory: PollSemaphore::new(memory.free.clone()),
+            wait: None,
             memory: memory.clone(),
             reserved: None,
         }
@@ -223,8 +228,14 @@ impl StreamSession for ProduceSession {
         if self.reserved.is_some() {
             // Gives up the place in the queue, if an earlier poll has taken one.
             self.waits_for_memory = PollSemaphore::new(self.memory.free.clone());
+        } else if let Poll::Ready(taken) = self.waits_for_memory.poll_acquire_many(context, units) {
+            self.reserved = taken;
         } else {
-            self.reserved = ready!(self.waits_for_memory.poll_acquire_many(context, units));
+            self.wait.get_or_insert_with(|| self.memory.waits.begin());
+            return Poll::Pending;
+        }
+        if let Some(wait) = self.wait.take() {
+            wait.pass();
         }
         Poll::Ready(())
     }
@@ -390,5 +401,8 @@ mod tests {
         });
         assert_eq!(are_ready, [true, false, true]);
         assert_eq!(memory.usage().used_bytes, 961 * 1024);
+        assert_ne!(memory.usage().stalled_for, Duration::ZERO);
+        drop(streams);
+        assert_eq!(memory.usage().stalled_for, Duration::ZERO);
     }
 }

@@ -82,5 +82,12 @@ fn advice(kind: ProblemKind) -> &'static str {
         }
         ObjectsKept => "See `chronik tier check`, and docs/restore.md before you purge any.",
         UpgradeNotFinalized => "Once you need no way back, run `chronik cluster upgrade finalize`.",
+        MemoryPoolsStalled => {
+            "Repair other problems first: work that cannot finish keeps its memory. If there is none, raise \
+             `memory-budget-bytes` of that process. docs/runbooks.md has the causes for each pool."
+        }
+        MemoryOverBudget => {
+            "Raise the process's memory limit and `memory-budget-bytes`. docs/memory.md lists what grows with the load."
+        }
     }
 }

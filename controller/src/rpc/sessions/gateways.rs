@@ -101,7 +101,7 @@ impl SessionsRpc {
         self.controller.liveness().renew_gateway(&session, now());
         if let Some(sample) = request.sample {
             let gateways = &self.controller.samples().gateways;
-            gateways.report(session.incarnation_id, sample, now_ms());
+            gateways.report(session.incarnation_id, sample, request.memory, now_ms());
         }
         let registered = image.gateways.get(&session.gateway_id);
         let version = self

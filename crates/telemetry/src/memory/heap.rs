@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tracing::warn;
 
 use super::limit::own_status;
-use super::{Budget, MIB};
+use super::{Budget, MIB, peak_max_bytes};
 
 const KEPT_FOR: Duration = Duration::from_secs(10);
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
@@ -42,7 +42,7 @@ pub fn watch(budget: Budget) -> Sender<()> {
                 keep_small_pages_for(KEPT_FOR);
                 (released, resident_bytes) = (now, resident());
             }
-            if resident_bytes / 5 > budget_bytes / 4 && now >= warn_from {
+            if resident_bytes as u64 > peak_max_bytes(budget_bytes as u64) && now >= warn_from {
                 warn_from = now + WARN_INTERVAL;
                 warn!(
                     resident_bytes,

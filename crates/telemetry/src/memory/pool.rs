@@ -1,7 +1,8 @@
 //! A share of the memory budget, of which work takes bytes in the order in which it asks.
 //!
 //! Invariant: no request waits for more than half of the pool. So one that is larger than the pool gets its turn too,
-//! and overdraws it. Unlike a semaphore, a pool also counts what turns out to be larger than expected.
+//! and overdraws it. Unlike a semaphore, a pool also counts what turns out to be larger than expected. Its used bytes
+//! are exactly the sum of what is held.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -9,7 +10,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use tokio::sync::{Mutex, Notify};
 
-use super::Usage;
+use super::{Usage, Waits};
 
 /// Clones share the bytes.
 #[derive(Debug, Clone)]
@@ -22,6 +23,7 @@ struct Shared {
     /// Held by the request that is next. The lock is fair.
     turn: Mutex<()>,
     freed: Notify,
+    waits: Waits,
 }
 
 /// Bytes of a pool, until it is dropped.
@@ -47,8 +49,9 @@ impl Pool {
         self.0.used_bytes.load(SeqCst)
     }
 
+    /// 0 while the pool is overdrawn, which is no miscount.
     pub fn free_bytes(&self) -> usize {
-        self.size_bytes().saturating_sub(self.used_bytes())
+        self.size_bytes() - self.used_bytes().min(self.size_bytes())
     }
 
     pub fn usage(&self, pool: &'static str) -> Usage {
@@ -56,6 +59,7 @@ impl Pool {
             pool,
             size_bytes: self.size_bytes(),
             used_bytes: self.used_bytes(),
+            stalled_for: self.0.waits.stalled_for(),
         }
     }
 
@@ -66,11 +70,14 @@ impl Pool {
     /// Waits for room. The caller must hold nothing of this pool meanwhile, and must keep polling or drop the future:
     /// later requests wait behind it.
     pub async fn take(&self, bytes: usize) -> Held {
-        let _turn = self.0.turn.lock().await;
-        while !self.has_room(bytes) {
-            self.0.freed.notified().await;
-        }
-        self.count(bytes)
+        let room = async {
+            let _turn = self.0.turn.lock().await;
+            while !self.has_room(bytes) {
+                self.0.freed.notified().await;
+            }
+            self.count(bytes)
+        };
+        self.0.waits.during(room).await
     }
 
     /// `None` if `take` would wait.
@@ -81,7 +88,7 @@ impl Pool {
 
     /// Takes bytes at once, even if that overdraws the pool.
     pub fn count(&self, bytes: usize) -> Held {
-        self.0.used_bytes.fetch_add(bytes, SeqCst);
+        self.0.add(bytes);
         Held {
             pool: self.clone(),
             bytes,
@@ -90,6 +97,25 @@ impl Pool {
 
     fn has_room(&self, bytes: usize) -> bool {
         bytes.min(self.size_bytes().div_ceil(2)) <= self.free_bytes()
+    }
+}
+
+impl Shared {
+    fn add(&self, bytes: usize) {
+        let used_bytes = self.used_bytes.fetch_add(bytes, SeqCst);
+        assert!(
+            used_bytes.checked_add(bytes).is_some(),
+            "a pool that holds {used_bytes} bytes cannot count {bytes} more"
+        );
+    }
+
+    fn free(&self, bytes: usize) {
+        let used_bytes = self.used_bytes.fetch_sub(bytes, SeqCst);
+        assert!(
+            bytes <= used_bytes,
+            "a pool that holds {used_bytes} bytes gets {bytes} back"
+        );
+        self.freed.notify_one();
     }
 }
 
@@ -106,10 +132,9 @@ impl Held {
     pub fn resize(&mut self, bytes: usize) {
         let (pool, before) = (&self.pool.0, std::mem::replace(&mut self.bytes, bytes));
         if bytes >= before {
-            pool.used_bytes.fetch_add(bytes - before, SeqCst);
+            pool.add(bytes - before);
         } else {
-            pool.used_bytes.fetch_sub(before - bytes, SeqCst);
-            pool.freed.notify_one();
+            pool.free(before - bytes);
         }
     }
 }
@@ -145,6 +170,31 @@ mod tests {
         drop((first, large));
         assert!(poll(&mut small).is_ready());
         assert_eq!(pool.used_bytes(), 0);
+    }
+
+    #[test]
+    fn a_full_pool_is_stalled_from_when_its_last_waiter_passed() {
+        let pool = Pool::new(100);
+        let stalled_for = || pool.usage("test").stalled_for;
+        let first = pool.count(100);
+        assert!(stalled_for().is_zero());
+        let (mut second, mut third) = (Box::pin(pool.take(100)), Box::pin(pool.take(100)));
+        assert!(poll(&mut second).is_pending() && poll(&mut third).is_pending());
+        assert!(!stalled_for().is_zero());
+        let freed = std::time::Instant::now();
+        drop(first);
+        let second = poll(&mut second);
+        assert!(second.is_ready() && stalled_for() <= freed.elapsed());
+        drop(second);
+        assert!(poll(&mut third).is_ready() && stalled_for().is_zero());
+    }
+
+    #[test]
+    #[should_panic(expected = "a pool that holds 10 bytes gets 11 back")]
+    fn a_miscount_is_not_hidden() {
+        let pool = Pool::new(100);
+        pool.0.add(10);
+        pool.0.free(11);
     }
 
     #[test]
