@@ -2,16 +2,21 @@
 // operation. Commands come as lines on standard input:
 //
 //	note TEXT      add TEXT to the history, such as the start of a fault
+//	stuck TEXT     record that the cluster has not recovered
+//	overload TEXT  start a burst or slow readers (checker_overload.go)
+//	relieve FAULT  end them
 //	warm           while there is no fault: wait until every producer has an ack in every partition
 //	flood          before the first fault: send more at once than a broker queues for a partition
 //	hold           create no new topic, and wait until the last one has its records
 //	resume         create topics again
 //	healed         all faults have ended: wait until every producer has an ack in every partition
 //	finish         stop writing; wait until every send has its outcome and every reader its records
+//	probe          after finish: write once to every partition that the other clients do not cover
 //	readback TEXT  read everything from the start with a new client
 //	quit           exit
 //
-// Every command except note and quit is answered with "done". What takes longer than -bound is recorded as stuck.
+// Every command except the first four and quit is answered with "done". What takes longer than -bound is recorded as
+// stuck.
 package main
 
 import (
@@ -54,7 +59,9 @@ type checker struct {
 	nextClient, nextReader atomic.Int64
 	sent, acked, failed    atomic.Int64
 	unknown, polled        atomic.Int64
-	commits                atomic.Int64
+	commits, burstBytes    atomic.Int64
+
+	overloads overloads
 
 	// Cancelled to stop the producers, then the readers.
 	writing, reading context.Context
@@ -86,6 +93,7 @@ func runChecker(ctx context.Context, args []string) error {
 	c := &checker{
 		common: newCommon("checker"), libraries: map[string]*library{},
 		producers: map[*producer]bool{}, positions: map[string][]int64{}, committed: map[string]time.Time{},
+		overloads: overloads{ends: map[string]context.CancelFunc{}},
 	}
 	path := c.flags.String("history", "", "file for the history")
 	counts := c.flags.String("partitions", "", "partition count of each topic in -topic, comma-separated")
@@ -168,6 +176,19 @@ func runChecker(ctx context.Context, args []string) error {
 		case "note":
 			c.history.note("note", `"what":%s`, quoted(rest))
 			continue
+		case "stuck":
+			c.stuck("cluster", "%s", rest)
+			continue
+		case "overload":
+			if err := c.overload(rest); err != nil {
+				return err
+			}
+			continue
+		case "relieve":
+			c.relieve(rest)
+			continue
+		case "probe":
+			c.probe(ctx)
 		case "warm":
 			c.awaitAcks()
 		case "flood":
@@ -183,6 +204,7 @@ func runChecker(ctx context.Context, args []string) error {
 			c.history.note("finish", "")
 			stopWriting()
 			c.awaitAll(&writers, "the producers to end")
+			c.awaitAll(&c.overloads.clients, "the bursts and slow readers to end")
 			c.awaitReaders()
 			stopReading()
 			c.awaitAll(&readers, "the readers to end")
@@ -237,8 +259,9 @@ func (c *checker) topics() []string { return strings.Split(c.topic, ",") }
 
 func (c *checker) showProgress(ctx context.Context) {
 	for ctx.Err() == nil {
-		fmt.Printf("progress {\"sent\":%d,\"acked\":%d,\"failed\":%d,\"unknown\":%d,\"polled\":%d,\"commits\":%d}\n",
-			c.sent.Load(), c.acked.Load(), c.failed.Load(), c.unknown.Load(), c.polled.Load(), c.commits.Load())
+		fmt.Printf(`progress {"sent":%d,"acked":%d,"failed":%d,"unknown":%d,"polled":%d,"commits":%d,"burst_mb":%d}`+"\n",
+			c.sent.Load(), c.acked.Load(), c.failed.Load(), c.unknown.Load(), c.polled.Load(), c.commits.Load(),
+			c.burstBytes.Load()/1e6)
 		_ = c.history.flush()
 		pause(ctx, time.Second)
 	}
@@ -279,6 +302,9 @@ func (c *checker) awaitAcks() {
 	for _, why := range c.within(func() (left []string) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
+		if len(c.producers) == 0 {
+			left = append(left, "no producer has started")
+		}
 		for p := range c.producers {
 			left = append(left, p.withoutAck(len(c.partitions))...)
 		}

@@ -55,6 +55,12 @@ func (c *checker) addOther(topic, keeps string) int {
 	return number
 }
 
+func (c *checker) otherPartitions() []otherPartition {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.others)
+}
+
 func (c *checker) name(number int) partitionName {
 	if number < len(c.partitions) {
 		return c.partitions[number]

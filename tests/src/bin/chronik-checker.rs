@@ -34,9 +34,9 @@ struct Arguments {
     /// Seed of the first run; a new one by default.
     #[arg(long)]
     seed: Option<u64>,
-    /// Faults, comma-separated; all by default. Families: kill, pause, network, disk, roll, move, wipe, bucket. An
-    /// operator's mistakes: empty-folders, stale-folder, swapped-folders, flipped-bit, zeroed-block, lost-disks,
-    /// old-backup, reused-address, shared-bucket, clock-step, or mistakes for all ten.
+    /// Faults, comma-separated; all by default. Families: kill, pause, network, disk, roll, move, wipe, bucket,
+    /// overload. An operator's mistakes: empty-folders, stale-folder, swapped-folders, flipped-bit, zeroed-block,
+    /// lost-disks, old-backup, reused-address, shared-bucket, clock-step, or mistakes for all ten.
     #[arg(long, value_delimiter = ',', value_parser = fault)]
     faults: Vec<String>,
     /// Steady producers of each of the three modes.
@@ -51,13 +51,16 @@ struct Arguments {
     /// Number of brokers, at least 3. Partitions have three replicas, so with 3 brokers none can move.
     #[arg(long, default_value_t = 4)]
     brokers: usize,
+    /// Whether each service has its least memory budget. By default, those of a run with an odd seed have.
+    #[arg(long, value_name = "BOOL")]
+    least_memory: Option<bool>,
     /// Use TLS on every port. Clients log in with SCRAM, and ACLs allow them only what they need.
     #[arg(long)]
     secure: bool,
     /// Run the balancer, so eagerly that it replaces a broker that is down for a second, and fills it again later.
     #[arg(long)]
     balancer: bool,
-    /// Seconds within which all clients must make progress after the faults end.
+    /// Seconds within which all clients must make progress after the faults end, and the cluster must get quiet.
     #[arg(long, default_value_t = 60)]
     bound_seconds: u64,
     /// Run brokers with a deliberate bug: ack-before-commit, forget-sequences, read-uncommitted, read-open-transactions
@@ -110,6 +113,9 @@ fn options(arguments: &Arguments, seed: u64, length: Duration) -> Options {
     options.rate = arguments.rate;
     options.bound = Duration::from_secs(arguments.bound_seconds);
     options.shape.brokers = arguments.brokers;
+    if let Some(is_least) = arguments.least_memory {
+        options.shape.has_least_memory = is_least;
+    }
     options.shape.secure = arguments.secure;
     if let Some(name) = &arguments.sabotage {
         options.shape = options.shape.sabotaged(name);

@@ -5,11 +5,11 @@
 //! recorded as a crash. All processes die with the thread that created the fleet.
 
 mod by_hand;
+mod layout;
 mod secured;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -24,6 +24,7 @@ use crate::process::{OwnChild, ProcessId};
 use crate::rest::Rest;
 use crate::s3::{self, S3Server};
 use crate::wait::{holds, wait_for, within};
+use layout::Layout;
 use secured::Secrets;
 
 const READY_DEADLINE: Duration = Duration::from_secs(120);
@@ -31,23 +32,6 @@ const READY_DEADLINE: Duration = Duration::from_secs(120);
 const STOP_DEADLINE: Duration = Duration::from_secs(30);
 /// Time limit of requests while faults are active: a service answers soon or not at all.
 const ASK_DEADLINE: Duration = Duration::from_millis(700);
-/// The lowest allowed value, so that new replicas and those that were down for long need copies.
-const RAFT_KEEP_BYTES: u64 = 1 << 20;
-/// Groups react within a run, and faults do not use up the deliveries of a record.
-const GROUPS: &str = "initial-rebalance-delay-ms = 0
-consumer-heartbeat-interval-ms = 500
-consumer-session-timeout-ms = 6000
-share-heartbeat-interval-ms = 500
-share-session-timeout-ms = 6000
-share-record-lock-duration-ms = 5000
-share-delivery-count-limit = 25
-";
-
-/// Checkpoints are frequent, and even small appends are prewritten.
-const STORAGE: &str = "wal-file-size-bytes = 1048576\nprewrite-from-bytes = 400\n";
-/// Records are uploaded within a second, and orphans are deleted while other uploads run.
-const TIER: &str = "check-interval-ms = 200\nupload-after-ms = 500\n";
-const BUCKET: &str = "[bucket]\nrequest-timeout-ms = 3000\norphan-age-ms = 2000\n";
 /// The name of the S3 server in the rules of the network.
 pub const S3_SERVER: &str = "bucket";
 
@@ -61,6 +45,8 @@ pub struct Shape {
     pub secure: bool,
     /// Broker N and gateway N are in the rack `site-N`, and gateways advertise only their own.
     pub has_sites: bool,
+    /// Each service has the least memory budget that it accepts.
+    pub has_least_memory: bool,
     /// The `chronik` that the services start with.
     pub binary: PathBuf,
     /// Replaces `binary` for brokers.
@@ -88,6 +74,7 @@ impl Default for Shape {
             gateways: 2,
             secure: false,
             has_sites: false,
+            has_least_memory: false,
             binary: bin_dir().join("chronik"),
             broker_binary: None,
             broker_environment: Vec::new(),
@@ -124,18 +111,6 @@ pub struct Fleet {
     pub(super) s3: Option<S3Server>,
     // Keeps the ports reserved while their services are down.
     _ports: Ports,
-}
-
-/// Builds the configuration files of all services.
-struct Layout {
-    shape: Shape,
-    folder: PathBuf,
-    ports: Ports,
-    network: Network,
-    services: BTreeMap<String, Service>,
-    kafka: Vec<String>,
-    rest: Vec<String>,
-    secrets: Option<Secrets>,
 }
 
 impl Fleet {
@@ -465,132 +440,5 @@ fn signal(service: &Service, signal: i32) {
         .and_then(|child| ProcessId::of(child.0.id()));
     if let Some(process) = process {
         process.signal(signal);
-    }
-}
-
-impl Layout {
-    fn of(folder: &Path, shape: &Shape, secrets: Option<Secrets>) -> Self {
-        for name in ["config", "logs", "data"] {
-            std::fs::create_dir_all(folder.join(name)).expect("the folder is writable");
-        }
-        let mut layout = Self {
-            shape: shape.clone(),
-            folder: folder.to_owned(),
-            ports: Ports::default(),
-            network: Network::new(),
-            services: BTreeMap::new(),
-            kafka: Vec::new(),
-            rest: Vec::new(),
-            secrets,
-        };
-        layout.write();
-        layout
-    }
-
-    fn write(&mut self) {
-        let mut controllers = Vec::new();
-        for id in 1..=self.shape.controllers {
-            let (rpc, advertised) = self.relayed(&format!("controller-{id}"));
-            let rest = self.ports.pick();
-            self.rest.push(rest.clone());
-            controllers.push((id, rpc, advertised, rest));
-        }
-        let group: Vec<String> = controllers
-            .iter()
-            .map(|(id, _, advertised, rest)| {
-                format!(
-                    "{{ id = {id}, rpc-address = \"{advertised}\", rest-address = \"{rest}\" }}"
-                )
-            })
-            .collect();
-        let group = format!("controllers = [{}]\n", group.join(", "));
-        let addresses: Vec<&String> = controllers
-            .iter()
-            .map(|(_, _, address, _)| address)
-            .collect();
-        let known = format!("controllers = {addresses:?}\n");
-        let endpoints = self.shape.brokers;
-        for (id, rpc, _, rest) in &controllers {
-            let config = format!(
-                "controller-id = {id}\nrpc-listen = \"{rpc}\"\nrest-listen = \"{rest}\"\n\
-                 bucket-interval-ms = 3000\n{group}{BUCKET}"
-            );
-            self.add("controller", *id, rest, &config);
-        }
-        for id in 1..=self.shape.brokers {
-            let (rpc, advertised) = self.relayed(&format!("broker-{id}"));
-            let (http, shards) = (self.ports.pick(), 1 + id % 3);
-            let config = format!(
-                "broker-id = {id}\nrpc-listen = \"{rpc}\"\nrpc-advertised = \"{advertised}\"\n\
-                 http-listen = \"{http}\"\nworker-threads = {shards}\n{known}\
-                 [log]\nraft-keep-bytes = {RAFT_KEEP_BYTES}\nretention-check-interval-ms = 500\n\
-                 [storage]\n{STORAGE}[consumer-groups]\n{GROUPS}[tier]\n{TIER}{BUCKET}"
-            );
-            self.add("broker", id, &http, &config);
-        }
-        for id in 1..=self.shape.gateways {
-            let listeners: Vec<String> = (0..endpoints).map(|_| self.ports.pick()).collect();
-            let name = self.secrets.as_ref().map_or("", |_| "clients://");
-            let named: Vec<String> = listeners.iter().map(|one| format!("{name}{one}")).collect();
-            let http = self.ports.pick();
-            let config = format!(
-                "gateway-id = \"gateway-{id}\"\nlisteners = {named:?}\n\
-                 http-listen = \"{http}\"\nworker-threads = {id}\n{known}[offsets-topic]\npartitions = 3\n"
-            );
-            self.kafka.extend(listeners);
-            self.add("gateway", id, &http, &config);
-        }
-    }
-
-    /// Reserves an address for a service and one for the relay in front of it.
-    fn relayed(&mut self, name: &str) -> (String, String) {
-        let listen = self.ports.pick();
-        let advertised = self.relay_to(name, &listen);
-        (listen, advertised)
-    }
-
-    /// Returns the relay's address.
-    fn relay_to(&mut self, name: &str, listen: &str) -> String {
-        let advertised = self.ports.pick();
-        let relay = TcpListener::bind(&advertised).expect("a port that is kept free");
-        let target = listen.parse().expect("an address of our own making");
-        self.network.relay(name, relay, target);
-        advertised
-    }
-
-    fn add(&mut self, role: &'static str, id: usize, http: &str, config: &str) {
-        let name = format!("{role}-{id}");
-        let file = self.folder.join("config").join(format!("{name}.toml"));
-        let data = self.folder.join("data").join(&name);
-        let site = match role {
-            "broker" if self.shape.has_sites => format!("rack = \"site-{id}\"\n"),
-            "gateway" if self.shape.has_sites => {
-                format!("rack = \"site-{id}\"\nadvertise-own-rack = true\n")
-            }
-            _ => String::new(),
-        };
-        // TOML requires top-level keys before the first table.
-        let mut config = format!("data-dir = \"{}\"\n{site}{config}", data.display());
-        config.extend(self.secrets.as_ref().map(|it| it.tables(role, http)));
-        std::fs::write(&file, config).expect("the folder is writable");
-        let is_broker = role == "broker";
-        let binary = self.shape.broker_binary.clone().filter(|_| is_broker);
-        let service = Service {
-            binary: binary.unwrap_or_else(|| self.shape.binary.clone()),
-            role,
-            config: file,
-            log: self.folder.join("logs").join(format!("{name}.log")),
-            http: http.to_owned(),
-            environment: match role {
-                "broker" => self.shape.broker_environment.clone(),
-                "controller" => self.shape.controller_environment.clone(),
-                _ => Vec::new(),
-            },
-            child: None,
-            held_down: BTreeSet::new(),
-            paused: BTreeSet::new(),
-            stalls: BTreeMap::new(),
-        };
-        self.services.insert(name, service);
     }
 }

@@ -2,7 +2,8 @@
 //! all responses that the clients got, and all records that they read.
 //!
 //! `run` ties the parts together: `schedule` plans the faults from a seed, `nemesis` applies them to the `fleet`, and
-//! `workload` runs the clients, which write the `history`. `judge` sees nothing but that history.
+//! `workload` runs the clients, which write the `history`. `judge` sees nothing but that history, to
+//! which `liveness` adds a cluster that does not get quiet.
 
 pub mod run;
 
@@ -16,6 +17,7 @@ pub mod workload;
 
 mod balancer;
 pub mod fleet;
+mod liveness;
 pub mod network;
 mod socket_table;
 pub mod stall;

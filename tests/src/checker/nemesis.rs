@@ -13,7 +13,7 @@ use super::fleet::Fleet;
 use super::mistakes::{Aftermath, Incident, Mistake};
 use super::network::{Effect, Rule};
 use super::schedule::{Direction, Fault, Scope, Step, Target};
-use super::workload::{TOPICS, Workload};
+use super::workload::{BURST_TOPIC, TOPICS, Workload};
 use crate::wait::{measure_over, within};
 
 /// Time between two checks of the schedule, the processes and the workload.
@@ -108,6 +108,7 @@ impl<'a> Nemesis<'a> {
     pub fn heal(&mut self, left_down: Option<&str>) -> Vec<String> {
         for number in std::mem::take(&mut self.active).into_keys() {
             self.fleet.lift(number);
+            self.workload.relieve(number);
         }
         self.fleet.network().heal();
         self.set_balancer("off");
@@ -205,6 +206,7 @@ impl<'a> Nemesis<'a> {
 
     fn end(&mut self, number: usize) {
         self.active.remove(&number);
+        self.workload.relieve(number);
         self.fleet.lift(number);
         self.fleet.settle();
         self.workload.note(&format!("fault {number} ends"));
@@ -252,12 +254,42 @@ impl<'a> Nemesis<'a> {
                 self.wiped = Some((name.clone(), epoch));
                 Ok(name)
             }
+            Fault::Burst {
+                record_bytes,
+                acks,
+                link_bytes_per_second,
+            } => {
+                if let Some(rate) = link_bytes_per_second {
+                    self.narrow_between_brokers(number, *rate);
+                }
+                self.workload.burst(number, *record_bytes, *acks);
+                Ok(BURST_TOPIC.0.to_owned())
+            }
+            Fault::SlowReaders {
+                count,
+                bytes_per_second,
+            } => {
+                self.workload.read_slowly(number, *count, *bytes_per_second);
+                Ok("the gateways".to_owned())
+            }
             network => {
                 let (rules, hit) = self.rules(network)?;
                 self.fleet.network().impose(number, rules);
                 Ok(hit)
             }
         }
+    }
+
+    fn narrow_between_brokers(&self, number: usize, bytes_per_second: u64) {
+        let (brokers, mut rules) = (self.fleet.names("broker"), Vec::new());
+        for from in &brokers {
+            rules.extend(brokers.iter().map(|to| Rule {
+                from: from.clone(),
+                to: to.clone(),
+                effect: Effect::Narrow(bytes_per_second),
+            }));
+        }
+        self.fleet.network().impose(number, rules);
     }
 
     /// Restarts the brokers one by one.
@@ -338,35 +370,37 @@ impl<'a> Nemesis<'a> {
                 .flat_map(|other| between(name, other, direction, effect))
                 .collect()
         };
-        Ok(match fault {
+        let (target, from, direction, effect) = match fault {
             Fault::Cut {
                 target,
                 from,
                 direction,
-            } => {
-                let name = self.resolve(target)?;
-                (around(&name, *from, *direction, Effect::Cut), name)
-            }
-            Fault::Reset { target, from } => {
-                let name = self.resolve(target)?;
-                (around(&name, *from, Direction::Both, Effect::Reset), name)
-            }
-            Fault::Slow(target, delay) => {
-                let name = self.resolve(target)?;
-                let effect = Effect::Delay(*delay);
-                let rules = around(&name, Scope::Everybody, Direction::Both, effect);
-                (rules, name)
-            }
+            } => (target, *from, *direction, Effect::Cut),
+            Fault::Reset { target, from } => (target, *from, Direction::Both, Effect::Reset),
+            Fault::Slow(target, delay) => (
+                target,
+                Scope::Everybody,
+                Direction::Both,
+                Effect::Delay(*delay),
+            ),
+            Fault::Narrow(target, rate) => (
+                target,
+                Scope::Everybody,
+                Direction::Both,
+                Effect::Narrow(*rate),
+            ),
             Fault::CutPair {
                 one,
                 other,
                 direction,
-            } => (
-                between(one, other, *direction, Effect::Cut),
-                format!("{one} and {other}"),
-            ),
+            } => {
+                let rules = between(one, other, *direction, Effect::Cut);
+                return Ok((rules, format!("{one} and {other}")));
+            }
             other => return Err(format!("{other:?} is not a network fault")),
-        })
+        };
+        let name = self.resolve(target)?;
+        Ok((around(&name, from, direction, effect), name))
     }
 
     /// Name of the target, if it is up.

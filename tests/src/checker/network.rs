@@ -1,6 +1,6 @@
 //! The network between the services under test. Every gRPC connection goes through a relay in this process, which can
-//! cut, reset or delay each direction between two services. It needs no privileges: the kernel's socket table shows
-//! which process opened a connection.
+//! cut, reset, delay or narrow each direction between two services. It needs no privileges: the kernel's socket table
+//! shows which process opened a connection.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -36,6 +36,8 @@ pub enum Effect {
     Reset,
     /// Everything arrives this much later.
     Delay(Duration),
+    /// So many bytes per second pass, over all connections between the two services together.
+    Narrow(u64),
 }
 
 /// An effect on one direction. `*` matches every service.
@@ -76,10 +78,22 @@ fn delay(rules: &Rules, from: &str, to: &str) -> Duration {
     effects(rules, from, to)
         .filter_map(|effect| match effect {
             Effect::Delay(delay) => Some(delay),
-            Effect::Cut | Effect::Reset => None,
+            Effect::Cut | Effect::Reset | Effect::Narrow(_) => None,
         })
         .sum()
 }
+
+fn bytes_per_second(rules: &Rules, from: &str, to: &str) -> Option<u64> {
+    effects(rules, from, to)
+        .filter_map(|effect| match effect {
+            Effect::Narrow(bytes_per_second) => Some(bytes_per_second),
+            Effect::Cut | Effect::Reset | Effect::Delay(_) => None,
+        })
+        .min()
+}
+
+/// Until when each narrow link is busy, by the services at its start and its end.
+type Busy = Arc<Mutex<BTreeMap<(String, String), Instant>>>;
 
 /// Where the relay of each service connects to.
 type Targets = BTreeMap<String, SocketAddr>;
@@ -97,6 +111,7 @@ pub struct Network {
     rules: watch::Sender<Rules>,
     targets: watch::Sender<Targets>,
     owners: Owners,
+    busy: Busy,
 }
 
 impl Network {
@@ -113,6 +128,7 @@ impl Network {
             rules: watch::Sender::new(Rules::default()),
             targets: watch::Sender::default(),
             owners: Owners::default(),
+            busy: Busy::default(),
         }
     }
 
@@ -133,6 +149,7 @@ impl Network {
             targets: self.targets.subscribe(),
             rules: self.rules.subscribe(),
             owners: self.owners.clone(),
+            busy: self.busy.clone(),
         };
         self.runtime.spawn(relay.accept(listener));
     }
@@ -185,6 +202,7 @@ struct Relay {
     targets: watch::Receiver<Targets>,
     rules: watch::Receiver<Rules>,
     owners: Owners,
+    busy: Busy,
 }
 
 impl Relay {
@@ -254,6 +272,7 @@ impl Relay {
             from: from.to_owned(),
             to: to.to_owned(),
             rules: self.rules.clone(),
+            busy: self.busy.clone(),
         }
     }
 }
@@ -278,9 +297,21 @@ struct Direction {
     from: String,
     to: String,
     rules: watch::Receiver<Rules>,
+    busy: Busy,
 }
 
 impl Direction {
+    /// Queues bytes on a narrow link, and returns when they are through. `None` if the link is not narrow.
+    fn transmit(&self, bytes: usize) -> Option<Instant> {
+        let rate = bytes_per_second(&self.rules.borrow(), &self.from, &self.to)?;
+        let (mut busy, now) = (self.busy.lock(), Instant::now());
+        let until = busy
+            .entry((self.from.clone(), self.to.clone()))
+            .or_insert(now);
+        *until = now.max(*until) + Duration::from_secs_f64(bytes as f64 / rate as f64);
+        Some(*until)
+    }
+
     /// Ends when the end of the stream, or an error, has been passed on.
     async fn run(self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
         let (sender, mut chunks) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS_MAX);
@@ -300,6 +331,9 @@ impl Direction {
         let write = async {
             while let Some((due, chunk)) = chunks.recv().await {
                 tokio::time::sleep_until(due).await;
+                if let Some(through) = self.transmit(chunk.len()) {
+                    tokio::time::sleep_until(through).await;
+                }
                 let open = |rules: &Rules| !is_cut(rules, &self.from, &self.to);
                 if rules.wait_for(open).await.is_err() || chunk.is_empty() {
                     return;
@@ -446,6 +480,22 @@ mod tests {
             &mut std::net::TcpStream::connect(address).unwrap(),
             LONG
         ));
+    }
+
+    #[test]
+    fn all_connections_of_a_narrow_link_share_its_rate() {
+        let (network, first) = echo();
+        let second = std::net::TcpStream::connect(first.peer_addr().unwrap()).unwrap();
+        network.impose(1, rule("client", "server", Effect::Narrow(100_000)));
+        let (began, mut bytes) = (std::time::Instant::now(), vec![0; 20_000]);
+        for mut stream in [&first, &second] {
+            stream.write_all(&bytes).unwrap();
+        }
+        for mut stream in [&first, &second] {
+            stream.set_read_timeout(Some(LONG)).unwrap();
+            stream.read_exact(&mut bytes).unwrap();
+        }
+        assert!(began.elapsed() >= Duration::from_millis(399));
     }
 
     #[test]

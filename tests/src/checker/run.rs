@@ -7,14 +7,15 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use chronik_fuzz::Random;
 use serde_json::{Value, json};
 
-use super::balancer;
 use super::fleet::{Fleet, Shape};
 use super::judge::{Verdict, judge};
 use super::mistakes::Mistake;
 use super::nemesis::{Nemesis, WHOLE_DEADLINE};
-use super::schedule::{Extent, Family, Fault, Step, add_mistakes, covering_plan};
-use super::tier;
-use super::workload::{Load, OTHER_TOPICS, TIERED, TOPICS, WORKLOADS, Workload};
+use super::schedule::{
+    BURST_RECORD_BYTES_MAX, Extent, Family, Fault, Step, add_mistakes, covering_plan,
+};
+use super::workload::{BURST_TOPIC, Load, OTHER_TOPICS, TIERED, TOPICS, WORKLOADS, Workload};
+use super::{balancer, liveness, tier};
 use crate::agreement::controllers_agree;
 use crate::turn::Turn;
 use crate::wait::{measure_over, within};
@@ -53,13 +54,17 @@ pub struct Options {
 }
 
 impl Options {
+    /// With an odd seed, the services have the least memory budgets.
     pub fn new(seed: u64, length: Duration) -> Self {
         Self {
             seed,
             length,
             families: super::schedule::ALL_FAMILIES.to_vec(),
             mistakes: Vec::new(),
-            shape: Shape::default(),
+            shape: Shape {
+                has_least_memory: seed % 2 == 1,
+                ..Shape::default()
+            },
             balancer: false,
             producers: 2,
             workloads: WORKLOADS.iter().map(|name| (*name).to_owned()).collect(),
@@ -150,12 +155,21 @@ pub fn run(options: &Options, say: &dyn Fn(&str)) -> Outcome {
         .expect("the temporary folder is writable")
         .keep();
     let seed = options.seed;
-    say(&format!("seed {seed}, files in {}", folder.display()));
+    let memory = if options.shape.has_least_memory {
+        "least"
+    } else {
+        "default"
+    };
+    say(&format!(
+        "seed {seed}, {memory} memory, files in {}",
+        folder.display()
+    ));
     let mut fleet = Fleet::start(
         &folder,
         &balancer::prepared(&options.shape, options.balancer),
     );
     create_topics(&fleet);
+    create_burst_topic(&fleet);
     let steps = schedule(options);
     let mut workload = Workload::start(&fleet, &load(options, &steps));
     // Faults begin when all clients are being served.
@@ -215,6 +229,20 @@ pub fn create_topics(fleet: &Fleet) {
         rest.create_topic_in_the_end(&body, START_DEADLINE);
         rest.wait_until_healthy(topic, START_DEADLINE);
     }
+}
+
+/// It keeps little, so that bursts neither fill the disks nor delay the repairs after other faults.
+fn create_burst_topic(fleet: &Fleet) {
+    let (rest, (topic, partitions)) = (fleet.rest(), BURST_TOPIC);
+    let body = json!({
+        "name": topic, "partition_count": partitions, "replication_factor": 3, "timeout_ms": 60_000,
+        "configs": {
+            "min.insync.replicas": "2", "segment.bytes": "4194304", "retention.bytes": "4194304",
+            "max.message.bytes": (2 * BURST_RECORD_BYTES_MAX).to_string(),
+        },
+    });
+    rest.create_topic_in_the_end(&body, START_DEADLINE);
+    rest.wait_until_healthy(topic, START_DEADLINE);
 }
 
 /// Producers send more than a broker queues while all disks stall for a moment. No client should notice.
@@ -294,9 +322,39 @@ fn harm_and_heal(
         recovered_in.as_secs_f64()
     ));
     workload.command("finish");
+    let probed_in = workload.command("probe");
+    say(&format!(
+        "the last writes took {:.1} s",
+        probed_in.as_secs_f64()
+    ));
     workload.command("readback after the faults");
+    late.extend(expect_quiet(fleet, workload, options.bound, say));
     late.extend(read_back_from_fewer(fleet, workload, say));
     (counts, recovered_in, late)
+}
+
+/// Starts the broker that was left down. No other service is restarted before this, since that would end a deadlock.
+/// Returns what was not ready in time.
+fn expect_quiet(
+    fleet: &mut Fleet,
+    workload: &mut Workload,
+    bound: Duration,
+    say: &dyn Fn(&str),
+) -> Vec<String> {
+    fleet.lift(usize::MAX);
+    fleet.settle();
+    let brokers = fleet.names("broker").into_iter();
+    let late = brokers
+        .filter_map(|name| fleet.wait_until_ready(&name, START_DEADLINE).err())
+        .collect();
+    match liveness::until_quiet(fleet, bound) {
+        Ok(after) => say(&format!("quiet after {:.1} s", after.as_secs_f64())),
+        Err(why) => {
+            say(&why);
+            workload.stuck(&why);
+        }
+    }
+    late
 }
 
 /// Reads everything back without each broker in turn, and after kill -9 of all services.
@@ -311,11 +369,6 @@ fn read_back_from_fewer(
             late.push(why);
         }
     };
-    fleet.lift(usize::MAX);
-    fleet.settle();
-    for name in fleet.names("broker") {
-        ready(fleet, &name);
-    }
     let mut whole = |fleet: &mut Fleet| {
         incomplete.extend(within(WHOLE_DEADLINE, || fleet.is_whole()).err());
     };

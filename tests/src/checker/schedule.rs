@@ -15,6 +15,9 @@ const MISTAKE_INTERVAL: Duration = Duration::from_secs(28);
 /// The same without other faults.
 const MISTAKE_INTERVAL_ALONE: Duration = Duration::from_secs(5);
 
+/// Above half of a broker's pool `log`, with the least budget.
+pub const BURST_RECORD_BYTES_MAX: usize = 20_000_000;
+
 /// The target of a fault. Leaders are looked up when the fault begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
@@ -77,6 +80,18 @@ pub enum Fault {
     },
     /// Everything to and from a service is delayed.
     Slow(Target, Duration),
+    /// Each link between a broker and another service passes only so many bytes per second.
+    Narrow(Target, u64),
+    /// Producers write as fast as the cluster takes it.
+    Burst {
+        record_bytes: usize,
+        /// 1, or -1 for all.
+        acks: i16,
+        /// Meanwhile, all links between brokers pass only this much.
+        link_bytes_per_second: Option<u64>,
+    },
+    /// Consumers read from the start, over slow connections.
+    SlowReaders { count: usize, bytes_per_second: u64 },
     /// One replica of a partition moves to a broker that has none.
     Move { partition: usize, shift: usize },
     /// kill -9, and a start with an empty disk. Only while all replicas are in sync: two lost disks would be a majority
@@ -89,7 +104,7 @@ pub enum Fault {
 const COVERING_FROM: Duration = Duration::from_secs(300);
 
 /// The names of all faults except mistakes.
-pub const ALL_KINDS: [&str; 12] = [
+pub const ALL_KINDS: [&str; 15] = [
     "Kill",
     "KillInTurn",
     "KillAll",
@@ -100,6 +115,9 @@ pub const ALL_KINDS: [&str; 12] = [
     "Reset",
     "CutPair",
     "Slow",
+    "Narrow",
+    "Burst",
+    "SlowReaders",
     "Move",
     "Wipe",
 ];
@@ -139,6 +157,8 @@ pub enum Family {
     Wipe,
     /// Network faults of the S3 server.
     Bucket,
+    /// Bursts, narrow links and slow readers.
+    Overload,
 }
 
 pub const ALL_FAMILIES: &[Family] = &[
@@ -150,6 +170,7 @@ pub const ALL_FAMILIES: &[Family] = &[
     Family::Move,
     Family::Wipe,
     Family::Bucket,
+    Family::Overload,
 ];
 
 impl Family {
@@ -340,6 +361,26 @@ impl Chooser {
             }
             Family::Wipe => (Fault::Wipe(self.broker()), self.millis(0, 4000)),
             Family::Bucket => (self.bucket(), self.millis(300, 7000)),
+            Family::Overload => (self.overload(), self.millis(2000, 10_000)),
+        }
+    }
+
+    fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.index(choices.len())]
+    }
+
+    fn overload(&mut self) -> Fault {
+        match self.below(4) {
+            0 => Fault::Narrow(self.broker(), self.one_of(&[200_000, 2_000_000])),
+            1 => Fault::SlowReaders {
+                count: 2 + self.index(23),
+                bytes_per_second: self.one_of(&[50_000, 2_000_000]),
+            },
+            _ => Fault::Burst {
+                record_bytes: self.one_of(&[1_000, 900_000, 5_000_000, BURST_RECORD_BYTES_MAX]),
+                acks: self.one_of(&[1, -1]),
+                link_bytes_per_second: self.one_of(&[None, Some(2_000_000), Some(12_500_000)]),
+            },
         }
     }
 

@@ -35,6 +35,9 @@ pub const OTHER_TOPICS: &[(&str, &[(&str, &str)])] = &[
     ),
 ];
 
+/// The topic that bursts write to, and its partition count. `checker_overload.go` repeats both.
+pub const BURST_TOPIC: (&str, usize) = ("checker-burst", 8);
+
 /// The topics whose records leave the disks for the bucket within seconds.
 pub const TIERED: &[&str] = &[
     "checker-a",
@@ -128,6 +131,28 @@ impl Workload {
         self.process.say(&format!("note {what}\n"));
     }
 
+    /// Records in the history that the cluster has not recovered.
+    pub fn stuck(&mut self, why: &str) {
+        self.begin(&format!("stuck {}", why.trim_end().replace('\n', " | ")));
+    }
+
+    /// Writes to `BURST_TOPIC` as fast as the cluster takes it, until `relieve`.
+    pub fn burst(&mut self, fault: usize, record_bytes: usize, acks: i16) {
+        self.begin(&format!("overload {fault} burst {record_bytes} {acks}"));
+    }
+
+    /// Starts consumers that read until `relieve`.
+    pub fn read_slowly(&mut self, fault: usize, readers: usize, bytes_per_second: u64) {
+        self.begin(&format!(
+            "overload {fault} read {readers} {bytes_per_second}"
+        ));
+    }
+
+    /// Ends the load of a fault, if it has any.
+    pub fn relieve(&mut self, fault: usize) {
+        self.begin(&format!("relieve {fault}"));
+    }
+
     /// Sends a command to the clients, and waits until it is done. Returns how long it took.
     pub fn command(&mut self, command: &str) -> Duration {
         self.begin(command);
@@ -160,13 +185,14 @@ impl Workload {
         if let Some(counts) = last.and_then(|text| serde_json::from_str::<Value>(text).ok()) {
             let count = |name: &str| counts[name].as_u64().unwrap_or_default();
             self.progress = format!(
-                "{} sent, {} acked, {} failed, {} unknown, {} read, {} commits",
+                "{} sent, {} acked, {} failed, {} unknown, {} read, {} commits, {} MB of bursts",
                 count("sent"),
                 count("acked"),
                 count("failed"),
                 count("unknown"),
                 count("polled"),
-                count("commits")
+                count("commits"),
+                count("burst_mb")
             );
         }
         self.progress.clone()

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use super::{Fleet, Layout, READY_DEADLINE, Shape};
 use crate::operator::Operator;
+use crate::rest::Rest;
 use crate::tools::{Finished, run};
 use crate::wait::{holds, quietly_within};
 use crate::{bin_dir, s3};
@@ -38,6 +39,13 @@ impl Fleet {
     /// The address of a service's metrics, which for a controller is also that of REST.
     pub fn http_address(&self, name: &str) -> String {
         self.services[name].http.clone()
+    }
+
+    /// The page of a service's metrics.
+    pub fn metrics(&self, name: &str) -> Result<String, String> {
+        let http = Rest::new(vec![self.http_address(name)]).as_user(self.admin());
+        http.text("/metrics")
+            .map_err(|why| format!("{name}: {why}"))
     }
 
     /// Sets the program for all later starts of a service.

@@ -1,0 +1,174 @@
+//! The addresses, relays and configuration files of a fleet's services.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+
+use super::secured::Secrets;
+use super::{Service, Shape};
+use crate::checker::network::Network;
+use crate::ports::Ports;
+
+const LEAST_BUDGETS_MIB: [(&str, u64); 3] = [("broker", 192), ("gateway", 128), ("controller", 96)];
+/// The lowest allowed value, so that new replicas and those that were down for long need copies.
+const RAFT_KEEP_BYTES: u64 = 1 << 20;
+/// Groups react within a run, and faults do not use up the deliveries of a record.
+const GROUPS: &str = "initial-rebalance-delay-ms = 0
+consumer-heartbeat-interval-ms = 500
+consumer-session-timeout-ms = 6000
+share-heartbeat-interval-ms = 500
+share-session-timeout-ms = 6000
+share-record-lock-duration-ms = 5000
+share-delivery-count-limit = 25
+";
+
+/// Checkpoints are frequent, and even small appends are prewritten.
+const STORAGE: &str = "wal-file-size-bytes = 1048576\nprewrite-from-bytes = 400\n";
+/// Records are uploaded within a second, and orphans are deleted while other uploads run.
+const TIER: &str = "check-interval-ms = 200\nupload-after-ms = 500\n";
+const BUCKET: &str = "[bucket]\nrequest-timeout-ms = 3000\norphan-age-ms = 2000\n";
+
+/// Builds the configuration files of all services.
+pub(super) struct Layout {
+    shape: Shape,
+    pub folder: PathBuf,
+    pub ports: Ports,
+    pub network: Network,
+    pub services: BTreeMap<String, Service>,
+    pub kafka: Vec<String>,
+    pub rest: Vec<String>,
+    pub secrets: Option<Secrets>,
+}
+
+impl Layout {
+    pub fn of(folder: &Path, shape: &Shape, secrets: Option<Secrets>) -> Self {
+        for name in ["config", "logs", "data"] {
+            std::fs::create_dir_all(folder.join(name)).expect("the folder is writable");
+        }
+        let mut layout = Self {
+            shape: shape.clone(),
+            folder: folder.to_owned(),
+            ports: Ports::default(),
+            network: Network::new(),
+            services: BTreeMap::new(),
+            kafka: Vec::new(),
+            rest: Vec::new(),
+            secrets,
+        };
+        layout.write();
+        layout
+    }
+
+    fn write(&mut self) {
+        let mut controllers = Vec::new();
+        for id in 1..=self.shape.controllers {
+            let (rpc, advertised) = self.relayed(&format!("controller-{id}"));
+            let rest = self.ports.pick();
+            self.rest.push(rest.clone());
+            controllers.push((id, rpc, advertised, rest));
+        }
+        let group: Vec<String> = controllers
+            .iter()
+            .map(|(id, _, advertised, rest)| {
+                format!(
+                    "{{ id = {id}, rpc-address = \"{advertised}\", rest-address = \"{rest}\" }}"
+                )
+            })
+            .collect();
+        let group = format!("controllers = [{}]\n", group.join(", "));
+        let addresses: Vec<&String> = controllers
+            .iter()
+            .map(|(_, _, address, _)| address)
+            .collect();
+        let known = format!("controllers = {addresses:?}\n");
+        let endpoints = self.shape.brokers;
+        for (id, rpc, _, rest) in &controllers {
+            let config = format!(
+                "controller-id = {id}\nrpc-listen = \"{rpc}\"\nrest-listen = \"{rest}\"\n\
+                 bucket-interval-ms = 3000\n{group}{BUCKET}"
+            );
+            self.add("controller", *id, rest, &config);
+        }
+        for id in 1..=self.shape.brokers {
+            let (rpc, advertised) = self.relayed(&format!("broker-{id}"));
+            let (http, shards) = (self.ports.pick(), 1 + id % 3);
+            let config = format!(
+                "broker-id = {id}\nrpc-listen = \"{rpc}\"\nrpc-advertised = \"{advertised}\"\n\
+                 http-listen = \"{http}\"\nworker-threads = {shards}\n{known}\
+                 [log]\nraft-keep-bytes = {RAFT_KEEP_BYTES}\nretention-check-interval-ms = 500\n\
+                 [storage]\n{STORAGE}[consumer-groups]\n{GROUPS}[tier]\n{TIER}{BUCKET}"
+            );
+            self.add("broker", id, &http, &config);
+        }
+        for id in 1..=self.shape.gateways {
+            let listeners: Vec<String> = (0..endpoints).map(|_| self.ports.pick()).collect();
+            let name = self.secrets.as_ref().map_or("", |_| "clients://");
+            let named: Vec<String> = listeners.iter().map(|one| format!("{name}{one}")).collect();
+            let http = self.ports.pick();
+            let config = format!(
+                "gateway-id = \"gateway-{id}\"\nlisteners = {named:?}\n\
+                 http-listen = \"{http}\"\nworker-threads = {id}\n{known}[offsets-topic]\npartitions = 3\n"
+            );
+            self.kafka.extend(listeners);
+            self.add("gateway", id, &http, &config);
+        }
+    }
+
+    /// Reserves an address for a service and one for the relay in front of it.
+    fn relayed(&mut self, name: &str) -> (String, String) {
+        let listen = self.ports.pick();
+        let advertised = self.relay_to(name, &listen);
+        (listen, advertised)
+    }
+
+    /// Returns the relay's address.
+    pub fn relay_to(&mut self, name: &str, listen: &str) -> String {
+        let advertised = self.ports.pick();
+        let relay = TcpListener::bind(&advertised).expect("a port that is kept free");
+        let target = listen.parse().expect("an address of our own making");
+        self.network.relay(name, relay, target);
+        advertised
+    }
+
+    fn add(&mut self, role: &'static str, id: usize, http: &str, config: &str) {
+        let name = format!("{role}-{id}");
+        let file = self.folder.join("config").join(format!("{name}.toml"));
+        let data = self.folder.join("data").join(&name);
+        let site = match role {
+            "broker" if self.shape.has_sites => format!("rack = \"site-{id}\"\n"),
+            "gateway" if self.shape.has_sites => {
+                format!("rack = \"site-{id}\"\nadvertise-own-rack = true\n")
+            }
+            _ => String::new(),
+        };
+        let least = LEAST_BUDGETS_MIB
+            .iter()
+            .find(|(of, _)| *of == role && self.shape.has_least_memory);
+        let budget = least.map_or_else(String::new, |(_, mib)| {
+            format!("memory-budget-bytes = {}\n", mib << 20)
+        });
+        // TOML requires top-level keys before the first table.
+        let mut config = format!("data-dir = \"{}\"\n{site}{budget}{config}", data.display());
+        config.extend(self.secrets.as_ref().map(|it| it.tables(role, http)));
+        std::fs::write(&file, config).expect("the folder is writable");
+        let is_broker = role == "broker";
+        let binary = self.shape.broker_binary.clone().filter(|_| is_broker);
+        let service = Service {
+            binary: binary.unwrap_or_else(|| self.shape.binary.clone()),
+            role,
+            config: file,
+            log: self.folder.join("logs").join(format!("{name}.log")),
+            http: http.to_owned(),
+            environment: match role {
+                "broker" => self.shape.broker_environment.clone(),
+                "controller" => self.shape.controller_environment.clone(),
+                _ => Vec::new(),
+            },
+            child: None,
+            held_down: BTreeSet::new(),
+            paused: BTreeSet::new(),
+            stalls: BTreeMap::new(),
+        };
+        self.services.insert(name, service);
+    }
+}
