@@ -14,6 +14,7 @@ use chronik_rest::login::{Login, LoginError, Logins};
 use chronik_rest::{Forwarded, Need, peer};
 use chronik_security::secret::Secret;
 use chronik_security::user::Role;
+use chronik_telemetry::http::Visit;
 use chronik_telemetry::http_guard::HttpGuard;
 use chronik_telemetry::tls::warn_if_open;
 use chronik_types::resource_configs::ResourceKind;
@@ -201,6 +202,12 @@ pub async fn admit(State(guard): State<Arc<Guard>>, mut request: Request, next: 
         return error.into_response();
     }
     metrics.count_rest_request("allowed");
+    // A request that a gateway has forwarded has no connection of its own.
+    if let Some(visit) = request.extensions().get::<Visit>()
+        && need != Need::Nothing
+    {
+        visit.admit();
+    }
     request.extensions_mut().insert(line.caller.clone());
     request.extensions_mut().insert(line.allow());
     let response = next.run(request).await;

@@ -29,6 +29,7 @@ use crate::exposition::{self, Format};
 use crate::http_guard::HttpGuard;
 use crate::metrics::{on_scrape, write_process};
 use crate::tls::TlsPort;
+pub use activity::Visit;
 pub use server::{Transport, serve};
 
 /// Whether a service can do its work now. Cheap to clone; all clones share one state.

@@ -15,6 +15,7 @@ use chronik_rest::login::{Login, Logins};
 use chronik_rest::{Caller, Need, console, peer, session};
 use chronik_security::principal::host_text;
 use chronik_security::user::User;
+use chronik_telemetry::http::Visit;
 use chronik_telemetry::http_guard::{HttpGuard, PROBES};
 use chronik_telemetry::tls::warn_if_open;
 use chronik_types::resource_configs::ResourceKind;
@@ -114,6 +115,11 @@ pub async fn admit(State(guard): State<Arc<Guard>>, mut request: Request, next: 
     if let Err(error) = guard.check(need, request.headers(), &mut line.caller).await {
         line.refuse(&error);
         return error.into_response();
+    }
+    if let Some(visit) = request.extensions().get::<Visit>()
+        && !is_open
+    {
+        visit.admit();
     }
     // The line gets no body, which may hold records.
     drop(line.allow());

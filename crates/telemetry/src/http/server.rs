@@ -1,7 +1,8 @@
 //! The HTTP server of every service, with or without TLS.
 //!
-//! Invariant: connections without a request in progress are bounded in number and in time. The body of a request
-//! has a deadline. Only a port without TLS serves HTTP/2, for the clients of release 0.1 that use it.
+//! Invariant: connections are bounded in memory, except while a request that has logged in is in progress. Idle ones
+//! and the bodies of requests have deadlines. Only a port without TLS serves HTTP/2, for the clients of release 0.1
+//! that use it.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -25,7 +26,7 @@ use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
 use tracing::debug;
 
-use super::activity::{Activity, AnswerBody, RequestBody};
+use super::activity::{Activity, AnswerBody, BUFFER_BYTES_MAX, CountedStream, RequestBody, Visit};
 use crate::accepting::{GREETING_TIMEOUT, Silent, accept};
 use crate::tls::TlsPort;
 
@@ -35,8 +36,6 @@ const TIMEOUTS: Timeouts = Timeouts {
     idle: Duration::from_secs(6 * 60),
     body: Duration::from_secs(60),
 };
-/// Also the limit for the head of a request.
-const BUFFER_BYTES_MAX: usize = 128 * 1024;
 
 /// How a request arrived. It is among the request's extensions, as is the peer's `ConnectInfo<SocketAddr>`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,8 +54,8 @@ struct Server {
     timeouts: Timeouts,
     router: Router,
     tls: Option<TlsPort>,
-    /// Connections between two requests. Apart from new ones, so that a flood of those does not close them.
-    idle: Silent,
+    /// Connections from their first request on. Apart from new ones, so that a flood of those does not close them.
+    used: Silent,
     stop: CancellationToken,
 }
 
@@ -90,7 +89,7 @@ pub(super) async fn serve_within(
         timeouts,
         router: router.with_state(()),
         tls,
-        idle: Silent::default(),
+        used: Silent::default(),
         stop,
     });
     let (new, tasks) = (Silent::default(), TaskTracker::new());
@@ -98,14 +97,14 @@ pub(super) async fn serve_within(
         let connection = Arc::new(Connection {
             server: server.clone(),
             peer,
-            activity: Activity::new(&new, &server.idle),
+            activity: Activity::new(&new, &server.used),
             asked: CancellationToken::new(),
         });
         tasks.spawn(async move {
             tokio::select! {
                 biased;
                 () = connection.serve(socket) => {}
-                () = connection.until_unwanted() => debug!(%peer, "closed a silent HTTP connection"),
+                () = connection.until_unwanted() => debug!(%peer, "closed an unwanted HTTP connection"),
             }
         });
     }
@@ -137,7 +136,8 @@ impl Connection {
             .max_buf_size(BUFFER_BYTES_MAX);
         let connection = self.clone();
         let service = service_fn(move |request| connection.clone().answer(request, transport));
-        let mut exchange = pin!(builder.serve_connection(TokioIo::new(stream), service));
+        let stream = TokioIo::new(CountedStream::new(stream, self.activity.clone()));
+        let mut exchange = pin!(builder.serve_connection(stream, service));
         let outcome = match self.server.stop.run_until_cancelled(&mut exchange).await {
             Some(outcome) => outcome,
             None => {
@@ -174,6 +174,8 @@ impl Connection {
         self.asked.cancel();
         request.extensions_mut().insert(ConnectInfo(self.peer));
         request.extensions_mut().insert(transport);
+        let visit = Visit::new(self.activity.clone());
+        request.extensions_mut().insert(visit.clone());
         let (timeout, late) = (self.server.timeouts.body, CancellationToken::new());
         let request =
             request.map(|body| Body::new(RequestBody::new(Body::new(body), timeout, late.clone())));
@@ -182,7 +184,7 @@ impl Connection {
             let text = format!("the request's body took more than {timeout:?}\n");
             response = (StatusCode::REQUEST_TIMEOUT, text).into_response();
         }
-        Ok(response.map(|body| Body::new(AnswerBody::new(body, self.activity.clone()))))
+        Ok(response.map(|body| Body::new(AnswerBody::new(body, visit))))
     }
 
     async fn until_unwanted(&self) {

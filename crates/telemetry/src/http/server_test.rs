@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Bytes;
-use axum::routing::get;
+use axum::routing::{get, post};
+use axum::{Extension, Router};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use super::Visit;
 use super::server::{Timeouts, serve_within};
 
 /// The preface of HTTP/2, and empty settings.
@@ -68,4 +70,54 @@ async fn a_body_that_does_not_end_gets_an_error() {
         answer.contains("the request's body took more than"),
         "{answer}"
     );
+}
+
+#[tokio::test]
+async fn large_requests_that_have_not_logged_in_close_each_other_and_no_user() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let (begun, mut has_begun) = mpsc::channel(1);
+    let handler = move |Extension(visit): Extension<Visit>, request: axum::extract::Request| async move {
+        if request.uri().path() == "/user" {
+            visit.admit();
+        }
+        begun.send(()).await.unwrap();
+        let body = axum::body::to_bytes(request.into_body(), usize::MAX).await;
+        body.unwrap_or_default()
+    };
+    let timeouts = Timeouts {
+        greeting: LONG,
+        idle: LONG,
+        body: LONG,
+    };
+    let router = Router::new().route("/{caller}", post(handler));
+    tokio::spawn(serve_within(
+        timeouts,
+        listener,
+        router,
+        None,
+        Default::default(),
+    ));
+    let cookie = "c".repeat(100_000);
+    let mut begin = async |path: &str| {
+        let head =
+            format!("POST /{path} HTTP/1.0\r\ncookie: {cookie}\r\ncontent-length: 5\r\n\r\nwho");
+        let mut client = TcpStream::connect(address).await.unwrap();
+        client.write_all(head.as_bytes()).await.unwrap();
+        has_begun.recv().await.unwrap();
+        client
+    };
+    let (mut user, mut strangers) = (begin("user").await, Vec::new());
+    for _ in 0..60 {
+        strangers.push(begin("stranger").await);
+    }
+    user.write_all(b"le").await.unwrap();
+    let mut answer = String::new();
+    user.read_to_string(&mut answer).await.unwrap();
+    assert!(answer.ends_with("whole"), "{answer}");
+    let oldest = timeout(LONG / 10, strangers[0].read_u8()).await;
+    assert!(oldest.unwrap().is_err());
+    let newest = strangers.last_mut().unwrap();
+    newest.write_all(b"le").await.unwrap();
+    assert_eq!(newest.read_u8().await.unwrap(), b'H');
 }
