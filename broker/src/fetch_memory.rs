@@ -2,7 +2,7 @@
 //! tier's cache are not copied, so they need none and never wait.
 //!
 //! Invariant: a gateway gets half of the pool, so that one that stops reading does not stop the others. Fetches
-//! get smaller before they have to wait.
+//! get smaller before they have to wait. A first batch of any size has its memory before it is read.
 
 use bytes::Bytes;
 use chronik_proto::v1;
@@ -54,9 +54,11 @@ impl FetchMemory {
         (free_bytes / PART_MAX).max(READ_MIN_BYTES)
     }
 
-    /// The result may be less than `wanted`.
-    pub async fn reserve(&self, wanted: usize) -> Reserved {
-        let bytes = wanted.clamp(READ_MIN_BYTES, self.allowed_bytes());
+    /// The result may be less than `wanted`, but covers a first batch of this size. The caller must hold no `Reserved`.
+    pub async fn reserve(&self, wanted: usize, first_batch_bytes: usize) -> Reserved {
+        let bytes = wanted
+            .clamp(READ_MIN_BYTES, self.allowed_bytes())
+            .max(first_batch_bytes);
         Reserved([
             take_in_task(&self.of_gateway, bytes).await,
             take_in_task(&self.of_broker, bytes).await,
@@ -98,7 +100,7 @@ impl Reserved {
         }
     }
 
-    /// For a first batch that is larger than what was reserved.
+    /// For a read that turns out larger than what was located.
     pub fn grow_to(&mut self, bytes: usize) {
         self.0
             .iter_mut()
@@ -118,7 +120,7 @@ mod tests {
         let mut answer = vec![v1::PartitionFetchResult::default(); 2];
         answer[0].records = vec!["ab".into(), "c".into()];
         FetchMemory::new(pool.clone())
-            .reserve(MIB)
+            .reserve(MIB, 0)
             .await
             .keep_with(&mut answer);
         assert_eq!(
@@ -130,17 +132,25 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_large_first_batch_waits_while_another_overdraws_the_pool() {
+        let memory = FetchMemory::new(Pool::new(16 * MIB));
+        let first = memory.reserve(MIB, 20 * MIB).await;
+        assert_eq!(first.bytes(), 20 * MIB);
+        assert!(memory.reserve(MIB, 20 * MIB).now_or_never().is_none());
+    }
+
+    #[tokio::test]
     async fn fetches_shrink_and_then_wait_but_not_for_another_gateway() {
         let pool = Pool::new(32 * MIB);
         let [stuck, other] = [(); 2].map(|()| FetchMemory::new(pool.clone()));
         let held = Vec::from_iter(std::iter::from_fn(|| {
-            stuck.reserve(50 * MIB).now_or_never()
+            stuck.reserve(50 * MIB, 0).now_or_never()
         }));
         assert_eq!(
             (held[0].bytes(), held[held.len() - 1].bytes()),
             (4 * MIB, MIB)
         );
         assert!(pool.used_bytes() <= 16 * MIB);
-        assert!(other.reserve(MIB).now_or_never().is_some());
+        assert!(other.reserve(MIB, 0).now_or_never().is_some());
     }
 }

@@ -20,6 +20,7 @@ use tokio::time::{Instant, timeout};
 
 use super::ShareError;
 use super::window::{Acknowledgement, Acquired, Demand, Holder, LogBatch, Window};
+use crate::disk_readers::DiskReaders;
 use crate::replica::{AbortedBatches, Isolation, ReadError, ReadRequest, ReadResult, Replica};
 
 /// The least that is read at a time. More if the last read suggests that the records wanted need it.
@@ -57,6 +58,17 @@ pub struct Delivery {
     pub records: Vec<Bytes>,
     /// Size of the read that they are from, all of which they may keep in memory.
     pub read_bytes: usize,
+    /// Size of the next batch, if there was no room for it.
+    pub withheld_bytes: usize,
+}
+
+impl Delivery {
+    pub fn withheld(withheld_bytes: usize) -> Delivery {
+        Delivery {
+            withheld_bytes,
+            ..Delivery::default()
+        }
+    }
 }
 
 impl SharePartition {
@@ -71,11 +83,11 @@ impl SharePartition {
     }
 
     /// Acquires available records. Returns none while the state is being loaded. The first batch may exceed
-    /// `max_bytes`.
+    /// `max_bytes`, up to `room_bytes`.
     pub async fn fetch(
         &self,
         replica: &Replica,
-        (demand, max_bytes): (Demand, usize),
+        (demand, max_bytes, room_bytes): (Demand, usize, usize),
         holder: &Holder,
         rules: &ShareRules,
     ) -> Result<Delivery, ShareError> {
@@ -118,6 +130,10 @@ impl SharePartition {
             let offset_count =
                 usize::try_from(last.offsets.end - first.offsets.start).unwrap_or(usize::MAX);
             let read_bytes: usize = read.records.iter().map(Bytes::len).sum();
+            // The cache drops a chunk that was read to its end, so a withheld batch would be downloaded again.
+            if read_bytes > room_bytes.max(max_bytes) && !read.is_cold {
+                return Ok(Delivery::withheld(read_bytes));
+            }
             *record_bytes = read_bytes.div_ceil(offset_count.max(1));
             let acquire = |window: &mut Window| {
                 let acquired =
@@ -134,6 +150,7 @@ impl SharePartition {
                     acquired,
                     records,
                     read_bytes,
+                    withheld_bytes: 0,
                 });
             }
             // Nothing of it was for the group, but there may be more.
@@ -141,11 +158,21 @@ impl SharePartition {
         }
     }
 
-    /// Whether the next available records are only on the disk.
-    pub fn reads_disk(&self, replica: &Replica, rules: &ShareRules) -> bool {
+    /// The size of the next available batch, if it is only on the disk. 0 if it cannot be located.
+    pub async fn batch_on_disk(
+        &self,
+        replica: &Replica,
+        rules: &ShareRules,
+        readers: &DiskReaders,
+    ) -> Option<usize> {
         let end = replica.ends().of(Isolation::new(rules.read_committed));
-        self.next_available(replica, rules)
-            .is_some_and(|from| replica.reads_disk(Offset(from), end))
+        let from = self.next_available(replica, rules).map(Offset);
+        let from = from.filter(|from| replica.reads_disk(*from, end))?;
+        let search = vec![(replica.log().clone(), from, end)];
+        let sizes = readers.map(search, |(log, from, end)| {
+            Some(log.locate(from, end, 1)?.first_batch_bytes())
+        });
+        Some(sizes.await.pop().flatten().unwrap_or(0))
     }
 
     pub fn acknowledge(

@@ -317,8 +317,9 @@ mod tests {
             key.group,
             "reader".into(),
             FetchMemory::new(pool.clone()),
+            Default::default(),
         );
-        let request = Request {
+        let request = |room_bytes| Request {
             partitions: vec![Asked {
                 group_id,
                 topic_id,
@@ -327,17 +328,32 @@ mod tests {
                 is_fetched: true,
             }],
             max_wait: Duration::ZERO,
-            max_bytes: MIB,
+            max_bytes: room_bytes,
+            room_bytes,
             demand: Demand {
                 records_max: 1,
                 is_strict: true,
             },
         };
         let all = pool.count(8 * MIB);
+        // A batch that the gateway has no room for needs no memory, and is neither read nor acquired.
+        let before = cluster.disk_read_bytes(0);
+        let withheld = session
+            .exchange(request(1000))
+            .await
+            .0
+            .remove(0)
+            .fetched
+            .unwrap();
+        assert!(withheld.acquired.is_empty() && withheld.withheld_bytes > 70_000);
+        assert!(cluster.disk_read_bytes(0) - before < 10_000);
+
+        let request = request(MIB);
         let answer = tokio::spawn(async move { session.exchange(request).await });
         until("the read waits", || pool.has_waiters()).await;
         drop(all);
         let delivery = answer.await.unwrap().0.remove(0).fetched.unwrap();
+        assert_eq!(delivery.acquired[0].offsets, 0..1);
         // Its batch is a slice of a read of all three.
         assert_eq!(pool.used_bytes(), 3 * delivery.records.concat().len());
         drop(delivery);

@@ -19,7 +19,8 @@ use super::partitions::Attachment;
 use super::store::ShareKey;
 use super::window::{Acknowledgement, Demand, Holder};
 use super::{ShareError, SharePartitions};
-use crate::fetch_memory::FetchMemory;
+use crate::disk_readers::DiskReaders;
+use crate::fetch_memory::{FetchMemory, Reserved};
 
 /// How long an answer waits for the coordinator, as Kafka's `share.coordinator.write.timeout.ms`.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,6 +31,8 @@ pub struct Request {
     pub partitions: Vec<Asked>,
     pub max_wait: Duration,
     pub max_bytes: usize,
+    /// A batch may take the answer past `max_bytes`, but not past this.
+    pub room_bytes: usize,
     pub demand: Demand,
 }
 
@@ -54,6 +57,7 @@ pub struct ShareSession {
     group: Arc<str>,
     holder: Holder,
     memory: FetchMemory,
+    readers: DiskReaders,
     /// Notified when one of the partitions may have records.
     wake: Arc<Notify>,
     is_ended: AtomicBool,
@@ -85,6 +89,7 @@ impl ShareSession {
         group: Arc<str>,
         member: Arc<str>,
         memory: FetchMemory,
+        readers: DiskReaders,
     ) -> ShareSession {
         let session = partitions.new_session();
         ShareSession {
@@ -92,6 +97,7 @@ impl ShareSession {
             group,
             holder: Holder { member, session },
             memory,
+            readers,
             wake: Arc::default(),
             is_ended: AtomicBool::new(false),
             attached: Mutex::default(),
@@ -111,15 +117,19 @@ impl ShareSession {
         let rules = self.partitions.rules(&self.group);
         let begin = |asked| self.begin(&mut attached, asked, &rules);
         let mut parts: Vec<Part> = request.partitions.into_iter().map(begin).collect();
-        attached.turn = attached.turn.wrapping_add(1);
+        let turn = attached.turn.wrapping_add(1);
         while parts.iter().any(|part| part.is_fetched) && !self.is_ended.load(Ordering::SeqCst) {
-            let limits = (request.demand, request.max_bytes);
-            self.fetch(&mut parts, attached.turn, limits, &rules).await;
+            let limits = (request.demand, request.max_bytes, request.room_bytes);
+            self.fetch(&mut parts, turn, limits, &rules).await;
             if parts.iter().any(Part::has_news) || Instant::now() >= deadline {
                 break;
             }
             // The next round finds out whether the time is up.
             let _ = timeout_at(deadline, self.wake.notified()).await;
+        }
+        // The gateway asks again for a withheld batch, and both requests are one turn.
+        if !parts.iter().any(Part::is_withheld) || parts.iter().any(Part::has_records) {
+            attached.turn = turn;
         }
         let deadline = Instant::now() + STORE_TIMEOUT;
         let mut answers = Vec::with_capacity(parts.len());
@@ -187,11 +197,11 @@ impl ShareSession {
         &self,
         parts: &mut [Part],
         turn: usize,
-        limits: (Demand, usize),
+        limits: (Demand, usize, usize),
         rules: &ShareRules,
     ) {
-        let (mut demand, mut max_bytes) = limits;
-        let (mut memory, mut read_bytes) = (None, 0);
+        let (mut demand, mut max_bytes, room_bytes) = limits;
+        let (mut memory, mut read_bytes) = (None::<Reserved>, 0);
         let (later, first) = parts.split_at_mut(turn % parts.len());
         for part in first.iter_mut().chain(later).filter(|part| part.is_fetched) {
             let fetch = async {
@@ -201,13 +211,27 @@ impl ShareSession {
                     .replicas
                     .get(part.group_id)
                     .ok_or(ShareError::UnknownPartition)?;
-                // Only once, and before the partition is locked: a member that has memory may wait for that lock.
-                if memory.is_none() && partition.reads_disk(&replica, rules) {
-                    let reserved = self.memory.reserve(max_bytes).await;
-                    (max_bytes, memory) = (max_bytes.min(reserved.bytes()), Some(reserved));
+                let room = room_bytes.saturating_sub(read_bytes);
+                if let Some(size) = partition
+                    .batch_on_disk(&replica, rules, &self.readers)
+                    .await
+                {
+                    let is_short = |held: &mut Reserved| held.bytes() < read_bytes + size;
+                    // Records that are read keep their memory, and a fetch that holds memory must not wait for more.
+                    if size > room.max(max_bytes)
+                        || read_bytes > 0 && memory.as_mut().is_some_and(is_short)
+                    {
+                        return Ok(Delivery::withheld(size));
+                    }
+                    memory.take_if(is_short);
+                    // Before the partition is locked: a member that has memory may wait for that lock.
+                    if memory.is_none() {
+                        let reserved = self.memory.reserve(max_bytes, size).await;
+                        (max_bytes, memory) = (max_bytes.min(reserved.bytes()), Some(reserved));
+                    }
                 }
                 let delivery = partition
-                    .fetch(&replica, (demand, max_bytes), &self.holder, rules)
+                    .fetch(&replica, (demand, max_bytes, room), &self.holder, rules)
                     .await?;
                 // A first start offset, too, has to be stored before the client takes the partition for empty.
                 let sequence = partition.sequence();
@@ -219,6 +243,9 @@ impl ShareSession {
                 Ok(delivery)
             };
             part.answer.fetched = fetch.await;
+            if part.is_withheld() {
+                break;
+            }
             if let Ok(delivery) = &part.answer.fetched
                 && !delivery.acquired.is_empty()
             {
@@ -274,10 +301,18 @@ impl ShareSession {
 }
 
 impl Part {
+    fn has_records(&self) -> bool {
+        matches!(&self.answer.fetched, Ok(delivery) if !delivery.acquired.is_empty())
+    }
+
+    fn is_withheld(&self) -> bool {
+        matches!(&self.answer.fetched, Ok(delivery) if delivery.withheld_bytes > 0)
+    }
+
     /// Whether the client should be answered at once. Other errors would only make it ask again in a tight loop.
     fn has_news(&self) -> bool {
         match &self.answer.fetched {
-            Ok(delivery) => !delivery.acquired.is_empty(),
+            Ok(_) => self.has_records() || self.is_withheld(),
             Err(error) => matches!(error, ShareError::NotLeader | ShareError::UnknownPartition),
         }
     }

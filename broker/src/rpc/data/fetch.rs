@@ -106,11 +106,9 @@ impl StreamSession for FetchSession {
                 }
                 None
             }
-            Some(v1::fetch_request::Kind::Share(share)) => Some(Box::pin(self.shares.start(
-                request_id,
-                share,
-                &self.source.memory,
-            ))),
+            Some(v1::fetch_request::Kind::Share(share)) => {
+                Some(Box::pin(self.shares.start(request_id, share, &self.source)))
+            }
             None => Some(Box::pin(std::future::ready(v1::FetchResponse {
                 request_id,
                 ..Default::default()

@@ -12,8 +12,7 @@ use chronik_telemetry::trace::{self, TraceContext};
 use chronik_types::id::{RaftGroupId, TopicId};
 use uuid::Uuid;
 
-use super::fetch::{MAX_BYTES_MAX, MAX_WAIT_MAX};
-use crate::fetch_memory::FetchMemory;
+use super::fetch::{MAX_BYTES_MAX, MAX_WAIT_MAX, Source};
 use crate::replicas::Replicas;
 use crate::rpc::error::{WireError, leader};
 use crate::share::session::{Acknowledgements, Answer, Asked, Request, ShareSession};
@@ -40,7 +39,7 @@ impl ShareSessions {
         &mut self,
         request_id: u64,
         wire: v1::ShareRequest,
-        memory: &FetchMemory,
+        source: &Source,
     ) -> impl Future<Output = v1::FetchResponse> + use<> {
         let session = self.open.entry(wire.session_id).or_insert_with(|| {
             let (group, member) = (wire.group.as_str().into(), wire.member_id.as_str().into());
@@ -48,7 +47,8 @@ impl ShareSessions {
                 self.partitions.clone(),
                 group,
                 member,
-                memory.clone(),
+                source.memory.clone(),
+                source.readers.clone(),
             ))
         });
         let session = session.clone();
@@ -102,6 +102,9 @@ fn request(wire: v1::ShareRequest) -> Request {
         max_bytes: usize::try_from(wire.max_bytes)
             .unwrap_or(usize::MAX)
             .min(MAX_BYTES_MAX),
+        room_bytes: wire
+            .first_batch_max_bytes
+            .map_or(usize::MAX, |bytes| bytes as usize),
         demand: Demand {
             records_max: wire.max_records.into(),
             is_strict: wire.is_strict,
@@ -172,6 +175,7 @@ fn result(replicas: &Replicas, raft_group_id: u64, answer: Answer) -> v1::Partit
                 last_offset: one.offsets.end - 1,
                 delivery_count: one.delivery_count,
             });
+            result.withheld_bytes = u32::try_from(delivery.withheld_bytes).unwrap_or(u32::MAX);
             (result.acquired, result.records) = (acquired.collect(), delivery.records);
         }
         Err(error) => {

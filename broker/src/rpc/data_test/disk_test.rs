@@ -4,6 +4,7 @@ use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 
 use super::*;
+use crate::testing::batches::value_once;
 use crate::testing::wait::until;
 
 const BATCHES: i64 = 6;
@@ -21,7 +22,11 @@ struct OnDisk {
 impl OnDisk {
     /// Serves one replica as each of the partitions.
     async fn start() -> OnDisk {
-        let cluster = Cluster::with_batches_on_disk(BATCHES, VALUE_BYTES as usize).await;
+        Self::with_values_of(VALUE_BYTES as usize).await
+    }
+
+    async fn with_values_of(value_bytes: usize) -> OnDisk {
+        let cluster = Cluster::with_batches_on_disk(BATCHES, value_bytes).await;
         let (replicas, memory) = (Replicas::new(), Memory::new(&Default::default()));
         for group in 0..PARTITIONS {
             replicas.insert(RaftGroupId(group as u64), cluster.replica(0).clone());
@@ -151,5 +156,45 @@ async fn a_long_poll_reads_once_and_a_withheld_batch_is_not_read() {
     assert!(read < 2000, "{read}");
     start.first_batch_max_bytes = Some(size);
     assert_eq!(base_offsets(&broker.fetch(start).await.0[1]), [0]);
+    broker.cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn a_batch_that_is_larger_than_the_records_before_it_is_reported_if_it_is_left_out() {
+    let mut broker = OnDisk::start().await;
+    let mut start = from(&[BATCHES - 1, 0], 1 << 20, BATCH_BYTES);
+    start.first_batch_max_bytes = Some(BATCH_BYTES);
+    // A larger window takes in a batch of the same size.
+    assert_eq!(broker.fetch(start.clone()).await.0[1].withheld_bytes, 0);
+
+    broker.cluster.ack(0, value_once("small")).await;
+    broker.cluster.wait_for_watermark(0, BATCHES + 1).await;
+    start.partitions[0].fetch_offset = BATCHES;
+    (start.max_bytes, start.first_batch_max_bytes) = (64 << 10, Some(64 << 10));
+    let kind = Some(v1::fetch_request::Kind::Start(start));
+    broker
+        .stream
+        .send(v1::FetchRequest {
+            request_id: 2,
+            kind,
+        })
+        .await;
+    let partitions = broker.stream.answer().await.partitions;
+    assert_eq!(base_offsets(&partitions[0]), [BATCHES]);
+    assert!((VALUE_BYTES..BATCH_BYTES).contains(&partitions[1].withheld_bytes));
+    broker.cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn a_large_first_batch_waits_for_all_of_its_memory() {
+    let mut broker = OnDisk::with_values_of(1_500_000).await;
+    let pool = broker.memory.fetch.clone();
+    let others = pool.count(pool.size_bytes() - 1_200_000);
+    let free = async {
+        until("the read waits", || pool.has_waiters()).await;
+        drop(others);
+    };
+    let ((partitions, _), ()) = tokio::join!(broker.fetch(from(&[0], 1000, 1000)), free);
+    assert_eq!(base_offsets(&partitions[0]), [0]);
     broker.cluster.stop_all().await;
 }

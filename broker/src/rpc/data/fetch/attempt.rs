@@ -36,7 +36,7 @@ pub struct Attempt<'a> {
     limit: usize,
     /// The records of a partition did not fit any more.
     is_full: bool,
-    /// Place and size of a first batch that is too large for the gateway.
+    /// Place and size of a batch that the gateway has to ask for again.
     withheld: Option<(usize, usize)>,
     /// A partition has more to report than records, so the response must not wait.
     urgent: bool,
@@ -163,6 +163,7 @@ impl<'a> Attempt<'a> {
             // Otherwise the log has changed or is damaged, and the plain read finds out which.
             if let Some(located) = located.filter(|located| located.next_offset() <= end) {
                 self.has_backlog |= located.next_offset() < end;
+                Box::pin(self.reserve_first(located.size_bytes())).await;
                 if self.admit(part.place, located.size_bytes(), true) {
                     self.unread
                         .push((part.clone(), begun.clone(), Arc::new(located)));
@@ -183,14 +184,34 @@ impl<'a> Attempt<'a> {
         Ok(read)
     }
 
+    /// Whether the gateway has no room for a first batch of this size.
+    fn is_too_large(&self, size: usize) -> bool {
+        let first_max = self.start.first_batch_max_bytes;
+        size > self.limit && first_max.is_some_and(|max| size > max as usize)
+    }
+
+    /// Waits for the memory of a first batch that is larger than what was reserved.
+    async fn reserve_first(&mut self, size: usize) {
+        let is_sent = self.bytes == 0 && !self.is_too_large(size);
+        if is_sent && self.memory.take_if(|held| held.bytes() < size).is_some() {
+            self.memory = Some(self.source.memory.reserve(size, size).await);
+        }
+    }
+
     /// Gives a partition `size` bytes of the answer, if they fit.
     fn admit(&mut self, place: usize, size: usize, may_withhold: bool) -> bool {
         let (fits, is_first) = (size <= self.left_bytes(), self.bytes == 0);
-        let first_max = self.start.first_batch_max_bytes.filter(|_| may_withhold);
-        if !fits && is_first && first_max.is_some_and(|max| size > max as usize) {
+        let is_withheld = if is_first {
+            may_withhold && self.is_too_large(size)
+        } else {
+            // The gateway asks for a multiple of the last answer, which may never be enough for this batch.
+            !fits && size > self.bytes && self.start.first_batch_max_bytes.is_some()
+        };
+        if is_withheld {
             self.withheld.get_or_insert((place, size));
         }
-        if self.withheld.is_some() || !(fits || is_first) {
+        // No batch takes the place of a first one that is withheld.
+        if is_first && self.withheld.is_some() || !is_first && !fits {
             (self.has_backlog, self.is_full) = (true, true);
             return false;
         }
@@ -212,7 +233,7 @@ impl<'a> Attempt<'a> {
             let reserved = self
                 .source
                 .memory
-                .reserve(self.left_bytes().min(wanted))
+                .reserve(self.left_bytes().min(wanted), 0)
                 .await;
             self.limit = self.limit.min(self.bytes + reserved.bytes());
             self.memory = Some(reserved);
