@@ -139,7 +139,8 @@ settings! {
         /// Maximum size of a fetch response, in bytes: `fetch.max.bytes` of an Apache Kafka broker.
         fetch_max_bytes: usize = 55 * 1024 * 1024, at_least 1;
         /// Maximum size of the records that all connections are fetching or have not been sent yet, in bytes. Near it,
-        /// fetch responses get smaller. Not set: a share of `memory-budget-bytes`, at most 512 MiB.
+        /// fetch responses get smaller, and batches above 64 KiB wait. Not set: a share of `memory-budget-bytes`, at
+        /// most 512 MiB.
         fetched_max_bytes: Option<usize> = None, at_least 1;
         /// How long a stopping gateway waits for open requests.
         drain_timeout_ms: u64 = 5_000;

@@ -18,7 +18,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use chronik_security::principal::Principal;
-use chronik_telemetry::memory::Held;
 use chronik_tls::Stream;
 use futures::future::{BoxFuture, OptionFuture, lazy, poll_immediate};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -31,6 +30,7 @@ use crate::handlers::produce::Producing;
 use crate::listener::Policy;
 use crate::protocol::{Api, Malformed, RequestHeader};
 use crate::quotas::Gate;
+use crate::ranked_pool::Hold;
 use crate::seats::Seat;
 use crate::services::{Context, Origin, Services};
 use frames::Frames;
@@ -46,6 +46,8 @@ pub const UNIT: usize = 1024;
 /// A connection whose user is known.
 pub struct Connection {
     frames: Frames,
+    /// Cancelled if other logins need the memory of this one.
+    evicted: CancellationToken,
     write: WriteHalf,
     services: Arc<Services>,
     origin: Arc<Origin>,
@@ -60,6 +62,8 @@ struct Progress {
     waiting: AtomicUsize,
     /// The request that is being handled may change the client's own password.
     is_altering_users: AtomicBool,
+    /// The reader holds a large request, which may wait until the earlier answers are written.
+    is_waiting_with_room: AtomicBool,
 }
 
 /// A request that was read and is not answered yet.
@@ -67,7 +71,7 @@ struct Taken {
     api: Api,
     since: Instant,
     reply: BoxFuture<'static, Reply>,
-    _memory: Memory,
+    memory: Memory,
 }
 
 /// A request's share of the memory for requests, held until its answer is written.
@@ -77,7 +81,7 @@ struct Memory {
     /// much memory the queues of other connections use.
     of_gateway: Option<OwnedSemaphorePermit>,
     /// Instead, if that is a large produce request: the memory in which it has arrived.
-    _room: Option<Held>,
+    room: Option<Hold>,
 }
 
 impl Connection {
@@ -88,9 +92,16 @@ impl Connection {
         principal: Principal,
     ) -> Self {
         let (read, write) = transport::split(stream);
-        let frames = Frames::before_login(read, services.config.limits.sasl_max_receive_bytes);
+        let evicted = CancellationToken::new();
+        let frames = Frames::before_login(
+            read,
+            services.config.limits.sasl_max_receive_bytes,
+            services.memory.logging_in.clone(),
+            evicted.clone(),
+        );
         Self {
             frames,
+            evicted,
             write,
             services,
             origin,
@@ -108,7 +119,11 @@ impl Connection {
     ) -> Result<Self, End> {
         let mut sasl = Box::new(Session::new(services.clone(), origin.clone(), policy));
         let mut this = Self::new(stream, services, origin, Principal::anonymous());
-        this.principal = sasl.log_in(&mut this.frames, &mut this.write).await?;
+        this.principal = tokio::select! {
+            biased;
+            () = this.evicted.cancelled() => return Err(End::Evicted),
+            principal = sasl.log_in(&mut this.frames, &mut this.write) => principal?,
+        };
         this.sasl = Some(sasl);
         Ok(this)
     }
@@ -215,7 +230,11 @@ impl Reader {
         let mut barrier: Option<oneshot::Receiver<()>> = None;
         loop {
             let frame = match self.next_frame().await {
-                Ok(frame) => frame,
+                Ok(Some(frame)) => frame,
+                Ok(None) => {
+                    self.before_large(&mut barrier).await;
+                    continue;
+                }
                 Err(end) => return end,
             };
             if let Err(end) = self.take(frame, &mut barrier).await {
@@ -224,10 +243,23 @@ impl Reader {
         }
     }
 
-    async fn next_frame(&mut self) -> Result<Bytes, End> {
+    /// Leaves a large request in the socket until it can begin. Behind a long poll or a quota's delay, it would hold
+    /// shared memory for as long as its client likes.
+    async fn before_large(&mut self, barrier: &mut Option<oneshot::Receiver<()>>) {
+        let since = Instant::now();
+        if self.wait_for_earlier(barrier).await {
+            self.frames.paused_since(since);
+            if self.gate.is_in_use() {
+                self.gate.passed(since, true);
+            }
+        }
+    }
+
+    /// `None`: a large frame is next.
+    async fn next_frame(&mut self) -> Result<Option<Bytes>, End> {
         loop {
             let next = tokio::select! {
-                next = timeout(self.idle, self.frames.next()) => next,
+                next = timeout(self.idle, self.frames.next_or_pause()) => next,
                 () = self.drain.cancelled() => return Err(End::Drain),
                 () = self.producing.end().cancelled() => return Err(End::OutOfOrder),
             };
@@ -249,22 +281,23 @@ impl Reader {
         self.services.metrics.bytes_in.inc_by(size_bytes as u64);
         let room = self.frames.take_room();
         let awaited_since = room.as_ref().and_then(|room| room.awaited_since);
-        let mut room = room.map(|room| room.held);
-        // A held request takes none of the memory that connections share, and its wait does not count as latency.
+        let room = room.map(|room| room.held);
+        // The wait of a held request does not count as latency.
         let (earliest, since) = if self.gate.is_in_use() {
-            room.iter_mut().for_each(|held| held.resize(0));
             let earliest = Box::pin(self.hold(read, barrier)).await;
-            room.iter_mut().for_each(|held| held.resize(size_bytes));
             (earliest, Instant::now())
         } else {
             (read, read)
         };
         let earliest = awaited_since.map_or(earliest, |since| since.min(earliest));
+        let has_room = &self.progress.is_waiting_with_room;
+        has_room.store(room.is_some(), Ordering::Relaxed);
         let mut memory = self.memory(size_bytes).await?;
+        has_room.store(false, Ordering::Relaxed);
         let (header, body) = RequestHeader::decode(frame)?;
         let api = Api::from_key(header.api_key).ok_or(Malformed::UnknownApi(header.api_key))?;
         // Other requests, such as JoinGroup, may wait for those that still need memory.
-        memory._room = room.filter(|_| api == Api::Produce && memory.of_gateway.is_none());
+        memory.room = room.filter(|_| api == Api::Produce && memory.of_gateway.is_none());
         if does_harm_late(api) && self.frames.is_abandoned().await {
             return Err(End::Eof);
         }
@@ -319,23 +352,26 @@ impl Reader {
         read: Instant,
         barrier: &mut Option<oneshot::Receiver<()>>,
     ) -> Instant {
-        let was_held = {
-            let mut wait = pin!(self.drain.run_until_cancelled(async {
-                // What a request costs is known only when it is answered.
-                if let Some(answered) = barrier {
-                    let _ = answered.await;
-                }
-                *barrier = None;
-                self.gate.wait(&self.services).await;
-            }));
-            let is_pending = poll_immediate(&mut wait).await.is_none();
-            if is_pending {
-                wait.await;
-            }
-            is_pending
-        };
+        let was_held = self.wait_for_earlier(barrier).await;
         let has_backlog = (was_held || self.gate.has_backlog()) && self.frames.has_more().await;
         self.gate.passed(read, has_backlog)
+    }
+
+    /// Waits for the last request other than produce, and for the delay of quotas. Returns whether it had to.
+    async fn wait_for_earlier(&self, barrier: &mut Option<oneshot::Receiver<()>>) -> bool {
+        let mut wait = pin!(self.drain.run_until_cancelled(async {
+            // What a request costs is known only when it is answered.
+            if let Some(answered) = barrier {
+                let _ = answered.await;
+            }
+            *barrier = None;
+            self.gate.wait(&self.services).await;
+        }));
+        let is_pending = poll_immediate(&mut wait).await.is_none();
+        if is_pending {
+            wait.await;
+        }
+        is_pending
     }
 
     async fn dispatch(
@@ -382,7 +418,7 @@ impl Reader {
             api,
             since,
             reply,
-            _memory: memory,
+            memory,
         };
         self.taken
             .send(taken)
@@ -412,7 +448,7 @@ impl Reader {
         Ok(Memory {
             _of_connection: of_connection,
             of_gateway: of_gateway.map_err(closed)?,
-            _room: None,
+            room: None,
         })
     }
 }

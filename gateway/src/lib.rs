@@ -31,6 +31,7 @@ mod leader_router;
 mod memory;
 mod producer_ids;
 mod quotas;
+mod ranked_pool;
 mod sample;
 mod sasl;
 mod seats;

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use chronik_telemetry::accepting::Silent;
 use chronik_telemetry::memory::{Budget, MIB, Meter, Needs, Pool, Usage, Waits};
 use chronik_telemetry::process::ServiceConfig;
 use prometheus_client::registry::Registry;
@@ -11,6 +12,7 @@ use tokio::sync::Semaphore;
 
 use crate::config::Config;
 use crate::connection::UNIT;
+use crate::ranked_pool::RankedPool;
 
 pub const NEEDS: Needs = Needs {
     least_bytes: 128 * MIB,
@@ -23,14 +25,17 @@ const QUEUE_MAX_BYTES: usize = 512 * MIB;
 #[derive(Clone)]
 pub struct Memory {
     pub budget: Budget,
-    /// Large requests from their first bytes on, until they count in `queued` or are answered.
-    pub requests: Pool,
+    /// Connections that have sent a large request and have not logged in. They count in `logins`.
+    pub logging_in: Silent,
+    logins: Pool,
+    /// What has arrived of large requests, until they count in `queued` or are answered.
+    pub requests: RankedPool,
     /// Requests that are not the only one of their connection, in units of `connection::UNIT`.
     pub queued: Arc<Semaphore>,
     pub queued_waits: Waits,
     queued_units: usize,
     /// Records on their way to consumers (`fetch_memory`).
-    pub fetch: Pool,
+    pub fetch: RankedPool,
 }
 
 impl Memory {
@@ -38,13 +43,16 @@ impl Memory {
         let budget = config.memory_budget();
         let queue = |setting: Option<usize>| setting.unwrap_or(budget.part(4).min(QUEUE_MAX_BYTES));
         let queued_units = queue(config.limits.queued_max_request_bytes).div_ceil(UNIT);
+        let logins = Pool::new(budget.part(8));
         Memory {
             budget,
-            requests: Pool::new(budget.part(4)),
+            logging_in: Silent::within(&logins),
+            logins,
+            requests: RankedPool::new(budget.part(4)),
             queued: Arc::new(Semaphore::new(queued_units)),
             queued_waits: Waits::default(),
             queued_units,
-            fetch: Pool::new(queue(config.limits.fetched_max_bytes)),
+            fetch: RankedPool::new(queue(config.limits.fetched_max_bytes)),
         }
     }
 
@@ -57,6 +65,7 @@ impl Memory {
                 stalled_for: self.queued_waits.stalled_for(),
             };
             vec![
+                self.logins.usage("logins"),
                 self.requests.usage("requests"),
                 queued,
                 self.fetch.usage("fetch"),

@@ -29,6 +29,7 @@ use crate::controller_client::ControllerClient;
 use crate::controller_presence::ControllerPresence;
 use crate::endpoints::EndpointMap;
 use crate::error::{CallError, ErrorCode, admin_call_error, admin_error};
+use crate::fetch_memory::QueuePlace;
 use crate::fetch_sessions::FetchSessions;
 use crate::first_leaders::FirstLeaders;
 use crate::handlers::cached_coordinators::CachedCoordinators;
@@ -107,6 +108,7 @@ pub struct Origin {
     pub last_fetched_bytes: AtomicUsize,
     /// Whether that fetch met a batch that was larger than its broker's share.
     pub fetched_large_batches: AtomicBool,
+    pub fetch_place: QueuePlace,
     pub share_sessions: ShareSessions,
     pub cached_coordinators: CachedCoordinators,
 }
@@ -157,6 +159,7 @@ impl Origin {
             metrics_instance: Mutex::default(),
             last_fetched_bytes: AtomicUsize::new(0),
             fetched_large_batches: AtomicBool::new(false),
+            fetch_place: QueuePlace::default(),
             share_sessions: ShareSessions::default(),
             cached_coordinators: CachedCoordinators::default(),
         }

@@ -22,6 +22,10 @@ pub enum End {
     Malformed(#[from] Malformed),
     #[error("idle for too long")]
     Idle,
+    #[error(
+        "the client sends or reads too slowly while others wait for its memory; see memory-budget-bytes"
+    )]
+    Slow,
     #[error("the gateway is shutting down")]
     Drain,
     #[error("requests behind a failed one have to be sent again")]
@@ -33,7 +37,9 @@ pub enum End {
     LoginFailed,
     #[error("no login within limits.login-timeout-ms")]
     LoginTimeout,
-    #[error("too many connections have not logged in; see limits.max-pending-logins")]
+    #[error(
+        "too many connections have not logged in; see limits.max-pending-logins and memory-budget-bytes"
+    )]
     Evicted,
     #[error("{0}")]
     Proxy(&'static str),
@@ -61,6 +67,7 @@ impl End {
             Self::Malformed(error) => return report_malformed(services, listener, client, error),
             Self::LoginTimeout => "login_timeout",
             Self::Evicted => "evicted",
+            Self::Slow => "slow",
             Self::Proxy(_) => "proxy",
             Self::Expired => "expired",
             Self::Revoked => "revoked",

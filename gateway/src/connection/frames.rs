@@ -1,75 +1,104 @@
 //! Splits a connection's bytes into frames.
 //!
-//! Invariant: beyond a first step, the buffer grows with the bytes that have arrived, not with what a size field
-//! claims. Before login, that step is small. A large frame stays in the socket until there is memory for it, and a size
-//! field alone reserves that only for a moment.
+//! Invariant: memory is counted for the bytes that have arrived, never for what a size field claims. Beyond a first
+//! step, the buffer also grows with those bytes. Before login, that step is small. The rest of a large frame stays in
+//! the socket until there is memory for it.
 
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
-use chronik_telemetry::memory::{Held, Pool};
+use chronik_telemetry::accepting::{Place, Silent};
 use futures::future::poll_immediate;
 use tokio::task::coop::unconstrained;
+use tokio::task::yield_now;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use super::End;
 use super::transport::ReadHalf;
 use crate::protocol::frame::{SIZE_PREFIX, frame_size};
+use crate::ranked_pool::{CHECK_INTERVAL, Hold, RankedPool, TRANSFER_MAX, Ticket};
 
-/// Least buffer space for a read. Frames up to `RESERVE_MAX` get all the space that they need at once.
+/// Least buffer space for a read.
 const READ_SIZE: usize = 16 * 1024;
-const RESERVE_MAX: usize = 2 * 1024 * 1024;
-/// Both sizes before login.
+/// The same before login.
 const LOGIN_READ_SIZE: usize = 1024;
+/// Passwords and most tokens are smaller. Their connections are bounded by `limits.max-pending-logins` alone.
+const LARGE_LOGIN_BYTES: usize = 4 * 1024;
 /// Smaller frames never wait for memory, so heartbeats, metadata and fetches go on under any load.
 const LARGE_BYTES: usize = 64 * 1024;
-/// A frame of which so much has arrived gets all its space.
-const BELIEVED_FROM_BYTES: usize = 1024 * 1024;
-/// After this time, only the bytes that have arrived count.
-const RESERVED_FOR: Duration = Duration::from_secs(1);
-/// While other frames wait for memory, one that takes longer than this ends its connection.
-const ARRIVAL_MAX: Duration = Duration::from_secs(30);
+/// The buffer of a large frame has space for this many times what has arrived, so that it is seldom moved. The kernel
+/// provides its pages only when they are written.
+const SPACE_AHEAD: usize = 128;
 
 /// The memory of a large frame.
 pub struct Room {
-    pub held: Held,
-    /// When the frame began to wait for it, if it had to.
+    pub held: Hold,
+    /// When the frame first had to wait in the socket.
     pub awaited_since: Option<Instant>,
-    granted: Instant,
+    ticket: Ticket,
+    /// How long the gateway has waited for the client.
+    client_time: Duration,
 }
 
 pub struct Frames {
     read: ReadHalf,
     buffer: BytesMut,
     limit: usize,
-    reserve_max: usize,
-    /// `None` before login.
-    pool: Option<Pool>,
+    stage: Stage,
     room: Option<Room>,
 }
 
+/// Where large frames count.
+enum Stage {
+    BeforeLogin {
+        all: Silent,
+        close: CancellationToken,
+        /// From the first large frame on.
+        place: Option<Place>,
+    },
+    AfterLogin(RankedPool),
+}
+
 impl Frames {
-    pub fn before_login(read: ReadHalf, limit: usize) -> Self {
+    /// `close` is cancelled if the connection has to make room for others of `all`.
+    pub fn before_login(
+        read: ReadHalf,
+        limit: usize,
+        all: Silent,
+        close: CancellationToken,
+    ) -> Self {
         Self {
             read,
             buffer: BytesMut::new(),
             limit,
-            reserve_max: LOGIN_READ_SIZE,
-            pool: None,
+            stage: Stage::BeforeLogin {
+                all,
+                close,
+                place: None,
+            },
             room: None,
         }
     }
 
-    pub fn after_login(self, limit: usize, pool: Pool) -> Self {
+    pub fn after_login(self, limit: usize, pool: RankedPool) -> Self {
         Self {
             limit,
-            reserve_max: RESERVE_MAX,
-            pool: Some(pool),
+            stage: Stage::AfterLogin(pool),
             ..self
         }
     }
 
     pub async fn next(&mut self) -> Result<Bytes, End> {
+        loop {
+            if let Some(frame) = self.next_or_pause().await? {
+                return Ok(frame);
+            }
+        }
+    }
+
+    /// Returns `None` once before it takes memory for a large frame.
+    pub async fn next_or_pause(&mut self) -> Result<Option<Bytes>, End> {
         loop {
             let needed = match self.buffer.first_chunk::<SIZE_PREFIX>() {
                 None => SIZE_PREFIX,
@@ -77,14 +106,21 @@ impl Frames {
                     let size = frame_size(*prefix, self.limit)?;
                     if self.buffer.len() >= size.saturating_add(SIZE_PREFIX) {
                         self.buffer.advance(SIZE_PREFIX);
-                        return Ok(self.buffer.split_to(size).freeze());
+                        return Ok(Some(self.buffer.split_to(size).freeze()));
                     }
                     size.saturating_add(SIZE_PREFIX)
                 }
             };
-            match &self.pool {
-                Some(pool) if needed > LARGE_BYTES => self.read_large(pool.clone(), needed).await?,
-                _ => self.read_more(needed).await?,
+            match &self.stage {
+                Stage::AfterLogin(pool) if needed > LARGE_BYTES => {
+                    let Some(room) = &mut self.room else {
+                        self.room = Some(Room::new(pool));
+                        return Ok(None);
+                    };
+                    room.read(&mut self.read, &mut self.buffer, needed).await?;
+                }
+                Stage::AfterLogin(_) => self.read_more(needed).await?,
+                Stage::BeforeLogin { .. } => self.read_before_login(needed).await?,
             }
         }
     }
@@ -94,46 +130,28 @@ impl Frames {
         self.read.move_here();
     }
 
+    /// Notes that the large frame has waited in the socket from this time on.
+    pub fn paused_since(&mut self, since: Instant) {
+        if let Some(room) = &mut self.room {
+            room.awaited_since = Some(since);
+        }
+    }
+
     /// Call this after each frame.
     pub fn take_room(&mut self) -> Option<Room> {
         self.room.take()
     }
 
-    /// Reads at most once.
-    async fn read_large(&mut self, pool: Pool, needed: usize) -> Result<(), End> {
-        if self.room.is_none() {
-            let (awaited_since, held) = match pool.try_take(needed) {
-                Some(held) => (None, held),
-                None => (Some(Instant::now()), pool.take(needed).await),
-            };
-            self.room = Some(Room {
-                held,
-                awaited_since,
-                granted: Instant::now(),
-            });
-        }
-        // The buffer ends with the frame. Bytes of the next one would keep all of it alive while that waits for memory.
-        let size = if self.buffer.len() < BELIEVED_FROM_BYTES {
-            needed.min(RESERVE_MAX)
-        } else {
-            needed
-        };
-        if self.buffer.capacity() < size {
-            let arrived = std::mem::replace(&mut self.buffer, BytesMut::with_capacity(size));
-            self.buffer.extend_from_slice(&arrived);
-        }
-        if let Ok(read) = timeout(RESERVED_FOR, self.read.read(&mut self.buffer, 1)).await
-            && read? == 0
+    /// Reads once.
+    async fn read_before_login(&mut self, needed: usize) -> Result<(), End> {
+        self.read_more(needed).await?;
+        if let Stage::BeforeLogin { all, close, place } = &mut self.stage
+            && self.buffer.len() > LARGE_LOGIN_BYTES
         {
-            return Err(End::Eof);
-        }
-        if let Some(room) = &mut self.room
-            && room.granted.elapsed() >= RESERVED_FOR
-        {
-            room.held.resize(self.buffer.len());
-            if room.granted.elapsed() >= ARRIVAL_MAX && pool.has_waiters() {
-                return Err(End::Idle);
-            }
+            let place = place.get_or_insert_with(|| all.add(close));
+            place.weigh(self.buffer.capacity());
+            // The connections that have lost their places to this one free their memory only when their tasks run.
+            yield_now().await;
         }
         Ok(())
     }
@@ -158,8 +176,12 @@ impl Frames {
         if self.buffer.is_empty() {
             self.buffer = BytesMut::new();
         }
-        let (filled, least) = (self.buffer.len(), READ_SIZE.min(self.reserve_max));
-        let wanted = (needed - filled).min(filled.max(self.reserve_max));
+        let filled = self.buffer.len();
+        let (least, most) = match self.stage {
+            Stage::BeforeLogin { .. } => (LOGIN_READ_SIZE, filled.max(LOGIN_READ_SIZE)),
+            Stage::AfterLogin(_) => (READ_SIZE, LARGE_BYTES),
+        };
+        let wanted = (needed - filled).min(most);
         // More room for the last bytes of a frame would move all of it.
         let room = if filled + wanted <= self.buffer.capacity() {
             wanted
@@ -170,5 +192,59 @@ impl Frames {
             0 => Err(End::Eof),
             _ => Ok(()),
         }
+    }
+}
+
+impl Room {
+    fn new(pool: &RankedPool) -> Room {
+        Room {
+            held: pool.count(0),
+            awaited_since: None,
+            ticket: pool.ticket(),
+            client_time: Duration::ZERO,
+        }
+    }
+
+    /// Reads at most once. The buffer's free space is reserved only during the read, not while the socket is empty.
+    async fn read(
+        &mut self,
+        socket: &mut ReadHalf,
+        buffer: &mut BytesMut,
+        needed: usize,
+    ) -> Result<(), End> {
+        // The buffer ends with the frame. Bytes of the next one would keep all of it alive while that waits for memory.
+        let (filled, capacity) = (buffer.len(), buffer.capacity());
+        let size = if filled >= capacity / 2 {
+            needed.min(filled.saturating_mul(SPACE_AHEAD))
+        } else {
+            capacity
+        };
+        if !self.held.try_grow(size) {
+            self.awaited_since.get_or_insert_with(Instant::now);
+            self.held.grow(size, self.ticket).await;
+        }
+        if capacity < size {
+            let arrived = std::mem::replace(buffer, BytesMut::with_capacity(size));
+            buffer.extend_from_slice(&arrived);
+        }
+        let read = poll_immediate(socket.read(buffer, 1)).await;
+        self.held.resize(buffer.len());
+        match read.transpose()? {
+            Some(0) => return Err(End::Eof),
+            Some(_) => {}
+            None => {
+                // The socket wakes this task when it has bytes.
+                let since = Instant::now();
+                let _ = timeout(CHECK_INTERVAL, async { futures::pending!() }).await;
+                self.client_time += since.elapsed();
+            }
+        }
+        if self.client_time >= TRANSFER_MAX
+            && buffer.len() < needed
+            && self.held.pool().has_waiters()
+        {
+            return Err(End::Slow);
+        }
+        Ok(())
     }
 }

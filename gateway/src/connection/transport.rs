@@ -6,6 +6,7 @@ use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -87,6 +88,15 @@ impl ReadHalf {
 
 impl WriteHalf {
     pub async fn write_all(&mut self, pieces: &mut [Bytes]) -> io::Result<()> {
+        self.write_counted(pieces, &AtomicUsize::new(0)).await
+    }
+
+    /// Adds the bytes to `total` as the socket takes them.
+    pub async fn write_counted(
+        &mut self,
+        pieces: &mut [Bytes],
+        total: &AtomicUsize,
+    ) -> io::Result<()> {
         let (mut at, mut turn_bytes) = (0, 0);
         while at < pieces.len() {
             if turn_bytes >= TURN_BYTES {
@@ -112,6 +122,7 @@ impl WriteHalf {
                 return Err(io::ErrorKind::WriteZero.into());
             }
             turn_bytes += written;
+            total.fetch_add(written, Ordering::Relaxed);
             while at < pieces.len() && written >= pieces[at].len() {
                 written -= pieces[at].len();
                 at += 1;

@@ -1,14 +1,16 @@
 //! Writes a connection's answers in the order of its requests.
+//!
+//! Invariant: a client that does not read its answers keeps their memory only while no other client waits for it.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_telemetry::trace::TraceContext;
 use futures::future::poll_immediate;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::transport::WriteHalf;
 use super::{End, Progress, Taken};
@@ -16,10 +18,14 @@ use crate::dispatch::Reply;
 use crate::fetch_memory::FetchShare;
 use crate::metrics::Metrics;
 use crate::protocol::{Api, Response};
+use crate::ranked_pool::CHECK_INTERVAL;
 use crate::services::Services;
 
 /// Answers that are ready are written together, up to this size.
 const WRITE_TOGETHER: usize = 256 * 1024;
+/// A client is stuck if it takes fewer bytes than these in this time.
+const PROGRESS_MIN_BYTES: usize = 256 * 1024;
+const STUCK_AFTER: Duration = Duration::from_secs(10);
 
 pub(super) struct Writer {
     pub write: WriteHalf,
@@ -76,10 +82,24 @@ impl Writer {
             mut pieces,
             size_bytes,
             answered,
-            fetched: _fetched,
+            fetched,
         } = batch;
-        let write = self.write.write_all(&mut pieces);
-        timeout(self.idle, write).await.map_err(|_| End::Idle)??;
+        let (written, memory) = (AtomicUsize::new(0), &self.services.memory);
+        let has_records = fetched.iter().any(|share| share.bytes() > 0);
+        let has_request = answered
+            .iter()
+            .any(|(taken, _)| taken.memory.room.is_some());
+        let is_awaited = || {
+            let has_room =
+                has_request || self.progress.is_waiting_with_room.load(Ordering::Relaxed);
+            has_records && memory.fetch.has_waiters() || has_room && memory.requests.has_waiters()
+        };
+        let write = timeout(self.idle, self.write.write_counted(&mut pieces, &written));
+        tokio::select! {
+            biased;
+            outcome = write => outcome.map_err(|_| End::Idle)??,
+            () = until_stuck(&written, is_awaited) => return Err(End::Slow),
+        }
         self.services.metrics.bytes_out.inc_by(size_bytes as u64);
         self.progress
             .waiting
@@ -90,6 +110,36 @@ impl Writer {
                 .answered(taken.api, taken.since.elapsed(), trace.as_deref());
         }
         Ok(())
+    }
+}
+
+/// Completes when the client is stuck while its memory `is_awaited`.
+async fn until_stuck(written: &AtomicUsize, is_awaited: impl Fn() -> bool) {
+    let mut pace = Pace::default();
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        if pace.is_stuck(written.load(Ordering::Relaxed)) && is_awaited() {
+            return;
+        }
+    }
+}
+
+/// How a client takes one write.
+#[derive(Default)]
+struct Pace {
+    /// What it had taken at its last progress.
+    taken_bytes: usize,
+    since_progress: Duration,
+}
+
+impl Pace {
+    /// Call this once in each `CHECK_INTERVAL`.
+    fn is_stuck(&mut self, taken_bytes: usize) -> bool {
+        self.since_progress += CHECK_INTERVAL;
+        if taken_bytes - self.taken_bytes >= PROGRESS_MIN_BYTES {
+            (self.taken_bytes, self.since_progress) = (taken_bytes, Duration::ZERO);
+        }
+        self.since_progress >= STUCK_AFTER
     }
 }
 
@@ -130,5 +180,19 @@ impl Batch {
             .iter()
             .fold(self.size_bytes, |sum, p| sum.saturating_add(p.len()));
         self.pieces.append(&mut pieces);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_client_is_not_stuck_however_long_it_takes() {
+        for (bytes_per_second, stuck_at) in [(0, Some(10)), (1000, Some(10)), (30_000, None)] {
+            let mut pace = Pace::default();
+            let found = (1..1000).find(|second| pace.is_stuck(second * bytes_per_second));
+            assert_eq!(found, stuck_at, "{bytes_per_second} B/s");
+        }
     }
 }

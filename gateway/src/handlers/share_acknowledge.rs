@@ -3,6 +3,7 @@
 use super::assigned_groups::check_support;
 use super::share_exchange::{Outcome, Request, by_topic, error_fields, exchange, named_partitions};
 use crate::authorization::needs::share_acknowledge::READ_TOPIC;
+use crate::fetch_memory::FetchShare;
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::share_acknowledge_response::{
@@ -29,7 +30,8 @@ pub async fn handle(
     let named: Vec<_> = request.partitions.keys().copied().collect();
     let answer = async {
         check_support(&context)?;
-        exchange(&context, request).await
+        let mut memory = FetchShare::new(&context.services.memory.fetch);
+        exchange(&context, request, &mut memory).await
     };
     let mut response = match answer.await {
         Ok(response) => response,

@@ -2,7 +2,8 @@
 //! partitions, and fetches records from one of them.
 //!
 //! Invariant: nothing is sent twice. Records in a lost response stay locked until the lock expires or the session ends,
-//! and acknowledgements without a response are reported as timed out.
+//! and acknowledgements without a response are reported as timed out. A batch above the reserved memory is acquired by
+//! a second request, once there is memory for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,11 +14,12 @@ use chronik_proto::v1;
 use chronik_proto::v1::PartitionError;
 use chronik_types::id::{BrokerId, TopicId};
 use futures::future::join_all;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::resolve;
 use crate::authorization::needs::Need;
 use crate::error::{CallError, ErrorCode, produce_call_error, produce_error, share_fetch_error};
+use crate::fetch_memory::FetchShare;
 use crate::leader_router::{BrokerLink, LeaderHint};
 use crate::metadata_cache::Snapshot;
 use crate::protocol::fetch::NodeEndpoint;
@@ -52,6 +54,8 @@ pub struct Fetch {
     pub forgotten: Vec<TopicPartition>,
     pub max_wait: Duration,
     pub max_bytes: u32,
+    /// The answer exceeds `max_bytes` by a batch only up to this size.
+    pub reserved_bytes: u32,
     /// 0: nothing is read.
     pub max_records: u32,
     pub is_strict: bool,
@@ -84,7 +88,20 @@ struct Call {
     partitions: Vec<(TopicPartition, v1::PartitionShare)>,
 }
 
-pub async fn exchange(context: &Context, mut request: Request) -> Result<Response, Refusal> {
+/// A request to one broker, ready to be sent.
+struct Prepared {
+    link: Arc<BrokerLink>,
+    tie: Tie,
+    sent: Sent,
+    request: v1::ShareRequest,
+}
+
+/// `memory`: what is reserved for the records of the response.
+pub async fn exchange(
+    context: &Context,
+    mut request: Request,
+    memory: &mut FetchShare,
+) -> Result<Response, Refusal> {
     let mut session = begin(context, &request)?;
     let is_last = request.epoch == LAST_EPOCH;
     let only_acknowledges = request.fetch.is_none();
@@ -92,6 +109,10 @@ pub async fn exchange(context: &Context, mut request: Request) -> Result<Respons
         .fetch
         .take()
         .filter(|fetch| fetch.max_records > 0 && !is_last);
+    let deadline = Instant::now()
+        + fetch
+            .as_ref()
+            .map_or(Duration::ZERO, |fetch| fetch.max_wait);
     let mut response = Response::default();
     let snapshot = context.services.cache.load();
     let is_read = fetch.is_some();
@@ -124,21 +145,19 @@ pub async fn exchange(context: &Context, mut request: Request) -> Result<Respons
         &mut response,
     );
     let requests = requests(calls, &mut session, fetch, is_last);
-    let asked = requests
-        .into_iter()
-        .map(|(link, tie, partitions, request)| async move {
-            let limit = Duration::from_millis(request.max_wait_ms.into()) + GRACE;
-            let sent = tie.send(&link, context.origin.home.shard(), request);
-            let answer = timeout(limit, async { sent.await?.wait().await }).await;
-            let silent = |_| Err(CallError::UnknownOutcome("no answer in time".to_owned()));
-            let answer = answer.unwrap_or_else(silent).map(|answer| answer.share);
-            (
-                partitions,
-                answer.and_then(|share| share.ok_or(CallError::Unreachable("broker"))),
-            )
-        });
-    for (partitions, answer) in join_all(asked).await {
-        take_answer(context, partitions, answer, &mut response);
+    let answers = join_all(requests.iter().map(|one| one.send(context))).await;
+    let mut withheld = None;
+    for (asked, answer) in requests.into_iter().zip(answers) {
+        withheld = withheld.or_else(|| asked.for_withheld(answer.as_ref().ok()?));
+        take_answer(context, asked.sent, answer, &mut response);
+    }
+    if let Some((asked, size)) = withheld
+        && memory
+            .wait_for(size, &context.origin.fetch_place, deadline)
+            .await
+    {
+        let answer = asked.send(context).await;
+        take_answer(context, asked.sent, answer, &mut response);
     }
     name_leaders(context, &mut session, &mut response);
     if !is_last {
@@ -290,7 +309,7 @@ fn requests(
     session: &mut ShareSession,
     fetch: Option<Fetch>,
     is_last: bool,
-) -> Vec<(Arc<BrokerLink>, Tie, Sent, v1::ShareRequest)> {
+) -> Vec<Prepared> {
     let fetches = |call: &&Call| call.partitions.iter().any(|(_, asked)| asked.is_fetched);
     let leaders: Vec<BrokerId> = calls
         .iter()
@@ -314,6 +333,7 @@ fn requests(
             request.max_wait_ms = u32::try_from(wait_ms).unwrap_or(u32::MAX);
             (request.max_bytes, request.max_records, request.is_strict) =
                 (fetch.max_bytes, fetch.max_records, fetch.is_strict);
+            request.first_batch_max_bytes = Some(fetch.reserved_bytes);
         }
         let mut sent = Sent::new();
         for (key, mut asked) in call.partitions {
@@ -321,9 +341,61 @@ fn requests(
             sent.push((key, asked.is_fetched, !asked.acknowledgements.is_empty()));
             request.partitions.push(asked);
         }
-        (call.link, tie, sent, request)
+        Prepared {
+            link: call.link,
+            tie,
+            sent,
+            request,
+        }
     };
     calls.into_iter().map(request).collect()
+}
+
+impl Prepared {
+    async fn send(&self, context: &Context) -> Result<v1::ShareResponse, CallError> {
+        let limit = Duration::from_millis(self.request.max_wait_ms.into()) + GRACE;
+        let sent = self.tie.send(
+            &self.link,
+            context.origin.home.shard(),
+            self.request.clone(),
+        );
+        let answer = timeout(limit, async { sent.await?.wait().await }).await;
+        let silent = |_| Err(CallError::UnknownOutcome("no answer in time".to_owned()));
+        answer
+            .unwrap_or_else(silent)?
+            .share
+            .ok_or(CallError::Unreachable("broker"))
+    }
+
+    /// The request for the batch that the broker has withheld, and its size. `None` if the answer has records.
+    fn for_withheld(&self, answer: &v1::ShareResponse) -> Option<(Prepared, usize)> {
+        if answer.partitions.iter().any(|one| !one.acquired.is_empty()) {
+            return None;
+        }
+        let at = answer
+            .partitions
+            .iter()
+            .position(|one| one.withheld_bytes > 0)?;
+        let size = answer.partitions[at].withheld_bytes;
+        let asked = v1::PartitionShare {
+            acknowledgements: Vec::new(),
+            ..self.request.partitions.get(at)?.clone()
+        };
+        let prepared = Prepared {
+            link: self.link.clone(),
+            tie: self.tie.clone(),
+            sent: vec![(self.sent[at].0, true, false)],
+            request: v1::ShareRequest {
+                partitions: vec![asked],
+                // Another member may have taken the batch, and a long poll would keep its memory.
+                max_wait_ms: 0,
+                max_bytes: size,
+                first_batch_max_bytes: Some(size),
+                ..self.request.clone()
+            },
+        };
+        Some((prepared, size as usize))
+    }
 }
 
 fn take_answer(

@@ -37,7 +37,7 @@ pub async fn handle(
     let max_wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     let deadline = Instant::now() + max_wait.min(REFUSAL_WAIT_MAX);
     let answer = match read(&context, request, max_wait, &mut memory) {
-        Ok(request) => exchange(&context, request).await,
+        Ok(request) => exchange(&context, request, &mut memory).await,
         Err(refusal) => Err(refusal),
     };
     let response = match answer {
@@ -93,7 +93,7 @@ fn read(
         .last_fetched_bytes
         .load(Ordering::Relaxed)
         .saturating_mul(GROWTH);
-    let max_bytes = memory.reserve(wanted.min(grown)).min(wanted);
+    let reserved = memory.reserve(wanted.min(grown));
     let forgotten = request.forgotten_topics_data.into_iter().flat_map(|topic| {
         let topic_id = TopicId(m::uuid(topic.topic_id));
         topic
@@ -111,7 +111,8 @@ fn read(
         fetch: Some(Fetch {
             forgotten: forgotten.collect(),
             max_wait,
-            max_bytes: u32::try_from(max_bytes).unwrap_or(u32::MAX),
+            max_bytes: u32::try_from(reserved.min(wanted)).unwrap_or(u32::MAX),
+            reserved_bytes: u32::try_from(reserved).unwrap_or(u32::MAX),
             // Unlike in Fetch, a limit of 0 bytes holds for the first batch too.
             max_records: match wanted {
                 0 => 0,

@@ -46,7 +46,7 @@ impl ListenerMetrics {
         registry.register(
             "chronik_gateway_connections_cut",
             "Connections that the gateway closed, by listener and reason: login_timeout, evicted, proxy, expired, \
-             revoked or no_image",
+             revoked, slow or no_image",
             metrics.cut.clone(),
         );
         registry.register(

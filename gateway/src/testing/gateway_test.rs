@@ -11,6 +11,7 @@ mod broker_list_test;
 mod budget_test;
 mod client_metrics_test;
 mod configs_test;
+mod fetch_memory_test;
 mod fetch_test;
 mod fuzz_test;
 mod groups_test;
@@ -107,6 +108,13 @@ impl Cluster {
 
     async fn client(&self, endpoint: usize) -> KafkaClient {
         KafkaClient::connect(self.gateway.kafka_addresses[endpoint]).await
+    }
+
+    async fn used_bytes(&self, pool: &str) -> usize {
+        let name = format!("chronik_memory_pool_used_bytes{{pool=\"{pool}\"}} ");
+        let page = self.gateway.page("/metrics").await;
+        let value = page.lines().find_map(|line| line.strip_prefix(&name));
+        value.unwrap().parse().unwrap()
     }
 
     fn topic_id(&self) -> kafka_wire_core::Uuid {

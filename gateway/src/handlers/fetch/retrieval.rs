@@ -26,7 +26,7 @@ use tokio::time::{Instant, timeout_at};
 
 use self::shares::Share;
 use crate::error::{CallError, ErrorCode};
-use crate::fetch_memory::FetchShare;
+use crate::fetch_memory::{FetchShare, QueuePlace};
 use crate::fetch_sessions::WantedPartition;
 use crate::handlers::resolve;
 use crate::leader_router::{Answer, BULK_BYTES, BrokerLink, FetchTraffic, Way};
@@ -69,7 +69,7 @@ struct Wanted {
     asked: Option<BrokerId>,
     /// Still has to be requested in this round.
     is_open: bool,
-    /// Size of the first batch, if the broker has withheld it.
+    /// Size of the first batch, if the broker has withheld it or the gateway had no memory for it.
     withheld_bytes: usize,
 }
 
@@ -82,6 +82,8 @@ pub struct Retrieval<'a> {
     /// Position in `wanted`, by Raft group.
     by_group: HashMap<u64, usize>,
     memory: FetchShare,
+    /// The size up to which a broker's answer in this round needs no further memory.
+    covered_bytes: usize,
     received_bytes: usize,
     largest_answer_bytes: usize,
     equal_share_bytes: usize,
@@ -106,6 +108,7 @@ impl<'a> Retrieval<'a> {
             wanted: Vec::new(),
             by_group: HashMap::new(),
             memory,
+            covered_bytes: 0,
             received_bytes: 0,
             largest_answer_bytes: 0,
             equal_share_bytes: 0,
@@ -218,13 +221,13 @@ impl<'a> Retrieval<'a> {
 
     /// Requests the partitions from brokers until each has the answer of a replica that can serve it, or until the
     /// rounds are used up.
-    pub async fn run(&mut self) {
+    pub async fn run(&mut self, place: &QueuePlace) {
         let deadline = Instant::now() + self.reading.max_wait;
         for round in 1..=ROUNDS_MAX {
             let left = deadline.saturating_duration_since(Instant::now());
             self.round(left).await;
-            if self.reopen_withheld() {
-                Box::pin(self.round(deadline.saturating_duration_since(Instant::now()))).await;
+            if self.wanted.iter().any(|one| one.withheld_bytes > 0) {
+                Box::pin(self.fetch_withheld(place, deadline)).await;
             }
             // After the last round, errors stay for the client.
             if round == ROUNDS_MAX || !self.reopen() {
@@ -303,7 +306,7 @@ impl<'a> Retrieval<'a> {
             partitions: places.iter().map(|at| self.wanted[*at].ask).collect(),
             traceparent: self.traceparent.clone(),
             knows_aborted: true,
-            first_batch_max_bytes: share.first_batch_max_bytes.map(in_32_bits),
+            first_batch_max_bytes: Some(in_32_bits(share.first_batch_max_bytes)),
         };
         let size = places.len().saturating_mul(size_of::<v1::PartitionFetch>());
         let is_bulk = self.reading.last_bytes >= BULK_BYTES;

@@ -14,6 +14,7 @@ use chronik_records::edit::{self, Record};
 use chronik_rest::Caller;
 use chronik_rest::error::{ApiError, PathOf, QueryOf};
 use chronik_rest_types::{Problem, RecordDownload, RecordPart};
+use chronik_telemetry::http::Visit;
 
 use super::preview::{Decoder, NO_REGISTRY};
 use super::reader::{Chunk, LATEST, Reader, Unread};
@@ -32,6 +33,7 @@ use crate::authorization::needs::fetch::READ_TOPIC;
 pub(super) async fn download_record(
     State(shared): State<Arc<Records>>,
     Extension(caller): Extension<Caller>,
+    Extension(visit): Extension<Visit>,
     PathOf((name, partition, offset)): PathOf<(String, i32, i64)>,
     QueryOf(query): QueryOf<RecordDownload>,
 ) -> Result<Response, ApiError> {
@@ -51,6 +53,8 @@ pub(super) async fn download_record(
     if !(0..end.unwrap_or(Ok(0)).map_err(unavailable)?).contains(&offset) {
         return Err(no_record(offset));
     }
+    // For the batch, and for the copy of the record.
+    let memory = admitted.memory(2 * admitted.read_bytes_max()).await?;
     let chunk = reader
         .forwards(partition, offset..offset + 1, 1)
         .await
@@ -76,7 +80,7 @@ pub(super) async fn download_record(
         (CONTENT_TYPE, "application/octet-stream"),
         (CONTENT_DISPOSITION, &attachment),
     ];
-    Ok((headers, admitted.body(bytes)).into_response())
+    Ok((headers, admitted.body(bytes, memory, &visit)).into_response())
 }
 
 fn find(

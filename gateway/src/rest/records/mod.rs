@@ -28,20 +28,25 @@ use chronik_rest::Caller;
 use chronik_rest::error::ApiError;
 use chronik_rest_types::NEW_RECORDS_BYTES_MAX;
 use chronik_schemas::Registry;
+use chronik_telemetry::http::Visit;
 use chronik_types::cluster_image::{Endpoint, Partition, Topic};
 use chronik_types::listener::{NamedListener, SecurityProtocol};
+use chronik_types::topic_config::{MAX_MESSAGE_BYTES, effective_number};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Status;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use self::preview::Decoder;
+use self::reader::CHUNK_BYTES;
 use crate::authorization::needs::Need;
-use crate::fetch_memory::FetchShare;
+use crate::fetch_memory::{ASKED_MIN_BYTES, FetchShare, QueuePlace};
 use crate::metadata_cache::Snapshot;
 use crate::quotas::{Gate, Throttle};
+use crate::ranked_pool::{CHECK_INTERVAL, TRANSFER_MAX};
 use crate::services::{Context, Origin, Services};
 
 /// Quotas for this client id apply to the routes.
@@ -72,6 +77,7 @@ struct Admitted {
 struct CountedBody {
     bytes: Vec<u8>,
     _memory: FetchShare,
+    _taken: DropGuard,
 }
 
 pub fn router(services: &Arc<Services>) -> anyhow::Result<OpenApiRouter> {
@@ -179,16 +185,41 @@ impl Admitted {
             .cloned()
     }
 
-    fn memory(&self) -> FetchShare {
-        FetchShare::new(&self.shared.services.memory.fetch)
+    /// The most that one read of a partition returns, by the topic's present config.
+    fn read_bytes_max(&self) -> usize {
+        let snapshot = self.shared.services.cache.load();
+        let configs = snapshot.image.configs_of(&self.topic, None);
+        CHUNK_BYTES.max(effective_number(&configs, MAX_MESSAGE_BYTES) as usize)
     }
 
-    fn body(&self, bytes: Vec<u8>) -> Bytes {
-        let mut memory = self.memory();
+    /// Waits for memory in the same queue as consumers. The request must hold none yet.
+    async fn memory(&self, bytes: usize) -> Result<FetchShare, ApiError> {
+        let mut memory = FetchShare::new(&self.shared.services.memory.fetch);
+        let deadline = (Instant::now() + TURN_WAIT).into();
+        let has_it = memory
+            .wait_for(bytes, &QueuePlace::default(), deadline)
+            .await;
+        has_it.then_some(memory).ok_or_else(busy)
+    }
+
+    /// Counts `bytes` in `memory` until the client has taken them. One that is slow while others wait is disconnected.
+    fn body(&self, bytes: Vec<u8>, mut memory: FetchShare, visit: &Visit) -> Bytes {
         memory.set(bytes.len());
+        let taken = CancellationToken::new();
+        if bytes.len() > ASKED_MIN_BYTES {
+            let (pool, close) = (self.shared.services.memory.fetch.clone(), visit.closer());
+            tokio::spawn(taken.clone().run_until_cancelled_owned(async move {
+                sleep(TRANSFER_MAX).await;
+                while !pool.has_waiters() {
+                    sleep(CHECK_INTERVAL).await;
+                }
+                close.cancel();
+            }));
+        }
         Bytes::from_owner(CountedBody {
             bytes,
             _memory: memory,
+            _taken: taken.drop_guard(),
         })
     }
 }
@@ -204,9 +235,11 @@ async fn turn(of: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, ApiError> {
         .await
         .ok()
         .and_then(Result::ok);
-    permit.ok_or_else(|| {
-        ApiError::unavailable("this gateway is busy with other requests for records; try again")
-    })
+    permit.ok_or_else(busy)
+}
+
+fn busy() -> ApiError {
+    ApiError::unavailable("this gateway is busy with other requests for records; try again")
 }
 
 fn check_partition(topic: &Topic, index: i32) -> Result<(), String> {

@@ -101,7 +101,7 @@ impl Reader<'_> {
     ) -> Result<Chunk, Unread> {
         let question = self.question(partition, offsets.start, max_bytes);
         let answer = self
-            .fetch(question.as_slice(), &CancellationToken::new())
+            .fetch(question.as_slice(), None, &CancellationToken::new())
             .await;
         let answer = answered(answer).map_err(Unread::Unavailable)?;
         if answer.error() == PartitionError::OffsetOutOfRange {
@@ -124,8 +124,9 @@ impl Reader<'_> {
                 .filter_map(|(index, end)| self.question(*index, *end, 1)),
         );
         let answered = CancellationToken::new();
+        // No memory is reserved for a wait, so the brokers send only the size of a batch.
         answered
-            .run_until_cancelled(self.fetch(&questions, &answered))
+            .run_until_cancelled(self.fetch(&questions, Some(0), &answered))
             .await;
     }
 
@@ -154,6 +155,7 @@ impl Reader<'_> {
     async fn fetch(
         &self,
         questions: &[Question<v1::PartitionFetch>],
+        first_batch_max_bytes: Option<u32>,
         answered: &CancellationToken,
     ) -> Option<Result<v1::PartitionFetchResult, CallError>> {
         let ask = |link: Arc<BrokerLink>, partitions: Vec<v1::PartitionFetch>| async move {
@@ -167,7 +169,7 @@ impl Reader<'_> {
                 traceparent: String::new(),
                 // So the broker removes aborted records.
                 knows_aborted: false,
-                first_batch_max_bytes: None,
+                first_batch_max_bytes,
             };
             let way = Way {
                 is_bulk: true,

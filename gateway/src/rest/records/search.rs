@@ -10,16 +10,16 @@ use axum::response::{IntoResponse, Response};
 use chronik_rest::Caller;
 use chronik_rest::error::{ApiError, JsonBody, PathOf};
 use chronik_rest_types::{FoundRecords, Problem, RecordSearch};
+use chronik_telemetry::http::Visit;
 use chronik_types::clock::now_ms;
-use chronik_types::topic_config::{MAX_MESSAGE_BYTES, effective_number};
 use futures::future::join_all;
 use rand::seq::SliceRandom;
 use tokio::time::sleep_until;
 
 use super::cursor::Start;
-use super::reader::{CHUNK_BYTES, Chunk, EARLIEST, LATEST, Reader, Unread, backwards};
+use super::reader::{Chunk, EARLIEST, LATEST, Reader, Unread, backwards};
 use super::scan::{ANSWER_BYTES_MAX, Read, Scan};
-use super::{Admitted, Records, turn};
+use super::{Records, turn};
 use crate::authorization::needs::fetch::READ_TOPIC;
 
 /// After this time or size, a step with filters returns what it has.
@@ -31,7 +31,7 @@ const UNFILTERED_TIME: Duration = Duration::from_secs(8);
 const CHECK_TIME_MIN: Duration = Duration::from_millis(250);
 /// A step that gets nowhere takes this long, because clients repeat it at once.
 const IDLE_TIME_MIN: Duration = Duration::from_millis(500);
-/// As many partitions are read at a time as fit into this with their largest batch.
+/// As many partitions are read at a time as fit into this with their largest batch. Fewer if memory is short.
 const WAVE_BYTES: usize = 16 << 20;
 
 /// Reads or searches records, in steps of some seconds. Needs the ACL READ on the topic. Only on gateways.
@@ -45,6 +45,7 @@ const WAVE_BYTES: usize = 16 << 20;
 pub(super) async fn search_records(
     State(shared): State<Arc<Records>>,
     Extension(caller): Extension<Caller>,
+    Extension(visit): Extension<Visit>,
     PathOf(name): PathOf<String>,
     JsonBody(request): JsonBody<RecordSearch>,
 ) -> Result<Response, ApiError> {
@@ -81,9 +82,12 @@ pub(super) async fn search_records(
     }
 
     let turn = turn(&admitted.shared.reads).await?;
-    let mut memory = admitted.memory();
+    let read_bytes = admitted.read_bytes_max();
+    let mut memory = admitted.memory(read_bytes).await?;
     scan.answer_bytes_max = memory.reserve(ANSWER_BYTES_MAX);
-    let scan = read_all(&reader, scan).await?;
+    let further_count = WAVE_BYTES.div_ceil(read_bytes) - 1;
+    let wave_size = 1 + memory.reserve(further_count * read_bytes) / read_bytes;
+    let scan = read_all(&reader, scan, wave_size).await?;
     admitted
         .shared
         .services
@@ -96,11 +100,12 @@ pub(super) async fn search_records(
         .compute(move || serde_json::to_vec(&scan.finish(follows, follow_cursor)))
         .await?;
     let json = json.expect("the answer is plain data");
-    drop((turn, memory));
+    let body = admitted.body(json, memory, &visit);
+    drop(turn);
     if is_idle {
         sleep_until((began + IDLE_TIME_MIN).into()).await;
     }
-    Ok(([(CONTENT_TYPE, "application/json")], admitted.body(json)).into_response())
+    Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
 }
 
 /// Finds the offsets of partitions that have none yet. For a search that follows, it also moves the ends of the others.
@@ -142,7 +147,7 @@ async fn locate(reader: &Reader<'_>, scan: &mut Scan, follows: bool) {
 }
 
 /// Reads in rounds over all partitions, until none can change the answer or the step has used up its budget.
-async fn read_all(reader: &Reader<'_>, mut scan: Scan) -> Result<Scan, ApiError> {
+async fn read_all(reader: &Reader<'_>, mut scan: Scan, wave_size: usize) -> Result<Scan, ApiError> {
     let admitted = reader.admitted;
     let (time, bytes_max) = if scan.filter.is_empty() {
         (UNFILTERED_TIME, u64::MAX)
@@ -150,8 +155,7 @@ async fn read_all(reader: &Reader<'_>, mut scan: Scan) -> Result<Scan, ApiError>
         (FILTERED_TIME, FILTERED_BYTES)
     };
     let deadline = Instant::now() + time;
-    let (wave_size, is_backwards) = (wave_size(admitted), scan.cursor.is_backwards());
-    let (mut round, mut memory) = (Vec::new(), admitted.memory());
+    let (mut round, is_backwards) = (Vec::new(), scan.cursor.is_backwards());
     loop {
         if round.is_empty() {
             round = scan.reads();
@@ -163,7 +167,6 @@ async fn read_all(reader: &Reader<'_>, mut scan: Scan) -> Result<Scan, ApiError>
             return Ok(scan);
         }
         let results = join_all(wave.iter().map(|one| read(reader, one, is_backwards))).await;
-        memory.set(results.iter().flatten().map(|chunk| chunk.size_bytes).sum());
         let check = move || {
             let deadline = deadline.max(Instant::now() + CHECK_TIME_MIN);
             for (read, result) in wave
@@ -192,13 +195,4 @@ async fn read(reader: &Reader<'_>, read: &Read, is_backwards: bool) -> Result<Ch
     } else {
         forwards(read.offsets.clone()).await
     }
-}
-
-fn wave_size(admitted: &Admitted) -> usize {
-    let snapshot = admitted.shared.services.cache.load();
-    let batch_bytes_max = effective_number(
-        &snapshot.image.configs_of(&admitted.topic, None),
-        MAX_MESSAGE_BYTES,
-    );
-    WAVE_BYTES.div_ceil(CHUNK_BYTES.max(batch_bytes_max as usize))
 }

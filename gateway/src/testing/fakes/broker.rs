@@ -50,7 +50,9 @@ pub struct BrokerState {
     /// Records that fetches return, by Raft group.
     pub records: Mutex<HashMap<u64, Bytes>>,
     pub fetches: Mutex<Vec<v1::FetchStart>>,
-    /// The partitions of all share requests. None has records.
+    /// As in release 0.1, and in reads from the bucket.
+    pub ignores_first_batch_max: Mutex<bool>,
+    /// The partitions of all share requests.
     pub shared: Mutex<Vec<v1::PartitionShare>>,
     /// Aborted transactions that fetches return, by Raft group.
     pub aborted: Mutex<HashMap<u64, Vec<v1::AbortedTransaction>>>,

@@ -4,7 +4,7 @@
 mod every_api_test;
 mod groups_test;
 mod records_test;
-mod samples;
+pub mod samples;
 mod topics_test;
 
 use std::collections::BTreeSet;

@@ -126,7 +126,7 @@ async fn records_that_a_client_does_not_take_make_other_fetches_smaller() {
         Cluster::start_with(1, |config| config.limits.fetched_max_bytes = Some(1 << 20)).await;
     // More than the buffers of the sockets hold.
     cluster.brokers[0].set_records(10, batch(&vec![0; 32 << 20]));
-    cluster.brokers[1].set_records(11, batch(&[0; 100 << 10]));
+    cluster.brokers[1].set_records(11, batch(&[0; 60 << 10]));
     let mut client = cluster.client(0).await;
     let mut asked = async || {
         client.send(&fetch("t", &[1], 0, 50 << 20), 11).await;

@@ -74,7 +74,7 @@ impl Cluster {
 }
 
 impl Running {
-    async fn page(&self, path: &str) -> String {
+    pub(super) async fn page(&self, path: &str) -> String {
         let mut stream = TcpStream::connect(self.http_address).await.unwrap();
         let request = format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();

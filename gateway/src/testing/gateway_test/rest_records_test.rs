@@ -12,7 +12,7 @@ async fn start() -> Cluster {
     .await
 }
 
-fn http() -> reqwest::Client {
+pub fn http() -> reqwest::Client {
     let tls = chronik_tls::client_config_without_roots();
     reqwest::Client::builder()
         .use_preconfigured_tls(tls)

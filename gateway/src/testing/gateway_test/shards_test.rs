@@ -241,9 +241,10 @@ async fn a_consumer_that_catches_up_gets_pieces_on_another_stream_than_one_that_
         ("broker_links_up", 6.0),
         ("fetch_pieces_total", 12.0),
         ("broker_requests_total{stream=\"fetch\",size=\"bulk\"}", 2.0),
+        // The first fetch takes two: it has no memory for its batch yet.
         (
             "broker_requests_total{stream=\"fetch\",size=\"small\"}",
-            3.0,
+            4.0,
         ),
     ] {
         cluster

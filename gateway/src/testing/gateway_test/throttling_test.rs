@@ -122,7 +122,8 @@ async fn a_throttled_fetch_is_empty_and_its_session_goes_on() {
             "{empty:?}"
         );
     }
-    assert_eq!(cluster.brokers[0].state.fetches.lock().len(), 1);
+    // Both are of the first fetch: for the size of its batch, and for the batch.
+    assert_eq!(cluster.brokers[0].state.fetches.lock().len(), 2);
 
     cluster.set_quota("client-id", CONSUME, None).await;
     (next.topics, next.session_epoch) = (Vec::new(), 2);

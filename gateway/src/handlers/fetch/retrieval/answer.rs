@@ -2,7 +2,6 @@
 //!
 //! Invariant: the client's answer has no more records than it asked for, except for the first batch (KIP-74).
 
-use bytes::Bytes;
 use chronik_proto::v1;
 use chronik_proto::v1::PartitionError;
 
@@ -10,16 +9,32 @@ use super::Retrieval;
 use crate::error::read_error;
 use crate::fetch_memory::FetchShare;
 use crate::handlers::resolve;
-use crate::metrics::ErrorLabels;
+use crate::metrics::{ErrorLabels, Metrics};
 use crate::protocol::fetch::{FetchResponse, PartitionFetched};
 use crate::services::Origin;
 
 impl Retrieval<'_> {
-    pub fn take_answers(&mut self, response: v1::FetchResponse) {
-        let records = response.partitions.iter().flat_map(|one| &one.records);
-        let bytes: usize = records.map(Bytes::len).sum();
-        self.received_bytes += bytes;
-        self.largest_answer_bytes = self.largest_answer_bytes.max(bytes);
+    pub fn take_answers(&mut self, mut response: v1::FetchResponse) {
+        let bytes = response.record_bytes();
+        let withheld = response
+            .partitions
+            .iter()
+            .map(|one| one.withheld_bytes as usize);
+        self.largest_answer_bytes = self
+            .largest_answer_bytes
+            .max(bytes + withheld.sum::<usize>());
+        if self
+            .memory
+            .try_add(bytes.saturating_sub(self.covered_bytes))
+        {
+            self.received_bytes += bytes;
+        } else {
+            self.services
+                .metrics
+                .fetch_dropped_bytes
+                .inc_by(bytes as u64);
+            withhold(&mut response.partitions);
+        }
         for result in response.partitions {
             let group = result.raft_group_id;
             if let Some(leader) = &result.leader {
@@ -42,7 +57,19 @@ impl Retrieval<'_> {
         }
     }
 
-    /// How many bytes of records came from the broker that sent most.
+    /// The next fetch returns them again.
+    pub(super) fn drop_records(&mut self) {
+        for partition in self
+            .topics
+            .iter_mut()
+            .flat_map(|topic| &mut topic.partitions)
+        {
+            leave_out(partition, &self.services.metrics);
+        }
+        self.received_bytes = 0;
+    }
+
+    /// How many bytes of records the broker with the most has sent or withheld.
     pub fn largest_answer_bytes(&self) -> usize {
         self.largest_answer_bytes
     }
@@ -60,15 +87,7 @@ impl Retrieval<'_> {
             let size = partition.records_size();
             // A first batch may have exceeded its share. The next fetch returns what is left out.
             if size > left && bytes > 0 {
-                self.services
-                    .metrics
-                    .fetch_dropped_bytes
-                    .inc_by(size as u64);
-                partition.records.clear();
-                partition
-                    .aborted_transactions
-                    .iter_mut()
-                    .for_each(Vec::clear);
+                leave_out(partition, &self.services.metrics);
             } else {
                 left = left.saturating_sub(size);
                 bytes += size;
@@ -96,6 +115,32 @@ impl Retrieval<'_> {
             ..FetchResponse::default()
         };
         (response, self.memory)
+    }
+}
+
+fn leave_out(partition: &mut PartitionFetched, metrics: &Metrics) {
+    metrics
+        .fetch_dropped_bytes
+        .inc_by(partition.records_size() as u64);
+    partition.records.clear();
+    partition
+        .aborted_transactions
+        .iter_mut()
+        .for_each(Vec::clear);
+}
+
+/// Makes an answer look as if its broker had withheld the first batch. Release 0.1 and reads from the bucket never do.
+fn withhold(partitions: &mut [v1::PartitionFetchResult]) {
+    let mut is_first = true;
+    for partition in partitions {
+        let size: usize = partition.records.drain(..).map(|part| part.len()).sum();
+        partition.aborted_transactions.clear();
+        partition.withheld_bytes = if is_first {
+            u32::try_from(size).unwrap_or(u32::MAX)
+        } else {
+            0
+        };
+        is_first &= size == 0;
     }
 }
 

@@ -78,7 +78,9 @@ impl BrokerService {
             let (error, leader) = self.leadership(p.raft_group_id);
             let batch = records.get(&p.raft_group_id);
             let size = batch.map_or(0, |batch| batch.len() as u32);
-            let fits = start.first_batch_max_bytes.is_none_or(|max| size <= max);
+            let fits = *self.state.ignores_first_batch_max.lock()
+                || size <= start.max_bytes
+                || start.first_batch_max_bytes.is_none_or(|max| size <= max);
             v1::PartitionFetchResult {
                 withheld_bytes: if fits { 0 } else { size },
                 raft_group_id: p.raft_group_id,
@@ -102,9 +104,23 @@ impl BrokerService {
     }
 
     fn shared(&self, request_id: u64, request: v1::ShareRequest) -> v1::FetchResponse {
+        let records = self.state.records.lock();
+        let partitions = request.partitions.iter().map(|p| {
+            let mut result = v1::PartitionShareResult::default();
+            if let Some(batch) = records.get(&p.raft_group_id).filter(|_| p.is_fetched) {
+                let size = batch.len() as u32;
+                if request.first_batch_max_bytes.is_some_and(|max| size > max) {
+                    result.withheld_bytes = size;
+                } else {
+                    (result.records, result.acquired) =
+                        (vec![batch.clone()], vec![Default::default()]);
+                }
+            }
+            result
+        });
         let share = v1::ShareResponse {
             lock_duration_ms: 0,
-            partitions: vec![Default::default(); request.partitions.len()],
+            partitions: partitions.collect(),
         };
         self.state.shared.lock().extend(request.partitions);
         v1::FetchResponse {

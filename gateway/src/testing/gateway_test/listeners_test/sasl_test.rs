@@ -368,6 +368,37 @@ async fn connections_before_login_have_small_frames_and_a_limit_of_their_own() {
 }
 
 #[tokio::test]
+async fn large_requests_before_login_close_each_other_within_their_share_of_the_budget() {
+    let cluster = Cluster::with_sasl(|config| {
+        config.memory_budget_bytes = Some(128 << 20);
+        config.limits.login_timeout_ms = 600_000;
+    })
+    .await;
+    let mut begun = cluster.client(OUTSIDE).await;
+    begun.call(&handshake("PLAIN"), 1).await;
+    let (mut flood, frame) = (
+        Vec::new(),
+        [&65_000_i32.to_be_bytes()[..], &[0; 64_000]].concat(),
+    );
+    for _ in 0..200 {
+        let mut client = cluster.client(OUTSIDE).await;
+        client.send_raw(&frame).await;
+        flood.push(client);
+    }
+    cluster.gateway.until_cut("evicted").await;
+    assert!((5 << 20..=10 << 20).contains(&cluster.used_bytes("logins").await));
+    assert_eq!(
+        begun.call(&plain("billing", PASSWORD), 2).await.error_code,
+        0
+    );
+    drop(flood);
+    until("the memory is free", async || {
+        cluster.used_bytes("logins").await == 0
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn requests_do_not_extend_the_time_for_a_login() {
     let cluster = Cluster::with_sasl(|config| config.limits.login_timeout_ms = 200).await;
     let (mut silent, mut busy) = (cluster.client(OUTSIDE).await, cluster.client(OUTSIDE).await);
