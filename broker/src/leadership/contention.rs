@@ -55,6 +55,11 @@ impl Contention {
         self.paused_until
     }
 
+    /// For a resting candidate, which measures its votes itself.
+    pub(super) fn skip_round_trip(&mut self) {
+        self.undecided_since = None;
+    }
+
     pub(super) fn is_paused(&self, now: Instant) -> bool {
         self.paused_until.is_some_and(|until| now < until)
     }

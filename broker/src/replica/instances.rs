@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_telemetry::memory::{Held, Pool, Usage};
+use chronik_telemetry::memory::{Held, Pool, Usage, Waits};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::sleep;
 
@@ -24,6 +24,8 @@ pub struct Instances {
     /// Held by the leader that overdraws the pool next. The lock is fair.
     overdraft: Arc<Mutex<()>>,
     crowded: Arc<Notify>,
+    /// An overdraft is progress too, which the pool does not see.
+    waits: Waits,
 }
 
 impl Default for Instances {
@@ -39,6 +41,7 @@ impl Instances {
             pool: Pool::new(size_bytes),
             overdraft: Arc::default(),
             crowded: Arc::default(),
+            waits: Waits::default(),
         }
     }
 
@@ -47,7 +50,10 @@ impl Instances {
     }
 
     pub fn usage(&self) -> Usage {
-        self.pool.usage("replicas")
+        Usage {
+            stalled_for: self.waits.stalled_for(),
+            ..self.pool.usage("replicas")
+        }
     }
 
     /// Waits until an instance has used up the room, so that idle ones should close. Only `resting` may call this.
@@ -69,11 +75,14 @@ impl Instances {
             let _turn = self.overdraft.lock().await;
             sleep(OVERDRAFT_INTERVAL).await;
         };
-        tokio::select! {
-            biased;
-            held = self.pool.take(INSTANCE_BYTES) => held,
-            () = overdraft => self.pool.count(INSTANCE_BYTES),
-        }
+        let room = async {
+            tokio::select! {
+                biased;
+                held = self.pool.take(INSTANCE_BYTES) => held,
+                () = overdraft => self.pool.count(INSTANCE_BYTES),
+            }
+        };
+        self.waits.during(room).await
     }
 }
 
@@ -94,6 +103,17 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
+
+    #[tokio::test]
+    async fn an_overdraft_is_progress() {
+        let instances = Instances::new(Some(1));
+        let _follower = instances.count();
+        let [mut first, mut second] = [(); 2].map(|()| Box::pin(instances.reserve()));
+        assert!((&mut first).now_or_never().is_none() && (&mut second).now_or_never().is_none());
+        let before = Instant::now();
+        let _first = first.await;
+        assert!(instances.usage().stalled_for < before.elapsed());
+    }
 
     #[tokio::test]
     async fn without_room_leaders_open_one_by_one_and_followers_at_once() {

@@ -38,9 +38,10 @@ impl Replica {
         renewed.unwrap_or(Err(AppendError::TimedOut))
     }
 
-    /// Renews the lease for the records in the queue. Ends when none is left, and fails them if the leadership ends.
+    /// Renews the lease for the records in the queue. Ends when none is left and clients send no more, so that a stalled
+    /// partition keeps rejecting their retries. Fails the records if the leadership ends.
     pub(super) async fn renew_lease_for_records(&self) {
-        let renewed = self.renew_lease_while(|| self.queue.waiting_count() > 0);
+        let renewed = self.renew_lease_while(|| self.queue.take_demand());
         if let Err(error) = renewed.await {
             self.queue.fail_all(&error);
         }

@@ -19,7 +19,8 @@ use super::{Driver, Group, TaskEvent, has_leader};
 use crate::leadership::campaign::{elect, held_vote, outbid, pass_on, take_over};
 use crate::leadership::rest_election::{Campaign, Election, elect_at_rest};
 use crate::leadership::{
-    GroupView, LeaderStatus, World, campaign_delay, leader_status, reaches_majority, slowdown,
+    CampaignTiming, GroupView, LeaderStatus, World, campaign_delay, leader_status,
+    reaches_majority, slowdown,
 };
 use crate::peers::{LinkTable, Nudge};
 use crate::replica::Members;
@@ -212,7 +213,13 @@ impl Driver {
         };
         let status = leader_status(&view, &world);
         let (pace, now) = (group.replica.pace(), Instant::now());
-        let mut timing = self.options.timing.with_round_trip(pace.round_trip(now));
+        // Only later candidates wait longer. A pre-vote that comes too early takes no term.
+        let usual = self.options.timing;
+        let mut timing = CampaignTiming {
+            lost: usual.lost,
+            retry_min: usual.retry_min,
+            ..usual.with_round_trip(pace.round_trip(now))
+        };
         if !group.missed {
             let extra = STAGGER_PER_GROUP
                 .saturating_mul(self.leaderless.max(self.leaderless_soon))
@@ -251,6 +258,10 @@ impl Driver {
         let paused_until = group
             .contention
             .observe(vote, has_leader(status), pace, now);
+        let is_resting = || group.replica.engine().peek(|_| ()).is_none();
+        if vote.voted_for == group.replica.replica_id() && is_resting() {
+            group.contention.skip_round_trip();
+        }
         group.due = group.due.filter(|due| Some(*due) >= paused_until);
         let Some(delay) = delay.filter(|_| !group.campaigning && !*self.options.draining.borrow())
         else {

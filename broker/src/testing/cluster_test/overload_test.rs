@@ -62,7 +62,10 @@ async fn a_busy_broker_sends_heartbeats_and_a_stuck_one_does_not() {
     let (turns, load) = (Arc::new(AtomicU64::new(0)), CancellationToken::new());
     let work = |turns: Arc<AtomicU64>, load: CancellationToken| async move {
         while !load.is_cancelled() {
-            std::thread::sleep(Duration::from_millis(1));
+            let began = std::time::Instant::now();
+            while began.elapsed() < Duration::from_millis(1) {
+                std::hint::spin_loop();
+            }
             turns.fetch_add(1, Ordering::Relaxed);
             tokio::task::yield_now().await;
         }

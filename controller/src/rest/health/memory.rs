@@ -95,9 +95,12 @@ impl Findings {
 /// What keeps the memory of a pool from being freed. A later release may have pools that are not listed here.
 fn cause(pool: &str) -> Option<&'static str> {
     match pool {
-        "produce" | "requests" | "queued" | "mirror" => Some(
+        "produce" | "queued" | "mirror" => Some(
             "the brokers' disks and the links between brokers, since records wait for their commit",
         ),
+        "requests" => {
+            Some("for clients that send large requests slowly, and brokers that take none")
+        }
         "fetch" => Some("for consumers or gateways that have stopped reading"),
         "log" | "replay" => Some("that broker's disk, on which replicas keep their entries"),
         _ => None,
