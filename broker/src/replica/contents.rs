@@ -89,8 +89,16 @@ impl Contents {
         if !rules.has_to_rewrite(&header, checked) {
             return Ok(());
         }
-        // For the original records and the rewritten ones.
-        let memory = memory_to_decode(log, checked.records_bytes.saturating_mul(2)).await;
+        let memory = loop {
+            // For the original records and the rewritten ones.
+            let memory = memory_to_decode(log, checked.records_bytes.saturating_mul(2)).await;
+            // The batch may grow far beyond its share of `produce`, so the `log` pool has to bound it.
+            if checked.records_bytes <= batch.len() || log.has_room_beyond_produce() {
+                break memory;
+            }
+            drop(memory);
+            sleep(MEMORY_RETRY).await;
+        };
         let original = batch.clone();
         let rewrite = move |_: &PartitionLog| {
             let _memory = memory;

@@ -100,12 +100,9 @@ impl InFlight {
         }
     }
 
-    /// Returns the items' memory to their pools, if the log has the entry. Otherwise they may be proposed again.
+    /// Returns the items' memory to their pools. Call it only once the log has the entry.
     pub fn release_memory(&self) {
-        let mut state = self.lock();
-        if state.index.is_some() {
-            state.items.iter_mut().for_each(Queued::drop_records);
-        }
+        self.lock().items.iter_mut().for_each(Queued::drop_records);
     }
 
     pub fn poll_stage(&self, context: &mut Context<'_>, wanted: Stage) -> Poll<()> {

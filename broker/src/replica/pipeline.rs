@@ -192,10 +192,11 @@ impl<'a> Pipeline<'a> {
         {
             return Poll::Ready(Event::Refused);
         }
-        if self.replica.stands_still() && self.replica.log.has_room_for_stalled() {
-            for proposal in &self.proposals {
-                proposal.in_flight.release_memory();
-            }
+        if self.replica.stands_still() && self.replica.log.has_room_beyond_produce() {
+            // An entry that is not durable may still wait for the `log` pool, which then does not count it.
+            (self.proposals.iter().map(|proposal| &proposal.in_flight))
+                .filter(|in_flight| in_flight.poll_stage(context, Stage::Durable).is_ready())
+                .for_each(|in_flight| in_flight.release_memory());
         }
         ready!(self.replica.queue.poll_bytes(context, 1));
         let current = *self.current.borrow();

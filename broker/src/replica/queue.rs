@@ -53,8 +53,8 @@ pub struct ProduceItem {
     /// For transactional records. None: the transaction is open in the partition, or not confirmed yet.
     pub confirmation: Option<Confirmation>,
     pub trace: Option<TraceContext>,
-    /// The item's share of the `produce` pool. It is kept until the item is committed or has failed, so that pool bounds
-    /// what this broker's partitions have uncommitted, on all their replicas.
+    /// The item's share of the `produce` pool. It is kept until the item is committed or has failed, or until the
+    /// `log` pool carries it for a stalled partition. That bounds what a leader has uncommitted, on all replicas.
     pub memory: Option<OwnedSemaphorePermit>,
 }
 
@@ -154,6 +154,8 @@ struct Items {
     /// The sequencer's task is running.
     running: bool,
     stands_still: bool,
+    /// An item was rejected for that since the last call of `take_demand`.
+    has_rejected: bool,
     closed: bool,
 }
 
@@ -191,6 +193,7 @@ impl Queue {
             return Err(AppendError::NotLeader { leader: None });
         }
         if items.stands_still {
+            items.has_rejected = true;
             return Err(AppendError::NoProgress);
         }
         items.waiting_bytes += queued.item.records.len();
@@ -274,6 +277,12 @@ impl Queue {
 
     pub fn waiting_count(&self) -> usize {
         self.lock().waiting.len()
+    }
+
+    /// Whether items wait, or have been rejected since the last call.
+    pub fn take_demand(&self) -> bool {
+        let mut items = self.lock();
+        std::mem::take(&mut items.has_rejected) || !items.waiting.is_empty()
     }
 
     pub fn stands_still(&self) -> bool {

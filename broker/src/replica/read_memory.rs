@@ -12,8 +12,8 @@ use chronik_telemetry::memory::{Held, Pool};
 use super::raft_config::REPLICATION_READ_SIZE_MAX;
 use crate::memory::take_in_task;
 
-/// So few bytes are not counted, and never wait behind bulk. A session has one such read at a time.
-const UNCOUNTED_BYTES_MAX: usize = 4096;
+/// Small and medium appends are not counted, so they never wait behind bulk. A session has one such read at a time.
+const UNCOUNTED_BYTES_MAX: usize = 64 * 1024;
 
 tokio::task_local! {
     /// The pool of the session that is being polled, and what a read leaves with it.
@@ -85,11 +85,11 @@ mod tests {
 
     #[test]
     fn entries_from_memory_count_too_unless_they_are_small() {
-        let link = Pool::new(100_000);
+        let link = Pool::new(200_000);
         let count = |size_bytes| poll_session(&link, || try_count(&entries(size_bytes)));
-        let (is_counted, _unsent) = count(99_000);
-        assert!(is_counted && !count(5_000).0 && count(4_000).0);
-        assert_eq!(link.used_bytes(), 99_000);
-        assert!(try_count(&entries(5_000)), "an apply does not wait");
+        let (is_counted, _unsent) = count(199_000);
+        assert!(is_counted && !count(70_000).0 && count(60_000).0);
+        assert_eq!(link.used_bytes(), 199_000);
+        assert!(try_count(&entries(70_000)), "an apply does not wait");
     }
 }

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Replica;
 
@@ -34,7 +34,12 @@ pub async fn progress<T>(
     tracing::info!(%partition, "partition is stalled: no majority accepts its records");
     put_back();
     replica.queue.set_stands_still(true);
-    let done = step.await;
+    let done = loop {
+        // The step is polled again now and then, since the log may have got room for its entries.
+        if let Ok(done) = timeout(STANDS_STILL_AFTER, &mut step).await {
+            break done;
+        }
+    };
     replica.queue.set_stands_still(false);
     tracing::info!(%partition, "partition is no longer stalled");
     done

@@ -118,8 +118,8 @@ impl Memory {
         own_bytes < self.max_bytes / 8 && self.uncommitted() < self.max_bytes / 4
     }
 
-    /// Whether the budget can carry the entries of one more log that commits nothing.
-    pub fn has_room_for_stalled(&self) -> bool {
+    /// Whether the budget can carry more uncommitted entries that the broker's `produce` pool does not count.
+    pub fn has_room_beyond_produce(&self) -> bool {
         self.uncommitted() < self.max_bytes / 4 * 3
     }
 

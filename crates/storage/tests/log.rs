@@ -385,12 +385,12 @@ fn logs_that_commit_nothing_stop_no_other_and_are_flushed_after_their_commit() {
     let storage = open(&FaultyDisk::new());
     let log = |number| storage.open_log(group(number)).unwrap();
     let works = log(STOPPED);
-    assert!(works.has_room_for_stalled() && works.may_run_ahead(0));
+    assert!(works.has_room_beyond_produce() && works.may_run_ahead(0));
     for number in 0..STOPPED {
         append(&log(number), vec![data(0, 1, 0, &BODY)]).unwrap();
     }
     assert!(storage.memory_bytes() > 1 << 20);
-    assert!(!works.has_room_for_stalled() && !works.may_run_ahead(0));
+    assert!(!works.has_room_beyond_produce() && !works.may_run_ahead(0));
     for index in 0..200 {
         eventually("committed entries make room for the next", || {
             append(&works, vec![data(index, 1, index as i64, &BODY)]).is_ok()
@@ -403,7 +403,7 @@ fn logs_that_commit_nothing_stop_no_other_and_are_flushed_after_their_commit() {
     eventually("memory is within its budget again", || {
         storage.memory_bytes() <= 1 << 20
     });
-    assert!(works.has_room_for_stalled());
+    assert!(works.has_room_beyond_produce());
 }
 
 #[test]
