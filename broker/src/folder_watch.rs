@@ -70,9 +70,17 @@ impl FolderWatch {
             .folders()
             .all()
             .map(|folder| self.probe(folder));
+        // A save waits for the disk, and must not delay the report that it is full.
+        let publishing = async {
+            while !stop.is_cancelled() {
+                self.publish(&metrics);
+                stop.run_until_cancelled(sleep(CHECK_INTERVAL)).await;
+            }
+        };
         tokio::join!(
             stop.run_until_cancelled(join_all(probes)),
-            self.report(&metrics, &stop)
+            publishing,
+            self.keep_positions(&stop)
         );
     }
 
@@ -89,11 +97,10 @@ impl FolderWatch {
         }
     }
 
-    async fn report(&self, metrics: &BrokerMetrics, stop: &CancellationToken) {
+    async fn keep_positions(&self, stop: &CancellationToken) {
         let mut saved = v1::FolderPositions::default();
         let mut save_at = Instant::now();
         while !stop.is_cancelled() {
-            self.publish(metrics);
             stop.run_until_cancelled(sleep(CHECK_INTERVAL)).await;
             let positions = self.folder.positions();
             if positions != saved && (stop.is_cancelled() || Instant::now() >= save_at) {

@@ -250,7 +250,7 @@ impl PartitionLog {
     pub fn durable_index(&self) -> Option<u64> {
         let state = self.log.lock();
         let has_any = state.durable_next > state.first_index || state.purged.is_some();
-        has_any.then(|| state.durable_next - 1)
+        state.durable_next.checked_sub(1).filter(|_| has_any)
     }
 
     /// The first damage that was found on disk; cleared when its segment is replaced or deleted.
@@ -347,9 +347,9 @@ impl PartitionLog {
         self.log.core.memory.may_run_ahead(own_bytes)
     }
 
-    /// Whether the memory of all logs can carry the entries of this one while it commits nothing.
-    pub fn has_room_for_stalled(&self) -> bool {
-        self.log.core.memory.has_room_for_stalled()
+    /// Whether the logs can carry more uncommitted entries that the broker's `produce` pool does not count.
+    pub fn has_room_beyond_produce(&self) -> bool {
+        self.log.core.memory.has_room_beyond_produce()
     }
 
     /// Reserves memory for decompressing records, until the value is dropped. All logs together get

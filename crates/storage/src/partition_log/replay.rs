@@ -239,6 +239,9 @@ impl Replay {
         state.generation = state.generation.max(synced.generation);
         state.recorded_next = next;
         self.locations.retain(|at| at.index >= next);
+        // The limit for the memory of a start does not count these entries.
+        self.locations.shrink_to_fit();
+        self.state.tail.shrink_to_fit();
         Some(())
     }
 

@@ -1,9 +1,9 @@
 //! Makes the files of the logs match what was replayed.
 //!
-//! Invariant: segments are truncated to the sizes in the checkpoint, because only those are known to be fsynced;
-//! everything later is still in the WAL, or prewritten, and then it stays. Other files are left over from a flush, a
-//! copy, a compaction or a recorded deletion. That holds only if the WAL and the log are whole. Otherwise such bytes
-//! may be the last copy of records, and are set aside.
+//! Invariant: segments are truncated to the sizes in the checkpoint or in a later WAL record, because only those are
+//! known to be fsynced; everything later is still in the WAL, or prewritten, and then it stays. Other files are left
+//! over from a flush, a copy, a compaction or a recorded deletion. That holds only if the WAL and the log are whole.
+//! Otherwise such bytes may be the last copy of records, and are set aside.
 
 use std::collections::HashMap;
 use std::io;

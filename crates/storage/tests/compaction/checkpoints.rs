@@ -121,3 +121,28 @@ fn power_can_fail_at_every_step_between_two_checkpoints() {
         }
     }
 }
+
+#[test]
+fn a_deleted_log_that_was_purged_but_never_flushed_has_no_durable_entry() {
+    let storage = open_at(&FaultyDisk::new(), &RecordedLevel::at(ClusterLevel::TOP));
+    let log = storage.open_log(group(1)).unwrap();
+    let payload = Payload::Batches {
+        bytes: keyed(0, 10, 0, -1, &[pair("key", "1")]),
+        base_offset: Offset(0),
+        next_offset: Offset(1),
+    };
+    append(
+        &log,
+        vec![LogEntry {
+            index: 0,
+            term: 1,
+            payload,
+        }],
+    )
+    .unwrap();
+    log.set_committed(0);
+    log.save_replica_state(0, Bytes::new());
+    purge(&log, 0).unwrap();
+    storage.delete_logs(&[group(1)]).unwrap();
+    assert_eq!(log.durable_index(), None);
+}
