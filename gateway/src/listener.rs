@@ -16,6 +16,7 @@ use chronik_security::principal::Principal;
 use chronik_telemetry::tls::warn_if_open;
 use chronik_tls::{Reason, Stream};
 use chronik_types::cluster_image::Endpoint;
+use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
@@ -34,6 +35,8 @@ use pending::{Pending, Place};
 
 pub use policy::{Policies, Policy};
 
+/// What a socket holds beyond the bytes that are in the network.
+const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 /// A stopping gateway lets logins go on for this long: some clients report a close during one as a wrong password.
 const LOGIN_DRAIN: Duration = Duration::from_secs(1);
 
@@ -199,6 +202,8 @@ impl Connections {
         let socket = TcpStream::from_std(socket)?;
         // Otherwise small answers wait for the client's delayed acknowledgements.
         socket.set_nodelay(true)?;
+        // Otherwise the socket takes bytes in steps of over 1 MB, and a slow consumer looks stuck.
+        SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
         let (mut place, evicted) = self.pending.enter(arrival.client.ip());
         let drained = async {
             self.drain.cancelled().await;

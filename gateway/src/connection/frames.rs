@@ -27,9 +27,8 @@ const LOGIN_READ_SIZE: usize = 1024;
 const LARGE_LOGIN_BYTES: usize = 4 * 1024;
 /// Smaller frames never wait for memory, so heartbeats, metadata and fetches go on under any load.
 const LARGE_BYTES: usize = 64 * 1024;
-/// The buffer of a large frame has space for this many times what has arrived, so that it is seldom moved. The kernel
-/// provides its pages only when they are written.
-const SPACE_AHEAD: usize = 128;
+/// The buffer of a large frame has space for this many times what has arrived, so that it is seldom moved.
+const SPACE_AHEAD: usize = 8;
 
 /// The memory of a large frame.
 pub struct Room {

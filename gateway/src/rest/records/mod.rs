@@ -185,11 +185,14 @@ impl Admitted {
             .cloned()
     }
 
-    /// The most that one read of a partition returns, by the topic's present config.
+    /// What one read of a partition reserves, by the topic's present config.
     fn read_bytes_max(&self) -> usize {
+        /// A topic may allow gigabytes. Larger batches are rare, and few reads run at the same time.
+        const RESERVED_MAX_BYTES: usize = 16 << 20;
         let snapshot = self.shared.services.cache.load();
         let configs = snapshot.image.configs_of(&self.topic, None);
-        CHUNK_BYTES.max(effective_number(&configs, MAX_MESSAGE_BYTES) as usize)
+        let allowed = effective_number(&configs, MAX_MESSAGE_BYTES) as usize;
+        allowed.clamp(CHUNK_BYTES, RESERVED_MAX_BYTES)
     }
 
     /// Waits for memory in the same queue as consumers. The request must hold none yet.

@@ -50,7 +50,10 @@ impl Retrieval<'_> {
             if wanted.ask.from_follower && result.error() == PartitionError::None {
                 self.services.metrics.follower_reads.inc();
             }
-            wanted.withheld_bytes = result.withheld_bytes as usize;
+            wanted.withheld_bytes = match result.records.is_empty() {
+                true => result.withheld_bytes as usize,
+                false => 0,
+            };
             let (topic, partition) = wanted.place;
             let answer = &mut self.topics[topic].partitions[partition];
             *answer = answered(answer.index, self.reading.read_committed, result);

@@ -77,6 +77,11 @@ impl Retrieval<'_> {
                 deadline
             };
             if self.memory.wait_for(known, place, until).await {
+                // Records of other partitions would end the wait for the batch.
+                let first = self.wanted.iter().position(|one| one.withheld_bytes > 0);
+                for (at, wanted) in self.wanted.iter_mut().enumerate() {
+                    wanted.is_open = Some(at) == first;
+                }
                 self.reading.min_bytes = 1;
                 self.round(AWAITED_BATCH_WAIT).await;
             }
