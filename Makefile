@@ -33,7 +33,7 @@ check-consistency: ## clients against faults, judged, for as long as ARGS="--min
 	CHRONIK_BIN_DIR=$(abspath $(TARGET))/release $(TARGET)/release/chronik-checker $(ARGS)
 
 soak: ## an hour of churn with the least memory budgets; memory, open files and disk must level off; ARGS="--minutes 120"
-	@scripts/system-packages.sh test
+	scripts/install-test-tools.sh
 	cargo build --release --locked --workspace --bin chronik --bin chronik-soak
 	CHRONIK_BIN_DIR=$(abspath $(TARGET))/release $(TARGET)/release/chronik-soak $(ARGS)
 

@@ -77,6 +77,7 @@ impl Boot {
             replicas: self.replicas.clone(),
             peers: peers.clone(),
             raft_config: raft_config(settings.raft_timing()),
+            upkeep: Upkeep::default(),
             view: self.view.clone(),
             events,
         };
@@ -229,6 +230,8 @@ struct Opener {
     replicas: Replicas,
     peers: Peers,
     raft_config: Arc<openraft::Config>,
+    /// Its pools and observed delays are shared by all replicas.
+    upkeep: Upkeep,
     view: watch::Receiver<ClusterView>,
     events: mpsc::UnboundedSender<GroupEvent>,
 }
@@ -244,7 +247,7 @@ impl Opener {
             network: self.peers.network(group.id, replica_id),
             raft_config: self.raft_config.clone(),
             state,
-            upkeep: Upkeep::default(),
+            upkeep: self.upkeep.clone(),
         })
         .unwrap();
         if is_new {

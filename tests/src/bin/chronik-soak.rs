@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::figures::memory_mib;
+use chronik_tests::kafka_tools::{CONFIGS, KafkaTools};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::operator::Operator;
-use chronik_tests::tools::{kcat, run_ok};
+use chronik_tests::tools::{kcat, run_ok, words};
 use chronik_tests::wait::{paced, wait_for};
 use clap::Parser;
 use serde_json::json;
@@ -26,16 +27,18 @@ const PRODUCERS: usize = 4;
 /// Takes records throughout, and loses them to retention.
 const LASTING: &str = "lasting";
 /// Short, so that what expires levels off within the first quarter of an hour.
-const BROKER_SETTINGS: [(&str, &str); 5] = [
+const BROKER_SETTINGS: [(&str, &str); 4] = [
     ("LOG__RETENTION_CHECK_INTERVAL_MS", "10000"),
     ("STORAGE__WAL_FILE_SIZE_BYTES", "8388608"),
-    ("GROUPS__INITIAL_REBALANCE_DELAY_MS", "0"),
-    ("GROUPS__OFFSETS_RETENTION_SECONDS", "60"),
-    ("GROUPS__OFFSETS_RETENTION_CHECK_INTERVAL_MS", "10000"),
+    ("CONSUMER_GROUPS__OFFSETS_RETENTION_SECONDS", "60"),
+    (
+        "CONSUMER_GROUPS__OFFSETS_RETENTION_CHECK_INTERVAL_MS",
+        "10000",
+    ),
 ];
 
 /// Checks that memory, open files and disk use level off under churn. Needs the product's program (CHRONIK_BIN_DIR) and
-/// kcat.
+/// scripts/install-test-tools.sh.
 #[derive(Parser)]
 #[command(name = "chronik-soak")]
 struct Arguments {
@@ -54,6 +57,8 @@ fn main() -> ExitCode {
     let mut cluster = Cluster::start_with("soak", options);
     let retention = json!({"retention.bytes": "4000000", "segment.bytes": "1048576"});
     cluster.rest().create_topic(LASTING, 12, 3, retention);
+    let alter = "--entity-type brokers --entity-default --alter --add-config producer.id.expiration.ms=60000";
+    KafkaTools::start(&cluster).ok(CONFIGS, &words(alter));
     let (began, mut peaks, mut round_count) = (Instant::now(), Peaks::new(), 0);
     for round in paced(0.., PAUSE).take_while(|_| began.elapsed() < time) {
         churn(&cluster, &format!("churn-{round}"));

@@ -1,7 +1,7 @@
 //! Checks that the cluster gets quiet once faults and load have ended.
 //!
 //! Invariant: the verdict rests on counts, not on speed. A cluster is quiet when, for one whole window, no service
-//! campaigns, no broker makes a Raft call, and no work waits.
+//! campaigns, no work waits, and brokers make no Raft call but a few heartbeats.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,6 +17,9 @@ const COUNTERS: [&str; 3] = [
     "chronik_broker_raft_rpc_calls_total",
     "chronik_controller_campaigns_total",
 ];
+/// Idle clients stay in their groups, and a coordinator asks a majority before it answers one. A broker that renews
+/// leases without end sends this many for every few partitions.
+const HEARTBEATS_MAX: f64 = 16.0;
 /// These must be 0.
 const GAUGES: [&str; 3] = [
     "chronik_broker_raft_proposals_in_flight",
@@ -73,7 +76,11 @@ fn unrest(before: &Reading, after: &Reading) -> Vec<String> {
     let describe = |(key, value): (&(String, String), &f64)| {
         let ((service, series), name) = (key, name_of(&key.1));
         let rise = value - before.get(key).unwrap_or(&0.0);
-        if COUNTERS.contains(&name) && rise != 0.0 {
+        let allowed = match series.contains("kind=\"heartbeat\"") {
+            true => HEARTBEATS_MAX,
+            false => 0.0,
+        };
+        if COUNTERS.contains(&name) && !(0.0..=allowed).contains(&rise) {
             Some(format!("{series} of {service} rose by {rise}"))
         } else if GAUGES.contains(&name) && *value != 0.0 {
             Some(format!("{series} of {service} is {value:.0}"))
@@ -100,11 +107,11 @@ mod tests {
 
     #[test]
     fn only_rising_counters_of_raft_and_waiting_work_are_unrest() {
-        assert_eq!(unrest(&page(7, 3, 1), &page(7, 0, 9)), [""; 0]);
+        assert_eq!(unrest(&page(7, 3, 1), &page(9, 0, 9)), [""; 0]);
         assert_eq!(
-            unrest(&page(7, 0, 1), &page(9, 12, 1)),
+            unrest(&page(7, 0, 1), &page(27, 12, 1)),
             [
-                "chronik_broker_raft_rpc_calls_total{kind=\"heartbeat\"} of broker-1 rose by 2",
+                "chronik_broker_raft_rpc_calls_total{kind=\"heartbeat\"} of broker-1 rose by 20",
                 "chronik_memory_pool_stalled_seconds{pool=\"log\"} of broker-1 is 12"
             ]
         );

@@ -4,11 +4,17 @@
 use std::time::Duration;
 
 use chronik_tests::checker::run::{Options, run, seed_from_environment};
+use chronik_tests::checker::schedule::Family;
 use chronik_tests::figures::report;
 
 #[test]
 fn clients_see_a_consistent_log_whatever_fails() {
-    let options = Options::new(seed_from_environment(), Duration::from_secs(25));
+    let mut options = Options::new(seed_from_environment(), Duration::from_secs(25));
+    // Overload takes minutes to drain beside other tests, so it is left to the longer runs.
+    options
+        .families
+        .retain(|family| *family != Family::Overload);
+    options.shape.has_least_memory = false;
     let outcome = run(&options, &|line| report(&format!("checker: {line}")));
     report(&format!("checker: {outcome}"));
     assert!(

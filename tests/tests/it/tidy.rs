@@ -109,6 +109,8 @@ fn tests_sleep_only_between_two_checks() {
         "tests/src/wait.rs",
         // Paces simulated brokers.
         "tests/src/bin/chronik-scale/main.rs",
+        // Lets simulated time pass.
+        "broker/tests/simulation/copies.rs",
         // Simulates a slow link.
         "tests/src/checker/network.rs",
     ];

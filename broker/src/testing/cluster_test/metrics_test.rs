@@ -75,7 +75,7 @@ async fn producers_without_an_open_transaction_expire_while_their_replica_rests(
         let written = cluster.produce_batch(Duration::from_secs(60), 1, 1, batch, confirmation);
         assert_eq!(written.await, v1::PartitionError::default());
     }
-    let shown = async |series| wait_for(series, async || cluster.shows(series).await).await;
+    let shown = async |series: &str| wait_for(series, async || cluster.shows(series).await).await;
     shown("chronik_broker_replicas_resting 1").await;
     let replica = cluster.replica_of(1, 1);
     let count = replica.producer_count();

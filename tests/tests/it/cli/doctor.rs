@@ -81,10 +81,13 @@ fn a_secured_cluster_is_checked_and_its_bundle_has_no_secrets() {
 #[test]
 fn a_wal_in_memory_is_reported_by_its_broker_and_by_doctor() {
     let wal = tempfile::tempdir_in("/dev/shm").expect("/dev/shm is writable");
-    let options = Options::smallest()
-        .with_setting("CHRONIK_BROKER_WAL_DIR", wal.path().display())
-        .with_setting("CHRONIK_BROKER_STORAGE__WAL_FILE_SIZE_BYTES", 1 << 20);
+    let options =
+        Options::smallest().with_setting("CHRONIK_BROKER_STORAGE__WAL_FILE_SIZE_BYTES", 1 << 20);
     let mut cluster = start("cli-doctor-tmpfs", options);
+    let wal_dir = wal.path().to_str().expect("the path is ASCII");
+    cluster.kill_9("broker-1");
+    cluster.start_service_with("broker-1", &[("CHRONIK_BROKER_WAL_DIR", wal_dir)]);
+    cluster.wait_until_ready("broker-1", DEADLINE);
     let log = cluster.log("broker-1");
     let is_warning = |line: &str| {
         ["WARN", "not supported", "tmpfs"]
