@@ -28,21 +28,32 @@ impl Default for Ports {
 impl Ports {
     /// Returns `127.0.0.1:PORT`.
     pub fn pick(&mut self) -> String {
+        format!("127.0.0.1:{}", self.pick_block(1))
+    }
+
+    /// Reserves `count` consecutive ports of 127.0.0.1, and returns the first.
+    pub fn pick_block(&mut self, count: u16) -> u16 {
         for _ in 0..PORT_COUNT {
-            let port = FIRST_PORT + self.next;
-            self.next = (self.next + 1) % PORT_COUNT;
-            let socket = TcpSocket::new_v4().expect("a socket");
-            let address = SocketAddr::from(([127, 0, 0, 1], port));
-            // Bound without SO_REUSEADDR, so that this fails if the port is in use.
-            if socket.bind(address).is_ok() {
-                socket.set_reuseaddr(true).expect("an option that exists");
-                self.held.push(socket);
-                return address.to_string();
+            let first = FIRST_PORT + self.next;
+            let block: Option<Vec<TcpSocket>> = (first..first + count).map(reserve).collect();
+            let step = if block.is_some() { count } else { 1 };
+            self.next = (self.next + step) % PORT_COUNT;
+            if let Some(block) = block {
+                self.held.extend(block);
+                return first;
             }
         }
         panic!(
-            "no free port between {FIRST_PORT} and {}",
+            "no {count} free ports in a row between {FIRST_PORT} and {}",
             FIRST_PORT + PORT_COUNT
         );
     }
+}
+
+fn reserve(port: u16) -> Option<TcpSocket> {
+    let socket = TcpSocket::new_v4().expect("a socket");
+    // Bound without SO_REUSEADDR, so that this fails if the port is in use.
+    socket.bind(SocketAddr::from(([127, 0, 0, 1], port))).ok()?;
+    socket.set_reuseaddr(true).expect("an option that exists");
+    Some(socket)
 }
