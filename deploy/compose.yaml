@@ -4,8 +4,9 @@
 #   docker compose -f deploy/compose.yaml up -d     (or docker-compose)
 #   kcat -b 127.0.0.1:9092 -L
 #
-# Kafka clients on this host: 127.0.0.1:9092 to 9094 (gateway 1), 9095 to 9097 (gateway 2).
-# Kafka clients in the compose network: gateway-1:19092 and gateway-2:19092.
+# Kafka clients on this host: 127.0.0.1:9092 to 9094 (gateway 1), 9095 to 9097 (gateway 2), a port for each broker.
+# A client stays with the gateway that it bootstraps from. A fourth broker needs ranges that are further apart.
+# Kafka clients in the compose network: gateway:19092, which leads to both gateways.
 # Console: http://127.0.0.1:8090 (gateway 2: 8091). Grafana: http://127.0.0.1:3000.
 # REST: http://127.0.0.1:8080. Jaeger: http://127.0.0.1:16686. Prometheus: http://127.0.0.1:9090.
 # Only Chronik, without the other images: name the services, such as `up -d controller-1 ...`.
@@ -37,6 +38,8 @@ x-broker: &broker
 x-gateway: &gateway
   <<: *service
   command: [gateway, --config, /etc/chronik/gateway.toml]
+  networks:
+    default: { aliases: [gateway] }
   environment:
     CHRONIK_GATEWAY_SCHEMA_REGISTRY__URL: ${SCHEMA_REGISTRY_URL:-}
   stop_grace_period: 10s
@@ -146,7 +149,7 @@ services:
       KARAPACE_HOST: 0.0.0.0
       KARAPACE_PORT: "8081"
       KARAPACE_ADVERTISED_HOSTNAME: schema-registry
-      KARAPACE_BOOTSTRAP_URI: gateway-1:19092,gateway-2:19092
+      KARAPACE_BOOTSTRAP_URI: gateway:19092
       KARAPACE_REPLICATION_FACTOR: "3"
 
 volumes:

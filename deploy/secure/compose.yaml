@@ -6,8 +6,9 @@
 #   kcat -F deploy/secure/secrets/kcat.conf -L
 #   chronik cluster security --profile deploy/secure/secrets/profile.toml
 #
-# Kafka clients on this host: 127.0.0.1:9092 to 9094 (gateway 1), 9095 to 9097 (gateway 2).
-# Kafka clients in the compose network: gateway-1:19092 and gateway-2:19092.
+# Kafka clients on this host: 127.0.0.1:9092 to 9094 (gateway 1), 9095 to 9097 (gateway 2), a port for each broker.
+# A client stays with the gateway that it bootstraps from. A fourth broker needs ranges that are further apart.
+# Kafka clients in the compose network: gateway:19092, which leads to both gateways.
 # Console: https://127.0.0.1:8090 (gateway 2: 8091), as admin with secrets/admin.password. REST: https://127.0.0.1:8080.
 # Grafana: https://127.0.0.1:3000, as admin with secrets/grafana.password. Browsers need the CA in secrets/ca.crt.
 #
@@ -36,6 +37,9 @@ x-broker: &broker
 x-gateway: &gateway
   <<: *service
   command: [gateway, --config, /etc/chronik/gateway.toml]
+  networks:
+    default: { aliases: [gateway] }
+    monitoring: {}
   stop_grace_period: 10s
 
 services:

@@ -39,7 +39,9 @@ issue() {
 
 for service in controller-1 controller-2 controller-3 broker-1 broker-2 broker-3 gateway-1 gateway-2; do
     role=${service%-*}
-    issue service "$service" --role "$role" --host "$service,127.0.0.1,localhost"
+    hosts=$service,127.0.0.1,localhost
+    [ "$role" != gateway ] || hosts=$hosts,gateway
+    issue service "$service" --role "$role" --host "$hosts"
     give "$service" metrics.password
     [ "$role" != controller ] || give "$service" admin.password
 done

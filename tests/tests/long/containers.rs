@@ -190,6 +190,8 @@ fn the_compose_file_serves_clients_on_the_host_while_a_broker_is_stopped() {
     );
     let mut read = kcat(&["-C", "-q", "-e", "-b", "127.0.0.1:9095", "-t", "hello"]);
     assert_eq!(run_ok(&mut read, "", DEADLINE), "hello\n");
+    let listed = run_ok(&mut kcat(&["-L", "-b", "127.0.0.1:9095"]), "", DEADLINE);
+    assert!(listed.contains("broker 3 at 127.0.0.1:9097"), "{listed}");
 
     let create = [
         "--create",

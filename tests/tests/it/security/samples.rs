@@ -18,7 +18,7 @@ fn assert_accepted(role: &str, pair: &str, config: &str, flags: &[&str]) {
     let temporary = tempfile::tempdir().expect("the temporary folder is writable");
     let folder = temporary.path();
     let authority = Authority::create(folder);
-    let hosts = format!("{role}-1,{role}-2,127.0.0.1");
+    let hosts = format!("{role},{role}-1,{role}-2,127.0.0.1");
     authority.issue("service", pair, &["--role", role, "--host", &hosts]);
     authority.listener("clients", "kafka.example.org");
     let mut config = config.to_owned();
@@ -57,7 +57,7 @@ fn uncommented(line: &str) -> &str {
 fn the_commented_settings_of_the_samples_are_accepted() {
     for role in ["controller", "broker", "gateway"] {
         let mut text = sample(&format!("config/{role}"));
-        for address in ["0.0.0.0:909", "kafka.example.org:909"] {
+        for address in ["0.0.0.0:909", "kafka.example.org:909", "kafka.example.org:{"] {
             text = text.replace(address, &format!("clients://{address}"));
         }
         let lines = text
