@@ -12,9 +12,12 @@ Object = dict[str, Any]
 ROLES = ["controller", "broker", "gateway"]
 
 
-def render(values: Object, release: str = "chronik", namespace: str = "data", chart: Path = CHART) -> Object:
+def render(
+    values: Object, release: str = "chronik", namespace: str = "data", chart: Path = CHART, upgrade: bool = False
+) -> Object:
     """The objects by KIND/NAME."""
-    text = run(HELM, "template", release, chart, "--namespace", namespace, "--values=-", stdin=json.dumps(values))
+    flags = ["--namespace", namespace, f"--is-upgrade={upgrade}", "--values=-"]
+    text = run(HELM, "template", release, chart, *flags, stdin=json.dumps(values))
     objects = [one for one in yaml.load_all(text, yaml.CSafeLoader) if one]
     named = {f"{one['kind']}/{one['metadata']['name']}": one for one in objects}
     assert len(named) == len(objects), "two objects have the same name"

@@ -7,7 +7,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from chart import ROLES, Object
-from tools import CHART, HERE, PROGRAM, WORK, run, wait_until
+from confluent_kafka.admin import AdminClient
+from tools import CHART, HERE, PREVIOUS, PROGRAM, WORK, run, wait_until
 
 NODES = ["node-1", "node-2", "node-3"]
 MEMBERS = "--selector=app.kubernetes.io/component in (controller,broker,gateway)"
@@ -15,11 +16,12 @@ WORKLOADS = ["statefulset/chronik-controller", "statefulset/chronik-broker", "de
 
 
 def load_images() -> None:
-    """Gives every node the program under the tags `first` and `second`."""
+    """Gives every node the program under the tags `first` and `second`, and the last release as `previous`."""
     for node in NODES:
         pid = (WORK / node / "pid").read_text().strip()
         images = ["nsenter", f"--target={pid}", "--mount", "ctr", "--namespace=k8s.io", "images"]
-        run(*images, "import", WORK / "chronik.tar")
+        for file in [WORK / "chronik.tar", *PREVIOUS.glob("chronik.tar")]:
+            run(*images, "import", file)
         name = next(name for name in run(*images, "list", "--quiet").split() if name.endswith("/chronik:first"))
         run(*images, "tag", "--force", name, name.replace(":first", ":second"))
 
@@ -73,13 +75,18 @@ class Release:
     def is_installed(self) -> bool:
         return bool(self.helm("list", "--short").strip())
 
-    def install(self, values: Object) -> None:
+    def install(self, values: Object, chart: Path = CHART) -> None:
         files = ["--values", HERE / "values.yaml", "--values=-"]
-        self.helm("install", "chronik", CHART, "--wait", "--timeout=3m", *files, stdin=json.dumps(values))
+        self.helm("install", "chronik", chart, "--wait", "--timeout=3m", *files, stdin=json.dumps(values))
         self.settle()
 
     def upgrade(self, settings: str) -> None:
         self.helm("upgrade", "chronik", CHART, "--wait", "--timeout=3m", "--reuse-values", "--set", settings)
+        self.settle()
+
+    def upgrade_with_file(self) -> None:
+        """Without the release's earlier values, so the chart's defaults apply."""
+        self.helm("upgrade", "chronik", CHART, "--wait", "--timeout=3m", "--values", HERE / "values.yaml")
         self.settle()
 
     def roll_back(self) -> None:
@@ -99,6 +106,13 @@ class Release:
 
     def brokers(self) -> dict[int, Object]:
         return {broker["broker_id"]: broker for broker in self.chronik("broker list")["brokers"]}
+
+    def images(self) -> set[str]:
+        return {pod["spec"]["containers"][0]["image"] for pod in self.pods().values()}
+
+    def advertised_ports(self) -> set[int]:
+        client = AdminClient({"bootstrap.servers": self.bootstrap})
+        return {broker.port for broker in client.list_topics(timeout=30).brokers.values()}
 
     def voters(self) -> list[int]:
         listed = self.chronik("controller list")["controllers"]

@@ -19,7 +19,7 @@ import tarfile
 from pathlib import Path
 
 from scenarios import SCENARIOS
-from tools import CACHE, HERE, PROGRAM, ROOT, TARGET, WORK, run, wait_until
+from tools import CACHE, HERE, PREVIOUS, PREVIOUS_COMMIT, PROGRAM, ROOT, TARGET, WORK, run, wait_until
 
 # What the cluster would set for the whole machine, if it were not confined.
 MACHINE_SETTINGS = [
@@ -79,13 +79,32 @@ def build_pause_image() -> None:
     (WORK / "pause.tar").write_bytes(archive(files | {"layer.tar": layer}))
 
 
+def build_image(program: Path, tag: str, file: Path) -> None:
+    settings = {"CHRONIK_PROGRAM": str(program), "CHRONIK_IMAGE_TAG": tag, "CARGO_TARGET_DIR": str(WORK)}
+    images = Path(run(ROOT / "scripts/packages.sh", "images", env=settings).strip())
+    file.write_bytes(gzip.decompress(images.read_bytes()))
+
+
 def build_chronik_image() -> None:
     stamp, built = WORK / "chronik.stamp", f"{PROGRAM} {PROGRAM.stat().st_mtime_ns}"
     if not stamp.exists() or stamp.read_text() != built:
-        settings = {"CHRONIK_PROGRAM": str(PROGRAM), "CHRONIK_IMAGE_TAG": "first", "CARGO_TARGET_DIR": str(WORK)}
-        images = Path(run(ROOT / "scripts/packages.sh", "images", env=settings).strip())
-        (WORK / "chronik.tar").write_bytes(gzip.decompress(images.read_bytes()))
+        build_image(PROGRAM, "first", WORK / "chronik.tar")
         stamp.write_text(built)
+
+
+def build_previous_program() -> Path:
+    """The first time, this is a whole build. So it has no timeout, and runs before the cluster needs the cores."""
+    folder = subprocess.check_output([ROOT / "scripts/build-release.sh", PREVIOUS_COMMIT], text=True)
+    return Path(folder.strip()) / "chronik"
+
+
+def prepare_previous_release(program: Path) -> None:
+    if not (PREVIOUS / "chronik.tar").exists():
+        PREVIOUS.mkdir(exist_ok=True)
+        # The chart has links to other parts of deploy/.
+        run("git", "-C", ROOT, "archive", f"--output={PREVIOUS / 'deploy.tar'}", PREVIOUS_COMMIT, "deploy")
+        run("tar", "--extract", "--file", PREVIOUS / "deploy.tar", "--directory", PREVIOUS)
+        build_image(program, "previous", PREVIOUS / "chronik.tar")
 
 
 def box_pid() -> int | None:
@@ -138,9 +157,12 @@ def inside(command: list[str]) -> int:
 def test(names: list[str], keep: bool) -> int:
     before, results = machine_settings(), WORK / "passed"
     try:
+        previous = build_previous_program() if "upgrade-from-previous" in names else None
         if not box_pid():
             start()
         build_chronik_image()
+        if previous:
+            prepare_previous_release(previous)
         results.write_text("")
         inside([sys.executable, str(HERE / "scenarios.py"), *names])
         passed = len(results.read_text().split())

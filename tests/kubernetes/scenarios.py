@@ -5,6 +5,7 @@ Each scenario begins and ends with three healthy members of each role, so any of
 
 import logging
 import math
+import secrets
 import sys
 import threading
 import time
@@ -13,13 +14,17 @@ import traceback
 import secured
 from load import PARTITIONS, TOPIC, clients
 from release import MEMBERS, WORKLOADS, Release, is_ready, keep_pod_logs, load_images, save_state
-from tools import WORK, refusal, run, wait_until
+from tools import PREVIOUS, WORK, refusal, run, wait_until
 
 # The longest pauses of writes, in seconds.
 PLANNED = 2
+# 0.2 itself pauses writes for over 3 s in a rolling restart.
+WITH_PREVIOUS = 5
 OUTAGE = 120
 # What docs/kubernetes.md recommends against a lost node.
 SHORT_TIMEOUTS = {"socket.timeout.ms": 5000, "socket.connection.setup.timeout.ms": 2000}
+
+THREE_PORTS = {10001, 10002, 10003}
 
 release = Release("open")
 
@@ -42,6 +47,7 @@ def install() -> None:
     racks = {number: broker["rack"] for number, broker in release.brokers().items()}
     assert racks == {1: "zone-1", 2: "zone-2", 3: "zone-3"}, racks
     assert release.voters() == [1, 2, 3]
+    assert release.advertised_ports() == THREE_PORTS
     metrics = run("curl", "-fsS", f"chronik-broker-1.chronik-broker.{release.domain}:9645/metrics")
     assert f"chronik_memory_limit_bytes {512 << 20}" in metrics, "the broker has not found its container's limit"
 
@@ -56,7 +62,7 @@ def rolling_restart() -> None:
 
 def upgrade_and_rollback() -> None:
     def assert_runs(image: str, logs_json: bool) -> None:
-        assert {pod["spec"]["containers"][0]["image"] for pod in release.pods().values()} == {image}
+        assert release.images() == {image}
         assert release.kubectl("logs", "chronik-broker-1").startswith("{") == logs_json
 
     with clients("upgrade and rollback", release.bootstrap, PLANNED):
@@ -71,6 +77,7 @@ def scale_brokers() -> None:
     with clients("3, 5, 3 brokers", release.bootstrap, PLANNED):
         release.upgrade("broker.replicas=5")
         wait_until("the new brokers lead", lambda: all(release.brokers()[new]["leader_count"] for new in [4, 5]))
+        assert release.advertised_ports() == THREE_PORTS | {10004, 10005}
         release.upgrade("broker.replicas=3")
         assert list(release.brokers()) == [1, 2, 3]
         too_few = "broker.replicas=2,controller.config.topic-defaults.replication-factor=2"
@@ -159,6 +166,38 @@ def reinstall() -> None:
         assert release.chronik("cluster describe")["cluster_id"] == cluster_id
 
 
+def upgrade_from_previous() -> None:
+    """Chart and program of the last release go up, back, and up again. Then each broker gets a port."""
+    if release.is_installed():
+        release.uninstall()
+    old = Release(f"previous-{secrets.token_hex(2)}")
+    old.create_namespace()
+    try:
+        old.install({"image": {"tag": "previous"}}, PREVIOUS / "deploy/helm/chronik")
+        old.chronik(f"topic create {TOPIC} --partitions {PARTITIONS}")
+        with clients("upgrade from the last release, back, and up again", old.bootstrap, WITH_PREVIOUS):
+            for step, tag in [
+                (lambda: old.upgrade("image.tag=first"), "first"),
+                (old.roll_back, "previous"),
+                (old.upgrade_with_file, "first"),
+            ]:
+                step()
+                assert (old.images(), old.advertised_ports()) == ({f"chronik:{tag}"}, {9092})
+        with clients("finalize, and change to a port for each broker", old.bootstrap, PLANNED):
+            old.chronik("cluster upgrade finalize")
+            old.upgrade("gateway.addresses.form=ports")
+            before = old.pod_ids()
+            old.upgrade_with_file()
+            assert old.pod_ids() == before, "an upgrade without the value has changed the form"
+            assert old.advertised_ports() == THREE_PORTS
+    except Exception:
+        save_state("previous-release")
+        raise
+    finally:
+        if old.is_installed():
+            old.uninstall()
+
+
 def security() -> None:
     if release.is_installed():
         release.uninstall()
@@ -178,6 +217,7 @@ SCENARIOS = {
         lose_volume,
         delete_all_pods,
         reinstall,
+        upgrade_from_previous,
         security,
     ]
 }
@@ -190,7 +230,7 @@ def main(names: list[str]) -> None:
     for name in names:
         began = time.monotonic()
         try:
-            if SCENARIOS[name] is not security:
+            if SCENARIOS[name] not in (upgrade_from_previous, security):
                 ensure_installed()
             SCENARIOS[name]()
         except Exception:

@@ -1,4 +1,4 @@
-"""A release with security on, a bucket, and one port for clients outside of Kubernetes."""
+"""A release with security on, a bucket, and one load balancer for clients outside of Kubernetes."""
 
 import json
 import secrets
@@ -64,6 +64,7 @@ def check_outside(release: Release, folder: Path, login: Object) -> None:
     kcat = ["timeout", 60, "ip", "netns", "exec", "outside", "kcat", "-F", folder / "kcat.conf", "-t", "outside"]
     kcat += ["-b", f"{OUTSIDE_HOST}:443"]
     wait_until("the load balancer answers", lambda: f"{PARTITIONS} partitions" in run(*kcat, "-L"), 60)
+    assert f"broker 3 at {OUTSIDE_HOST}:446" in run(*kcat, "-L"), "a new installation has a port for each broker"
     for partition in range(PARTITIONS):
         run(*kcat, "-P", "-p", partition, stdin=f"{partition}\n")
     assert sorted(map(int, run(*kcat, "-C", "-e").split())) == list(range(PARTITIONS))

@@ -12,10 +12,12 @@ from chart import ROLES, Object, make_secrets, of_kind, render
 from tools import CHART, HELM, HERE, PROGRAM, ROOT, refusal, run
 
 ON = {"enabled": True}
+OUTSIDE = ON | {"host": "kafka.example.test", "port": 443, "listener": {"proxy-protocol-from": ["10.0.0.0/8"]}}
+PORTS, NAMES, ONE_NODE = ({"addresses": {"form": form}} for form in ["ports", "names", "one-node"])
 EVERYTHING = {
     "clusterDomain": "example.test",
     "security": ON | {"certManager": ON},
-    "external": ON | {"host": "kafka.example.test", "port": 443, "listener": {"proxy-protocol-from": ["10.0.0.0/8"]}},
+    "external": OUTSIDE | PORTS,
     "bucket": {"url": "s3://records/a", "endpoint": "http://127.0.0.1:9", "region": "a", "credentialsSecret": "s3"},
     "traces": {"endpoint": "http://127.0.0.1:9", "sampleRatio": 1},
     "monitoring": {"podMonitors": ON | {"labels": {"release": "a"}}, "alerts": ON, "dashboards": ON},
@@ -35,6 +37,18 @@ def pod(objects: Object, role: str) -> Object:
 
 def config(objects: Object, role: str) -> str:
     return objects[f"ConfigMap/chronik-{role}"]["data"]["chronik.toml"]
+
+
+def broker_addresses(objects: Object) -> list[str] | None:
+    found = re.search(r"^broker-addresses = (.*)$", config(objects, "gateway"), re.M)
+    return json.loads(found[1]) if found else None
+
+
+def routes(objects: Object, service: str) -> dict[int, int | None]:
+    """For each port of a Service, the gateway's port that it leads to."""
+    named = {one["name"]: one["containerPort"] for one in pod(objects, "gateway")["containers"][0]["ports"]}
+    targets = {one["port"]: one["targetPort"] for one in objects[f"Service/chronik-{service}"]["spec"]["ports"]}
+    return {port: target if isinstance(target, int) else named.get(target) for port, target in targets.items()}
 
 
 def restarted(before: Object, after: Object) -> list[str]:
@@ -88,7 +102,8 @@ class Chart(unittest.TestCase):
         by_address = ON | {"host": "192.0.2.1", "type": "NodePort", "port": 30094}
         variants = [
             yaml.safe_load((HERE / "values.yaml").read_text()),
-            EVERYTHING | {"external": by_address},
+            EVERYTHING | {"external": by_address | PORTS},
+            EVERYTHING | {"external": OUTSIDE | NAMES, "gateway": ONE_NODE},
             {"external": by_address | {"allowPlaintext": True}, "listenHost": "[::]", "rack": {"name": "1"}},
             *map(yaml.safe_load, re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/kubernetes.md").read_text(), re.S)),
         ]
@@ -128,7 +143,8 @@ class Chart(unittest.TestCase):
     def test_new_counts_change_no_pod_and_no_certificate(self) -> None:
         larger = render(EVERYTHING | {role: EVERYTHING.get(role, {}) | {"replicas": 5} for role in ROLES})
         self.assertEqual(restarted(FULL, larger), [])
-        self.assertEqual(of_kind(larger, "Certificate", "Service"), of_kind(FULL, "Certificate", "Service"))
+        self.assertEqual(of_kind(larger, "Certificate"), of_kind(FULL, "Certificate"))
+        self.assertEqual(list(routes(larger, "external")), list(range(443, 449)))
         self.assertIn("founder-count = 5\n", config(larger, "controller"))
 
     def test_a_setting_restarts_only_its_role_and_overrides_the_chart(self) -> None:
@@ -192,11 +208,62 @@ class Chart(unittest.TestCase):
         self.assertIn('outside-tls.key-file = "/etc/chronik/external-tls/tls.key"', config(objects, "gateway"))
         self.assertEqual([one["spec"]["issuerRef"] for one in of_kind(objects, "Certificate", "Issuer")], [issuer] * 3)
 
-    def test_one_load_balancer_port_serves_the_outside(self) -> None:
-        balancers = [one["spec"] for one in of_kind(FULL, "Service") if one["spec"].get("type") == "LoadBalancer"]
-        self.assertEqual([port["port"] for one in balancers for port in one["ports"]], [443])
+    def test_a_new_installation_has_a_port_for_each_broker(self) -> None:
+        self.assertEqual(broker_addresses(DEFAULT), ["inside://chronik-gateway.data.svc.cluster.local:{10000+id}"])
+        many = render({"broker": {"replicas": 40}})
+        self.assertEqual(restarted(DEFAULT, many), [])
+        for objects, count in [(DEFAULT, 3), (many, 40)]:
+            ports = [9092, 8090, *range(10001, 10001 + count)]
+            self.assertEqual(routes(objects, "gateway"), {port: port for port in ports})
+
+    def test_one_load_balancer_serves_the_outside(self) -> None:
+        balancers = [name for name, one in FULL.items() if one.get("spec", {}).get("type") == "LoadBalancer"]
+        self.assertEqual(balancers, ["Service/chronik-external"])
+        self.assertEqual(routes(FULL, "external"), {443: 9094, 444: 9095, 445: 9096, 446: 9097})
+        self.assertIn("outside-tls://kafka.example.test:{443+id}", broker_addresses(FULL) or [])
         self.assertIn("kafka.example.test:443", config(FULL, "gateway"))
         self.assertNotIn("cluster.local", json.dumps(FULL))
+
+    def test_node_ports_follow_their_base(self) -> None:
+        on_nodes = {"type": "NodePort", "port": 30094, "addresses": {"form": "ports", "portBase": 30200}}
+        objects = render({"security": ON, "external": OUTSIDE | on_nodes})
+        self.assertEqual(routes(objects, "external"), {30094: 9094, 30201: 9201, 30202: 9202, 30203: 9203})
+        ports = objects["Service/chronik-external"]["spec"]["ports"]
+        self.assertEqual([one["nodePort"] for one in ports], [30094, 30201, 30202, 30203])
+
+    def test_names_and_one_node_need_one_port(self) -> None:
+        objects = render(EVERYTHING | {"external": OUTSIDE | NAMES, "gateway": ONE_NODE})
+        expected = ["inside-tls://one-node", "outside-tls://broker-{id}.kafka.example.test:443"]
+        self.assertEqual(broker_addresses(objects), expected)
+        self.assertEqual([*routes(objects, "gateway"), *routes(objects, "external")], [9092, 8090, 443])
+        self.assertIn("*.kafka.example.test", objects["Certificate/chronik-gateway"]["spec"]["dnsNames"])
+
+    def test_an_upgrade_keeps_the_addresses_of_0_2(self) -> None:
+        # With --reuse-values, the defaults of the earlier chart take the place of today's.
+        reused = self.folder() / "chronik"
+        shutil.copytree(CHART, reused)
+        shutil.copy(ROOT / "tests/fixtures/2a4ab0a/chart-values.yaml", reused / "values.yaml")
+        for chart in [CHART, reused]:
+            objects = render({"security": ON, "external": OUTSIDE}, chart=chart, upgrade=True)
+            self.assertIsNone(broker_addresses(objects))
+            self.assertEqual([*routes(objects, "gateway"), *routes(objects, "external")], [9092, 8090, 443])
+        changed = render({"gateway": PORTS}, chart=reused, upgrade=True)
+        self.assertEqual(routes(changed, "gateway"), routes(DEFAULT, "gateway"))
+        self.assertEqual(changed["ConfigMap/chronik-gateway"]["data"]["inside-form"], "ports")
+
+    def test_ports_that_the_chart_does_not_control_stay_as_they_are(self) -> None:
+        outside = render({"security": ON, "external": OUTSIDE})
+        self.assertEqual(routes(outside, "external"), {443: 9094})
+        self.assertNotIn("outside", str(broker_addresses(outside)))
+        own_ports = {"service": {"spec": {"ports": [{"port": 9092}]}}}
+        for gateway in [own_ports, {"config": {"advertised-listeners": ["inside://a.test:9092"]}}]:
+            self.assertIsNone(broker_addresses(render({"gateway": gateway})))
+
+    def test_ports_can_be_opened_early_and_lead_only_to_gateways_that_have_them(self) -> None:
+        before = render({"security": ON, "external": OUTSIDE}, upgrade=True)
+        opened = render({"security": ON, "external": OUTSIDE | {"addresses": {"minPorts": 2}}}, upgrade=True)
+        self.assertEqual(restarted(before, opened), [])
+        self.assertEqual(routes(opened, "external"), {443: 9094, 444: None, 445: None})
 
     def test_the_wal_gets_a_volume_and_leaves_it_while_it_is_mounted(self) -> None:
         vacated = render({"broker": {"walStorage": {"size": "8Gi", "vacate": True}}})
@@ -250,6 +317,12 @@ class Chart(unittest.TestCase):
             ({"external": {"host": "kafka.example.test."}}, "host"),
             ({"external": ON}, "external.host"),
             ({"external": ON | {"host": "a.test"}}, "allowPlaintext"),
+            ({"gateway": {"addresses": {"form": "port"}}}, "form"),
+            ({"gateway": NAMES, "security": ON}, "gateway.addresses.domain"),
+            ({"external": ON | NAMES | {"host": "192.0.2.1"}, "security": ON}, "external.addresses.domain"),
+            ({"external": ON | NAMES | {"host": "a.test", "allowPlaintext": True}}, "needs TLS"),
+            (EVERYTHING | {"external": OUTSIDE | {"addresses": {"form": "ports", "portBase": 990}}}, "port 9644"),
+            (EVERYTHING | {"external": OUTSIDE | PORTS | {"port": 65534}}, "portBase"),
             ({"fullnameOverride": "a" * 41}, "40 characters"),
         ]:
             with self.subTest(values):

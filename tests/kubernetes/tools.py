@@ -13,6 +13,9 @@ CACHE = Path(os.environ.get("CHRONIK_TEST_CACHE") or Path.home() / ".cache/chron
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target").resolve()
 WORK = TARGET / "kubernetes"
 PROGRAM = Path(os.environ.get("CHRONIK_BIN_DIR") or TARGET / "release").resolve() / "chronik"
+# The last release, and where run.py puts its chart and its image.
+PREVIOUS_COMMIT = "2a4ab0a"
+PREVIOUS = WORK / "previous"
 HELM = CACHE / "helm/bin/helm"
 
 

@@ -102,6 +102,16 @@ gateway:
   stopDelaySeconds: 5
   # The Service for clients inside Kubernetes. `spec` is merged in, such as `trafficDistribution: PreferClose`.
   service: { annotations: {}, spec: {} }
+  # How clients inside Kubernetes reach each broker (docs/addresses.md).
+  addresses:
+    # ports: broker N has the port 10000+N. names: it has the name broker-N.DOMAIN. one-node: clients see one node.
+    # pooled: as in 0.2. auto: ports in a new installation, and in an upgrade the form that the release has.
+    # With `helm template` or Argo CD, set the form. There, auto means ports inside and pooled outside.
+    form: auto
+    # For names. Point *.DOMAIN at the Service. cert-manager adds that name to the gateways' certificate.
+    domain: ""
+    # The Service has ports for at least this many brokers, in any form. Use it to open ports before they are needed.
+    minPorts: 0
   # With hard, an update needs a spare node.
   antiAffinity: soft
   zoneSpread: soft
@@ -131,17 +141,19 @@ jobs:
     limits: { memory: 256Mi }
   podTemplate: {}
 
-# One address and one port for clients outside of Kubernetes, whatever the number of brokers.
+# One load balancer for clients outside of Kubernetes, whatever the number of brokers.
 external:
   enabled: false
   # The name or address under which those clients reach the load balancer.
   host: ""
-  # With the type NodePort, this is the port on the nodes.
+  # The bootstrap port. With the type NodePort, this is the port on the nodes.
   port: 9094
+  # As in `gateway`. Broker N has the port portBase+N. portBase: null is `port`, and an empty domain is `host`.
+  addresses: { form: auto, domain: "", minPorts: 0, portBase: null }
   type: LoadBalancer
   # `spec` is merged in, such as `loadBalancerSourceRanges` or `externalTrafficPolicy`.
   service: { annotations: {}, spec: {} }
-  # A Secret with tls.crt and tls.key for `host`. Empty: the gateways' certificate.
+  # A Secret with tls.crt and tls.key for `host`, and any *.DOMAIN. Empty: the gateways' certificate.
   tlsSecret: ""
   # Settings of the listener, such as `proxy-protocol-from`.
   listener: {}

@@ -101,8 +101,10 @@ ports:
   - { name: kafka, containerPort: 9092 }
   - { name: console, containerPort: 8090 }
   - { name: http, containerPort: 9644 }
+  {{- include "chronik.addresses.podPorts" (list (first .) "inside") | indent 2 }}
   {{- if (first .).Values.external.enabled }}
   - { name: external, containerPort: 9094 }
+  {{- include "chronik.addresses.podPorts" (list (first .) "outside") | indent 2 }}
   {{- end }}
   {{- end }}
 {{- end }}

@@ -91,6 +91,7 @@ advertised-listeners:
   {{- if $external.enabled }}
   - outside{{ $suffix }}://{{ $external.host }}:{{ $external.port }}
   {{- end }}
+broker-addresses: {{ include "chronik.addresses.setting" . }}
 listener:
   inside{{ $suffix }}:
     {{- include "chronik.settings.listener" (list $secure "tls") | nindent 4 }}

@@ -49,6 +49,12 @@ spec:
   dnsNames:
     {{- if eq $role "gateway" }}
     - {{ $host }}
+    {{- range include "chronik.sides" $ | splitList " " }}
+    {{- $domain := (include "chronik.addresses" (list $ .) | fromYaml).domain }}
+    {{- if and $domain (or (eq . "inside") (not $.Values.external.tlsSecret)) }}
+    - "*.{{ $domain }}"
+    {{- end }}
+    {{- end }}
     {{- else }}
     - "*.{{ $host }}"
     {{- end }}

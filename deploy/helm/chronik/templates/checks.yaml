@@ -24,6 +24,28 @@
   {{- end }}
 {{- end }}
 
+{{- $taken := list 8090 9092 9094 9644 }}
+{{- range $side := include "chronik.sides" . | splitList " " }}
+  {{- $own := include "chronik.addresses" (list $ $side) | fromYaml }}
+  {{- if eq $own.form "names" }}
+    {{- if regexMatch "^[0-9.]*$" $own.domain }}
+      {{- fail (printf "%s.domain is missing: the form names needs a domain with a wildcard record" $own.value) }}
+    {{- end }}
+    {{- $listener := eq $side "outside" | ternary $.Values.external.listener dict | default dict }}
+    {{- if not (or $.Values.security.enabled (get $listener "proxy-protocol-from")) }}
+      {{- fail (printf "%s.form is names, which needs TLS: set security.enabled" $own.value) }}
+    {{- end }}
+  {{- end }}
+  {{- range $id := until (int (max $own.count (eq $own.form "ports" | ternary $own.named 0))) }}
+    {{- $port := add $own.podBase $id 1 | int }}
+    {{- if or (has $port $taken) (lt $port 1024) (gt (max $port (add $own.base $id 1)) 65535) }}
+      {{- fail (printf "external.addresses.portBase gives broker %d the pod's port %d, which is taken or out of range"
+        (add1 $id) $port) }}
+    {{- end }}
+    {{- $taken = append $taken $port }}
+  {{- end }}
+{{- end }}
+
 {{- if and (or .Values.security.certManager.enabled .Values.external.tlsSecret) (not .Values.security.enabled) }}
   {{- fail "security.certManager.enabled and external.tlsSecret have no effect without security.enabled" }}
 {{- end }}

@@ -51,6 +51,7 @@ selector:
 ports:
   - { name: kafka, port: 9092, targetPort: kafka }
   - { name: console, port: 8090, targetPort: console }
+  {{- include "chronik.addresses.servicePorts" (list . "inside") | indent 2 }}
 {{- end }}
 
 {{- define "chronik.service.external" -}}
@@ -64,4 +65,5 @@ ports:
     {{- if eq .Values.external.type "NodePort" }}
     nodePort: {{ .Values.external.port }}
     {{- end }}
+  {{- include "chronik.addresses.servicePorts" (list . "outside") | indent 2 }}
 {{- end }}
