@@ -181,7 +181,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts three controllers, three brokers, and one gateway with an endpoint per broker.
+    /// Starts three controllers, three brokers, and one gateway with a port for each broker.
     pub fn start(name: &str) -> Self {
         Self::start_with(name, Options::default())
     }
@@ -304,6 +304,7 @@ impl Cluster {
         self.kafka.join(",")
     }
 
+    /// With one gateway: the bootstrap address, which serves any partition, and then broker N's at index N.
     pub fn kafka(&self) -> &[String] {
         &self.kafka
     }

@@ -7,7 +7,7 @@ use std::path::Path;
 use chronik_security::secret::Secret;
 
 use super::secrets::{ADMIN, ADMIN_PASSWORD, Secrets};
-use super::service_config::{Service, kafka, rest};
+use super::service_config::{Service, bootstrap, rest};
 use crate::private_file;
 use crate::profile::Profile;
 
@@ -20,7 +20,7 @@ const HEADER: &str = "# Written by `chronik dev` at every start.\n";
 pub fn write(data_dir: &Path, services: &[Service], secrets: &Secrets) -> anyhow::Result<()> {
     let common = format!(
         "bootstrap.servers={}\nsecurity.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512\n",
-        kafka(services).join(",")
+        bootstrap(services).join(",")
     );
     let ca_file = secrets.ca_file();
     let java = java_login(&ca_file, &secrets.admin_password);

@@ -2,7 +2,7 @@
 //! that a restart brings up the same cluster.
 //!
 //! Invariant: a service that holds data is never removed. The number of controllers is fixed, and that of brokers only
-//! grows. A secured cluster stays secured.
+//! grows. A secured cluster stays secured. The file has no field that 0.2 would refuse.
 
 use std::io;
 
@@ -27,6 +27,8 @@ pub struct Wanted {
     /// 0 picks a free port.
     pub rest_port: Option<u16>,
     pub secure: bool,
+    /// The gateway's program is of a release without the setting `broker-addresses`.
+    pub only_pooled: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,6 +62,8 @@ pub struct BrokerPorts {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct GatewayPorts {
+    /// In the form `ports`, the bootstrap port and then one for each broker, in a row. Otherwise as many listeners as
+    /// there are brokers.
     pub kafka: Vec<u16>,
     pub http: u16,
 }
@@ -169,10 +173,21 @@ impl Layout {
             });
         }
         layout.secure |= wanted.secure;
+        let kept_kafka_port = layout.kafka_port;
         let kafka_was_free = layout.kafka_port == 0;
         let rest_was_free = layout.rest_port == 0;
         layout.kafka_port = wanted.kafka_port.unwrap_or(layout.kafka_port);
         layout.rest_port = wanted.rest_port.unwrap_or(layout.rest_port);
+
+        // Several gateways would need a load balancer to share the brokers' ports.
+        let has_broker_ports = gateways == 1 && !wanted.only_pooled;
+        let mut kept_block = None;
+        if has_broker_ports && let Some(gateway) = layout.gateways.first_mut() {
+            kept_block = gateway.kafka.get(1).copied();
+            gateway.kafka.truncate(1);
+        }
+        let kept_block =
+            kept_block.filter(|&first| first != 0 && layout.kafka_port == kept_kafka_port);
 
         layout.hold_kept_ports(kafka_was_free, rest_was_free, gateways, ports)?;
         layout
@@ -188,16 +203,47 @@ impl Layout {
                 http: 0,
             },
         );
+        // A pooled listener has one endpoint per broker, so that clients see each broker at its own address.
+        let listeners = if has_broker_ports { 1 } else { brokers };
         for gateway in &mut layout.gateways {
-            // One endpoint per broker, so that clients see each broker at its own address.
-            gateway.kafka.resize(brokers, 0);
+            gateway.kafka.resize(listeners, 0);
         }
         // First the ports that flags set, so that no free port is picked from among them.
         layout.hold_named_ports(ports)?;
+        if has_broker_ports {
+            layout.add_broker_ports(kept_block, ports)?;
+        }
         for port in layout.ports_mut().filter(|port| **port == 0) {
             *port = ports.pick().map_err(PlanError::NoFreePort)?;
         }
         Ok(layout)
+    }
+
+    /// In the form `ports`, the number to which a broker's id is added to get its Kafka port.
+    pub fn broker_port_base(&self) -> Option<u16> {
+        match self.gateways.as_slice() {
+            [only] if only.kafka.len() > self.brokers.len() => only.kafka.get(1)?.checked_sub(1),
+            _ => None,
+        }
+    }
+
+    /// Reserves the first block that fits: after `kafka_port`, the kept one, or a free one. Clients learn these ports
+    /// from the bootstrap address, so one that is taken is no reason to fail.
+    fn add_broker_ports(&mut self, kept: Option<u16>, ports: &mut Ports) -> Result<(), PlanError> {
+        let count = self.brokers.len();
+        let following = self
+            .kafka_port
+            .checked_add(1)
+            .filter(|_| self.kafka_port != 0);
+        let mut preferred = following.into_iter().chain(kept);
+        let first = match preferred.find(|&first| ports.hold_block(first, count)) {
+            Some(first) => first,
+            None => ports.pick_block(count).map_err(PlanError::NoFreePort)?,
+        };
+        self.gateways[0]
+            .kafka
+            .extend((first..=u16::MAX).take(count));
+        Ok(())
     }
 
     /// Reserves the ports of the saved layout, except those that flags set: they are cleared and assigned later.

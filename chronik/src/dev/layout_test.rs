@@ -11,6 +11,7 @@ const FREE: Wanted = Wanted {
     kafka_port: Some(0),
     rest_port: Some(0),
     secure: false,
+    only_pooled: false,
 };
 
 fn plan(kept: Option<Layout>, wanted: Wanted) -> Result<Layout, PlanError> {
@@ -18,11 +19,15 @@ fn plan(kept: Option<Layout>, wanted: Wanted) -> Result<Layout, PlanError> {
 }
 
 #[test]
-fn a_fresh_cluster_has_three_controllers_three_brokers_and_an_endpoint_per_broker() {
+fn a_fresh_cluster_has_three_controllers_three_brokers_and_a_port_per_broker() {
     let layout = plan(None, FREE).unwrap();
     assert_eq!((layout.controllers.len(), layout.brokers.len()), (3, 3));
     assert_eq!(layout.gateways.len(), 1);
-    assert_eq!(layout.gateways[0].kafka.len(), 3);
+    let base = layout.broker_port_base().unwrap();
+    assert_eq!(
+        layout.gateways[0].kafka[1..],
+        [base + 1, base + 2, base + 3]
+    );
     let mut all: Vec<u16> = layout
         .controllers
         .iter()
@@ -94,6 +99,7 @@ fn endpoints_follow_the_kafka_port_over_all_gateways() {
         kafka_port: Some(base),
         rest_port: Some(0),
         secure: false,
+        only_pooled: false,
     };
     let layout = plan(None, wanted).unwrap();
     let endpoints: Vec<u16> = layout
@@ -102,6 +108,52 @@ fn endpoints_follow_the_kafka_port_over_all_gateways() {
         .flat_map(|g| g.kafka.clone())
         .collect();
     assert_eq!(endpoints, [base, base + 1, base + 2, base + 3]);
+}
+
+#[test]
+fn the_ports_of_brokers_follow_the_kafka_port_unless_one_is_taken() {
+    let base = Ports::apart().pick_block(4).unwrap();
+    let wanted = Wanted {
+        kafka_port: Some(base),
+        ..FREE
+    };
+    let first = plan(None, wanted).unwrap();
+    assert_eq!(
+        first.gateways[0].kafka,
+        [base, base + 1, base + 2, base + 3]
+    );
+    assert_eq!(first.broker_port_base(), Some(base));
+
+    let _other = TcpListener::bind(("127.0.0.1", base + 3)).unwrap();
+    let second = plan(Some(first), wanted).unwrap();
+    let moved = second.broker_port_base().unwrap();
+    assert_ne!(moved, base);
+    assert_eq!(
+        second.gateways[0].kafka,
+        [base, moved + 1, moved + 2, moved + 3]
+    );
+    assert_eq!(plan(Some(second.clone()), wanted).unwrap(), second);
+}
+
+#[test]
+fn a_folder_keeps_its_first_port_when_the_form_changes() {
+    let earlier = Wanted {
+        only_pooled: true,
+        ..FREE
+    };
+    let pooled = plan(None, earlier).unwrap();
+    let kafka = pooled.gateways[0].kafka.clone();
+    assert_eq!((kafka.len(), pooled.broker_port_base()), (3, None));
+
+    let ports = plan(Some(pooled), FREE).unwrap();
+    let base = ports.broker_port_base().unwrap();
+    let gateway = &ports.gateways[0];
+    assert_eq!(gateway.kafka, [kafka[0], base + 1, base + 2, base + 3]);
+    assert!(!gateway.kafka.contains(&gateway.http), "{ports:?}");
+
+    let back = plan(Some(ports), earlier).unwrap();
+    assert_eq!(back.gateways[0].kafka, [kafka[0], base + 1, base + 2]);
+    assert_eq!(back.broker_port_base(), None);
 }
 
 #[test]
@@ -131,6 +183,7 @@ fn brokers_and_gateways_can_be_added() {
             .collect::<Vec<_>>(),
         [3, 3]
     );
+    assert_eq!(second.broker_port_base(), None);
 }
 
 #[test]
@@ -185,6 +238,7 @@ fn the_error_names_the_port_in_use_and_the_flag_to_change_it() {
 fn endpoints_do_not_run_past_the_last_port() {
     let wanted = Wanted {
         brokers: Some(3),
+        gateways: Some(2),
         kafka_port: Some(65_535),
         ..FREE
     };

@@ -49,13 +49,13 @@ pub struct DevArguments {
     /// Number of brokers. Can be raised later, but not lowered. [default: 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=100))]
     brokers: Option<u16>,
-    /// Number of gateways, each with one Kafka endpoint per broker. [default: 1]
+    /// Number of gateways. Several share the brokers among their Kafka endpoints, in the form `pooled`. [default: 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=20))]
     gateways: Option<u16>,
     /// Folder for the data, configs and logs of all services.
     #[arg(long, value_name = "FOLDER", default_value = "./data")]
     data_dir: PathBuf,
-    /// Port of the first Kafka endpoint; the others use the next ports. 0 picks free ports and keeps them for later
+    /// Port of the Kafka bootstrap address; the brokers get the next ports. 0 picks free ports and keeps them for later
     /// starts. [default: 9092]
     #[arg(long, value_name = "PORT")]
     kafka_port: Option<u16>,
@@ -148,7 +148,7 @@ pub async fn run(arguments: DevArguments) -> anyhow::Result<()> {
     let _lock = FolderLock::take(&data_dir)?;
     // Keeps the ports reserved until this function returns.
     let mut ports = Ports::default();
-    let layout = plan_layout(&arguments, &data_dir, &mut ports)?;
+    let layout = plan_layout(&arguments, &programs, &data_dir, &mut ports)?;
     let (services, probe) = configure(&arguments, &layout, &data_dir, &mut ports)?;
     let report = Report::new(arguments.json, layout.secure, data_dir);
 
@@ -312,6 +312,7 @@ async fn stop(
 
 fn plan_layout(
     arguments: &DevArguments,
+    programs: &Programs,
     data_dir: &Path,
     ports: &mut Ports,
 ) -> anyhow::Result<Layout> {
@@ -336,6 +337,7 @@ fn plan_layout(
         kafka_port: arguments.kafka_port,
         rest_port: arguments.rest_port,
         secure: arguments.secure || (kept.is_none() && data_dir.join(ADMIN_PASSWORD).exists()),
+        only_pooled: !programs.have_broker_addresses(),
     };
     let layout = Layout::plan(kept.clone(), wanted, ports)?;
     if kept.as_ref() != Some(&layout) {

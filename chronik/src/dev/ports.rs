@@ -13,6 +13,8 @@ use tokio::net::TcpSocket;
 /// stopped cluster finds its ports free again.
 const FIRST_PORT: u16 = 20_000;
 const PORT_COUNT: u16 = 12_000;
+/// `pick` skips this many ports after a block, so that the block can grow.
+const ROOM_AFTER_BLOCK: u16 = 8;
 
 #[derive(Default)]
 pub struct Ports {
@@ -42,6 +44,38 @@ impl Ports {
             io::ErrorKind::AddrInUse,
             "no free port on 127.0.0.1",
         ))
+    }
+
+    /// Reserves `count` free ports in a row, and returns the first.
+    pub fn pick_block(&mut self, count: usize) -> io::Result<u16> {
+        let start = self.held.len();
+        for _ in 0..PORT_COUNT {
+            let port = self.pick()?;
+            let picked = self.held.len() - start;
+            if picked > 1 && self.held[self.held.len() - 2].0 + 1 != port {
+                self.held.drain(start..start + picked - 1);
+            }
+            if self.held.len() - start >= count {
+                self.next = self.next.map(|next| (next + ROOM_AFTER_BLOCK) % PORT_COUNT);
+                return Ok(self.held[start].0);
+            }
+        }
+        Err(io::Error::new(
+            io::ErrorKind::AddrInUse,
+            format!("no {count} free ports in a row on 127.0.0.1"),
+        ))
+    }
+
+    /// Reserves the `count` ports from `first` up, or none of them. Returns whether it did.
+    pub fn hold_block(&mut self, first: u16, count: usize) -> bool {
+        let start = self.held.len();
+        let mut block = (first..=u16::MAX).take(count);
+        let fits =
+            block.all(|port| self.hold_once(port).is_ok()) && self.held.len() - start == count;
+        if !fits {
+            self.held.truncate(start);
+        }
+        fits
     }
 
     /// Like `hold`, but also fails if the port is reserved here already.
@@ -110,6 +144,21 @@ mod tests {
         let port = listener.local_addr().unwrap().port();
         let error = Ports::apart().hold(port).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
+    }
+
+    #[test]
+    fn a_block_has_no_port_that_is_in_use() {
+        let mut theirs = Ports::apart();
+        let taken = theirs.pick_block(3).unwrap() + 2;
+        theirs.held.drain(..2);
+        let mut ours = Ports {
+            next: Some(taken - 2 - FIRST_PORT),
+            ..Ports::apart()
+        };
+        let first = ours.pick_block(3).unwrap();
+        assert!(!(first..first + 3).contains(&taken), "{first}, {taken}");
+        let held = Vec::from_iter(ours.held.iter().map(|(port, _)| *port));
+        assert_eq!(held, [first, first + 1, first + 2]);
     }
 
     #[test]

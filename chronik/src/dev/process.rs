@@ -257,6 +257,7 @@ fn overrides_place(name: &str) -> bool {
         "FILE",
         "LISTEN",
         "LISTENERS",
+        "ADDRESSES",
         "ADVERTISED",
         "CONTROLLERS",
         "RACK",

@@ -117,6 +117,7 @@ fn variables_that_set_ids_folders_or_addresses_are_not_passed_on() {
         "CHRONIK_BROKER_DATA_DIR",
         "CHRONIK_CONTROLLER_REST_LISTEN",
         "CHRONIK_GATEWAY_LISTENERS",
+        "CHRONIK_GATEWAY_BROKER_ADDRESSES",
         "CHRONIK_GATEWAY_CONTROLLERS",
         "CHRONIK_BROKER_RPC_ADVERTISED",
     ] {

@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context as _, bail};
 
@@ -29,6 +30,17 @@ impl Programs {
             bail!("{} is missing; check --program-dir", missing.display());
         }
         Ok(programs)
+    }
+
+    /// Whether the gateway has the setting `broker-addresses`. Releases before 0.3 refuse a file that names it.
+    pub fn have_broker_addresses(&self) -> bool {
+        if matches!(self, Self::Own(_)) {
+            return true;
+        }
+        let help = Command::new(self.of(Role::Gateway).binary)
+            .arg("--help")
+            .output();
+        help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--broker-address"))
     }
 
     pub fn of(&self, role: Role) -> Program {

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::client_files::{KCAT, PROFILE, PROPERTIES};
 use super::process::{ProcessSpec, Processes, Role};
 use super::secrets::{ADMIN, ADMIN_PASSWORD};
-use super::service_config::{Service, kafka, rest};
+use super::service_config::{Service, bootstrap, kafka, rest};
 use crate::output;
 
 pub struct Report {
@@ -150,7 +150,7 @@ fn summary(services: &[Service], data_dir: &Path, secure: bool, took: Duration) 
             .count();
         output::counted(count, role.name())
     };
-    let kafka = kafka(services);
+    let kafka = bootstrap(services);
     let rest = rest(services);
     let first = |addresses: &[String]| addresses.first().cloned().unwrap_or_default();
     let (scheme, usage) = if secure {
@@ -224,6 +224,7 @@ mod tests {
             log: PathBuf::new(),
             rpc_address: None,
             http_address: http.to_owned(),
+            bootstrap_addresses: Vec::from_iter(kafka.first().map(|&address| address.to_owned())),
             kafka_addresses: kafka.iter().map(|&address| address.to_owned()).collect(),
             console: (role == Role::Gateway).then(|| "http://127.0.0.1:8090".to_owned()),
             toml: String::new(),
@@ -239,7 +240,7 @@ mod tests {
             service(
                 Role::Gateway,
                 "127.0.0.1:3",
-                &["127.0.0.1:9092", "127.0.0.1:9093"],
+                &["127.0.0.1:9092", "127.0.0.1:9093", "127.0.0.1:9094"],
             ),
         ];
         let text = summary(
@@ -251,7 +252,7 @@ mod tests {
         assert_eq!(
             text,
             "Chronik is up: 1 controller, 2 brokers, 1 gateway (1.2 s)\n  \
-             Kafka  127.0.0.1:9092, 127.0.0.1:9093\n  \
+             Kafka  127.0.0.1:9092\n  \
              web    http://127.0.0.1:8090 (the console)\n  \
              REST   http://127.0.0.1:8080/v1/cluster (OpenAPI: /openapi.json)\n  \
              data   /some/data (logs: logs/)\n  \

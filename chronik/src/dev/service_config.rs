@@ -12,6 +12,8 @@ use super::layout::Layout;
 use super::process::Role;
 use super::secrets::LISTENER;
 
+const HOST: &str = "127.0.0.1";
+
 /// Where the services send traces, and what guards their metrics. All other telemetry settings keep their defaults.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -41,7 +43,9 @@ pub struct Service {
     pub rpc_address: Option<String>,
     /// Serves `/healthz`, `/readyz` and `/metrics`; on controllers also the REST API.
     pub http_address: String,
-    /// A gateway's Kafka endpoints.
+    /// The addresses of a gateway's listeners, at which clients bootstrap.
+    pub bootstrap_addresses: Vec<String>,
+    /// These, and then the addresses of the brokers if they have ports of their own.
     pub kafka_addresses: Vec<String>,
     /// The URL of a gateway's REST port.
     pub console: Option<String>,
@@ -107,6 +111,8 @@ struct GatewayConfig<'a> {
     gateway_id: String,
     data_dir: PathBuf,
     listeners: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    broker_addresses: Option<Vec<String>>,
     http_listen: String,
     rest_listen: Option<String>,
     controllers: Vec<String>,
@@ -175,6 +181,13 @@ pub fn services(
     for (id, ports) in (1..).zip(&layout.gateways) {
         let mut service = service(data_dir, Role::Gateway, id, address(ports.http));
         service.kafka_addresses = ports.kafka.iter().copied().map(address).collect();
+        service.bootstrap_addresses = service.kafka_addresses.clone();
+        let broker_addresses = layout
+            .broker_port_base()
+            .map(|base| format!("{HOST}:{{{base}+id}}"));
+        if broker_addresses.is_some() {
+            service.bootstrap_addresses.truncate(1);
+        }
         let (rest_listen, scheme) = (
             consoles.next(),
             if layout.secure { "https" } else { "http" },
@@ -186,7 +199,8 @@ pub fn services(
             rest_listen,
             gateway_id: service.name.clone(),
             data_dir: data_dir.join(&service.name),
-            listeners: listeners(&service, layout.secure),
+            listeners: of_listener(&service.bootstrap_addresses, layout.secure),
+            broker_addresses: broker_addresses.map(|value| of_listener(&[value], layout.secure)),
             http_listen: address(ports.http),
             controllers: controller_rpc.clone(),
             worker_threads: worker_threads(layout),
@@ -204,7 +218,15 @@ fn worker_threads(layout: &Layout) -> usize {
     (thread_count(0) / processes.max(1)).max(1)
 }
 
-/// The Kafka endpoints of all gateways.
+/// The bootstrap addresses of all gateways.
+pub fn bootstrap(services: &[Service]) -> Vec<String> {
+    services
+        .iter()
+        .flat_map(|service| service.bootstrap_addresses.clone())
+        .collect()
+}
+
+/// The Kafka addresses of all gateways.
 pub fn kafka(services: &[Service]) -> Vec<String> {
     services
         .iter()
@@ -222,8 +244,9 @@ pub fn rest(services: &[Service]) -> Vec<String> {
         .collect()
 }
 
-fn listeners(gateway: &Service, secure: bool) -> Vec<String> {
-    let addresses = gateway.kafka_addresses.iter();
+/// Adds the listener's name, which it has only in a secured cluster.
+fn of_listener(addresses: &[String], secure: bool) -> Vec<String> {
+    let addresses = addresses.iter();
     if secure {
         addresses.map(|one| format!("{LISTENER}://{one}")).collect()
     } else {
@@ -241,6 +264,7 @@ fn service(data_dir: &Path, role: Role, id: u64, http_address: String) -> Servic
         role,
         rpc_address: None,
         http_address,
+        bootstrap_addresses: Vec::new(),
         kafka_addresses: Vec::new(),
         console: None,
         toml: String::new(),
@@ -248,5 +272,5 @@ fn service(data_dir: &Path, role: Role, id: u64, http_address: String) -> Servic
 }
 
 fn address(port: u16) -> String {
-    format!("127.0.0.1:{port}")
+    format!("{HOST}:{port}")
 }

@@ -35,8 +35,12 @@ func (s *session) deliver(request kmsg.Request) (response kmsg.Response, err err
 	}
 	// A coordinator may move to its preferred leader at any time.
 	isMoving := func(code int16) bool { return code == coordinatorLoading || code == notCoordinator }
+	address := s.bootstrap
+	if request.Key() == kmsg.DescribeLogDirs.Int16() {
+		address = s.firstBrokerAddress()
+	}
 	until(time.Now().Add(patience), func() bool {
-		response, err = s.exchange(s.bootstrap, request)
+		response, err = s.exchange(address, request)
 		return err != nil || !slices.ContainsFunc(errorCodes(response), isMoving)
 	})
 	return response, err
@@ -44,10 +48,8 @@ func (s *session) deliver(request kmsg.Request) (response kmsg.Response, err err
 
 // deliverAs sends only the request itself as this user. The user of the environment finds the broker, and waits.
 func (s *session) deliverAs(user login, request kmsg.Request) (response kmsg.Response, err error) {
-	var to link
 	until(time.Now().Add(patience), func() bool {
-		to = link{s.route(request), user}
-		response, err = s.exchangeOn(to, request)
+		response, err = s.exchangeOn(link{s.route(request), user}, request)
 		return err != nil || !slices.ContainsFunc(errorCodes(response), comesLater)
 	})
 	switch key := kmsg.Key(request.Key()); {
@@ -55,9 +57,6 @@ func (s *session) deliverAs(user login, request kmsg.Request) (response kmsg.Res
 		s.awaitMetadata()
 	case slices.Contains(endTransactions, key):
 		s.awaitMarkers(firstOf[string](request, "TransactionalID"))
-	case key == kmsg.Produce && !succeeded(response):
-		// For a moment, a gateway refuses what follows a failed batch on its connection (decision 0020).
-		s.disconnect(to)
 	}
 	return response, err
 }
@@ -102,6 +101,8 @@ func (s *session) route(request kmsg.Request) string {
 	switch {
 	case slices.Contains(forLeaders, key):
 		return s.leaderAddress(request)
+	case key == kmsg.DescribeLogDirs || key == kmsg.ListGroups || key == kmsg.ListTransactions:
+		return s.firstBrokerAddress()
 	case isForGroup || key == kmsg.ConsumerGroupDescribe:
 		return s.coordinatorAddress(groupKeyType, firstOf[string](request, "Group", "Groups", "GroupID", "GroupIDs"))
 	case isForTransaction || key == kmsg.DescribeTransactions:
@@ -161,6 +162,16 @@ func (s *session) brokerAddresses() (addresses []string) {
 		addresses = append(addresses, fmt.Sprintf("%s:%d", broker.Host, broker.Port))
 	}
 	return addresses
+}
+
+// firstBrokerAddress returns that of the broker with the lowest id. A bootstrap address need not be a broker's.
+func (s *session) firstBrokerAddress() string {
+	brokers := s.metadataAt(s.bootstrap, list{}).Brokers
+	if len(brokers) == 0 {
+		return s.bootstrap
+	}
+	first := slices.MinFunc(brokers, func(a, b kmsg.MetadataResponseBroker) int { return int(a.NodeID - b.NodeID) })
+	return fmt.Sprintf("%s:%d", first.Host, first.Port)
 }
 
 func (s *session) createBarrier() {

@@ -61,6 +61,7 @@ var scenarios = []scenario{
 	{"marker", (*session).writeMarkers, apis{kmsg.WriteTxnMarkers, kmsg.DescribeProducers}},
 	{"features", (*session).updateFeatures, apis{kmsg.UpdateFeatures}},
 	{"log dirs", (*session).describeLogDirs, apis{kmsg.DescribeLogDirs}},
+	{"same log dir", (*session).alterLogDirs, apis{kmsg.AlterReplicaLogDirs}},
 	{"election", (*session).electLeaders, apis{kmsg.ElectLeaders}},
 	{"no move", (*session).reassignments, apis{kmsg.AlterPartitionAssignments, kmsg.ListPartitionReassignments}},
 	{"unknown broker", (*session).unregisterBroker, apis{kmsg.UnregisterBroker}},
@@ -262,8 +263,9 @@ func (s *session) exchangeOn(to link, request kmsg.Request) (kmsg.Response, erro
 		s.connections[to] = connection
 	}
 	response, err := s.send(connection, request)()
-	if err != nil {
-		// Bytes that still arrive must not be taken for the next response.
+	if err != nil || (request.Key() == kmsg.Produce.Int16() && !succeeded(response)) {
+		// Bytes that still arrive must not be taken for the next response. After a failed batch, a gateway may refuse
+		// what follows it on its connection.
 		s.disconnect(to)
 	}
 	return response, err

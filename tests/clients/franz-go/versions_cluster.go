@@ -6,10 +6,11 @@ import (
 	"fmt"
 	"strconv"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// describeLogDirs asks for the replicas of the broker that the endpoint represents.
+// describeLogDirs asks for the replicas of one broker.
 func (s *session) describeLogDirs(version int16) {
 	request := kmsg.NewPtrDescribeLogDirsRequest()
 	topic := kmsg.NewDescribeLogDirsRequestTopic()
@@ -34,6 +35,29 @@ func (s *session) describeLogDirs(version int16) {
 			}
 		}
 	}
+}
+
+// alterLogDirs asks for the folder that a replica is in, and for one that its broker does not have.
+func (s *session) alterLogDirs(version int16) {
+	described := s.prepare(kmsg.DescribeLogDirs, nil).(*kmsg.DescribeLogDirsResponse)
+	move := func(folder string, code int16) {
+		topic := kmsg.NewAlterReplicaLogDirsRequestDirTopic()
+		topic.Topic, topic.Partitions = mainTopic, []int32{0}
+		dir := kmsg.NewAlterReplicaLogDirsRequestDir()
+		dir.Dir, dir.Topics = folder, append(dir.Topics, topic)
+		request := kmsg.NewPtrAlterReplicaLogDirsRequest()
+		request.Dirs = append(request.Dirs, dir)
+		response := ask[*kmsg.AlterReplicaLogDirsResponse](s, request, version)
+		expect(s, response, "number of topics", len(response.Topics), 1)
+		for _, topic := range response.Topics {
+			expect(s, response, "number of partitions", len(topic.Partitions), 1)
+			for _, partition := range topic.Partitions {
+				expect(s, response, "error code", partition.ErrorCode, code)
+			}
+		}
+	}
+	move(described.Dirs[0].Dir, 0)
+	move("/no/such/folder", kerr.LogDirNotFound.Code)
 }
 
 func (s *session) electLeaders(version int16) {

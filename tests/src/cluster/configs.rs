@@ -2,6 +2,8 @@
 
 use super::{Cluster, START_DEADLINE};
 
+const BROKER_ADDRESSES: &str = "\nbroker-addresses = [";
+
 impl Cluster {
     /// Changes the text of a service's file. The service reads it at its next start.
     pub fn edit_config(&self, name: &str, edit: impl FnOnce(String) -> String) {
@@ -13,14 +15,44 @@ impl Cluster {
     }
 
     /// Adds a listener on a free port to a gateway's file, with these lines in its table. Returns its address.
+    ///
+    /// It has the form of the gateway's own listener: `ports`, or `pooled` if the cluster has several gateways.
     pub fn add_listener(&mut self, gateway: &str, listener: &str, settings: &str) -> String {
+        let text = std::fs::read_to_string(&self.service(gateway).config)
+            .expect("`chronik dev` has written it");
+        if !text.contains(BROKER_ADDRESSES) {
+            return self.add_pooled_listener(gateway, listener, settings);
+        }
+        let base = self.ports.pick_block(self.options.brokers + 1);
+        let address = format!("127.0.0.1:{base}");
+        self.add_listener_at(gateway, listener, &address, settings);
+        self.add_broker_addresses(gateway, &format!("{listener}://127.0.0.1:{{{base}+id}}"));
+        address
+    }
+
+    /// Like `add_listener`, with one port for all brokers and no entry in `broker-addresses`.
+    pub fn add_pooled_listener(&mut self, gateway: &str, listener: &str, settings: &str) -> String {
         let address = self.ports.pick();
+        self.add_listener_at(gateway, listener, &address, settings);
+        address
+    }
+
+    /// Adds an entry to `broker-addresses` of the only gateway.
+    pub fn add_broker_addresses(&self, gateway: &str, entry: &str) {
+        self.edit_config(gateway, |text| {
+            text.replace(
+                BROKER_ADDRESSES,
+                &format!("{BROKER_ADDRESSES}\"{entry}\", "),
+            )
+        });
+    }
+
+    fn add_listener_at(&self, gateway: &str, listener: &str, address: &str, settings: &str) {
         self.edit_config(gateway, |text| {
             let list = "\nlisteners = [";
             let text = text.replace(list, &format!("{list}\"{listener}://{address}\", "));
             format!("{text}\n[listener.{listener}]\n{settings}\n")
         });
-        address
     }
 
     /// Stops a service with SIGTERM, starts it, and waits until it is ready.

@@ -39,12 +39,11 @@ fn an_unbatched_request_stays_within_its_wakes_and_system_calls() {
         )
         .map(|()| preferred)
     });
-    let (mut connection, batch) = (
-        RawConnection::open(&cluster.kafka()[0]),
-        batch(&["a"], -1, Sequence::NONE),
-    );
-    wait_for("a first record", DEADLINE, || {
-        produce_on(&mut connection, "counted", 0, &batch)
+    let batch = batch(&["a"], -1, Sequence::NONE);
+    // A connection on which a batch has failed takes no later one for that partition.
+    let mut connection = wait_for("a first record", DEADLINE, || {
+        let mut connection = RawConnection::open(&cluster.kafka()[0]);
+        produce_on(&mut connection, "counted", 0, &batch).map(|_| connection)
     });
     let services = [
         "gateway-1",

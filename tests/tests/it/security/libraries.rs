@@ -60,7 +60,7 @@ fn client_libraries_log_in_with_each_mechanism_that_they_have() {
 
 impl Setup {
     fn start() -> Self {
-        // Two brokers behind each address, for which old librdkafka gets host names of its own.
+        // Two brokers, so that clients log in at more than one broker's address.
         let options = Options {
             brokers: 2,
             ..Options::secure()
@@ -108,11 +108,12 @@ impl Setup {
         let sasl = listen("sasl", &local, &with_sasl);
         let mutual = listen("mutual", &local, &with_certificates);
         let misnamed = listen("misnamed", &foreign, &with_sasl);
-        let named = by_name(&listen("named", &local, &with_sasl));
+        let named = listen("named", &local, &with_sasl).replace("127.0.0.1", "localhost");
         cluster.edit_config(GATEWAY, |text| {
             let list = text.lines().find(|line| line.starts_with("listeners = "));
             let list = list.expect("the gateway has listeners");
             let list = list.replace("\"named://127.0.0.1", "\"named://localhost");
+            let text = text.replace("\"named://127.0.0.1:{", "\"named://localhost:{");
             format!("advertised-{list}\n{text}")
         });
         cluster.restart_with_config(GATEWAY, |text| {
@@ -144,16 +145,12 @@ impl Setup {
         }
     }
 
-    /// This works at a name that the brokers share, and at an IP address with a port for each broker.
+    /// It bootstraps at a name, at an IP address, and at the address of one of the brokers.
     fn kafkajs_bootstraps_with_an_advertised_address(&self) {
         let library = Library::Kafkajs;
-        for address in [&self.named, &self.cluster.kafka()[0]] {
-            let client = Client {
-                cluster: &self.cluster,
-                library,
-                address: address.clone(),
-                proof: Proof::Sasl(self.login(library, "PLAIN")),
-            };
+        let kafka = self.cluster.kafka();
+        for address in [&self.named, &kafka[0], &kafka[1]] {
+            let client = self.client(library, address, Proof::Sasl(self.login(library, "PLAIN")));
             // It writes to the partitions in turn, so each broker gets one record.
             let lines = format!("first through {address}\nsecond through {address}\n");
             let finished = client.echo(&self.jvm, &lines);
@@ -239,20 +236,11 @@ impl Setup {
     }
 
     fn client(&self, library: Library, address: &str, proof: Proof) -> Client<'_> {
-        // With TLS, kafkajs loses records if it bootstraps at an IP address that brokers share (docs/compatibility.md).
-        let address = match library {
-            Library::Kafkajs => by_name(address),
-            _ => address.to_owned(),
-        };
         Client {
             cluster: &self.cluster,
             library,
-            address,
+            address: address.to_owned(),
             proof,
         }
     }
-}
-
-fn by_name(address: &str) -> String {
-    address.replace("127.0.0.1", "localhost")
 }
