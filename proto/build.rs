@@ -4,6 +4,7 @@ use std::error::Error;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let files = [
+        "chronik/addresses",
         "chronik/assigned_groups",
         "chronik/controller",
         "chronik/controller_raft",

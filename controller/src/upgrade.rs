@@ -30,6 +30,7 @@ pub struct Support {
     build: Option<v1::Build>,
     security: Option<v1::SecurityReport>,
     rest_url: String,
+    addresses: Option<v1::AddressReport>,
     offsets_topic: Option<v1::OffsetsTopic>,
 }
 
@@ -40,12 +41,17 @@ impl Support {
             build,
             security: None,
             rest_url: String::new(),
+            addresses: None,
             offsets_topic: None,
         }
     }
 
     pub fn with_rest_url(self, rest_url: String) -> Self {
         Self { rest_url, ..self }
+    }
+
+    pub fn with_addresses(self, addresses: Option<v1::AddressReport>) -> Self {
+        Self { addresses, ..self }
     }
 
     pub fn with_offsets_topic(self, offsets_topic: Option<v1::OffsetsTopic>) -> Self {
@@ -97,6 +103,28 @@ impl MemberLevels {
                 ))
             })
             .collect()
+    }
+
+    /// By the id of each gateway that has reported. A release before 0.3 sends no addresses, and is pooled.
+    pub fn addresses(&self, image: &ClusterImage) -> HashMap<String, v1::AddressReport> {
+        let pooled = |name: &str| v1::ListenerAddresses {
+            listener: name.to_owned(),
+            form: "pooled".to_owned(),
+            ..Default::default()
+        };
+        let reports = image.gateways.iter().filter_map(|(id, gateway)| {
+            let sent = self.0.get(&gateway.incarnation_id)?.addresses.clone();
+            let report = sent.unwrap_or_else(|| {
+                let mut names =
+                    Vec::from_iter(gateway.endpoints.iter().map(|one| one.listener_name()));
+                names.sort_unstable();
+                names.dedup();
+                let listeners = names.into_iter().map(pooled).collect();
+                v1::AddressReport { listeners }
+            });
+            Some((id.clone(), report))
+        });
+        reports.collect()
     }
 
     /// Fills in what a request for `__consumer_offsets` leaves open with the largest settings of the gateways. The

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tracing::{info, warn};
 
+use crate::address_report::Reporter;
 use crate::config::AclMode;
 use crate::metadata_cache::MetadataCache;
 use crate::metrics::Metrics;
@@ -28,6 +29,7 @@ pub struct GatewayMember {
     pub rest_url: String,
     pub offsets_topic: v1::OffsetsTopic,
     pub security: SecurityReporter,
+    pub addresses: Reporter,
     pub cache: Arc<MetadataCache>,
     pub sampler: Sampler,
     pub memory: Meter,
@@ -58,6 +60,7 @@ impl Member for GatewayMember {
             offsets_topic: Some(self.offsets_topic),
             endpoints,
             named_endpoints,
+            addresses: Some(self.addresses.report()),
             transaction_version: own.transaction_version,
             level_max: ClusterLevel::TOP.0,
             build: Some(chronik_client::own_build()),
@@ -92,6 +95,7 @@ impl Member for GatewayMember {
             incarnation_id: chronik_proto::uuid_bytes(self.own.incarnation_id),
             sample: Some(sample),
             memory: Some(chronik_client::memory_health(&self.memory)),
+            addresses: Some(self.addresses.report()),
             leaving: leaves,
             rest_url: self.rest_url.clone(),
             offsets_topic: Some(self.offsets_topic),

@@ -1,6 +1,6 @@
 //! `chronik gateway list`.
 
-use chronik_rest_types::{Endpoint, Gateways};
+use chronik_rest_types::{BrokerAddresses, Endpoint, Gateways};
 
 use super::{cell, read};
 use crate::arguments::GatewayCommand;
@@ -12,16 +12,35 @@ pub async fn run(command: GatewayCommand) -> anyhow::Result<()> {
 }
 
 fn render(answer: &Gateways) -> String {
-    let mut table = Table::new(&["GATEWAY", "RACK", "KAFKA ENDPOINTS"]);
+    let mut table = Table::new(&[
+        "GATEWAY",
+        "RACK",
+        "KAFKA ENDPOINTS",
+        "FORM",
+        "BROKER ADDRESSES",
+    ]);
     for gateway in &answer.gateways {
         let endpoints: Vec<String> = gateway.endpoints.iter().map(endpoint).collect();
+        let listeners = || gateway.broker_addresses.iter();
+        let values = listeners().filter_map(|one| Some(of_listener(one, one.value.as_ref()?)));
         table.row(vec![
             cell(&gateway.gateway_id),
             cell(&gateway.rack),
             endpoints.join(","),
+            cell(&Vec::from_iter(
+                listeners().map(|one| of_listener(one, &one.form)),
+            )),
+            cell(&Vec::from_iter(values)),
         ]);
     }
     table.render()
+}
+
+fn of_listener(addresses: &BrokerAddresses, text: &str) -> String {
+    match addresses.listener.as_str() {
+        "default" => text.to_owned(),
+        name => format!("{name}://{text}"),
+    }
 }
 
 fn endpoint(endpoint: &Endpoint) -> String {
@@ -29,5 +48,34 @@ fn endpoint(endpoint: &Endpoint) -> String {
     match &endpoint.listener {
         Some(name) => format!("{}://{address}", cell(name)),
         None => address,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::rest::Answer;
+
+    #[test]
+    fn the_form_of_each_listener_is_shown_if_it_is_known() {
+        let endpoints = json!([{"host": "h", "port": 9092}]);
+        let answer = json!({"gateways": [
+            {"gateway_id": "old", "incarnation_id": "i", "endpoints": endpoints},
+            {"gateway_id": "new", "incarnation_id": "i", "endpoints": endpoints, "broker_addresses": [
+                {"listener": "default", "form": "pooled"},
+                {"listener": "outside", "form": "ports", "value": "lb:{9100+id}"},
+            ]},
+        ]});
+        let table = render(&Answer::<Gateways>::read(answer).unwrap().body);
+        let words = |line: &str| Vec::from_iter(line.split_whitespace()).join(" ");
+        assert_eq!(
+            Vec::from_iter(table.lines().skip(1).map(words)),
+            [
+                "old - h:9092 - -",
+                "new - h:9092 pooled,outside://ports outside://lb:{9100+id}"
+            ]
+        );
     }
 }

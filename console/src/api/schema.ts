@@ -74,6 +74,11 @@ export interface components {
       version?: string | null;
       wal_disk?: components["schemas"]["Disk"] | null;
     };
+    BrokerAddresses: {
+      form: string;
+      listener: string;
+      value?: string | null;
+    };
     Brokers: {
       brokers: components["schemas"]["Broker"][];
       next_page_token?: string | null;
@@ -218,6 +223,7 @@ export interface components {
       scanned_records: Int;
     };
     Gateway: {
+      broker_addresses?: components["schemas"]["BrokerAddresses"][];
       endpoints: components["schemas"]["Endpoint"][];
       gateway_id: string;
       incarnation_id: string;
@@ -620,7 +626,8 @@ export interface components {
       | "objects-kept"
       | "upgrade-not-finalized"
       | "memory-pools-stalled"
-      | "memory-over-budget";
+      | "memory-over-budget"
+      | "broker-ports-unbound";
     ProcessUsage: {
       certificate_expiry_ms?: Int | null;
       clock_offset_ms?: Int | null;

@@ -56,9 +56,19 @@ function endpoint({ host, port, protocol }: Api["Endpoint"]) {
   );
 }
 
+function brokerAddresses({ listener, form, value }: Api["BrokerAddresses"]) {
+  return (
+    <div>
+      {listener !== "default" && `${listener}: `}
+      {form} {value !== form && <small>{value}</small>}
+    </div>
+  );
+}
+
 const GATEWAYS: Column<Api["Gateway"] & { stats?: Api["GatewayStats"] }>[] = [
   { title: "Gateway", style: "name", cell: (gateway) => gateway.gateway_id },
   { title: "Kafka endpoints", cell: (gateway) => gateway.endpoints.map(endpoint) },
+  { title: "Broker addresses", cell: (gateway) => gateway.broker_addresses?.map(brokerAddresses) },
   { title: "Rack", cell: (gateway) => gateway.rack },
   { title: "Connections", style: "number", cell: ({ stats }) => count(stats?.connection_count) },
   { title: "Requests", style: "number", cell: ({ stats }) => rate(stats?.requests_per_second) },

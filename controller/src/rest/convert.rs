@@ -61,7 +61,15 @@ pub fn gateway(gateway: &image::Gateway, urls: &v1::RestUrls) -> dto::Gateway {
         listener: e.listener.as_ref().map(|one| one.name.clone()),
         protocol: e.listener.as_ref().map(|one| one.protocol.to_string()),
     };
+    let addresses = |one: &v1::ListenerAddresses| dto::BrokerAddresses {
+        listener: one.listener.clone(),
+        form: one.form.clone(),
+        value: (!one.value.is_empty()).then(|| one.value.clone()),
+    };
+    let report = urls.addresses.get(&gateway.gateway_id);
+    let listeners = report.into_iter().flat_map(|report| &report.listeners);
     dto::Gateway {
+        broker_addresses: listeners.map(addresses).collect(),
         gateway_id: gateway.gateway_id.clone(),
         incarnation_id: gateway.incarnation_id.to_string(),
         rack: gateway.rack.clone(),

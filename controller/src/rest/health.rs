@@ -3,6 +3,7 @@
 //! Invariant: every reported problem needs an operator's attention. What an operator requested, such as a move or a
 //! decommissioned broker, is not a problem. A risk that does not keep the cluster from working is a warning.
 
+mod broker_ports;
 pub(super) mod brokers;
 pub(super) mod controllers;
 pub(super) mod may_stop;
@@ -34,18 +35,20 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 #[utoipa::path(get, path = "/v1/cluster/health", tag = "cluster",
     responses((status = 200, body = dto::ClusterHealth)))]
 pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth> {
-    let (mut problems, survey, unaccounted, mirrors, blocked, tier, memory) = tokio::join!(
+    let (mut problems, survey, unaccounted, mirrors, blocked, tier, memory, unbound) = tokio::join!(
         controllers::problems(&api),
         Survey::take(&api.controller),
         super::recovery::problems(&api.controller),
         super::mirrors::warnings(&api),
         super::balancer::warnings(&api),
         crate::tier::health::findings(&api.controller),
-        memory::Findings::of_gateways(&api.controller)
+        memory::Findings::of_gateways(&api.controller),
+        broker_ports::unbound(&api.controller)
     );
     let memory = memory.with_brokers(&survey);
     problems.extend(member_problems(&survey.image));
     problems.extend(brokers::problems(&survey));
+    problems.extend(unbound);
     problems.extend(memory.problem());
     problems.extend(partition_problems(&survey));
     problems.extend(unaccounted);

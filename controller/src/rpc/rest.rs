@@ -1,4 +1,4 @@
-//! Serves the REST requests that gateways forward, and the addresses of the gateways' REST ports.
+//! Serves the REST requests that gateways forward, and the addresses that gateways have reported.
 //!
 //! Invariant: a forwarded request passes the same guard as any other. Being a gateway gives no role.
 
@@ -97,7 +97,11 @@ async fn urls_here(controller: &Controller) -> v1::RestUrls {
         let mut by_gateway = controller.member_levels().rest_urls(&image);
         if by_gateway.len() == image.gateways.len() || began.elapsed() >= REPORTS_WAIT {
             by_gateway.retain(|_, url| !url.is_empty());
-            return v1::RestUrls { by_gateway };
+            let addresses = controller.member_levels().addresses(&image);
+            return v1::RestUrls {
+                by_gateway,
+                addresses,
+            };
         }
         tokio::time::sleep(REPORTS_PAUSE).await;
     }

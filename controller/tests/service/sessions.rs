@@ -132,6 +132,7 @@ async fn registrations_are_checked() {
 
     let gateway = v1::RegisterGatewayRequest {
         rest_url: String::new(),
+        addresses: None,
         offsets_topic: None,
         gateway_id: "g".to_owned(),
         incarnation_id: uuid_bytes(Uuid::from_u128(1)),
@@ -171,6 +172,7 @@ impl FakeGateway {
     async fn register(&mut self) -> String {
         let request = v1::RegisterGatewayRequest {
             rest_url: String::new(),
+            addresses: None,
             offsets_topic: None,
             gateway_id: "g".to_owned(),
             incarnation_id: uuid_bytes(Uuid::from_u128(self.incarnation)),
@@ -189,6 +191,7 @@ impl FakeGateway {
     async fn is_expired(&mut self, leaving: bool) -> bool {
         let request = v1::GatewayHeartbeatRequest {
             rest_url: String::new(),
+            addresses: None,
             offsets_topic: None,
             gateway_id: "g".to_owned(),
             incarnation_id: uuid_bytes(Uuid::from_u128(self.incarnation)),

@@ -20,6 +20,21 @@ pub struct Gateway {
     /// Where it serves records and the console. Null without `rest-listen`, and while the controllers have no leader.
     #[serde(default)]
     pub rest_url: Option<String>,
+    /// One for each listener name. Empty while the controllers have no leader of release 0.3 or later.
+    #[serde(default)]
+    pub broker_addresses: Vec<BrokerAddresses>,
+}
+
+/// How the clients of a listener reach each broker.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct BrokerAddresses {
+    /// `default` for the listener without a name.
+    pub listener: String,
+    /// `ports`, `names`, `one-node` or `pooled`.
+    pub form: String,
+    /// The listener's value in the gateway's setting `broker-addresses`. Null for `pooled`.
+    #[serde(default)]
+    pub value: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

@@ -72,4 +72,5 @@ pub enum ProblemKind {
     UpgradeNotFinalized,
     MemoryPoolsStalled,
     MemoryOverBudget,
+    BrokerPortsUnbound,
 }

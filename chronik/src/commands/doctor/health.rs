@@ -45,6 +45,10 @@ fn advice(kind: ProblemKind) -> &'static str {
             "Start the broker. If it runs, its log says why it reaches no controller."
         }
         NoGateways => "Start a gateway. If one runs, its log says why it reaches no controller.",
+        BrokerPortsUnbound => {
+            "Stop the program that has the port on the gateway's machine; the gateway tries again by itself. Or move \
+             the ports with `broker-addresses` (docs/addresses.md)."
+        }
         BrokersUnreachable | PeersUnreachable => {
             "Check that the broker runs, and then its `rpc-advertised`, firewalls and certificates."
         }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: it changes nothing in the cluster. What could not be checked is reported as unknown, never as ok.
 
+mod addresses;
 mod bundle;
 mod health;
 mod limits;
@@ -129,10 +130,11 @@ impl Doctor {
 
 async fn check_cluster(access: &Access, client: &RestClient) -> Vec<Finding> {
     let _spinner = progress::spinner(access, "checking the cluster");
-    let (health, stats, reached) = tokio::join!(
+    let (health, stats, reached, addressed) = tokio::join!(
         client.get::<ClusterHealth>("/v1/cluster/health"),
         client.get::<Stats>(STATS),
-        reach::check(client)
+        reach::check(client),
+        addresses::check(client)
     );
     let mut findings = match health {
         Ok(health) => health::check(&health),
@@ -150,6 +152,7 @@ async fn check_cluster(access: &Access, client: &RestClient) -> Vec<Finding> {
     };
     for (check, found) in [
         ("reach", reached),
+        ("addresses", addressed),
         ("sample", stats.map(|stats| members::check(&stats))),
     ] {
         let advice = "Try again. Disks, clocks and limits need a leading controller of release 0.2 or later.";

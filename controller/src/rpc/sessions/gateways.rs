@@ -30,6 +30,7 @@ impl SessionsRpc {
         let image = self.controller.image();
         let support = Support::reported(request.level_max, request.build.clone())
             .with_offsets_topic(request.offsets_topic)
+            .with_addresses(request.addresses.clone())
             .with_rest_url(rest_url(&request.rest_url)?);
         let mut gateway = checked(request, &image)?;
         self.controller
@@ -96,6 +97,7 @@ impl SessionsRpc {
             Support::reported(request.level_max, request.build.clone())
                 .with_offsets_topic(request.offsets_topic)
                 .with_rest_url(rest_url(&request.rest_url)?)
+                .with_addresses(request.addresses)
                 .with_security(request.security),
         )?;
         self.controller.liveness().renew_gateway(&session, now());

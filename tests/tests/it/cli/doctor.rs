@@ -32,6 +32,7 @@ fn a_secured_cluster_is_checked_and_its_bundle_has_no_secrets() {
             one["status"] != "unknown" && (one["check"] != "reach" || one["status"] == "ok")
         };
         let all = [
+            "addresses",
             "certificate",
             "clock",
             "disk",
@@ -46,6 +47,13 @@ fn a_secured_cluster_is_checked_and_its_bundle_has_no_secrets() {
             format!("{findings:?}"),
         )
     });
+
+    let gateways = operator.chronik("gateway list");
+    let addresses = &gateways["gateways"][0]["broker_addresses"][0];
+    assert_eq!(
+        [&addresses["listener"], &addresses["form"]],
+        ["clients", "ports"]
+    );
 
     let file = cluster.file("bundle.tar.gz");
     let line = format!("doctor --bundle {}", file.display());

@@ -1,0 +1,139 @@
+//! Checks how the gateways address the brokers.
+//!
+//! Invariant: no finding is a problem. A configuration of 0.2 still works, so the exit code for it stays 0.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use chronik_rest_types::{Brokers, Gateway, Gateways};
+
+use super::{Finding, Status};
+use crate::rest::{RestClient, RestError};
+
+const CHECK: &str = "addresses";
+const POOLED_ADVICE: &str = "Give the listener an entry in `broker-addresses`. docs/addresses.md has the steps, which need no downtime.";
+const DIFFERENT_ADVICE: &str = "Give these gateways the same entry in `broker-addresses`, with the address of their \
+    load balancer. Only gateways in different racks should differ (docs/addresses.md).";
+const UNKNOWN_ADVICE: &str = "Try again. This needs a leading controller of release 0.3 or later.";
+
+pub async fn check(client: &RestClient) -> Result<Vec<Finding>, RestError> {
+    let (gateways, brokers) = tokio::join!(
+        client.get::<Gateways>("/v1/gateways"),
+        client.get::<Brokers>("/v1/brokers")
+    );
+    let gateways = gateways?.body.gateways;
+    let mut findings = forms(&gateways, brokers?.body.brokers.len());
+    findings.extend(differences(&gateways));
+    Ok(findings)
+}
+
+fn forms(gateways: &[Gateway], broker_count: usize) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for gateway in gateways {
+        let name = format!("gateway {}", gateway.gateway_id);
+        if gateway.broker_addresses.is_empty() {
+            let detail = "its broker addresses are not reported".to_owned();
+            findings.push(Finding::new(
+                CHECK,
+                &name,
+                Status::Unknown,
+                detail,
+                UNKNOWN_ADVICE,
+            ));
+        }
+        for one in &gateway.broker_addresses {
+            let is_risky = one.form == "pooled" && broker_count > 1;
+            let mut detail = format!("listener {} has the form {}", one.listener, one.form);
+            if is_risky {
+                detail += ": the addresses of brokers move when gateways come and go, and a producer without \
+                    idempotence can swap records after a leader change";
+            }
+            let status = Status::of(is_risky, false);
+            findings.push(Finding::new(CHECK, &name, status, detail, POOLED_ADVICE));
+        }
+    }
+    findings
+}
+
+/// A client that asks two such gateways gets two addresses for one broker.
+fn differences(gateways: &[Gateway]) -> Vec<Finding> {
+    let mut by_listener_and_rack: BTreeMap<_, Vec<(&str, &str)>> = BTreeMap::new();
+    for gateway in gateways {
+        for one in &gateway.broker_addresses {
+            let key = (&one.listener, &gateway.rack);
+            let value = one.value.as_deref().unwrap_or(&one.form);
+            let entries = by_listener_and_rack.entry(key).or_default();
+            entries.push((value, gateway.gateway_id.as_str()));
+        }
+    }
+    let mut findings = Vec::new();
+    for ((listener, _), entries) in by_listener_and_rack {
+        if BTreeSet::from_iter(entries.iter().map(|(value, _)| value)).len() > 1 {
+            let each = Vec::from_iter(entries.iter().map(|(value, id)| format!("{value} on {id}")));
+            let detail = format!(
+                "gateways advertise different broker addresses: {}",
+                each.join(", ")
+            );
+            let subject = format!("listener {listener}");
+            findings.push(Finding::new(
+                CHECK,
+                &subject,
+                Status::Warning,
+                detail,
+                DIFFERENT_ADVICE,
+            ));
+        }
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_rest_types::BrokerAddresses;
+
+    use super::*;
+
+    fn gateway(id: &str, rack: &str, value: Option<&str>) -> Gateway {
+        Gateway {
+            gateway_id: id.to_owned(),
+            incarnation_id: String::new(),
+            rack: Some(rack.to_owned()),
+            endpoints: Vec::new(),
+            rest_url: None,
+            broker_addresses: vec![BrokerAddresses {
+                listener: "default".to_owned(),
+                form: value.map_or("pooled", |_| "ports").to_owned(),
+                value: value.map(str::to_owned),
+            }],
+        }
+    }
+
+    #[test]
+    fn a_pooled_listener_is_a_warning_only_with_several_brokers() {
+        let status = |gateway, broker_count| forms(&[gateway], broker_count)[0].status;
+        assert_eq!(status(gateway("g", "a", None), 1), Status::Ok);
+        assert_eq!(status(gateway("g", "a", None), 2), Status::Warning);
+        assert_eq!(status(gateway("g", "a", Some("lb:{1+id}")), 2), Status::Ok);
+        let mut silent = gateway("g", "a", None);
+        silent.broker_addresses.clear();
+        assert_eq!(status(silent, 2), Status::Unknown);
+    }
+
+    #[test]
+    fn different_addresses_are_a_warning_only_within_a_rack() {
+        let beside = |rack, value| {
+            differences(&[
+                gateway("g", "a", Some("x:{1+id}")),
+                gateway("h", rack, value),
+            ])
+        };
+        assert!(beside("a", Some("x:{1+id}")).is_empty());
+        assert!(beside("b", Some("y:{1+id}")).is_empty());
+        assert_eq!(beside("a", None).len(), 1);
+        let found = beside("a", Some("y:{1+id}"));
+        assert_eq!(found[0].status, Status::Warning);
+        assert!(
+            found[0].detail.ends_with("x:{1+id} on g, y:{1+id} on h"),
+            "{found:?}"
+        );
+    }
+}
