@@ -21,6 +21,8 @@ use chronik_tier::BucketConfig;
 use clap::{Parser, Subcommand};
 use serde::{Deserialize, Serialize};
 
+use crate::events::EVENTS_MAX;
+
 pub use balancer::BalancerSettings;
 pub use security::SecuritySettings;
 
@@ -126,6 +128,8 @@ settings! {
         mirror_sync_interval_ms: u64 = 5000, at_least 50;
         /// Number of metadata changes kept for brokers and gateways that reconnect.
         watch_history_max: usize = 10_000, at_least 1;
+        /// Number of events that this controller keeps.
+        events_max: usize = EVENTS_MAX, at_least 1;
         /// Memory of this process, at least 96 MiB. Pools and caches get shares of it. Not set: three quarters of the
         /// container's limit, or of the machine's memory.
         memory_budget_bytes: Option<usize> = None;

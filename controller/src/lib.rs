@@ -170,6 +170,7 @@ async fn start_parts(
     let node = joining.node().clone();
 
     // 3. Services. Forwarded requests use connections of their own, separate from Raft's.
+    feed.events().keep_at_most(config.events_max);
     feed.events().count_in(&metrics.events);
     let bucket = Bucket::open(
         &config.bucket,

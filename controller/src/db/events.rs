@@ -8,7 +8,6 @@ use sqlx::SqliteConnection;
 
 use super::state_tables::text;
 use super::{DbError, execute};
-use crate::events::EVENTS_MAX;
 
 /// Creates the table if needed. Returns the oldest event first, and skips unreadable ones: nothing depends on them.
 pub async fn load(connection: &mut SqliteConnection) -> Result<Vec<Event>, DbError> {
@@ -24,7 +23,12 @@ pub async fn load(connection: &mut SqliteConnection) -> Result<Vec<Event>, DbErr
         .collect())
 }
 
-pub async fn append(connection: &mut SqliteConnection, events: &[Event]) -> Result<(), DbError> {
+/// Keeps the newest `events_max`.
+pub async fn append(
+    connection: &mut SqliteConnection,
+    events: &[Event],
+    events_max: usize,
+) -> Result<(), DbError> {
     if events.is_empty() {
         return Ok(());
     }
@@ -33,7 +37,7 @@ pub async fn append(connection: &mut SqliteConnection, events: &[Event]) -> Resu
         .execute(&mut *connection)
         .await?;
     sqlx::query("DELETE FROM events WHERE position <= (SELECT max(position) FROM events) - ?")
-        .bind(i64::from(EVENTS_MAX))
+        .bind(i64::try_from(events_max).unwrap_or(i64::MAX))
         .execute(connection)
         .await?;
     Ok(())
@@ -49,12 +53,13 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let mut connection = crate::db::connect(&folder.path().join("db")).await.unwrap();
         assert_eq!(load(&mut connection).await.unwrap(), []);
-        let all = Vec::from_iter(
-            (0..u64::from(EVENTS_MAX) + 5).flat_map(|revision| missed(revision, revision + 1, 0)),
-        );
+        let all = Vec::from_iter((0..105).flat_map(|revision| missed(revision, revision + 1, 0)));
         let log = EventLog::default();
-        for some in all.chunks(4000) {
-            append(&mut connection, some).await.unwrap();
+        log.keep_at_most(100);
+        for some in all.chunks(40) {
+            append(&mut connection, some, log.events_max())
+                .await
+                .unwrap();
             log.append(some.to_vec());
         }
         execute(&mut connection, "INSERT INTO events (event) VALUES ('?')")

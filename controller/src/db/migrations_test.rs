@@ -76,6 +76,7 @@ fn raise() -> StateRows {
         partitions: Vec::new(),
         resources: vec![ClusterLevel::TOP.resource()],
         events: Vec::new(),
+        events_max: usize::MAX,
     }
 }
 

@@ -64,6 +64,8 @@ pub struct StateRows {
     /// One without configs is removed. A later one replaces an earlier one.
     pub resources: Vec<Resource>,
     pub events: Vec<Event>,
+    /// How many events stay after those are added.
+    pub events_max: usize,
 }
 
 pub async fn save(connection: &mut SqliteConnection, rows: &StateRows) -> Result<(), DbError> {
@@ -72,7 +74,7 @@ pub async fn save(connection: &mut SqliteConnection, rows: &StateRows) -> Result
     }
     save_applied(connection, &rows.applied).await?;
     save_cluster(connection, &rows.cluster).await?;
-    super::events::append(connection, &rows.events).await?;
+    super::events::append(connection, &rows.events, rows.events_max).await?;
     for removed in &rows.removed_controllers {
         sqlx::query("DELETE FROM controllers WHERE controller_id = ?")
             .bind(signed(removed.0))
@@ -147,6 +149,7 @@ pub async fn replace(
         partitions: Vec::new(),
         resources: dump.resources.clone(),
         events: Vec::new(),
+        events_max: usize::MAX,
     };
     save(connection, &rows).await
 }

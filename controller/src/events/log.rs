@@ -12,7 +12,8 @@ use prometheus_client::metrics::family::Family;
 
 use super::{CATEGORIES, SEVERITIES};
 
-pub const EVENTS_MAX: u16 = 10_000;
+/// The default of `events-max`.
+pub const EVENTS_MAX: usize = 10_000;
 
 pub type EventCounts = Family<[(&'static str, String); 2], Counter>;
 
@@ -24,9 +25,29 @@ pub struct EventLog(Arc<Mutex<Inner>>);
 struct Inner {
     events: VecDeque<Arc<Event>>,
     counts: Option<EventCounts>,
+    /// `None` until the setting is known, so that a start drops none of the stored events before that.
+    events_max: Option<usize>,
+}
+
+impl Inner {
+    fn drop_oldest(&mut self) {
+        let kept = self.events.len().min(self.events_max.unwrap_or(usize::MAX));
+        let dropped = self.events.len() - kept;
+        self.events.drain(..dropped);
+    }
 }
 
 impl EventLog {
+    pub fn keep_at_most(&self, events_max: usize) {
+        let mut inner = self.0.lock();
+        inner.events_max = Some(events_max);
+        inner.drop_oldest();
+    }
+
+    pub fn events_max(&self) -> usize {
+        self.0.lock().events_max.unwrap_or(usize::MAX)
+    }
+
     /// Counts the events from now on. Each series starts at 0, so that its first event shows as an increase.
     pub fn count_in(&self, counts: &EventCounts) {
         for category in CATEGORIES {
@@ -43,11 +64,9 @@ impl EventLog {
             if let Some(counts) = &inner.counts {
                 count(counts, &event.category, &event.severity, 1);
             }
-            if inner.events.len() == usize::from(EVENTS_MAX) {
-                inner.events.pop_front();
-            }
             inner.events.push_back(Arc::new(event));
         }
+        inner.drop_oldest();
     }
 
     /// The events after one revision and up to another, oldest first.

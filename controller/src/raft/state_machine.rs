@@ -390,6 +390,7 @@ impl Touched {
             partitions,
             resources: self.resources,
             events,
+            events_max: machine.feed.events().events_max(),
         })
     }
 }

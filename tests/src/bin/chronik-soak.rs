@@ -1,4 +1,4 @@
-//! Runs a cluster with the least memory budgets while topics, groups, producers and connections come and go. The memory,
+//! Runs a cluster with the least memory budgets while topics, groups, producers and connections come and go. Memory,
 //! open files and disk use of every service must level off. Exit code 1: one of them still grows.
 #![expect(clippy::print_stdout, reason = "a person or a script reads it")]
 
@@ -36,6 +36,21 @@ const BROKER_SETTINGS: [(&str, &str); 4] = [
         "10000",
     ),
 ];
+/// The defaults bound the Raft log, the events and the changes for watchers too, but take hours to reach. A round
+/// makes two events and about ten log entries. Each partition of `__consumer_offsets` opens files once it has some
+/// records, which would take fifty of them most of an hour.
+const CONTROLLER_SETTINGS: [(&str, &str); 5] = [
+    ("RAFT__SNAPSHOT_LOG_ENTRIES", "200"),
+    ("RAFT__RETAINED_LOG_ENTRIES", "100"),
+    ("EVENTS_MAX", "100"),
+    ("WATCH_HISTORY_MAX", "200"),
+    ("TOPIC_DEFAULTS__CONSUMER_OFFSETS_PARTITION_COUNT", "3"),
+];
+/// By default, the records of deleted groups stay until their segment has 100 MiB or is a week old.
+const COMPACT_OFFSETS: &str =
+    "topic alter-config __consumer_offsets --set max.compaction.lag.ms=60000";
+/// Exists for a moment during each save. Seen by chance, it would double the size of a gateway's folder.
+const NEXT_IMAGE: &str = "cluster-image.new";
 
 /// Checks that memory, open files and disk use level off under churn. Needs the product's program (CHRONIK_BIN_DIR) and
 /// scripts/install-test-tools.sh.
@@ -53,12 +68,16 @@ fn main() -> ExitCode {
     let time = Duration::from_secs(Arguments::parse().minutes * 60);
     let options = Options::default()
         .with_least_budgets()
-        .with_settings("CHRONIK_BROKER_", &BROKER_SETTINGS);
+        .with_settings("CHRONIK_BROKER_", &BROKER_SETTINGS)
+        .with_settings("CHRONIK_CONTROLLER_", &CONTROLLER_SETTINGS);
     let mut cluster = Cluster::start_with("soak", options);
     let retention = json!({"retention.bytes": "4000000", "segment.bytes": "1048576"});
     cluster.rest().create_topic(LASTING, 12, 3, retention);
     let alter = "--entity-type brokers --entity-default --alter --add-config producer.id.expiration.ms=60000";
     KafkaTools::start(&cluster).ok(CONFIGS, &words(alter));
+    // The first group creates `__consumer_offsets`.
+    churn(&cluster, "churn-first");
+    Operator::of(&cluster).chronik(COMPACT_OFFSETS);
     let (began, mut peaks, mut round_count) = (Instant::now(), Peaks::new(), 0);
     for round in paced(0.., PAUSE).take_while(|_| began.elapsed() < time) {
         churn(&cluster, &format!("churn-{round}"));
@@ -119,6 +138,9 @@ fn measure(cluster: &Cluster, quarter: usize, peaks: &mut Peaks) {
 }
 
 fn size_bytes(path: &Path) -> std::io::Result<u64> {
+    if path.ends_with(NEXT_IMAGE) {
+        return Ok(0);
+    }
     let metadata = path.symlink_metadata()?;
     match metadata.is_dir() {
         true => path.read_dir()?.map(|file| size_bytes(&file?.path())).sum(),
