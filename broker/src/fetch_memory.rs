@@ -1,5 +1,5 @@
-//! Bounds the memory of the records that fetches and share groups read from the disk. Those in the log's memory or the
-//! tier's cache are not copied, so they need none and never wait.
+//! Bounds the memory of the records that fetches and share groups read from the disk, and share groups from the bucket.
+//! Those in the log's memory are not copied, so they need none and never wait.
 //!
 //! Invariant: a gateway gets half of the pool, so that one that stops reading does not stop the others. Fetches
 //! get smaller before they have to wait. A first batch of any size has its memory before it is read.

@@ -14,7 +14,7 @@ use prometheus_client::registry::Registry;
 
 use crate::config::Config;
 use crate::disk_readers::DiskReaders;
-use crate::replica::{INSTANCE_BYTES, Instances};
+use crate::replica::{INSTANCE_BYTES, Instances, ProducerMemory};
 use crate::rpc::data::produce::ProduceMemory;
 
 pub const NEEDS: Needs = Needs {
@@ -41,6 +41,7 @@ pub struct Memory {
     /// Reads from the disk for Raft instances that open or apply entries.
     pub replay: Pool,
     pub mirror: Pool,
+    pub producers: ProducerMemory,
     pub compaction_bytes: usize,
     pub tier_cache_bytes: usize,
     pub uploads_max: usize,
@@ -64,6 +65,8 @@ impl Memory {
             readers: DiskReaders::default(),
             replay: Pool::new(share(32, 64)),
             mirror: Pool::new(share(16, 256)),
+            // Large, because a full one refuses producers until others expire, and an empty one costs nothing.
+            producers: ProducerMemory::new(budget.part(2)),
             compaction_bytes: config
                 .log
                 .compaction_map_max_bytes
@@ -96,6 +99,7 @@ impl Memory {
                 self.fetch.usage("fetch"),
                 self.replay.usage("replay"),
                 self.mirror.usage("mirror"),
+                self.producers.usage(),
                 self.instances.usage(),
             ];
             pools.extend(tier.as_ref().map(|tier| Usage {

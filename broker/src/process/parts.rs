@@ -21,6 +21,7 @@ use chronik_telemetry::memory::Meter;
 use chronik_telemetry::process::open_files_limit;
 use chronik_telemetry::shards::Shards;
 use chronik_telemetry::tls::ProcessTls;
+use chronik_types::broker_config::LEADER_THROTTLED_RATE;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use prometheus_client::registry::Registry;
@@ -172,7 +173,7 @@ impl Parts {
             behind: behind_sender,
             metrics: metrics.clone(),
             link_bytes: memory.link_bytes,
-            fill_throttle: Throttle::new(None, client.view()),
+            fill_throttle: Throttle::new(None, client.view(), broker_id, LEADER_THROTTLED_RATE),
             is_disk_stuck,
             stop: stop.clone(),
         };
@@ -225,6 +226,7 @@ impl Parts {
                 wanted: Some(wanted),
                 keep_bytes: config.log.raft_keep_bytes,
                 replay_memory: memory.replay.clone(),
+                producer_memory: memory.producers.clone(),
                 log_waits: memory.log_waits.clone(),
                 tier_reads: tier.as_ref().map(|tier| tier.reads.clone()),
                 metrics: metrics.raft.clone(),
@@ -371,6 +373,7 @@ impl Parts {
             stop: self.stop.clone(),
         };
         let catch_up = CatchUpOptions {
+            broker_id: self.broker_id,
             storage: self.storage.clone(),
             replicas: self.replicas.clone(),
             view: self.client.view(),
@@ -386,13 +389,13 @@ impl Parts {
         let log_life = LogLifeOptions {
             replicas: self.replicas.clone(),
             image: self.image.clone(),
-            producer_bytes: self.memory.budget.part(8),
             wanted: self.upkeep_wanted,
             check_interval: Duration::from_millis(config.log.retention_check_interval_ms),
             compaction_check_interval: Duration::from_millis(
                 config.log.compaction_check_interval_ms,
             ),
             compaction: CompactionLimits {
+                broker_id: self.broker_id,
                 bytes_per_second: NonZeroU64::new(config.log.compaction_bytes_per_second),
                 map_max_bytes: self.memory.compaction_bytes,
             },

@@ -105,7 +105,11 @@ impl AppendError {
                 | AppendError::NoProgress
                 | AppendError::NotEnoughReplicas { .. }
                 | AppendError::NotEnoughReplicasAfterAppend { .. }
-                | AppendError::Producer(ProducerError::TransactionUnconfirmed { .. })
+                | AppendError::Producer(
+                    ProducerError::TransactionUnconfirmed { .. }
+                        | ProducerError::TooManyTransactions
+                        | ProducerError::TooManyProducers
+                )
                 | AppendError::Storage
         )
     }

@@ -33,7 +33,7 @@ impl Replica {
             AppendError::NotEnoughReplicas { .. }
             | AppendError::NotEnoughReplicasAfterAppend { .. } => ProposalFailure::MinIsr,
             AppendError::Storage => ProposalFailure::Storage,
-            // No failure: the gateway gets the confirmation and sends the batch again.
+            // No failure of Raft: the gateway or the producer sends the batch again.
             AppendError::Producer(_) if error.is_retried() => return,
             _ => ProposalFailure::Invalid,
         });

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use chronik_storage::{LogEntry, OnDurable, PartitionLog, Payload, StorageError};
-use chronik_telemetry::memory::{Pool, Waits};
+use chronik_telemetry::memory::{Held, Pool, Waits};
 use chronik_telemetry::{SpanKind, trace};
 use chronik_types::backoff::Backoff;
 use chronik_types::epoch::LeaderEpoch;
@@ -31,9 +31,10 @@ use super::in_flight::Pending;
 use super::raft_config::{
     Batches, Entry, EntryData, LogId, REPLICATION_READ_SIZE_MAX, TypeConfig, Vote,
 };
-use super::read_memory::{counted, try_count};
+use super::read_memory::{counted, keep_with, try_count};
 use super::traces::Traces;
 use crate::blocking;
+use crate::memory::take_in_task;
 
 /// Delays between attempts to append while the storage's memory is full, and between warnings about it.
 const MEMORY_RETRY_MIN: Duration = Duration::from_millis(5);
@@ -161,19 +162,42 @@ impl LogStore {
         read.await.map_err(io::Error::other)?.map_err(io_error)
     }
 
-    /// Reads exactly the entries of `range`, whatever their size.
+    /// Reads exactly the entries of `range`, whatever their size, for an apply or an instance that opens. If that
+    /// needs the disk, it waits once for all their memory, which they keep until they are dropped.
     async fn read_all(&self, range: std::ops::Range<u64>) -> io::Result<Vec<Entry>> {
-        let mut out: Vec<Entry> = Vec::new();
+        let (mut entries, mut held) = (Vec::new(), None);
         let mut next = range.start;
         while next < range.end {
-            let part = self.read(next..range.end, usize::MAX).await?;
+            let part = match self.log.read_entries_cached(next..range.end, usize::MAX) {
+                Some(part) => part,
+                None => {
+                    if held.is_none() {
+                        held = Some(Box::pin(self.reserve(next..range.end)).await?);
+                    }
+                    Box::pin(self.read_any(next..range.end, usize::MAX)).await?
+                }
+            };
             match part.last() {
-                Some(last) => next = last.log_id.index + 1,
+                Some(last) => next = last.index + 1,
                 None => return Err(invalid(format!("log entry {next} is missing"))),
             }
-            out.extend(part);
+            entries.extend(part);
         }
-        Ok(out)
+        if let Some(held) = held {
+            keep_with(held, &mut entries);
+        }
+        entries
+            .into_iter()
+            .map(|entry| to_raft(entry, &self.traces))
+            .collect()
+    }
+
+    /// Waits for the memory to read `range` from the disk. Its holders wait only for the disk and their state machine.
+    async fn reserve(&self, range: std::ops::Range<u64>) -> io::Result<Held> {
+        let bytes = blocking::run(&self.log, move |log| log.bytes_in_segments(range));
+        let bytes = bytes.await.map_err(io::Error::other)?;
+        let bytes = usize::try_from(bytes).map_err(io::Error::other)?;
+        Ok(take_in_task(&self.replay_memory, bytes).await)
     }
 
     /// Appends entries. Waits while this broker's disk is behind, for as long as that takes: an error here would end

@@ -6,6 +6,7 @@ use chronik_storage::producer_state::{ProducerDescription, ProducerTable};
 use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
 use chronik_types::resource_configs::ResourceConfigs;
+use tokio::time::Instant;
 
 use super::{ReadError, Replica};
 
@@ -30,6 +31,7 @@ impl Replica {
 
     /// Forgets the producers that were idle for `producer.id.expiration.ms`.
     pub fn expire_producers(&self, configs: &ResourceConfigs, now_ms: i64) {
+        self.queue.refusals.expire(Instant::now());
         if self.producer_count() > 0 {
             let brokers = self.state.voters().into_iter().map(|voter| voter.broker_id);
             let expiration_ms = configs.producer_expiration_ms(brokers);
@@ -44,10 +46,7 @@ impl Replica {
 
     /// Estimated memory of the producer state, with the saved copy that the log keeps for checkpoints.
     pub fn producer_state_bytes(&self) -> usize {
-        match self.state.with_producers(ProducerTable::memory_bytes) {
-            0 => 0,
-            bytes => bytes + self.log.replica_state().map_or(0, |(_, saved)| saved.len()),
-        }
+        self.state.producer_bytes()
     }
 
     /// Whether a transaction is open that its coordinator should have ended.

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 
 use super::log_store;
 use super::raft_config::{Raft, TypeConfig};
-use super::{Instances, Pace, PeerDisks, Replica, TierReads};
+use super::{Instances, Pace, PeerDisks, ProducerMemory, Replica, TierReads};
 use crate::metrics::TopicTraffic;
 
 /// Bytes between two marks.
@@ -43,6 +43,7 @@ pub struct Upkeep {
     /// Bytes of entries that Raft keeps for followers that are slightly behind.
     pub keep_bytes: u64,
     pub replay_memory: Pool,
+    pub producer_memory: ProducerMemory,
     /// The appends that wait for the `log` pool.
     pub log_waits: Waits,
     /// Set by the transport that opens the replica.
@@ -62,6 +63,7 @@ impl Default for Upkeep {
             wanted: None,
             keep_bytes: 64 * 1024 * 1024,
             replay_memory: Pool::new(usize::MAX),
+            producer_memory: ProducerMemory::new(usize::MAX / 2),
             log_waits: Waits::default(),
             peer_disks: None,
             tier_reads: None,

@@ -6,7 +6,8 @@
 use std::cell::Cell;
 use std::io;
 
-use chronik_storage::LogEntry;
+use bytes::Bytes;
+use chronik_storage::{LogEntry, Payload};
 use chronik_telemetry::memory::{Held, Pool};
 
 use super::raft_config::REPLICATION_READ_SIZE_MAX;
@@ -18,6 +19,18 @@ const UNCOUNTED_BYTES_MAX: usize = 64 * 1024;
 tokio::task_local! {
     /// The pool of the session that is being polled, and what a read leaves with it.
     static SESSION: (Pool, Cell<Option<Held>>);
+}
+
+/// The last batches of a read.
+struct Last {
+    batches: Bytes,
+    _memory: Held,
+}
+
+impl AsRef<[u8]> for Last {
+    fn as_ref(&self) -> &[u8] {
+        &self.batches
+    }
 }
 
 /// Polls the input of a replication session. Also returns the memory of the entries that it has just read.
@@ -52,16 +65,34 @@ pub(super) async fn counted(
     Ok(entries)
 }
 
+/// Keeps the memory of `entries` until the last of their batches is dropped, which for an apply is its end.
+pub(super) fn keep_with(mut held: Held, entries: &mut [LogEntry]) {
+    held.resize(size_bytes(entries));
+    for entry in entries.iter_mut().rev() {
+        if let Payload::Batches { bytes, .. } = &mut entry.payload {
+            *bytes = Bytes::from_owner(Last {
+                batches: std::mem::take(bytes),
+                _memory: held,
+            });
+            return;
+        }
+    }
+}
+
 fn size_bytes(entries: &[LogEntry]) -> usize {
     entries.iter().map(|entry| entry.payload.size_bytes()).sum()
 }
 
 #[cfg(test)]
 mod tests {
-    use chronik_storage::Payload;
+    use chronik_types::offset::Offset;
     use futures::FutureExt;
+    use openraft::storage::RaftLogReader;
 
     use super::*;
+    use crate::replica::log_store::LogStore;
+    use crate::testing::cluster::Cluster;
+    use crate::testing::wait::until;
 
     fn entries(size_bytes: usize) -> Vec<LogEntry> {
         vec![LogEntry {
@@ -91,5 +122,32 @@ mod tests {
         assert!(is_counted && !count(70_000).0 && count(60_000).0);
         assert_eq!(link.used_bytes(), 199_000);
         assert!(try_count(&entries(70_000)), "an apply does not wait");
+    }
+
+    #[tokio::test]
+    async fn an_apply_from_the_disk_waits_for_its_size_and_holds_it_until_its_entries_are_dropped()
+    {
+        let mut cluster = Cluster::with_batches_on_disk(3, 70_000).await;
+        let log = cluster.replica(0).log().clone();
+        let [first, second, third] =
+            [0, 1, 2].map(|offset| log.index_of_offset(Offset(offset)).unwrap().unwrap());
+        let batch_bytes = usize::try_from(log.bytes_in_segments(second..second + 1)).unwrap();
+        assert!((70_000..70_200).contains(&batch_bytes), "{batch_bytes}");
+        let replay = Pool::new(7 * batch_bytes);
+        let (traces, growth, waits, closing) = Default::default();
+        let mut store = LogStore::new(log, traces, growth, replay.clone(), waits, closing);
+
+        let others = replay.count(4 * batch_bytes);
+        let one = store.try_get_log_entries(second..second + 1).await.unwrap();
+        assert_eq!(replay.used_bytes(), 5 * batch_bytes);
+        let all = tokio::spawn(async move { store.try_get_log_entries(first..third + 1).await });
+        until("the apply waits", || replay.has_waiters()).await;
+        drop(one);
+        let all = all.await.unwrap().unwrap();
+        drop(others);
+        assert_eq!(replay.used_bytes(), 3 * batch_bytes);
+        drop(all);
+        assert_eq!(replay.used_bytes(), 0);
+        cluster.stop_all().await;
     }
 }

@@ -64,6 +64,13 @@ impl Refusals {
         refusals.insert(batch.producer_id, refused);
     }
 
+    /// Frees the memory of refusals whose producers have not come back.
+    pub fn expire(&self, now: Instant) {
+        let mut refusals = self.lock();
+        refusals.retain(|_, refused| !refused.is_over(now));
+        refusals.shrink_to_fit();
+    }
+
     /// Checks the first batch that is to be appended of a producer.
     pub fn check(&self, batch: &Sequence, now: Instant) -> Result<(), ProducerError> {
         let mut refusals = self.lock();
@@ -121,6 +128,9 @@ mod tests {
             };
             refusals.note(&batch, Instant::now());
         }
+        refusals.expire(Instant::now());
         assert_eq!(refusals.lock().len(), PRODUCERS_MAX);
+        refusals.expire(Instant::now() + REMEMBERED_FOR);
+        assert_eq!(refusals.lock().capacity(), 0);
     }
 }

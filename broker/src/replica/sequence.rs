@@ -93,6 +93,10 @@ fn stage(
     match source {
         Source::Producer(batch, confirmation) => {
             if !producers.knows(batch.producer_id) && !staging.knows(batch.producer_id) {
+                // A coordinator's batch has a request that waits for it, and no producer that repeats it.
+                if batch.is_numbered() {
+                    replica.state.producer_memory.admit()?;
+                }
                 replica.queue.refusals.check(batch, Instant::now())?;
             }
             staging.check(producers, batch, *confirmation)

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use chronik_storage::producer_state::ProducerTable;
 use chronik_storage::{LogEntry, PartitionLog, StorageError};
+use chronik_telemetry::memory::Held;
 use chronik_telemetry::metrics::RaftMetrics;
 use chronik_types::clock::now_ms;
 use chronik_types::id::ReplicaId;
@@ -31,6 +32,7 @@ use super::copy::Copies;
 use super::error::OpenError;
 use super::growth::Growth;
 use super::mirror_entry::MirrorEntry;
+use super::producer_memory::ProducerMemory;
 use super::purge::{PurgeMarks, Upkeep};
 use super::raft_config::{
     AppendResult, Batches, Control, Entry, EntryData, LogId, Membership, PartitionSnapshot,
@@ -54,6 +56,9 @@ const ENTRY_OVERHEAD_BYTES: usize = 256;
 pub struct ReplicaState {
     log: PartitionLog,
     applied: Mutex<Applied>,
+    pub producer_memory: ProducerMemory,
+    /// This replica's part of that. It is changed only under the lock of `applied`.
+    producers_held: Mutex<Held>,
     /// Term of the last applied entry. A leader is ready once this is its own term.
     applied_term: AtomicU64,
     pub watermark: Arc<Watermark>,
@@ -94,6 +99,8 @@ impl ReplicaState {
             tier: Mutex::new(applied.tier),
             tier_reads: upkeep.tier_reads.clone(),
             metrics: upkeep.metrics.clone(),
+            producer_memory: upkeep.producer_memory.clone(),
+            producers_held: Mutex::new(upkeep.producer_memory.part()),
             compaction_turn: tokio::sync::Mutex::default(),
             marks: PurgeMarks::new(log.group_id(), upkeep),
             copies: Copies::default(),
@@ -107,6 +114,7 @@ impl ReplicaState {
             state.set_log_start(applied.log_start_offset)?;
         }
         *state.applied() = applied;
+        state.count_producers(&state.applied());
         Ok(state)
     }
 
@@ -153,6 +161,19 @@ impl ReplicaState {
         read(&self.applied().producers)
     }
 
+    /// Estimated memory of the producer state, with the saved copy that the log keeps for checkpoints.
+    pub fn producer_bytes(&self) -> usize {
+        self.producers_held.lock().bytes()
+    }
+
+    fn count_producers(&self, applied: &Applied) {
+        let bytes = match applied.producers.memory_bytes() {
+            0 => 0,
+            bytes => bytes + self.log.replica_state().map_or(0, |(_, saved)| saved.len()),
+        };
+        self.producers_held.lock().resize(bytes);
+    }
+
     /// Index and term of the last applied entry.
     pub fn applied_id(&self) -> Option<(u64, u64)> {
         let log_id = self.applied().log_id?;
@@ -193,6 +214,7 @@ impl ReplicaState {
         // Still under the lock: of two concurrent saves, the newer state must come last.
         self.log
             .save_replica_state(log_id.index, applied.encode(self.log.level().get()));
+        self.count_producers(&applied);
     }
 
     /// Forgets the producers that were last seen at `time_ms` or before.
@@ -208,11 +230,13 @@ impl ReplicaState {
             self.log
                 .rewrite_replica_state(index, applied.encode(self.log.level().get()));
         }
+        self.count_producers(&applied);
     }
 
     /// Applies one entry and returns the ends after it.
     fn apply(&self, entry: &Entry, now_ms: i64) -> io::Result<Ends> {
         let mut applied = self.applied();
+        let producer_bytes = applied.producers.memory_bytes();
         match &entry.payload {
             EntryPayload::Blank => {}
             EntryPayload::Membership(membership) => {
@@ -246,6 +270,9 @@ impl ReplicaState {
                     applied.high_watermark = header.next_offset();
                 }
             }
+        }
+        if applied.producers.memory_bytes() != producer_bytes {
+            self.count_producers(&applied);
         }
         applied.log_id = Some(entry.log_id);
         Ok(applied.ends())

@@ -224,7 +224,7 @@ impl Replica {
     }
 
     /// Whether an offset below the local start is in the bucket.
-    pub(super) fn is_cold(&self, offset: Offset) -> bool {
+    pub fn is_cold(&self, offset: Offset) -> bool {
         self.tier_state()
             .is_some_and(|tier| (tier.start_offset..tier.end_offset).contains(&offset))
             && offset < self.local_start_offset()

@@ -115,9 +115,9 @@ impl From<&AppendError> for WireError {
                 PartitionError::TransactionUnconfirmed
             }
             // On this error, producers try again with the same leader.
-            AppendError::Producer(ProducerError::TooManyTransactions) => {
-                PartitionError::NotEnoughReplicas
-            }
+            AppendError::Producer(
+                ProducerError::TooManyTransactions | ProducerError::TooManyProducers,
+            ) => PartitionError::NotEnoughReplicas,
             AppendError::Producer(ProducerError::CoordinatorFenced { .. }) => {
                 PartitionError::TransactionCoordinatorFenced
             }

@@ -158,8 +158,9 @@ impl SharePartition {
         }
     }
 
-    /// The size of the next available batch, if it is only on the disk. 0 if it cannot be located.
-    pub async fn batch_on_disk(
+    /// The size of the next available batch, unless it is in the log's memory. 0 if it is in the bucket, or cannot be
+    /// located.
+    pub async fn batch_to_read(
         &self,
         replica: &Replica,
         rules: &ShareRules,
@@ -167,6 +168,9 @@ impl SharePartition {
     ) -> Option<usize> {
         let end = replica.ends().of(Isolation::new(rules.read_committed));
         let from = self.next_available(replica, rules).map(Offset);
+        if from.is_some_and(|from| from < end && replica.is_cold(from)) {
+            return Some(0);
+        }
         let from = from.filter(|from| replica.reads_disk(*from, end))?;
         let search = vec![(replica.log().clone(), from, end)];
         let sizes = readers.map(search, |(log, from, end)| {

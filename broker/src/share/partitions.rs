@@ -283,19 +283,20 @@ mod tests {
 
     use chronik_telemetry::memory::{MIB, Pool};
     use chronik_types::id::TopicId;
+    use chronik_types::offset::Offset;
 
     use super::*;
     use crate::fetch_memory::FetchMemory;
+    use crate::replica::TierState;
     use crate::share::session::{Asked, Request, ShareSession};
     use crate::share::window::Demand;
-    use crate::testing::cluster::Cluster;
+    use crate::testing::cluster::{Cluster, LIMIT};
     use crate::testing::wait::until;
 
-    #[tokio::test]
-    async fn a_read_from_the_disk_waits_for_memory_and_holds_it_until_it_is_sent() {
-        let mut cluster = Cluster::with_batches_on_disk(3, 70_000).await;
-        let (group_id, replicas) = (RaftGroupId(1), Replicas::new());
-        replicas.insert(group_id, cluster.replica(0).clone());
+    /// A session that reads the first replica of the cluster from offset 0.
+    fn session(cluster: &Cluster, pool: &Pool) -> ShareSession {
+        let replicas = Replicas::new();
+        replicas.insert(RaftGroupId(1), cluster.replica(0).clone());
         let (own, image, earlier, config, given_up, stop) = Default::default();
         let partitions =
             SharePartitions::new(own, replicas, image, earlier, config, given_up, stop);
@@ -310,20 +311,21 @@ mod tests {
             partition,
         };
         partitions.lock().insert(key.clone(), Arc::new(loaded));
-
-        let pool = Pool::new(8 * MIB);
-        let session = ShareSession::new(
+        ShareSession::new(
             partitions,
             key.group,
             "reader".into(),
             FetchMemory::new(pool.clone()),
             Default::default(),
-        );
-        let request = |room_bytes| Request {
+        )
+    }
+
+    fn request(room_bytes: usize) -> Request {
+        Request {
             partitions: vec![Asked {
-                group_id,
-                topic_id,
-                partition,
+                group_id: RaftGroupId(1),
+                topic_id: TopicId(Default::default()),
+                partition: 0.into(),
                 acknowledgements: Ok(Vec::new()),
                 is_fetched: true,
             }],
@@ -334,7 +336,40 @@ mod tests {
                 records_max: 1,
                 is_strict: true,
             },
+        }
+    }
+
+    #[tokio::test]
+    async fn a_read_from_the_bucket_waits_for_memory() {
+        let mut cluster = Cluster::with_batches_on_disk(3, 70_000).await;
+        let tier = TierState {
+            log_id: 1,
+            end_offset: Offset(3),
+            foreign_end_offset: Offset(3),
+            ..TierState::default()
         };
+        let leadership = *cluster.replica(0).leadership().borrow();
+        let deadline = Instant::now() + LIMIT;
+        let published = cluster.replica(0).publish_tier(&leadership, tier, deadline);
+        published.await.unwrap();
+
+        let pool = Pool::new(8 * MIB);
+        let (session, all) = (session(&cluster, &pool), pool.count(8 * MIB));
+        let answer = tokio::spawn(async move { session.exchange(request(MIB)).await });
+        until("the read waits", || pool.has_waiters()).await;
+        drop(all);
+        // Only now does it turn to the bucket, which this broker lacks.
+        let error = answer.await.unwrap().0.remove(0).fetched.unwrap_err();
+        assert!(format!("{error:?}").contains("bucket.url"), "{error:?}");
+        assert_eq!(pool.used_bytes(), 0);
+        cluster.stop_all().await;
+    }
+
+    #[tokio::test]
+    async fn a_read_from_the_disk_waits_for_memory_and_holds_it_until_it_is_sent() {
+        let mut cluster = Cluster::with_batches_on_disk(3, 70_000).await;
+        let pool = Pool::new(8 * MIB);
+        let session = session(&cluster, &pool);
         let all = pool.count(8 * MIB);
         // A batch that the gateway has no room for needs no memory, and is neither read nor acquired.
         let before = cluster.disk_read_bytes(0);

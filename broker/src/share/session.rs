@@ -213,7 +213,7 @@ impl ShareSession {
                     .ok_or(ShareError::UnknownPartition)?;
                 let room = room_bytes.saturating_sub(read_bytes);
                 if let Some(size) = partition
-                    .batch_on_disk(&replica, rules, &self.readers)
+                    .batch_to_read(&replica, rules, &self.readers)
                     .await
                 {
                     let is_short = |held: &mut Reserved| held.bytes() < read_bytes + size;

@@ -18,7 +18,7 @@ pub fn store_of(log: &PartitionLog) -> LogStore {
         log.clone(),
         Arc::default(),
         Arc::default(),
-        Pool::new(1),
+        Pool::new(usize::MAX),
         Waits::default(),
         closing,
     )

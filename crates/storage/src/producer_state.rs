@@ -54,7 +54,8 @@ impl Sequence {
         })
     }
 
-    fn is_numbered(&self) -> bool {
+    /// False for the batches of coordinators.
+    pub fn is_numbered(&self) -> bool {
         self.first >= 0
     }
 }

@@ -4,6 +4,7 @@
 use chronik_storage::producer_state::ProducerError;
 
 use super::*;
+use crate::replica::ProducerMemory;
 use crate::replica::raft_config::RaftTiming;
 
 #[tokio::test]
@@ -110,5 +111,51 @@ async fn confirming_leadership_does_not_wait_for_the_next_heartbeat() {
         ),
         "{gap:?}"
     );
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn a_leader_without_memory_for_producers_refuses_only_new_ones_and_forgets_none() {
+    let mut cluster = Cluster::start(3, 3).await;
+    let (leader, follower) = (cluster.replica(0).clone(), cluster.replica(1).clone());
+    let memory = &leader.state.producer_memory;
+    assert_eq!(cluster.ack(0, idempotent(9, 0, 0, 1)).await, 0);
+    assert!(memory.usage().used_bytes > 0);
+    assert_eq!(memory.usage().used_bytes, leader.producer_state_bytes());
+
+    // Other partitions take the rest.
+    let fill = |memory: &ProducerMemory| {
+        let mut others = memory.part();
+        others.resize(memory.usage().size_bytes);
+        others
+    };
+    let (others, _of_follower) = (fill(memory), fill(&follower.state.producer_memory));
+    assert!(memory.usage().stalled_for.is_zero());
+    let refused = cluster.refusal(0, idempotent(10, 0, 0, 1)).await;
+    let full = AppendError::Producer(ProducerError::TooManyProducers);
+    assert_eq!(refused, full);
+    assert!(refused.is_retried() && !memory.usage().stalled_for.is_zero());
+    assert_eq!(cluster.ack(0, idempotent(9, 0, 0, 1)).await, 0);
+    assert_eq!(cluster.ack(0, idempotent(9, 0, 1, 1)).await, 1);
+    assert_eq!(cluster.ack(0, value("not idempotent")).await, 2);
+
+    drop(others);
+    assert!(memory.usage().stalled_for.is_zero());
+    let overtaking = cluster.refusal(0, idempotent(10, 0, 1, 1)).await;
+    assert!(
+        matches!(
+            overtaking,
+            AppendError::Producer(ProducerError::OutOfOrderSequence { expected: 0, .. })
+        ),
+        "{overtaking:?}"
+    );
+    assert_eq!(cluster.ack(0, idempotent(10, 0, 0, 1)).await, 3);
+    // A follower's full pool changes nothing.
+    cluster.wait_for_watermark(1, 4).await;
+    assert_eq!(follower.producer_count(), 2);
+
+    leader.state.expire_producers(i64::MAX);
+    assert_eq!(memory.usage().used_bytes, 0);
+    drop((leader, follower));
     cluster.stop_all().await;
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::id::RaftGroupId;
+use chronik_types::id::{BrokerId, RaftGroupId};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
@@ -36,10 +36,8 @@ const PARALLEL_MAX: usize = 16;
 /// Inputs of [`run_log_life`].
 pub struct LogLifeOptions {
     pub replicas: Replicas,
-    /// Has `producer.id.expiration.ms`.
+    /// Has `producer.id.expiration.ms` and the cleaner's rate.
     pub image: Arc<ArcSwap<ClusterImage>>,
-    /// The memory budget's share for producer state.
-    pub producer_bytes: usize,
     /// Groups whose logs need upkeep now.
     pub wanted: mpsc::UnboundedReceiver<RaftGroupId>,
     /// How often all replicas are checked.
@@ -56,6 +54,8 @@ pub struct LogLifeOptions {
 /// Resource limits of compaction.
 #[derive(Debug, Clone, Copy)]
 pub struct CompactionLimits {
+    /// Its `log.cleaner.io.max.bytes.per.second` can lower the rate.
+    pub broker_id: BrokerId,
     /// Bytes read and written; `None` means no limit.
     pub bytes_per_second: Option<NonZeroU64>,
     /// Memory for the keys of one compaction.
@@ -76,7 +76,6 @@ pub async fn run_log_life(options: LogLifeOptions) {
     let LogLifeOptions {
         replicas,
         image,
-        producer_bytes,
         mut wanted,
         check_interval,
         compaction_check_interval,
@@ -107,7 +106,6 @@ pub async fn run_log_life(options: LogLifeOptions) {
                 }
                 let late = late_transactions(&shared.replicas, now_ms());
                 shared.metrics.late_transactions.set(late);
-                check_producer_memory(&shared.replicas, producer_bytes);
             }
             _ = compaction_ticks.tick() => {
                 for (group, replica) in shared.replicas.all() {
@@ -158,23 +156,6 @@ fn late_transactions(replicas: &Replicas, now_ms: i64) -> i64 {
     let replicas = replicas.all().into_iter();
     let late = replicas.filter(|(_, replica)| is_late(replica)).count();
     i64::try_from(late).unwrap_or(i64::MAX)
-}
-
-/// Only warns. Forgetting producers early would append their retries again, and refusing new ones would stop writes
-/// until the old ones expire.
-fn check_producer_memory(replicas: &Replicas, share_bytes: usize) {
-    let replicas = replicas.all().into_iter();
-    let used_bytes: usize = replicas
-        .map(|(_, replica)| replica.producer_state_bytes())
-        .sum();
-    if used_bytes > share_bytes {
-        warn!(
-            used_bytes,
-            share_bytes,
-            "producer state exceeds its share of the memory budget: reuse producers, lower \
-             producer.id.expiration.ms, or raise memory-budget-bytes"
-        );
-    }
 }
 
 /// Groups with a waiting or running task.

@@ -378,6 +378,11 @@ impl PartitionLog {
         self.log.read_entries(range, max_bytes)
     }
 
+    /// The bytes of batches that the segments have of these entries. May read the disk, but not the batches.
+    pub fn bytes_in_segments(&self, range: Range<u64>) -> u64 {
+        self.log.bytes_in_segments(range)
+    }
+
     /// Like `read_entries`; `None` if the disk is needed.
     pub fn read_entries_cached(
         &self,

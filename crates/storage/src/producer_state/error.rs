@@ -16,6 +16,11 @@ pub enum ProducerError {
     TransactionUnconfirmed { last_marker: Offset },
     #[error("the partition has too many open transactions")]
     TooManyTransactions,
+    #[error(
+        "the broker has no memory for another producer: reuse producers, lower producer.id.expiration.ms, or raise \
+         memory-budget-bytes"
+    )]
+    TooManyProducers,
     #[error("a coordinator with epoch {current} has written a marker, this one has epoch {epoch}")]
     CoordinatorFenced { epoch: i32, current: i32 },
     #[error("producer {producer_id} sent sequence {sequence}, expected {expected}")]
