@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use chronik_telemetry::memory::{Held, Pool, Usage, Waits};
 use parking_lot::Mutex;
+use tokio::time::sleep;
 
 /// While others wait for the pool, a client has this long to send a request, or to take an answer of the REST port.
 pub const TRANSFER_MAX: Duration = Duration::from_secs(30);
@@ -78,6 +79,14 @@ impl RankedPool {
 
     pub fn has_waiters(&self) -> bool {
         !self.0.waiters.lock().is_empty()
+    }
+
+    /// Ends when a holder that has had `time` has to give way: after that time, once others wait.
+    pub async fn until_awaited_after(&self, time: Duration) {
+        sleep(time).await;
+        while !self.has_waiters() {
+            sleep(CHECK_INTERVAL).await;
+        }
     }
 
     pub fn ticket(&self) -> Ticket {
@@ -204,6 +213,19 @@ mod tests {
         assert!(poll_immediate(&mut second).await.is_none());
         first.await;
         assert!(poll_immediate(&mut second).await.is_none() && pool.has_waiters());
+    }
+
+    #[tokio::test]
+    async fn a_slow_holder_gives_way_only_after_its_time_and_once_others_wait() {
+        let (pool, moment) = (RankedPool::new(100), Duration::from_millis(20));
+        let (_slow, mut other) = (pool.count(100), pool.count(0));
+        let mut overdue = pin!(pool.until_awaited_after(Duration::ZERO));
+        assert!(timeout(moment, &mut overdue).await.is_err());
+        let mut waiting = pin!(other.grow(1, pool.ticket()));
+        assert!(poll_immediate(&mut waiting).await.is_none());
+        let in_time = pool.until_awaited_after(TRANSFER_MAX);
+        assert!(timeout(moment, in_time).await.is_err());
+        timeout(TRANSFER_MAX, overdue).await.unwrap();
     }
 
     #[tokio::test]

@@ -247,3 +247,58 @@ impl Room {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use chronik_tls::Stream;
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+    use crate::connection::transport::split;
+
+    /// Reads the 11th byte of a frame of `size` bytes, whose client has taken `client_time` so far.
+    async fn read_byte(size: usize, client_time: Duration, is_awaited: bool) -> Result<(), End> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut client = TcpStream::connect(address).await.unwrap();
+        let (socket, _) = listener.accept().await.unwrap();
+        client.write_all(&[0]).await.unwrap();
+        socket.readable().await.unwrap();
+        let (mut read, _write) = split(Stream::Plain(socket));
+
+        let (pool, mut buffer) = (RankedPool::new(1), BytesMut::zeroed(10));
+        let (mut room, mut other) = (Room::new(&pool), pool.count(0));
+        room.held.resize(buffer.len());
+        room.client_time = client_time;
+        let mut waiting = pin!(other.grow(1, pool.ticket()));
+        if is_awaited {
+            assert!(poll_immediate(&mut waiting).await.is_none());
+        }
+        room.read(&mut read, &mut buffer, size).await?;
+        assert_eq!((buffer.len(), room.client_time), (11, client_time));
+        if size > buffer.len() {
+            // Only the time with an empty socket is the client's.
+            let (outcome, sent) = tokio::join!(
+                biased;
+                room.read(&mut read, &mut buffer, size),
+                client.write_all(&[0])
+            );
+            sent.unwrap();
+            outcome?;
+            assert!(room.client_time > client_time);
+        }
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn a_slow_sender_is_cut_only_while_its_frame_is_incomplete_and_others_wait() {
+        let cut = read_byte(100, TRANSFER_MAX, true).await;
+        assert!(matches!(cut, Err(End::Slow)), "{cut:?}");
+        read_byte(100, TRANSFER_MAX / 2, true).await.unwrap();
+        read_byte(100, TRANSFER_MAX, false).await.unwrap();
+        read_byte(11, TRANSFER_MAX, true).await.unwrap();
+    }
+}

@@ -34,7 +34,7 @@ use chronik_types::listener::{NamedListener, SecurityProtocol};
 use chronik_types::topic_config::{MAX_MESSAGE_BYTES, effective_number};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Status;
 use utoipa_axum::router::OpenApiRouter;
@@ -46,7 +46,7 @@ use crate::authorization::needs::Need;
 use crate::fetch_memory::{ASKED_MIN_BYTES, FetchShare, QueuePlace};
 use crate::metadata_cache::Snapshot;
 use crate::quotas::{Gate, Throttle};
-use crate::ranked_pool::{CHECK_INTERVAL, TRANSFER_MAX};
+use crate::ranked_pool::TRANSFER_MAX;
 use crate::services::{Context, Origin, Services};
 
 /// Quotas for this client id apply to the routes.
@@ -212,10 +212,7 @@ impl Admitted {
         if bytes.len() > ASKED_MIN_BYTES {
             let (pool, close) = (self.shared.services.memory.fetch.clone(), visit.closer());
             tokio::spawn(taken.clone().run_until_cancelled_owned(async move {
-                sleep(TRANSFER_MAX).await;
-                while !pool.has_waiters() {
-                    sleep(CHECK_INTERVAL).await;
-                }
+                pool.until_awaited_after(TRANSFER_MAX).await;
                 close.cancel();
             }));
         }

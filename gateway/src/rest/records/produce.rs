@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::Body;
 use axum::extract::{FromRequest, Request, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
@@ -75,15 +76,7 @@ pub(super) async fn produce_records(
             return Err(refusal);
         }
     };
-    let late = |_| {
-        ApiError::malformed(
-            StatusCode::REQUEST_TIMEOUT,
-            format!("the body took more than {BODY_WAIT:?}"),
-        )
-    };
-    let body = timeout(BODY_WAIT, limited_body(body, NEW_RECORDS_BYTES_MAX))
-        .await
-        .map_err(late)??;
+    let body = body_within(BODY_WAIT, body).await?;
     // The text, its records, and their batches.
     let _memory = admitted
         .shared
@@ -103,6 +96,16 @@ pub(super) async fn produce_records(
     Ok(Json(ProducedRecords {
         results: write_all(&admitted, batches).await,
     }))
+}
+
+async fn body_within(time: Duration, body: Body) -> Result<Bytes, ApiError> {
+    let late = |_| {
+        let detail = format!("the body took more than {time:?}");
+        ApiError::malformed(StatusCode::REQUEST_TIMEOUT, detail)
+    };
+    timeout(time, limited_body(body, NEW_RECORDS_BYTES_MAX))
+        .await
+        .map_err(late)?
 }
 
 async fn write_all(admitted: &Admitted, batches: Batches) -> Vec<ProducedRecord> {
@@ -247,5 +250,21 @@ fn bytes_of(
             .map(Some)
             .map_err(|error| format!("{field}_base64 is not base64: {error}")),
         (Some(_), Some(_)) => Err(format!("give {field} or {field}_base64, not both")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::stream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_body_that_does_not_end_in_time_is_refused() {
+        let begun = stream::iter([Ok::<_, std::io::Error>("{")]).chain(stream::pending());
+        let late = body_within(Duration::from_millis(1), Body::from_stream(begun)).await;
+        assert_eq!(late.err().map(|error| error.0.status), Some(408));
+        let whole = body_within(BODY_WAIT, Body::from("{}")).await;
+        assert_eq!(whole.ok(), Some(Bytes::from("{}")));
     }
 }
