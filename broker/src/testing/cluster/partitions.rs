@@ -2,6 +2,7 @@
 
 use chronik_types::offset::Offset;
 
+use super::router::Factory;
 use super::*;
 use crate::testing::batches::value_once;
 
@@ -44,9 +45,7 @@ impl Cluster {
             upkeep: Upkeep::default(),
         };
         let replica = Replica::open_at_rest(options).unwrap();
-        let mut routes = self.router.0.lock();
-        routes.replicas.insert(id, replica.clone());
-        routes.storages.insert(id, storage.clone());
+        self.router.add(replica.clone(), storage.clone());
         replica
     }
 
