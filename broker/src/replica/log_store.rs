@@ -201,8 +201,8 @@ impl LogStore {
     }
 
     /// Appends entries. Waits while this broker's disk is behind, for as long as that takes: an error here would end
-    /// this Raft instance. It never waits for a commit. The wait ends if the storage fails or closes, or if the instance
-    /// is being closed, which waits for this call.
+    /// this Raft instance. It never waits for a commit. The wait ends if the storage fails or closes, or if the
+    /// instance is being closed, which waits for this call.
     ///
     /// Disk space was checked before the entries reached Raft, because Raft does nothing else during an append, not
     /// even vote.
