@@ -30,15 +30,18 @@ settings! {
     pub struct Config {
         /// Id of this gateway, unique in the cluster.
         gateway_id: String = "gateway-1".to_owned(), name;
-        /// Addresses to listen on for Kafka clients, one per endpoint. If the cluster has as many endpoints as brokers,
-        /// each broker gets its own. `host:port` is plaintext; `NAME://host:port` follows the table `listener.NAME`.
+        /// Addresses to listen on for Kafka clients. `host:port` is plaintext; `NAME://host:port` follows the table
+        /// `listener.NAME`.
         listeners: Vec<String> = vec!["127.0.0.1:9092".to_owned()];
         /// Advertised address (`host:port`) of each listener, in the same order. Empty: the listeners themselves.
         advertised_listeners: Vec<String> = Vec::new();
-        /// Rack of this gateway. Brokers of the same rack get its endpoints first, and fetches read from replicas
-        /// there.
+        /// Where clients find the brokers, with `NAME://` for a named listener: `host:{9100+id}` for a port for each
+        /// broker, `broker-{id}.example.com:9093` for a name for each, or `one-node`. A listener without an entry is
+        /// pooled: brokers are spread over the listeners of all gateways, and move when gateways start and stop.
+        broker_addresses: Vec<String> = Vec::new();
+        /// Rack of this gateway. Fetches read from replicas there, and brokers there get its pooled listeners first.
         rack: Option<String> = None, name;
-        /// Advertise only the gateways of `rack`, so that clients stay in their site.
+        /// Pool only the listeners of gateways in `rack`, so that clients stay in their site.
         advertise_own_rack: bool = false;
         /// `host:port` of the controllers' gRPC services, or `srv:NAME`. One is enough: the others are learned.
         controllers: Vec<String> = Vec::new(), required;
@@ -164,6 +167,9 @@ pub struct Args {
     /// Advertised address (host:port) of each listener, in the same order. Can be repeated.
     #[arg(long = "advertised-listener")]
     pub advertised_listeners: Vec<String>,
+    /// Where clients find the brokers, such as host:{9100+id}. Can be repeated, once for each listener name.
+    #[arg(long = "broker-address")]
+    pub broker_addresses: Vec<String>,
     /// Address (host:port) of a controller's gRPC services. Can be repeated.
     #[arg(long = "controller")]
     pub controllers: Vec<String>,
@@ -193,6 +199,9 @@ impl Args {
         if !self.advertised_listeners.is_empty() {
             config.advertised_listeners = self.advertised_listeners;
         }
+        if !self.broker_addresses.is_empty() {
+            config.broker_addresses = self.broker_addresses;
+        }
         if !self.controllers.is_empty() {
             config.controllers = self.controllers;
         }
@@ -219,7 +228,7 @@ mod tests {
             ..Args::default()
         };
         let config = args.load().unwrap();
-        assert_eq!(config.listeners.len(), 3);
+        assert_eq!(config.address_forms().unwrap()["default"].name(), "ports");
     }
 
     #[test]

@@ -14,11 +14,11 @@ mod error;
 mod expansion;
 mod log_limit;
 
+mod addresses;
 mod client_library;
-mod endpoints;
-mod host_spelling;
 mod metadata_cache;
 
+mod address_report;
 mod admission;
 mod broker_clock;
 mod client_metrics;
@@ -85,7 +85,7 @@ use config::Config;
 use controller_client::{ControllerClient, GatewayMember, follow_image, store_saved_image};
 use controller_presence::Observed;
 use leader_router::LeaderRouter;
-use listener::{Connections, Policies, bind_all};
+use listener::{BrokerPorts, Connections, Policies, bind_all};
 use metadata_cache::MetadataCache;
 use metrics::Metrics;
 use services::Services;
@@ -109,11 +109,9 @@ async fn start_parts(config: Config, console: Console) -> anyhow::Result<Running
 
     // 1. Ports.
     let policies = Policies::load(&config).map_err(|why| anyhow!(why))?;
-    let listeners = bind_all(&config, &policies).await?;
-    let kafka_addresses = listeners
-        .iter()
-        .map(|l| l.socket.local_addr())
-        .collect::<Result<Vec<_>, _>>()?;
+    let mut listeners = bind_all(&config, &policies).await?;
+    let broker_ports = BrokerPorts::plan(&mut listeners);
+    let kafka_addresses: Vec<_> = listeners.iter().map(|listener| listener.bound).collect();
     let http = TcpListener::bind(&config.http_listen)
         .await
         .with_context(|| format!("cannot listen on http-listen {}", config.http_listen))?;
@@ -197,6 +195,7 @@ async fn start_parts(config: Config, console: Console) -> anyhow::Result<Running
         offsets_topic: services.config.offsets_topic.to_wire(),
         own,
         rest_url,
+        addresses: address_report::Reporter::new(&services.config, services.unbound_ports.clone()),
         security: security_report::reporter(&services.config, &tls, policies.tls_contexts()),
         cache: cache.clone(),
     };
@@ -237,6 +236,10 @@ async fn start_parts(config: Config, console: Console) -> anyhow::Result<Running
     ));
     for listener in listeners {
         tasks.spawn(connections.clone().accept(listener));
+    }
+    for ports in broker_ports {
+        let follow = ports.follow_brokers(connections.clone());
+        tasks.spawn(drain.clone().run_until_cancelled_owned(follow).map(drop));
     }
     info!(?kafka_addresses, %http_address, ?rest_address, "gateway started");
     Ok(Running {

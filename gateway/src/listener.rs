@@ -2,13 +2,14 @@
 //!
 //! Invariant: until a connection has passed them, it has one deadline, and does not count towards `max-connections`.
 
+mod broker_ports;
 mod pending;
 mod policy;
 mod principal_rules;
 mod proxy;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow};
@@ -16,6 +17,7 @@ use chronik_security::principal::Principal;
 use chronik_telemetry::tls::warn_if_open;
 use chronik_tls::{Reason, Stream};
 use chronik_types::cluster_image::Endpoint;
+use chronik_types::id::BrokerId;
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -24,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
 
+use crate::addresses::Form;
 use crate::admission::Attempt;
 use crate::config::{AclMode, Config};
 use crate::connection::{Connection, End};
@@ -33,6 +36,7 @@ use crate::seats::Home;
 use crate::services::{Origin, Services};
 use pending::{Pending, Place};
 
+pub use broker_ports::{BrokerPorts, UnboundPorts};
 pub use policy::{Policies, Policy};
 
 /// What a socket holds beyond the bytes that are in the network.
@@ -40,10 +44,14 @@ const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 /// A stopping gateway lets logins go on for this long: some clients report a close during one as a wrong password.
 const LOGIN_DRAIN: Duration = Duration::from_secs(1);
 
-/// A bound socket, and the endpoint that clients use for it.
+/// A bound socket, and the endpoint that clients use for its listener.
 pub struct Listener {
-    pub socket: TcpListener,
+    socket: TcpListener,
+    pub bound: SocketAddr,
     pub endpoint: Endpoint,
+    form: Form,
+    /// The id that has this port.
+    broker_id: Option<BrokerId>,
     policy: Arc<Policy>,
 }
 
@@ -67,10 +75,13 @@ struct Arrival {
     client: SocketAddr,
     home: Home,
     endpoint: Endpoint,
+    form: Form,
+    broker_id: Option<BrokerId>,
     policy: Arc<Policy>,
 }
 
 pub async fn bind_all(config: &Config, policies: &Policies) -> anyhow::Result<Vec<Listener>> {
+    let forms = config.address_forms().map_err(|why| anyhow!(why))?;
     let mut listeners = Vec::with_capacity(config.listeners.len());
     for entry in config.listener_addresses().map_err(|why| anyhow!(why))? {
         let socket = TcpListener::bind(entry.listen)
@@ -91,6 +102,9 @@ pub async fn bind_all(config: &Config, policies: &Policies) -> anyhow::Result<Ve
         let policy = policies.of(&endpoint);
         listeners.push(Listener {
             socket,
+            bound,
+            form: forms[endpoint.listener_name()].clone(),
+            broker_id: None,
             endpoint,
             policy,
         });
@@ -153,6 +167,8 @@ impl Connections {
                 client,
                 home: home.clone(),
                 endpoint: listener.endpoint.clone(),
+                form: listener.form.clone(),
+                broker_id: listener.broker_id,
                 policy: listener.policy.clone(),
             };
             let connection = self.tracker.track_future(async move {
@@ -227,8 +243,9 @@ impl Connections {
         place: &mut Place<'_>,
     ) -> Result<Connection, End> {
         let (services, policy) = (&self.services, &arrival.policy);
+        let mut host = None;
         if !policy.proxies.is_empty() {
-            arrival.client =
+            (arrival.client, host) =
                 proxy::read_client(&mut socket, arrival.client, &policy.proxies).await?;
             place.update(arrival.client.ip(), false);
         }
@@ -252,8 +269,11 @@ impl Connections {
         }
         let origin = Arc::new(Origin {
             home: arrival.home.clone(),
+            form: arrival.form.clone(),
+            broker_id: arrival.broker_id.map_or_else(OnceLock::new, OnceLock::from),
             ..Origin::new(arrival.endpoint.clone(), arrival.client)
         });
+        origin.note_host(host.as_deref());
         Box::pin(self.authenticate(socket, origin, policy)).await
     }
 
@@ -292,6 +312,7 @@ impl Connections {
                     _ => End::NoAnswer("the TLS handshake failed"),
                 })?,
         };
+        origin.note_host(stream.server_name());
         if policy.has_sasl() {
             return Connection::log_in(stream, services.clone(), origin, policy.clone()).await;
         }

@@ -14,8 +14,8 @@ use chronik_types::id::BrokerId;
 use chronik_types::resource_configs::ResourceKind;
 use tokio::sync::watch;
 
+use crate::addresses::pooled::EndpointPools;
 use crate::client_metrics::subscriptions::Subscriptions;
-use crate::endpoints::EndpointPools;
 
 /// A cluster image, and what is computed from it.
 #[derive(Debug, Default)]

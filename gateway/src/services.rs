@@ -13,12 +13,15 @@ use chronik_telemetry::lane::Lane;
 use chronik_telemetry::shards::Shards;
 use chronik_telemetry::trace::Sampler;
 use chronik_types::cluster_image::Endpoint;
+use chronik_types::id::BrokerId;
 use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tracing::{debug, info};
 
+use crate::addresses::pooled::Misdirected;
+use crate::addresses::{Form, View};
 use crate::admission::Admission;
 use crate::authorization::trail::Trail;
 use crate::client_library::ClientLibrary;
@@ -27,14 +30,13 @@ use crate::client_metrics::instance::Instance;
 use crate::config::{AclMode, Config};
 use crate::controller_client::ControllerClient;
 use crate::controller_presence::ControllerPresence;
-use crate::endpoints::EndpointMap;
 use crate::error::{CallError, ErrorCode, admin_call_error, admin_error};
 use crate::fetch_memory::QueuePlace;
 use crate::fetch_sessions::FetchSessions;
 use crate::first_leaders::FirstLeaders;
 use crate::handlers::cached_coordinators::CachedCoordinators;
-use crate::handlers::produce::Misdirected;
 use crate::leader_router::LeaderRouter;
+use crate::listener::UnboundPorts;
 use crate::log_limit::LogLimit;
 use crate::memory::Memory;
 use crate::metadata_cache::{MetadataCache, Snapshot};
@@ -77,6 +79,7 @@ pub struct Services {
     /// For the requests of `whole_cluster`. With one thread, only one such answer is built at a time.
     pub lane: Lane,
     pub misdirected: Misdirected,
+    pub unbound_ports: UnboundPorts,
     pub budgets: Budgets,
     pub sampler: Sampler,
     pub metrics: Arc<Metrics>,
@@ -94,8 +97,11 @@ pub struct Services {
 /// The connection that a request came from.
 #[derive(Debug)]
 pub struct Origin {
-    /// The endpoint that the client connected to.
+    /// The advertised address of the listener.
     pub endpoint: Endpoint,
+    pub form: Form,
+    /// The id in the port or the host name that the client connected to. It may belong to no broker.
+    pub broker_id: OnceLock<BrokerId>,
     /// The IP address as Java prints it, because ACLs compare it as text.
     pub client_host: Arc<str>,
     pub client_port: u16,
@@ -152,6 +158,8 @@ impl Origin {
     pub fn new(endpoint: Endpoint, client: SocketAddr) -> Self {
         Self {
             endpoint,
+            form: Form::default(),
+            broker_id: OnceLock::new(),
             client_host: host_text(client.ip()).into(),
             client_port: client.port(),
             home: Home::default(),
@@ -169,9 +177,17 @@ impl Origin {
         self.endpoint.listener_name()
     }
 
-    /// The endpoints that this client may be sent to.
-    pub fn endpoints<'a>(&self, snapshot: &'a Snapshot) -> &'a EndpointMap {
-        snapshot.endpoints.of_listener(&self.endpoint)
+    /// Notes the host name that the client connected to, if it is known.
+    pub fn note_host(&self, host: Option<&str>) {
+        if let (Form::Names(template), Some(host)) = (&self.form, host)
+            && let Some(broker_id) = template.id_of_name(host)
+        {
+            self.broker_id.get_or_init(|| broker_id);
+        }
+    }
+
+    pub fn view<'a>(&'a self, snapshot: &'a Snapshot) -> View<'a> {
+        View::new(snapshot, self)
     }
 
     pub fn library(&self) -> ClientLibrary {
@@ -213,6 +229,7 @@ impl Services {
             first_leaders: FirstLeaders::new(FIRST_LEADERS_WAIT),
             lane: Lane::new(1),
             misdirected: Misdirected::default(),
+            unbound_ports: UnboundPorts::default(),
             budgets: Budgets::new(metrics.quotas.budgets.clone()),
             sampler,
             metrics,

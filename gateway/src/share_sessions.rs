@@ -159,7 +159,7 @@ async fn send(
         request_id,
         kind: Some(v1::fetch_request::Kind::Share(request)),
     };
-    stream.begin(size_bytes, Vec::new(), None, make).await
+    stream.begin(size_bytes, Vec::new(), make).await
 }
 
 #[cfg(test)]

@@ -53,6 +53,17 @@ impl Stream {
         matches!(self, Self::Tls(_))
     }
 
+    /// The host name that a client has asked this server for (SNI).
+    pub fn server_name(&self) -> Option<&str> {
+        match self {
+            Self::Tls(tls) => match &tls.inner {
+                tokio_rustls::TlsStream::Server(stream) => stream.get_ref().1.server_name(),
+                tokio_rustls::TlsStream::Client(_) => None,
+            },
+            Self::Plain(_) => None,
+        }
+    }
+
     /// The verified certificate of the peer, if it sent one.
     pub fn peer(&self) -> Option<&Certificate> {
         match self {

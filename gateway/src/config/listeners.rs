@@ -2,6 +2,7 @@
 //!
 //! Invariant: a setting that the listener's protocol would ignore is an error, so no port is open by mistake.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -14,6 +15,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::Config;
+use crate::addresses::Form;
 use crate::sasl::Mechanism;
 
 const NAME_BYTES_MAX: usize = 64;
@@ -199,6 +201,34 @@ impl Config {
             })
         };
         (0..self.listeners.len()).map(address).collect()
+    }
+
+    /// The form of each listener name.
+    pub(crate) fn address_forms(&self) -> Result<BTreeMap<String, Form>, String> {
+        let name_of = |name: Option<&str>| name.unwrap_or(DEFAULT_LISTENER).to_owned();
+        let names = self.listeners.iter().map(|entry| split_name(entry).0);
+        let mut forms: BTreeMap<_, _> = names.map(|name| (name_of(name), Form::Pooled)).collect();
+        for entry in &self.broker_addresses {
+            let (name, text) = split_name(entry);
+            let name = name_of(name);
+            let form = Form::parse(text).map_err(|why| format!("broker-addresses: {why}"))?;
+            let learns_names = self.listener.get(&name).is_some_and(|settings| {
+                settings.has_tls() || !settings.proxy_protocol_from.is_empty()
+            });
+            let is_blind = matches!(form, Form::Names(_)) && !learns_names;
+            let why = match forms.insert(name.clone(), form) {
+                None => "does not exist; begin the entry with NAME:// as in listeners",
+                Some(Form::Pooled) if is_blind => {
+                    "needs TLS or proxy-protocol-from to learn which name a client has connected to"
+                }
+                Some(Form::Pooled) => continue,
+                Some(_) => "has another entry",
+            };
+            return Err(format!(
+                "broker-addresses: '{entry}' is for the listener '{name}', which {why}"
+            ));
+        }
+        Ok(forms)
     }
 
     fn named_listener(

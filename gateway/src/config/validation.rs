@@ -95,6 +95,7 @@ impl Config {
             ));
         }
         self.validate_listener_tables()?;
+        self.address_forms()?;
         if Policies::load(self)?.offer(Mechanism::OauthBearer) || self.oauth.is_set() {
             self.oauth.validate()?;
         }
@@ -211,6 +212,19 @@ mod tests {
             |c| c.listeners.push("127.0.0.1:9092".to_owned()),
             "port 9092 is used twice",
         );
+    }
+
+    #[test]
+    fn broker_addresses_must_fit_the_listeners() {
+        for (entries, why) in [
+            ("k:9092", "the same address"),
+            ("outside://one-node", "does not exist"),
+            ("one-node k:{9100+id}", "another entry"),
+            ("b-{id}.k:9092", "needs TLS"),
+        ] {
+            let entries = entries.split(' ').map(str::to_owned).collect();
+            refused(|c| c.broker_addresses = entries, why);
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Recognises a librdkafka producer that has cached a former coordinator of its group.
 //!
 //! A gateway could pass its TxnOffsetCommit on. But only an error clears that cache, and the producer hangs once the
-//! cached broker disappears from Metadata. Brokers may share an endpoint, so a change is noticed by connection.
+//! cached broker disappears from Metadata. An address may have several brokers, so a change is noticed by connection.
 //!
 //! Invariant: a connection is never refused twice in a row for one group.
 
@@ -23,7 +23,7 @@ pub struct CachedCoordinators(Mutex<HashMap<PartitionIndex, Option<BrokerId>>>);
 pub fn is_outdated(context: &Context, snapshot: &Snapshot, partition: &Partition) -> bool {
     let origin = &context.origin;
     let leader = context.services.router.leader(partition);
-    let Some(leader) = leader.filter(|_| origin.library() != ClientLibrary::Other) else {
+    let Some(leader) = leader.filter(|_| origin.library() == ClientLibrary::Librdkafka) else {
         return false;
     };
     let mut cached = origin.cached_coordinators.0.lock();
@@ -31,7 +31,7 @@ pub fn is_outdated(context: &Context, snapshot: &Snapshot, partition: &Partition
         Some(last) => last.is_some_and(|last| last != leader.broker_id),
         // A new connection may be meant for any broker at its endpoint.
         None => {
-            let here = origin.endpoints(snapshot).brokers_at(&origin.endpoint);
+            let here = origin.view(snapshot).brokers_here();
             !here.contains(&leader.broker_id) || here.iter().any(|id| !snapshot.image.is_live(*id))
         }
     };

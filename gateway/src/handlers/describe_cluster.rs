@@ -1,6 +1,5 @@
 //! DescribeCluster, versions 0 to 2.
 
-use super::resolve;
 use crate::authorization::needs::describe_cluster::DESCRIBE_CLUSTER;
 use crate::error::ErrorCode;
 use crate::protocol::messages::describe_cluster_response::DescribeClusterBroker;
@@ -28,15 +27,16 @@ pub async fn handle(
             endpoint_type: BROKERS,
         });
     }
-    let node = |id| resolve::node(&snapshot, &context.origin, id);
+    let (image, view) = (&snapshot.image, context.origin.view(&snapshot));
     let with_fenced = version >= 2 && request.include_fenced_brokers;
-    let brokers = snapshot
-        .image
-        .brokers
-        .values()
-        .filter(|broker| with_fenced || !broker.fenced)
-        .filter_map(|broker| Some((node(broker.broker_id)?, broker.fenced)))
-        .map(|(node, fenced)| {
+    let all = image.brokers.keys().copied();
+    let live = view.nodes(all.clone().filter(|id| image.is_live(*id)));
+    let brokers = view
+        .nodes(all)
+        .into_iter()
+        .map(|node| (!live.contains(&node), node))
+        .filter(|(fenced, _)| with_fenced || !fenced)
+        .map(|(fenced, node)| {
             message!(DescribeClusterBroker {
                 broker_id: node.broker_id,
                 host: node.host.into(),
@@ -48,7 +48,7 @@ pub async fn handle(
         .collect();
     let mut response = message!(m::DescribeClusterResponse {
         cluster_id: snapshot.image.cluster_id.as_str().into(),
-        controller_id: resolve::controller_id(&snapshot),
+        controller_id: view.controller_id(),
         brokers: brokers,
     });
     if request.include_cluster_authorized_operations {

@@ -1,5 +1,5 @@
-//! DescribeLogDirs, versions 1 to 5: the log directory of each broker behind the client's
-//! endpoint, as the broker reports it.
+//! DescribeLogDirs, versions 1 to 5: the log directory of each broker for which the
+//! connection answers, as the broker reports it.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -23,14 +23,7 @@ pub async fn handle(
 ) -> m::DescribeLogDirsResponse {
     let services = &context.services;
     let snapshot = services.cache.load();
-    let mut brokers = context
-        .origin
-        .endpoints(&snapshot)
-        .brokers_at(&context.origin.endpoint);
-    if brokers.is_empty() {
-        // Clients use an endpoint without brokers only to bootstrap, so it answers for all brokers.
-        brokers = snapshot.image.brokers.keys().copied().collect();
-    }
+    let brokers = context.origin.view(&snapshot).brokers_here();
     let answers = join_all(brokers.into_iter().map(|id| describe(services, id))).await;
     let names = names(&snapshot.image, &request);
     let results = answers.into_iter().map(|answer| match answer {
@@ -46,7 +39,10 @@ pub async fn handle(
 }
 
 /// The logs of a broker; `None` if it does not answer.
-async fn describe(services: &Services, broker_id: BrokerId) -> Option<v1::DescribeLogsResponse> {
+pub(super) async fn describe(
+    services: &Services,
+    broker_id: BrokerId,
+) -> Option<v1::DescribeLogsResponse> {
     let mut client = services.router.link(broker_id)?.data();
     let asked = client.describe_logs(v1::DescribeLogsRequest {});
     let answer = timeout(CALL_TIMEOUT, asked).await.ok()?.ok()?;

@@ -10,6 +10,7 @@ use chronik_types::id::BrokerId;
 use chronik_types::topic_name;
 
 use super::metadata;
+use crate::addresses::View;
 use crate::authorization::needs::describe_topic_partitions::DESCRIBE_TOPIC;
 use crate::error::ErrorCode;
 use crate::protocol::messages as m;
@@ -77,6 +78,7 @@ pub async fn handle(
     let limit = requested.clamp(1, PARTITIONS_MAX);
     let mut response = page(
         services,
+        &context.origin.view(&snapshot),
         image,
         named,
         (first_topic, first_partition),
@@ -97,6 +99,7 @@ pub async fn handle(
 /// At most `left` partitions of the topics, which are ordered by name.
 fn page(
     services: &Services,
+    view: &View<'_>,
     image: &ClusterImage,
     names: Vec<String>,
     (first_topic, first_partition): (&str, i32),
@@ -122,7 +125,7 @@ fn page(
             false => 0,
         };
         let partitions = topic.partitions.iter().skip(first).take(left);
-        let partitions: Vec<_> = partitions.map(|p| describe(services, &alive, p)).collect();
+        let partitions: Vec<_> = partitions.map(|p| describe(services, view, &alive, p)).collect();
         let end = first + partitions.len();
         left -= partitions.len();
         response
@@ -157,10 +160,11 @@ fn failed(name: String, code: ErrorCode) -> DescribeTopicPartitionsResponseTopic
 
 fn describe(
     services: &Services,
+    view: &View<'_>,
     alive: &BTreeSet<BrokerId>,
     partition: &Partition,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let described = metadata::describe_partition(services, alive, partition);
+    let described = metadata::describe_partition(services, view, alive, partition);
     message!(DescribeTopicPartitionsResponsePartition {
         error_code: described.error_code,
         partition_index: described.partition_index,

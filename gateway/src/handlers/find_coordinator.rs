@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use chronik_security::acl::CLUSTER;
 use chronik_types::id::BrokerId;
 
-use super::{coordinator, metadata, resolve, transaction_coordinator};
+use super::{coordinator, metadata, transaction_coordinator};
 use crate::authorization::needs::find_coordinator::{
     CLUSTER_ACTION, DESCRIBE_GROUP, DESCRIBE_TRANSACTIONAL_ID,
 };
@@ -107,7 +107,7 @@ fn node_of(
     let leader = context.services.router.leader(&partition);
     leader
         .filter(|leader| alive.contains(&leader.broker_id))
-        .and_then(|leader| resolve::node(snapshot, &context.origin, leader.broker_id))
+        .and_then(|leader| context.origin.view(snapshot).node(leader.broker_id))
         .ok_or(ErrorCode::CoordinatorNotAvailable)
 }
 

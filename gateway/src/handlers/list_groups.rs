@@ -1,4 +1,4 @@
-//! ListGroups, versions 0 to 5: the groups of the brokers behind the client's endpoint.
+//! ListGroups, versions 0 to 5: the groups of the brokers for which the connection answers.
 
 use std::collections::HashSet;
 
@@ -20,7 +20,7 @@ use crate::services::{Context, Services};
 pub async fn handle(context: Context, request: m::ListGroupsRequest) -> m::ListGroupsResponse {
     let services = &context.services;
     let snapshot = services.cache.load();
-    let brokers = resolve::brokers_here(&context, &snapshot);
+    let brokers = resolve::live_brokers_here(&context, &snapshot);
     let answers = join_all(brokers.into_iter().map(|id| list(services, id))).await;
     let (has_state, has_type) = (among(&request.states_filter), among(&request.types_filter));
     let mut groups = Vec::new();

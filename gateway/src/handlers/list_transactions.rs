@@ -86,7 +86,7 @@ pub async fn handle(
             error_code: code.code()
         });
     }
-    let brokers = resolve::brokers_here(&context, &snapshot);
+    let brokers = resolve::live_brokers_here(&context, &snapshot);
     let answers = join_all(brokers.into_iter().map(|id| list(services, id))).await;
     let mut states = Vec::new();
     let mut error = ErrorCode::None;

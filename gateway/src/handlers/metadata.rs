@@ -1,5 +1,4 @@
-//! Metadata, versions 0 to 13: brokers with their real ids and the gateways' endpoints, and
-//! topics as the image has them.
+//! Metadata, versions 0 to 13: the nodes that the client sees, and topics as the image has them.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -12,12 +11,12 @@ use chronik_types::topic_name;
 use chronik_types::topic_name::CONSUMER_OFFSETS;
 
 use super::resolve;
+use crate::addresses::View;
 use crate::authorization::needs::metadata::{
     CREATE_CLUSTER, CREATE_TOPIC, DESCRIBE_CLUSTER, DESCRIBE_TOPIC,
 };
 use crate::client_library::ClientLibrary;
 use crate::error::ErrorCode;
-use crate::host_spelling::other_than_bootstrap;
 use crate::metadata_cache::Snapshot;
 use crate::protocol::messages::metadata_request::MetadataRequestTopic;
 use crate::protocol::messages::metadata_response::{
@@ -29,8 +28,6 @@ use crate::services::{CREATION_WAIT, Context, Services};
 
 /// First version that may name topics by id. The two before it have the field, but no way to answer for an unknown id.
 const TOPIC_IDS_FROM: i16 = 12;
-/// The version that kafkajs sends. Nothing else identifies it on every connection.
-const KAFKAJS_VERSION: i16 = 6;
 /// librdkafka forgets a coordinator that it has not used for 15 minutes (`metadata.max.age.ms`).
 const FENCED_LISTED_FOR: Duration = Duration::from_secs(16 * 60);
 
@@ -79,7 +76,7 @@ pub async fn handle(context: Context, request: m::MetadataRequest) -> m::Metadat
         cluster_id: snapshot
             .is_known()
             .then(|| snapshot.image.cluster_id.as_str().into()),
-        controller_id: resolve::controller_id(&snapshot),
+        controller_id: context.origin.view(&snapshot).controller_id(),
         topics: topics,
     });
     if request.include_cluster_authorized_operations && (8..=10).contains(&version) {
@@ -96,7 +93,8 @@ fn describe_topics(
     wanted: Option<Vec<TopicKey>>,
     failed: &HashMap<TopicKey, ErrorCode>,
 ) -> Vec<MetadataResponseTopic> {
-    let answer = |topic: &Arc<Topic>| describe(&context.services, alive, topic, context.version);
+    let (services, view) = (&context.services, context.origin.view(snapshot));
+    let answer = |topic: &Arc<Topic>| describe(services, &view, alive, topic, context.version);
     let is_shown = |topic: &&Arc<Topic>| context.may(DESCRIBE_TOPIC, &topic.name);
     let Some(keys) = wanted else {
         let all = all_topics(snapshot).into_iter();
@@ -243,41 +241,27 @@ fn broker_nodes(
 ) -> Vec<MetadataResponseBroker> {
     let library = context.origin.library();
     let is_kept = |id| library == ClientLibrary::Librdkafka && may_be_cached(context, snapshot, id);
-    snapshot
-        .image
-        .brokers
-        .keys()
-        .filter(|id| alive.is_empty() || alive.contains(*id) || is_kept(**id))
-        .filter_map(|id| resolve::node(snapshot, &context.origin, *id))
-        .map(|node| {
-            let host = host_for_kafkajs(context, snapshot, BrokerId(node.broker_id));
-            message!(MetadataResponseBroker {
-                node_id: node.broker_id,
-                host: host.unwrap_or(node.host).into(),
-                port: i32::from(node.port),
-                rack: node.rack.map(StrBytes::from),
-            })
+    let listed = snapshot.image.brokers.keys().copied();
+    let listed = listed.filter(|id| alive.is_empty() || alive.contains(id) || is_kept(*id));
+    let nodes = context.origin.view(snapshot).nodes(listed).into_iter();
+    let nodes = nodes.map(|node| {
+        message!(MetadataResponseBroker {
+            node_id: node.broker_id,
+            host: node.host.into(),
+            port: i32::from(node.port),
+            rack: node.rack.map(StrBytes::from),
         })
-        .collect()
-}
-
-/// kafkajs silently drops records if several brokers have its bootstrap address (decision 0036).
-fn host_for_kafkajs(context: &Context, snapshot: &Snapshot, id: BrokerId) -> Option<String> {
-    if context.version != KAFKAJS_VERSION || context.origin.software.get().is_some() {
-        return None;
-    }
-    let endpoints = context.origin.endpoints(snapshot);
-    let endpoint = endpoints.of(id).filter(|_| endpoints.is_shared(id))?;
-    other_than_bootstrap(endpoint, id, &endpoints.brokers_at(endpoint))
+    });
+    nodes.collect()
 }
 
 /// Whether a transactional producer of librdkafka may still have a fenced broker as its group's coordinator. It would
-/// hang if Metadata dropped that broker. At a shared endpoint its requests succeed, so it never looks for another.
+/// hang if Metadata dropped that broker.
 fn may_be_cached(context: &Context, snapshot: &Snapshot, broker_id: BrokerId) -> bool {
     let since = snapshot.fenced_since.get(&broker_id);
     let is_recent = since.is_some_and(|since| context.arrived < *since + FENCED_LISTED_FOR);
     let transactions = snapshot.image.topic_by_name(topic_name::TRANSACTION_STATE);
-    transactions.is_some() && (is_recent || context.origin.endpoints(snapshot).is_shared(broker_id))
+    transactions.is_some() && is_recent
 }
 
 fn unknown(key: &TopicKey, code: ErrorCode) -> MetadataResponseTopic {
@@ -297,6 +281,7 @@ fn unknown(key: &TopicKey, code: ErrorCode) -> MetadataResponseTopic {
 
 fn describe(
     services: &Services,
+    view: &View<'_>,
     alive: &BTreeSet<BrokerId>,
     topic: &Topic,
     version: i16,
@@ -305,7 +290,7 @@ fn describe(
         .partitions
         .iter()
         .map(|partition| {
-            let mut answer = describe_partition(services, alive, partition);
+            let mut answer = describe_partition(services, view, alive, partition);
             if version < 5 {
                 answer.offline_replicas.clear();
             }
@@ -320,9 +305,10 @@ fn describe(
     })
 }
 
-/// A partition, with the leader that the gateway would send requests to.
+/// A partition, with the node of the leader that the gateway would send requests to.
 pub fn describe_partition(
     services: &Services,
+    view: &View<'_>,
     alive: &BTreeSet<BrokerId>,
     partition: &Partition,
 ) -> MetadataResponsePartition {
@@ -333,7 +319,7 @@ pub fn describe_partition(
     let replicas = partition.replicas.iter().map(|replica| replica.broker_id);
     let mut answer = message!(MetadataResponsePartition {
         partition_index: partition.partition.0,
-        leader_id: leader.map_or(-1, |leader| leader.broker_id.0),
+        leader_id: leader.map_or(-1, |leader| view.node_id(leader.broker_id).0),
         leader_epoch: leader.map_or(partition.leader_epoch.0, |leader| leader.leader_epoch),
         replica_nodes: replicas.clone().map(|id| id.0).collect(),
         isr_nodes: partition.isr.iter().map(|id| id.0).collect(),

@@ -1,7 +1,7 @@
 //! Produce, versions 3 to 13.
 //!
 //! Invariants: when `begin` returns, the request is queued on the streams to the brokers. So requests of one connection
-//! reach a partition in order, and none overtakes one that failed (`lanes`). The gateway never resends after an unknown
+//! reach a partition in order, and none overtakes one that failed (`lane`). The gateway never resends after an unknown
 //! outcome: the copy could overtake a later request, and clients do their own retries. Under load requests wait and are
 //! not refused.
 
@@ -9,10 +9,11 @@ mod added;
 mod answer;
 mod course;
 mod delivery;
+mod lane;
 mod lanes;
-mod misdirected;
 mod transaction;
 
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,8 +28,7 @@ use self::added::AddedPartitions;
 use self::course::Course;
 use self::delivery::Delivery;
 use self::lanes::Lanes;
-use self::misdirected::MeantFor;
-pub use self::misdirected::Misdirected;
+use crate::addresses::pooled::{MeantFor, has_lost_its_records};
 use crate::dispatch::Reply;
 use crate::error::ErrorCode;
 use crate::protocol::Api;
@@ -63,6 +63,9 @@ pub async fn begin(
     producing: Arc<Producing>,
     request: ProduceRequest,
 ) -> BoxFuture<'static, Reply> {
+    if has_lost_its_records(&context.origin, &request) {
+        return ready(Reply::Close("a produce request has no topics")).boxed();
+    }
     let acks = request.acks;
     let mut delivery = Delivery::new(context, producing, &request);
     let mut by_broker = delivery.route(request);

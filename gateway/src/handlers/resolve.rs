@@ -6,13 +6,10 @@ use chronik_types::cluster_image::{Partition, Topic};
 use chronik_types::id::{BrokerId, TopicId};
 
 use crate::authorization::needs::Need;
-use crate::client_library::ClientLibrary;
 use crate::error::ErrorCode;
-use crate::host_spelling::distinct_host;
 use crate::metadata_cache::Snapshot;
-use crate::protocol::fetch::NodeEndpoint;
 use crate::protocol::produce::TopicKey;
-use crate::services::{Context, Origin};
+use crate::services::Context;
 
 pub fn topic<'a>(snapshot: &'a Snapshot, key: &TopicKey) -> Result<&'a Arc<Topic>, ErrorCode> {
     match key {
@@ -65,59 +62,9 @@ pub fn has_partition(snapshot: &Snapshot, name: &str, index: i32) -> bool {
     topic.is_some_and(|topic| partition(topic, index).is_ok())
 }
 
-/// The endpoint at which clients reach a broker.
-pub fn node(snapshot: &Snapshot, origin: &Origin, broker_id: BrokerId) -> Option<NodeEndpoint> {
-    let endpoints = origin.endpoints(snapshot);
-    let endpoint = endpoints.of(broker_id)?;
-    let broker = snapshot.image.brokers.get(&broker_id)?;
-    let host = if origin.library() == ClientLibrary::OldLibrdkafka && endpoints.is_shared(broker_id)
-    {
-        distinct_host(endpoint, broker_id, &endpoints.brokers_at(endpoint))
-    } else {
-        endpoint.host.clone()
-    };
-    Some(NodeEndpoint {
-        broker_id: broker_id.0,
-        host,
-        port: endpoint.port,
-        rack: broker.rack.clone(),
-    })
-}
-
-/// The live brokers that clients reach through the endpoint of a request.
-pub fn brokers_here(context: &Context, snapshot: &Snapshot) -> Vec<BrokerId> {
-    let mut brokers = context
-        .origin
-        .endpoints(snapshot)
-        .brokers_at(&context.origin.endpoint);
-    if brokers.is_empty() {
-        // Clients use an endpoint without brokers only to bootstrap, so it answers for all brokers.
-        brokers = snapshot.image.brokers.keys().copied().collect();
-    }
+/// The live brokers for which the connection of a request answers.
+pub fn live_brokers_here(context: &Context, snapshot: &Snapshot) -> Vec<BrokerId> {
+    let mut brokers = context.origin.view(snapshot).brokers_here();
     brokers.retain(|id| snapshot.image.is_live(*id));
     brokers
-}
-
-/// The broker to which admin clients send cluster-wide changes. Any live broker will do.
-pub fn controller_id(snapshot: &Snapshot) -> i32 {
-    snapshot
-        .image
-        .brokers
-        .values()
-        .find(|broker| !broker.fenced)
-        .map_or(-1, |b| b.broker_id.0)
-}
-
-/// Endpoints of brokers, for answers that name new leaders.
-pub fn nodes(
-    snapshot: &Snapshot,
-    origin: &Origin,
-    broker_ids: impl Iterator<Item = i32>,
-) -> Vec<NodeEndpoint> {
-    let mut ids: Vec<i32> = broker_ids.collect();
-    ids.sort_unstable();
-    ids.dedup();
-    ids.into_iter()
-        .filter_map(|id| node(snapshot, origin, BrokerId(id)))
-        .collect()
 }

@@ -460,15 +460,13 @@ fn name_leaders(context: &Context, session: &mut ShareSession, response: &mut Re
             }
         }
     }
-    let leaders = response
-        .partitions
-        .values()
-        .filter_map(|outcome| outcome.leader);
-    response.endpoints = resolve::nodes(
-        &snapshot,
-        &context.origin,
-        leaders.map(|leader| leader.broker_id.0),
-    );
+    let (view, mut leaders) = (context.origin.view(&snapshot), Vec::new());
+    let outcomes = response.partitions.values_mut();
+    for leader in outcomes.filter_map(|outcome| outcome.leader.as_mut()) {
+        leaders.push(leader.broker_id);
+        leader.broker_id = view.node_id(leader.broker_id);
+    }
+    response.endpoints = view.nodes(leaders);
 }
 
 impl Outcome {

@@ -112,7 +112,7 @@ impl<T: Traffic> Link<T> {
         make: impl FnOnce(u64) -> T::Request,
     ) -> Result<Answer<T>, CallError> {
         let session = self.bundle().await?.choose(way);
-        session.begin(size_bytes, Vec::new(), None, make).await
+        session.begin(size_bytes, Vec::new(), make).await
     }
 }
 

@@ -37,7 +37,7 @@ use uuid::Uuid;
 
 pub use ask::{ANSWER_TIMEOUT, LeaderAnswer, Question, ask_leaders};
 pub use bundle::{BULK_BYTES, Bundle, Way};
-pub use stream::{Answer, OnArrival, Session};
+pub use stream::{Answer, Session};
 pub use window::Room;
 
 use crate::broker_clock::BrokerClock;
@@ -338,6 +338,18 @@ impl LeaderRouter {
         Some(Route {
             link: others[turn].clone(),
             leader_epoch: None,
+        })
+    }
+
+    /// The route to one broker, whether it leads or not. `None` if it has no replica, or is unreachable.
+    pub fn route_to(&self, broker_id: BrokerId, partition: &Partition) -> Option<Route> {
+        let link = self.link(broker_id).filter(|link| link.is_usable())?;
+        let leader = self.leader(partition);
+        let own = leader.filter(|leader| leader.broker_id == broker_id);
+        let has_replica = own.is_some() || partition.brokers().any(|id| id == broker_id);
+        has_replica.then(|| Route {
+            link,
+            leader_epoch: own.map(|leader| leader.leader_epoch),
         })
     }
 

@@ -52,9 +52,6 @@ pub trait Traffic: Sized + Send + Sync + 'static {
     fn finish(request_id: u64) -> Option<Self::Request>;
 }
 
-/// Gets an answer when it arrives, which may be long before the client can be sent it.
-pub type OnArrival<T> = Box<dyn FnOnce(&<T as Traffic>::Answer) + Send>;
-
 struct Queued<T: Traffic> {
     request: T::Request,
     /// Released when the request goes to the socket. Only for requests without an answer.
@@ -82,7 +79,6 @@ impl<T: Traffic> Stream for Requests<T> {
 /// A request that the broker has not answered.
 struct Unanswered<T: Traffic> {
     answer: oneshot::Sender<T::Answer>,
-    on_arrival: Option<OnArrival<T>>,
     /// Held until the broker has answered, and no longer: a client that does not read its
     /// answers must not hold up others.
     _place: Place,
@@ -147,7 +143,6 @@ impl<T: Traffic> Session<T> {
         self: Arc<Self>,
         size_bytes: usize,
         rooms: Vec<Room>,
-        on_arrival: Option<OnArrival<T>>,
         make: impl FnOnce(u64) -> T::Request,
     ) -> Result<Answer<T>, CallError> {
         let unreachable = CallError::Unreachable("broker");
@@ -164,7 +159,6 @@ impl<T: Traffic> Session<T> {
             };
             let request = Unanswered {
                 answer: sender,
-                on_arrival,
                 _place: place,
             };
             unanswered.insert(request_id, request);
@@ -234,9 +228,6 @@ impl<T: Traffic> Session<T> {
             .as_mut()
             .and_then(|unanswered| unanswered.remove(&request_id));
         if let Some(request) = request {
-            if let Some(on_arrival) = request.on_arrival {
-                on_arrival(&answer);
-            }
             // The client may have disconnected.
             let _ = request.answer.send(answer);
         }

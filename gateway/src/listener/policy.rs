@@ -6,9 +6,11 @@ use std::sync::Arc;
 use chronik_security::principal::{ANONYMOUS, Principal};
 use chronik_tls::{Certificate, TlsContext, TlsSettings};
 use chronik_types::cluster_image::Endpoint;
+use chronik_types::id::BrokerId;
 use ipnet::IpNet;
 
 use super::principal_rules::PrincipalRules;
+use crate::addresses::Form;
 use crate::config::{ClientAuth, Config, ListenerConfig, PrincipalFrom};
 use crate::sasl::Mechanism;
 
@@ -28,12 +30,16 @@ pub struct Policy {
 impl Policies {
     pub fn load(config: &Config) -> Result<Self, String> {
         let addresses = config.listener_addresses()?;
+        let forms = config.address_forms()?;
         let mut policies = BTreeMap::new();
         for (name, settings) in &config.listener {
             let own = addresses
                 .iter()
                 .filter(|address| address.endpoint.listener_name() == name);
-            let hosts = own.map(|address| address.endpoint.host.clone()).collect();
+            let template = forms.get(name).and_then(Form::template);
+            let mut hosts: Vec<_> = own.map(|address| address.endpoint.host.clone()).collect();
+            let of_broker = template.map(|template| template.host(BrokerId(1)));
+            hosts.extend(of_broker.filter(|host| !hosts.contains(host)));
             let policy = Policy::load(&format!("listener.{name}"), settings, hosts)?;
             policies.insert(name.clone(), Arc::new(policy));
         }

@@ -1,11 +1,11 @@
-//! Reads the client's address from a header of the PROXY protocol, version 2.
+//! Reads the client's address, and the host name that it connected to, from a header of the PROXY protocol, version 2.
 //!
 //! Invariant: only a listed load balancer is believed, and no byte after the header is read.
 
 use std::net::SocketAddr;
 
 use ipnet::IpNet;
-use ppp::v2::{Addresses, Command, Header, PROTOCOL_PREFIX};
+use ppp::v2::{Addresses, Command, Header, PROTOCOL_PREFIX, Type};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use crate::connection::End;
@@ -14,11 +14,12 @@ use crate::connection::End;
 const FIXED_SIZE: usize = 16;
 const REST_SIZE_MAX: u16 = 4096;
 
+/// The host name is there if the load balancer has ended TLS, and passes the server name on.
 pub async fn read_client(
     socket: &mut (impl AsyncRead + Unpin),
     peer: SocketAddr,
     proxies: &[IpNet],
-) -> Result<SocketAddr, End> {
+) -> Result<(SocketAddr, Option<String>), End> {
     if !proxies
         .iter()
         .any(|proxy| proxy.contains(&peer.ip().to_canonical()))
@@ -39,12 +40,16 @@ pub async fn read_client(
     socket.take(size.into()).read_to_end(&mut bytes).await?;
     let header =
         Header::try_from(&bytes[..]).map_err(|_| End::Proxy("the PROXY header is malformed"))?;
-    Ok(match (header.command, header.addresses) {
+    let mut extensions = header.tlvs().map_while(Result::ok);
+    let authority = extensions.find(|one| one.kind == u8::from(Type::Authority));
+    let host = authority.and_then(|one| String::from_utf8(one.value.into_owned()).ok());
+    let client = match (header.command, header.addresses) {
         (Command::Proxy, Addresses::IPv4(ends)) => (ends.source_address, ends.source_port).into(),
         (Command::Proxy, Addresses::IPv6(ends)) => (ends.source_address, ends.source_port).into(),
         // The load balancer's own connection, such as a health check.
         _ => peer,
-    })
+    };
+    Ok((client, host))
 }
 
 #[cfg(test)]
@@ -74,7 +79,7 @@ mod tests {
             .unwrap();
         read.map_or_else(
             |end| end.to_string(),
-            |client| format!("{client}, {} left", bytes.len()),
+            |(client, host)| format!("{client}, {} left, {host:?}", bytes.len()),
         )
     }
 
@@ -82,6 +87,10 @@ mod tests {
     fn exactly_one_header_is_read() {
         for (bytes, expected) in [
             (header(0x21).repeat(2), "192.0.2.7:256, 31 left"),
+            (
+                [&header(0x21)[..15], &[18], &header(0x21)[16..28], b"\x02\0\x03b.k"].concat(),
+                "192.0.2.7:256, 0 left, Some(\"b.k\")",
+            ),
             (header(0x20), "10.0.0.1]:1, 0 left"),
             (header(0x31), "malformed"),
             (header(0x21)[..30].to_vec(), "malformed"),

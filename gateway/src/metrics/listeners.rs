@@ -18,6 +18,7 @@ pub struct ListenerMetrics {
     pub pending_logins: Gauge,
     pub image_age: Gauge<f64, AtomicU64>,
     connections: Family<Labels<1>, Gauge>,
+    without_port: Family<Labels<1>, Gauge>,
     logins: Family<Labels<3>, Counter>,
     cut: Family<Labels<2>, Counter>,
 }
@@ -32,6 +33,11 @@ impl ListenerMetrics {
             "chronik_gateway_listener_connections",
             "Open client connections, by listener",
             metrics.connections.clone(),
+        );
+        registry.register(
+            "chronik_gateway_brokers_without_port",
+            "Brokers whose port the gateway cannot bind, by listener",
+            metrics.without_port.clone(),
         );
         registry.register(
             "chronik_gateway_pending_logins",
@@ -62,6 +68,11 @@ impl ListenerMetrics {
             .get_or_create_owned(&labels([("listener", listener)]))
     }
 
+    pub fn set_without_port(&self, listener: &str, count: usize) {
+        let labels = labels([("listener", listener)]);
+        self.without_port.get_or_create(&labels).set(count as i64);
+    }
+
     pub fn count_login(&self, listener: &str, mechanism: &'static str, is_allowed: bool) {
         let outcome = if is_allowed { "allowed" } else { "denied" };
         let labels = labels([
@@ -80,6 +91,7 @@ impl ListenerMetrics {
 
     pub(super) fn add_examples(&self, registry: &mut Registry) {
         self.connections("outside").inc();
+        self.set_without_port("outside", 0);
         self.count_login("outside", "PLAIN", true);
         self.count_login("outside", "PLAIN", false);
         self.count_cut("outside", "revoked");

@@ -14,8 +14,8 @@ use super::Throttle;
 use crate::protocol::Api;
 use crate::services::{Context, Services};
 
-/// A producer that ignores delays always has requests waiting. Their dates have to advance, or none would count as a
-/// retry of a failed one (`produce::lanes`).
+/// A producer that ignores delays always has requests waiting. Their dates have to advance, or a coordinator would take
+/// them all for late ones.
 const PRODUCE_BACKDATING_MAX: Duration = Duration::from_secs(5);
 
 /// One per connection, owned by its reader.

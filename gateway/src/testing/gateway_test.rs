@@ -3,6 +3,7 @@
 //!
 //! Invariant: each test starts a cluster of its own, and fails if what it waits for does not happen in time.
 
+mod addresses_test;
 mod admin_test;
 mod authentication_test;
 mod authorization_test;
@@ -19,7 +20,7 @@ mod life_test;
 mod listeners_test;
 mod memory_test;
 mod metadata_test;
-mod misdirected_test;
+mod pooled_test;
 mod produce_test;
 mod protocol_test;
 mod quotas_test;
@@ -32,6 +33,7 @@ mod topic_names_test;
 mod transactions_test;
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use chronik_proto::v1::{self, PartitionError};
@@ -65,7 +67,17 @@ fn config(controller: SocketAddr, folder: &tempfile::TempDir, listeners: usize) 
     }
 }
 
+/// The first of five free ports in a row, below those that end-to-end tests and the kernel pick.
+fn free_ports() -> u16 {
+    static BLOCKS: AtomicU32 = AtomicU32::new(0);
+    let is_free = |port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
+    let next = || std::process::id() + BLOCKS.fetch_add(1, Ordering::Relaxed);
+    let mut firsts = (0..1000).map(|_| 2000 + 5 * (next() % 1000) as u16);
+    firsts.find(|first| (*first..first + 5).all(is_free)).unwrap()
+}
+
 impl Cluster {
+    /// A single listener has a port for each broker, unless the test chooses otherwise. Several are pooled.
     async fn start(listeners: usize) -> Self {
         Self::start_with(listeners, |_| {}).await
     }
@@ -83,6 +95,9 @@ impl Cluster {
         controller.add_topic("t", 10, &[Some(1), Some(2), Some(3)]);
         let folder = tempfile::tempdir().unwrap();
         let mut config = config(controller.address, &folder, listeners);
+        if listeners == 1 {
+            config.broker_addresses = vec![format!("127.0.0.1:{{{}+id}}", free_ports())];
+        }
         change(&mut config);
         let gateway = crate::start(config).await.unwrap();
         let cluster = Self {
@@ -101,7 +116,7 @@ impl Cluster {
         until("the gateway gets an image", async || {
             let metadata = client.call(&all_topics(), 1).await;
             let registered = !self.controller.image.borrow().gateways.is_empty();
-            metadata.brokers.len() == 3 && registered
+            !metadata.brokers.is_empty() && registered
         })
         .await;
     }

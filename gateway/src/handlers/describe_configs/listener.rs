@@ -35,13 +35,13 @@ pub(super) const KNOWN: &[(&str, Type, &str)] = &[
 ];
 
 pub fn settings(context: &Context, snapshot: &Snapshot, broker: &Broker) -> Vec<v1::Setting> {
-    let Some(endpoint) = context.origin.endpoints(snapshot).of(broker.broker_id) else {
+    let Some(node) = context.origin.view(snapshot).node(broker.broker_id) else {
         return Vec::new();
     };
-    let config = &context.services.config;
+    let (config, endpoint) = (&context.services.config, &context.origin.endpoint);
     let named = config.listener.get_key_value(endpoint.listener_name());
     let name = named.map_or("plaintext", |(name, _)| name).to_uppercase();
-    let address = format!("{name}://{}:{}", endpoint.host, endpoint.port);
+    let address = format!("{name}://{}:{}", node.host, node.port);
     let mut settings = vec![setting("advertised.listeners", &address, "")];
     if let Some((_, listener)) = named {
         let lifetime = config.security.connections_max_reauth_ms.to_string();

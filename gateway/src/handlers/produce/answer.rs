@@ -1,16 +1,15 @@
 //! Builds the answer for one partition of a produce request.
 
 use chronik_proto::v1;
+use chronik_types::id::BrokerId;
 
 use super::LEADERS_FROM;
+use crate::addresses::View;
 use crate::error::{ErrorCode, produce_error};
-use crate::handlers::resolve;
-use crate::metadata_cache::Snapshot;
 use crate::protocol::messages::StrBytes;
 use crate::protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
 };
-use crate::services::Origin;
 
 /// First version whose answers give the reason of an error, and the refused records.
 const REASONS_FROM: i16 = 8;
@@ -60,12 +59,8 @@ pub fn answered(
     response
 }
 
-pub fn node_endpoints(
-    snapshot: &Snapshot,
-    origin: &Origin,
-    leaders: Vec<i32>,
-) -> Vec<NodeEndpoint> {
-    resolve::nodes(snapshot, origin, leaders.into_iter().filter(|id| *id >= 0))
+pub fn node_endpoints(view: &View<'_>, leaders: Vec<BrokerId>) -> Vec<NodeEndpoint> {
+    view.nodes(leaders)
         .into_iter()
         .map(|node| {
             message!(NodeEndpoint {

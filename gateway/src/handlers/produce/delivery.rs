@@ -19,7 +19,8 @@ use chronik_types::id::BrokerId;
 use tokio::time::{Instant, timeout};
 
 use self::confirm::Unconfirmed;
-use super::lanes::{self, Pass, Position, Ticket};
+use super::lane::{Position, Request, Step};
+use super::lanes;
 use super::transaction::Transaction;
 use super::{Producing, root_span};
 use crate::error::{CallError, ErrorCode};
@@ -43,11 +44,12 @@ const LAST_MOMENT: Duration = Duration::from_millis(10);
 /// A partition of the request, and its answer.
 struct Slot {
     raft_group_id: u64,
-    /// Its place in the partition's lane; `None` if the records were refused before that.
-    ticket: Option<Ticket>,
+    /// What it has entered its lane as; `None` if the records were refused before that.
+    entered: Option<Request>,
     /// The leader epoch under which it was sent.
     sent_under: Option<i32>,
-    was_sent: bool,
+    /// The connection's own broker, if it was sent there although that is not the known leader.
+    doubted: Option<BrokerId>,
     /// A transactional batch that the leader may refuse until its transaction is confirmed.
     unconfirmed: Option<Unconfirmed>,
     error: ErrorCode,
@@ -67,8 +69,10 @@ pub struct Routed {
     place: Place,
     leader_epoch: Option<i32>,
     records: Bytes,
-    /// The client must move to another endpoint first (`misdirected`).
+    /// The client must move to another address first.
     is_misdirected: bool,
+    /// As in `lane::Request`.
+    is_pinned: bool,
     is_transactional: bool,
     confirmation: Option<v1::TransactionConfirmation>,
     /// `None` until it is chosen, and if the broker is unreachable.
@@ -142,22 +146,27 @@ impl Delivery {
         (topic.key.clone(), topic.slots[place.1].response.index)
     }
 
-    /// Queues a partition's records behind what the connection has already sent to the
-    /// partition. Returns `None` if they must not be sent; the slot then holds the reason.
-    fn enter(
-        &mut self,
-        place: Place,
-        records: &[u8],
-        route: Result<lanes::Route, ErrorCode>,
-    ) -> Option<Pass> {
-        let key = self.key(place);
-        let position = Position::of(records);
-        let (arrived, lanes) = (self.context.arrived, &self.producing.lanes);
-        let (ticket, pass) = lanes.enter(&key, position, route, arrived);
-        let slot = self.slot(place);
-        slot.ticket = Some(ticket);
-        slot.was_sent = pass.is_ok();
-        pass.map_err(|code| self.fail(place, code)).ok()
+    /// Queues a partition's records behind what the connection has already sent to the partition. If they are refused,
+    /// the slot holds the reason.
+    fn enter(&mut self, place: Place, request: Request) -> Step {
+        let step = self.producing.lanes.enter(&self.key(place), &request);
+        if step != Step::Wait {
+            self.slot(place).entered = Some(request);
+        }
+        if let Step::Refuse(code) | Step::RefuseAndEnd(code) = step {
+            self.fail(place, code);
+        }
+        step
+    }
+
+    /// Like `enter`, for records that cannot be sent.
+    fn refuse(&mut self, place: Place, records: &[u8], code: ErrorCode) {
+        let request = Request {
+            position: Position::of(records),
+            route: Err(code),
+            is_pinned: false,
+        };
+        self.enter(place, request);
     }
 
     /// Waits for a call to a broker, but only while the broker leads at least one of the partitions. A
@@ -201,11 +210,16 @@ impl Delivery {
             let slot = &topic.slots[*at];
             let known = resolve::topic(&snapshot, &topic.key)
                 .and_then(|known| resolve::partition(known, slot.response.index));
-            let (Ok(known), Some(sent_under)) = (known, slot.sent_under) else {
+            let Ok(known) = known else {
                 return false;
             };
             let leader = services.router.leader(known);
-            if leader.is_none_or(|leader| leader.leader_epoch <= sent_under) {
+            let is_replaced = match (slot.sent_under, slot.doubted) {
+                (Some(epoch), _) => leader.is_some_and(|leader| leader.leader_epoch > epoch),
+                (_, Some(broker_id)) => leader.is_some_and(|leader| leader.broker_id != broker_id),
+                (None, None) => return false,
+            };
+            if !is_replaced {
                 all = false;
                 if is_overdue {
                     services.router.inquire(known);

@@ -69,7 +69,7 @@ async fn attempt(admitted: &Admitted, index: i32, records: Bytes, deadline: Inst
         };
         let session = link.produce.bundle().await?.choose(way);
         let room = session.room(raft_group_id, size).await?;
-        session.begin(size, vec![room], None, request).await
+        session.begin(size, vec![room], request).await
     };
     let Ok(Ok(mut answer)) = timeout_at(deadline, queue).await else {
         return Written::NotYet("the partition's leader is unreachable or busy".to_owned());

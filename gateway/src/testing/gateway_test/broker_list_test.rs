@@ -1,4 +1,4 @@
-//! Which brokers each client library gets, and under which addresses.
+//! When a fenced broker is listed.
 
 use chronik_types::id::BrokerId;
 use chronik_types::topic_name::TRANSACTION_STATE;
@@ -9,9 +9,9 @@ use super::*;
 use crate::testing::hint;
 
 impl Cluster {
-    async fn librdkafka(&self, version: &str) -> KafkaClient {
+    pub(super) async fn library(&self, name: &str, version: &str) -> KafkaClient {
         let (mut client, mut request) = (self.client(0).await, api_versions());
-        request.client_software_name = "librdkafka".into();
+        request.client_software_name = name.into();
         request.client_software_version = version.into();
         assert_eq!(client.call(&request, 3).await.error_code, 0);
         client
@@ -35,46 +35,11 @@ async fn hosts(client: &mut KafkaClient) -> Vec<String> {
     brokers.iter().map(|one| one.host.to_string()).collect()
 }
 
-fn labelled(broker_id: i32) -> String {
-    format!("[127.0.0.1]broker-{broker_id}")
-}
-
-#[tokio::test]
-async fn only_old_librdkafka_at_a_shared_endpoint_gets_labelled_hosts() {
-    let plain = ["127.0.0.1"; 3];
-    let apart = Cluster::start(3).await;
-    assert_eq!(hosts(&mut apart.librdkafka("2.0.2").await).await, plain);
-    let cluster = Cluster::start(1).await;
-    assert_eq!(hosts(&mut cluster.client(0).await).await, plain);
-    assert_eq!(hosts(&mut cluster.librdkafka("2.10.0").await).await, plain);
-    let mut old = cluster.librdkafka("2.8.0").await;
-    assert_eq!(hosts(&mut old).await, [1, 2, 3].map(labelled));
-
-    // Another spelling in any other answer would make the client reconnect.
-    let group = message!(k::FindCoordinatorRequest { key: "g".into() });
-    let found = old.call(&group, 2).await;
-    assert_eq!(&*found.host, labelled(found.node_id));
-    cluster.brokers[0].set_not_leader(10, hint(2, 9));
-    cluster.brokers[1].set_not_leader(10, hint(3, 10));
-    cluster.brokers[2].set_not_leader(10, hint(1, 11));
-    let refusal = ProduceMode::Refuse(PartitionError::NotLeader, Some(hint(2, 5)));
-    cluster.brokers[0].set_mode(refusal);
-    let moved = old
-        .call(&produce("t", 0, -1, 1000), 10)
-        .await
-        .node_endpoints;
-    assert_eq!(&*moved[0].host, labelled(moved[0].node_id));
-    let mut request = fetch("", &[0], 0, 1 << 20);
-    request.topics[0].topic_id = cluster.topic_id();
-    let moved = old.call(&request, 16).await.node_endpoints;
-    assert_eq!(&*moved[0].host, labelled(moved[0].node_id));
-}
-
 #[tokio::test]
 async fn a_fenced_broker_stays_listed_for_librdkafka_if_transactions_are_used() {
     let cluster = Cluster::start(3).await;
     cluster.fence_second().await;
-    let mut client = cluster.librdkafka("2.16.0").await;
+    let mut client = cluster.library("librdkafka", "2.16.0").await;
     assert_eq!(hosts(&mut client).await.len(), 2);
     cluster
         .controller

@@ -121,7 +121,7 @@ async fn a_broken_stream_is_an_unknown_outcome() {
     // The stream is reopened automatically.
     cluster.brokers[0].set_mode(ProduceMode::Answer);
     until("the stream comes back", async || {
-        produce_code(&mut client, "t", 0, 5000).await == 0
+        produce_code(&mut cluster.client(0).await, "t", 0, 5000).await == 0
     })
     .await;
 }
@@ -180,8 +180,8 @@ impl Cluster {
             image.revision += 1;
         });
         until("the gateway learns of the new leader", async || {
-            let metadata = self.client(0).await.call(&all_topics(), 1).await;
-            metadata.topics[0].partitions[0].leader_id == 2
+            let metadata = self.client(0).await.call(&all_topics(), 7).await;
+            metadata.topics[0].partitions[0].leader_epoch == 2
         })
         .await;
     }
@@ -257,27 +257,45 @@ async fn records_with_acks_0_are_passed_on_to_a_new_leader() {
 #[tokio::test]
 async fn no_request_overtakes_a_refused_one_whose_answer_has_to_wait() {
     let cluster = Cluster::start(1).await;
-    let refuse = ProduceMode::Refuse(PartitionError::NotEnoughReplicas, None);
+    let refuse = ProduceMode::Refuse(PartitionError::NotLeader, Some(crate::testing::hint(3, 2)));
     cluster.brokers[0].set_mode(refuse);
     cluster.brokers[1].set_mode(ProduceMode::Hold);
     let mut client = cluster.client(0).await;
     client.send(&produce("t", 1, -1, 10_000), 7).await;
     client.send(&produce("t", 0, -1, 10_000), 7).await;
     cluster.brokers[0].state.wait_for_produced(1).await;
-    // The broker answers in order, so the gateway also has its answer to the first client.
-    let refused = ErrorCode::NotEnoughReplicas.code();
+    // Another client's refusal makes the gateway learn of the new leader.
+    let refused = ErrorCode::NotLeaderOrFollower.code();
     let mut other = cluster.client(0).await;
     assert_eq!(produce_code(&mut other, "t", 0, 10_000).await, refused);
-    cluster.brokers[0].set_mode(ProduceMode::Answer);
     client.send(&produce("t", 0, -1, 10_000), 7).await;
-    // When this one arrives, the gateway has dealt with those before it.
-    client.send(&produce("t", 2, -1, 10_000), 7).await;
-    cluster.brokers[2].state.wait_for_produced(1).await;
     cluster.brokers[1].state.released.cancel();
-    for expected in [0, refused, refused, 0] {
+    for expected in [0, refused, refused] {
         let (_, response) = client.receive::<k::ProduceRequest>(7).await;
         assert_eq!(partition_of(&response).error_code, expected);
     }
+    assert!(cluster.brokers[2].state.produced.lock().is_empty());
+}
+
+#[tokio::test]
+async fn a_failure_counts_even_if_the_client_has_not_read_its_answer() {
+    let cluster = Cluster::start(1).await;
+    cluster.brokers[0].set_mode(ProduceMode::Silent);
+    let mut client = cluster.client(0).await;
+    client.send(&numbered(0), 7).await;
+    cluster.brokers[0].state.wait_for_produced(1).await;
+    cluster.replace_leader().await;
+    until("the first batch has failed", async || {
+        let page = cluster.gateway.page("/metrics").await;
+        page.contains("chronik_gateway_produce_errors_total{error=\"7\"} 1")
+    })
+    .await;
+    client.send(&numbered(1), 7).await;
+    for expected in [ErrorCode::RequestTimedOut, ErrorCode::NotLeaderOrFollower] {
+        let (_, response) = client.receive::<k::ProduceRequest>(7).await;
+        assert_eq!(partition_of(&response).error_code, expected.code());
+    }
+    assert!(cluster.brokers[1].state.produced.lock().is_empty());
 }
 
 #[tokio::test]

@@ -4,11 +4,11 @@
 
 use chronik_proto::v1;
 use chronik_proto::v1::PartitionError;
+use chronik_types::id::BrokerId;
 
 use super::Retrieval;
 use crate::error::read_error;
 use crate::fetch_memory::FetchShare;
-use crate::handlers::resolve;
 use crate::metrics::{ErrorLabels, Metrics};
 use crate::protocol::fetch::{FetchResponse, PartitionFetched};
 use crate::services::Origin;
@@ -80,7 +80,7 @@ impl Retrieval<'_> {
     /// The answer, and what its records use of the memory.
     pub fn response(mut self, origin: &Origin) -> (FetchResponse, FetchShare) {
         let mut left = self.reading.max_bytes;
-        let mut leaders = Vec::new();
+        let (view, mut leaders) = (origin.view(&self.snapshot), Vec::new());
         let (mut bytes, mut failed) = (0usize, 0u64);
         for partition in self
             .topics
@@ -104,7 +104,10 @@ impl Retrieval<'_> {
                     .get_or_create(&ErrorLabels { error })
                     .inc();
             }
-            leaders.extend(partition.current_leader.map(|(broker_id, _)| broker_id));
+            if let Some((leader_id, _)) = &mut partition.current_leader {
+                leaders.push(BrokerId(*leader_id));
+                *leader_id = view.node_id(BrokerId(*leader_id)).0;
+            }
         }
         if let Some(span) = &mut self.span {
             span.attribute("bytes", i64::try_from(bytes).unwrap_or(i64::MAX));
@@ -114,7 +117,7 @@ impl Retrieval<'_> {
         }
         let response = FetchResponse {
             topics: self.topics,
-            node_endpoints: resolve::nodes(&self.snapshot, origin, leaders.into_iter()),
+            node_endpoints: view.nodes(leaders),
             ..FetchResponse::default()
         };
         (response, self.memory)

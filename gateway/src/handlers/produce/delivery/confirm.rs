@@ -70,7 +70,7 @@ impl Delivery {
         for (_, routed) in by_broker.values_mut() {
             for mut one in std::mem::take(routed) {
                 if let Some(code) = refused.get(&one.place) {
-                    self.enter(one.place, &one.records, Err(*code));
+                    self.refuse(one.place, &one.records, *code);
                     continue;
                 }
                 if new.contains(&one.place) {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use chronik_proto::v1;
 use chronik_proto::v1::PartitionError;
+use chronik_types::id::BrokerId;
 use tokio::time::timeout_at;
 
 use super::{Delivery, Place, Sent};
@@ -27,7 +28,7 @@ impl Delivery {
             let again = Box::pin(self.send_again(&transaction, acks)).await;
             self.collect(again).await;
         }
-        self.leave_lanes(acks);
+        self.leave_lanes();
         self.producing.course.leave(self.record_bytes);
         match acks {
             0 => self.reply_to_acks_0(),
@@ -87,20 +88,27 @@ impl Delivery {
         }
     }
 
-    fn leave_lanes(&mut self, acks: i16) {
-        let now = std::time::Instant::now();
+    fn leave_lanes(&self) {
+        let lanes = &self.producing.lanes;
         for topic in &self.topics {
             for slot in &topic.slots {
-                if let Some(ticket) = slot.ticket {
-                    let key = (topic.key.clone(), slot.response.index);
-                    let lanes = &self.producing.lanes;
-                    if acks != 0 && !slot.error.is_error() {
-                        lanes.acknowledged(&key, &ticket);
-                    }
-                    lanes.leave(&key, ticket, slot.was_sent, slot.error, now);
+                let Some(request) = &slot.entered else {
+                    continue;
+                };
+                let key = (topic.key.clone(), slot.response.index);
+                lanes.leave(&key, request, slot.error);
+                // Ending the connection now saves the client the attempt that its lane would refuse.
+                if request.position.is_none() && self.is_retried_here(slot.error) {
+                    lanes.end.cancel();
                 }
             }
         }
+    }
+
+    /// Whether a client is likely to answer this error by sending the batch again on the same connection.
+    fn is_retried_here(&self, code: ErrorCode) -> bool {
+        let is_shared = || self.context.origin.view(&self.snapshot).is_shared();
+        code == ErrorCode::RequestTimedOut || code == ErrorCode::NotLeaderOrFollower && is_shared()
     }
 
     /// Sends no answer. But if a partition failed, the connection ends, as in Apache Kafka,
@@ -127,19 +135,23 @@ impl Delivery {
             ..
         } = self;
         let version = context.version;
-        let mut leaders = Vec::new();
+        let (view, mut leaders) = (context.origin.view(&snapshot), Vec::new());
         let mut failed = 0u64;
         let responses = topics
             .into_iter()
             .map(|topic| {
                 let slots = topic.slots.into_iter().map(|slot| {
-                    let response = slot.response;
+                    let mut response = slot.response;
                     if response.error_code != 0 {
                         failed += 1;
                         let error = response.error_code;
                         let errors = &context.services.metrics.produce_errors;
                         errors.get_or_create(&ErrorLabels { error }).inc();
-                        leaders.push(response.current_leader.leader_id);
+                    }
+                    let leader_id = &mut response.current_leader.leader_id;
+                    if *leader_id >= 0 {
+                        leaders.push(BrokerId(*leader_id));
+                        *leader_id = view.node_id(BrokerId(*leader_id)).0;
                     }
                     response
                 });
@@ -161,7 +173,7 @@ impl Delivery {
             throttle_time_ms: context.throttle.time_ms()
         });
         if version >= LEADERS_FROM && failed > 0 {
-            response.node_endpoints = node_endpoints(&snapshot, &context.origin, leaders);
+            response.node_endpoints = node_endpoints(&view, leaders);
         }
         if failed > 0
             && let Some(span) = &mut span

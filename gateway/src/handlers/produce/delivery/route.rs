@@ -1,17 +1,19 @@
-//! Finds the leader of each partition of a produce request.
+//! Finds the broker for each partition of a produce request: the one whose address the client has connected to, which
+//! knows best whether it leads. At any other address, it is the leader.
 //!
 //! Invariant: a partition that cannot be sent has the reason in its slot.
 
 use std::collections::HashSet;
 
 use chronik_types::cluster_image::Partition;
+use chronik_types::id::BrokerId;
 use chronik_types::record_batch::{BatchHeader, InvalidBatch};
 
 use super::{ByBroker, Delivery, Routed, Slot, Topic};
 use crate::authorization::needs::produce::WRITE_TOPIC;
 use crate::error::ErrorCode;
 use crate::handlers::produce::answer::unanswered;
-use crate::handlers::produce::lanes::Position;
+use crate::handlers::produce::lane::Position;
 use crate::handlers::produce::refuse_acks;
 use crate::handlers::produce::transaction::{Transaction, producer_of};
 use crate::handlers::resolve;
@@ -21,6 +23,15 @@ use crate::protocol::produce::{ProduceRequest, TopicKey};
 /// As in Apache Kafka, only a client with this id may write to the topics of coordinators. Their state would be lost if
 /// an application wrote there by mistake. The id is no permission: ACLs apply as well.
 const ADMIN_CLIENT: &str = "__admin_client";
+
+/// Where the records of a partition go. The fields are those of `Slot` and `Routed`.
+struct Target {
+    raft_group_id: u64,
+    route: Route,
+    doubted: Option<BrokerId>,
+    is_misdirected: bool,
+    is_pinned: bool,
+}
 
 impl Delivery {
     /// Gives every partition a slot, and groups the partitions that can be sent by broker.
@@ -59,16 +70,22 @@ impl Delivery {
                     self.fail(place, ErrorCode::InvalidRequest);
                     continue;
                 }
-                let (known, route) = match known.and_then(|known| self.route_one(known)) {
-                    Ok(found) => found,
+                let target = known.and_then(|known| self.target(known, &records, request.acks));
+                let Target {
+                    raft_group_id,
+                    route,
+                    doubted,
+                    is_misdirected,
+                    is_pinned,
+                } = match target {
+                    Ok(target) => target,
                     Err(code) => {
-                        self.enter(place, &records, Err(code));
+                        self.refuse(place, &records, code);
                         continue;
                     }
                 };
-                let is_misdirected =
-                    request.acks != 0 && self.is_misdirected(known, &route, &records);
-                self.topics[topic_at].slots[at].raft_group_id = known.raft_group_id.0;
+                let slot = self.slot(place);
+                (slot.raft_group_id, slot.doubted) = (raft_group_id, doubted);
                 let to_broker = by_broker
                     .entry(route.link.broker_id)
                     .or_insert_with(|| (route.link, Vec::new()));
@@ -76,6 +93,7 @@ impl Delivery {
                     place,
                     leader_epoch: route.leader_epoch,
                     is_misdirected,
+                    is_pinned,
                     is_transactional: self.transaction.is_some() && producer_of(&records).is_some(),
                     records,
                     confirmation: None,
@@ -110,18 +128,31 @@ impl Delivery {
         }
     }
 
-    fn route_one<'a>(&self, known: &'a Partition) -> Result<(&'a Partition, Route), ErrorCode> {
+    fn target(&self, known: &Partition, records: &[u8], acks: i16) -> Result<Target, ErrorCode> {
         let router = &self.context.services.router;
-        let route = router.route(known).ok_or(ErrorCode::LeaderNotAvailable)?;
-        Ok((known, route))
-    }
-
-    /// Batches with sequence numbers keep their order over any connection.
-    fn is_misdirected(&self, known: &Partition, route: &Route, records: &[u8]) -> bool {
-        let endpoints = self.context.origin.endpoints(&self.snapshot);
-        let meant_for = &self.producing.meant_for;
-        Position::of(records).is_none()
-            && meant_for.refuses(&self.context, endpoints, known, route.link.broker_id)
+        let view = self.context.origin.view(&self.snapshot);
+        // With acks=0 a client is not sent errors, so its records follow the leader.
+        let own = view.own_broker().filter(|_| acks != 0);
+        let direct = own.and_then(|own| router.route_to(own, known));
+        let doubted = own.filter(|_| direct.as_ref().is_some_and(|to| to.leader_epoch.is_none()));
+        let is_unserved = own.is_some() && direct.is_none();
+        let route = direct.or_else(|| router.route(known));
+        let route = route.ok_or(ErrorCode::LeaderNotAvailable)?;
+        if doubted.is_none() && route.leader_epoch.is_none() {
+            // The leader is unreachable, and a lane that has failed sends nothing whose answer could name the next one.
+            router.inquire(known);
+        }
+        // Batches with sequence numbers keep their order over any connection.
+        let is_pinned = own.is_none() && acks != 0 && Position::of(records).is_none();
+        let (meant_for, to) = (&self.producing.meant_for, route.link.broker_id);
+        let is_refused_by = |pool| is_pinned && meant_for.refuses(&self.context, pool, known, to);
+        Ok(Target {
+            raft_group_id: known.raft_group_id.0,
+            doubted,
+            is_misdirected: is_unserved || view.pool().is_some_and(is_refused_by),
+            is_pinned,
+            route,
+        })
     }
 }
 
@@ -129,9 +160,9 @@ impl Slot {
     fn new(index: i32) -> Self {
         Self {
             raft_group_id: 0,
-            ticket: None,
+            entered: None,
             sent_under: None,
-            was_sent: false,
+            doubted: None,
             unconfirmed: None,
             error: ErrorCode::None,
             response: unanswered(index),

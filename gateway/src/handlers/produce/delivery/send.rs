@@ -1,22 +1,20 @@
 //! Sends the partitions of a produce request to a broker.
 //!
-//! Invariant: a partition is sent only if it is queued in its connection's request order (`lanes`).
+//! Invariant: a partition is sent only if it is queued in its connection's request order (`lane`).
 
-use std::collections::HashMap;
 use std::mem::take;
 use std::time::Duration;
 
 use chronik_proto::v1;
-use chronik_proto::v1::PartitionError;
 use tokio::time::Instant;
 
 use super::confirm::Unconfirmed;
 use super::{Delivery, Place, Routed, Sent, Stream};
-use crate::error::{CallError, ErrorCode, produce_call_error, produce_error};
+use crate::error::{CallError, ErrorCode, produce_call_error};
 use crate::handlers::produce::GRACE;
-use crate::handlers::produce::lanes::{self, Ticket};
+use crate::handlers::produce::lane::{Position, Request, Route, Step};
 use crate::handlers::produce::transaction::Transaction;
-use crate::leader_router::{BrokerLink, OnArrival, ProduceTraffic, Room, Way};
+use crate::leader_router::{BrokerLink, Room, Way};
 
 /// Least time in which brokers may answer records with acks=0 or acks=1.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -40,27 +38,40 @@ impl Delivery {
             }
         }
         self.choose_streams(link, &mut routed).await;
+        let view = self.context.origin.view(&self.snapshot);
+        let node_id = view.node_id(link.broker_id);
         let mut passed = Vec::with_capacity(routed.len());
         for Routed {
             place,
             leader_epoch,
             records,
             is_misdirected,
+            is_pinned,
             is_transactional,
             confirmation,
             stream,
         } in routed
         {
             let route = match &stream {
-                Some(stream) => Ok(lanes::Route {
-                    broker_id: link.broker_id,
+                Some(stream) => Ok(Route {
+                    node_id,
                     stream: stream.number(),
                     // Without an epoch, no later request is sent before this one has its answer.
                     leader_epoch: leader_epoch.filter(|_| !is_misdirected),
                 }),
                 None => Err(produce_call_error(&CallError::Unreachable("broker"))),
             };
-            let Some((pass, stream)) = self.enter(place, &records, route).zip(stream) else {
+            let request = Request {
+                position: Position::of(&records),
+                route,
+                is_pinned,
+            };
+            let mut step = self.enter(place, request);
+            while step == Step::Wait {
+                self.producing.lanes.until_idle(&self.key(place)).await;
+                step = self.enter(place, request);
+            }
+            let (Step::Send { leader_epoch: bound }, Some(stream)) = (step, stream) else {
                 continue;
             };
             let slot = self.slot(place);
@@ -75,7 +86,7 @@ impl Delivery {
             let partition = v1::PartitionProduce {
                 raft_group_id: slot.raft_group_id,
                 records,
-                leader_epoch: is_misdirected.then_some(NO_EPOCH).or(pass.leader_epoch),
+                leader_epoch: is_misdirected.then_some(NO_EPOCH).or(bound),
                 confirmation,
             };
             passed.push((stream, place, partition));
@@ -168,8 +179,7 @@ impl Delivery {
             let sent = self.unless_replaced(&places, session.send_only(size, make));
             sent.await.map(|()| None)
         } else {
-            let refusals = Some(self.note_refusals(&places));
-            let begun = session.clone().begin(size, rooms, refusals, make);
+            let begun = session.clone().begin(size, rooms, make);
             let begun = self.unless_replaced(&places, begun);
             begun.await.map(Some)
         };
@@ -189,33 +199,6 @@ impl Delivery {
                 None
             }
         }
-    }
-
-    /// Reports a broker's refusals to the lanes as soon as they arrive.
-    fn note_refusals(&self, places: &[Place]) -> OnArrival<ProduceTraffic> {
-        let sent = places.iter().filter_map(|place| {
-            let slot = &self.topics[place.0].slots[place.1];
-            Some((slot.raft_group_id, self.key(*place), slot.ticket?))
-        });
-        let sent: Vec<(u64, lanes::Key, Ticket)> = sent.collect();
-        let producing = self.producing.clone();
-        Box::new(move |response: &v1::ProduceResponse| {
-            let refused = response.partitions.iter().filter_map(|result| {
-                let code = produce_error(result.error());
-                // An unconfirmed batch is sent again before its answer goes to the client (`confirm`).
-                let is_final = result.error() != PartitionError::TransactionUnconfirmed;
-                (code.is_error() && is_final).then_some((result.raft_group_id, code))
-            });
-            let refused: HashMap<u64, ErrorCode> = refused.collect();
-            if refused.is_empty() {
-                return;
-            }
-            for (raft_group_id, key, ticket) in &sent {
-                if let Some(code) = refused.get(raft_group_id) {
-                    producing.lanes.refused(key, ticket, *code);
-                }
-            }
-        })
     }
 
     /// How long brokers may take to answer. The client's timeout is for the acknowledgement by replicas, which acks=0

@@ -1,20 +1,14 @@
-//! Produce requests at the endpoint of a former leader.
-//!
-//! Invariant: each broker has an endpoint of its own.
+//! Listeners without `broker-addresses`: brokers that share an endpoint, and produce requests at that of a former
+//! leader.
 
+use super::addresses_test::{assert_one_node, nodes};
 use super::produce_test::numbered;
 use super::protocol_test::api_versions;
 use super::*;
 
 impl Cluster {
-    /// A new connection to a broker's endpoint.
-    async fn client_of(&self, broker_id: i32) -> KafkaClient {
-        let metadata = self.client(0).await.call(&all_topics(), 1).await;
-        let mut brokers = metadata.brokers.iter();
-        let port = brokers.find(|one| one.node_id == broker_id).unwrap().port;
-        let mut addresses = self.gateway.kafka_addresses.iter();
-        let address = addresses.find(|one| i32::from(one.port()) == port);
-        KafkaClient::connect(*address.unwrap()).await
+    async fn on_one_endpoint() -> Self {
+        Self::start_with(1, |config| config.broker_addresses.clear()).await
     }
 
     /// Like `client_of`, for a client that names its software.
@@ -23,6 +17,32 @@ impl Cluster {
         assert_eq!(client.call(&api_versions(), 3).await.error_code, 0);
         client
     }
+}
+
+#[tokio::test]
+async fn only_java_sees_several_nodes_at_one_endpoint() {
+    let cluster = Cluster::on_one_endpoint().await;
+    let mut java = cluster.library("apache-kafka-java", "4.3.1").await;
+    let address = cluster.gateway.kafka_addresses[0];
+    assert_eq!(nodes(&mut java).await, [1, 2, 3].map(|id| (id, address)));
+    assert_one_node(&cluster, &mut cluster.client(0).await).await;
+}
+
+#[tokio::test]
+async fn two_endpoints_are_two_nodes() {
+    let cluster = Cluster::start(2).await;
+    let nodes = nodes(&mut cluster.client(0).await).await;
+    assert_eq!(nodes.len(), 2);
+    assert_ne!(nodes[0].1, nodes[1].1);
+}
+
+#[tokio::test]
+async fn a_produce_request_without_topics_is_not_acknowledged() {
+    let cluster = Cluster::on_one_endpoint().await;
+    let (mut client, mut request) = (cluster.client(0).await, produce("t", 0, -1, 1000));
+    request.topic_data.clear();
+    client.send(&request, 7).await;
+    assert_eq!(client.frame().await, None);
 }
 
 #[tokio::test]
@@ -41,9 +61,8 @@ async fn a_new_connection_to_a_former_leader_is_refused() {
 async fn a_client_that_stays_with_a_former_leader_is_served_in_the_end() {
     let cluster = Cluster::start(3).await;
     cluster.replace_leader().await;
-    let mut client = cluster.library_of(1).await;
     until("the client is served", async || {
-        produce_code(&mut client, "t", 0, 10_000).await == 0
+        produce_code(&mut cluster.library_of(1).await, "t", 0, 10_000).await == 0
     })
     .await;
 }

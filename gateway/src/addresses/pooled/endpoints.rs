@@ -21,10 +21,10 @@ pub struct EndpointPools {
 
 /// The endpoint of each broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct EndpointMap {
+pub(super) struct EndpointMap {
     by_broker: BTreeMap<BrokerId, Endpoint>,
-    /// The endpoints that have more than one broker.
-    shared: HashSet<Endpoint>,
+    /// The brokers at each endpoint, in order.
+    by_endpoint: BTreeMap<Endpoint, Vec<BrokerId>>,
 }
 
 impl EndpointPools {
@@ -38,7 +38,7 @@ impl EndpointPools {
         pools
     }
 
-    pub fn of_listener(&self, endpoint: &Endpoint) -> &EndpointMap {
+    pub(super) fn of_listener(&self, endpoint: &Endpoint) -> &EndpointMap {
         self.by_listener
             .get(&endpoint.listener)
             .unwrap_or(&self.empty)
@@ -81,31 +81,30 @@ impl EndpointMap {
                 .collect();
             one_round(&waiting, &endpoints, &mut by_broker);
         }
-        let mut seen = HashSet::new();
-        let shared = by_broker
-            .values()
-            .filter(|endpoint| !seen.insert(*endpoint));
-        let shared = shared.cloned().collect();
-        EndpointMap { by_broker, shared }
+        let mut by_endpoint: BTreeMap<Endpoint, Vec<BrokerId>> = BTreeMap::new();
+        for (broker_id, endpoint) in &by_broker {
+            let brokers = by_endpoint.entry(endpoint.clone()).or_default();
+            brokers.push(*broker_id);
+        }
+        EndpointMap {
+            by_broker,
+            by_endpoint,
+        }
     }
 
     pub fn of(&self, broker_id: BrokerId) -> Option<&Endpoint> {
         self.by_broker.get(&broker_id)
     }
 
-    /// Whether another broker has the same endpoint.
-    pub fn is_shared(&self, broker_id: BrokerId) -> bool {
-        self.of(broker_id)
-            .is_some_and(|endpoint| self.shared.contains(endpoint))
+    /// The lowest id at a broker's endpoint.
+    pub fn first_beside(&self, broker_id: BrokerId) -> BrokerId {
+        let endpoint = self.of(broker_id);
+        endpoint.map_or(broker_id, |endpoint| self.brokers_at(endpoint)[0])
     }
 
     /// The brokers that clients reach through an endpoint.
-    pub fn brokers_at(&self, endpoint: &Endpoint) -> Vec<BrokerId> {
-        self.by_broker
-            .iter()
-            .filter(|(_, at)| *at == endpoint)
-            .map(|(broker_id, _)| *broker_id)
-            .collect()
+    pub fn brokers_at(&self, endpoint: &Endpoint) -> &[BrokerId] {
+        self.by_endpoint.get(endpoint).map_or(&[], Vec::as_slice)
     }
 }
 

@@ -1,7 +1,8 @@
 //! Recognises batches that a client has sent to a former leader's endpoint, because its metadata is outdated.
 //!
 //! If such a batch succeeded, the client would move to the leader's endpoint at some later refresh of its metadata, and
-//! a request on the new connection could overtake one on the old (decision 0020).
+//! a request on the new connection could overtake one on the old (decision 0020). A pooled endpoint does not identify
+//! a broker for certain, so it cannot refuse such batches for good.
 //!
 //! Invariant: a client that stays at an endpoint is served there after `TIME_TO_MOVE`.
 
@@ -14,7 +15,7 @@ use chronik_types::cluster_image::Partition;
 use chronik_types::id::BrokerId;
 use parking_lot::Mutex;
 
-use crate::endpoints::EndpointMap;
+use super::Pool;
 use crate::services::Context;
 
 /// Clients follow a new leader within a second. One that is still there after this time ignores metadata, or has it
@@ -35,18 +36,16 @@ impl MeantFor {
     pub fn refuses(
         &self,
         context: &Context,
-        endpoints: &EndpointMap,
+        pool: &Pool<'_>,
         partition: &Partition,
         target: BrokerId,
     ) -> bool {
         let (services, origin) = (&context.services, &context.origin);
-        let brokers = self
-            .0
-            .get_or_init(|| endpoints.brokers_at(&origin.endpoint));
+        let brokers = self.0.get_or_init(|| pool.brokers_here());
         // An endpoint without brokers serves all of them.
         let is_here = brokers.is_empty()
             || brokers.contains(&target)
-            || endpoints.of(target) == Some(&origin.endpoint);
+            || pool.endpoint_of(target) == Some(pool.here);
         // Libraries name their software. A program that writes requests itself may not read metadata at all.
         if is_here || origin.software.get().is_none() {
             return false;

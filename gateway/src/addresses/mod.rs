@@ -1,0 +1,69 @@
+//! The addresses under which clients see brokers (decision 0036).
+//!
+//! Invariant: outside `pooled`, the address of a broker follows from the settings and its id alone. So no two nodes
+//! share an address, and none moves when a gateway starts or stops.
+
+pub mod pooled;
+mod template;
+mod view;
+
+use std::fmt;
+use std::sync::Arc;
+
+pub use template::Template;
+pub use view::View;
+
+const ONE_NODE: &str = "one-node";
+
+/// How a listener presents the brokers: its entry in `broker-addresses`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Form {
+    /// Each broker has a port.
+    Ports(Arc<Template>),
+    /// Each broker has a host name, and all have one port.
+    Names(Arc<Template>),
+    /// One node stands for all brokers.
+    OneNode,
+    /// Without an entry: the brokers are spread over the endpoints of the gateways that run.
+    #[default]
+    Pooled,
+}
+
+impl Form {
+    pub fn parse(text: &str) -> Result<Self, String> {
+        if text == ONE_NODE {
+            return Ok(Self::OneNode);
+        }
+        let template = Arc::new(Template::parse(text)?);
+        Ok(match template.has_port_per_broker() {
+            true => Self::Ports(template),
+            false => Self::Names(template),
+        })
+    }
+
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Ports(_) => "ports",
+            Self::Names(_) => "names",
+            Self::OneNode => ONE_NODE,
+            Self::Pooled => "pooled",
+        }
+    }
+
+    pub fn template(&self) -> Option<&Template> {
+        match self {
+            Self::Ports(template) | Self::Names(template) => Some(template),
+            Self::OneNode | Self::Pooled => None,
+        }
+    }
+}
+
+impl fmt::Display for Form {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Ports(template) | Self::Names(template) => template.fmt(f),
+            Self::OneNode => f.write_str(ONE_NODE),
+            Self::Pooled => Ok(()),
+        }
+    }
+}

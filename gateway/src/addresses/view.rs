@@ -1,0 +1,102 @@
+//! What one client sees of the brokers. A node is what Metadata calls a broker: an id with an address. It is one
+//! broker, or stands for several.
+//!
+//! Invariant: every leader, coordinator and address in an answer passes through here.
+
+use std::collections::BTreeSet;
+
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::id::BrokerId;
+
+use super::Form;
+use super::pooled::Pool;
+use crate::metadata_cache::Snapshot;
+use crate::protocol::fetch::NodeEndpoint;
+use crate::services::Origin;
+
+pub struct View<'a> {
+    image: &'a ClusterImage,
+    origin: &'a Origin,
+    /// Only for `Form::Pooled`.
+    pool: Option<Pool<'a>>,
+}
+
+impl<'a> View<'a> {
+    pub fn new(snapshot: &'a Snapshot, origin: &'a Origin) -> Self {
+        Self {
+            image: &snapshot.image,
+            origin,
+            pool: (origin.form == Form::Pooled).then(|| Pool::new(snapshot, origin)),
+        }
+    }
+
+    pub fn pool(&self) -> Option<&Pool<'a>> {
+        self.pool.as_ref()
+    }
+
+    /// The broker whose address the client has connected to. `None` at a bootstrap address, and in other forms.
+    pub fn own_broker(&self) -> Option<BrokerId> {
+        let broker_id = self.origin.broker_id.get().copied();
+        broker_id.filter(|id| self.image.brokers.contains_key(id))
+    }
+
+    /// The brokers for which the connection answers, including fenced ones. A bootstrap address answers for all.
+    pub fn brokers_here(&self) -> Vec<BrokerId> {
+        let mut brokers = match &self.pool {
+            Some(pool) => pool.brokers_here(),
+            None => Vec::from_iter(self.own_broker()),
+        };
+        if brokers.is_empty() {
+            brokers.extend(self.image.brokers.keys());
+        }
+        brokers
+    }
+
+    /// Whether a change of the leader can leave the client at this address.
+    pub fn is_shared(&self) -> bool {
+        self.origin.form == Form::OneNode || self.pool.as_ref().is_some_and(Pool::is_shared)
+    }
+
+    /// The node that stands for a broker.
+    pub fn node_id(&self, broker_id: BrokerId) -> BrokerId {
+        match (&self.pool, &self.origin.form) {
+            (Some(pool), _) => pool.node_id(broker_id),
+            (_, Form::OneNode) => self.image.brokers.keys().next().map_or(broker_id, |id| *id),
+            _ => broker_id,
+        }
+    }
+
+    /// Like `node_id`, with the address. `None` if the broker is not registered, or has no address.
+    pub fn node(&self, broker_id: BrokerId) -> Option<NodeEndpoint> {
+        let node_id = self.node_id(broker_id);
+        let rack = self.image.brokers.get(&node_id)?.rack.clone();
+        let (host, port) = if let Some(template) = self.origin.form.template() {
+            (template.host(node_id), template.port(node_id)?)
+        } else {
+            let endpoint = match &self.pool {
+                Some(pool) => pool.endpoint_of(node_id)?,
+                None => &self.origin.endpoint,
+            };
+            (endpoint.host.clone(), endpoint.port)
+        };
+        Some(NodeEndpoint {
+            broker_id: node_id.0,
+            host,
+            port,
+            rack,
+        })
+    }
+
+    /// The nodes that stand for these brokers, each once.
+    pub fn nodes(&self, broker_ids: impl IntoIterator<Item = BrokerId>) -> Vec<NodeEndpoint> {
+        let node_ids: BTreeSet<_> = broker_ids.into_iter().map(|id| self.node_id(id)).collect();
+        node_ids.into_iter().filter_map(|id| self.node(id)).collect()
+    }
+
+    /// The node to which admin clients send cluster-wide changes. Any live one will do.
+    pub fn controller_id(&self) -> i32 {
+        let live = self.image.brokers.values().filter(|broker| !broker.fenced);
+        let mut nodes = live.filter_map(|broker| self.node(broker.broker_id));
+        nodes.next().map_or(-1, |node| node.broker_id)
+    }
+}
