@@ -5,6 +5,7 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
+use chronik_types::id::BrokerId;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -14,13 +15,33 @@ use crate::controller_client::ClusterView;
 /// Longest sleep of a waiting stream, since the rate may change meanwhile.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Limits bytes to the lower of its own rate and the cluster's, which operators can change at any time with
-/// `chronik cluster set --reassignment-bytes-per-second`.
+/// Limits bytes to the lowest of its own rate and the two that operators can change at any time: the cluster's
+/// (`chronik cluster set --reassignment-bytes-per-second`), and a config that kafka-reassign-partitions sets.
 #[derive(Debug)]
 pub struct Throttle {
     bytes_per_second: Option<NonZeroU64>,
-    view: Option<watch::Receiver<ClusterView>>,
+    in_image: Option<ImageRates>,
     account: Mutex<Account>,
+}
+
+/// Where the rates are that can change.
+#[derive(Debug)]
+struct ImageRates {
+    view: watch::Receiver<ClusterView>,
+    /// The name under which this broker's configs are stored.
+    broker: String,
+    config: &'static str,
+}
+
+impl ImageRates {
+    fn lowest(&self) -> Option<NonZeroU64> {
+        let view = self.view.borrow();
+        let of_cluster = view.image.settings.reassignment_bytes_per_second;
+        let configs = &view.image.resource_configs;
+        let of_broker = configs.bytes_per_second(&self.broker, self.config);
+        let rates = [of_cluster.and_then(NonZeroU64::new), of_broker];
+        rates.into_iter().flatten().min()
+    }
 }
 
 /// Counts bytes since the start. Bytes that have passed are paid for in order, at the current rate.
@@ -37,19 +58,28 @@ struct Account {
 pub struct Ticket(f64);
 
 impl Throttle {
-    /// `bytes_per_second` is the throttle's own rate; `None` means no limit.
-    pub fn new(bytes_per_second: Option<NonZeroU64>, view: watch::Receiver<ClusterView>) -> Self {
+    /// `bytes_per_second` is the throttle's own rate; `None` means no limit. `config` is a broker config.
+    pub fn new(
+        bytes_per_second: Option<NonZeroU64>,
+        view: watch::Receiver<ClusterView>,
+        broker_id: BrokerId,
+        config: &'static str,
+    ) -> Self {
         Throttle {
-            view: Some(view),
+            in_image: Some(ImageRates {
+                view,
+                broker: broker_id.0.to_string(),
+                config,
+            }),
             ..Throttle::of(bytes_per_second)
         }
     }
 
-    /// A throttle that ignores the cluster's rate.
+    /// A throttle that ignores the rates in the image.
     pub fn of(bytes_per_second: Option<NonZeroU64>) -> Self {
         Throttle {
             bytes_per_second,
-            view: None,
+            in_image: None,
             account: Mutex::new(Account {
                 passed: 0.0,
                 paid: 0.0,
@@ -60,11 +90,8 @@ impl Throttle {
 
     /// The current rate in bytes per second; `None` means no limit.
     pub fn rate(&self) -> Option<NonZeroU64> {
-        let cluster = || {
-            let settings = &self.view.as_ref()?.borrow().image.settings;
-            NonZeroU64::new(settings.reassignment_bytes_per_second?)
-        };
-        self.bytes_per_second.into_iter().chain(cluster()).min()
+        let in_image = self.in_image.as_ref().and_then(ImageRates::lowest);
+        self.bytes_per_second.into_iter().chain(in_image).min()
     }
 
     /// Records bytes that have passed.
@@ -108,7 +135,9 @@ impl Throttle {
 mod tests {
     use std::sync::Arc;
 
+    use chronik_types::broker_config::{FOLLOWER_THROTTLED_RATE, LEADER_THROTTLED_RATE as RATE};
     use chronik_types::cluster_image::ClusterImage;
+    use chronik_types::resource_configs::{Resource, ResourceKind};
 
     use super::*;
 
@@ -125,7 +154,7 @@ mod tests {
     #[tokio::test]
     async fn a_higher_rate_applies_at_once() {
         let (sender, receiver) = watch::channel(view(1_000));
-        let throttle = Arc::new(Throttle::new(None, receiver));
+        let throttle = Arc::new(Throttle::new(None, receiver, BrokerId(1), RATE));
         let waits = {
             let throttle = throttle.clone();
             tokio::spawn(async move { throttle.passed(1_000_000).await })
@@ -143,10 +172,33 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_throttled_rate_limits_its_own_broker_and_direction() {
+        let mut throttled = view(5_000);
+        let configs = &mut Arc::make_mut(&mut throttled.image).resource_configs;
+        for (broker, rate) in [("1", "1000"), ("2", "9000")] {
+            configs.set(Resource {
+                kind: ResourceKind::Broker,
+                name: broker.to_owned(),
+                configs: [(RATE.to_owned(), rate.to_owned())].into(),
+            });
+        }
+        let (_sender, receiver) = watch::channel(throttled);
+        for (broker, config, rate) in [
+            (1, RATE, 1_000),
+            (1, FOLLOWER_THROTTLED_RATE, 5_000),
+            (2, RATE, 5_000),
+            (3, RATE, 5_000),
+        ] {
+            let throttle = Throttle::new(None, receiver.clone(), BrokerId(broker), config);
+            assert_eq!(throttle.rate(), NonZeroU64::new(rate), "{broker} {config}");
+        }
+    }
+
+    #[tokio::test]
     async fn streams_share_the_rate() {
         let (_sender, view) = watch::channel(view(10_000_000));
         let own = NonZeroU64::new(1_000_000_000);
-        let throttle = Arc::new(Throttle::new(own, view));
+        let throttle = Arc::new(Throttle::new(own, view, BrokerId(1), RATE));
         let began = Instant::now();
         let streams = (0..4).map(|_| {
             let throttle = throttle.clone();

@@ -240,6 +240,10 @@ pub enum ClusterCommand {
         /// Whether leadership returns to preferred leaders automatically.
         #[arg(long, value_name = "true|false", group = "settings")]
         leader_balance_enable: Option<bool>,
+        /// A limit of each gateway: max.connections, max.connections.per.ip, max.connections.per.ip.overrides or
+        /// max.connection.creation.rate. An empty value removes it. Repeatable.
+        #[arg(long, value_name = "NAME=VALUE", value_parser = key_value, group = "settings")]
+        connection_limit: Vec<(String, String)>,
     },
     /// Show or finalize an upgrade.
     #[command(subcommand)]

@@ -3,12 +3,13 @@
 //! Invariant: until a connection has passed them, it has one deadline, and does not count towards `max-connections`.
 
 mod broker_ports;
+mod limits;
 mod pending;
 mod policy;
 mod principal_rules;
 mod proxy;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -17,10 +18,10 @@ use chronik_security::principal::Principal;
 use chronik_telemetry::tls::warn_if_open;
 use chronik_tls::{Reason, Stream};
 use chronik_types::cluster_image::Endpoint;
+use chronik_types::connection_limits::ConnectionLimits;
 use chronik_types::id::BrokerId;
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -34,6 +35,7 @@ use crate::log_limit::LogLimit;
 use crate::quotas;
 use crate::seats::Home;
 use crate::services::{Origin, Services};
+use limits::{Exceeded, Limits};
 use pending::{Pending, Place};
 
 pub use broker_ports::{BrokerPorts, UnboundPorts};
@@ -58,8 +60,7 @@ pub struct Listener {
 /// What all listeners of a gateway share.
 pub struct Connections {
     services: Arc<Services>,
-    /// One permit per admitted connection.
-    limit: Semaphore,
+    limits: Limits,
     pending: Pending,
     tracker: TaskTracker,
     /// Makes connections answer the requests that they have read, and then end.
@@ -121,7 +122,7 @@ impl Connections {
     ) -> Self {
         let limits = &services.config.limits;
         Self {
-            limit: Semaphore::new(limits.max_connections),
+            limits: Limits::new(limits.max_connections),
             pending: Pending::new(
                 limits.max_pending_logins,
                 services.metrics.listeners.pending_logins.clone(),
@@ -157,10 +158,13 @@ impl Connections {
                     continue;
                 }
             };
-            if self.limit.available_permits() == 0 {
-                self.note_refusal();
+            if self
+                .within_limits(client.ip(), |set| self.limits.check(set, None))
+                .is_err()
+            {
                 continue;
             }
+            self.keep_to_rate().await;
             let (this, of_listener) = (self.clone(), of_listener.clone());
             let home = self.services.seats.next_home();
             let mut arrival = Arrival {
@@ -190,11 +194,32 @@ impl Connections {
         }
     }
 
-    fn note_refusal(&self) {
-        self.services.metrics.connections_refused.inc();
-        if let Some(left_out) = self.refused_log.admit(Instant::now()) {
-            warn!(left_out, "too many connections; see limits.max-connections");
+    /// Further connections wait in the listener's backlog meanwhile.
+    async fn keep_to_rate(&self) {
+        let delay = {
+            let snapshot = self.services.cache.load();
+            let set = ConnectionLimits::of(&snapshot.image.resource_configs);
+            self.limits.delay(set, Instant::now())
+        };
+        if !delay.is_zero() {
+            self.drain.run_until_cancelled(sleep(delay)).await;
         }
+    }
+
+    /// Runs a check with the current limits, and reports a refusal.
+    fn within_limits<T>(
+        &self,
+        client: IpAddr,
+        check: impl FnOnce(ConnectionLimits<'_>) -> Result<T, Exceeded>,
+    ) -> Result<T, End> {
+        let snapshot = self.services.cache.load();
+        check(ConnectionLimits::of(&snapshot.image.resource_configs)).map_err(|limit| {
+            self.services.metrics.connections_refused.inc();
+            if let Some(left_out) = self.refused_log.admit(Instant::now()) {
+                warn!(left_out, limit, %client, "too many connections");
+            }
+            End::NoAnswer("too many connections")
+        })
     }
 
     /// Both stages are boxed, so that a connection holds only the memory of its present one.
@@ -203,9 +228,10 @@ impl Connections {
             Ok(connection) => connection,
             Err(end) => return end,
         };
-        let Ok(_permit) = self.limit.try_acquire() else {
-            self.note_refusal();
-            return End::NoAnswer("too many connections");
+        let client = arrival.client.ip();
+        let _permit = match self.within_limits(client, |set| self.limits.enter(set, client)) {
+            Ok(permit) => permit,
+            Err(end) => return end,
         };
         Box::pin(connection.serve(self.drain.clone())).await
     }
@@ -249,7 +275,9 @@ impl Connections {
                 proxy::read_client(&mut socket, arrival.client, &policy.proxies).await?;
             place.update(arrival.client.ip(), false);
         }
-        if !quotas::admits_connection(services, arrival.client.ip().to_canonical()).await {
+        let client = arrival.client.ip();
+        self.within_limits(client, |set| self.limits.check(set, Some(client)))?;
+        if !quotas::admits_connection(services, client.to_canonical()).await {
             return Err(End::NoAnswer("connection_creation_rate is exceeded"));
         }
         if policy.tls.is_some() || policy.has_sasl() {

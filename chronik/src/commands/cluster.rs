@@ -31,11 +31,15 @@ pub async fn run(command: ClusterCommand) -> anyhow::Result<()> {
             reassignment_parallel_max,
             reassignment_bytes_per_second,
             leader_balance_enable,
+            connection_limit,
         } => {
+            let limits = connection_limit.into_iter();
+            let limits = limits.map(|(name, value)| (name, Some(value).filter(|v| !v.is_empty())));
             let change = ClusterSettingsChange {
                 reassignment_parallel_max,
                 reassignment_bytes_per_second,
                 leader_balance_enable,
+                connection_limits: limits.collect(),
             };
             let answer = client(&access)?
                 .send(Method::PATCH, SETTINGS, &change)
@@ -47,7 +51,7 @@ pub async fn run(command: ClusterCommand) -> anyhow::Result<()> {
 }
 
 fn render_settings(settings: &ClusterSettings) -> String {
-    let lines = [
+    let mut lines = vec![
         (
             "reassignment_parallel_max",
             cell(&settings.reassignment_parallel_max),
@@ -61,7 +65,9 @@ fn render_settings(settings: &ClusterSettings) -> String {
             cell(&settings.leader_balance_enable),
         ),
     ];
-    labelled(32, &lines)
+    let limits = settings.connection_limits.iter();
+    lines.extend(limits.map(|(name, value)| (name.as_str(), cell(value))));
+    labelled(34, &lines)
 }
 
 fn render(cluster: &Cluster) -> String {

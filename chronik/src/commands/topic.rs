@@ -96,6 +96,9 @@ async fn create(access: &Access, topic: &NewTopic) -> anyhow::Result<()> {
         .await
         .with_context(|| format!("cannot create topic '{name}'"))?;
     note_configs_without_effect(&answer, |name| topic.configs.contains_key(name));
+    for warning in &answer.warnings {
+        output::note(&format!("warning: {}", cell(warning)));
+    }
     show(access, &answer, |answer| {
         format!(
             "created topic '{name}': {}, replication factor {}\n",

@@ -113,11 +113,17 @@ export interface components {
       warnings?: components["schemas"]["HealthProblem"][];
     };
     ClusterSettings: {
+      connection_limits?: {
+        [key: string]: string;
+      };
       leader_balance_enable: boolean;
       reassignment_bytes_per_second?: Int | null;
       reassignment_parallel_max: number;
     };
     ClusterSettingsChange: {
+      connection_limits?: {
+        [key: string]: string | null;
+      };
       leader_balance_enable?: boolean | null;
       reassignment_bytes_per_second?: Int | null;
       reassignment_parallel_max?: number | null;
@@ -616,6 +622,7 @@ export interface components {
       | "replicas-not-running"
       | "replicas-incomplete"
       | "partitions-too-few-replicas"
+      | "partitions-two-replicas"
       | "files-set-aside"
       | "mirrors-failed"
       | "mirrors-incomplete"
@@ -1287,6 +1294,7 @@ export interface components {
       partitions: components["schemas"]["Partition"][];
       replication_factor: number;
       topic_id: string;
+      warnings?: string[];
     };
     TopicConfig: {
       documentation: string;

@@ -4,10 +4,11 @@
 
 use chronik_proto::v1;
 use chronik_proto::v1::AdminError as E;
-use chronik_types::broker_config::{self, ALL_BROKERS, PRODUCER_ID_EXPIRATION_MS};
+use chronik_types::broker_config::{self, ALL_BROKERS};
 use chronik_types::client_metrics::{self, InvalidConfig};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::connection_limits;
 use chronik_types::group_config::{self, Ranges};
 use chronik_types::id::BrokerId;
 use chronik_types::resource_configs::{Configs, Resource, ResourceKind, Resources};
@@ -49,7 +50,7 @@ const BROKERS: Rules = Rules {
                 .map_err(|why| Refused::new(E::InvalidRequest, why))
         },
     },
-    check_together: |_| Ok(()),
+    check_together: connection_limits::check_together,
     all_bytes_max: 1024 * 1024,
 };
 
@@ -165,10 +166,17 @@ fn check_broker(image: &ClusterImage, name: &str, configs: &Configs) -> Result<(
         );
     }
     LeaderRacks::check_level(image, configs).map_err(invalid)?;
-    if configs.contains_key(PRODUCER_ID_EXPIRATION_MS) {
-        image
-            .require_level(ClusterLevel::V0_3, PRODUCER_ID_EXPIRATION_MS)
-            .map_err(invalid)?;
+    for config in configs.keys() {
+        if let Some(new) = broker_config::new_in_0_3(config) {
+            image
+                .require_level(ClusterLevel::V0_3, new)
+                .map_err(invalid)?;
+        }
+        if name != ALL_BROKERS && connection_limits::NAMES.contains(&config.as_str()) {
+            return refuse(format!(
+                "{config} can only be set for all brokers (--entity-default): clients connect to gateways"
+            ));
+        }
     }
     if name != ALL_BROKERS && configs.contains_key(LEADER_RACKS) {
         return refuse(format!(
@@ -348,13 +356,18 @@ mod tests {
         );
         image.set_level(ClusterLevel::V0_2);
         assert_refused(&image, "1", &[(LEADER_RACKS, "a")], "for all brokers");
-        let an_hour = [(PRODUCER_ID_EXPIRATION_MS, "3600000")];
-        assert_refused(&image, ALL_BROKERS, &an_hour, "needs cluster level 3");
+        let new = [
+            (broker_config::PRODUCER_ID_EXPIRATION_MS, "3600000"),
+            (broker_config::LEADER_THROTTLED_RATE, "1000"),
+            (connection_limits::MAX_CONNECTIONS, "10"),
+        ];
+        for one in new {
+            assert_refused(&image, ALL_BROKERS, &[one], "needs cluster level 3");
+        }
         image.set_level(ClusterLevel::V0_3);
-        assert_eq!(
-            check_broker(&image, ALL_BROKERS, &configs(&an_hour)),
-            Ok(())
-        );
+        assert_eq!(check_broker(&image, ALL_BROKERS, &configs(&new)), Ok(()));
+        assert_eq!(check_broker(&image, "1", &configs(&new[..2])), Ok(()));
+        assert_refused(&image, "1", &new, "clients connect to gateways");
     }
 
     #[test]

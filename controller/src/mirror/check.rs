@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use chronik_kafka_client::{Error, Group, Metadata, SourceConfigs};
 use chronik_rest_types as dto;
-use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_image::{ClusterImage, TWO_REPLICAS};
 use chronik_types::mirror::Mirror;
 use chronik_types::resource_configs::Configs;
 use chronik_types::{broker_config, topic_config};
@@ -131,19 +131,25 @@ async fn check_topics(
                 &topic.name,
             );
         }
-        if let Some(first) = topic
-            .partitions
-            .first()
-            .filter(|first| i32::try_from(first.replica_count) != Ok(factor))
-        {
-            let message = format!(
-                "the replication factor is {} at the source, and {factor} here by default",
-                first.replica_count
-            );
-            findings.add(Info, "replication-factor", message, &topic.name);
+        if let Some(first) = topic.partitions.first() {
+            check_factor(&topic.name, first.replica_count, factor, &mut findings);
         }
     }
     Ok(findings)
+}
+
+/// A copy gets this cluster's default, but an operator may choose the source's factor for it.
+fn check_factor(topic: &str, at_source: usize, default: i32, findings: &mut Findings) {
+    if i32::try_from(at_source) != Ok(default) {
+        let message = format!(
+            "the replication factor is {at_source} at the source, and {default} here by default"
+        );
+        findings.add(Info, "replication-factor", message, topic);
+    }
+    if at_source == 2 || default == 2 {
+        let message = format!("in Chronik, {TWO_REPLICAS}");
+        findings.add(Warning, "two-replicas", message, topic);
+    }
 }
 
 fn check_configs(
@@ -285,6 +291,22 @@ fn or_unchecked<T: Default>(result: Result<T, Error>, what: &str, findings: &mut
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn two_replicas_at_either_end_get_a_warning() {
+        for (at_source, default, expected) in [
+            (3, 3, ""),
+            (1, 3, "replication-factor"),
+            (2, 2, "two-replicas"),
+            (2, 3, "two-replicas replication-factor"),
+            (3, 2, "two-replicas replication-factor"),
+        ] {
+            let mut findings = Findings::default();
+            check_factor("t", at_source, default, &mut findings);
+            let kinds = Vec::from_iter(findings.list().into_iter().map(|one| one.kind));
+            assert_eq!(kinds.join(" "), expected, "{at_source} {default}");
+        }
+    }
 
     #[test]
     fn only_settings_that_do_not_carry_over_are_listed() {

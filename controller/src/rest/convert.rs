@@ -2,6 +2,7 @@
 
 use chronik_proto::v1;
 use chronik_types::cluster_image as image;
+use chronik_types::connection_limits::ConnectionLimits;
 use chronik_types::topic_config;
 
 use super::dto;
@@ -32,6 +33,11 @@ pub fn topic(topic: &image::Topic) -> dto::Topic {
             .filter(has_no_effect)
             .cloned()
             .collect(),
+        warnings: Vec::from_iter(
+            (topic.partitions.iter())
+                .any(image::Partition::has_two_replicas)
+                .then(|| image::TWO_REPLICAS.to_owned()),
+        ),
         partitions: topic.partitions.iter().map(partition).collect(),
     }
 }
@@ -138,11 +144,15 @@ pub fn drain_kind(drain: image::Drain) -> dto::DrainKind {
     }
 }
 
-pub fn cluster_settings(settings: v1::ClusterSettings) -> dto::ClusterSettings {
+pub fn cluster_settings(
+    settings: v1::ClusterSettings,
+    image: &image::ClusterImage,
+) -> dto::ClusterSettings {
     dto::ClusterSettings {
         reassignment_parallel_max: settings.reassignment_parallel_max,
         reassignment_bytes_per_second: settings.reassignment_bytes_per_second,
         leader_balance_enable: settings.leader_balance_enable,
+        connection_limits: ConnectionLimits::of(&image.resource_configs).configs(),
     }
 }
 

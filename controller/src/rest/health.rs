@@ -53,6 +53,7 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
     problems.extend(partition_problems(&survey));
     problems.extend(unaccounted);
     let mut warnings = Vec::from_iter(too_few_replicas(&survey.image));
+    warnings.extend(two_replicas(&survey.image));
     warnings.extend(upgrade_not_finalized(&survey.image));
     warnings.extend(mirrors);
     warnings.extend(brokers::files_set_aside(&survey));
@@ -152,6 +153,12 @@ fn too_few_replicas(image: &ClusterImage) -> Option<dto::HealthProblem> {
     });
     let what = "partitions with fewer replicas than min.insync.replicas, where acks=all waits only for those";
     problem(ProblemKind::PartitionsTooFewReplicas, what, &names)
+}
+
+fn two_replicas(image: &ClusterImage) -> Option<dto::HealthProblem> {
+    let names = partition_names(image, |_, partition| partition.has_two_replicas());
+    let what = "partitions with two replicas, which can be neither written nor read while either broker is down";
+    problem(ProblemKind::PartitionsTwoReplicas, what, &names)
 }
 
 fn partition_names(

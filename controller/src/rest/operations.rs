@@ -1,12 +1,17 @@
 //! Routes to operate brokers and the cluster: drain, decommission, unregister, settings.
 
+use std::collections::BTreeMap;
+
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin;
+use chronik_proto::v1::config_change::Operation;
 use chronik_rest_types::Problem;
+use chronik_types::broker_config::ALL_BROKERS;
 use chronik_types::cluster_image::ClusterImage;
+use chronik_types::connection_limits;
 use chronik_types::id::BrokerId;
 use tonic::Request;
 
@@ -89,7 +94,7 @@ pub async fn unregister_broker(
     responses((status = 200, body = dto::ClusterSettings)))]
 pub async fn describe_settings(State(api): State<Api>) -> Json<dto::ClusterSettings> {
     let image = api.controller.image();
-    Json(convert::cluster_settings((&image.settings).into()))
+    Json(convert::cluster_settings((&image.settings).into(), &image))
 }
 
 /// Changes settings of the whole cluster. Those that the request does not name keep their values.
@@ -104,6 +109,8 @@ pub async fn alter_settings(
 
     JsonBody(change): JsonBody<dto::ClusterSettingsChange>,
 ) -> Result<Json<dto::ClusterSettings>, ApiError> {
+    // Checked first and stored last, so that a refused request changes nothing.
+    alter_connection_limits(&api, &change.connection_limits, true).await?;
     let request = v1::AlterClusterSettingsRequest {
         reassignment_parallel_max: change.reassignment_parallel_max,
         reassignment_bytes_per_second: change.reassignment_bytes_per_second,
@@ -114,7 +121,49 @@ pub async fn alter_settings(
         .alter_cluster_settings(Request::new(request))
         .await?;
     api.controller.await_revision_of(&response).await;
-    Ok(Json(convert::cluster_settings(response.into_inner())))
+    alter_connection_limits(&api, &change.connection_limits, false).await?;
+    let settings = convert::cluster_settings(response.into_inner(), &api.controller.image());
+    Ok(Json(settings))
+}
+
+/// The limits are configs of all brokers, so that Kafka's tools see and change the same values.
+async fn alter_connection_limits(
+    api: &Api,
+    limits: &BTreeMap<String, Option<String>>,
+    validate_only: bool,
+) -> Result<(), ApiError> {
+    if limits.is_empty() {
+        return Ok(());
+    }
+    let known = connection_limits::NAMES;
+    if limits.keys().any(|name| !known.contains(&name.as_str())) {
+        let why = format!("the limits on connections are {}", known.join(", "));
+        return Err(ApiError::invalid_request(why));
+    }
+    let change = |(name, value): (&String, &Option<String>)| {
+        let operation = match value {
+            Some(_) => Operation::Set,
+            None => Operation::Delete,
+        };
+        v1::ConfigChange {
+            name: name.clone(),
+            operation: operation.into(),
+            value: value.clone().unwrap_or_default(),
+        }
+    };
+    let request = v1::AlterResourceConfigsRequest {
+        kind: v1::ResourceKind::Broker.into(),
+        name: ALL_BROKERS.to_owned(),
+        changes: limits.iter().map(change).collect(),
+        validate_only,
+    };
+    let response = api
+        .admin
+        .alter_resource_configs(Request::new(request))
+        .await?;
+    api.controller.await_revision_of(&response).await;
+    let result = response.into_inner();
+    ApiError::of_result(result.error(), result.error_message).map_or(Ok(()), Err)
 }
 
 async fn set_drain(

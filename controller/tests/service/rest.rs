@@ -79,6 +79,24 @@ async fn concurrent_changes_of_settings_all_take_effect() {
 }
 
 #[tokio::test]
+async fn a_refused_limit_on_connections_changes_no_setting() {
+    let group = Group::start(1).await;
+    let router = router(group.controller(group.leader().await));
+    let uri = "/v1/cluster/settings";
+    let (_, before) = call(&router, Method::GET, uri, "").await;
+    for body in [
+        r#"{"reassignment_parallel_max":7,"connection_limits":{"log.retention.ms":"1"}}"#,
+        r#"{"reassignment_parallel_max":7,"connection_limits":{"max.connections":"0"}}"#,
+        r#"{"reassignment_parallel_max":7,"connection_limits":{"max.connections.per.ip":"0"}}"#,
+        r#"{"reassignment_parallel_max":0,"connection_limits":{"max.connections":"9"}}"#,
+    ] {
+        let (status, _) = call(&router, Method::PATCH, uri, body).await;
+        assert_eq!(status, StatusCode::BAD_REQUEST, "{body}");
+    }
+    assert_eq!(call(&router, Method::GET, uri, "").await.1, before);
+}
+
+#[tokio::test]
 async fn cancelling_a_partition_requires_its_topic() {
     let group = Group::start(1).await;
     let router = router(group.controller(group.leader().await));

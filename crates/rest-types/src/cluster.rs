@@ -1,5 +1,7 @@
 //! The overview of the cluster, and its settings.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -30,6 +32,9 @@ pub struct ClusterSettings {
     pub reassignment_bytes_per_second: Option<u64>,
     /// Whether leadership returns to preferred leaders by itself.
     pub leader_balance_enable: bool,
+    /// The limits on Kafka clients' connections that are set, by Kafka's names, such as `max.connections.per.ip`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub connection_limits: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -39,4 +44,7 @@ pub struct ClusterSettingsChange {
     /// 0 removes the limit.
     pub reassignment_bytes_per_second: Option<u64>,
     pub leader_balance_enable: Option<bool>,
+    /// A value sets a limit, and null removes it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub connection_limits: BTreeMap<String, Option<String>>,
 }

@@ -61,6 +61,7 @@ pub enum ProblemKind {
     ReplicasNotRunning,
     ReplicasIncomplete,
     PartitionsTooFewReplicas,
+    PartitionsTwoReplicas,
     FilesSetAside,
     MirrorsFailed,
     MirrorsIncomplete,

@@ -37,6 +37,9 @@ pub struct Topic {
     /// Those of `configs` that are accepted for Kafka's tools, but change nothing here.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub configs_without_effect: Vec<String>,
+    /// Risks of the topic's layout, such as a replication factor of 2.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     pub partitions: Vec<Partition>,
 }
 

@@ -1,11 +1,17 @@
 //! Broker configs that Kafka's tools can change while the cluster runs (KIP-226): the defaults of topic configs, the
-//! expiration of producers, and a few that have no effect here. They are set for one broker or for all.
+//! expiration of producers, throttles, limits on connections, and a few that have no effect here. They are set for one
+//! broker or for all.
 //!
 //! Invariant: a topic's value overrides the broker's, which overrides the cluster-wide default.
 
 use std::borrow::Cow;
+use std::num::NonZeroU64;
 
 use crate::cluster_image::{ClusterImage, Topic};
+use crate::connection_limits::{
+    MAX_CONNECTION_CREATION_RATE, MAX_CONNECTIONS, MAX_CONNECTIONS_PER_IP,
+    MAX_CONNECTIONS_PER_IP_OVERRIDES,
+};
 use crate::id::BrokerId;
 use crate::resource_configs::{Configs, ResourceConfigs, ResourceKind};
 use crate::topic_config::{
@@ -15,33 +21,105 @@ use crate::topic_config::{
 /// The name under which configs are set for all brokers. Those of one broker are under its id.
 pub const ALL_BROKERS: &str = "";
 
+pub const CLEANER_RATE: &str = "log.cleaner.io.max.bytes.per.second";
+pub const FOLLOWER_THROTTLED_RATE: &str = "follower.replication.throttled.rate";
+pub const LEADER_THROTTLED_RATE: &str = "leader.replication.throttled.rate";
 pub const PRODUCER_ID_EXPIRATION_MS: &str = "producer.id.expiration.ms";
+const LOG_DIRS_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
-/// Broker configs that have an effect, and are not defaults of topic configs.
-pub const WITH_EFFECT: &[ConfigKey] = &[ConfigKey {
-    name: PRODUCER_ID_EXPIRATION_MS,
-    broker_name: Some(PRODUCER_ID_EXPIRATION_MS),
-    default: "86400000",
-    kind: ConfigKind::Int {
-        min: 1,
-        max: i32::MAX as i64,
+const INT_MAX: &str = "2147483647";
+
+/// Broker configs that have an effect, and are not defaults of topic configs, sorted by name.
+pub const WITH_EFFECT: &[ConfigKey] = &[
+    rate(
+        FOLLOWER_THROTTLED_RATE,
+        "Bytes per second that a broker receives in copies of segment files",
+    ),
+    rate(
+        LEADER_THROTTLED_RATE,
+        "Bytes per second that a broker's leaders send from their Raft logs to new replicas, which do not vote yet",
+    ),
+    ConfigKey {
+        default: "1.7976931348623157E308",
+        kind: ConfigKind::Double {
+            min_thousandths: 1000,
+            max_thousandths: i64::MAX,
+        },
+        ..rate(
+            CLEANER_RATE,
+            "Bytes per second that a broker's compaction reads and writes. The broker's \
+             log.compaction-bytes-per-second applies if it is lower",
+        )
     },
-    has_effect: true,
-    documentation: "Milliseconds without a record after which a partition forgets a producer that has no open \
-                    transaction. Keep it above the producers' delivery.timeout.ms: a later retry is a duplicate",
-}];
+    int(
+        MAX_CONNECTION_CREATION_RATE,
+        1,
+        INT_MAX,
+        "New connections per second that each gateway accepts. Further ones wait",
+    ),
+    int(
+        MAX_CONNECTIONS,
+        1,
+        "10000",
+        "Client connections to each gateway. It replaces the gateway's limits.max-connections",
+    ),
+    int(
+        MAX_CONNECTIONS_PER_IP,
+        0,
+        INT_MAX,
+        "Connections from one IP address to each gateway",
+    ),
+    ConfigKey {
+        kind: ConfigKind::AddressCounts,
+        ..int(
+            MAX_CONNECTIONS_PER_IP_OVERRIDES,
+            0,
+            "",
+            "Exceptions to max.connections.per.ip, as in 192.0.2.1:500,192.0.2.2:0",
+        )
+    },
+    int(
+        PRODUCER_ID_EXPIRATION_MS,
+        1,
+        "86400000",
+        "Milliseconds without a record after which a partition forgets a producer that has no open transaction. Keep \
+         it above the producers' delivery.timeout.ms: a later retry is a duplicate",
+    ),
+];
 
-const fn threads(name: &'static str, default: &'static str) -> ConfigKey {
+const fn int(
+    name: &'static str,
+    min: i64,
+    default: &'static str,
+    documentation: &'static str,
+) -> ConfigKey {
     ConfigKey {
         name,
         broker_name: Some(name),
         default,
         kind: ConfigKind::Int {
-            min: 1,
+            min,
             max: i32::MAX as i64,
         },
+        has_effect: true,
+        documentation,
+    }
+}
+
+const fn rate(name: &'static str, documentation: &'static str) -> ConfigKey {
+    ConfigKey {
+        kind: ConfigKind::Long {
+            min: 0,
+            max: i64::MAX,
+        },
+        ..int(name, 0, "9223372036854775807", documentation)
+    }
+}
+
+const fn threads(name: &'static str, default: &'static str) -> ConfigKey {
+    ConfigKey {
         has_effect: false,
-        documentation: "No effect: there is no such thread pool",
+        ..int(name, 1, default, "No effect: there is no such thread pool")
     }
 }
 
@@ -54,6 +132,10 @@ pub const WITHOUT_EFFECT: &[ConfigKey] = &[
     threads("num.recovery.threads.per.data.dir", "2"),
     threads("num.replica.fetchers", "1"),
     ConfigKey {
+        has_effect: false,
+        ..rate(LOG_DIRS_RATE, "No effect: a broker has one folder")
+    },
+    ConfigKey {
         kind: ConfigKind::Long {
             min: i64::MIN,
             max: i64::MAX,
@@ -63,12 +145,11 @@ pub const WITHOUT_EFFECT: &[ConfigKey] = &[
     },
 ];
 
-/// Kafka's kafka-reassign-partitions throttles moves with these.
-const THROTTLES: [&str; 3] = [
-    "leader.replication.throttled.rate",
-    "follower.replication.throttled.rate",
-    "replica.alter.log.dirs.io.max.bytes.per.second",
-];
+/// The config with this name, if only releases from 0.3 on know it. It needs their cluster level.
+pub fn new_in_0_3(name: &str) -> Option<&'static str> {
+    let names = WITH_EFFECT.iter().map(|key| key.name);
+    names.chain([LOG_DIRS_RATE]).find(|new| *new == name)
+}
 
 /// All configs that can be changed, by their names among the broker configs.
 pub fn keys() -> impl Iterator<Item = (&'static str, &'static ConfigKey)> {
@@ -83,7 +164,6 @@ pub fn keys() -> impl Iterator<Item = (&'static str, &'static ConfigKey)> {
 pub fn key(name: &str) -> Result<&'static ConfigKey, String> {
     match keys().find(|(known, _)| *known == name) {
         Some((_, key)) => Ok(key),
-        None if THROTTLES.contains(&name) => Err(format!("{name}: {}", topic_config::THROTTLE)),
         None => Err(format!(
             "'{name}' cannot be changed while the cluster runs: settings are in the services' configuration files"
         )),
@@ -138,6 +218,14 @@ impl ResourceConfigs {
             .filter_map(default)
             .chain(own.clone())
             .collect()
+    }
+
+    /// A limit in bytes per second that is set for the broker with this name, or else for all. Kafka's 0 counts as 1.
+    pub fn bytes_per_second(&self, broker: &str, name: &str) -> Option<NonZeroU64> {
+        let set_for = |broker: &str| self.get(ResourceKind::Broker, broker).get(name);
+        let value = set_for(broker).or_else(|| set_for(ALL_BROKERS))?;
+        let rate: f64 = value.parse().ok()?;
+        NonZeroU64::new((rate as u64).max(1))
     }
 
     /// `producer.id.expiration.ms` for a partition with replicas on these brokers: the longest of their values. A
@@ -262,6 +350,24 @@ mod tests {
     }
 
     #[test]
+    fn the_rate_of_a_broker_overrides_that_for_all() {
+        let mut all = ResourceConfigs::default();
+        assert_eq!(all.bytes_per_second("1", CLEANER_RATE), None);
+        for (name, value) in [(ALL_BROKERS, "5e3"), ("2", "9000")] {
+            let value = canonical(CLEANER_RATE, value).unwrap();
+            all.set(Resource {
+                kind: ResourceKind::Broker,
+                name: name.to_owned(),
+                configs: configs(&format!("{CLEANER_RATE}={value}")),
+            });
+        }
+        for (broker, rate) in [("1", 5000), ("2", 9000)] {
+            let found = all.bytes_per_second(broker, CLEANER_RATE);
+            assert_eq!(found, NonZeroU64::new(rate));
+        }
+    }
+
+    #[test]
     fn values_are_checked_like_those_of_topics() {
         assert_eq!(canonical("log.retention.ms", " 07"), Ok("7".to_owned()));
         for (name, value, hint) in [
@@ -269,7 +375,8 @@ mod tests {
             (PRODUCER_ID_EXPIRATION_MS, "0", "from 1 to 2147483647"),
             ("retention.ms", "1", "configuration files"),
             ("log.dirs", "/data", "configuration files"),
-            (THROTTLES[0], "1", "chronik cluster set"),
+            (LEADER_THROTTLED_RATE, "-1", "at least 0"),
+            (MAX_CONNECTIONS_PER_IP_OVERRIDES, "host:1", "IP addresses"),
         ] {
             assert!(canonical(name, value).unwrap_err().contains(hint), "{name}");
         }

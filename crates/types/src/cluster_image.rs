@@ -22,6 +22,10 @@ use crate::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 /// transaction.
 pub const TRANSACTION_VERSION: u32 = 2;
 
+/// The warning for a replication factor of 2, which survives a failure in Apache Kafka.
+pub const TWO_REPLICAS: &str = "two replicas survive no failure: while either broker is down, a partition can be \
+                                neither written nor read. Use a replication factor of 3";
+
 /// A controller, with the addresses for brokers, gateways and operators.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -195,6 +199,11 @@ impl Partition {
             Some(moving) => moving.target.clone(),
             None => self.brokers().collect(),
         }
+    }
+
+    /// Whether the partition has two replicas, or is on its way there. See `TWO_REPLICAS`.
+    pub fn has_two_replicas(&self) -> bool {
+        self.planned_brokers().len() == 2
     }
 
     /// Brokers that are being added: in the target, but not in the original assignment.

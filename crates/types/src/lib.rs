@@ -16,6 +16,7 @@ pub mod broker_config;
 pub mod client_metrics;
 pub mod cluster_image;
 pub mod cluster_level;
+pub mod connection_limits;
 pub mod deleted_groups;
 pub mod forgotten;
 pub mod group_config;

@@ -43,6 +43,8 @@ pub enum ConfigKind {
     Replicas,
     /// A comma-separated list of a few different names.
     Names,
+    /// A comma-separated list of `address:count`. Kafka's tools treat it as one string.
+    AddressCounts,
     /// Exactly one of the given words.
     OneOf(&'static [&'static str]),
 }
@@ -108,9 +110,6 @@ pub const SEGMENT_MS: &str = "segment.ms";
 const NAMES_MAX: usize = 16;
 /// Longest value of any config, as in Apache Kafka.
 pub const VALUE_BYTES_MAX: usize = i16::MAX as usize;
-/// What to use instead of a throttle for single replicas.
-pub const THROTTLE: &str = "moves are throttled for the whole cluster, by `chronik cluster set \
-                        --reassignment-bytes-per-second`";
 
 /// Why a config was refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -211,6 +210,7 @@ pub(crate) fn parse(kind: ConfigKind, value: &str) -> Result<String, String> {
             }
         }
         ConfigKind::Names => names(value),
+        ConfigKind::AddressCounts => crate::connection_limits::canonical_overrides(value),
         ConfigKind::OneOf(words) => match words.contains(&value) {
             true => Ok(value.to_owned()),
             false => Err(format!("one of {}", words.join(", "))),

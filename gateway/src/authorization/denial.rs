@@ -180,6 +180,31 @@ impl Deniable for m::DeleteAclsRequest {
     }
 }
 
+impl Deniable for m::AlterReplicaLogDirsRequest {
+    type Answer = m::AlterReplicaLogDirsResponse;
+
+    fn denied(&self, denial: &Denial) -> Self::Answer {
+        use m::alter_replica_log_dirs_response::{
+            AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
+        };
+        let topics = self.dirs.iter().flat_map(|dir| &dir.topics).map(|topic| {
+            let partitions = topic.partitions.iter().map(|index| {
+                message!(AlterReplicaLogDirPartitionResult {
+                    partition_index: *index,
+                    error_code: denial.code,
+                })
+            });
+            message!(AlterReplicaLogDirTopicResult {
+                topic_name: topic.name.clone(),
+                partitions: partitions.collect(),
+            })
+        });
+        message!(m::AlterReplicaLogDirsResponse {
+            results: topics.collect()
+        })
+    }
+}
+
 impl Deniable for m::DescribeLogDirsRequest {
     type Answer = m::DescribeLogDirsResponse;
 

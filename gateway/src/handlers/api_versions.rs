@@ -18,10 +18,16 @@ use crate::services::Context;
 /// One of Kafka's features. Its level rises by itself when the whole cluster supports it.
 pub struct Feature {
     pub name: &'static str,
+    pub lowest: i16,
     pub supported: i16,
     pub present: i16,
 }
 
+/// The release that consoles may assume. They read it to decide which APIs to use. All tools from Kafka 4.0 on have a
+/// name for it, which is not true of later ones.
+pub const KAFKA_RELEASE: &str = "4.0-IV3";
+/// The level of `metadata.version` that stands for `KAFKA_RELEASE`.
+const METADATA_VERSION: i16 = 25;
 /// First version with features.
 const FEATURES_FROM: i16 = 3;
 /// Longest name and version of a client's software that a connection keeps.
@@ -58,16 +64,25 @@ pub async fn handle(context: Context, request: m::ApiVersionsRequest) -> m::ApiV
 }
 
 /// Ordered by name.
-pub fn features(image: &ClusterImage) -> [Feature; 3] {
+pub fn features(image: &ClusterImage) -> [Feature; 4] {
     let level = |version: u32| i16::try_from(version).unwrap_or(i16::MAX);
     let feature = |name, supported, present| Feature {
         name,
+        lowest: 0,
         supported,
         present,
     };
-    let groups = (image.level() >= ClusterLevel::V0_1).into();
+    let groups = i16::from(image.level() >= ClusterLevel::V0_1);
     [
         feature("group.version", 1, groups),
+        Feature {
+            lowest: METADATA_VERSION,
+            ..feature(
+                "metadata.version",
+                METADATA_VERSION,
+                groups * METADATA_VERSION,
+            )
+        },
         feature("share.version", 1, groups),
         feature(
             "transaction.version",
@@ -91,11 +106,12 @@ fn with_features(
         answer.finalized_features_epoch = i64::try_from(epoch).unwrap_or(i64::MAX);
     }
     for feature in features(&snapshot.image) {
-        if context.version >= LEVEL_0_FROM {
+        if feature.lowest > 0 || context.version >= LEVEL_0_FROM {
             answer
                 .supported_features
                 .push(message!(SupportedFeatureKey {
                     name: feature.name.into(),
+                    min_version: feature.lowest,
                     max_version: feature.supported,
                 }));
         }

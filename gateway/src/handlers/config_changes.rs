@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use chronik_proto::v1;
 use chronik_proto::v1::config_change::Operation;
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::group_config::{self, Ranges};
 use chronik_types::resource_configs::ResourceKind;
 use chronik_types::{broker_config, client_metrics, topic_config};
@@ -46,6 +47,7 @@ pub async fn alter(
     validate_only: bool,
 ) -> Vec<(Identity, Outcome)> {
     let services = &context.services;
+    let level = services.cache.load().image.level();
     let mut topics = Vec::new();
     let mut counts: HashMap<Identity, usize> = HashMap::new();
     for resource in &resources {
@@ -58,7 +60,7 @@ pub async fn alter(
         // Before the changes are validated, so that a denied client learns nothing from that.
         let allowed = authorize(context, needs, *resource_type, name);
         let allowed = allowed.map_err(|code| (code, code.denial_message()));
-        decided.push(match allowed.and_then(|()| changes(resource)) {
+        decided.push(match allowed.and_then(|()| changes(resource, level)) {
             _ if counts[&resource.identity] > 1 => Some(named_twice()),
             Ok(Changes::None) => Some((ErrorCode::None, None)),
             Ok(Changes::OfTopic(changes)) => {
@@ -192,7 +194,7 @@ enum Changes {
     OfOther(ResourceKind, Vec<v1::ConfigChange>),
 }
 
-fn changes(resource: &Resource) -> Result<Changes, Outcome> {
+fn changes(resource: &Resource, level: ClusterLevel) -> Result<Changes, Outcome> {
     let mut changes = Vec::with_capacity(resource.configs.len() + 1);
     let mut seen = HashSet::new();
     for config in &resource.configs {
@@ -214,7 +216,10 @@ fn changes(resource: &Resource) -> Result<Changes, Outcome> {
     let name = name.to_string();
     // kafka-reassign-partitions deletes its throttles from all brokers. That works with old controllers, too.
     let is_never_set = |change: &v1::ConfigChange| {
-        change.operation() == Operation::Delete && broker_config::key(&change.name).is_err()
+        let is_too_new =
+            level < ClusterLevel::V0_1 && broker_config::new_in_0_3(&change.name).is_some();
+        change.operation() == Operation::Delete
+            && (is_too_new || broker_config::key(&change.name).is_err())
     };
     match *resource_type {
         TOPIC if name.is_empty() => Err(refused("the topic has no name".to_owned())),

@@ -59,6 +59,9 @@ fn refuse(image: &ClusterImage, update: &FeatureUpdateKey) -> Option<String> {
         }
         None => "This feature does not exist here.".to_owned(),
         Some(known) if known.present == level => return None,
+        Some(known) if known.present == known.supported => {
+            format!("Its level is {}, and cannot be changed.", known.present)
+        }
         Some(Feature {
             present, supported, ..
         }) => {

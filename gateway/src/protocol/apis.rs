@@ -100,6 +100,9 @@ macro_rules! kafka_apis {
                 {; ALTER_CONFIGS_TOPIC "for topics", ALTER_CONFIGS_GROUP "for groups",
                 ALTER_CONFIGS_CLUSTER "for brokers and client metrics"}
                 "Like IncrementalAlterConfigs.";
+            AlterReplicaLogDirs (34, 1..=2, flexible 2) alter_replica_log_dirs []
+                {ALTER_CLUSTER}
+                "A broker has one folder. Naming it succeeds for the partitions that are assigned to the broker.";
             DescribeLogDirs (35, 1..=5, flexible 2) describe_log_dirs [DescribeLogDirsResponse since 3]
                 {DESCRIBE_CLUSTER}
                 "A broker has one folder.";
@@ -115,9 +118,9 @@ macro_rules! kafka_apis {
             IncrementalAlterConfigs (44, 0..=1, flexible 1) incremental_alter_configs []
                 {; ALTER_CONFIGS_TOPIC "for topics", ALTER_CONFIGS_GROUP "for groups",
                 ALTER_CONFIGS_CLUSTER "for brokers and client metrics"}
-                "Of the broker configs, the defaults of topic configs and `producer.id.expiration.ms` can be \
-                changed. The throttles of kafka-reassign-partitions are refused, with a hint to \
-                `chronik cluster set`.";
+                "Of the broker configs, the defaults of topic configs and \
+                [a few others](topic-configs.md#of-brokers-only) can be changed, such as throttles and limits \
+                on connections.";
             AlterPartitionReassignments (45, 0..=1, flexible 0) alter_partition_reassignments
                 [AlterPartitionReassignmentsResponse]
                 {ALTER_CLUSTER} "";
@@ -145,7 +148,8 @@ macro_rules! kafka_apis {
             UpdateFeatures (57, 0..=2, flexible 0) update_features [UpdateFeaturesResponse]
                 {ALTER_CLUSTER}
                 "The levels of `group.version`, `share.version` and `transaction.version` rise by themselves when all \
-                brokers and gateways support them. They cannot be changed otherwise.";
+                brokers and gateways support them. They cannot be changed otherwise. `metadata.version` is always \
+                4.0-IV3. It only gives consoles a version to read, as does `inter.broker.protocol.version`.";
             DescribeCluster (60, 0..=2, flexible 0) describe_cluster [DescribeClusterResponse]
                 {; DESCRIBE_CLUSTER "to see its authorized operations"}
                 "Describes brokers. Clients cannot reach controllers.";

@@ -63,6 +63,7 @@ error_codes! {
     DeleteAclsResponse: filter_results.error_code, filter_results.matching_acls.error_code;
     DescribeConfigsResponse: results.error_code;
     AlterConfigsResponse: responses.error_code;
+    AlterReplicaLogDirsResponse: results.partitions.error_code;
     DescribeLogDirsResponse: error_code, results.error_code;
     SaslAuthenticateResponse: error_code;
     CreatePartitionsResponse: results.error_code;

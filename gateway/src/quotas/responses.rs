@@ -23,7 +23,8 @@ macro_rules! with_throttle_time {
 
 with_throttle_time! {
     AddOffsetsToTxnResponse AddPartitionsToTxnResponse AlterClientQuotasResponse AlterConfigsResponse
-    AlterPartitionReassignmentsResponse AlterShareGroupOffsetsResponse AlterUserScramCredentialsResponse
+    AlterPartitionReassignmentsResponse AlterReplicaLogDirsResponse AlterShareGroupOffsetsResponse
+    AlterUserScramCredentialsResponse
     ApiVersionsResponse ConsumerGroupDescribeResponse ConsumerGroupHeartbeatResponse CreateAclsResponse
     CreatePartitionsResponse CreateTopicsResponse DeleteAclsResponse DeleteGroupsResponse DeleteRecordsResponse
     DeleteShareGroupOffsetsResponse DeleteTopicsResponse DescribeAclsResponse DescribeClientQuotasResponse

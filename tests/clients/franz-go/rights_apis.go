@@ -266,6 +266,8 @@ func (s *stage) clusterRequests() []guarded {
 		// These versions have no error code.
 		{key: kmsg.DescribeLogDirs, upTo: 2, needs: needs{describeCluster.hiding(onTopic)}, fields: just(partition)},
 		{key: kmsg.DescribeLogDirs, since: 3, needs: needs{describeCluster}, fields: just(partition)},
+		row(kmsg.AlterReplicaLogDirs, alterCluster, with{"Dirs": partition.and(with{"Dir": "/no/such/folder"})},
+			kerr.LogDirNotFound),
 		row(kmsg.DescribeQuorum, describeCluster, named{{name: "__cluster_metadata"}}.at(0)),
 		row(kmsg.ElectLeaders, alterCluster, partition, kerr.ElectionNotNeeded),
 		row(kmsg.AlterPartitionAssignments, alterCluster, named{s.shared}.at(assignmentOf(0, 1))),

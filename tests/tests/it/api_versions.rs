@@ -43,6 +43,7 @@ pub const VERSIONS: &[&str] = &[
     "DeleteAcls(31): 1 to 3",
     "DescribeConfigs(32): 1 to 4",
     "AlterConfigs(33): 0 to 2",
+    "AlterReplicaLogDirs(34): 1 to 2",
     "DescribeLogDirs(35): 1 to 5",
     "SaslAuthenticate(36): 0 to 2",
     "CreatePartitions(37): 0 to 3",

@@ -57,7 +57,12 @@ fn an_operator_moves_drains_and_balances_by_the_command_line() {
     operator.chronik(&format!(
         "cluster set --reassignment-bytes-per-second {LIMIT_BYTES_PER_SECOND} --leader-balance-enable false"
     ));
+    let limited = operator.chronik("cluster set --connection-limit max.connections.per.ip=0500");
+    let expected = json!({"max.connections.per.ip": "500"});
+    assert_eq!(limited["connection_limits"], expected, "{limited}");
+    operator.chronik("cluster set --connection-limit max.connections.per.ip=");
     let settings = operator.chronik("cluster settings");
+    assert!(settings["connection_limits"].is_null(), "{settings}");
     assert_eq!(
         settings["reassignment_bytes_per_second"], LIMIT_BYTES_PER_SECOND,
         "{settings}"

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::kafka_tools::KafkaTools;
+use chronik_tests::kafka_tools::{CONFIGS, KafkaTools};
 use chronik_tests::ledger::Production;
 use chronik_tests::rest::Rest;
 use chronik_tests::tools::{run_franz_go, words};
@@ -185,24 +185,34 @@ fn kafkas_own_tools_move_list_verify_cancel_and_elect() {
     let ok = |arguments: &[&str]| tools.ok(class, arguments);
     let targets = rotated(&[4, 3, 2], 3, 3);
     write_plan(&targets);
-    let throttled = [
-        "--execute",
-        "--reassignment-json-file",
-        &path,
-        "--throttle",
-        "1000",
-    ];
-    let refused = tools.run(class, &throttled);
-    let told = format!("{}{}", refused.stdout, refused.stderr);
-    assert!(told.contains("chronik cluster set"), "{refused:?}");
-    ok(&["--execute", "--reassignment-json-file", &path]);
+    let execute = ["--execute", "--reassignment-json-file", &path];
+    let started = ok(&[&execute[..], &["--throttle", "1000000"]].concat());
+    let is_throttled = || {
+        let line = words("--entity-type brokers --entity-name 4 --describe");
+        let configs = tools.ok(CONFIGS, &line);
+        configs.contains("follower.replication.throttled.rate=1000000")
+    };
+    assert!(is_throttled());
     wait_until_at(&rest, "tool", &targets);
     // The gateway gets the news a moment later than the controllers.
     wait_for("the tool to see all three moves", DEADLINE, || {
         let verified = ok(&["--verify", "--reassignment-json-file", &path]);
         holds(verified.matches("is completed").count() == 3, verified)
     });
-    assert!(ok(&["--list"]).contains("No partition reassignments found"));
+    assert!(!is_throttled());
+    // The plan that the tool prints for a rollback names the brokers' folders.
+    let rollback = started.lines().find(|line| line.starts_with('{'));
+    let rollback = rollback.expect("the tool prints a plan");
+    assert!(rollback.contains("broker-1"), "{rollback}");
+    std::fs::write(&plan, rollback).expect("the folder is writable");
+    ok(&execute);
+    wait_until_at(&rest, "tool", &rotated(&[1, 2, 3], 3, 3));
+    ask_to_move(&rest, "tool", &targets);
+    wait_until_at(&rest, "tool", &targets);
+    wait_for("the tool to list no move", DEADLINE, || {
+        let listed = ok(&["--list"]);
+        holds(listed.contains("No partition reassignments found"), listed)
+    });
 
     // Without a majority of its old replicas, a partition cannot move. The plan names live brokers only, because the
     // tool requires that.

@@ -37,7 +37,8 @@ kafka-configs --bootstrap-server localhost:9092 --alter --entity-type brokers --
 const OF_BROKERS: &str = "
 ## Of brokers only
 
-These are set like the defaults above. [Producers](transactions.md#when-producers-are-forgotten) has the details.
+These are set like the defaults above. See [limits of moves](replicas.md#limits-of-moves),
+[limits on connections](quotas.md#limits-on-connections) and [producers](transactions.md#when-producers-are-forgotten).
 
 ";
 

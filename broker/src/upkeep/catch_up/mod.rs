@@ -19,7 +19,8 @@ use std::time::Duration;
 
 use chronik_client::rpc::OwnCluster;
 use chronik_storage::Storage;
-use chronik_types::id::RaftGroupId;
+use chronik_types::broker_config::FOLLOWER_THROTTLED_RATE;
+use chronik_types::id::{BrokerId, RaftGroupId};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -45,6 +46,7 @@ const REBUILD_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// Inputs of [`run_catch_up`].
 pub struct CatchUpOptions {
+    pub broker_id: BrokerId,
     pub storage: Storage,
     pub replicas: Replicas,
     pub view: watch::Receiver<ClusterView>,
@@ -86,6 +88,7 @@ struct Worker {
 /// Runs until the token is cancelled.
 pub async fn run_catch_up(options: CatchUpOptions) {
     let CatchUpOptions {
+        broker_id,
         storage,
         replicas,
         view,
@@ -104,7 +107,12 @@ pub async fn run_catch_up(options: CatchUpOptions) {
         shared: Arc::new(fetch::Shared {
             storage,
             replicas,
-            throttle: Throttle::new(bytes_per_second, view.clone()),
+            throttle: Throttle::new(
+                bytes_per_second,
+                view.clone(),
+                broker_id,
+                FOLLOWER_THROTTLED_RATE,
+            ),
             view,
             cluster,
             background,

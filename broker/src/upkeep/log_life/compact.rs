@@ -3,22 +3,26 @@
 //! Invariant: one compaction at a time per broker, on a low-priority thread. The rate counts bytes read and written.
 
 use std::collections::HashMap;
+use std::num::NonZeroU64;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chronik_storage::{CompactionRequest, CompactionSettings, StorageError};
+use chronik_types::broker_config::CLEANER_RATE;
 use chronik_types::clock::now_ms;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use super::{CompactionLimits, Shared};
+use super::Shared;
 use crate::replica::{LogConfig, Replica};
 
 /// How long a compaction waits for an upload of the log's backup. After that, it is left to the next check.
 const BACKUP_WAIT: Duration = Duration::from_secs(10);
+/// Longest sleep of a paced compaction, since its rate may change meanwhile.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 fn settings(config: &LogConfig) -> CompactionSettings {
     CompactionSettings {
@@ -62,7 +66,15 @@ pub async fn run(shared: &Arc<Shared>, replica: &Arc<Replica>) {
     let log = replica.log().clone();
     let (limits, stop, runtime) = (shared.limits, shared.stop.clone(), Handle::current());
     let began = Instant::now();
-    let compact = move || log.compact(&request, &mut pace(limits, &stop, &runtime, began));
+    let (image, broker) = (shared.image.clone(), limits.broker_id.0.to_string());
+    let rate = move || {
+        let image = image.load();
+        let set = image
+            .resource_configs
+            .bytes_per_second(&broker, CLEANER_RATE);
+        limits.bytes_per_second.into_iter().chain(set).min()
+    };
+    let compact = move || log.compact(&request, &mut pace(rate, &stop, &runtime, began));
     match shared.background.run(compact).await {
         Some(Ok(report)) => {
             shared.metrics.compactions.inc();
@@ -85,32 +97,58 @@ pub async fn run(shared: &Arc<Shared>, replica: &Arc<Replica>) {
     }
 }
 
-/// A callback that sleeps until the bytes since `began` are within the rate, and aborts when the process stops. For a
-/// thread that may block.
+/// A callback that sleeps until the bytes since `began` are within the rate, and aborts when the process stops. A new
+/// rate starts a new count. For a thread that may block.
 fn pace(
-    limits: CompactionLimits,
+    current_rate: impl Fn() -> Option<NonZeroU64>,
     stop: &CancellationToken,
     runtime: &Handle,
-    began: Instant,
+    mut began: Instant,
 ) -> impl FnMut(u64) -> ControlFlow<()> {
-    let mut total = 0u64;
+    let (mut total, mut rate) = (0u64, current_rate());
     move |bytes| {
         total = total.saturating_add(bytes);
-        let due = match limits.bytes_per_second {
-            Some(rate) => Duration::from_secs_f64(total as f64 / rate.get() as f64),
-            None => Duration::ZERO,
-        };
-        if stop.is_cancelled() {
-            return ControlFlow::Break(());
+        while !stop.is_cancelled() {
+            let current = current_rate();
+            if current != rate {
+                (total, rate, began) = (0, current, Instant::now());
+            }
+            let due = match rate {
+                Some(rate) => Duration::from_secs_f64(total as f64 / rate.get() as f64),
+                None => Duration::ZERO,
+            };
+            let left = due.saturating_sub(began.elapsed());
+            if left.is_zero() {
+                return ControlFlow::Continue(());
+            }
+            // Sleep on the main runtime: the background runtime has no timer.
+            let _ = runtime
+                .block_on(async { timeout(left.min(LOOK_INTERVAL), stop.cancelled()).await });
         }
-        let left = due.saturating_sub(began.elapsed());
-        if left.is_zero() {
-            return ControlFlow::Continue(());
-        }
-        // Sleep on the main runtime: the background runtime has no timer.
-        match runtime.block_on(async { timeout(left, stop.cancelled()).await }) {
-            Ok(()) => ControlFlow::Break(()),
-            Err(_elapsed) => ControlFlow::Continue(()),
-        }
+        ControlFlow::Break(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_compaction_keeps_to_its_rate_until_that_is_lifted() {
+        let runtime = Handle::current();
+        let compaction = tokio::task::spawn_blocking(move || {
+            let (rate, stop) = (Cell::new(NonZeroU64::new(1000)), CancellationToken::new());
+            let began = Instant::now();
+            let mut passed = pace(|| rate.get(), &stop, &runtime, began);
+            assert!(passed(20).is_continue());
+            assert!(began.elapsed() >= Duration::from_millis(19));
+            rate.set(None);
+            assert!(passed(1 << 40).is_continue());
+            stop.cancel();
+            assert!(passed(0).is_break());
+        });
+        compaction.await.unwrap();
     }
 }

@@ -62,6 +62,9 @@ fn advice(kind: ProblemKind) -> &'static str {
         PartitionsTooFewReplicas => {
             "Add replicas with `chronik topic reassign --replication-factor`, or lower min.insync.replicas."
         }
+        PartitionsTwoReplicas => {
+            "Add a third replica with `chronik topic reassign --replication-factor 3`, while both brokers are up."
+        }
         TopicsForgotten => "See `chronik topic recover --all --dry-run`.",
         GroupsForgotten => "See `chronik group recover --all --dry-run`.",
         LogsKept => "See `chronik broker kept-logs`, and docs/recover.md before you delete any.",

@@ -172,6 +172,18 @@ fn fewer_replicas_than_min_insync_replicas_get_a_warning() {
 }
 
 #[test]
+fn two_replicas_get_a_warning() {
+    let warnings =
+        |image: &mut ClusterImage| crate::rest::convert::topic(topic_mut(image)).warnings;
+    let mut mixed = image(3, &[&[1], &[1, 2], &[1, 2, 3]]);
+    assert!(two_replicas(&mixed).unwrap().detail.ends_with(": t-1"));
+    assert_eq!(warnings(&mut mixed).len(), 1);
+    let mut others = image(3, &[&[1], &[1, 2, 3]]);
+    assert!(two_replicas(&others).is_none());
+    assert!(warnings(&mut others).is_empty());
+}
+
+#[test]
 fn files_that_recovery_has_set_aside_get_a_warning() {
     let report = |set_aside_file_count| {
         Ok(Some(Report {

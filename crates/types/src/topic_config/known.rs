@@ -132,7 +132,7 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         None,
         ConfigKind::Replicas,
         "",
-        "No effect: moves are throttled for the whole cluster",
+        "No effect: a broker's throttled rates apply to all of its replicas",
     ),
     without_effect(
         "index.interval.bytes",
@@ -153,7 +153,7 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
         None,
         ConfigKind::Replicas,
         "",
-        "No effect: moves are throttled for the whole cluster",
+        "No effect: a broker's throttled rates apply to all of its replicas",
     ),
     acting(
         LOCAL_RETENTION_BYTES,

@@ -46,7 +46,7 @@ fn type_of(kind: ConfigKind) -> &'static str {
         ConfigKind::Double { .. } => "DOUBLE",
         ConfigKind::Boolean => "BOOLEAN",
         ConfigKind::List(_) | ConfigKind::Replicas | ConfigKind::Names => "LIST",
-        ConfigKind::OneOf(_) => "STRING",
+        ConfigKind::OneOf(_) | ConfigKind::AddressCounts => "STRING",
     }
 }
 

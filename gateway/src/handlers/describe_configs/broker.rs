@@ -23,6 +23,7 @@ use super::{
     invalid, listener,
 };
 use crate::config::Config as GatewayConfig;
+use crate::handlers::api_versions::KAFKA_RELEASE;
 use crate::metadata_cache::Snapshot;
 use crate::services::{COORDINATOR_SEGMENT_BYTES, Context, Services, TRANSACTIONS_MIN_ISR};
 
@@ -162,6 +163,11 @@ const KNOWN: &[(&str, Type, &str)] = &[
         Type::Int,
         "Default of a group's share.session.timeout.ms",
     ),
+    (
+        "inter.broker.protocol.version",
+        Type::String,
+        "The release of Apache Kafka that consoles may assume. Brokers do not use Kafka's protocol among themselves",
+    ),
     ("log.dirs", Type::List, "Data folder of this broker"),
     (
         "log.retention.check.interval.ms",
@@ -177,11 +183,6 @@ const KNOWN: &[(&str, Type, &str)] = &[
         "log.roll.hours",
         Type::Int,
         "Age in hours at which a segment is closed; log.roll.ms takes precedence",
-    ),
-    (
-        "max.connections",
-        Type::Int,
-        "Maximum number of client connections to one gateway",
     ),
     ("node.id", Type::Int, "Id of this broker"),
     (
@@ -282,6 +283,7 @@ const OF_GATEWAY: &[SettingOf<GatewayConfig>] = &[
 /// Values that are the same in every cluster of this version.
 const FIXED: &[(&str, &str)] = &[
     ("delete.topic.enable", "true"),
+    ("inter.broker.protocol.version", KAFKA_RELEASE),
     ("log.retention.hours", "168"),
     ("log.roll.hours", "168"),
     ("offsets.topic.segment.bytes", COORDINATOR_SEGMENT_BYTES),
@@ -297,8 +299,9 @@ const FIXED: &[(&str, &str)] = &[
 pub async fn configs(context: &Context, snapshot: &Snapshot, name: &str) -> Configs {
     let services = &context.services;
     if name == ALL_BROKERS {
-        let all = changeable(&snapshot.image, None);
+        let all = changeable(&snapshot.image, None, &Values::default());
         return Ok(all
+            .into_iter()
             .filter(|config| config.source == ALL_BROKERS_SOURCE)
             .collect());
     }
@@ -329,7 +332,7 @@ pub async fn configs(context: &Context, snapshot: &Snapshot, name: &str) -> Conf
         .chain(listener::KNOWN)
         .filter_map(|known| values.config(known));
     let mut configs: Vec<Config> = own
-        .chain(changeable(&snapshot.image, Some(broker.broker_id)))
+        .chain(changeable(&snapshot.image, Some(broker.broker_id), &values))
         .collect();
     configs.sort_unstable_by_key(|config| config.name);
     Ok(configs)
@@ -438,15 +441,21 @@ fn of_coordinator_topics(services: &Services, known: &Values) -> Vec<v1::Setting
     settings
 }
 
-/// The configs that clients can change.
-fn changeable(image: &ClusterImage, broker: Option<BrokerId>) -> impl Iterator<Item = Config> {
+/// The configs that clients can change. A service's own setting of such a config comes before the built-in default.
+fn changeable(image: &ClusterImage, broker: Option<BrokerId>, values: &Values) -> Vec<Config> {
     let set = image
         .resource_configs
         .get(ResourceKind::Broker, ALL_BROKERS);
     let shown =
         broker_config::keys().filter(move |(name, key)| key.is_kafkas() || set.contains_key(*name));
-    shown.map(move |(name, key)| {
-        let synonyms = synonyms(image, broker, name, key);
+    let configs = shown.map(move |(name, key)| {
+        let mut synonyms = synonyms(image, broker, name, key);
+        if let Some(own) = values.0.get(name)
+            && own.value != key.default
+        {
+            let own = (name.to_owned(), own.value.clone(), STATIC_BROKER_SOURCE);
+            synonyms.insert(synonyms.len() - 1, own);
+        }
         let (_, value, source) = synonyms[0].clone();
         Config {
             name,
@@ -460,7 +469,8 @@ fn changeable(image: &ClusterImage, broker: Option<BrokerId>) -> impl Iterator<I
             },
             synonyms,
         }
-    })
+    });
+    configs.collect()
 }
 
 /// The values of a config that clients can change: the broker's, the one for all brokers, and the built-in default.

@@ -288,6 +288,41 @@ async fn every_broker_reports_its_log_dir_and_an_unreachable_one_an_error() {
 }
 
 #[tokio::test]
+async fn a_replica_can_only_be_put_into_its_brokers_folder() {
+    use k::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+    let mut cluster = Cluster::start(1).await;
+    let mut client = cluster.client(0).await;
+    let mut code = async |path: &str, name: &str, partition: i32, version: i16| {
+        let topic = message!(AlterReplicaLogDirTopic {
+            name: name.to_owned().into(),
+            partitions: vec![partition],
+        });
+        let dir = message!(AlterReplicaLogDir {
+            path: path.to_owned().into(),
+            topics: vec![topic],
+        });
+        let request = message!(k::AlterReplicaLogDirsRequest { dirs: vec![dir] });
+        client.call(&request, version).await.results[0].partitions[0].error_code
+    };
+    for version in 1..=2 {
+        for (path, name, partition, expected) in [
+            ("/data", "t", 1, ErrorCode::None),
+            ("/other", "t", 1, ErrorCode::LogDirNotFound),
+            ("/data", "t", 99, ErrorCode::ReplicaNotAvailable),
+            ("/data", "none", 0, ErrorCode::ReplicaNotAvailable),
+        ] {
+            let found = code(path, name, partition, version).await;
+            assert_eq!(found, expected.code(), "{path} {name} {partition}");
+        }
+    }
+    cluster.brokers.clear();
+    until("the folders of stopped brokers are unknown", async || {
+        code("/data", "t", 1, 2).await == ErrorCode::KafkaStorageError.code()
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn the_controllers_are_described_in_every_version() {
     let cluster = Cluster::start(1).await;
     let mut client = cluster.client(0).await;

@@ -191,6 +191,7 @@ async fn broker_configs_come_from_all_services() {
         ("transaction.state.log.replication.factor", "3", by_default),
         ("transaction.state.log.min.isr", "2", by_default),
         ("auto.create.topics.enable", "true", by_default),
+        ("inter.broker.protocol.version", "4.0-IV3", by_default),
         ("log.retention.hours", "168", by_default),
         ("log.retention.ms", "604800000", by_default),
         ("broker.id", "2", configured),
@@ -297,30 +298,57 @@ async fn groups_are_described_with_their_defaults() {
 }
 
 #[tokio::test]
-async fn kafkas_throttle_rates_are_rejected_and_their_removal_succeeds() {
+async fn kafkas_throttles_are_set_and_removed() {
     let cluster = Cluster::start(1).await;
     let mut client = cluster.client(0).await;
-    for (resource_type, name, config, when_set) in [
-        (
-            BROKER,
-            "1",
-            "leader.replication.throttled.rate",
-            ErrorCode::InvalidRequest,
-        ),
-        (
-            TOPIC,
-            "t",
-            "follower.replication.throttled.replicas",
-            ErrorCode::None,
-        ),
+    for (kind, resource, name, value) in [
+        (BROKER, "1", "leader.replication.throttled.rate", "1000"),
+        (BROKER, "1", "follower.replication.throttled.rate", "1000"),
+        (TOPIC, "t", "follower.replication.throttled.replicas", "0:1"),
     ] {
-        for (operation, expected) in [(SET, when_set), (DELETE, ErrorCode::None)] {
-            let value = (operation == SET).then_some("0:1");
-            let change = alter(resource_type, name, operation, config, value);
-            let (code, message) = alter_all(&mut client, vec![change], 1).await.remove(0);
-            assert_eq!(code, expected.code(), "{config} {operation}");
-            assert_eq!(message.contains("chronik cluster set"), expected.is_error());
+        for (operation, set) in [(SET, Some(value)), (DELETE, None)] {
+            let change = alter(kind, resource, operation, name, set);
+            assert_eq!(alter_codes(&mut client, vec![change]).await, [0], "{name}");
+            let described = describe(&mut client, kind, resource, None).await;
+            let is_shown = config(&described, name).value.as_deref() == Some(value);
+            assert_eq!(is_shown, set.is_some(), "{name}");
         }
+    }
+}
+
+#[tokio::test]
+async fn a_limit_on_connections_overrides_the_gateways_setting() {
+    let cluster = Cluster::start_with(1, |config| config.limits.max_connections = 50).await;
+    let mut client = cluster.client(0).await;
+    let name = "max.connections";
+    for (operation, set, expected) in [
+        (SET, Some("70"), (Some("70"), 3)),
+        (DELETE, None, (Some("50"), 4)),
+    ] {
+        let change = alter(BROKER, "", operation, name, set);
+        assert_eq!(alter_codes(&mut client, vec![change]).await, [0]);
+        let described = describe(&mut client, BROKER, "1", None).await;
+        let shown = config(&described, name);
+        assert_eq!((shown.value.as_deref(), shown.config_source), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_limit_for_each_address_closes_only_new_connections() {
+    let cluster = Cluster::start(1).await;
+    let mut client = cluster.client(0).await;
+    let (limit, overrides) = ("max.connections.per.ip", "max.connections.per.ip.overrides");
+    for (operation, name, value, is_served) in [
+        (SET, limit, Some("1"), false),
+        (SET, overrides, Some("127.0.0.1:9"), true),
+        (DELETE, overrides, None, false),
+        (DELETE, limit, None, true),
+    ] {
+        let change = alter(BROKER, "", operation, name, value);
+        assert_eq!(alter_codes(&mut client, vec![change]).await, [0]);
+        let mut new = cluster.client(0).await;
+        new.send(&k::ApiVersionsRequest::default(), 0).await;
+        assert_eq!(new.frame().await.is_some(), is_served, "{name} {value:?}");
     }
 }
 

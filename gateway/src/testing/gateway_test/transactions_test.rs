@@ -428,12 +428,13 @@ async fn the_feature_of_transactions_needs_all_brokers() {
         let levels: Vec<_> = levels.map(|f| (&*f.name, f.max_version_level)).collect();
         let expected = [
             ("group.version", 1),
+            ("metadata.version", 25),
             ("share.version", 1),
             ("transaction.version", 2),
         ];
         assert_eq!(levels, expected, "{version}");
         let supported = answer.supported_features.len();
-        assert_eq!(supported, 3 * usize::from(version >= 4), "{version}");
+        assert_eq!(supported, 1 + 3 * usize::from(version >= 4), "{version}");
     }
     // Changes of the image reach the gateway a moment later.
     until(

@@ -213,6 +213,11 @@ samples! {
         r.group_id = "g".into();
         add(&mut r.topics).topic_name = "t".into();
     }
+    AlterReplicaLogDirsRequest {
+        let topic = add(&mut add(&mut r.dirs).topics);
+        topic.name = "t".into();
+        add(&mut topic.partitions);
+    }
     ListGroupsRequest {}
     DescribeAclsRequest {}
     DescribeLogDirsRequest {}
