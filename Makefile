@@ -6,7 +6,7 @@ TOOLS := $(or $(CHRONIK_TEST_CACHE),$(HOME)/.cache/chronik-tests)
 
 .PHONY: help run test test-all figures check-consistency compare-kafka test-librdkafka test-franz-go
 .PHONY: test-kubernetes check audit bench bench-lists bench-security packages dashboards console fix
-.PHONY: soak test-mirror bench-mirror bench-scale bench-counts bench-goals
+.PHONY: soak test-addresses test-mirror bench-mirror bench-scale bench-counts bench-goals
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1	/p' $(MAKEFILE_LIST)
@@ -53,6 +53,9 @@ test-kubernetes: ## the Helm chart in a real Kubernetes of three nodes, with cli
 	$(if $(CHRONIK_BIN_DIR),,cargo build --release --locked -p chronik)
 	scripts/install-test-tools.sh kubernetes
 	"$(TOOLS)/chart-python/bin/python" tests/kubernetes/run.py $(ARGS)
+
+test-addresses: ## nine clients with default settings behind HAProxy, in each form of broker addresses, through restarts and kills
+	scripts/test-addresses.sh
 
 test-mirror: ## the migration guide against Apache Kafka, mirrors through faults and switches, one cluster over three sites
 	scripts/test-mirror.sh

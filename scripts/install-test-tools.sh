@@ -2,7 +2,8 @@
 # Installs what the end-to-end tests need into a cache folder outside the clone, and runs each part to check it. Safe to
 # run again: parts that are installed take seconds, missing ones are fetched.
 #
-#   scripts/install-test-tools.sh             clients: kcat, Python, Node, Java, Go; Chromium; the S3 server, Prometheus
+#   scripts/install-test-tools.sh             clients: kcat, Python, Node, Java, Go; Chromium, HAProxy, S3, Prometheus
+#   scripts/install-test-tools.sh addresses   further clients: librdkafka 2.0, kafka-go, @platformatic/kafka
 #   scripts/install-test-tools.sh apps        Kafka Streams with an application, and a connector for Kafka Connect
 #   scripts/install-test-tools.sh console     the console's packages, which go into console/node_modules
 #   scripts/install-test-tools.sh containers  Docker engine and docker-compose (needs root)
@@ -26,6 +27,8 @@ jaeger_version=v1.76.0
 franz_go_version=v1.22.2
 # Before 2.10, librdkafka merges brokers that have the same address.
 old_librdkafka_version=2.8.0
+# The version of Debian 12.
+oldest_librdkafka_version=2.0.2
 # This crate contains all of librdkafka's source, tests included.
 rdkafka_sys_version=4.11.1+2.16.0
 
@@ -191,6 +194,29 @@ install_prometheus() {
     done
 }
 
+# Writes a script that starts the program on the PATH, or else Debian's package, unpacked with the libraries that the
+# system lacks. Installing it would start a system service.
+install_haproxy() {
+    local program packages folder=$cache/haproxy
+    "$folder/haproxy" -v >/dev/null 2>&1 && return
+    rm -rf "$folder"
+    mkdir -p "$folder"
+    if ! program=$(PATH=$PATH:/usr/sbin command -v haproxy); then
+        command -v apt-get >/dev/null || fail "haproxy is missing: install HAProxy 2.4 or newer"
+        say "HAProxy: fetching"
+        [ "$(id -u)" != 0 ] || apt_update
+        mapfile -t packages < <(apt-get install --simulate --no-install-recommends haproxy | awk '/^Inst / { print $2 }')
+        (cd "$folder" && retry apt-get download -qq haproxy "${packages[@]}" >&2) ||
+            fail "the package haproxy could not be fetched: run apt-get update, or install HAProxy 2.4 or newer"
+        find "$folder" -maxdepth 1 -name '*.deb' -exec dpkg-deb --extract {} "$folder" ';' -delete
+        program=$folder/usr/sbin/haproxy
+    fi
+    printf '#!/bin/sh\nLD_LIBRARY_PATH="%s" exec "%s" "$@"\n' \
+        "$folder/usr/lib:$folder/usr/lib/$(uname -m)-linux-gnu" "$program" >"$folder/haproxy"
+    chmod +x "$folder/haproxy"
+    "$folder/haproxy" -v >/dev/null || fail "HAProxy does not run"
+}
+
 install_linters() {
     local hash folder=$cache/node-tools
     install_conda_forge
@@ -211,20 +237,25 @@ install_linters() {
     "$folder/node_modules/.bin/oxlint" --version >/dev/null || fail "oxlint does not run: it needs Node.js 20.19 or 22.12"
 }
 
-install_node() {
-    local hash
+# install_npm NAME: the packages of tests/clients/NAME.
+install_npm() {
+    local hash name=$1
     need_command node nodejs
     need_command npm npm
-    hash=$(hash_of "$clients/kafkajs/package.json" "$clients/kafkajs/package-lock.json")
-    if ! stamped kafkajs "$hash" || [ ! -d "$cache/kafkajs/node_modules" ]; then
-        say "Node clients: fetching"
-        rm -rf "$cache/kafkajs"
-        mkdir -p "$cache/kafkajs"
-        cp "$clients/kafkajs/package.json" "$clients/kafkajs/package-lock.json" "$cache/kafkajs/"
-        (cd "$cache/kafkajs" && retry npm ci --silent --ignore-scripts --no-audit --no-fund) ||
-            fail "npm could not fetch kafkajs"
-        stamp kafkajs "$hash"
+    hash=$(hash_of "$clients/$name/package.json" "$clients/$name/package-lock.json")
+    if ! stamped "$name" "$hash" || [ ! -d "$cache/$name/node_modules" ]; then
+        say "$name client: fetching"
+        rm -rf "${cache:?}/$name"
+        mkdir -p "$cache/$name"
+        cp "$clients/$name/package.json" "$clients/$name/package-lock.json" "$cache/$name/"
+        (cd "$cache/$name" && retry npm ci --silent --ignore-scripts --no-audit --no-fund) ||
+            fail "npm could not fetch $name"
+        stamp "$name" "$hash"
     fi
+}
+
+install_node() {
+    install_npm kafkajs
     (cd "$cache/kafkajs" && node -e 'require("kafkajs")') || fail "kafkajs does not load"
 }
 
@@ -320,6 +351,26 @@ install_go() {
         stamp "$name" "$hash"
     fi
     "$cache/bin/$name-client" version >/dev/null || fail "the $name client does not run"
+}
+
+# The clients that only `make test-addresses` needs, with a Node.js and a Python of their own.
+install_addresses() {
+    local folder=$cache/oldest-librdkafka programs=$cache/addresses/bin
+    install_conda_forge addresses
+    install_go kafka-go
+    install_npm platformatic
+    (cd "$cache/platformatic" && "$programs/node" -e 'require("@platformatic/kafka")') ||
+        fail "@platformatic/kafka does not load"
+    if ! stamped oldest-librdkafka "$oldest_librdkafka_version" || [ ! -d "$folder" ]; then
+        say "confluent-kafka $oldest_librdkafka_version: fetching"
+        rm -rf "$folder"
+        retry "$cache/python-tools/bin/pip" install --quiet --disable-pip-version-check --target "$folder" \
+            --python-version 3.11 --only-binary :all: "confluent-kafka==$oldest_librdkafka_version" ||
+            fail "pip could not fetch confluent-kafka $oldest_librdkafka_version"
+        stamp oldest-librdkafka "$oldest_librdkafka_version"
+    fi
+    [ "$(PYTHONPATH=$folder "$programs/python" -c 'import confluent_kafka as c; print(c.libversion()[0])')" = \
+        "$oldest_librdkafka_version" ] || fail "librdkafka $oldest_librdkafka_version does not load"
 }
 
 install_containers() {
@@ -426,6 +477,7 @@ clients)
     install_old_librdkafka
     install_s3_server
     install_prometheus
+    install_haproxy
     install_helm
     install_node
     install_console
@@ -434,6 +486,7 @@ clients)
     install_go franz-go
     install_go sarama
     ;;
+addresses) install_addresses ;;
 apps) install_apps ;;
 console) install_console ;;
 containers) install_containers ;;

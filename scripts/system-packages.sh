@@ -26,9 +26,11 @@ if [ "${1:?usage: $0 run|test}" = test ]; then
     need openssl openssl
     [ -n "${CHRONIK_CHROMIUM:-}" ] || need chromium chromium
     python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
-    # Any user can unpack Prometheus from its package, once apt has its lists.
+    # Any user can unpack Prometheus and HAProxy from their packages, once apt has its lists.
     [ "$(id -u)" = 0 ] || [ -x "${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}/prometheus/promtool" ] ||
         apt-cache show prometheus >/dev/null 2>&1 || need promtool prometheus
+    [ "$(id -u)" = 0 ] || [ -x "${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}/haproxy/haproxy" ] ||
+        apt-cache show haproxy >/dev/null 2>&1 || PATH=$PATH:/usr/sbin need haproxy haproxy
 fi
 [ "${#missing[@]}" -gt 0 ] || exit 0
 

@@ -2,8 +2,9 @@
 # `make test-all`: runs `make test`, then tests that take longer or need more of the machine: traces read back from a
 # real Jaeger, the container images with the compose file, answers compared with those of a live Apache Kafka,
 # deliberately broken brokers that the consistency checker has to find, Kafka's own applications through kills, a
-# rolling restart, upgrades from earlier releases and back, the catch-up of a replica, compaction, replication
-# lag, and 10,000 partitions. Needs root for the container engine, and the git history for those releases.
+# rolling restart, nine clients behind HAProxy, upgrades from earlier releases and back, the catch-up of a replica,
+# compaction, replication lag, and 10,000 partitions. Needs root for the container engine, and the git history for those
+# releases.
 #
 # Long tests that hang are stopped, which counts as a failure.
 #
@@ -34,6 +35,7 @@ stage "make test" make_test
 stage "more seeds of the simulation" cargo_tests env CHRONIK_SIMULATION_SEEDS=6..100 \
     cargo test --release --locked --workspace --test simulation seeds_keep
 stage "Kafka Streams and Kafka Connect" check scripts/install-test-tools.sh apps
+stage "further clients" check scripts/install-test-tools.sh addresses
 stage "CoreDNS" check scripts/install-test-tools.sh coredns
 stage "Jaeger" check scripts/install-test-tools.sh jaeger
 stage "schema registry" check scripts/install-test-tools.sh schemas

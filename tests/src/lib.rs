@@ -3,6 +3,7 @@
 //! Every process that a test starts is killed by its pid when the test ends, however it ends. Tests wait for conditions
 //! with a deadline, never for a fixed time. Data and logs of a failed test are kept, and their path is printed.
 
+pub mod addresses;
 pub mod agreement;
 pub mod certificates;
 pub mod cluster;

@@ -38,6 +38,7 @@ var commands = []command{
 	{"answers", "send the requests of `versions` and wrong ones, and print the answers for a comparison", answers},
 	{"rights", "call every API as users with and without rights, check the answers and print them", rights},
 	{"echo", "write each line of standard input, read it back and print it", echo},
+	{"steady", "write numbered records with default settings until stopped, then read them", steady},
 	{"version", "print the version", version},
 }
 

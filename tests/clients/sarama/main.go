@@ -3,6 +3,7 @@
 // without a maximum timestamp.
 //
 //	sarama-client echo v0|v1 BOOTSTRAP TOPIC    (echo.go, with this version of SaslHandshake)
+//	sarama-client steady BOOTSTRAP TOPIC PAUSE-MS    (steady.go)
 //	sarama-client BOOTSTRAP
 //
 //	open <client>
@@ -47,6 +48,9 @@ func main() {
 func run(args []string) error {
 	if len(args) == 4 && args[0] == "echo" {
 		return echo(args[1], args[2], args[3])
+	}
+	if len(args) == 4 && args[0] == "steady" {
+		return steady(args[1], args[2], args[3])
 	}
 	if len(args) != 1 {
 		return fmt.Errorf("expected the bootstrap addresses, got %q", args)

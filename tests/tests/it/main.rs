@@ -4,6 +4,7 @@
 mod layering;
 mod tidy;
 
+mod addresses;
 mod admin;
 mod api_versions;
 mod cli;
@@ -25,7 +26,6 @@ mod memory;
 mod metrics;
 mod mirror;
 mod monitoring;
-mod one_endpoint;
 mod one_program;
 mod operators;
 mod security;

@@ -1,6 +1,7 @@
 //! Tests that only `make test-all` runs: a real Jaeger, a live Apache Kafka, containers, applications through kills,
 //! and long measurements.
 
+mod addresses;
 mod applications;
 mod balancer;
 mod benchmark;
