@@ -90,7 +90,10 @@ impl<'a> View<'a> {
     /// The nodes that stand for these brokers, each once.
     pub fn nodes(&self, broker_ids: impl IntoIterator<Item = BrokerId>) -> Vec<NodeEndpoint> {
         let node_ids: BTreeSet<_> = broker_ids.into_iter().map(|id| self.node_id(id)).collect();
-        node_ids.into_iter().filter_map(|id| self.node(id)).collect()
+        node_ids
+            .into_iter()
+            .filter_map(|id| self.node(id))
+            .collect()
     }
 
     /// The node to which admin clients send cluster-wide changes. Any live one will do.

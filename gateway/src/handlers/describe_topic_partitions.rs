@@ -125,7 +125,9 @@ fn page(
             false => 0,
         };
         let partitions = topic.partitions.iter().skip(first).take(left);
-        let partitions: Vec<_> = partitions.map(|p| describe(services, view, &alive, p)).collect();
+        let partitions: Vec<_> = partitions
+            .map(|p| describe(services, view, &alive, p))
+            .collect();
         let end = first + partitions.len();
         left -= partitions.len();
         response

@@ -70,7 +70,14 @@ impl BrokerPorts {
         let mut accepting = BTreeMap::new();
         loop {
             changed.mark_unchanged();
-            let brokers: Vec<_> = services.cache.load().image.brokers.keys().copied().collect();
+            let brokers: Vec<_> = services
+                .cache
+                .load()
+                .image
+                .brokers
+                .keys()
+                .copied()
+                .collect();
             accepting.retain(|id, _| brokers.binary_search(id).is_ok());
             let mut causes = Causes::new();
             for id in brokers {
@@ -126,7 +133,11 @@ impl UnboundPorts {
     pub fn list(&self) -> Vec<(String, BrokerId, String)> {
         let mut list = Vec::new();
         for (name, causes) in self.0.lock().iter() {
-            list.extend(causes.iter().map(|(id, why)| (name.clone(), *id, why.clone())));
+            list.extend(
+                causes
+                    .iter()
+                    .map(|(id, why)| (name.clone(), *id, why.clone())),
+            );
         }
         list
     }

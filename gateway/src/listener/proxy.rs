@@ -88,7 +88,13 @@ mod tests {
         for (bytes, expected) in [
             (header(0x21).repeat(2), "192.0.2.7:256, 31 left"),
             (
-                [&header(0x21)[..15], &[18], &header(0x21)[16..28], b"\x02\0\x03b.k"].concat(),
+                [
+                    &header(0x21)[..15],
+                    &[18],
+                    &header(0x21)[16..28],
+                    b"\x02\0\x03b.k",
+                ]
+                .concat(),
                 "192.0.2.7:256, 0 left, Some(\"b.k\")",
             ),
             (header(0x20), "10.0.0.1]:1, 0 left"),

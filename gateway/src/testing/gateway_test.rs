@@ -73,7 +73,9 @@ fn free_ports() -> u16 {
     let is_free = |port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
     let next = || std::process::id() + BLOCKS.fetch_add(1, Ordering::Relaxed);
     let mut firsts = (0..1000).map(|_| 2000 + 5 * (next() % 1000) as u16);
-    firsts.find(|first| (*first..first + 5).all(is_free)).unwrap()
+    firsts
+        .find(|first| (*first..first + 5).all(is_free))
+        .unwrap()
 }
 
 impl Cluster {

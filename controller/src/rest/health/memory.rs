@@ -103,6 +103,7 @@ fn cause(pool: &str) -> Option<&'static str> {
         }
         "fetch" => Some("for consumers or gateways that have stopped reading"),
         "log" | "replay" => Some("that broker's disk, on which replicas keep their entries"),
+        "producers" => Some("for short-lived producers, and producer.id.expiration.ms"),
         _ => None,
     }
 }

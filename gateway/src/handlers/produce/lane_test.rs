@@ -152,7 +152,10 @@ impl World {
             }
         }
         let connection = &mut self.connection;
-        if !self.is_backing_off && connection.in_flight < IN_FLIGHT_MAX && self.next_record < RECORDS {
+        if !self.is_backing_off
+            && connection.in_flight < IN_FLIGHT_MAX
+            && self.next_record < RECORDS
+        {
             connection.unread.push_back(self.next_record);
             connection.in_flight += 1;
             self.next_record += 1;
@@ -272,7 +275,11 @@ fn records_arrive_in_order_at_every_kind_of_address() {
             let world = World::run(seed, address, is_idempotent);
             let case = format!("{address:?}, seed {seed}, idempotent: {is_idempotent}");
             assert_eq!(world.first_unacknowledged(), RECORDS, "stuck: {case}");
-            assert!(world.has_all_in_order(), "{case}: {:?}", world.partition.log);
+            assert!(
+                world.has_all_in_order(),
+                "{case}: {:?}",
+                world.partition.log
+            );
         }
     }
 }
@@ -281,7 +288,10 @@ fn records_arrive_in_order_at_every_kind_of_address() {
 fn without_a_lane_the_model_swaps_and_loses_acknowledged_records() {
     for is_idempotent in [false, true] {
         let mut worlds = (0..SEEDS).map(|seed| World::run(seed, Address::Unguarded, is_idempotent));
-        assert!(worlds.any(|world| world.first_unacknowledged() == RECORDS && !world.has_all_in_order()));
+        assert!(
+            worlds
+                .any(|world| world.first_unacknowledged() == RECORDS && !world.has_all_in_order())
+        );
     }
 }
 
@@ -306,12 +316,30 @@ fn what_follows_a_failure_depends_on_the_error_and_the_batch() {
     for (code, failed, next, leader_epoch, expected) in [
         (NOT_LEADER, None, None, None, Refuse(NOT_LEADER)),
         (NOT_LEADER, None, None, Some(2), RefuseAndEnd(NOT_LEADER)),
-        (RequestTimedOut, first, second, Some(2), RefuseAndEnd(NOT_LEADER)),
+        (
+            RequestTimedOut,
+            first,
+            second,
+            Some(2),
+            RefuseAndEnd(NOT_LEADER),
+        ),
         (RequestTimedOut, first, first, Some(2), send),
         (RequestTimedOut, first, restarted, Some(2), send),
-        (KafkaStorageError, None, None, Some(1), RefuseAndEnd(KafkaStorageError)),
+        (
+            KafkaStorageError,
+            None,
+            None,
+            Some(1),
+            RefuseAndEnd(KafkaStorageError),
+        ),
         (NotEnoughReplicas, None, None, Some(1), send),
-        (NotEnoughReplicas, first, second, Some(1), RefuseAndEnd(NotEnoughReplicas)),
+        (
+            NotEnoughReplicas,
+            first,
+            second,
+            Some(1),
+            RefuseAndEnd(NotEnoughReplicas),
+        ),
         (MessageTooLarge, first, second, Some(1), send),
     ] {
         let (mut lane, failed) = (Lane::default(), request(failed, Some(1)));
@@ -330,6 +358,11 @@ fn a_gateway_that_does_not_know_of_the_leader_refuses_only_so_often() {
         lane.leave(&doubted, NOT_LEADER);
         step
     });
-    let ends: Vec<_> = steps.map(|step| step == Step::RefuseAndEnd(NOT_LEADER)).collect();
-    assert_eq!(ends.iter().position(|ends| *ends), Some(REFUSALS_MAX.into()));
+    let ends: Vec<_> = steps
+        .map(|step| step == Step::RefuseAndEnd(NOT_LEADER))
+        .collect();
+    assert_eq!(
+        ends.iter().position(|ends| *ends),
+        Some(REFUSALS_MAX.into())
+    );
 }

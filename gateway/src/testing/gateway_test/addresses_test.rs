@@ -83,7 +83,10 @@ async fn a_listener_on_the_port_of_a_broker_is_that_brokers_address() {
     })
     .await;
     let mut client = cluster.client(0).await;
-    assert_eq!(nodes(&mut client).await[1], (2, cluster.gateway.kafka_addresses[0]));
+    assert_eq!(
+        nodes(&mut client).await[1],
+        (2, cluster.gateway.kafka_addresses[0])
+    );
     assert_eq!(log_dirs(&mut client).await, 1);
     assert_eq!(log_dirs(&mut cluster.client_of(3).await).await, 1);
 }
@@ -91,7 +94,7 @@ async fn a_listener_on_the_port_of_a_broker_is_that_brokers_address() {
 #[tokio::test]
 async fn a_mapped_listener_has_its_brokers_ports_mapped_alike() {
     let base = free_ports();
-    let cluster = Cluster::start_with(1, |config| {
+    let _cluster = Cluster::start_with(1, |config| {
         config.listeners = vec![format!("127.0.0.1:{base}")];
         config.advertised_listeners = vec!["127.0.0.9:30092".to_owned()];
         config.broker_addresses = vec!["127.0.0.9:{30092+id}".to_owned()];
@@ -142,7 +145,10 @@ async fn a_silent_former_leader_does_not_keep_its_clients_waiting() {
 
 /// Asserts that every answer names only the node 1, at the listener's address.
 pub(super) async fn assert_one_node(cluster: &Cluster, client: &mut KafkaClient) {
-    assert_eq!(nodes(client).await, [(1, cluster.gateway.kafka_addresses[0])]);
+    assert_eq!(
+        nodes(client).await,
+        [(1, cluster.gateway.kafka_addresses[0])]
+    );
     assert_eq!(log_dirs(client).await, 3);
     let metadata = client.call(&all_topics(), 1).await;
     assert_eq!(metadata.controller_id, 1);
@@ -155,7 +161,11 @@ pub(super) async fn assert_one_node(cluster: &Cluster, client: &mut KafkaClient)
         let request = message!(k::FindCoordinatorRequest { key: group.into() });
         assert_eq!(client.call(&request, 2).await.node_id, 1);
     }
-    for (broker, leader) in cluster.brokers.iter().zip([hint(2, 9), hint(3, 10), hint(2, 11)]) {
+    for (broker, leader) in cluster
+        .brokers
+        .iter()
+        .zip([hint(2, 9), hint(3, 10), hint(2, 11)])
+    {
         broker.set_not_leader(10, leader);
         broker.set_mode(ProduceMode::Refuse(PartitionError::NotLeader, Some(leader)));
     }
@@ -185,7 +195,10 @@ async fn one_node_outlasts_its_broker_and_hides_a_change_of_the_leader() {
         image.brokers.get_mut(&BrokerId(1)).unwrap().fenced = true;
     });
     cluster.replace_leader().await;
-    assert_eq!(nodes(&mut client).await, [(1, cluster.gateway.kafka_addresses[0])]);
+    assert_eq!(
+        nodes(&mut client).await,
+        [(1, cluster.gateway.kafka_addresses[0])]
+    );
     assert_eq!(produce_code(&mut client, "t", 0, 10_000).await, 0);
     assert_eq!(cluster.brokers[1].state.produced.lock().len(), 1);
 }

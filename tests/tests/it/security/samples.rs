@@ -57,7 +57,11 @@ fn uncommented(line: &str) -> &str {
 fn the_commented_settings_of_the_samples_are_accepted() {
     for role in ["controller", "broker", "gateway"] {
         let mut text = sample(&format!("config/{role}"));
-        for address in ["0.0.0.0:909", "kafka.example.org:909", "kafka.example.org:{"] {
+        for address in [
+            "0.0.0.0:909",
+            "kafka.example.org:909",
+            "kafka.example.org:{",
+        ] {
             text = text.replace(address, &format!("clients://{address}"));
         }
         let lines = text

@@ -71,7 +71,13 @@ impl Delivery {
                 self.producing.lanes.until_idle(&self.key(place)).await;
                 step = self.enter(place, request);
             }
-            let (Step::Send { leader_epoch: bound }, Some(stream)) = (step, stream) else {
+            let (
+                Step::Send {
+                    leader_epoch: bound,
+                },
+                Some(stream),
+            ) = (step, stream)
+            else {
                 continue;
             };
             let slot = self.slot(place);
