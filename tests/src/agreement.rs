@@ -130,7 +130,12 @@ fn copy_of(rest: &Rest) -> Result<Vec<Value>, String> {
 
 /// Removes what a controller learns by asking other services at that moment.
 fn stored_part(mut view: Value) -> Value {
-    for (list, field) in [("brokers", "version"), ("controllers", "is_up")] {
+    for (list, field) in [
+        ("brokers", "version"),
+        ("controllers", "is_up"),
+        ("gateways", "broker_addresses"),
+        ("gateways", "rest_url"),
+    ] {
         for item in view
             .get_mut(list)
             .and_then(Value::as_array_mut)

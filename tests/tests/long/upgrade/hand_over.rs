@@ -10,13 +10,13 @@ use chronik_tests::wait::{holds, wait_quietly_for};
 use super::Release::Current;
 use super::{DEADLINE, Release, Upgrade};
 
-const TOPIC: &str = TOPICS[0].0;
+pub(super) const TOPIC: &str = TOPICS[0].0;
 /// With two of the four brokers upgraded, each partition has replicas of both releases.
-const UPGRADED: [i64; 2] = [1, 2];
+pub(super) const UPGRADED: [i64; 2] = [1, 2];
 const TRANSFERS: &str = "raft_leader_transfers_total";
 
 impl Upgrade {
-    /// All services run the previous release before and after this phase.
+    /// All services run the previous release before this phase. Brokers and controllers are mixed after it.
     pub(super) fn hand_over_and_move(&mut self, phase: &str) {
         self.workload.note(phase);
         for id in UPGRADED {
@@ -29,6 +29,12 @@ impl Upgrade {
             self.move_follower();
         }
         self.hand_over_controllers(Current, self.previous);
+        self.workload.note(phase);
+        self.assert_controllers_agree();
+    }
+
+    pub(super) fn go_back_from_mixed(&mut self, phase: &str) {
+        self.workload.note(phase);
         for name in self.fleet.names("") {
             self.ensure_release(self.previous, &name);
         }
@@ -37,11 +43,8 @@ impl Upgrade {
     }
 
     /// Stops the leading controller while both followers run `to`, and starts it again.
-    fn hand_over_controllers(&mut self, from: Release, to: Release) {
-        let leader = format!(
-            "controller-{}",
-            self.fleet.rest().controller_leader(DEADLINE)
-        );
+    pub(super) fn hand_over_controllers(&mut self, from: Release, to: Release) {
+        let leader = self.leading_controller();
         assert_eq!(self.releases[&leader], from, "{leader}");
         let mut followers = self.fleet.names("controller");
         followers.retain(|name| *name != leader);
@@ -112,7 +115,7 @@ impl Upgrade {
         self.wait_until_served();
     }
 
-    fn ensure_release(&mut self, release: Release, name: &str) {
+    pub(super) fn ensure_release(&mut self, release: Release, name: &str) {
         if self.releases[name] != release {
             self.restart_as(release, name);
         }
@@ -126,6 +129,6 @@ impl Upgrade {
     }
 }
 
-fn broker(id: i64) -> String {
+pub(super) fn broker(id: i64) -> String {
     format!("broker-{id}")
 }

@@ -2,6 +2,7 @@
 //! `CHRONIK_CHECKER_SEED` repeats the order of the services.
 
 mod hand_over;
+mod kills;
 mod level;
 mod mixed;
 mod old_gateway;
@@ -49,8 +50,10 @@ fn a_cluster_of_0_2_goes_up_and_back_under_load_until_it_is_finalized() {
     let _turn = Turn::alone();
     let mut upgrade = Upgrade::start(V0_2, seed_from_environment());
     upgrade.hand_over_and_move("mixed");
+    upgrade.kill_leaders_of_mixed_groups();
+    upgrade.go_back_from_mixed("mixed, back");
     upgrade.go_up_and_back_until_finalized();
-    upgrade.judge(&["mixed", "up", "back", "up again", "finalize"]);
+    upgrade.judge(&["mixed", "mixed, back", "up", "back", "up again", "finalize"]);
 }
 
 #[test]
@@ -148,9 +151,13 @@ impl Upgrade {
         self.fleet.wait_for_end(name);
     }
 
-    fn crash_into(&mut self, release: Release, names: &[String]) {
+    fn kill(&mut self, names: &[String]) {
         self.workload.note(&format!("kill -9 of {names:?}"));
         self.fleet.kill(DOWN, names);
+    }
+
+    fn crash_into(&mut self, release: Release, names: &[String]) {
+        self.kill(names);
         self.start_as(release, names);
     }
 
@@ -184,6 +191,11 @@ impl Upgrade {
             mixed_controllers_agree(&self.fleet.rest(), DEADLINE),
             Ok(())
         );
+    }
+
+    fn leading_controller(&self) -> String {
+        let id = self.fleet.rest().controller_leader(DEADLINE);
+        format!("controller-{id}")
     }
 
     fn shuffled(&mut self, role: &str) -> Vec<String> {

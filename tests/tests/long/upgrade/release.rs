@@ -46,8 +46,9 @@ impl Release {
         match (self, role) {
             (_, "gateway") => None,
             (Self::V0_1, "controller") => Some("unreadable resource"),
-            (Self::V0_1, _) => Some("cannot read the cluster id"),
-            _ => Some("needs a later release"),
+            (_, "controller") => Some("needs a later release"),
+            // A broker opens its storage before it reads the level, and an orderly stop writes a checkpoint.
+            _ => Some("the checkpoint was written by another version"),
         }
     }
 }
