@@ -57,6 +57,11 @@ impl Kcat {
         run_ok(&mut self.command("-C -q -e", options), "", self.deadline)
     }
 
+    /// Like `read`, for a topic that may be refused.
+    pub fn try_read(&self, options: &str) -> Finished {
+        run(&mut self.command("-C -q -e", options), "", self.deadline)
+    }
+
     pub fn metadata(&self) -> Result<Value, String> {
         let list = run_ok(&mut self.command("-L", "-J"), "", self.deadline);
         serde_json::from_str(&list).map_err(|error| format!("{error}: {list}"))

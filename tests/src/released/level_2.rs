@@ -11,9 +11,10 @@ use std::time::Duration;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::content::create;
+use super::content::{create, in_the_end};
 use super::features::{topic, upload};
 use super::read;
+use super::requests::{Refused, log_in_from, offset_on};
 use crate::cluster::{Cluster, Options};
 use crate::kcat::Kcat;
 use crate::operator::Operator;
@@ -25,6 +26,8 @@ const RECOVERED: &str = "recovered";
 const DEADLINE: Duration = Duration::from_secs(60);
 const BROKER: &str = "broker-1";
 const GATEWAY: &str = "gateway-1";
+/// Kafka's TOPIC_AUTHORIZATION_FAILED.
+const NOT_AUTHORIZED: Refused = Refused(29);
 const RULES: [&str; 8] = [
     "acl add --user billing --producer --topic plain --transactional-id billing-1",
     "acl add --user billing --consumer --topic * --group readers",
@@ -96,6 +99,8 @@ pub fn assert_enforced(cluster: &mut Cluster) {
     let mechanisms = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
     let listener = format!("protocol = 'SASL_PLAINTEXT'\nsasl-mechanisms = {mechanisms:?}");
     let address = cluster.add_listener(GATEWAY, "users", &listener);
+    let behind_proxy = format!("{listener}\nproxy-protocol-from = ['127.0.0.1']");
+    let proxied = cluster.add_listener(GATEWAY, "proxied", &behind_proxy);
     cluster.restart_with_config(GATEWAY, |text| text + "[security]\nacls = 'enforce'\n");
     cluster.edit_config(GATEWAY, |_| open);
     let topic = |name| Kcat::at(&address, name, DEADLINE);
@@ -118,6 +123,12 @@ pub fn assert_enforced(cluster: &mut Cluster) {
         let refused = topic("jobs").try_write(user, "refused\n");
         assert!(refused.stderr.contains(why), "{refused:?}");
     }
+    // The user may read every topic, but an ACL denies it this prefix.
+    assert_eq!(topic("trimmed").read(&(admin + " -c 1")), "kept\n");
+    let denied = topic("trimmed").try_read(&billing);
+    let is_denied = denied.stderr.contains("Topic authorization failed");
+    assert!(is_denied && denied.stdout.is_empty(), "{denied:?}");
+    assert_host_is_enforced(&proxied);
     topic("plain").write(&(billing + " -X client.id=slow"), &"x".repeat(12_000));
     cluster.expect_metrics(GATEWAY, "quota_throttled_total > 0");
 }
@@ -140,6 +151,18 @@ pub fn assert_mirror_continues(cluster: &Cluster, source: &Cluster) {
         topic(cluster, MIRRORED).read(""),
         topic(source, MIRRORED).read("") + "promoted\n"
     );
+}
+
+/// The auditor may describe one topic, from one host. Only the PROXY header names that host.
+fn assert_host_is_enforced(address: &str) {
+    let first_offset = |host: [u8; 4], topic: &str| {
+        let mut connection = log_in_from(address, host, "auditor", "password-of-auditor");
+        offset_on(&mut connection, topic, 0, -2)
+    };
+    let (allowed, other) = ([192, 0, 2, 1], [192, 0, 2, 2]);
+    assert_eq!(in_the_end(|| first_offset(allowed, "plain")), 0);
+    assert_eq!(first_offset(other, "plain"), Err(NOT_AUTHORIZED));
+    assert_eq!(first_offset(allowed, "jobs"), Err(NOT_AUTHORIZED));
 }
 
 fn recover_from_bucket(cluster: &mut Cluster, wal: &Path) {

@@ -102,12 +102,39 @@ pub fn offset_at(
     partition: i32,
     timestamp: i64,
 ) -> Result<i64, Refused> {
+    let mut connection = RawConnection::open(address);
+    offset_on(&mut connection, topic, partition, timestamp)
+}
+
+/// Like `offset_at`, on a connection that stays open.
+pub fn offset_on(
+    connection: &mut RawConnection,
+    topic: &str,
+    partition: i32,
+    timestamp: i64,
+) -> Result<i64, Refused> {
     let body = Fields::default().i32(-1).partition(topic, partition);
-    let mut answer = ask(address, 2, 1, body.i64(timestamp));
+    let mut answer = ask_on(connection, 2, 1, body.i64(timestamp));
     answer.expect_partition(topic, partition);
     answer.error()?;
     answer.i64();
     Ok(answer.i64())
+}
+
+/// Connects as a load balancer does for a client at `host`, with a PROXY header, and logs in with PLAIN.
+pub fn log_in_from(address: &str, host: [u8; 4], user: &str, password: &str) -> RawConnection {
+    let mut connection = RawConnection::open(address);
+    // The signature, TCP over IPv4, and the length of two addresses and two ports.
+    let header = Fields::default().raw(b"\r\n\r\n\0\r\nQUIT\n\x21\x11");
+    let header = header.i16(12).raw(&host).raw(&[127, 0, 0, 1]).i16(1).i16(1);
+    assert!(connection.send(&header.0), "the connection is closed");
+    let mechanism = Fields::default().string("PLAIN");
+    assert_eq!(ask_on(&mut connection, 17, 1, mechanism).error(), Ok(()));
+    let token = format!("\0{user}\0{password}");
+    let size = i32::try_from(token.len()).expect("a short text");
+    let login = Fields::default().i32(size).raw(token.as_bytes());
+    assert_eq!(ask_on(&mut connection, 36, 0, login).error(), Ok(()));
+    connection
 }
 
 /// Deletes the records below `offset`.
