@@ -54,6 +54,33 @@ end_to_end_tests() {
     }
 }
 
+# unit_test_program MANIFEST PROGRAM: runs a test program in its package, as cargo does, and prints its output whole.
+unit_test_program() {
+    local log=$results/unit-${2##*/}.log status=0
+    (cd "${1%/*}" && timeout -k 30 1200 "$2" --test-threads="$threads") >"$log" 2>&1 </dev/null || status=1
+    {
+        flock 9
+        printf '     Running %s of %s\n' "${2##*/}" "${1%/*}"
+        cat "$log"
+        [ "$status" -eq 0 ] || printf '!!! %s failed\n' "${2##*/}"
+    } 9>"$results/output.lock"
+    return "$status"
+}
+
+# Cargo would run one program after the other, and many of their tests wait for timers or the disk. The largest
+# programs start first.
+unit_tests() {
+    linted 1800 test --no-run --tests --message-format=json-render-diagnostics >"$results/built.json" || return
+    export -f unit_test_program
+    python3 -c '
+import json, os, sys
+built = [one for one in map(json.loads, sys.stdin) if one.get("executable") and one["profile"]["test"]]
+for one in sorted(built, key=lambda one: -os.path.getsize(one["executable"])):
+    print(one["manifest_path"], one["executable"], sep="\n")
+' <"$results/built.json" | results=$results threads=$threads \
+        xargs -rd '\n' -n 2 -P "${CHRONIK_TEST_PROGRAMS:-2}" bash -c 'unit_test_program "$@"' unit-tests
+}
+
 threads=${CHRONIK_TEST_THREADS:-3}
 # Downloads leave the processor to the build.
 { scripts/install-test-tools.sh >"$results/tools.log" 2>&1 && touch "$results/tools.passed"; } &
@@ -66,5 +93,5 @@ stage "lints of other languages" check outcome lints
 stage "test of those lints" check outcome lint-test
 stage "Helm chart" check outcome chart
 stage "licences and sources of dependencies" check outcome audit
-stage "unit and property tests" cargo_tests linted 1800 test --no-fail-fast --tests -- --test-threads="$threads"
+stage "unit and property tests" cargo_tests unit_tests
 summary

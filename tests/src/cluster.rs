@@ -91,10 +91,15 @@ impl Default for Options {
 }
 
 impl Options {
+    /// For tests that are not about controllers. Internal topics have 6 partitions in place of 50, each a Raft group.
     pub fn one_controller() -> Self {
+        let few = [
+            ("CONSUMER_OFFSETS_PARTITION_COUNT", "6"),
+            ("TRANSACTION_STATE_PARTITION_COUNT", "6"),
+        ];
         Self {
             controllers: 1,
-            ..Self::default()
+            ..Self::default().with_settings("CHRONIK_CONTROLLER_TOPIC_DEFAULTS__", &few)
         }
     }
 
@@ -186,9 +191,9 @@ impl Cluster {
         Self::start_with(name, Options::default())
     }
 
-    /// Like `start`, with these settings in the brokers' table `log`. Names are as in environment variables.
+    /// One controller, and these settings in the brokers' table `log`. Names are as in environment variables.
     pub fn with_log_settings(name: &str, settings: &[(&str, &str)]) -> Self {
-        let options = Options::default().with_settings("CHRONIK_BROKER_LOG__", settings);
+        let options = Options::one_controller().with_settings("CHRONIK_BROKER_LOG__", settings);
         Self::start_with(name, options)
     }
 

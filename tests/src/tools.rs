@@ -94,6 +94,9 @@ fn java(classes: &Path, jars: &Path) -> Command {
     command
         // Short-lived processes: start-up counts, not peak speed.
         .args(["-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"])
+        // Verifying Kafka's classes takes a sixth of a start.
+        .arg("-XX:+UnlockDiagnosticVMOptions")
+        .arg("-XX:-BytecodeVerificationRemote")
         .arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn")
         .arg("-cp")
         .arg(format!("{}:{}/*", classes.display(), jars.display()));

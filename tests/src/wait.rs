@@ -3,9 +3,9 @@
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
-/// Time between two checks of a condition.
+/// Least time between two checks of a condition.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
-/// The same during a measurement. A REST request every 10 ms takes a tenth of a core.
+/// The same during a measurement, and the most for costly checks. A REST request every 10 ms takes a tenth of a core.
 const QUIET_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Calls `look` until it returns a value. At the deadline, panics with its last error.
@@ -54,11 +54,20 @@ fn poll<T, E>(
 ) -> Result<T, E> {
     let started = Instant::now();
     loop {
-        match look() {
-            Err(_) if started.elapsed() < deadline => std::thread::sleep(interval),
-            seen => return seen,
+        let began = Instant::now();
+        let seen = look();
+        let waited = started.elapsed();
+        if seen.is_ok() || waited >= deadline {
+            return seen;
         }
+        let pause = back_off(began.elapsed(), waited).max(interval);
+        std::thread::sleep(pause.min(deadline.saturating_sub(waited)));
     }
+}
+
+/// A check that starts a process or reads all metrics gets a quarter of the time. A wait grows by a fifth at most.
+fn back_off(look_took: Duration, waited: Duration) -> Duration {
+    (look_took * 3).min(waited / 5).min(QUIET_INTERVAL)
 }
 
 /// Turns a condition into the result that `wait_for` expects.

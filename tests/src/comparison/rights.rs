@@ -10,7 +10,12 @@ use crate::tools::franz_go;
 
 /// Appends the answers of a new cluster to a file. Panics if one contradicts the user's rights.
 pub(super) fn record_chronik(file: &Path) {
-    let mut cluster = Cluster::start_with("comparison-secured", Options::secure());
+    // With the default settings, as Kafka has.
+    let options = Options {
+        environment: Vec::new(),
+        ..Options::secure()
+    };
+    let mut cluster = Cluster::start_with("comparison-secured", options);
     let mut command = franz_go("rights", &cluster.bootstrap(), &[]);
     command.envs(cluster.admin().environment());
     record_one(command, &cluster.bootstrap(), file);

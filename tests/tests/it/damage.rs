@@ -79,7 +79,7 @@ fn leader(cluster: &Cluster, topic: &str) -> String {
 
 #[test]
 fn damaged_files_of_a_follower_and_of_a_leader_come_back_while_records_are_written() {
-    let mut cluster = cluster("damage", Options::default());
+    let mut cluster = cluster("damage", Options::one_controller());
     let rest = cluster.rest();
     let configs = json!({"segment.bytes": "1048576", "min.insync.replicas": "2"});
     rest.create_topic("rot", 1, 3, configs);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chronik_tests::cluster::{Cluster, STOP_BOUND};
+use chronik_tests::cluster::{Cluster, Options, STOP_BOUND};
 use chronik_tests::figures::report;
 use chronik_tests::ledger::{Production, produce};
 use chronik_tests::tools::{run_franz_go, words};
@@ -76,7 +76,7 @@ fn acked_records_survive_kill_9_of_every_process_at_once() {
 
 #[test]
 fn a_gateway_killed_under_load_loses_and_repeats_nothing() {
-    let mut cluster = Cluster::start("gateway-kill");
+    let mut cluster = Cluster::start_with("gateway-kill", Options::one_controller());
     cluster.rest().create_topic("through", 6, 3, json!({}));
     let production = Production::start(&cluster, "through", &AT_FULL_SPEED);
     for stage in 1..=3 {
@@ -93,7 +93,7 @@ fn a_gateway_killed_under_load_loses_and_repeats_nothing() {
 
 #[test]
 fn a_broker_stopped_in_order_hands_over_without_an_error_to_clients() {
-    let mut cluster = Cluster::start("handover");
+    let mut cluster = Cluster::start_with("handover", Options::one_controller());
     let rest = cluster.rest();
     rest.create_topic("handover", 12, 3, json!({}));
     rest.wait_until_healthy("handover", DEADLINE);
@@ -128,7 +128,7 @@ fn a_broker_stopped_in_order_hands_over_without_an_error_to_clients() {
 
 #[test]
 fn acks_all_is_refused_while_too_few_replicas_are_in_sync() {
-    let mut cluster = Cluster::start("min-isr");
+    let mut cluster = Cluster::start_with("min-isr", Options::one_controller());
     let rest = cluster.rest();
     rest.create_topic("strict", 1, 3, json!({"min.insync.replicas": "3"}));
     rest.wait_until_healthy("strict", DEADLINE);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chronik_tests::cluster::Cluster;
+use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
@@ -27,7 +27,7 @@ fn read(cluster: &Cluster, rack: &str) -> Vec<usize> {
 
 #[test]
 fn a_consumer_reads_in_its_rack_and_from_the_leader_when_that_replica_hangs() {
-    let mut cluster = Cluster::start("follower-reads");
+    let mut cluster = Cluster::start_with("follower-reads", Options::one_controller());
     for (id, rack) in (1..).zip(RACKS) {
         let name = format!("broker-{id}");
         cluster.stop_service(&name);

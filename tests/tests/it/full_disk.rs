@@ -39,7 +39,7 @@ fn a_full_disk_refuses_records_until_there_is_free_space() {
     );
     let reserve = free - 8 * GIB;
     let setting = "CHRONIK_BROKER_STORAGE__RESERVE_BYTES";
-    let options = Options::default().with_setting(setting, reserve);
+    let options = Options::one_controller().with_setting(setting, reserve);
     let mut cluster = Cluster::start_with("full-disk", options);
     let rest = cluster.rest();
     rest.create_topic("full", 1, 3, json!({"min.insync.replicas": "2"}));

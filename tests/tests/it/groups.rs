@@ -173,7 +173,7 @@ fn members_at_different_gateways_share_the_partitions_and_resume_after_a_restart
 
 #[test]
 fn a_killed_member_is_replaced_after_its_session_timeout() {
-    let mut cluster = Cluster::start("group-kill");
+    let mut cluster = Cluster::start_with("group-kill", Options::one_controller());
     cluster.rest().create_topic("work", 4, 3, json!({}));
     let bootstrap = cluster.bootstrap();
     let mut members = vec![
@@ -191,7 +191,7 @@ fn a_killed_member_is_replaced_after_its_session_timeout() {
 
 #[test]
 fn a_group_survives_the_loss_of_its_coordinator() {
-    let mut cluster = Cluster::start("group-coordinator");
+    let mut cluster = Cluster::start_with("group-coordinator", Options::one_controller());
     let rest = cluster.rest();
     rest.create_topic("work", 6, 3, json!({}));
     produce(&cluster, "work", 6, 600);

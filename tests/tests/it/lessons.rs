@@ -80,7 +80,7 @@ fn collect(bytes: &[u8], prefix: &[u8], found: &mut BTreeSet<u32>) {
 fn every_replica_holds_every_record_on_its_disk() {
     // Small files, because all of them are searched.
     let wal_file_size = "CHRONIK_BROKER_STORAGE__WAL_FILE_SIZE_BYTES";
-    let options = Options::default().with_setting(wal_file_size, 1_048_576);
+    let options = Options::one_controller().with_setting(wal_file_size, 1_048_576);
     let mut cluster = Cluster::start_with("replicas", options);
     let rest = cluster.rest();
     for acks in ["all", "1", "0"] {

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use chronik_tests::checker::stall::{LOG_THREAD, Stall};
-use chronik_tests::cluster::Cluster;
+use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::figures::report;
 use chronik_tests::ledger::Production;
 use chronik_tests::tools::words;
@@ -102,7 +102,7 @@ fn a_paused_broker_is_replaced_and_no_record_is_lost() {
 /// The broker is reachable and answers, but its WAL makes no progress.
 #[test]
 fn a_broker_leads_nothing_while_its_disk_hangs() {
-    let mut cluster = Cluster::start("stuck");
+    let mut cluster = Cluster::start_with("stuck", Options::one_controller());
     let rest = cluster.rest();
     rest.create_topic("stuck", 6, 3, json!({"min.insync.replicas": "2"}));
     rest.wait_until_healthy("stuck", DEADLINE);

@@ -161,7 +161,7 @@ fn copier(cluster: &Cluster, partition: u32) -> Talking {
 #[test]
 fn java_copies_each_record_once_while_brokers_are_killed() {
     const RECORDS: usize = 3_000;
-    let mut cluster = Cluster::start("transactions-java");
+    let mut cluster = Cluster::start_with("transactions-java", Options::one_controller());
     for topic in ["source", "copy"] {
         cluster.rest().create_topic(topic, 2, 3, json!({}));
     }
@@ -221,7 +221,7 @@ fn kafka_transactions(tools: &KafkaTools, arguments: &[&str]) -> Vec<BTreeMap<St
 
 #[test]
 fn kafka_transactions_shows_transactions_and_aborts_one() {
-    let mut cluster = Cluster::start("transactions-tool");
+    let mut cluster = Cluster::start_with("transactions-tool", Options::one_controller());
     let tools = KafkaTools::start(&cluster);
     cluster.rest().create_topic("t", 1, 3, json!({}));
     let mut producers = Producers::start(&cluster);
