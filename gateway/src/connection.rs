@@ -42,6 +42,8 @@ pub use end::End;
 
 /// Bytes in flight are counted in this unit.
 pub const UNIT: usize = 1024;
+/// How long a producer has to read its last answers, and to close its side of the connection.
+const CLOSE_WAIT: Duration = Duration::from_secs(1);
 
 /// A connection whose user is known.
 pub struct Connection {
@@ -156,6 +158,7 @@ impl Connection {
             idle,
             drain,
         };
+        let closed = self.write.until_closed();
         let writer = Writer {
             write: self.write,
             services,
@@ -172,6 +175,9 @@ impl Connection {
                 // The reader has ended, so the writer ends after the last answer. The owner of the listeners sets the
                 // deadline.
                 writer.as_mut().await;
+            }
+            if matches!(end, End::OutOfOrder) {
+                let _ = timeout(CLOSE_WAIT, closed).await;
             }
             end
         };

@@ -35,6 +35,8 @@ pub struct ShareSession {
     group: String,
     member_id: String,
     next_epoch: i32,
+    /// Fetches since the last one that returned records.
+    pub empty_fetches: usize,
     /// Each with the leader that it had at the last request.
     pub partitions: BTreeMap<TopicPartition, Option<BrokerId>>,
     /// The brokers that know the session.
@@ -67,6 +69,7 @@ impl ShareSessions {
                 group: key.0.clone(),
                 member_id: key.1.clone(),
                 next_epoch: FIRST_EPOCH,
+                empty_fetches: 0,
                 partitions: BTreeMap::new(),
                 brokers: BTreeMap::new(),
             },

@@ -19,6 +19,7 @@ use tokio::task::coop::unconstrained;
 use tokio::task::yield_now;
 
 const IO_SLICES_MAX: usize = 64;
+const DISCARDED_BYTES: usize = 16 * 1024;
 /// After about so many bytes of one answer, the shard serves its other connections.
 const TURN_BYTES: usize = 512 * 1024;
 
@@ -87,6 +88,19 @@ impl ReadHalf {
 }
 
 impl WriteHalf {
+    /// Returns a future that discards what the client still sends, until it closes the connection. A socket that is
+    /// closed with unread bytes resets the connection, which can destroy the answers that are on their way.
+    pub fn until_closed(&self) -> impl Future<Output = ()> + use<> {
+        let mut read = ReadHalf(self.0.clone());
+        async move {
+            let mut buffer = BytesMut::new();
+            while let Ok(1..) = read.read(&mut buffer, DISCARDED_BYTES).await {
+                buffer.clear();
+                yield_now().await;
+            }
+        }
+    }
+
     pub async fn write_all(&mut self, pieces: &mut [Bytes]) -> io::Result<()> {
         self.write_counted(pieces, &AtomicUsize::new(0)).await
     }

@@ -23,16 +23,26 @@ pub async fn handle(
 ) -> m::DescribeLogDirsResponse {
     let services = &context.services;
     let snapshot = services.cache.load();
-    let brokers = context.origin.view(&snapshot).brokers_here();
-    let answers = join_all(brokers.into_iter().map(|id| describe(services, id))).await;
+    let view = context.origin.view(&snapshot);
+    let brokers = view.brokers_here();
+    let answers = join_all(brokers.iter().map(|id| describe(services, *id))).await;
     let names = names(&snapshot.image, &request);
-    let results = answers.into_iter().map(|answer| match answer {
-        Some(answer) => result(answer, &names),
-        // Kafka's admin client accepts no other error for a log directory: on any other, it discards the whole answer.
-        None => message!(DescribeLogDirsResult {
-            error_code: ErrorCode::KafkaStorageError.code()
-        }),
-    });
+    let results = brokers
+        .into_iter()
+        .zip(answers)
+        .map(|(id, answer)| match answer {
+            Some(mut answer) => {
+                // Clients keep one folder of a node for each path, and brokers in containers all have the same one.
+                if view.node_id(id) != id {
+                    answer.folder = format!("{} (broker {})", answer.folder, id.0);
+                }
+                result(answer, &names)
+            }
+            // Kafka's admin client accepts no other error for a log directory: on any other, it discards the whole answer.
+            None => message!(DescribeLogDirsResult {
+                error_code: ErrorCode::KafkaStorageError.code()
+            }),
+        });
     message!(m::DescribeLogDirsResponse {
         results: results.collect()
     })

@@ -34,7 +34,8 @@ pub async fn handle(
             resource_type: resource_type,
         })
     };
-    let image = &context.services.cache.load().image;
+    let snapshot = context.services.cache.load();
+    let image = &snapshot.image;
     let mut resources = Vec::new();
     for (wanted, kind) in [
         (GROUP, ResourceKind::Group),
@@ -47,7 +48,9 @@ pub async fn handle(
     }
     if is_wanted(BROKER) {
         let live = image.brokers.values().filter(|broker| !broker.fenced);
-        let names = live.map(|broker| broker.broker_id.0.to_string());
+        let view = context.origin.view(&snapshot);
+        let nodes = view.nodes(live.map(|broker| broker.broker_id));
+        let names = nodes.iter().map(|node| node.broker_id.to_string());
         resources.extend(names.map(|name| resource(BROKER, name.into())));
     }
     if is_wanted(TOPIC) {

@@ -28,7 +28,7 @@ use self::added::AddedPartitions;
 use self::course::Course;
 use self::delivery::Delivery;
 use self::lanes::Lanes;
-use crate::addresses::pooled::{MeantFor, has_lost_its_records};
+use crate::addresses::pooled::MeantFor;
 use crate::dispatch::Reply;
 use crate::error::ErrorCode;
 use crate::protocol::Api;
@@ -63,18 +63,19 @@ pub async fn begin(
     producing: Arc<Producing>,
     request: ProduceRequest,
 ) -> BoxFuture<'static, Reply> {
-    if has_lost_its_records(&context.origin, &request) {
+    // If the node at its bootstrap address changes during a send, kafkajs leaves the records out of the request. It
+    // would take any answer for their acknowledgement.
+    if request.topics.is_empty() {
         return ready(Reply::Close("a produce request has no topics")).boxed();
     }
-    let acks = request.acks;
     let mut delivery = Delivery::new(context, producing, &request);
     let mut by_broker = delivery.route(request);
     delivery.add_new_partitions(&mut by_broker).await;
     let mut pending = Vec::with_capacity(by_broker.len());
     for (link, routed) in by_broker.into_values() {
-        pending.extend(delivery.send(&link, routed, acks).await);
+        pending.extend(delivery.send(&link, routed).await);
     }
-    delivery.finish(pending, acks).boxed()
+    delivery.finish(pending).boxed()
 }
 
 fn refuse_acks(acks: i16) -> Option<ErrorCode> {

@@ -65,6 +65,7 @@ pub fn has_partition(snapshot: &Snapshot, name: &str, index: i32) -> bool {
 /// The live brokers for which the connection of a request answers.
 pub fn live_brokers_here(context: &Context, snapshot: &Snapshot) -> Vec<BrokerId> {
     let mut brokers = context.origin.view(snapshot).brokers_here();
-    brokers.retain(|id| snapshot.image.is_live(*id));
+    let alive = super::metadata::alive(&context.services, &snapshot.image);
+    brokers.retain(|id| alive.contains(id));
     brokers
 }

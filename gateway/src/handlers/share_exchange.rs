@@ -160,6 +160,11 @@ pub async fn exchange(
         take_answer(context, asked.sent, answer, &mut response);
     }
     name_leaders(context, &mut session, &mut response);
+    let mut outcomes = response.partitions.values();
+    session.empty_fetches = match outcomes.any(|outcome| !outcome.acquired.is_empty()) {
+        true => 0,
+        false => session.empty_fetches + usize::from(is_read),
+    };
     if !is_last {
         context.origin.share_sessions.put_back(session);
     }
@@ -302,8 +307,8 @@ fn plan(
 /// Whether a partition was fetched, and whether it had acknowledgements.
 type Sent = Vec<(TopicPartition, bool, bool)>;
 
-/// A session's partitions nearly always have one leader. If they have several, those take turns, so that the limit of
-/// records holds.
+/// If a session's partitions have several leaders, as at one node, those take turns, so that the limit of records
+/// holds. After one has returned records, the others do not wait in their next turns.
 fn requests(
     calls: Vec<Call>,
     session: &mut ShareSession,
@@ -329,7 +334,10 @@ fn requests(
             .as_ref()
             .filter(|_| chosen == Some(&call.link.broker_id));
         if let Some(fetch) = fetch {
-            let wait_ms = fetch.max_wait.as_millis() / leaders.len() as u128;
+            let wait_ms = match session.empty_fetches + 1 < leaders.len() {
+                true => 0,
+                false => fetch.max_wait.as_millis() / leaders.len() as u128,
+            };
             request.max_wait_ms = u32::try_from(wait_ms).unwrap_or(u32::MAX);
             (request.max_bytes, request.max_records, request.is_strict) =
                 (fetch.max_bytes, fetch.max_records, fetch.is_strict);

@@ -9,10 +9,8 @@ mod misdirected;
 use chronik_types::cluster_image::Endpoint;
 use chronik_types::id::BrokerId;
 
-use super::Form;
 use crate::client_library::ClientLibrary;
 use crate::metadata_cache::Snapshot;
-use crate::protocol::produce::ProduceRequest;
 use crate::services::Origin;
 use endpoints::EndpointMap;
 
@@ -56,10 +54,4 @@ impl<'a> Pool<'a> {
     pub(super) fn is_shared(&self) -> bool {
         self.endpoints.brokers_at(self.here).len() > 1
     }
-}
-
-/// Whether a request must fail, although Kafka would answer it. If the broker at its bootstrap address changes during a
-/// send, kafkajs leaves the records out of the request, and takes any answer for their acknowledgement.
-pub fn has_lost_its_records(origin: &Origin, request: &ProduceRequest) -> bool {
-    request.topics.is_empty() && origin.form == Form::Pooled
 }

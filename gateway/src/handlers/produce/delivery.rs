@@ -15,11 +15,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_proto::v1;
 use chronik_telemetry::trace::Span;
+use chronik_types::cluster_image::Partition;
 use chronik_types::id::BrokerId;
 use tokio::time::{Instant, timeout};
 
 use self::confirm::Unconfirmed;
-use super::lane::{Position, Request, Step};
+use super::lane::{Position, Request, Route, Step};
 use super::lanes;
 use super::transaction::Transaction;
 use super::{Producing, root_span};
@@ -95,6 +96,7 @@ pub struct Sent {
 pub struct Delivery {
     context: Context,
     since: Instant,
+    acks: i16,
     /// How long the brokers may take to commit the records.
     timeout_ms: u32,
     producing: Arc<Producing>,
@@ -125,6 +127,7 @@ impl Delivery {
         Delivery {
             context,
             since: Instant::now(),
+            acks: request.acks,
             timeout_ms: u32::try_from(request.timeout_ms).unwrap_or(0),
             record_bytes,
             is_bulk: producing.course.enter(record_bytes),
@@ -161,12 +164,22 @@ impl Delivery {
 
     /// Like `enter`, for records that cannot be sent.
     fn refuse(&mut self, place: Place, records: &[u8], code: ErrorCode) {
-        let request = Request {
+        self.enter(place, self.request(records, Err(code), false));
+    }
+
+    fn request(&self, records: &[u8], route: Result<Route, ErrorCode>, is_pinned: bool) -> Request {
+        Request {
             position: Position::of(records),
-            route: Err(code),
-            is_pinned: false,
-        };
-        self.enter(place, request);
+            is_acks_all: self.acks == -1,
+            route,
+            is_pinned,
+        }
+    }
+
+    fn partition<'a>(&self, snapshot: &'a Snapshot, place: Place) -> Option<&'a Partition> {
+        let topic = &self.topics[place.0];
+        let known = resolve::topic(snapshot, &topic.key).ok()?;
+        resolve::partition(known, topic.slots[place.1].response.index).ok()
     }
 
     /// Waits for a call to a broker, but only while the broker leads at least one of the partitions. A
@@ -205,12 +218,9 @@ impl Delivery {
         let snapshot = services.cache.load();
         let is_overdue = self.since.elapsed() >= ELECTION_TIME.start;
         let mut all = true;
-        for (topic, at) in places {
-            let topic = &self.topics[*topic];
-            let slot = &topic.slots[*at];
-            let known = resolve::topic(&snapshot, &topic.key)
-                .and_then(|known| resolve::partition(known, slot.response.index));
-            let Ok(known) = known else {
+        for place in places {
+            let slot = &self.topics[place.0].slots[place.1];
+            let Some(known) = self.partition(&snapshot, *place) else {
                 return false;
             };
             let leader = services.router.leader(known);

@@ -50,6 +50,7 @@ enum State {
 #[derive(Debug, Clone, Copy)]
 pub struct Request {
     pub position: Option<Position>,
+    pub is_acks_all: bool,
     /// Where it would be sent, or why it cannot be sent.
     pub route: Result<Route, ErrorCode>,
     /// The batch must not follow the leader to another node. The client would move there at some later refresh of its
@@ -106,7 +107,7 @@ impl Lane {
         if let (ErrorCode::None, true, Ok(route)) = (code, request.is_pinned, request.route) {
             self.node_id = Some(route.node_id);
         }
-        if can_be_overtaken(code, request.position) {
+        if request.can_be_overtaken(code) {
             self.state = State::Failed {
                 code: refusal_after(code),
                 position: request.position,
@@ -171,7 +172,7 @@ impl Lane {
     }
 
     fn refuse(&mut self, request: &Request, code: ErrorCode) -> Step {
-        if can_be_overtaken(code, request.position) {
+        if request.can_be_overtaken(code) {
             self.state = State::Failing(code);
         }
         Step::Refuse(code)
@@ -179,6 +180,28 @@ impl Lane {
 }
 
 impl Request {
+    /// Whether the client sends the batch again after this error, and no later batch may be appended first.
+    fn can_be_overtaken(&self, code: ErrorCode) -> bool {
+        match code {
+            // A Kafka broker would fail the later requests too: it lost the partition or its disk, or it died.
+            ErrorCode::LeaderNotAvailable
+            | ErrorCode::NotLeaderOrFollower
+            | ErrorCode::RequestTimedOut
+            | ErrorCode::KafkaStorageError => true,
+            // A Kafka broker would have taken the batch.
+            ErrorCode::NotEnoughReplicas if !self.is_acks_all => true,
+            // A Kafka broker takes the next request as soon as the cause is gone. But a leader accepts any first
+            // sequence number of a producer, and the retry of an earlier batch would then pass for a duplicate.
+            ErrorCode::CorruptMessage
+            | ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::UnknownTopicId
+            | ErrorCode::NotEnoughReplicas
+            | ErrorCode::NotEnoughReplicasAfterAppend
+            | ErrorCode::ConcurrentTransactions => self.position.is_some(),
+            _ => false,
+        }
+    }
+
     /// Whether this is the batch that failed, or its producer has started again with a new epoch.
     fn resumes(&self, failed: Option<Position>) -> bool {
         self.position.zip(failed).is_some_and(|(next, failed)| {
@@ -196,26 +219,6 @@ impl Position {
             epoch: header.producer_epoch,
             sequence: header.base_sequence,
         })
-    }
-}
-
-/// Whether the client sends a batch again after this error, and no later batch may be appended first.
-fn can_be_overtaken(code: ErrorCode, position: Option<Position>) -> bool {
-    match code {
-        // A Kafka broker would fail the later requests too: it has lost the partition or its disk, or it has died.
-        ErrorCode::LeaderNotAvailable
-        | ErrorCode::NotLeaderOrFollower
-        | ErrorCode::RequestTimedOut
-        | ErrorCode::KafkaStorageError => true,
-        // A Kafka broker takes the next request as soon as the cause is gone. But a leader accepts any first sequence
-        // number of a producer, and the retry of an earlier batch would then pass for a duplicate.
-        ErrorCode::CorruptMessage
-        | ErrorCode::UnknownTopicOrPartition
-        | ErrorCode::UnknownTopicId
-        | ErrorCode::NotEnoughReplicas
-        | ErrorCode::NotEnoughReplicasAfterAppend
-        | ErrorCode::ConcurrentTransactions => position.is_some(),
-        _ => false,
     }
 }
 

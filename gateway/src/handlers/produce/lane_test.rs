@@ -88,6 +88,7 @@ struct World {
     streams: [(u64, VecDeque<Batch>); BROKERS],
     outcomes: Vec<Option<ErrorCode>>,
     known_to_gateway: (usize, i32),
+    has_no_route: bool,
     connection: Connection,
     acknowledged: Vec<bool>,
     next_record: i32,
@@ -104,6 +105,7 @@ impl World {
             streams: [0, 1, 2].map(|number| (number, VecDeque::new())),
             outcomes: Vec::new(),
             known_to_gateway: (0, 0),
+            has_no_route: false,
             connection: Connection::default(),
             acknowledged: vec![false; RECORDS as usize],
             next_record: 0,
@@ -115,6 +117,8 @@ impl World {
             match random.random_range(0..100) {
                 0..2 if step < STEPS => world.elect(broker),
                 2..4 if step < STEPS => world.break_stream(broker),
+                4 if step < STEPS => world.time_out(),
+                5..7 => world.has_no_route = step < STEPS && broker == 0,
                 0..10 => world.known_to_gateway = world.partition.leader,
                 10..25 => world.produce(),
                 25..40 => world.read_request(),
@@ -141,6 +145,13 @@ impl World {
             self.outcomes[number] = Some(ErrorCode::RequestTimedOut);
         }
         self.streams[broker] = (self.streams[broker].0 + BROKERS as u64, VecDeque::new());
+    }
+
+    /// The gateway stops waiting for the oldest request, whose batch stays on its stream.
+    fn time_out(&mut self) {
+        if let Some((_, _, number)) = self.connection.taken.front() {
+            self.outcomes[*number].get_or_insert(ErrorCode::RequestTimedOut);
+        }
     }
 
     fn produce(&mut self) {
@@ -180,13 +191,18 @@ impl World {
             Address::OneNode => (leader, 0),
             Address::Bootstrap | Address::Unguarded => (leader, leader),
         };
+        let route = Route {
+            node_id: BrokerId(node as i32),
+            stream: self.streams[broker].0,
+            leader_epoch: (broker == leader).then_some(epoch),
+        };
         let request = Request {
             position: self.is_idempotent.then_some(position(0, record)),
-            route: Ok(Route {
-                node_id: BrokerId(node as i32),
-                stream: self.streams[broker].0,
-                leader_epoch: (broker == leader).then_some(epoch),
-            }),
+            is_acks_all: true,
+            route: match self.has_no_route {
+                true => Err(ErrorCode::LeaderNotAvailable),
+                false => Ok(route),
+            },
             is_pinned: !self.is_idempotent && self.address != Address::OfBroker,
         };
         let step = match self.address {
@@ -214,7 +230,8 @@ impl World {
 
     fn append(&mut self, broker: usize) {
         if let Some(batch) = self.streams[broker].1.pop_front() {
-            self.outcomes[batch.number] = Some(self.partition.append(broker, &batch));
+            let code = self.partition.append(broker, &batch);
+            self.outcomes[batch.number].get_or_insert(code);
         }
     }
 
@@ -298,6 +315,7 @@ fn without_a_lane_the_model_swaps_and_loses_acknowledged_records() {
 fn request(position: Option<Position>, leader_epoch: Option<i32>) -> Request {
     Request {
         position,
+        is_acks_all: true,
         route: Ok(Route {
             node_id: BrokerId(1),
             stream: 1,
@@ -348,6 +366,28 @@ fn what_follows_a_failure_depends_on_the_error_and_the_batch() {
         let step = lane.enter(&request(next, leader_epoch));
         assert_eq!(step, expected, "{code:?}, then {next:?}");
     }
+}
+
+#[test]
+fn with_acks_1_no_batch_passes_one_that_kafka_would_have_taken() {
+    let (mut lane, code) = (Lane::default(), ErrorCode::NotEnoughReplicas);
+    let batch = Request {
+        is_acks_all: false,
+        ..request(None, Some(1))
+    };
+    lane.enter(&batch);
+    lane.leave(&batch, code);
+    assert_eq!(lane.enter(&batch), Step::RefuseAndEnd(code));
+}
+
+#[test]
+fn a_pinned_batch_does_not_follow_the_leader_to_another_node() {
+    let (mut lane, mut batch) = (Lane::default(), request(None, Some(1)));
+    batch.is_pinned = true;
+    lane.enter(&batch);
+    lane.leave(&batch, ErrorCode::None);
+    batch.route.as_mut().unwrap().node_id = BrokerId(2);
+    assert_eq!(lane.enter(&batch), Step::Refuse(NOT_LEADER));
 }
 
 #[test]

@@ -128,6 +128,7 @@ mod tests {
         let (lanes, code) = (Lanes::default(), ErrorCode::LeaderNotAvailable);
         let request = Request {
             position: None,
+            is_acks_all: true,
             route: Err(code),
             is_pinned: false,
         };

@@ -119,6 +119,8 @@ async fn the_address_of_a_broker_leads_only_to_that_broker() {
         let answer = first.call(&numbered(sequence), 7).await;
         assert_eq!(partition_of(&answer).error_code, NOT_LEADER);
     }
+    let refused = first.call(&numbered(1), 10).await;
+    assert_eq!(partition_of(&refused).current_leader.leader_id, 2);
     assert!(cluster.brokers[1].state.produced.lock().is_empty());
     // As with Kafka, the connection stays for the broker's other partitions.
     assert_eq!(log_dirs(&mut first).await, 1);

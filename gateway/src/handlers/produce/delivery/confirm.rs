@@ -85,7 +85,7 @@ impl Delivery {
 
     /// Sends batches again that their leaders have refused because no coordinator had confirmed the transaction. Others
     /// stay failed, with an error after which clients send them again.
-    pub async fn send_again(&mut self, transaction: &Transaction, acks: i16) -> Vec<Sent> {
+    pub async fn send_again(&mut self, transaction: &Transaction) -> Vec<Sent> {
         let refused = self.refused();
         if refused.is_empty() {
             return Vec::new();
@@ -120,7 +120,7 @@ impl Delivery {
             };
             again.push((unconfirmed.stream, place, partition));
         }
-        self.transmit(again, acks).await
+        self.transmit(again).await
     }
 
     /// Partitions whose leaders wait for a confirmation.

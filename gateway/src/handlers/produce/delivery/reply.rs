@@ -9,7 +9,7 @@ use chronik_proto::v1::PartitionError;
 use chronik_types::id::BrokerId;
 use tokio::time::timeout_at;
 
-use super::{Delivery, Place, Sent};
+use super::{Delivery, Place, Sent, Slot};
 use crate::dispatch::Reply;
 use crate::error::{CallError, ErrorCode, produce_call_error, produce_error};
 use crate::handlers::produce::LEADERS_FROM;
@@ -17,20 +17,20 @@ use crate::handlers::produce::answer::{answered, node_endpoints};
 use crate::metrics::ErrorLabels;
 use crate::protocol::Api;
 use crate::protocol::messages as m;
-use crate::protocol::messages::produce_response::TopicProduceResponse;
+use crate::protocol::messages::produce_response::{LeaderIdAndEpoch, TopicProduceResponse};
 use crate::protocol::produce::TopicKey;
 
 impl Delivery {
-    pub async fn finish(mut self, pending: Vec<Sent>, acks: i16) -> Reply {
+    pub async fn finish(mut self, pending: Vec<Sent>) -> Reply {
         self.collect(pending).await;
         if let Some(transaction) = self.transaction.take() {
             // Boxed, so that other requests do not need more memory for it.
-            let again = Box::pin(self.send_again(&transaction, acks)).await;
+            let again = Box::pin(self.send_again(&transaction)).await;
             self.collect(again).await;
         }
         self.leave_lanes();
         self.producing.course.leave(self.record_bytes);
-        match acks {
+        match self.acks {
             0 => self.reply_to_acks_0(),
             _ => self.reply(),
         }
@@ -88,27 +88,50 @@ impl Delivery {
         }
     }
 
-    fn leave_lanes(&self) {
-        let lanes = &self.producing.lanes;
-        for topic in &self.topics {
-            for slot in &topic.slots {
-                let Some(request) = &slot.entered else {
-                    continue;
-                };
-                let key = (topic.key.clone(), slot.response.index);
-                lanes.leave(&key, request, slot.error);
+    fn leave_lanes(&mut self) {
+        for topic in 0..self.topics.len() {
+            for place in (0..self.topics[topic].slots.len()).map(|at| (topic, at)) {
+                let Slot { entered, error, .. } = *self.slot(place);
+                let Some(request) = entered else { continue };
+                let lanes = &self.producing.lanes;
+                lanes.leave(&self.key(place), &request, error);
                 // Ending the connection now saves the client the attempt that its lane would refuse.
-                if request.position.is_none() && self.is_retried_here(slot.error) {
+                if request.position.is_none() && self.is_retried_here(place, error) {
                     lanes.end.cancel();
+                }
+                if error == ErrorCode::NotLeaderOrFollower {
+                    self.name_leader(place);
                 }
             }
         }
     }
 
-    /// Whether a client is likely to answer this error by sending the batch again on the same connection.
-    fn is_retried_here(&self, code: ErrorCode) -> bool {
-        let is_shared = || self.context.origin.view(&self.snapshot).is_shared();
-        code == ErrorCode::RequestTimedOut || code == ErrorCode::NotLeaderOrFollower && is_shared()
+    /// Whether a client is likely to send the batch again on the same connection, and the partition to take it.
+    fn is_retried_here(&self, place: Place, code: ErrorCode) -> bool {
+        match code {
+            ErrorCode::RequestTimedOut => true,
+            ErrorCode::NotLeaderOrFollower => {
+                self.context.origin.view(&self.snapshot).is_shared() && self.is_replaced(&[place])
+            }
+            _ => false,
+        }
+    }
+
+    /// Adds the leader to a refusal at another broker's address. The client's metadata may be from a gateway that does
+    /// not know of it yet.
+    fn name_leader(&mut self, place: Place) {
+        let own = self.context.origin.view(&self.snapshot).own_broker();
+        let known = self.partition(&self.snapshot, place);
+        let leader = known.and_then(|known| self.context.services.router.leader(known));
+        if let Some((own, leader)) = own.zip(leader)
+            && own != leader.broker_id
+            && self.context.version >= LEADERS_FROM
+        {
+            self.slot(place).response.current_leader = message!(LeaderIdAndEpoch {
+                leader_id: leader.broker_id.0,
+                leader_epoch: leader.leader_epoch,
+            });
+        }
     }
 
     /// Sends no answer. But if a partition failed, the connection ends, as in Apache Kafka,

@@ -42,7 +42,7 @@ impl Delivery {
         let mut by_broker = ByBroker::new();
         let mut seen = HashSet::new();
         for (topic_at, topic) in request.topics.into_iter().enumerate() {
-            let refused = self.refusal(&topic.topic, request.acks, of_transaction);
+            let refused = self.refusal(&topic.topic, of_transaction);
             self.topics.push(Topic {
                 key: topic.topic.clone(),
                 slots: Vec::with_capacity(topic.partitions.len()),
@@ -70,7 +70,7 @@ impl Delivery {
                     self.fail(place, ErrorCode::InvalidRequest);
                     continue;
                 }
-                let target = known.and_then(|known| self.target(known, &records, request.acks));
+                let target = known.and_then(|known| self.target(known, &records));
                 let Target {
                     raft_group_id,
                     route,
@@ -105,17 +105,12 @@ impl Delivery {
     }
 
     /// Why no partition of a topic is written. Missing rights come first, so that they hide all else.
-    fn refusal(
-        &self,
-        topic: &TopicKey,
-        acks: i16,
-        of_transaction: Option<ErrorCode>,
-    ) -> Option<ErrorCode> {
+    fn refusal(&self, topic: &TopicKey, of_transaction: Option<ErrorCode>) -> Option<ErrorCode> {
         if of_transaction == Some(ErrorCode::TransactionalIdAuthorizationFailed) {
             return of_transaction;
         }
         let denied = resolve::authorize(&self.context, WRITE_TOPIC, &self.snapshot, topic).err();
-        denied.or(refuse_acks(acks)).or(of_transaction)
+        denied.or(refuse_acks(self.acks)).or(of_transaction)
     }
 
     /// The partition, if this client may write to it.
@@ -128,22 +123,22 @@ impl Delivery {
         }
     }
 
-    fn target(&self, known: &Partition, records: &[u8], acks: i16) -> Result<Target, ErrorCode> {
+    fn target(&self, known: &Partition, records: &[u8]) -> Result<Target, ErrorCode> {
         let router = &self.context.services.router;
         let view = self.context.origin.view(&self.snapshot);
         // With acks=0 a client is not sent errors, so its records follow the leader.
-        let own = view.own_broker().filter(|_| acks != 0);
+        let own = view.own_broker().filter(|_| self.acks != 0);
         let direct = own.and_then(|own| router.route_to(own, known));
         let doubted = own.filter(|_| direct.as_ref().is_some_and(|to| to.leader_epoch.is_none()));
         let is_unserved = own.is_some() && direct.is_none();
         let route = direct.or_else(|| router.route(known));
         let route = route.ok_or(ErrorCode::LeaderNotAvailable)?;
-        if doubted.is_none() && route.leader_epoch.is_none() {
-            // The leader is unreachable, and a lane that has failed sends nothing whose answer could name the next one.
+        if route.leader_epoch.is_none() {
+            // A lane that has failed sends nothing whose answer could name a new leader.
             router.inquire(known);
         }
         // Batches with sequence numbers keep their order over any connection.
-        let is_pinned = own.is_none() && acks != 0 && Position::of(records).is_none();
+        let is_pinned = own.is_none() && self.acks != 0 && Position::of(records).is_none();
         let (meant_for, to) = (&self.producing.meant_for, route.link.broker_id);
         let is_refused_by = |pool| is_pinned && meant_for.refuses(&self.context, pool, known, to);
         Ok(Target {

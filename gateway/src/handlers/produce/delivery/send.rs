@@ -12,7 +12,7 @@ use super::confirm::Unconfirmed;
 use super::{Delivery, Place, Routed, Sent, Stream};
 use crate::error::{CallError, ErrorCode, produce_call_error};
 use crate::handlers::produce::GRACE;
-use crate::handlers::produce::lane::{Position, Request, Route, Step};
+use crate::handlers::produce::lane::{Route, Step};
 use crate::handlers::produce::transaction::Transaction;
 use crate::leader_router::{BrokerLink, Room, Way};
 
@@ -24,12 +24,7 @@ const NO_EPOCH: i32 = -1;
 
 impl Delivery {
     /// Sends the partitions of one broker. Waits while the broker is behind.
-    pub async fn send(
-        &mut self,
-        link: &BrokerLink,
-        mut routed: Vec<Routed>,
-        acks: i16,
-    ) -> Vec<Sent> {
+    pub async fn send(&mut self, link: &BrokerLink, mut routed: Vec<Routed>) -> Vec<Sent> {
         let transaction = self.transaction.as_ref();
         if transaction.is_some_and(Transaction::is_verified) {
             for one in routed.iter().filter(|one| one.is_transactional) {
@@ -61,11 +56,7 @@ impl Delivery {
                 }),
                 None => Err(produce_call_error(&CallError::Unreachable("broker"))),
             };
-            let request = Request {
-                position: Position::of(&records),
-                route,
-                is_pinned,
-            };
+            let request = self.request(&records, route, is_pinned);
             let mut step = self.enter(place, request);
             while step == Step::Wait {
                 self.producing.lanes.until_idle(&self.key(place)).await;
@@ -97,7 +88,7 @@ impl Delivery {
             };
             passed.push((stream, place, partition));
         }
-        self.transmit(passed, acks).await
+        self.transmit(passed).await
     }
 
     async fn choose_streams(&self, link: &BrokerLink, routed: &mut [Routed]) {
@@ -122,7 +113,6 @@ impl Delivery {
     pub async fn transmit(
         &mut self,
         mut passed: Vec<(Stream, Place, v1::PartitionProduce)>,
-        acks: i16,
     ) -> Vec<Sent> {
         passed.sort_unstable_by_key(|(stream, place, _)| (stream.number(), *place));
         let mut passed = passed.into_iter().peekable();
@@ -143,7 +133,7 @@ impl Delivery {
                 .is_none_or(|(next, ..)| next.number() != session.number());
             if is_last && !together.is_empty() {
                 let (request, rooms) = (take(&mut together), take(&mut rooms));
-                pending.extend(self.send_together(&session, request, rooms, acks).await);
+                pending.extend(self.send_together(&session, request, rooms).await);
             }
         }
         // Cached, because other shards change the keys meanwhile.
@@ -153,7 +143,7 @@ impl Delivery {
             match self.unless_replaced(&[place], room).await {
                 Ok(room) => {
                     let (request, rooms) = (vec![(place, one)], vec![room]);
-                    pending.extend(self.send_together(&session, request, rooms, acks).await);
+                    pending.extend(self.send_together(&session, request, rooms).await);
                 }
                 Err(error) => self.fail(place, produce_call_error(&error)),
             }
@@ -167,7 +157,6 @@ impl Delivery {
         session: &Stream,
         request: Vec<(Place, v1::PartitionProduce)>,
         rooms: Vec<Room>,
-        acks: i16,
     ) -> Option<Sent> {
         let (places, partitions): (Vec<Place>, Vec<v1::PartitionProduce>) =
             request.into_iter().unzip();
@@ -175,13 +164,13 @@ impl Delivery {
         let traceparent = self.traceparent.clone();
         let make = |request_id| v1::ProduceRequest {
             request_id,
-            acks: i32::from(acks),
+            acks: i32::from(self.acks),
             timeout_ms: self.timeout_ms,
             partitions,
             traceparent,
-            receipt: acks == 0,
+            receipt: self.acks == 0,
         };
-        let outcome = if acks == 0 && !session.has_receipts() {
+        let outcome = if self.acks == 0 && !session.has_receipts() {
             let sent = self.unless_replaced(&places, session.send_only(size, make));
             sent.await.map(|()| None)
         } else {
@@ -194,7 +183,7 @@ impl Delivery {
                 places,
                 answer,
                 // As in Apache Kafka, the time for which the request waited because of load does not count.
-                deadline: Instant::now() + self.limit(acks) + GRACE,
+                deadline: Instant::now() + self.limit() + GRACE,
             }),
             Ok(None) => {
                 self.fail_all(&places, ErrorCode::None);
@@ -209,9 +198,9 @@ impl Delivery {
 
     /// How long brokers may take to answer. The client's timeout is for the acknowledgement by replicas, which acks=0
     /// and acks=1 do not wait for.
-    fn limit(&self, acks: i16) -> Duration {
+    fn limit(&self) -> Duration {
         let asked = Duration::from_millis(self.timeout_ms.into());
-        match acks {
+        match self.acks {
             -1 => asked,
             _ => asked.max(LEADER_TIMEOUT),
         }
