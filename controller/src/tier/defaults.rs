@@ -2,9 +2,12 @@
 //!
 //! Invariant: no topic gets other defaults than it had, because another retention could delete its records.
 
+use std::collections::BTreeMap;
+
+use chronik_types::broker_config::new_in_0_3;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::TopicId;
-use chronik_types::resource_configs::ResourceKind;
+use chronik_types::resource_configs::{Configs, Resource, ResourceConfigs, ResourceKind};
 
 use super::adopt::{Failure, propose};
 use super::backup::Backup;
@@ -17,10 +20,8 @@ use crate::controller::Controller;
 pub fn with_defaults(image: &ClusterImage, backup: &Backup) -> Result<ClusterImage, Refused> {
     check_defaults(image, backup)?;
     let mut image = image.clone();
-    for resource in &backup.resources {
-        if resource.kind == ResourceKind::Broker {
-            image.resource_configs.set(resource.clone());
-        }
+    for resource in restored_defaults(&image, backup) {
+        image.resource_configs.set(resource);
     }
     Ok(image)
 }
@@ -31,21 +32,50 @@ pub async fn restore_defaults(controller: &Controller, backup: &Backup) -> Resul
     let why = "topics or defaults of topic configs were changed during the restore, and now conflict with the \
                backup's defaults: undo that, and restore into this cluster again";
     check_defaults(&controller.image(), backup).map_err(|_| invalid(why))?;
-    for resource in &backup.resources {
-        if resource.kind == ResourceKind::Broker {
-            propose(controller, Command::SetResourceConfigs(resource.clone())).await?;
-        }
+    for resource in restored_defaults(&controller.image(), backup) {
+        propose(controller, Command::SetResourceConfigs(resource)).await?;
     }
     Ok(())
 }
 
+/// Throttles, limits on connections and the expiration of producers belong to the cluster that has them. Those of
+/// another site could lock all clients out.
+fn is_restored(name: &str) -> bool {
+    new_in_0_3(name).is_none()
+}
+
+/// The backup's configs of brokers, with this cluster's own values of those that are not restored.
+fn restored_defaults(image: &ClusterImage, backup: &Backup) -> Vec<Resource> {
+    let saved = backup.resources.iter().cloned();
+    let saved = saved.filter(|resource| resource.kind == ResourceKind::Broker);
+    let restored = saved.map(|mut resource| {
+        resource.configs.retain(|name, _| is_restored(name));
+        let own = image.resource_configs.get(resource.kind, &resource.name);
+        let kept = own
+            .clone()
+            .into_iter()
+            .filter(|(name, _)| !is_restored(name));
+        resource.configs.extend(kept);
+        resource
+    });
+    restored.collect()
+}
+
+/// The configs that a restore concerns, by broker.
+fn defaults(resources: &ResourceConfigs) -> BTreeMap<String, Configs> {
+    let mut by_broker = BTreeMap::new();
+    for (broker, configs) in resources.of(ResourceKind::Broker).iter() {
+        let mut configs = Configs::clone(configs);
+        configs.retain(|name, _| is_restored(name));
+        by_broker.extend((!configs.is_empty()).then(|| (broker.clone(), configs)));
+    }
+    by_broker
+}
+
 /// Refuses a backup if its topics would get other defaults than they had, or if this cluster's own topics would.
 fn check_defaults(image: &ClusterImage, backup: &Backup) -> Result<(), Refused> {
-    let saved = backup.resource_configs();
-    let (own, saved) = (
-        image.resource_configs.of(ResourceKind::Broker),
-        saved.of(ResourceKind::Broker),
-    );
+    let own = defaults(&image.resource_configs);
+    let saved = defaults(&backup.resource_configs());
     let is_saved = |id: TopicId| backup.topics.iter().any(|saved| saved.topic_id == id);
     let has_other_topics =
         (image.topics.values()).any(|topic| !topic.is_internal() && !is_saved(topic.topic_id));
@@ -75,7 +105,6 @@ pub async fn restore_settings(controller: &Controller, backup: &Backup) -> Resul
 #[cfg(test)]
 mod tests {
     use chronik_types::broker_config::ALL_BROKERS;
-    use chronik_types::resource_configs::{Configs, Resource};
     use chronik_types::topic_name::CONSUMER_OFFSETS;
 
     use super::*;
@@ -88,6 +117,23 @@ mod tests {
             name: broker.to_owned(),
             configs: configs(&[("log.retention.ms", ms)]),
         }
+    }
+
+    #[test]
+    fn limits_are_neither_compared_nor_restored() {
+        let with = |name, value| {
+            let mut resource = retention(ALL_BROKERS, "1000");
+            resource.configs.extend(configs(&[(name, value)]));
+            resource
+        };
+        let backup = Backup {
+            resources: vec![with("max.connections.per.ip", "0")],
+            ..Backup::default()
+        };
+        let (mut used, own) = (image(1, &[&[1]]), with("max.connections", "5"));
+        used.resource_configs.set(own.clone());
+        assert_eq!(check_defaults(&used, &backup), Ok(()));
+        assert_eq!(restored_defaults(&used, &backup), [own]);
     }
 
     #[test]

@@ -56,7 +56,12 @@ impl Findings {
     pub fn add(&mut self, process: &str, memory: &v1::MemoryHealth) {
         for pool in &memory.pools {
             let stalled_for = Duration::from_millis(pool.stalled_ms);
-            if stalled_for >= STALLED_FROM {
+            if stalled_for >= STALLED_FROM && pool.name == "producers" {
+                // It stays full for hours, and a rolling restart with more memory is a remedy.
+                self.over_budget.push(format!(
+                    "{process} (`producers` is full, so new producers are refused: see producer.id.expiration.ms)"
+                ));
+            } else if stalled_for >= STALLED_FROM {
                 let (name, used, size) = (&pool.name, pool.used_bytes >> 20, pool.size_bytes >> 20);
                 let seconds = stalled_for.as_secs();
                 self.stalled.push(format!(
@@ -85,7 +90,7 @@ impl Findings {
 
     /// It is no problem, because the process still works, and a rolling restart with more memory must be possible.
     pub fn warning(&self) -> Option<HealthProblem> {
-        let what = "processes above 1.25 times their memory budget, which may be killed";
+        let what = "processes that need more than their memory budget";
         let mut found = problem(ProblemKind::MemoryOverBudget, what, &self.over_budget)?;
         found.detail += "; raise their memory limit and memory-budget-bytes";
         Some(found)
@@ -103,7 +108,6 @@ fn cause(pool: &str) -> Option<&'static str> {
         }
         "fetch" => Some("for consumers or gateways that have stopped reading"),
         "log" | "replay" => Some("that broker's disk, on which replicas keep their entries"),
-        "producers" => Some("for short-lived producers, and producer.id.expiration.ms"),
         _ => None,
     }
 }
@@ -150,8 +154,15 @@ mod tests {
 
     #[test]
     fn a_process_above_its_highest_expected_peak_is_a_warning() {
-        let expected = "processes above 1.25 times their memory budget, which may be killed: broker 2 (251 MiB, \
-                        budget 200 MiB); raise their memory limit and memory-budget-bytes";
+        let expected = "processes that need more than their memory budget: broker 2 (251 MiB, budget 200 MiB); raise \
+                        their memory limit and memory-budget-bytes";
         assert_eq!(details(Some(251), &[]), [None, Some(expected.to_owned())]);
+    }
+
+    #[test]
+    fn refused_producers_are_a_warning_that_holds_up_no_restart() {
+        let [problem, warning] = details(None, &[("producers", 10_000)]);
+        assert_eq!(problem, None);
+        assert!(warning.unwrap().contains("broker 2 (`producers` is full"));
     }
 }
