@@ -129,8 +129,7 @@ async fn close_idle(
         .collect();
     let reached = timing.open_max.filter(|max| open.len() >= *max);
     let excess = reached.map_or(0, |max| open.len() - max + max.div_ceil(ROOM_PARTS));
-    let rank = |idle| crate::replica::Instances::rank(idle, CROWDED_IDLE..timing.idle); // EXPERIMENT
-    open.sort_unstable_by_key(|(idle, replica)| (rank(*idle), replica.group_id())); // EXPERIMENT
+    open.sort_unstable_by_key(|(idle, replica)| (*idle, replica.group_id()));
     let mut closing = FuturesUnordered::new();
     let mut closed = 0;
     loop {

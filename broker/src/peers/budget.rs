@@ -42,9 +42,7 @@ impl LinkBudget {
 
     /// Takes bytes for one append, until the permit is dropped.
     pub async fn take(&self, size: usize) -> OwnedSemaphorePermit {
-        let is_off = super::turns::OFF.contains("link-reserves"); // EXPERIMENT
         let reserve = match SizeClass::of(size) {
-            _ if is_off => return self.common.take(size).await, // EXPERIMENT
             SizeClass::Small => &self.small,
             SizeClass::Medium => &self.medium,
             SizeClass::Large => return self.common.take(size).await,

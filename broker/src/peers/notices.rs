@@ -36,7 +36,6 @@ impl Notices {
             self.is_after_small_entry = request.entries.iter().all(is_small);
             return Some(request);
         }
-        self.is_after_small_entry &= !super::turns::OFF.contains("notices"); // EXPERIMENT
         if !self.is_after_small_entry {
             return Some(request);
         }

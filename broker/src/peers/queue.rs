@@ -96,7 +96,7 @@ impl FrameQueue {
             lanes
                 .control
                 .extend(window.begin_probe(now).then_some(RECEIPT));
-            lanes.window = (!super::turns::OFF.contains("link-window")).then_some(window); // EXPERIMENT
+            lanes.window = Some(window);
             lanes.sessions.appends_split = appends_split;
         });
     }
@@ -164,9 +164,8 @@ impl Lanes {
         let count = self.control.len().min(FRAME_SIZE_MAX / MESSAGE_OVERHEAD);
         self.control.drain(..count).for_each(&mut add);
         if self.control.is_empty() && self.sessions.count() > 0 {
-            let fixed = super::turns::OFF.contains("link-window"); // EXPERIMENT
             let unlimited = Room::Open {
-                share_bytes: if fixed { 256 * 1024 } else { usize::MAX }, // EXPERIMENT
+                share_bytes: usize::MAX,
             };
             let room = self
                 .window

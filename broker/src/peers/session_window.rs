@@ -35,7 +35,6 @@ impl SessionWindow {
     /// Leaves half of the link's budget to the other sessions.
     pub fn new(round_trip: Duration, budget_bytes: usize) -> SessionWindow {
         let bytes = SESSION_BYTES_MIN + round_trip.as_micros() as usize * BYTES_PER_MICROSECOND;
-        let bytes = bytes * usize::from(!super::turns::OFF.contains("session-growth")); // EXPERIMENT
         SessionWindow {
             appends: SESSION_APPENDS_MAX,
             bytes: bytes.min(budget_bytes / 2).max(SESSION_BYTES_MIN),
@@ -50,7 +49,6 @@ impl SessionWindow {
 
     /// How long entries gather after an append of `last_bytes`, with so many unanswered.
     pub fn pause(&self, appends: usize, last_bytes: usize) -> Option<Duration> {
-        (!super::turns::OFF.contains("session-pause")).then_some(())?; // EXPERIMENT
         (appends >= BURST_APPENDS && SizeClass::of(last_bytes) != SizeClass::Large)
             .then_some(self.pause)
     }

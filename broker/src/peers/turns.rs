@@ -13,10 +13,6 @@ use v1::peer_message::Message;
 use super::link_window::Room;
 use super::pieces::Pieces;
 
-use std::{env, sync::LazyLock}; // EXPERIMENT
-#[rustfmt::skip] // EXPERIMENT
-pub(super) static OFF: LazyLock<String> = LazyLock::new(|| env::var("CHRONIK_OFF").unwrap_or_default()); // EXPERIMENT
-
 /// Size limit of a frame's small messages, and of its others. One append may exceed it.
 pub const FRAME_SIZE_MAX: usize = 1024 * 1024;
 const FRAME_SIZE_MIN: usize = 16 * 1024;
@@ -36,7 +32,6 @@ impl SizeClass {
     pub fn of(bytes: usize) -> SizeClass {
         match bytes {
             0..=4_096 => SizeClass::Small,
-            4_097..=65_536 if OFF.contains("link-medium") => SizeClass::Large, // EXPERIMENT
             4_097..=65_536 => SizeClass::Medium,
             _ => SizeClass::Large,
         }
@@ -72,7 +67,6 @@ impl Turns {
     }
 
     pub fn push(&mut self, group: RaftGroupId, message: Message, payload_bytes: usize) {
-        let group = RaftGroupId(group.0 * u64::from(!OFF.contains("link-turns"))); // EXPERIMENT
         let size = payload_bytes + MESSAGE_OVERHEAD;
         let queued = Queued {
             group,
@@ -91,7 +85,6 @@ impl Turns {
 
     /// Drops the unsent appends of a session. One that is partly sent, or small and next in turn, is left.
     pub fn drop_appends(&mut self, group: RaftGroupId, session_id: u64) {
-        let group = RaftGroupId(group.0 * u64::from(!OFF.contains("link-turns"))); // EXPERIMENT
         let Some(later) = self.later.get_mut(&group) else {
             return;
         };
@@ -175,7 +168,6 @@ impl Turns {
     ) -> Option<(Message, usize)> {
         let line = &mut self.lines[SizeClass::Large as usize];
         if self.begun.is_none()
-            && !OFF.contains("link-pieces") // EXPERIMENT
             && let Some(Queued {
                 group,
                 message: Message::Append(append),

@@ -3,34 +3,19 @@
 //! Invariant: only new records wait for room. Followers, voters and candidates open at once, because the instances that
 //! are open may need them before they can close. The leaders of their groups have waited on their own brokers.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_storage::{LogEntry, Payload};
 use chronik_telemetry::memory::{Held, Pool, Usage, Waits};
-use chronik_types::record_batch;
-use openraft::RaftMetrics;
-use openraft::entry::EntryPayload;
-use tokio::sync::{Mutex, Notify, Semaphore};
+use tokio::sync::{Mutex, Notify};
 use tokio::time::sleep;
 
 use super::Replica;
-use super::raft_config::{Entry, EntryData, TypeConfig};
-
-use std::{env, sync::LazyLock}; // EXPERIMENT
-#[rustfmt::skip] // EXPERIMENT
-static TRY: LazyLock<String> = LazyLock::new(|| env::var("CHRONIK_TRY").unwrap_or_default()); // EXPERIMENT
 
 /// The memory of an open instance, with its tasks, queues and sessions.
 pub const INSTANCE_BYTES: usize = 90 << 10;
 /// Without room, one leader opens in this time all the same: the open instances may stay in use for ever.
 const OVERDRAFT_INTERVAL: Duration = Duration::from_millis(20);
-/// Larger entries open a follower's instance in any case, because a resting follower syncs one append at a time.
-const AT_REST_BYTES_MAX: usize = 64 * 1024;
-/// Leaders that open for new records at the same time. More would only make each of them slower, and take the room of
-/// instances that are needed again.
-const WAKES_MAX: usize = 64;
 
 /// One per broker. Clones share the count.
 #[derive(Debug, Clone)]
@@ -39,7 +24,6 @@ pub struct Instances {
     /// Held by the leader that overdraws the pool next. The lock is fair.
     overdraft: Arc<Mutex<()>>,
     crowded: Arc<Notify>,
-    wakes: Arc<Semaphore>,
     /// An overdraft is progress too, which the pool does not see.
     waits: Waits,
 }
@@ -57,7 +41,6 @@ impl Instances {
             pool: Pool::new(size_bytes),
             overdraft: Arc::default(),
             crowded: Arc::default(),
-            wakes: Arc::new(Semaphore::new(WAKES_MAX)),
             waits: Waits::default(),
         }
     }
@@ -76,44 +59,6 @@ impl Instances {
     /// Waits until an instance has used up the room, so that idle ones should close. Only `resting` may call this.
     pub async fn crowded(&self) {
         self.crowded.notified().await;
-    }
-
-    /// The idle time by which an instance is chosen to close. Those in `alike` count as equally idle, so that group ids
-    /// decide. When clients cycle through more partitions than fit, the same ones then stay open on every broker.
-    pub fn rank(idle: Duration, alike: Range<Duration>) -> Duration {
-        let is_on = TRY.contains('b'); // EXPERIMENT
-        match is_on && alike.contains(&idle) {
-            true => alike.start,
-            false => idle,
-        }
-    }
-
-    /// What a resting follower appends for this entry. `None`: it has to open its instance. The last quarter of the
-    /// room is left to leaders, which cannot work without one. The log checks that the offsets continue it.
-    pub(super) fn payload_at_rest(&self, entry: &Entry) -> Option<Payload> {
-        let bytes = match &entry.payload {
-            EntryPayload::Blank => return Some(Payload::Blank),
-            EntryPayload::Normal(EntryData::Batches(batches)) => &batches.bytes,
-            _ => return None,
-        };
-        TRY.contains('a').then_some(())?; // EXPERIMENT
-        if self.pool.free_bytes() >= self.pool.size_bytes() / 4 || bytes.len() > AT_REST_BYTES_MAX {
-            return None;
-        }
-        let (_, first) = record_batch::batches(bytes).next()?.ok()?;
-        let (_, last) = record_batch::batches(bytes).last()?.ok()?;
-        Some(Payload::Batches {
-            bytes: bytes.clone(),
-            base_offset: first.base_offset,
-            next_offset: last.next_offset(),
-        })
-    }
-
-    /// Whether the entry has records, and so few that a resting replica applies them.
-    pub(super) fn has_few_records(entry: &LogEntry) -> bool {
-        let is_on = TRY.contains('a'); // EXPERIMENT
-        is_on
-            && matches!(&entry.payload, Payload::Batches { bytes, .. } if bytes.len() <= AT_REST_BYTES_MAX)
     }
 
     /// Counts an instance that has opened.
@@ -145,26 +90,9 @@ impl Replica {
     /// Waits until a resting leader has room to open its instance for new records. Keep the result until it has.
     pub(super) async fn room_to_open(&self) -> Option<Held> {
         match self.engine.peek(|_| ()).is_none() && self.engine.leads_at_rest() {
-            true if TRY.contains('b') => Box::pin(self.open_in_turn()).await, // EXPERIMENT
             true => Some(self.engine.instances.reserve().await),
             false => None,
         }
-    }
-
-    /// Opens the instance, and waits a moment for the commit of its blank entry. That renews the lease, so Raft does
-    /// not refuse the first proposal, and no heartbeat is needed.
-    async fn open_in_turn(&self) -> Option<Held> {
-        let instances = &self.engine.instances;
-        let _turn = instances.wakes.acquire().await.ok()?;
-        let room = instances.reserve().await;
-        let raft = self.leading_raft().await?;
-        let is_applied = |now: &RaftMetrics<TypeConfig>| {
-            now.last_applied.map(|log_id| log_id.index) >= now.last_log_index
-        };
-        // A group without a majority must not keep its turn from the others.
-        let wait = raft.wait(Some(self.heartbeat_interval));
-        let _ = wait.metrics(is_applied, "the blank entry").await;
-        Some(room)
     }
 }
 

@@ -99,9 +99,6 @@ impl<T: Traffic> Bundle<T> {
     }
 
     fn further(self: &Arc<Self>, way: Way) -> Option<Arc<Session<T>>> {
-        let is_off = |name: &str| name.strip_prefix("bulk-") == Some(T::NAME); // EXPERIMENT
-        let is_bulk = way.is_bulk && !super::window::OFF.split(',').any(is_off); // EXPERIMENT
-        let way = Way { is_bulk, ..way }; // EXPERIMENT
         let grid = self.grid?;
         let column = match way.raft_group_id {
             Some(group) => grid.column_of(group),

@@ -15,10 +15,6 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 
-use std::{env, sync::LazyLock}; // EXPERIMENT
-#[rustfmt::skip] // EXPERIMENT
-pub(super) static OFF: LazyLock<String> = LazyLock::new(|| env::var("CHRONIK_OFF").unwrap_or_default()); // EXPERIMENT
-
 /// Bytes are counted in this unit, because a semaphore counts in 32 bits.
 const UNIT_BYTES: usize = 1024;
 /// Every request counts for at least this much, which bounds the number of small ones.
@@ -120,7 +116,6 @@ impl Used {
         let wanted = (round_trip.as_millis() as usize * PARTITION_UNITS_PER_MS)
             .clamp(least, 2 * least)
             - least;
-        let wanted = wanted * usize::from(!OFF.contains("extra-units")); // EXPERIMENT
         if wanted >= self.extra_units {
             self.bound.free.add_permits(wanted - self.extra_units);
             self.extra_units = wanted;
@@ -266,7 +261,6 @@ impl Window {
             let fits = units_of(bytes) <= self.reserve.units_max;
             let may_use_reserve = fits && rooms.iter().all(Room::answers);
             let is_small = bytes <= SMALL_BYTES_MAX && units_of(bytes) <= self.small.units_max;
-            let is_small = is_small && !OFF.contains("window-small"); // EXPERIMENT
             tokio::select! {
                 biased;
                 taken = &mut general => return taken,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use chronik_storage::{LogEntry, Payload};
 use futures::future::join;
+use openraft::entry::EntryPayload;
 use openraft::raft::{VoteRequest, VoteResponse};
 
 use super::{Engine, Seat};
@@ -138,11 +139,13 @@ impl Engine {
                 return None;
             }
             if Some(index) > last {
-                let payload = self.instances.payload_at_rest(entry)?; // EXPERIMENT
+                let EntryPayload::Blank = entry.payload else {
+                    return None;
+                };
                 new_entries.push(LogEntry {
                     index,
                     term,
-                    payload, // EXPERIMENT
+                    payload: Payload::Blank,
                 });
             } else if self.term_at(index) != Some(term) {
                 return None;
@@ -174,7 +177,6 @@ impl Engine {
         let entries = self.log.read_entries_cached(range.clone(), usize::MAX)?;
         let is_light =
             |entry: &LogEntry| matches!(entry.payload, Payload::Blank | Payload::Membership(_));
-        let is_light = |one: &LogEntry| is_light(one) || super::Instances::has_few_records(one); // EXPERIMENT
         let is_whole = entries.last().map(|entry| entry.index) == range.end.checked_sub(1);
         (is_whole && entries.iter().all(is_light)).then_some(entries)
     }

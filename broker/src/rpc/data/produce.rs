@@ -90,7 +90,6 @@ impl ProduceMemory {
 
     /// Memory for a small request that would have to wait otherwise.
     fn try_take_small(&self, units: u32) -> Option<OwnedSemaphorePermit> {
-        (!super::turns::OFF.contains("produce-small")).then_some(())?; // EXPERIMENT
         if units > SMALL_UNITS_MAX || self.free.available_permits() >= units as usize {
             return None;
         }

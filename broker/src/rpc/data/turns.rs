@@ -18,10 +18,6 @@ use uuid::Uuid;
 
 use crate::fetch_memory::FetchMemory;
 
-use std::{env, sync::LazyLock}; // EXPERIMENT
-#[rustfmt::skip] // EXPERIMENT
-pub(super) static OFF: LazyLock<String> = LazyLock::new(|| env::var("CHRONIK_OFF").unwrap_or_default()); // EXPERIMENT
-
 /// An answer without records counts as this much.
 const ANSWER_BYTES_MIN: usize = 1024;
 
@@ -100,7 +96,6 @@ impl<S: Stream<Item = Result<v1::FetchResponse, Status>> + Unpin> Stream for Tur
             && let Poll::Ready(Some(answer)) = this.answers.poll_next_unpin(context)?
         {
             let bytes = answer.record_bytes();
-            let bytes = bytes * usize::from(!OFF.contains("fetch-pieces")); // EXPERIMENT
             if bytes <= PIECE_BYTES {
                 if !this.waiting.is_empty() {
                     this.passed_bytes += bytes.max(ANSWER_BYTES_MIN);
