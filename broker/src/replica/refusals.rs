@@ -43,11 +43,12 @@ impl Refusals {
         self.0.lock()
     }
 
-    /// Notes a batch that was refused with an error after which its producer sends it again.
+    /// Notes a batch that was refused with an error after which its producer sends it again. Each retry of the first
+    /// one starts its time again.
     pub fn note(&self, batch: &Sequence, now: Instant) {
         let mut refusals = self.lock();
         let known = refusals.get(&batch.producer_id);
-        if known.is_some_and(|known| known.epoch == batch.epoch && known.first <= batch.first) {
+        if known.is_some_and(|known| known.epoch == batch.epoch && known.first < batch.first) {
             return;
         }
         if known.is_none() && refusals.len() >= PRODUCERS_MAX {

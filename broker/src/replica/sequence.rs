@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use chronik_storage::producer_state::{ProducerError, ProducerTable, StagedVerdict, Staging};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::leadership::Leadership;
 use chronik_types::offset::Offset;
 use tokio::time::Instant;
@@ -94,7 +95,8 @@ fn stage(
         Source::Producer(batch, confirmation) => {
             if !producers.knows(batch.producer_id) && !staging.knows(batch.producer_id) {
                 // A coordinator's batch has a request that waits for it, and no producer that repeats it.
-                if batch.is_numbered() {
+                // Below level 3, an operator could not lower the expiration of producers.
+                if batch.is_numbered() && replica.log().level().get() >= ClusterLevel::V0_3 {
                     replica.state.producer_memory.admit()?;
                 }
                 replica.queue.refusals.check(batch, Instant::now())?;
