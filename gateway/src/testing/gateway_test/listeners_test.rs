@@ -111,6 +111,7 @@ async fn is_served(client: &mut KafkaClient) -> bool {
 async fn clients_get_only_endpoints_with_the_name_and_protocol_of_their_listener() {
     let cluster = Cluster::with_outside(with_protocol(SecurityProtocol::Plaintext), |config| {
         config.advertised_listeners = vec!["inner:1".to_owned(), "outside://outer:2".to_owned()];
+        config.broker_addresses.clear();
     })
     .await;
     cluster.controller.change_image(|image| {

@@ -190,7 +190,7 @@ async fn a_leader_hint_redirects_later_requests_and_metadata() {
     assert_eq!((named.leader_id, named.leader_epoch), (2, 5));
     assert_eq!(response.node_endpoints[0].node_id, 2);
     until("the request goes to the new leader", async || {
-        produce_code(&mut client, "t", 0, 1000).await == 0
+        produce_code(&mut cluster.client(0).await, "t", 0, 1000).await == 0
     })
     .await;
     assert_eq!(cluster.brokers[1].state.produced.lock().len(), 1);
@@ -201,12 +201,11 @@ async fn a_leader_hint_redirects_later_requests_and_metadata() {
 #[tokio::test]
 async fn another_replica_names_the_new_leader_if_the_old_one_is_unreachable() {
     let mut cluster = Cluster::start(1).await;
-    let mut client = cluster.client(0).await;
     let leader = hint(3, 8);
     cluster.brokers[1].set_mode(ProduceMode::Refuse(PartitionError::NotLeader, Some(leader)));
     cluster.brokers.remove(0);
     until("another replica is asked", async || {
-        produce_code(&mut client, "t", 0, 2000).await == 0
+        produce_code(&mut cluster.client(0).await, "t", 0, 2000).await == 0
     })
     .await;
 }

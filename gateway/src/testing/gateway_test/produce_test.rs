@@ -287,7 +287,7 @@ async fn a_failure_counts_even_if_the_client_has_not_read_its_answer() {
     cluster.replace_leader().await;
     until("the first batch has failed", async || {
         let page = cluster.gateway.page("/metrics").await;
-        page.contains("chronik_gateway_produce_errors_total{error=\"7\"} 1")
+        page.contains("chronik_gateway_produce_partition_errors_total{error=\"7\"} 1")
     })
     .await;
     client.send(&numbered(1), 7).await;

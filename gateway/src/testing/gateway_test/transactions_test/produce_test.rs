@@ -184,6 +184,8 @@ async fn no_batch_overtakes_one_that_the_coordinator_has_refused() {
         let seen = partition_of(&answer).error_code;
         assert_eq!(seen, ErrorCode::NotEnoughReplicas.code());
     }
+    // The connection ends if the second batch was read after the first one's answer.
+    let mut client = cluster.client(0).await;
     for sequence in 0..2 {
         let request = transactional(0, 3, sequence);
         assert_eq!(code(&mut client, &request, 12).await, 0);

@@ -76,6 +76,7 @@ async fn librdkafka_is_sent_to_the_new_coordinator_once_although_the_endpoint_is
     let (mut librdkafka, mut other) = (cluster.client(0).await, cluster.client(0).await);
     let mut software = api_versions();
     software.client_software_name = "librdkafka".into();
+    software.client_software_version = "2.16.0".into();
     librdkafka.call(&software, 3).await;
     assert_eq!(
         (commit(&mut librdkafka).await, commit(&mut other).await),
