@@ -129,7 +129,8 @@ func (s *session) leaderAddress(request kmsg.Request) string {
 			}
 		}
 	}
-	return s.bootstrap
+	// A share session belongs to its connection, also when a request names no partition.
+	return s.firstBrokerAddress()
 }
 
 // coordinatorAddress waits until a key has a coordinator. The first request creates the topic of its kind.

@@ -92,6 +92,7 @@ type link struct {
 // session is the state that scenarios share: connections, advertised versions, and what was called and found.
 type session struct {
 	bootstrap   string
+	addresses   []string
 	began       time.Time
 	deadline    time.Time
 	connections map[link]net.Conn
@@ -131,6 +132,7 @@ func versions(ctx context.Context, args []string) error {
 func newSession(c *common) *session {
 	return &session{
 		bootstrap:   strings.Split(c.brokers, ",")[0],
+		addresses:   strings.Split(c.brokers, ","),
 		began:       time.Now(),
 		deadline:    time.Now().Add(c.timeout),
 		connections: map[link]net.Conn{},

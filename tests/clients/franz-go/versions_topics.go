@@ -200,7 +200,9 @@ func (s *session) checkNodes(response kmsg.Response, brokers []kmsg.MetadataResp
 	slices.Sort(ids)
 	expect(s, response, "brokers", fmt.Sprint(ids), "[1 2 3]")
 	expect(s, response, "number of addresses", len(addresses), 3)
-	expect(s, response, "the address asked is one of them", addresses[s.bootstrap], true)
+	for address := range addresses {
+		expect(s, response, address+" is an address of the cluster", slices.Contains(s.addresses, address), true)
+	}
 }
 
 func describedNodes(brokers []kmsg.MetadataResponseBroker) (all string) {

@@ -25,7 +25,12 @@ const BUDGETS: [(&str, [f64; 2]); 3] = [
 
 #[test]
 fn an_unbatched_request_stays_within_its_wakes_and_system_calls() {
-    let mut cluster = Cluster::start_with("budgets", Options::one_controller());
+    // Periodic work counts for the requests too, and the more so the longer they take.
+    let options = Options {
+        alone: true,
+        ..Options::one_controller()
+    };
+    let mut cluster = Cluster::start_with("budgets", options);
     let rest = cluster.rest();
     // Each request waits for all replicas, so that none handles two at a time.
     rest.create_topic("counted", 1, 3, json!({"min.insync.replicas": "3"}));

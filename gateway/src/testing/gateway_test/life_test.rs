@@ -14,7 +14,9 @@ async fn a_gateway_starts_and_serves_while_all_controllers_are_down() {
     let address = cluster.controller.address;
     cluster.gateway.shut_down().await;
     drop(cluster.controller);
-    let gateway = crate::start(config(address, &folder, 3)).await.unwrap();
+    let mut config = config(address, &folder, 1);
+    config.broker_addresses = vec![format!("127.0.0.1:{{{}+id}}", free_ports())];
+    let gateway = crate::start(config).await.unwrap();
     let mut client = KafkaClient::connect(gateway.kafka_addresses[0]).await;
     let metadata = client.call(&all_topics(), 1).await;
     assert_eq!(metadata.brokers.len(), 3);
