@@ -97,7 +97,7 @@ pub struct Restored {
     pub warning: Option<String>,
 }
 
-/// Makes the data folder of a controller from a backup.
+/// Makes the data folder of a controller from a backup, or from the database of a stopped controller.
 pub async fn restore(config: &Config, from: &Path) -> anyhow::Result<Restored> {
     let folder = &config.data_dir;
     fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
@@ -120,7 +120,9 @@ pub async fn restore(config: &Config, from: &Path) -> anyhow::Result<Restored> {
 async fn restore_into(config: &Config, from: &Path) -> anyhow::Result<Restored> {
     let folder = &config.data_dir;
     let copy = folder.join(COPY_NAME);
-    copy_privately(from, &copy).with_context(|| format!("cannot copy {}", from.display()))?;
+    copy_privately(from, &copy)
+        .and_then(|()| backup::copy_companions(from, &copy))
+        .with_context(|| format!("cannot copy {}", from.display()))?;
     let (mut dump, label) = backup::read(&copy)
         .await
         .with_context(|| format!("{} cannot be restored", from.display()))?;
@@ -159,7 +161,7 @@ async fn restore_into(config: &Config, from: &Path) -> anyhow::Result<Restored> 
     synced.with_context(|| format!("cannot sync {}", database.display()))?;
     // Remove the copy before the database is in place: after that, an error would no
     // longer mean that nothing was restored.
-    fs::remove_file(&copy).with_context(|| format!("cannot remove {}", copy.display()))?;
+    remove_database(folder, COPY_NAME)?;
     let to = folder.join(FILE_NAME);
     fs::rename(&database, &to).with_context(|| format!("cannot write {}", to.display()))?;
     let synced = File::open(folder).and_then(|folder| folder.sync_all());
@@ -191,15 +193,18 @@ fn any_entry(folder: &Path) -> anyhow::Result<Option<String>> {
 }
 
 fn remove_unfinished(folder: &Path) -> anyhow::Result<()> {
-    for name in [COPY_NAME, RESTORED_NAME] {
-        for suffix in ["", "-journal", "-wal", "-shm"] {
-            let path = folder.join(format!("{name}{suffix}"));
-            match fs::remove_file(&path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(error).with_context(|| format!("cannot remove {}", path.display()));
-                }
-                _ => {}
+    remove_database(folder, COPY_NAME)?;
+    remove_database(folder, RESTORED_NAME)
+}
+
+fn remove_database(folder: &Path, name: &str) -> anyhow::Result<()> {
+    for suffix in ["", "-journal", "-shm"].into_iter().chain(backup::COMPANIONS) {
+        let path = folder.join(format!("{name}{suffix}"));
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(error).with_context(|| format!("cannot remove {}", path.display()));
             }
+            _ => {}
         }
     }
     Ok(())

@@ -9,6 +9,7 @@ pub mod config;
 pub mod census;
 pub mod command;
 pub mod state;
+mod state_hash;
 
 pub mod apply;
 pub mod liveness;
@@ -67,11 +68,10 @@ use tracing::info;
 
 use crate::config::Config;
 use crate::controller::Controller;
-use crate::db::Db;
 use crate::members::readiness;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
-use crate::raft::joining::Joining;
+use crate::raft::joining::{Joining, open_database};
 
 /// Longest wait for each task when the process stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -150,8 +150,7 @@ async fn start_parts(
     );
 
     // 1. Database.
-    let (db, contents, db_worker) =
-        Db::open_with(&config.data_dir, metrics.node.raft.clone()).await?;
+    let (db, contents, db_worker) = open_database(&config, metrics.node.raft.clone()).await?;
     backup::remove_leftovers(&config.data_dir);
     if let Some(state) = &contents.state
         && !config.cluster_id.is_empty()

@@ -1,9 +1,11 @@
 //! SQLite files that hold the state without Raft's log and vote: backups, and the database
-//! of a controller that starts from one.
+//! of a controller that starts from one. The database of a surviving controller is read like a backup.
 //!
 //! Invariant: a file is complete and synced when the function that writes it returns.
 //! Reading a backup returns what was written into it, or an error.
 
+use std::fs::{File, TryLockError};
+use std::io;
 use std::path::Path;
 
 use chronik_types::cluster_level::ClusterLevel;
@@ -13,12 +15,19 @@ use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, SqliteConnection};
 use uuid::Uuid;
 
+use super::journal::beside;
 use super::migrations::{self, has_table, migrate, stored_level};
 use super::raft_tables::{self, LogPosition, VoteRow};
+use super::seal::{self, Sealer};
 use super::state_tables::{self, AppliedRow};
-use super::{DbError, execute, identity, private};
+use super::{DbError, FILE_NAME, LOCK_NAME, damage, end, execute, identity, private};
 use crate::raft::founding::Identity;
 use crate::state::StateDump;
+
+/// The suffixes of the files that a controller's database needs beside it.
+pub const COMPANIONS: [&str; 2] = ["-wal", end::SUFFIX];
+
+const NO_STATE: &str = "it holds no state of a cluster";
 
 /// Identifies a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,6 +79,24 @@ pub async fn write(file: &Path, dump: &StateDump, label: &BackupLabel) -> Result
     close(connection).await
 }
 
+/// If `from` is the database of a controller, copies the files that belong to it beside `copy`.
+pub fn copy_companions(from: &Path, copy: &Path) -> io::Result<()> {
+    if from.ends_with(FILE_NAME)
+        && let Ok(lock) = File::open(from.with_file_name(LOCK_NAME))
+        && matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock))
+    {
+        return Err(io::Error::other("its controller still runs: stop it first"));
+    }
+    for suffix in COMPANIONS {
+        let mut file = match File::open(beside(from, suffix)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            opened => opened?,
+        };
+        io::copy(&mut file, &mut private::open(&beside(copy, suffix))?)?;
+    }
+    Ok(())
+}
+
 /// Reads a backup. `copy` may be written to: an older schema is migrated in place, after the checksum was verified.
 pub async fn read(copy: &Path) -> Result<(StateDump, BackupLabel), BackupError> {
     let damaged = |error: sqlx::Error| BackupError::Damaged(error.to_string());
@@ -96,25 +123,59 @@ pub async fn read(copy: &Path) -> Result<(StateDump, BackupLabel), BackupError> 
     if level > ClusterLevel::TOP {
         return Err(BackupError::Newer);
     }
+    if label.is_none() {
+        check_survivor(&mut connection, copy).await?;
+    }
     migrate(&mut connection, level)
         .await
         .map_err(|error| BackupError::Damaged(error.to_string()))?;
-    let (_, dump) = state_tables::load(&mut connection).await?;
-    let Some((backup_id, created_at_ms, _)) = label else {
-        return Err(BackupError::NoBackup(match dump {
-            Some(_) => "it is the database of a controller",
-            None => "it holds no state of a cluster",
-        }));
+    let (applied, dump) = state_tables::load(&mut connection).await?;
+    let dump = dump.ok_or(BackupError::NoBackup(NO_STATE))?;
+    let label = match label {
+        Some((backup_id, created_at_ms, _)) => BackupLabel {
+            backup_id: Uuid::try_parse(&backup_id)
+                .map_err(|error| BackupError::Damaged(format!("its id: {error}")))?,
+            created_at_ms,
+        },
+        None => label_of_survivor(&mut connection, applied, &dump).await?,
     };
-    let dump = dump.ok_or(BackupError::NoBackup("it holds no state of a cluster"))?;
-    let backup_id = Uuid::try_parse(&backup_id)
-        .map_err(|error| BackupError::Damaged(format!("its id: {error}")))?;
     connection.close().await.map_err(damaged)?;
-    let label = BackupLabel {
-        backup_id,
-        created_at_ms,
-    };
     Ok((dump, label))
+}
+
+/// Checks the database of a controller as its own start would.
+async fn check_survivor(connection: &mut SqliteConnection, copy: &Path) -> Result<(), BackupError> {
+    let recorded = end::recorded(copy).map_err(|error| BackupError::Damaged(error.to_string()))?;
+    damage::check(connection, recorded).await?;
+    let is_sealed = seal::load(connection).await.map_err(DbError::from)?.is_some();
+    if is_sealed && !beside(copy, end::SUFFIX).exists() {
+        return Err(BackupError::NoBackup(
+            "it is only a part of a controller's database, and may lack the latest changes: copy \
+             the whole data folder",
+        ));
+    }
+    Ok(())
+}
+
+/// Every copy of the same database gets the same id, because the restored controllers compare it.
+async fn label_of_survivor(
+    connection: &mut SqliteConnection,
+    applied: Option<AppliedRow>,
+    dump: &StateDump,
+) -> Result<BackupLabel, BackupError> {
+    let position = applied.and_then(|applied| applied.position);
+    let (Some(identity), Some(position)) = (identity::load(connection).await?, position) else {
+        return Err(BackupError::NoBackup(
+            "it has no label, and is not the database of a controller either",
+        ));
+    };
+    if dump.cluster_id.is_empty() {
+        return Err(BackupError::NoBackup(NO_STATE));
+    }
+    Ok(BackupLabel {
+        backup_id: Uuid::from_u128(identity.disk_id.as_u128() ^ u128::from(position.index)),
+        created_at_ms: 0,
+    })
 }
 
 /// Writes the database of a controller that has not taken part yet and starts with `dump`.
@@ -128,6 +189,7 @@ pub async fn write_restored(
     raft_tables::purge(&mut connection, raft.purged).await?;
     raft_tables::save_vote(&mut connection, raft.vote).await?;
     identity::save(&mut connection, &Identity::of_new_disk(Uuid::new_v4())).await?;
+    Sealer::default().update(&mut connection).await?;
     close(connection).await
 }
 

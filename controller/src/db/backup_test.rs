@@ -98,7 +98,7 @@ async fn a_changed_backup_is_rejected() {
         assert!(why.contains("its checksum is wrong"), "{change}: {why}");
     }
     let why = refusal(&["DELETE FROM backup"]).await;
-    assert!(why.contains("the database of a controller"), "{why}");
+    assert!(why.contains("it has no label"), "{why}");
     let why = refusal(&["DROP TABLE backup", "DELETE FROM cluster"]).await;
     assert!(why.contains("it holds no state of a cluster"), "{why}");
     let later =

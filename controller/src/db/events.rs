@@ -14,12 +14,11 @@ pub async fn load(connection: &mut SqliteConnection) -> Result<Vec<Event>, DbErr
     let create =
         "CREATE TABLE IF NOT EXISTS events (position INTEGER PRIMARY KEY, event TEXT NOT NULL)";
     execute(connection, create).await?;
-    let rows: Vec<String> = sqlx::query_scalar("SELECT event FROM events ORDER BY position")
-        .fetch_all(connection)
-        .await?;
+    let select = "SELECT CAST(event AS BLOB) FROM events ORDER BY position";
+    let rows: Vec<Vec<u8>> = sqlx::query_scalar(select).fetch_all(connection).await?;
     Ok(rows
         .iter()
-        .filter_map(|row| serde_json::from_str(row).ok())
+        .filter_map(|row| serde_json::from_slice(row).ok())
         .collect())
 }
 

@@ -54,7 +54,7 @@ fn copy_synced(old: &mut File, to: &Path) -> io::Result<()> {
     }
 }
 
-fn beside(database: &Path, suffix: &str) -> PathBuf {
+pub fn beside(database: &Path, suffix: &str) -> PathBuf {
     let mut name = OsString::from(database);
     name.push(suffix);
     PathBuf::from(name)

@@ -3,14 +3,18 @@
 //! Invariant: one worker owns the only connection and runs jobs in the order in which they were sent. Waiting
 //! jobs share a transaction, which is synced before their results are reported. After a failed write or fsync
 //! nothing more is written: the process has to stop, and the next start makes durable what it finds (`journal`).
+//! A damaged database is not opened (`damage`).
 
 pub mod backup;
+pub mod damage;
+mod end;
 mod events;
 mod identity;
 mod journal;
 mod migrations;
 pub mod private;
 mod raft_tables;
+mod seal;
 mod state_tables;
 
 use std::fs::{File, TryLockError};
@@ -29,8 +33,10 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
+use end::End;
 use migrations::{migrate, stored_level};
 pub use raft_tables::{KIND_BLANK, KIND_COMMAND, KIND_MEMBERSHIP, LogPosition, LogRow, VoteRow};
+use seal::Sealer;
 pub use state_tables::{AppliedRow, ClusterRow, StateRows};
 
 use crate::raft::founding::Identity;
@@ -63,6 +69,10 @@ pub enum DbError {
     Migrate(Arc<MigrateError>),
     #[error("database holds an unreadable {what}: {why}")]
     Corrupt { what: &'static str, why: String },
+    #[error("the controller's database is damaged: {0}")]
+    Damaged(String),
+    #[error("cannot record the end of the database: {0}")]
+    End(Arc<std::io::Error>),
     #[error("database is at cluster level {0}, which needs a later release")]
     LevelTooHigh(ClusterLevel),
     #[error("database was closed by an earlier failed write")]
@@ -165,27 +175,25 @@ impl Db {
         let file = folder.join(FILE_NAME);
         private::open(&file)
             .and_then(|_| journal::renew(&file))
-            .map_err(|source| DbError::Folder {
-                folder: folder.to_owned(),
-                source: Arc::new(source),
-            })?;
+            .map_err(|source| unusable(folder, source))?;
+        damage::check_folder(folder).await?;
         let mut connection = connect(&file).await?;
         execute(&mut connection, "BEGIN").await?;
+        let sealer = Sealer::resume(&mut connection).await?;
         let level = stored_level(&mut connection).await?;
         migrate(&mut connection, level).await?;
-        execute(&mut connection, "COMMIT").await?;
         let contents = load(&mut connection).await?;
         let (jobs, queue) = mpsc::channel(JOBS_MAX);
-        let worker = tokio::spawn(
-            Worker {
-                connection,
-                queue,
-                metrics: metrics.clone(),
-                _lock: lock,
-            }
-            .run(),
-        );
-        Ok((Db { jobs, metrics }, contents, worker))
+        let mut worker = Worker {
+            connection,
+            sealer,
+            end: End::of(&file),
+            queue,
+            metrics: metrics.clone(),
+            _lock: lock,
+        };
+        worker.commit().await?;
+        Ok((Db { jobs, metrics }, contents, tokio::spawn(worker.run())))
     }
 
     pub fn metrics(&self) -> &Arc<RaftMetrics> {
@@ -274,6 +282,8 @@ impl Job {
 
 struct Worker {
     connection: SqliteConnection,
+    sealer: Sealer,
+    end: End,
     queue: mpsc::Receiver<Job>,
     metrics: Arc<RaftMetrics>,
     _lock: File,
@@ -317,19 +327,29 @@ impl Worker {
             result = outcome;
         }
         if result.is_ok() {
-            let began = Instant::now();
-            result = execute(&mut self.connection, "COMMIT").await;
-            // A transaction that only reads has no fsync.
-            if !unfinished.is_empty() {
-                self.metrics
-                    .fsync_seconds
-                    .observe(began.elapsed().as_secs_f64());
-            }
+            result = match unfinished.is_empty() {
+                // A transaction that only reads has no fsync.
+                true => execute(&mut self.connection, "COMMIT").await,
+                false => self.commit().await,
+            };
         }
         for done in unfinished {
             done(result.clone());
         }
         result
+    }
+
+    /// Ends a transaction that has written.
+    async fn commit(&mut self) -> Result<(), DbError> {
+        let commit_count = self.sealer.update(&mut self.connection).await?;
+        let began = Instant::now();
+        let committed = execute(&mut self.connection, "COMMIT").await;
+        self.metrics
+            .fsync_seconds
+            .observe(began.elapsed().as_secs_f64());
+        committed?;
+        let recorded = commit_count.map_or(Ok(()), |count| self.end.record(count));
+        recorded.map_err(|error| DbError::End(Arc::new(error)))
     }
 }
 
@@ -407,20 +427,27 @@ async fn connect(file: &Path) -> Result<SqliteConnection, DbError> {
         // Shrinks the log file again after a large transaction.
         .pragma("journal_size_limit", JOURNAL_BYTES_MAX)
         .pragma("cache_size", CACHE_SIZE)
+        // For the list of changed rows in `seal`.
+        .pragma("recursive_triggers", "ON")
+        .pragma("temp_store", "MEMORY")
         .disable_statement_logging();
     Ok(options.connect().await?)
 }
 
 fn lock_folder(folder: &Path) -> Result<File, DbError> {
-    let unusable = |source: std::io::Error| DbError::Folder {
-        folder: folder.to_owned(),
-        source: Arc::new(source),
-    };
-    std::fs::create_dir_all(folder).map_err(unusable)?;
-    let lock = File::create(folder.join(LOCK_NAME)).map_err(unusable)?;
+    let failed = |source: std::io::Error| unusable(folder, source);
+    std::fs::create_dir_all(folder).map_err(failed)?;
+    let lock = File::create(folder.join(LOCK_NAME)).map_err(failed)?;
     match lock.try_lock() {
         Ok(()) => Ok(lock),
         Err(TryLockError::WouldBlock) => Err(DbError::InUse(folder.to_owned())),
-        Err(TryLockError::Error(source)) => Err(unusable(source)),
+        Err(TryLockError::Error(source)) => Err(failed(source)),
+    }
+}
+
+fn unusable(folder: &Path, source: std::io::Error) -> DbError {
+    DbError::Folder {
+        folder: folder.to_owned(),
+        source: Arc::new(source),
     }
 }

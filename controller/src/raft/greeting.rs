@@ -104,6 +104,7 @@ impl RaftNode {
             from_controller: self.controller_id(),
             card: Some(self.card()),
             call_back,
+            with_state_hash: false,
         };
         let answer = match introduction::ask(channel.clone(), request).await {
             Ok(answer) => answer,
@@ -165,8 +166,16 @@ impl RaftNode {
             ));
             reaches_caller = call.await.ok().map(|answer| answer.is_ok());
         }
+        let hashed = match request.with_state_hash {
+            true => self.state_hash().await,
+            false => None,
+        };
         v1::ControllerDescription {
             reaches_caller,
+            state_hash: hashed.map(|own| v1::ControllerStateHash {
+                revision: own.revision,
+                hash: own.hash,
+            }),
             ..introduction::to_wire(self)
         }
     }

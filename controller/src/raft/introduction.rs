@@ -15,6 +15,7 @@ use super::membership::Admission;
 use super::node::RaftNode;
 use crate::peers::Peers;
 use crate::raft::founding::{Founder, Identity, NodeId, Standing};
+use crate::state_hash::StateHash;
 
 /// Longest wait for a peer's identity.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -48,6 +49,22 @@ pub async fn describe(channel: Channel, from: u64, to: u64) -> Result<Introduced
         ..Default::default()
     };
     ask(channel, request).await
+}
+
+/// Asks controller `to` for the hash of its image. `None`: it does not answer, or is of a release before 0.3.
+pub async fn state_hash(channel: Channel, from: u64, to: u64) -> Option<StateHash> {
+    let request = v1::ControllerDescribeRequest {
+        to_controller: to,
+        from_controller: from,
+        with_state_hash: true,
+        ..Default::default()
+    };
+    let mut client = rpc::controller_raft(channel);
+    let answer = within(ANSWER_TIMEOUT, client.describe(request)).await;
+    answer.ok()?.state_hash.map(|wire| StateHash {
+        revision: wire.revision,
+        hash: wire.hash,
+    })
 }
 
 pub(super) async fn ask(
@@ -131,6 +148,7 @@ pub fn to_wire(node: &RaftNode) -> v1::ControllerDescription {
         members: image.controllers.values().map(Into::into).collect(),
         revision: image.revision,
         reaches_caller: None,
+        state_hash: None,
     }
 }
 

@@ -1,17 +1,21 @@
 //! Brings a controller into the Raft group: asks its peers, and carries out what `founding` decides.
 //!
-//! Invariant: the decision is on disk before the controller takes part, and is never made again.
+//! Invariant: the decision is on disk before the controller takes part, and is never made again. A controller
+//! whose database was damaged joins like one with an empty disk, but never founds a group.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, bail};
+use chronik_telemetry::metrics::RaftMetrics;
 use chronik_types::backoff::Backoff;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tracing::{error, warn};
 
 use crate::config::Config;
-use crate::db::{Contents, Db};
+use crate::db::{Contents, Db, DbError, damage};
 use crate::image_feed::ImageFeed;
 use crate::peers::Peers;
 use crate::raft::founding::{Decision, INCARNATION_END, Identity, NodeId, Obstacle, decide};
@@ -26,6 +30,30 @@ const ASK_RETRY_MAX: Duration = Duration::from_secs(1);
 /// After this time the log says what the controller waits for, and again after every `REMINDER_INTERVAL`.
 pub(super) const FIRST_WARNING_AFTER: Duration = Duration::from_secs(3);
 pub(super) const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
+const WAY_OUT: &str = "move the data folder away, and run `chronik controller restore` with a backup \
+                       (docs/controllers.md)";
+
+/// Opens the database. A damaged one is set aside for an empty one, unless there is no peer to fill that.
+pub async fn open_database(
+    config: &Config,
+    metrics: Arc<RaftMetrics>,
+) -> anyhow::Result<(Db, Contents, JoinHandle<()>)> {
+    let folder = &config.data_dir;
+    let error = match Db::open_with(folder, metrics.clone()).await {
+        Err(error @ DbError::Damaged(_)) => error,
+        opened => return Ok(opened?),
+    };
+    if config.discovery.is_empty() && config.founder_ids().len() <= 1 {
+        bail!("{error}; the settings name no other controller that could refill it: {WAY_OUT}");
+    }
+    let kept = damage::set_aside(folder)?;
+    error!(
+        %error,
+        kept = %kept.display(),
+        "damaged database set aside: the other controllers refill this one"
+    );
+    Ok(Db::open_with(folder, metrics).await?)
+}
 
 /// A controller that is joining the group.
 pub struct Joining {
@@ -199,7 +227,16 @@ impl Joining {
     async fn act_on(&mut self, decision: Decision) -> anyhow::Result<()> {
         let own_id = self.config.controller_id;
         let (incarnation, founders) = match decision {
-            Decision::Found(founders) => (0, founders),
+            Decision::Found(founders) => {
+                if let Some(kept) = damage::kept_folder(&self.config.data_dir)? {
+                    bail!(
+                        "the controller's database was damaged and is kept in {}, and no other \
+                         controller can refill it: {WAY_OUT}",
+                        kept.display()
+                    );
+                }
+                (0, founders)
+            }
             Decision::Replace(founders) => {
                 warn!(
                     "the data folder was empty and the controllers' group exists: this controller \

@@ -33,6 +33,7 @@ use crate::image_feed::ImageFeed;
 use crate::peers::Peers;
 use crate::raft::founding::{Identity, NodeId, Standing};
 use crate::state::StateDump;
+use crate::state_hash::{StateHash, StateHasher};
 
 /// Longest wait for a successor when the leader stops.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -97,6 +98,7 @@ struct Inner {
     metrics: Arc<RaftMetrics>,
     growth: Growth,
     log_ends: Mutex<LogEnds>,
+    hasher: StateHasher,
 }
 
 /// A node that does not take part yet.
@@ -184,6 +186,7 @@ impl RaftNode {
             metrics,
             growth: log_store.growth(),
             log_ends: Mutex::default(),
+            hasher: StateHasher::default(),
         };
         let unstarted = Unstarted {
             node: RaftNode {
@@ -367,6 +370,11 @@ impl RaftNode {
             .await
             .map_err(|error| error.to_string())?;
         Ok(snapshot.map(|snapshot| snapshot.snapshot))
+    }
+
+    /// The hash of the published image; `None` if the process is stopping.
+    pub(crate) async fn state_hash(&self) -> Option<StateHash> {
+        self.inner.hasher.hash(self.inner.peers.image()).await
     }
 
     /// The gRPC service for the other controllers.

@@ -4,6 +4,7 @@
 mod backup;
 mod cluster;
 mod common;
+mod damage;
 mod disk;
 mod growth;
 mod lagging;

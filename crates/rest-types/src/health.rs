@@ -53,6 +53,7 @@ pub enum ProblemKind {
     GroupsForgotten,
     LogsKept,
     ControllersLagging,
+    ControllersDisagree,
     BrokersUnreachable,
     PeersUnreachable,
     DisksFull,

@@ -41,6 +41,9 @@ fn advice(kind: ProblemKind) -> &'static str {
         ControllersLagging => {
             "Check that controller's log, its disk, and its network to the leader."
         }
+        ControllersDisagree => {
+            "Restart the controller that differs from the majority with an empty data folder (docs/controllers.md)."
+        }
         NoBrokers | BrokersDown => {
             "Start the broker. If it runs, its log says why it reaches no controller."
         }

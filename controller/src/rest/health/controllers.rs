@@ -1,4 +1,4 @@
-//! Checks the controllers: which of them answer, and which of them get the leader's log.
+//! Checks the controllers: which of them answer, which get the leader's log, and whether their metadata is the same.
 //!
 //! Invariant: the checks run at the same time, and end in bounded time also without a leader.
 
@@ -12,14 +12,15 @@ use super::{ANSWER_TIMEOUT, problem};
 use crate::controller::{Controller, Role};
 use crate::rest::Api;
 use crate::rest::dto::{HealthProblem, ProblemKind};
-use crate::{members, raft};
+use crate::{members, raft, state_hash};
 
 /// A controller gets no metadata if it last had the leader's whole log longer ago than this.
 const LAG_MAX_MS: u64 = 5_000;
 
 pub async fn problems(api: &Api) -> Vec<HealthProblem> {
     let controller = &api.controller;
-    let (mut silent, quorum) = tokio::join!(silent(controller), quorum(api));
+    let (mut silent, quorum, dissenters) =
+        tokio::join!(silent(controller), quorum(api), dissenters(controller));
     let voters = controller.node().voter_ids();
     let live = voters.iter().filter(|id| !silent.contains(id)).count();
     silent = Vec::from_iter(
@@ -49,7 +50,25 @@ pub async fn problems(api: &Api) -> Vec<HealthProblem> {
         what,
         &named(&lagging),
     ));
+    let what = "controllers whose metadata differs from that of another one at the same revision";
+    problems.extend(problem(
+        ProblemKind::ControllersDisagree,
+        what,
+        &named(&dissenters),
+    ));
     problems
+}
+
+async fn dissenters(controller: &Controller) -> Vec<u64> {
+    let own_id = controller.config().controller_id;
+    let hashes = join_all(members::ids(controller).into_iter().map(async |id| {
+        let hash = match id == own_id {
+            true => controller.node().state_hash().await,
+            false => raft::state_hash(controller.peers().channel(id)?, own_id, id).await,
+        };
+        Some((id, hash?))
+    }));
+    state_hash::dissenters(&Vec::from_iter(hashes.await.into_iter().flatten()))
 }
 
 /// The other controllers that do not answer, or do not take part in Raft.

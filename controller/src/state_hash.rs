@@ -1,0 +1,117 @@
+//! A hash of the cluster image, which controllers compare to find out whether they have the same metadata.
+//!
+//! Invariant: the hash depends only on the image, not on how a controller got it. It is computed when health asks, from
+//! the difference to the image of the last call. Releases that run together must compute it alike.
+
+use std::sync::Arc;
+
+use chronik_types::cluster_image::ClusterImage;
+use crc_fast::CrcAlgorithm;
+use parking_lot::Mutex;
+use serde::Serialize;
+
+/// The hash of the image at one revision.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StateHash {
+    pub revision: u64,
+    pub hash: u64,
+}
+
+/// Remembers the last image, and the sum over its topics and partitions. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct StateHasher(Arc<Mutex<(Arc<ClusterImage>, u64)>>);
+
+impl StateHasher {
+    /// `None` if the process is stopping.
+    pub async fn hash(&self, image: Arc<ClusterImage>) -> Option<StateHash> {
+        let hasher = self.clone();
+        let hashed = tokio::task::spawn_blocking(move || hasher.follow(image));
+        hashed.await.ok()
+    }
+
+    fn follow(&self, image: Arc<ClusterImage>) -> StateHash {
+        let mut last = self.0.lock();
+        let mut sum = last.1;
+        for (before, now) in image.changed_topics(&last.0) {
+            let [before, now] = [before, now]
+                .map(|topic| topic.map_or(0, |t| crc(&(t.topic_id, &*t.name, &t.configs))));
+            sum = sum.wrapping_sub(before).wrapping_add(now);
+        }
+        for (topic_id, before, now) in image.changed_partitions(&last.0) {
+            let [before, now] = [before, now].map(|one| one.map_or(0, |one| crc(&(topic_id, one))));
+            sum = sum.wrapping_sub(before).wrapping_add(now);
+        }
+        let rest = crc(&(
+            &image.cluster_id,
+            image.controller_leader,
+            Vec::from_iter(image.controllers.values()),
+            Vec::from_iter(image.brokers.values()),
+            Vec::from_iter(image.gateways.values()),
+            &image.settings,
+            &image.restores,
+            image.resource_configs.all(),
+        ));
+        let revision = image.revision;
+        *last = (image, sum);
+        StateHash {
+            revision,
+            hash: sum.wrapping_add(rest),
+        }
+    }
+}
+
+/// The controllers that differ from another one at the same revision, unless most at that revision agree with them.
+pub fn dissenters(hashes: &[(u64, StateHash)]) -> Vec<u64> {
+    let is_outvoted = |own: StateHash| {
+        let comparable = hashes.iter().filter(|(_, it)| it.revision == own.revision);
+        let agreeing = comparable.clone().filter(|(_, it)| *it == own);
+        agreeing.count() * 2 <= comparable.count()
+    };
+    let outvoted = hashes.iter().filter(|(_, hash)| is_outvoted(*hash));
+    outvoted.map(|(id, _)| *id).collect()
+}
+
+fn crc(value: &impl Serialize) -> u64 {
+    let json = serde_json::to_vec(value).expect("snapshots hold the same values as JSON");
+    crc_fast::checksum(CrcAlgorithm::Crc64Nvme, &json)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{broker_mut, configs, image, partition_mut, topic_id, topic_mut};
+
+    #[test]
+    fn the_hash_shows_each_change_and_does_not_depend_on_earlier_images() {
+        let changes: [fn(&mut ClusterImage); 5] = [
+            |_| {},
+            |image| topic_mut(image).configs = configs(&[("retention.ms", "06400000")]),
+            |image| partition_mut(image, 1).leader = None,
+            |image| broker_mut(image, 2).fenced = true,
+            |image| image.remove_topic(topic_id(1)),
+        ];
+        let (hasher, mut seen) = (StateHasher::default(), Vec::new());
+        let mut current = image(3, &[&[1, 2], &[2, 3]]);
+        for change in changes {
+            change(&mut current);
+            let hash = hasher.follow(Arc::new(current.clone()));
+            let fresh = StateHasher::default().follow(Arc::new(current.clone()));
+            assert_eq!(hash, fresh);
+            assert!(!seen.contains(&hash));
+            seen.push(hash);
+        }
+    }
+
+    #[test]
+    fn only_equal_revisions_are_compared_and_the_minority_is_named() {
+        let check = |answers: &[(u64, u64)]| {
+            let hashes = answers
+                .iter()
+                .map(|&(revision, hash)| StateHash { revision, hash });
+            dissenters(&Vec::from_iter((1..).zip(hashes)))
+        };
+        assert!(check(&[(5, 1), (5, 1), (4, 2)]).is_empty());
+        assert_eq!(check(&[(5, 1), (5, 2), (5, 1)]), [2]);
+        assert_eq!(check(&[(5, 1), (4, 3), (5, 2)]), [1, 3]);
+    }
+}
