@@ -120,7 +120,10 @@ impl MemberLevels {
                 names.sort_unstable();
                 names.dedup();
                 let listeners = names.into_iter().map(pooled).collect();
-                v1::AddressReport { listeners }
+                v1::AddressReport {
+                    listeners,
+                    ..Default::default()
+                }
             });
             Some((id.clone(), report))
         });

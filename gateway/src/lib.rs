@@ -195,7 +195,11 @@ async fn start_parts(config: Config, console: Console) -> anyhow::Result<Running
         offsets_topic: services.config.offsets_topic.to_wire(),
         own,
         rest_url,
-        addresses: address_report::Reporter::new(&services.config, services.unbound_ports.clone()),
+        addresses: address_report::Reporter::new(
+            &services.config,
+            services.unbound_ports.clone(),
+            router.clone(),
+        ),
         security: security_report::reporter(&services.config, &tls, policies.tls_contexts()),
         cache: cache.clone(),
     };

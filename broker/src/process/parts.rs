@@ -313,6 +313,7 @@ impl Parts {
             links: self.peers.links(),
             missing: self.missing.subscribe(),
             draining,
+            folders: self.storage.folders().all().cloned().collect(),
             health,
         }
     }

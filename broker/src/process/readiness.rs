@@ -2,10 +2,13 @@
 //! the next broker.
 //!
 //! Invariant: a broker becomes ready once per start, and stays so until it stops, whatever happens to other members.
+//! Only a folder of its own that has vanished makes it unready again.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_storage::Folder;
 use chronik_telemetry::http::Health;
 use chronik_telemetry::lane::Lane;
 use chronik_types::cluster_image::{ClusterImage, Partition};
@@ -35,6 +38,7 @@ pub(super) struct Readiness {
     /// Assigned replicas that are not open.
     pub(super) missing: watch::Receiver<usize>,
     pub(super) draining: watch::Receiver<bool>,
+    pub(super) folders: Vec<Arc<Folder>>,
     pub(super) health: Health,
 }
 
@@ -42,11 +46,22 @@ impl Readiness {
     pub(super) async fn run(self, stop: CancellationToken) {
         // Each check passes over all partitions of the cluster.
         let (view, lane) = (self.view.clone(), Lane::new(1));
-        let checks = Box::pin(async move { self.wait_until_ready().await });
+        let own = Arc::new(self);
+        let checked = own.clone();
+        let checks = Box::pin(async move { checked.wait_until_ready().await });
         stop.run_until_cancelled(lane.run(|| view.borrow().image.is_large(), checks))
             .await;
         lane.close().await;
-        stop.cancelled().await;
+        stop.run_until_cancelled(own.follow_folders()).await;
+    }
+
+    /// Never returns.
+    async fn follow_folders(&self) {
+        loop {
+            sleep(CHECK_INTERVAL_MAX).await;
+            let is_missing = self.folders.iter().any(|folder| folder.is_missing());
+            self.report(is_missing.then_some("the folder of the data or of the WAL has vanished"));
+        }
     }
 
     async fn wait_until_ready(&self) {

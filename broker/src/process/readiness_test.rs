@@ -61,6 +61,7 @@ fn readiness(change: impl FnOnce(&mut Case)) -> (Readiness, Duration) {
         links: watch::channel(case.links).1,
         missing: watch::channel(0).1,
         draining: watch::channel(false).1,
+        folders: Vec::new(),
         health: Health::new(),
     };
     (readiness, case.waited)

@@ -94,6 +94,7 @@ impl SamplesService {
             total_bytes: stats.total_bytes,
             available_bytes: stats.available_bytes,
             reserve_bytes: stats.reserve_bytes,
+            disk: Some(disk_health(&self.storage.folders().data)),
             wal_disk: self.storage.folders().wal.as_deref().map(disk_health),
             file_system: self.file_systems.data.clone(),
             wal_file_system: self.file_systems.wal.clone(),

@@ -6,10 +6,12 @@ use chronik_types::id::BrokerId;
 use tonic::Status;
 
 use super::Refused;
+use super::limits::off_thread;
 use crate::apply::can_spare;
 use crate::command::{BrokerRefusal, Command, Outcome, ReassignmentChange};
 use crate::controller::Controller;
-use crate::placement::plan::partitions;
+use crate::placement::plan::{partitions, replicas_without_room};
+use crate::placement::run::conditions;
 use crate::rpc::error;
 
 type E = v1::AdminError;
@@ -44,6 +46,13 @@ pub async fn set_broker_drain(
     };
     if let Err(refusal) = checked {
         return Ok(broker_result(Err(refusal.into())));
+    }
+    let before = image.brokers.get(&broker_id).map(|broker| broker.drain);
+    if drain == Drain::Replicas
+        && before != Some(drain)
+        && let Some(refused) = lack_of_room(controller, broker_id).await?
+    {
+        return Ok(broker_result(Err(refused)));
     }
     let command = Command::SetBrokerDrain { broker_id, drain };
     let result = propose(controller, command).await?;
@@ -93,6 +102,21 @@ pub async fn alter_cluster_settings(
     };
     controller.propose(command).await.map_err(error::proposal)?;
     Ok((&settings).into())
+}
+
+/// Refuses only what the sizes show to be impossible. The drain checks the room again for each move.
+async fn lack_of_room(
+    controller: &Controller,
+    broker_id: BrokerId,
+) -> Result<Option<Refused>, Status> {
+    let usage = controller.samples().recent_usage().await;
+    let (image, conditions) = (controller.image(), conditions(controller, usage));
+    let count = off_thread(move || replicas_without_room(&image, &conditions, broker_id)).await?;
+    let why = format!(
+        "without broker {broker_id}, the other brokers have no room for {count} of the replicas: \
+         add a broker or disk space, or delete data"
+    );
+    Ok((count > 0).then(|| Refused::new(E::BrokerNeeded, why)))
 }
 
 /// Cancels the moves that the broker's drain requested, after that drain has ended.

@@ -20,6 +20,7 @@ use crate::config::Config;
 use crate::controller::Controller;
 use crate::placement::assign::{Candidate, candidates, place};
 use crate::placement::policy::LeaderRacks;
+use crate::sample::Usage;
 
 type E = v1::AdminError;
 
@@ -42,8 +43,11 @@ pub async fn create_topics(
             .member_levels()
             .complete_offsets_topic(&census.image, topic);
     }
+    let usage = controller.samples().last_usage();
     let mut results = off_thread(move || {
-        Planner::new(&config, &census.image, &census).all_topics(&request.topics)
+        Planner::new(&config, &census.image, &census)
+            .avoiding_faults(&usage)
+            .all_topics(&request.topics)
     })
     .await?;
     let mut leaderless = HashSet::new();
@@ -65,8 +69,11 @@ pub async fn create_partitions(
 ) -> Result<v1::TopicResults, Status> {
     check_count("topics", request.topics.len(), TOPICS_MAX)?;
     let (config, census) = (controller.config().clone(), controller.feed().census());
+    let usage = controller.samples().last_usage();
     let mut results = off_thread(move || {
-        Planner::new(&config, &census.image, &census).all_partitions(&request.topics)
+        Planner::new(&config, &census.image, &census)
+            .avoiding_faults(&usage)
+            .all_partitions(&request.topics)
     })
     .await?;
     let mut leaderless = HashSet::new();
@@ -97,7 +104,8 @@ pub fn plan_topics(
     let mut planner = Planner {
         budget: usize::MAX,
         ..Planner::new(controller.config(), image, &controller.feed().census())
-    };
+    }
+    .avoiding_faults(&controller.samples().last_usage());
     topics
         .iter()
         .map(|topic| {
@@ -214,6 +222,15 @@ impl<'a> Planner<'a> {
             names: TopicNames::default(),
             budget,
         }
+    }
+
+    /// Puts the brokers last that the samples show as unsound.
+    pub fn avoiding_faults(mut self, usage: &Usage) -> Self {
+        let faults = usage.soundness.faults(self.image);
+        for candidate in &mut self.candidates {
+            candidate.is_unsound = faults.contains_key(&candidate.broker_id);
+        }
+        self
     }
 
     /// One result for each name.

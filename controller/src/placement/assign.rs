@@ -2,8 +2,8 @@
 //!
 //! Invariant: the replicas of a partition are on different brokers, and on as many racks as possible. The numbers of
 //! new preferred leaders differ by at most one between live brokers. If one broker leads many partitions, their second
-//! replicas are spread over all other brokers, which share the load when it dies. Fenced and drained brokers are chosen
-//! last, as replicas and as leaders. With `leader.racks`, only the best rack that has a live broker gets leaders.
+//! replicas are spread over all other brokers, which share the load when it dies. Fenced, unsound and drained brokers
+//! are chosen last, as replicas and as leaders. With `leader.racks`, only the best rack with a live broker leads.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +19,8 @@ pub struct Candidate {
     pub broker_id: BrokerId,
     pub rack: Option<String>,
     pub fenced: bool,
+    /// The broker sends heartbeats, but has a fault.
+    pub is_unsound: bool,
     /// An operator is draining the broker, of leaders or of all replicas.
     pub drained: bool,
     /// The broker's present load.
@@ -59,6 +61,7 @@ pub fn candidates(image: &ClusterImage, census: &Census) -> Vec<Candidate> {
                 broker_id: broker.broker_id,
                 rack: broker.rack.clone(),
                 fenced: broker.fenced,
+                is_unsound: false,
                 drained: broker.drain != Drain::None,
                 leader_count: counts.first_count,
                 replica_count: counts.replica_count,
@@ -130,7 +133,10 @@ fn choose(
     leader_racks: &LeaderRacks,
     order: impl Fn(usize) -> usize,
 ) -> Vec<usize> {
-    let avoided = |index: usize| (candidates[index].fenced, candidates[index].drained);
+    let avoided = |index: usize| {
+        let candidate = &candidates[index];
+        (candidate.fenced, candidate.is_unsound, candidate.drained)
+    };
     let rank = |index: usize| leader_racks.rank(candidates[index].rack.as_deref());
     let leader = (0..candidates.len()).min_by_key(|&index| {
         let (leaders, replicas) = placed[index];
@@ -189,6 +195,7 @@ mod tests {
                 broker_id: BrokerId(i32::try_from(index).unwrap()),
                 rack: (racks > 0).then(|| format!("rack{}", index % racks)),
                 fenced: false,
+                is_unsound: false,
                 drained: false,
                 leader_count: 0,
                 replica_count: 0,
@@ -268,6 +275,20 @@ mod tests {
             place(&mut candidates, 1, 3, &racks, 0).unwrap()[0][0].0 % 4,
             0
         );
+    }
+
+    #[test]
+    fn unsound_brokers_come_last_but_no_topic_is_refused_for_them() {
+        let mut candidates = brokers(3, 0);
+        candidates[0].is_unsound = true;
+        let assignments = place(&mut candidates, 6, 1, ANYWHERE, 0).unwrap();
+        assert!(assignments.iter().flatten().all(|id| id.0 != 0));
+        let assignments = place(&mut candidates, 6, 3, ANYWHERE, 0).unwrap();
+        assert!(assignments.iter().all(|assignment| assignment[2].0 == 0));
+        for candidate in &mut candidates {
+            candidate.is_unsound = true;
+        }
+        assert!(place(&mut candidates, 6, 3, ANYWHERE, 0).is_ok());
     }
 
     #[test]

@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use chronik_proto::v1;
-use chronik_rest_types::BalancerMoves;
+use chronik_rest_types::{BalancerMoves, BalancerObstacle};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, RaftGroupId};
 
 use super::balancer::status::LastPass;
+use super::standstill::{NewReplica, Standstill};
 
 /// Older progress is not shown: the leader that reported it no longer leads.
 const FRESH_FOR: Duration = Duration::from_secs(5);
@@ -47,6 +48,9 @@ pub struct Moves {
     /// The numbers of the balancer's unfinished moves.
     pub(super) automatic: Vec<BalancerMoves>,
     pub(super) balancer: LastPass,
+    /// What the last plan of the drains could not move.
+    pub(super) drain_obstacles: Vec<BalancerObstacle>,
+    pub(super) standstill: Standstill,
 }
 
 impl Moves {
@@ -121,6 +125,22 @@ impl Moves {
         known.filter(|known| is_fresh(known.reported_at, now))
     }
 
+    /// Compares the progress with that of earlier calls. Nothing is concluded while a partition's leader is silent.
+    pub(super) fn standing_still(&mut self, now: Instant) -> HashSet<NewReplica> {
+        let mut positions = Vec::new();
+        for (group, known) in &self.progress {
+            if !is_fresh(known.reported_at, now) {
+                continue;
+            }
+            for (id, lag) in known.lags.iter().filter(|(_, lag)| **lag != Some(0)) {
+                let entries = lag.map(|lag| known.log_entries.saturating_sub(lag));
+                let bytes = self.copy(*id, *group, now).map(|copy| copy.copied_bytes);
+                positions.push(((*group, *id), (entries, bytes)));
+            }
+        }
+        self.standstill.observe(positions, now)
+    }
+
     /// Log entries that all new replicas still lack together. One without a known position has none yet.
     pub fn total_lag(&self, now: Instant) -> u64 {
         let fresh = self
@@ -181,6 +201,18 @@ mod tests {
         assert_eq!(lag(&moves, start + Duration::from_secs(6)), Some(9));
         moves.retain_moving(&ClusterImage::default(), &HashSet::new());
         assert_eq!(lag(&moves, start + Duration::from_secs(6)), None);
+    }
+
+    #[test]
+    fn only_a_replica_that_is_behind_stands_still() {
+        for (lag, count) in [(7, 1), (0, 0)] {
+            let (mut moves, start) = (Moves::default(), Instant::now());
+            moves.take(reports(5, lag), start);
+            assert!(moves.standing_still(start).is_empty());
+            let later = start + Duration::from_secs(120);
+            moves.take(reports(5, lag), later);
+            assert_eq!(moves.standing_still(later).len(), count);
+        }
     }
 
     #[test]

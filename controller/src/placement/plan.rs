@@ -12,19 +12,21 @@ mod relief;
 mod repair;
 mod spread;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Instant;
 
 use chronik_rest_types::BalancerObstacle;
-use chronik_types::cluster_image::{ClusterImage, Drain, Partition, ReassignmentCause};
+use chronik_types::cluster_image::{ClusterImage, Partition, ReassignmentCause};
 use chronik_types::id::{BrokerId, RaftGroupId, TopicId};
 
+use super::soundness::Faults;
 use crate::command::{PartitionAt, ReassignmentChange};
 use crate::config::BalancerSettings;
 use layout::Layout;
 
 pub use leaders::{preferred_leader, wanted_leaders};
+pub use obstacles::DRAIN_TASK;
 pub use queue::{activations, withdrawals};
 
 /// What a plan may do. Each includes the ones before it.
@@ -58,6 +60,9 @@ pub struct Conditions {
     pub scope: Scope,
     /// Brokers that have been down for so long that their replicas are due for replacement.
     pub lost: BTreeSet<BrokerId>,
+    pub faults: Faults,
+    /// New replicas whose move has stood still recently. Other brokers are preferred for these partitions.
+    pub stood_still: HashSet<(RaftGroupId, BrokerId)>,
     /// The bytes that the logs of each broker can have, where that is known.
     pub capacities: BTreeMap<BrokerId, u64>,
     pub sizes: Arc<HashMap<RaftGroupId, u64>>,
@@ -83,6 +88,18 @@ pub struct Move {
     pub task: Task,
     pub from: Vec<BrokerId>,
     pub to: Vec<BrokerId>,
+}
+
+impl Conditions {
+    /// Whether the broker sends heartbeats, and has no fault that counts as a failure.
+    fn is_up(&self, image: &ClusterImage, id: BrokerId) -> bool {
+        image.is_live(id) && self.faults.get(&id).is_none_or(|fault| !fault.is_failure())
+    }
+
+    /// Whether new replicas may be placed on the broker, if it has room.
+    fn takes_replicas(&self, image: &ClusterImage, id: BrokerId) -> bool {
+        self.is_up(image, id) && !image.is_drained(id)
+    }
 }
 
 impl Task {
@@ -138,6 +155,7 @@ impl Move {
 /// Heals and balances. Each step improves one measure and worsens none of an earlier step, so plans come to an end.
 pub fn balance(image: &ClusterImage, conditions: &Conditions) -> Plan {
     let (mut layout, scope) = (Layout::of(image, conditions), conditions.scope);
+    layout.report_standstills();
     layout.heal();
     if scope >= Scope::Disks {
         layout.until_stable(|layout| {
@@ -164,19 +182,23 @@ pub fn balance(image: &ClusterImage, conditions: &Conditions) -> Plan {
     layout.into_plan()
 }
 
-/// Moves replicas off brokers that are being emptied, until `max` such moves are unfinished.
+/// Moves replicas off brokers that are being emptied, until `max` such moves are unfinished. Also returns what
+/// cannot move.
 pub fn drain_moves(
     image: &ClusterImage,
     conditions: &Conditions,
     max: usize,
-) -> Vec<ReassignmentChange> {
+) -> (Vec<ReassignmentChange>, Vec<BalancerObstacle>) {
     let mut layout = Layout::of(image, conditions);
     layout.drain(max);
-    let moves = layout.into_plan().moves;
-    moves
-        .iter()
-        .map(|one| one.change(ReassignmentCause::Drain))
-        .collect()
+    let Plan { moves, obstacles } = layout.into_plan();
+    let changes = moves.iter().map(|one| one.change(ReassignmentCause::Drain));
+    (changes.collect(), obstacles)
+}
+
+/// How many replicas would find no room if this broker were emptied, along with those that are being emptied already.
+pub fn replicas_without_room(image: &ClusterImage, conditions: &Conditions, id: BrokerId) -> usize {
+    Layout::of(image, conditions).try_drain(id)
 }
 
 /// All partitions with their topic's id, always in the same order.
@@ -207,14 +229,6 @@ pub fn has_live_majority(image: &ClusterImage, partition: &Partition) -> bool {
             .filter(|id| moving.is_none_or(|moving| moving.original.contains(id)))
     };
     voters().filter(|id| image.is_live(*id)).count() > voters().count() / 2
-}
-
-/// Whether new replicas may be placed on the broker.
-fn takes_replicas(image: &ClusterImage, id: BrokerId) -> bool {
-    image
-        .brokers
-        .get(&id)
-        .is_some_and(|broker| !broker.fenced && broker.drain == Drain::None)
 }
 
 #[cfg(test)]

@@ -31,6 +31,8 @@ use crate::sample::Usage;
 const INTERVAL: Duration = Duration::from_millis(100);
 /// Pause before a command is proposed again that no majority accepted.
 const RETRY: Duration = Duration::from_millis(500);
+/// Pause before a drain that has met an obstacle is planned again.
+const BLOCKED_RETRY: Duration = Duration::from_secs(3);
 /// Most moves that a drain may have requested and not finished.
 const DRAIN_MOVES_MAX: usize = 1_000;
 /// Most moves of one rebalance for each task. Together they fit into one request.
@@ -145,8 +147,19 @@ async fn propose(controller: &Controller, commands: Vec<Command>) -> Result<(), 
 async fn drain(controller: &Controller) {
     let mut images = controller.feed().subscribe();
     let mut seen = controller.image().revision;
+    let mut is_blocked = false;
     images.mark_changed();
-    while images.changed().await.is_ok() {
+    loop {
+        // Room and sizes change without a change of the image.
+        tokio::select! {
+            changed = images.changed() => if changed.is_err() { return },
+            () = tokio::time::sleep(BLOCKED_RETRY), if is_blocked => {}
+        }
+        let usage = if is_blocked {
+            controller.samples().recent_usage().await
+        } else {
+            controller.samples().last_usage()
+        };
         let (image, begun) = (images.borrow_and_update().clone(), Instant::now());
         let before = std::mem::replace(&mut seen, image.revision);
         let emptied = image
@@ -155,10 +168,12 @@ async fn drain(controller: &Controller) {
             .filter(|broker| broker.drain == Drain::Replicas);
         let emptied = Vec::from_iter(emptied.map(|broker| broker.broker_id));
         if emptied.is_empty() {
+            is_blocked = false;
+            controller.moves().drain_obstacles.clear();
             continue;
         }
         let cause = controller.feed().traces.latest_between(before, seen);
-        let conditions = conditions(controller, controller.samples().last_usage());
+        let conditions = conditions(controller, usage);
         let planned = off_thread(move || {
             let is_left = |one: &Partition| {
                 one.reassignment.is_none() && one.brokers().any(|id| emptied.contains(&id))
@@ -166,7 +181,9 @@ async fn drain(controller: &Controller) {
             let has_work = image.partitions().any(is_left);
             has_work.then(|| drain_moves(&image, &conditions, DRAIN_MOVES_MAX))
         });
-        let changes = planned.await.ok().flatten().unwrap_or_default();
+        let (changes, obstacles) = planned.await.ok().flatten().unwrap_or_default();
+        is_blocked = !obstacles.is_empty();
+        controller.moves().drain_obstacles = obstacles;
         let took = begun.elapsed();
         if !changes.is_empty() {
             tracing::info!(
@@ -190,12 +207,15 @@ async fn drain(controller: &Controller) {
 
 /// For the plans that an operator asks for.
 pub fn conditions(controller: &Controller, usage: Usage) -> Conditions {
+    let stood_still = controller.moves().standstill.recent();
     Conditions {
         settings: BalancerSettings {
             moves_max: REBALANCE_MOVES_MAX,
             ..controller.config().balancer.clone()
         },
         scope: Scope::Command,
+        faults: usage.soundness.faults(&controller.image()),
+        stood_still,
         capacities: usage.capacities,
         sizes: usage.sizes,
         ..Conditions::default()

@@ -21,7 +21,7 @@ use super::health::problem;
 use super::{Api, dto};
 use crate::admin::limits::{TOPICS_MAX, check_count};
 use crate::decision::Decision;
-use crate::placement::plan::Task;
+use crate::placement::plan::{DRAIN_TASK, Task};
 use crate::placement::policy::PolicyChange;
 use crate::rpc::decisions::DecisionsRpc;
 use crate::sample::{self, Query};
@@ -80,28 +80,33 @@ pub async fn alter_balancer(
         .map_err(|_| ApiError::not_shown())
 }
 
-/// Brokers that are down or full, and that the balancer cannot help.
+/// Brokers that are down, full or being emptied, and that the balancer cannot help.
 pub(super) async fn warnings(api: &Api) -> Vec<dto::HealthProblem> {
     let Ok(Ok(status)) = tokio::time::timeout(HEALTH_WAIT, status(api)).await else {
         return Vec::new();
     };
     let blocked = [
         (
-            Task::Heal,
+            Task::Heal.name(),
             ProblemKind::HealingBlocked,
             "brokers that are down and not being replaced",
         ),
         (
-            Task::Disk,
+            Task::Disk.name(),
             ProblemKind::ReliefBlocked,
             "nearly full brokers that cannot be relieved",
+        ),
+        (
+            DRAIN_TASK,
+            ProblemKind::DrainBlocked,
+            "brokers that cannot be emptied",
         ),
     ];
     let warnings = blocked.into_iter().filter_map(|(task, kind, what)| {
         let obstacles = status
             .obstacles
             .iter()
-            .filter(|one| one.task == task.name());
+            .filter(|one| one.task == task);
         let ids = BTreeSet::from_iter(obstacles.filter_map(|one| one.broker_id));
         let names = Vec::from_iter(ids.iter().map(|id| format!("broker {id}")));
         problem(

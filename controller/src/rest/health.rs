@@ -6,6 +6,7 @@
 mod broker_ports;
 pub(super) mod brokers;
 pub(super) mod controllers;
+mod gateways;
 pub(super) mod may_stop;
 pub(crate) mod memory;
 pub(super) mod survey;
@@ -30,12 +31,12 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Whether the cluster works as it should.
 ///
 /// Healthy means that every partition takes writes and has all its replicas in sync, every registered broker and every
-/// controller is up and reports no problem, and there is a gateway. The status is 200 also if the cluster is not
-/// healthy.
+/// controller is up and reports no problem, and there are gateways, which reach the brokers. The status is 200
+/// also if the cluster is not healthy.
 #[utoipa::path(get, path = "/v1/cluster/health", tag = "cluster",
     responses((status = 200, body = dto::ClusterHealth)))]
 pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth> {
-    let (mut problems, survey, unaccounted, mirrors, blocked, tier, memory, unbound) = tokio::join!(
+    let (mut problems, survey, unaccounted, mirrors, blocked, tier, memory, reports) = tokio::join!(
         controllers::problems(&api),
         Survey::take(&api.controller),
         super::recovery::problems(&api.controller),
@@ -43,12 +44,13 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
         super::balancer::warnings(&api),
         crate::tier::health::findings(&api.controller),
         memory::Findings::of_gateways(&api.controller),
-        broker_ports::unbound(&api.controller)
+        gateways::reports(&api.controller)
     );
     let memory = memory.with_brokers(&survey);
     problems.extend(member_problems(&survey.image));
     problems.extend(brokers::problems(&survey));
-    problems.extend(unbound);
+    problems.extend(broker_ports::unbound_in(&reports));
+    problems.extend(gateways::cut_off(&reports, &survey));
     problems.extend(memory.problem());
     problems.extend(partition_problems(&survey));
     problems.extend(unaccounted);

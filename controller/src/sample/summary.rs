@@ -15,6 +15,7 @@ use chronik_types::topic_name::CONSUMER_OFFSETS;
 use uuid::Uuid;
 
 use super::brokers::{Answer, ClockOffset};
+use crate::placement::soundness::{Fault, Soundness};
 
 /// The state of a group whose coordinator did not answer.
 const UNKNOWN: &str = "Unknown";
@@ -36,6 +37,7 @@ pub struct Sample {
     pub image: Arc<ClusterImage>,
     /// Those that answered.
     pub brokers: BTreeMap<BrokerId, BrokerSums>,
+    pub soundness: Soundness,
     pub topics: HashMap<TopicId, TopicSums>,
     pub groups: HashMap<Arc<str>, GroupSums>,
     pub has_all_groups: bool,
@@ -159,6 +161,7 @@ impl Sample {
         Self {
             begun,
             time_ms,
+            soundness: judge(&image, &brokers, begun, last),
             brokers,
             topics: topics(&image, &logs, &groups),
             groups,
@@ -182,6 +185,21 @@ impl Sample {
         all.map(|progress| progress.lag)
             .fold(self.has_all_groups.then_some(0), add)
     }
+}
+
+fn judge(
+    image: &ClusterImage,
+    brokers: &BTreeMap<BrokerId, BrokerSums>,
+    begun: Instant,
+    last: Option<&Sample>,
+) -> Soundness {
+    let mut answers = BTreeMap::new();
+    for (id, BrokerSums { report, .. }) in brokers {
+        let disks = report.disk.iter().chain(&report.wal_disk);
+        answers.insert(*id, Fault::of_disks(disks));
+    }
+    let before = last.map(|last| last.soundness.clone()).unwrap_or_default();
+    before.after(image, &answers, begun)
 }
 
 impl GroupSums {

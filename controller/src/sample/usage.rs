@@ -1,4 +1,4 @@
-//! The part of a sample that placement needs: the space on each broker, and the size and traffic of partitions.
+//! The part of a sample that placement needs: the brokers' space and faults, and the size and traffic of partitions.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use super::brokers::ANSWER_TIMEOUT;
 use super::rates::Rates;
 use super::{Samples, View};
+use crate::placement::soundness::Soundness;
 
 /// What has no entry is unknown.
 #[derive(Clone, Default)]
@@ -16,6 +17,7 @@ pub struct Usage {
     /// The bytes that a broker's logs can have: their present size and the free space, without the reserve. Other files
     /// on the disk do not count as load, because no move removes them.
     pub capacities: BTreeMap<BrokerId, u64>,
+    pub soundness: Soundness,
     pub sizes: Arc<HashMap<RaftGroupId, u64>>,
     pub high_watermarks: Arc<HashMap<RaftGroupId, i64>>,
     rates: Arc<Rates>,
@@ -35,6 +37,7 @@ impl Usage {
         });
         Self {
             capacities: capacities.collect(),
+            soundness: sample.soundness.clone(),
             sizes: sample.sizes.clone(),
             high_watermarks: sample.high_watermarks.clone(),
             rates: rates.clone(),

@@ -53,7 +53,7 @@ pub struct DownBroker {
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct BalancerObstacle {
-    /// heal, racks, disk, spread, leaders or traffic.
+    /// heal, racks, disk, spread, leaders, traffic, drain, or move for one that stands still.
     pub task: String,
     pub broker_id: Option<i32>,
     /// 0 if it concerns the broker as a whole.

@@ -22,6 +22,7 @@ mod scale;
 mod schemas;
 mod securing;
 mod sites;
+mod soundness;
 mod tier;
 mod tracing;
 mod upgrade;

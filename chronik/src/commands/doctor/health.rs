@@ -55,6 +55,9 @@ fn advice(kind: ProblemKind) -> &'static str {
         BrokersUnreachable | PeersUnreachable => {
             "Check that the broker runs, and then its `rpc-advertised`, firewalls and certificates."
         }
+        GatewaysCutOff => {
+            "Check the gateway's route to the broker's `rpc-advertised`, firewalls and certificates. Its log has the cause."
+        }
         PartitionsOffline => {
             "Bring back the brokers of `chronik partition list --state offline`. If they are lost for good, see \
              `chronik partition recover --all --dry-run`."
@@ -85,7 +88,7 @@ fn advice(kind: ProblemKind) -> &'static str {
         FilesSetAside => {
             "See `chronik broker delete-set-aside ID --dry-run`, and docs/disks.md before you delete any."
         }
-        HealingBlocked | ReliefBlocked => "`chronik balancer status` has the causes.",
+        HealingBlocked | ReliefBlocked | DrainBlocked => "`chronik balancer status` has the causes.",
         MirrorsFailed | MirrorsIncomplete => "`chronik mirror describe NAME` has the causes.",
         TierFailing | BackupsFailing => {
             "Check the bucket and its credentials. `chronik tier status` has the errors."

@@ -104,7 +104,7 @@ pub async fn for_drain(
         }
         ensure!(
             now.moving_count > 0 || (!is_decommission && now.stuck_leader_count < now.leader_count),
-            "no other broker can take the last {}; the drain continues once one can",
+            "no other broker can take the last {}; the drain continues once one can (see `chronik balancer status`)",
             counted(left(&now), noun)
         );
         Ok(None)

@@ -1,9 +1,9 @@
 //! The balancer over time, with a clock and samples that the tests make up.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_rest_types::BalancerMode;
-use chronik_types::cluster_image::{Drain, ImageChange};
+use chronik_types::cluster_image::{Drain, ImageChange, ReassignmentCause};
 use chronik_types::cluster_level::{ClusterLevel, founding_resource};
 use chronik_types::epoch::BrokerEpoch;
 use proptest::collection::vec;
@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 use super::*;
-use crate::placement::plan::tests::{by_broker, by_group, cluster, complete, fence, rotated};
+use crate::placement::plan::tests::{by_broker, by_group, cluster, complete, fence, request_move, rotated};
 use crate::placement::policy::PolicyChange;
 use crate::testing::{broker_mut, topic_id};
 
@@ -50,7 +50,7 @@ impl Scene {
         self.now += Duration::from_secs(seconds);
         let (_, plan) = self
             .balancer
-            .pass(&self.image, self.usage.clone(), self.now);
+            .pass(&self.image, self.usage.clone(), &HashSet::new(), self.now);
         self.balancer.remember(&plan.moves, self.now);
         complete(&mut self.image, &plan.moves);
         plan.moves
@@ -122,6 +122,50 @@ fn a_failure_during_maintenance_or_while_off_is_healed_afterwards() {
     scene.assert_waits(0, "is off");
     scene.set_mode(BalancerMode::Heal);
     assert_eq!(scene.after(0).len(), 6);
+}
+
+impl Scene {
+    /// The next sample shows this fault.
+    fn impair(&mut self, id: i32, fault: Fault) {
+        let ids = self.image.brokers.keys();
+        let answers = BTreeMap::from_iter(ids.map(|one| (*one, (one.0 == id).then_some(fault))));
+        self.usage.soundness = self.usage.soundness.after(&self.image, &answers, self.now);
+    }
+
+    /// How many moves a plan takes back after some time.
+    fn withdrawn(&mut self, seconds: u64, still: &[NewReplica]) -> usize {
+        self.now += Duration::from_secs(seconds);
+        let still: HashSet<NewReplica> = still.iter().copied().collect();
+        let (withdrawals, _) = self
+            .balancer
+            .pass(&self.image, self.usage.clone(), &still, self.now);
+        withdrawals.len()
+    }
+}
+
+#[test]
+fn a_broker_whose_folder_has_vanished_is_healed() {
+    let mut scene = Scene::new(4);
+    scene.impair(1, Fault::FolderMissing);
+    scene.assert_waits(899, "its folder has vanished; its replicas are due");
+    request_move(&mut scene.image, 0, &[4, 2, 3], ReassignmentCause::Heal, false);
+    assert_eq!(scene.withdrawn(0, &[]), 0, "its heartbeats are no return");
+    let moves = scene.after(1);
+    assert_eq!(moves.len(), 5);
+    assert!(moves.iter().all(|one| !one.to.contains(&BrokerId(1))));
+}
+
+#[test]
+fn a_move_that_stands_still_or_goes_to_an_unsound_broker_is_taken_back() {
+    let mut scene = Scene::new(4);
+    request_move(&mut scene.image, 0, &[4, 2, 3], ReassignmentCause::Drain, true);
+    assert_eq!(scene.withdrawn(0, &[]), 0);
+    assert_eq!(scene.withdrawn(0, &[(RaftGroupId(0), BrokerId(4))]), 1);
+    scene.impair(4, Fault::DiskFull);
+    assert_eq!(scene.withdrawn(0, &[]), 1);
+    scene.impair(4, Fault::Unreachable);
+    assert_eq!(scene.withdrawn(0, &[]), 0);
+    assert_eq!(scene.withdrawn(60, &[]), 1);
 }
 
 #[test]

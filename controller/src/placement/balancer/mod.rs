@@ -10,15 +10,19 @@ mod presence;
 pub mod status;
 mod traffic;
 
+use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use chronik_telemetry::step::Step;
 use chronik_types::cluster_image::ClusterImage;
+use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::resource_configs::ResourceKind;
 
 use super::plan::{self, Conditions, Move, Plan, Task};
 use super::policy;
 use super::run::pause_after_scan;
+use super::soundness::Fault;
+use super::standstill::NewReplica;
 use crate::admin::limits::off_thread;
 use crate::command::{Command, Outcome, ReassignmentChange};
 use crate::config::BalancerSettings;
@@ -46,7 +50,12 @@ pub async fn run(controller: &Controller) {
     loop {
         let (image, begun) = (controller.image(), Instant::now());
         let (planned_for, usage) = (image.clone(), controller.samples().last_usage());
-        let pass = off_thread(move || (balancer.pass(&planned_for, usage, begun), balancer));
+        let still = controller.moves().standing_still(begun);
+        balancer.conditions.stood_still = controller.moves().standstill.recent();
+        let pass = off_thread(move || {
+            let planned = balancer.pass(&planned_for, usage, &still, begun);
+            (planned, balancer)
+        });
         let Ok(((withdrawals, plan), returned)) = pass.await else {
             return;
         };
@@ -145,6 +154,7 @@ impl Balancer {
         &mut self,
         image: &ClusterImage,
         usage: Usage,
+        standing_still: &HashSet<NewReplica>,
         now: Instant,
     ) -> (Vec<ReassignmentChange>, Plan) {
         let Self {
@@ -157,6 +167,7 @@ impl Balancer {
         traffic.observe(image, &usage);
         conditions.scope = presence.scope(image, settings, now).0;
         conditions.lost = presence.lost(image, settings, now);
+        conditions.faults = usage.soundness.faults(image);
         conditions.traffic = traffic.sustained();
         conditions.sizes = usage.sizes;
         conditions.capacities = usage.capacities;
@@ -167,9 +178,13 @@ impl Balancer {
         for recent in [&mut conditions.moved_off, &mut conditions.shed] {
             recent.retain(|_, since| now - *since < Duration::from_millis(settings.cool_down_ms));
         }
-        let stays_down = |id| !image.is_live(id) && presence.is_steady(id, settings, now);
+        let is_stuck = |group: RaftGroupId, id: BrokerId| {
+            (!presence.is_up(id) && presence.is_steady(id, settings, now))
+                || conditions.faults.get(&id) == Some(&Fault::DiskFull)
+                || standing_still.contains(&(group, id))
+        };
         (
-            plan::withdrawals(image, conditions.scope, stays_down),
+            plan::withdrawals(image, conditions, is_stuck),
             plan::balance(image, conditions),
         )
     }

@@ -1,4 +1,5 @@
-//! How long each broker has been up or down, and what the balancer may do because of that. Pure.
+//! How long each broker has been up or down, and what the balancer may do because of that. Pure. A broker is
+//! down if it is fenced, or has a fault that counts as a failure.
 //!
 //! Invariant: the clocks run in every mode, so a broker that failed while the balancer was off is healed once it is on.
 //! The end of a mass failure restarts them, because the last brokers are probably about to return.
@@ -15,6 +16,7 @@ use chronik_types::id::BrokerId;
 use crate::config::BalancerSettings;
 use crate::placement::plan::Scope;
 use crate::placement::policy;
+use crate::placement::soundness::Fault;
 use crate::sample::Usage;
 
 #[derive(Debug, Clone, Default)]
@@ -24,6 +26,8 @@ pub struct Presence(BTreeMap<BrokerId, Seen>);
 struct Seen {
     broker_epoch: BrokerEpoch,
     is_up: bool,
+    /// Why it is down although it sends heartbeats.
+    failure: Option<Fault>,
     since: Instant,
     is_sampled: bool,
     /// Counted only while it is down. A broker that is down and empty holds nothing up.
@@ -39,8 +43,10 @@ impl Seen {
 impl Presence {
     pub fn observe(&mut self, image: &ClusterImage, usage: &Usage, now: Instant) {
         let before = std::mem::take(self);
+        let faults = usage.soundness.faults(image);
         for (id, broker) in &image.brokers {
-            let (broker_epoch, is_up) = (broker.broker_epoch, !broker.fenced);
+            let failure = faults.get(id).copied().filter(|fault| fault.is_failure());
+            let (broker_epoch, is_up) = (broker.broker_epoch, !broker.fenced && failure.is_none());
             let same = before
                 .0
                 .get(id)
@@ -48,6 +54,7 @@ impl Presence {
             let seen = Seen {
                 broker_epoch,
                 is_up,
+                failure,
                 since: same.map_or(now, |seen| seen.since),
                 is_sampled: usage.capacities.contains_key(id),
                 missing_replicas: 0,
@@ -79,6 +86,10 @@ impl Presence {
             .filter(|seen| seen.missing_replicas > 0)
             .count();
         2 * down > self.0.values().filter(|seen| seen.is_up).count()
+    }
+
+    pub fn is_up(&self, id: BrokerId) -> bool {
+        self.0.get(&id).is_some_and(|seen| seen.is_up)
     }
 
     /// Whether the broker has been up, or down, for `settle-ms`.
@@ -171,6 +182,9 @@ impl Presence {
             .filter_map(|(id, seen)| {
                 let wait = seen.remaining(settings.heal_after_ms, now);
                 let detail = match image.brokers.get(id)?.drain {
+                    _ if seen.missing_replicas == 0 && seen.failure.is_some() => {
+                        "it gets no replicas".to_owned()
+                    }
                     _ if seen.missing_replicas == 0 => {
                         format!("it is empty: start it, or run `chronik broker unregister {id}`")
                     }
@@ -188,6 +202,10 @@ impl Presence {
                         "its replicas are due for replacement in {} s",
                         wait.as_secs() + 1
                     ),
+                };
+                let detail = match seen.failure {
+                    Some(fault) => format!("{}; {detail}", fault.describe()),
+                    None => detail,
                 };
                 Some(DownBroker {
                     broker_id: id.0,

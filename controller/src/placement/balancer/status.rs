@@ -28,7 +28,9 @@ pub async fn describe(controller: &Controller) -> Result<Balancer, Status> {
         ));
     }
     let (image, settings) = (controller.image(), controller.config().balancer.clone());
-    let last = controller.moves().balancer.clone();
+    let mut last = controller.moves().balancer.clone();
+    last.obstacles
+        .extend(controller.moves().drain_obstacles.iter().cloned());
     let moves = controller.moves().automatic.clone();
     off_thread(move || {
         let topics = policy::excluded(&image)

@@ -1,5 +1,6 @@
 //! What each step of a plan moves, and what it reports when it cannot.
 
+use chronik_types::cluster_image::Drain;
 use chronik_types::resource_configs::{Resource, ResourceKind};
 use chronik_types::topic_config::LEADER_RACKS;
 use chronik_types::topic_name::CONSUMER_OFFSETS;
@@ -7,7 +8,8 @@ use chronik_types::topic_name::CONSUMER_OFFSETS;
 use super::tests::{by_broker, by_group, cluster, complete, counts, fence, request_move, rotated};
 use super::*;
 use crate::placement::policy;
-use crate::testing::{broker_ids, configs, topic_id, topic_mut};
+use crate::placement::soundness::Fault;
+use crate::testing::{broker_ids, broker_mut, configs, topic_id, topic_mut};
 
 const MB: u64 = 1_000_000;
 
@@ -131,6 +133,47 @@ fn healing_says_what_it_lacks() {
             ..lose(&mut image, 1)
         };
         assert_blocked(&image, &conditions, why);
+    }
+}
+
+#[test]
+fn healing_passes_over_unsound_brokers_and_those_where_a_move_stood_still() {
+    let mut image = cluster("-----", &[rotated(1)]);
+    let mut conditions = lose(&mut image, 2);
+    let target = |conditions: &Conditions| balance(&image, conditions).moves[0].to[1].0;
+    assert_eq!(target(&conditions), 4);
+    for fault in [Fault::Unreachable, Fault::FolderMissing, Fault::DiskFull] {
+        conditions.faults = [(BrokerId(4), fault)].into();
+        assert_eq!(target(&conditions), 5);
+    }
+    conditions.stood_still = [(RaftGroupId(0), BrokerId(5))].into();
+    assert_eq!(target(&conditions), 5, "no other broker is sound");
+    conditions.faults.clear();
+    conditions.stood_still = [(RaftGroupId(0), BrokerId(4))].into();
+    assert_eq!(target(&conditions), 5);
+    request_move(&mut image, 0, &[1, 4, 3], ReassignmentCause::Heal, true);
+    assert_blocked(&image, &conditions, "has received nothing");
+}
+
+#[test]
+fn a_drain_fills_no_disk_and_waits_for_sizes() {
+    let rows = Vec::from_iter((0..12).map(|index| vec![index % 4 + 1]));
+    let mut image = cluster("----", &[rows]);
+    let sized = |size: u64| Conditions {
+        sizes: by_group(&[size; 12]).into(),
+        capacities: by_broker(&[100; 4]),
+        ..Conditions::default()
+    };
+    assert_eq!(replicas_without_room(&image, &sized(24), BrokerId(4)), 3);
+    assert_eq!(replicas_without_room(&image, &sized(22), BrokerId(4)), 0);
+    broker_mut(&mut image, 4).drain = Drain::Replicas;
+    assert_eq!(drain_moves(&image, &sized(22), 100).0.len(), 3);
+    assert_eq!(replicas_without_room(&image, &sized(22), BrokerId(3)), 4);
+    for (conditions, why) in [(sized(24), "has room"), (Conditions::default(), "sizes")] {
+        let (changes, obstacles) = drain_moves(&image, &conditions, 100);
+        assert!(changes.is_empty());
+        assert_eq!(obstacles[0].partition_count, 3);
+        assert!(obstacles[0].detail.contains(why), "{obstacles:?}");
     }
 }
 

@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 
 use chronik_types::cluster_image::{Broker, ClusterImage, Partition, Topic};
+use chronik_types::id::{BrokerId, RaftGroupId};
 
 use super::obstacles::Reason;
-use super::{Conditions, Move, Plan, Scope, Task, at, has_live_majority, takes_replicas};
+use super::{Conditions, Move, Plan, Scope, Task, at, has_live_majority};
 use crate::placement::policy::{self, LeaderRacks};
 
 /// Percentage points between the marks of a disk. With one mark, nearly full brokers would trade replicas.
@@ -19,7 +20,7 @@ pub struct Layout<'a> {
     pub image: &'a ClusterImage,
     pub conditions: &'a Conditions,
     pub nodes: Vec<Node<'a>>,
-    /// The brokers that are live and not drained.
+    /// The brokers that are up and not drained.
     pub takers: Vec<usize>,
     pub topics: Vec<TopicSlots<'a>>,
     pub slots: Vec<Slot<'a>>,
@@ -81,7 +82,7 @@ pub enum Mark {
     Relieved,
     /// Its relief starts here.
     Full,
-    /// By healing, if no other broker has more room.
+    /// By healing or a drain, if no other broker has more room.
     Heal,
 }
 
@@ -90,7 +91,7 @@ impl<'a> Layout<'a> {
         let nodes = Vec::from_iter(image.brokers.values().map(|broker| Node {
             broker,
             rack: broker.rack.as_deref(),
-            is_taker: takes_replicas(image, broker.broker_id),
+            is_taker: conditions.takes_replicas(image, broker.broker_id),
             is_receiving: false,
             capacity: conditions.capacities.get(&broker.broker_id).copied(),
             bytes: 0,
@@ -265,19 +266,32 @@ impl<'a> Layout<'a> {
         })
     }
 
-    /// Whether the broker may get a replica of the partition for another purpose than healing.
-    pub fn may_receive(&self, slot: usize, to: usize, mark: Mark) -> bool {
-        let slot = &self.slots[slot];
-        let replica = (
-            slot.partition.raft_group_id,
-            self.nodes[to].broker.broker_id,
-        );
-        !slot.nodes.contains(&to)
-            && self.has_room(to, slot.bytes, mark)
-            && !self.conditions.moved_off.contains_key(&replica)
+    /// Whether the broker is sound, and has room for a replica of the partition.
+    pub fn fits(&self, slot: usize, to: usize, mark: Mark) -> bool {
+        let id = self.nodes[to].broker.broker_id;
+        !self.conditions.faults.contains_key(&id) && self.has_room(to, self.slots[slot].bytes, mark)
     }
 
-    /// The best allowed broker for the replica on `from`: by racks, then by room, then by counts.
+    /// Whether the broker may get a replica of the partition for the sake of balance.
+    pub fn may_receive(&self, slot: usize, to: usize, mark: Mark) -> bool {
+        !self.slots[slot].nodes.contains(&to)
+            && self.fits(slot, to, mark)
+            && !self.has_stood_still(slot, to)
+            && !self.conditions.moved_off.contains_key(&self.replica(slot, to))
+    }
+
+    pub fn has_stood_still(&self, slot: usize, to: usize) -> bool {
+        self.conditions.stood_still.contains(&self.replica(slot, to))
+    }
+
+    fn replica(&self, slot: usize, node: usize) -> (RaftGroupId, BrokerId) {
+        (
+            self.slots[slot].partition.raft_group_id,
+            self.nodes[node].broker.broker_id,
+        )
+    }
+
+    /// The best allowed broker for the replica on `from`: by earlier attempts, racks, room, and then counts.
     pub fn best_target(
         &self,
         slot: usize,
@@ -297,6 +311,7 @@ impl<'a> Layout<'a> {
             .filter(|to| !nodes.contains(to) && is_allowed(*to));
         allowed.min_by_key(|&to| {
             (
+                self.has_stood_still(slot, to),
                 self.rack_mates(slot, from, to),
                 !self.has_room(to, *bytes, Mark::Relieved),
                 !self.keeps_rank(slot, from, to),

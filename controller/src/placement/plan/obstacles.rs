@@ -7,6 +7,10 @@ use super::layout::Layout;
 
 /// Most partitions that an obstacle names.
 const EXAMPLES_MAX: usize = 3;
+/// In place of a task of the balancer, for the obstacles of a drain.
+pub const DRAIN_TASK: &str = "drain";
+/// Likewise, for a move of any cause.
+const MOVE_TASK: &str = "move";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
@@ -22,55 +26,75 @@ pub enum Reason {
     TooFullForShare,
     WithoutRack,
     StaysBusy,
+    DrainWithoutBroker,
+    DrainWithoutRoom,
+    DrainWithoutSizes,
+    StandsStill,
 }
 
 impl Reason {
-    fn describe(self) -> (Task, &'static str) {
+    fn describe(self) -> (&'static str, &'static str) {
         match self {
-            Self::NotHealing => (Task::Heal, "the balancer is off or paused"),
+            Self::NotHealing => (Task::Heal.name(), "the balancer is off or paused"),
             Self::NoMajority => (
-                Task::Heal,
+                Task::Heal.name(),
                 "there is no leader with a majority: start the broker, or see `chronik partition recover`",
             ),
             Self::RequestedMove => (
-                Task::Heal,
+                Task::Heal.name(),
                 "a requested move waits for this broker: see `chronik partition cancel`",
             ),
             Self::NoBroker => (
-                Task::Heal,
+                Task::Heal.name(),
                 "every broker that is up and not drained has a replica already: add a broker",
             ),
             Self::FewerRacks => (
-                Task::Heal,
+                Task::Heal.name(),
                 "the replicas would be on fewer racks: add a broker in this rack, or decommission this one",
             ),
             Self::NoRoom => (
-                Task::Heal,
+                Task::Heal.name(),
                 "no suitable broker has room: add a broker or disk space",
             ),
             Self::DiskStaysFull => (
-                Task::Disk,
+                Task::Disk.name(),
                 "its replicas fit no other broker, or may not move: add a broker or disk space",
             ),
             Self::RackWithoutRoom => (
-                Task::Racks,
+                Task::Racks.name(),
                 "the brokers of the better racks are too full, or have just given these replicas up",
             ),
             Self::NoLeaderRack => (
-                Task::Leaders,
+                Task::Leaders.name(),
                 "no live replica is in a rack that leader.racks names",
             ),
             Self::TooFullForShare => (
-                Task::Spread,
+                Task::Spread.name(),
                 "its disk is too full for its share of the replicas",
             ),
             Self::WithoutRack => (
-                Task::Spread,
+                Task::Spread.name(),
                 "it has no rack, so it gets no replicas from brokers that have one",
             ),
             Self::StaysBusy => (
-                Task::Traffic,
+                Task::Traffic.name(),
                 "it has twice the average traffic, and no allowed leader change would help",
+            ),
+            Self::DrainWithoutBroker => (
+                DRAIN_TASK,
+                "every broker that is up and not drained has a replica already: add a broker, or end the drain",
+            ),
+            Self::DrainWithoutRoom => (
+                DRAIN_TASK,
+                "no suitable broker has room: add a broker or disk space, or end the drain",
+            ),
+            Self::DrainWithoutSizes => (
+                DRAIN_TASK,
+                "brokers have not reported their sizes yet: see `chronik cluster health`",
+            ),
+            Self::StandsStill => (
+                MOVE_TASK,
+                "it has received nothing for two minutes: check its log, and its links to the leaders",
             ),
         }
     }
@@ -95,7 +119,7 @@ impl Layout<'_> {
         let described = self.obstacles.iter().map(|((reason, node), slots)| {
             let (task, detail) = reason.describe();
             BalancerObstacle {
-                task: task.name().to_owned(),
+                task: task.to_owned(),
                 broker_id: node.map(|node| self.nodes[node].broker.broker_id.0),
                 partition_count: slots.len(),
                 examples: slots.iter().take(EXAMPLES_MAX).map(name).collect(),

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use chronik_types::cluster_image::{ClusterImage, Partition, ReassignmentCause};
-use chronik_types::id::{BrokerId, TopicId};
+use chronik_types::id::{BrokerId, RaftGroupId, TopicId};
 
-use super::{Scope, Task, at, has_live_majority, partitions, takes_replicas};
+use super::{Conditions, Scope, Task, at, has_live_majority, partitions};
 use crate::command::{PartitionAt, ReassignmentChange};
 use crate::placement::policy;
 
@@ -71,31 +71,32 @@ fn turn(cause: ReassignmentCause) -> u8 {
     }
 }
 
-/// Cancels the balancer's waiting moves that it would no longer plan. Also cancels its moves, and those of drains, to
-/// a broker that `stays_down`. A later plan gives them another target.
+/// Cancels the balancer's waiting moves that it would no longer plan. Also cancels its moves, and those of drains, if a
+/// new replica `is_stuck`. A later plan gives them another target.
 pub fn withdrawals(
     image: &ClusterImage,
-    scope: Scope,
-    stays_down: impl Fn(BrokerId) -> bool,
+    conditions: &Conditions,
+    is_stuck: impl Fn(RaftGroupId, BrokerId) -> bool,
 ) -> Vec<ReassignmentChange> {
-    let excluded = policy::excluded(image);
+    let (scope, excluded) = (conditions.scope, policy::excluded(image));
     let withdrawal = |(topic_id, partition): (TopicId, &Partition)| {
         let moving = partition.reassignment.as_deref()?;
         let (task, adding) = (Task::of(partition), partition.adding());
         let is_wanted = |task| match task {
-            _ if !adding.iter().all(|id| takes_replicas(image, *id)) => false,
+            _ if !adding.iter().all(|id| conditions.takes_replicas(image, *id)) => false,
             Task::Heal => {
-                scope >= Scope::Heal && !partition.removing().iter().all(|id| image.is_live(*id))
+                scope >= Scope::Heal && !partition.removing().iter().all(|id| conditions.is_up(image, *id))
             }
             _ if excluded.contains(&topic_id) => false,
             Task::Disk => scope >= Scope::Disks,
             _ => scope >= Scope::Everything,
         };
         let is_automatic = task.is_some() || moving.cause == ReassignmentCause::Drain;
-        let is_stuck =
-            is_automatic && scope >= Scope::Heal && adding.iter().any(|id| stays_down(*id));
+        let is_given_up = is_automatic
+            && scope >= Scope::Heal
+            && adding.iter().any(|id| is_stuck(partition.raft_group_id, *id));
         let is_obsolete = !moving.active && !task.is_none_or(is_wanted);
-        (is_stuck || is_obsolete).then(|| ReassignmentChange {
+        (is_given_up || is_obsolete).then(|| ReassignmentChange {
             topic_id,
             partition: partition.partition,
             target: None,

@@ -1,10 +1,13 @@
 //! The steps for replicas that are in the wrong place: on a lost or drained broker, or in the wrong rack.
 //!
-//! Invariant: a partition keeps its number of replicas. Only a drain may leave it on fewer racks.
+//! Invariant: a partition keeps its number of replicas. Only a drain may leave it on fewer racks. No step fills a
+//! disk beyond `Mark::Heal`.
 
 use std::collections::BTreeMap;
 
 use chronik_types::cluster_image::{Drain, Partition, ReassignmentCause};
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::id::BrokerId;
 
 use super::layout::{Counted, Layout, Mark};
 use super::obstacles::Reason;
@@ -39,7 +42,7 @@ impl Layout<'_> {
         let adds_rack =
             |node: usize| self.nodes[node].rack.is_some() && self.rack_mates(slot, from, node) == 0;
         let keeps_racks = |to| adds_rack(to) || !adds_rack(from);
-        let fits = |to| keeps_racks(to) && self.has_room(to, self.slots[slot].bytes, Mark::Heal);
+        let fits = |to| keeps_racks(to) && self.fits(slot, to, Mark::Heal);
         if let Some(to) = self.best_target(slot, from, fits) {
             return Ok(to);
         }
@@ -64,13 +67,70 @@ impl Layout<'_> {
             if is_next && count >= max {
                 return;
             }
-            if partition.reassignment.is_none()
-                && partition.leader.is_some()
-                && let Some(to) = self.best_target(slot, from, |_| true)
-            {
-                self.replace(slot, from, to, Task::Heal);
-                count += usize::from(is_next);
-                last = Some(slot);
+            if partition.reassignment.is_some() || partition.leader.is_none() {
+                continue;
+            }
+            match self.drain_target(slot, from) {
+                Ok(to) => {
+                    self.replace(slot, from, to, Task::Heal);
+                    count += usize::from(is_next);
+                    last = Some(slot);
+                }
+                Err(reason) => self.report(reason, Some(from), Some(slot)),
+            }
+        }
+    }
+
+    /// Plans all drains to their end, with a new one of this broker. Returns how many replicas find no room.
+    pub fn try_drain(&mut self, id: BrokerId) -> usize {
+        // The other drains lose nothing by a broker that takes no replicas anyway.
+        let is_taker = self.conditions.takes_replicas(self.image, id);
+        self.takers
+            .retain(|node| self.nodes[*node].broker.broker_id != id);
+        let mut count = 0;
+        for (slot, from) in self.replicas_on(|node| {
+            let broker = self.nodes[node].broker;
+            broker.broker_id == id || broker.drain == Drain::Replicas
+        }) {
+            match self.drain_target(slot, from) {
+                Ok(to) => self.replace(slot, from, to, Task::Heal),
+                Err(Reason::DrainWithoutRoom) => {
+                    count += usize::from(is_taker || self.nodes[from].broker.broker_id == id);
+                }
+                Err(_) => {}
+            }
+        }
+        count
+    }
+
+    /// Unlike healing, a drain can wait for sizes that are unknown. Only brokers of 0.1 never report them.
+    fn drain_target(&self, slot: usize, from: usize) -> Result<usize, Reason> {
+        let group = self.slots[slot].partition.raft_group_id;
+        let is_measured = |to: usize| {
+            (self.nodes[to].capacity.is_some() && self.conditions.sizes.contains_key(&group))
+                || self.image.level() < ClusterLevel::V0_2
+        };
+        let fits = |to: usize| self.fits(slot, to, Mark::Heal);
+        self.best_target(slot, from, |_| true)
+            .ok_or(Reason::DrainWithoutBroker)?;
+        let best = self
+            .best_target(slot, from, fits)
+            .ok_or(Reason::DrainWithoutRoom)?;
+        // The best broker is waited for, or one late answer could cost the partition a rack.
+        is_measured(best)
+            .then_some(best)
+            .ok_or(Reason::DrainWithoutSizes)
+    }
+
+    /// Reports the moves that have stood still, and that go to the same broker nevertheless.
+    pub fn report_standstills(&mut self) {
+        if self.conditions.stood_still.is_empty() {
+            return;
+        }
+        for (slot, to) in self.replicas_on(|node| self.nodes[node].is_receiving) {
+            let id = self.nodes[to].broker.broker_id;
+            if self.has_stood_still(slot, to) && self.slots[slot].partition.adding().contains(&id) {
+                self.report(Reason::StandsStill, Some(to), Some(slot));
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Activations, leader changes and drains, and what the tests of plans share.
 
-use chronik_types::cluster_image::{Reassignment, ReassignmentCause, Topic};
+use chronik_types::cluster_image::{Drain, Reassignment, ReassignmentCause, Topic};
 use chronik_types::id::ReplicaId;
 
 use super::*;
@@ -116,20 +116,20 @@ fn replicas_of_a_drained_broker_move_to_the_emptiest_suitable_one() {
     for (id, rack) in [(1, "a"), (2, "b"), (3, "c"), (4, "a"), (5, "b")] {
         broker_mut(&mut image, id).rack = Some(rack.to_owned());
     }
-    assert!(drain_moves(&image, &Conditions::default(), 100).is_empty());
+    assert!(drain_moves(&image, &Conditions::default(), 100).0.is_empty());
     broker_mut(&mut image, 1).drain = Drain::Replicas;
-    let moves = drain_moves(&image, &Conditions::default(), 100);
+    let moves = drain_moves(&image, &Conditions::default(), 100).0;
     // Partition 0 keeps racks b and c, so broker 4 of rack a. Partition 2 keeps racks c and a, so broker 5 of rack b.
     assert_eq!(
         targets(&moves),
         [(0, vec![4, 2, 3]), (2, vec![5, 3, 4])],
         "{moves:?}"
     );
-    assert_eq!(drain_moves(&image, &Conditions::default(), 1).len(), 1);
+    assert_eq!(drain_moves(&image, &Conditions::default(), 1).0.len(), 1);
     broker_mut(&mut image, 4).fenced = true;
     broker_mut(&mut image, 5).fenced = true;
     assert!(
-        targets(&drain_moves(&image, &Conditions::default(), 100))
+        targets(&drain_moves(&image, &Conditions::default(), 100).0)
             .iter()
             .all(|(p, _)| *p == 2),
         "partition 0 has nowhere to go"
@@ -168,9 +168,13 @@ fn automatic_moves_are_taken_back_when_they_are_stuck_or_obsolete() {
     for (index, cause) in (3..).zip([Request, Heal, Spread]) {
         request_move(&mut image, index, &[1, 4], cause, false);
     }
-    let taken = |image: &ClusterImage, scope, down| {
+    let taken = |image: &ClusterImage, scope: Scope, down: i32| {
+        let conditions = Conditions {
+            scope,
+            ..Conditions::default()
+        };
         Vec::from_iter(
-            withdrawals(image, scope, |id| id.0 == down)
+            withdrawals(image, &conditions, |_, id| id.0 == down)
                 .iter()
                 .map(|one| one.partition.0),
         )

@@ -5,19 +5,11 @@
 use std::collections::HashMap;
 
 use chronik_proto::v1;
-use tokio::time::timeout;
 
-use super::{ANSWER_TIMEOUT, problem};
-use crate::controller::Controller;
+use super::problem;
 use crate::rest::dto::{HealthProblem, ProblemKind};
-use crate::rpc::rest::gateway_urls;
 
-pub async fn unbound(controller: &Controller) -> Option<HealthProblem> {
-    let answer = timeout(ANSWER_TIMEOUT, gateway_urls(controller)).await;
-    unbound_in(&answer.ok()??.addresses)
-}
-
-fn unbound_in(reports: &HashMap<String, v1::AddressReport>) -> Option<HealthProblem> {
+pub fn unbound_in(reports: &HashMap<String, v1::AddressReport>) -> Option<HealthProblem> {
     let mut names = Vec::new();
     for (gateway, report) in reports {
         for listener in &report.listeners {
@@ -45,7 +37,11 @@ mod tests {
             value: "kafka:{9100+id}".to_owned(),
             unbound_ports,
         }];
-        HashMap::from([("g".to_owned(), v1::AddressReport { listeners })])
+        let report = v1::AddressReport {
+            listeners,
+            ..Default::default()
+        };
+        HashMap::from([("g".to_owned(), report)])
     }
 
     #[test]

@@ -8,6 +8,7 @@ use chronik_types::id::BrokerId;
 
 use super::problem;
 use super::survey::{Report, Survey};
+use crate::placement::soundness::Fault;
 use crate::rest::dto::{HealthProblem, ProblemKind};
 
 pub fn problems(survey: &Survey) -> Vec<HealthProblem> {
@@ -15,15 +16,16 @@ pub fn problems(survey: &Survey) -> Vec<HealthProblem> {
     for (broker, report) in &survey.reports {
         for (of, disk) in [("", report.disk), ("WAL of ", report.wal_disk)] {
             let disk = disk.unwrap_or_default();
-            if disk.is_full {
+            let faults = Fault::of_disk(&disk);
+            if faults.contains(&Fault::DiskFull) {
                 let (free, reserve) = (disk.available_bytes >> 20, disk.reserve_bytes >> 20);
                 full.push(format!(
                     "{of}broker {broker} ({free} MiB free, reserve {reserve} MiB)"
                 ));
             }
-            if disk.is_missing {
+            if faults.contains(&Fault::FolderMissing) {
                 stuck.push(format!("{of}broker {broker} (its folder has vanished)"));
-            } else if disk.is_stuck {
+            } else if faults.contains(&Fault::DiskStuck) {
                 stuck.push(format!("{of}broker {broker}"));
             }
         }
@@ -88,14 +90,12 @@ fn unreachable(survey: &Survey) -> Vec<String> {
 }
 
 fn failed_links(survey: &Survey) -> Vec<String> {
-    let is_up =
-        |peer: &BrokerId| survey.image.is_live(*peer) && !survey.unreachable.contains_key(peer);
     let mut links = Vec::new();
     for (broker, report) in &survey.reports {
         let peers = report.unreachable_peers.iter().copied().map(BrokerId);
         links.extend(
             peers
-                .filter(is_up)
+                .filter(|peer| survey.is_up(*peer))
                 .map(|peer| format!("broker {broker} to broker {peer}")),
         );
     }

@@ -185,19 +185,11 @@ impl<'a> Replicas<'a> {
     }
 
     fn is_sound(&self, partition: &Partition, id: BrokerId) -> bool {
-        let mut disks = self
-            .survey
-            .reports
-            .get(&id)
-            .into_iter()
-            .flat_map(super::survey::disks);
         let is_reached =
             |sets: &[v1::VoterReach]| sets.iter().any(|set| set.reached.contains(&id.0));
         partition.isr.contains(&id)
-            && self.survey.image.is_live(id)
-            && !self.survey.unreachable.contains_key(&id)
+            && self.survey.is_sound(id)
             && !self.faulty.contains(&(id, partition.raft_group_id.0))
-            && !disks.any(|disk| disk.is_full || disk.is_stuck)
             && self.voters_of(partition).is_none_or(is_reached)
     }
 

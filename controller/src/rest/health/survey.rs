@@ -16,6 +16,7 @@ use tonic::Code;
 
 use super::ANSWER_TIMEOUT;
 use crate::controller::Controller;
+use crate::placement::soundness::Fault;
 use crate::rest::{PartitionState, partition_state};
 
 /// A list of brokers waits this long for their versions.
@@ -101,6 +102,17 @@ impl Survey {
         }
     }
 
+    /// Whether the broker sends heartbeats, and was not asked in vain.
+    pub fn is_up(&self, id: BrokerId) -> bool {
+        self.image.is_live(id) && !self.unreachable.contains_key(&id)
+    }
+
+    /// Whether the broker is up, and its disks have no fault.
+    pub fn is_sound(&self, id: BrokerId) -> bool {
+        let report = self.reports.get(&id);
+        self.is_up(id) && report.is_none_or(|report| Fault::of_disks(disks(report)).is_none())
+    }
+
     /// Whether the partition is in this state. For `Offline`, the survey must come from `take`.
     pub fn is_in(&self, topic: &Topic, partition: &Partition, state: PartitionState) -> bool {
         partition_state::is_in(&self.image, topic, partition, state)
@@ -128,7 +140,7 @@ impl Survey {
 }
 
 /// That of the data folder and, if it has its own, that of the WAL.
-pub fn disks(report: &Report) -> impl Iterator<Item = &v1::DiskHealth> {
+fn disks(report: &Report) -> impl Iterator<Item = &v1::DiskHealth> {
     report.disk.iter().chain(&report.wal_disk)
 }
 

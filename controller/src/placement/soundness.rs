@@ -1,0 +1,166 @@
+//! The one judgement of a broker that sends heartbeats: is it reachable, does its disk work, and has it room? Health
+//! and `may-stop` apply it to a survey. Placement, healing and drains apply it to the samples. Pure.
+//!
+//! Invariant: a fault only steers where replicas go, and refuses no topic. One late answer is no fault, and neither is
+//! the silence of most brokers, which points at this controller.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use chronik_proto::v1;
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::id::BrokerId;
+use uuid::Uuid;
+
+/// A broker is unreachable once it has missed every sample for this long.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// Why a broker is not sound, the worst first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fault {
+    Unreachable,
+    FolderMissing,
+    DiskStuck,
+    DiskFull,
+}
+
+/// Live brokers without an entry are sound.
+pub type Faults = BTreeMap<BrokerId, Fault>;
+
+/// What a series of samples shows. Each sample has its own.
+#[derive(Debug, Clone, Default)]
+pub struct Soundness(BTreeMap<BrokerId, Judged>);
+
+#[derive(Debug, Clone, Copy)]
+struct Judged {
+    incarnation_id: Uuid,
+    fault: Option<Fault>,
+    /// When the first of the samples began that the broker has missed in a row.
+    silent_since: Option<Instant>,
+}
+
+impl Fault {
+    /// All faults of one disk.
+    pub fn of_disk(disk: &v1::DiskHealth) -> Vec<Self> {
+        let all = [
+            (Self::FolderMissing, disk.is_missing),
+            (Self::DiskStuck, disk.is_stuck && !disk.is_missing),
+            (Self::DiskFull, disk.is_full),
+        ];
+        all.into_iter()
+            .filter_map(|(fault, is_found)| is_found.then_some(fault))
+            .collect()
+    }
+
+    /// The worst fault of a broker's disks.
+    pub fn of_disks<'a>(disks: impl Iterator<Item = &'a v1::DiskHealth>) -> Option<Self> {
+        disks.flat_map(Self::of_disk).min()
+    }
+
+    /// Whether the broker counts as down. One with a full disk still serves what it has, and is relieved instead.
+    pub fn is_failure(self) -> bool {
+        self != Self::DiskFull
+    }
+
+    pub fn describe(self) -> &'static str {
+        match self {
+            Self::Unreachable => "it does not answer at its `rpc-advertised` address",
+            Self::FolderMissing => "its folder has vanished",
+            Self::DiskStuck => "its disk hangs",
+            Self::DiskFull => "its disk is full",
+        }
+    }
+}
+
+impl Soundness {
+    /// The judgement after one more sample. `answers` has the brokers that answered, with the fault of their disks.
+    pub fn after(
+        &self,
+        image: &ClusterImage,
+        answers: &BTreeMap<BrokerId, Option<Fault>>,
+        begun: Instant,
+    ) -> Self {
+        let live = Vec::from_iter(image.brokers.values().filter(|broker| !broker.fenced));
+        // Brokers of 0.1 answer no sample.
+        let silence_counts = image.level() >= ClusterLevel::V0_2 && 2 * answers.len() >= live.len();
+        let mut all = BTreeMap::new();
+        for broker in live {
+            let (id, incarnation_id) = (broker.broker_id, broker.incarnation_id);
+            let known = self.0.get(&id).copied();
+            let known = known.filter(|known| known.incarnation_id == incarnation_id);
+            let mut judged = Judged {
+                incarnation_id,
+                fault: known.and_then(|known| known.fault),
+                silent_since: None,
+            };
+            if let Some(fault) = answers.get(&id) {
+                judged.fault = *fault;
+            } else if silence_counts {
+                let since = known.and_then(|known| known.silent_since).unwrap_or(begun);
+                judged.silent_since = Some(since);
+                if begun.saturating_duration_since(since) >= SILENCE_MAX {
+                    judged.fault = Some(Fault::Unreachable);
+                }
+            }
+            all.insert(id, judged);
+        }
+        Self(all)
+    }
+
+    /// Only of the processes that are live in `image`, which may be newer than the sample.
+    pub fn faults(&self, image: &ClusterImage) -> Faults {
+        let faults = self.0.iter().filter_map(|(id, judged)| {
+            let broker = image.brokers.get(id)?;
+            let is_same = !broker.fenced && broker.incarnation_id == judged.incarnation_id;
+            Some((*id, judged.fault.filter(|_| is_same)?))
+        });
+        faults.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{broker_mut, image};
+
+    /// The faults of three brokers after samples, each with its second and the brokers that answered.
+    fn faults_after(samples: &[(u64, &[i32])]) -> Faults {
+        let (mut image, start) = (image(3, &[]), Instant::now());
+        image.set_level(ClusterLevel::V0_2);
+        let mut soundness = Soundness::default();
+        for (second, ids) in samples {
+            let answers = ids.iter().map(|id| (BrokerId(*id), None)).collect();
+            soundness = soundness.after(&image, &answers, start + Duration::from_secs(*second));
+        }
+        soundness.faults(&image)
+    }
+
+    #[test]
+    fn only_lasting_silence_of_a_minority_is_a_fault() {
+        let unreachable = Faults::from([(BrokerId(3), Fault::Unreachable)]);
+        assert_eq!(faults_after(&[(0, &[1, 2]), (10, &[1, 2])]), unreachable);
+        assert!(faults_after(&[(0, &[1, 2]), (9, &[1, 2])]).is_empty());
+        assert!(faults_after(&[(0, &[1, 2]), (5, &[1, 2, 3]), (10, &[1, 2])]).is_empty());
+        assert!(faults_after(&[(0, &[1, 2]), (10, &[1, 2]), (11, &[1, 2, 3])]).is_empty());
+        assert!(faults_after(&[(0, &[1]), (60, &[1])]).is_empty());
+    }
+
+    #[test]
+    fn a_fault_of_a_disk_outlasts_a_missed_sample_but_not_a_restart() {
+        let disk = v1::DiskHealth {
+            is_full: true,
+            is_stuck: true,
+            is_missing: true,
+            ..Default::default()
+        };
+        let (mut image, now) = (image(1, &[]), Instant::now());
+        let answers = BTreeMap::from([(BrokerId(1), Fault::of_disks([disk].iter()))]);
+        let soundness = Soundness::default()
+            .after(&image, &answers, now)
+            .after(&image, &BTreeMap::new(), now);
+        assert_eq!(soundness.faults(&image)[&BrokerId(1)], Fault::FolderMissing);
+        broker_mut(&mut image, 1).incarnation_id = Uuid::from_u128(2);
+        assert!(soundness.faults(&image).is_empty());
+    }
+}
