@@ -95,7 +95,8 @@ impl Plan {
         off_thread(move || {
             let (mut plan, mut planner) = (
                 Self::default(),
-                Planner::new(controller.config(), &image, &controller.feed().census()),
+                Planner::new(controller.config(), &image, &controller.feed().census())
+                    .avoiding_faults(&controller.samples().last_usage()),
             );
             for topic in &topics {
                 if let Err((kind, message)) =

@@ -85,12 +85,8 @@ fn a_scale_down_is_refused_if_the_other_brokers_have_no_room() {
     cluster.start_service_with("broker-3", &[(SMALL_RESERVE.0, &(1_u64 << 60).to_string())]);
     wait_for_output(&cluster, "cluster health", "which refuse records: broker 3");
     wait_for("a sample of the full disk", DEADLINE, || {
-        let shown = operator.run("balancer status").stdout;
         let stats = cluster.rest().text("/v1/stats")?;
-        holds(
-            stats.contains(&(1_u64 << 60).to_string()),
-            format!("{shown} {stats}"),
-        )
+        holds(stats.contains(&(1_u64 << 60).to_string()), stats)
     });
     operator.assert_fails("cluster scale prepare --brokers 3", "no room for");
     assert_eq!(operator.chronik("broker drain-status 4")["drain"], "none");

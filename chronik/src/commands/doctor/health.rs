@@ -56,7 +56,7 @@ fn advice(kind: ProblemKind) -> &'static str {
             "Check that the broker runs, and then its `rpc-advertised`, firewalls and certificates."
         }
         GatewaysCutOff => {
-            "Check the gateway's route to the broker's `rpc-advertised`, firewalls and certificates. Its log has the cause."
+            "Check the gateway's route to the broker's `rpc-advertised`, firewalls and certificates."
         }
         PartitionsOffline => {
             "Bring back the brokers of `chronik partition list --state offline`. If they are lost for good, see \
