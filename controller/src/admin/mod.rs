@@ -9,6 +9,7 @@ mod create;
 mod internal_topics;
 mod leaders;
 pub mod limits;
+mod producer_ids;
 pub mod quorum;
 mod reassignments;
 mod resource_configs;
@@ -28,6 +29,7 @@ pub use configs::alter_topic_configs;
 pub use create::{Planner, create_partitions, create_planned, create_topics, plan_topics};
 pub use internal_topics::ensure_offsets_topic;
 pub use leaders::elect_leaders;
+pub use producer_ids::allocate_producer_ids;
 pub use quorum::describe_quorum;
 pub use reassignments::{alter_reassignments, list_reassignments};
 pub use resource_configs::alter_resource_configs;
@@ -127,21 +129,6 @@ pub async fn delete_topics(
         })
         .collect();
     Ok(v1::TopicResults { topics })
-}
-
-pub async fn allocate_producer_ids(
-    controller: &Controller,
-    request: v1::AllocateProducerIdsRequest,
-) -> Result<v1::AllocateProducerIdsResponse, Status> {
-    let count = request.count.clamp(1, 1_000_000);
-    let command = Command::AllocateProducerIds { count };
-    match controller.propose(command).await.map_err(error::proposal)? {
-        Outcome::ProducerIds(first) => Ok(v1::AllocateProducerIdsResponse { first, count }),
-        Outcome::ProducerIdsExhausted => {
-            Err(Status::resource_exhausted("no producer ids are left"))
-        }
-        _ => Err(error::unexpected("AllocateProducerIds")),
-    }
 }
 
 fn topic_named_twice() -> Refused {
