@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use chronik_kafka_client::Records;
 use chronik_records::Limit;
+use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
-use chronik_types::record_batch::{self, BatchHeader, Compression};
+use chronik_types::record_batch::{self, BatchHeader, Compression, InvalidBatch};
 use tokio::time::Instant;
 use tracing::warn;
 
 use super::batches::{Checked, Flaw, Input, OFFSETS_MAX, broken};
+use super::continuity::has_diverged;
 use super::partition::Led;
 use super::source::Source;
 use crate::blocking;
@@ -57,6 +59,59 @@ impl Answer {
                 .succeeded(self.end >= self.records.high_watermark);
         }
         has_news
+    }
+
+    /// For an answer that begins at the last copied offset.
+    pub async fn verify_and_copy(mut self, leader_epoch: LeaderEpoch) -> Result<(), AppendError> {
+        if self.led.copying() != Some((self.entry, self.end)) || !self.take_overlap().await {
+            return Ok(());
+        }
+        self.led.progress.lock().verified_in = Some(leader_epoch);
+        if self.note() {
+            self.copy().await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the batch that the log has already. Returns whether the rest continues the log.
+    async fn take_overlap(&mut self) -> bool {
+        let (led, bytes) = (self.led.clone(), self.records.batches.clone());
+        if bytes.is_empty() {
+            // Other partitions have filled the answer, or compaction has removed the source's last batch.
+            return led.replica.log_config().compacts && self.records.high_watermark == self.end;
+        }
+        let parsed = BatchHeader::parse(&bytes);
+        let first = match parsed.and_then(|first| first.verify_crc(&bytes).map(|()| first)) {
+            Ok(first) => first,
+            Err(error) => {
+                let detail = error.to_string();
+                self.source
+                    .suspect(&led, MirrorFailure::Broken, Some(&detail));
+                return false;
+            }
+        };
+        let epoch = self.entry.source_epochs.last(self.end);
+        match has_diverged(&led.replica, self.end, epoch, &first).await {
+            Ok(false) => {}
+            Ok(true) => {
+                led.progress.lock().verdict = Some(MirrorFailure::Truncated);
+                return false;
+            }
+            Err(error) => {
+                let problem = format!("this cluster cannot read its last copied batch: {error}");
+                led.progress.lock().postpone(problem, Instant::now());
+                return false;
+            }
+        }
+        if first.next_offset() <= self.end {
+            self.records.batches = bytes.slice(first.size_bytes()..);
+            // The size limit may have cut off the second batch.
+            let next = BatchHeader::parse(&self.records.batches);
+            if matches!(next, Err(InvalidBatch::Truncated { .. })) {
+                self.records.batches.clear();
+            }
+        }
+        true
     }
 
     pub async fn copy(mut self) -> Result<(), AppendError> {

@@ -1,7 +1,8 @@
 //! Fetches from one broker of the source, for all partitions that it leads there and this broker leads here.
 //!
 //! Invariant: a partition is fetched from its committed end, and not while it appends. One that is slow or has errors
-//! is left out for a while, so it does not hold up the others.
+//! is left out for a while, so it does not hold up the others. After a change of leaders or a failed fetch, nothing is
+//! taken until the last copied batch has been compared with the source's.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +37,8 @@ struct Asked {
     led: Arc<Led>,
     entry: MirrorEntry,
     end: Offset,
+    leader_epoch: LeaderEpoch,
+    must_verify: bool,
 }
 
 /// Runs until it is aborted.
@@ -91,12 +94,21 @@ fn choose(routes: &[Route], round: usize, now: Instant) -> (Vec<Asked>, Vec<Fetc
         let (entry, end) = led.copying().filter(|_| !led.is_busy())?;
         let progress = led.progress.lock();
         let skip_to = progress.skip_to.filter(|start| *start > end);
+        // Records that either log has deleted cannot be compared, and are not served any longer.
+        let start = led.replica.log_start_offset();
+        let must_verify = progress.verified_in != Some(*leader_epoch)
+            && start.max(progress.skip_to.unwrap_or(start)) < end;
+        let offset = if must_verify && !progress.is_source_short {
+            end.plus(-1)
+        } else {
+            skip_to.unwrap_or(end)
+        };
         let position = progress.may_fetch(now).then(|| FetchPosition {
             topic: led.assigned.topic.clone(),
             topic_id: led.assigned.source_topic_id,
             partition: led.assigned.partition,
             leader_epoch: *leader_epoch,
-            offset: skip_to.unwrap_or(end),
+            offset,
             last_fetched_epoch: skip_to
                 .map_or(entry.source_epochs.last(end), |_| SourceEpochs::UNKNOWN),
         })?;
@@ -105,6 +117,8 @@ fn choose(routes: &[Route], round: usize, now: Instant) -> (Vec<Asked>, Vec<Fetc
                 led: led.clone(),
                 entry,
                 end,
+                leader_epoch: *leader_epoch,
+                must_verify,
             },
             position,
         ))
@@ -122,22 +136,40 @@ fn take(
     asked_ms: i64,
     fetched: Fetched,
 ) -> Option<JoinHandle<()>> {
-    let Asked { led, entry, end } = asked;
+    let Asked {
+        led,
+        entry,
+        end,
+        leader_epoch,
+        must_verify,
+    } = asked;
     // The partition has moved on during the fetch.
     if led.copying() != Some((entry, end)) {
         return None;
     }
     match fetched {
+        // The next fetch from the end shows whether the source's log is shorter, or only its high watermark lags.
+        Fetched::Records(records) if must_verify && records.high_watermark < end => {
+            led.progress.lock().is_source_short = true;
+            source.postpone(&led, &"the source has fewer records than the copy");
+        }
+        Fetched::Records(_) if must_verify && fetch_offset == end => {
+            led.progress.lock().is_source_short = false;
+        }
         Fetched::Records(records) => {
             let answer = Answer {
                 source: source.clone(),
                 led: led.clone(),
                 entry,
                 end,
-                fetch_offset,
+                fetch_offset: fetch_offset.max(end),
                 asked_ms,
                 records,
             };
+            if must_verify {
+                return led.spawn(answer.verify_and_copy(leader_epoch).boxed());
+            }
+            led.progress.lock().verified_in = Some(leader_epoch);
             if answer.note() {
                 return led.spawn(answer.copy().boxed());
             }
@@ -153,7 +185,10 @@ fn take(
         Fetched::Failed(error @ Error::Refused(ErrorCode::CORRUPT_MESSAGE)) => {
             source.suspect(&led, MirrorFailure::Broken, Some(&error.to_string()));
         }
-        Fetched::Failed(error) => source.postpone(&led, &error),
+        Fetched::Failed(error) => {
+            led.progress.lock().verified_in = None;
+            source.postpone(&led, &error);
+        }
     }
     None
 }

@@ -7,6 +7,7 @@
 //! truncates: a partition that cannot follow its source fails, and stays readable.
 
 mod batches;
+mod continuity;
 mod copy;
 mod fetcher;
 pub mod metrics;

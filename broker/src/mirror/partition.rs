@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::progress::Progress;
-use crate::replica::{AppendError, MirrorEntry, MirrorGoal, MirrorPhase, Replica};
+use crate::replica::{AppendError, MirrorEntry, MirrorFailure, MirrorGoal, MirrorPhase, Replica};
 
 const DRAIN_RETRY: Duration = Duration::from_millis(5);
 
@@ -193,6 +193,12 @@ fn next_entry(
     };
     next.phase = match (goal.state, copy) {
         (MirrorState::Copying, Some(copy)) if copy.phase.fetches() => copy.phase,
+        // What showed the divergence may be deleted or compacted at the source by now.
+        (MirrorState::Copying, Some(copy))
+            if copy.phase == MirrorPhase::Failed(MirrorFailure::Truncated) =>
+        {
+            copy.phase
+        }
         (MirrorState::Copying, _) if end == Offset::ZERO => MirrorPhase::Starting,
         (MirrorState::Copying, _) => MirrorPhase::Copying,
         (MirrorState::Held, None) => MirrorPhase::Sealed,

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use chronik_types::backoff::Backoff;
+use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
 use tokio::time::Instant;
 
@@ -26,6 +27,10 @@ pub struct Progress {
     synced_ms: i64,
     /// The source's log start, while it is above this log's end.
     pub skip_to: Option<Offset>,
+    /// The source's leader epoch in which its log was found to continue this one.
+    pub verified_in: Option<LeaderEpoch>,
+    /// The source's high watermark is below this log's end, so there is no batch to compare yet.
+    pub is_source_short: bool,
     /// Why the last attempt has failed.
     pub problem: Option<String>,
     suspicion: Option<(MirrorFailure, Instant, u32)>,
@@ -42,6 +47,8 @@ impl Default for Progress {
             samples: VecDeque::new(),
             synced_ms: 0,
             skip_to: None,
+            verified_in: None,
+            is_source_short: false,
             problem: None,
             suspicion: None,
             verdict: None,

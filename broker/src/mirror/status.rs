@@ -112,5 +112,7 @@ pub(super) fn describe(replica: &Replica, led: Option<&Led>) -> Option<v1::Mirro
         lost_offset_count: entry.lost_offset_count,
         copied_end_offset: copied_end.0,
         open_transaction_count: open_count,
+        is_unverified: entry.phase.fetches()
+            && led.is_none_or(|led| led.progress.lock().verified_in.is_none()),
     })
 }

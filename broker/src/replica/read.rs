@@ -364,7 +364,7 @@ impl Replica {
     }
 
     /// Start offsets of the leader epochs that still have local records. An earlier epoch seems to end where the first
-    /// of them begins. That is too late, but does no harm: what a consumer has read is never truncated.
+    /// of them begins. That is too late if a recovery has dropped records, so mirrors also compare their last batch.
     fn epoch_starts(&self) -> Vec<TermStart> {
         let mut starts = self.log.term_starts();
         forget_below(&mut starts, self.log_start_offset());

@@ -141,3 +141,37 @@ async fn an_outage_fails_only_the_partition_whose_tombstones_may_be_gone() {
     test.catches_up(0).await;
     test.cluster.end();
 }
+
+#[tokio::test]
+async fn a_divergence_that_the_sources_epochs_hide_fails_the_copy_for_good() {
+    let mut test = Test::start(4, &[1]).await;
+    let copied = copy_two(&test, 4).await;
+    let original = test.log(0, |log| log.clone());
+    test.cluster.stop_in_order(1).await;
+    // Records that were mounted from a bucket have no epochs. The last partition has lost none of them.
+    for (partition, second, end) in [(0, "another", 3), (1, "another", 2), (2, "", 1), (3, "copied", 3)] {
+        test.log(partition, |log| {
+            *log = Log {
+                epoch: -1,
+                ..Log::default()
+            };
+            for (offset, text) in (0..end).zip(["copied", second, "third"]) {
+                log.append(offset, value(text));
+            }
+            log.epoch = 5;
+        });
+    }
+    test.cluster.start_broker(1, None);
+    for partition in 0..3 {
+        test.fails(partition, "truncated").await;
+        assert_eq!(test.contents(partition, 0).await, copied);
+    }
+    assert!(!test.catches_up(3).await.is_unverified);
+    assert_eq!(test.contents(3, 0).await, test.source_contents(3));
+
+    test.log(0, |log| *log = original);
+    test.set_state(MirrorState::Copying);
+    let retried = test.reports(0, "the retry", &|_| true).await;
+    assert_eq!(retried.phase(), MirrorPhase::Failed);
+    test.cluster.end();
+}

@@ -1,0 +1,63 @@
+//! Checks that a source still has the batch with which the copy ends.
+//!
+//! A source compares leader epochs only as far back as it has kept them, and records that were mounted from a bucket
+//! have none. So the fetcher asks for the last copied offset again whenever the source's log may have been replaced.
+//!
+//! Invariant: only a difference that compaction cannot have made counts as a divergence.
+
+use chronik_types::epoch::LeaderEpoch;
+use chronik_types::offset::Offset;
+use chronik_types::record_batch::BatchHeader;
+
+use crate::replica::{Isolation, ReadError, ReadRequest, Replica, SourceEpochs};
+
+/// `theirs` is the source's first batch from the last copied offset on. That offset had `epoch` when it was copied.
+pub async fn has_diverged(
+    replica: &Replica,
+    end: Offset,
+    epoch: LeaderEpoch,
+    theirs: &BatchHeader,
+) -> Result<bool, ReadError> {
+    if theirs.base_offset >= end || theirs.record_count == 0 {
+        return Ok(false);
+    }
+    let has_epochs = epoch.min(theirs.leader_epoch) > SourceEpochs::UNKNOWN;
+    if theirs.next_offset() != end || has_epochs && theirs.leader_epoch != epoch {
+        return Ok(true);
+    }
+    let last = end.plus(-1);
+    let batches = if !replica.is_cold(last) {
+        replica.read_committed_from(last, 1).await?
+    } else if has_epochs {
+        // Copying should not wait for the bucket.
+        return Ok(false);
+    } else {
+        let request = ReadRequest {
+            offset: last,
+            max_bytes: 1,
+            current_leader_epoch: LeaderEpoch(-1),
+            last_fetched_epoch: LeaderEpoch(-1),
+            isolation: Isolation::ReadUncommitted,
+        };
+        let begun = replica.begin_read(&request, false).await?;
+        replica.read_cold(request, begun).await?.records
+    };
+    let ours = batches
+        .first()
+        .and_then(|batch| BatchHeader::parse(batch).ok())
+        .filter(|ours| ours.base_offset < end);
+    Ok(ours.is_some_and(|ours| differ(&ours, theirs, replica.log_config().compacts)))
+}
+
+/// Compaction and the backups of compacted topics change checksums, also of batches that keep all their records.
+fn differ(ours: &BatchHeader, theirs: &BatchHeader, compacts: bool) -> bool {
+    let is_whole = |batch: &BatchHeader| {
+        i64::from(batch.record_count) == i64::from(batch.last_offset_delta) + 1
+            && batch.delete_horizon_ms().is_none()
+    };
+    is_whole(ours)
+        && is_whole(theirs)
+        && (ours.base_offset != theirs.base_offset
+            || ours.max_timestamp != theirs.max_timestamp
+            || !compacts && ours.crc != theirs.crc)
+}
