@@ -152,7 +152,12 @@ impl Led {
                     let copy = entry
                         .filter(|_| is_copy)
                         .map(|entry| seen.update(entry, end));
-                    next_entry(goal, copy, end, replica.open_transactions().len())
+                    let mut next = next_entry(goal, copy, end, replica.open_transactions().len());
+                    // Records without an entry come from the bucket, which does not say when they were up to date.
+                    if entry.is_none() && next.phase == MirrorPhase::Copying {
+                        next.synced_ms = 0;
+                    }
+                    next
                 };
             replica.publish_mirror(&self.leadership, next).await?;
         }

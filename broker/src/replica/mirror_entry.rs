@@ -26,7 +26,7 @@ pub struct MirrorEntry {
     pub source_end_offset: Offset,
     /// When the source last answered; 0: never.
     pub contact_ms: i64,
-    /// The log has everything that the source had at this time, or was empty then.
+    /// The log has everything that the source had at this time, or was empty then. 0: unknown.
     pub synced_ms: i64,
     pub lost_offset_count: u64,
     /// Where copying has ended. Before that: how far lost offsets are counted.

@@ -175,3 +175,16 @@ async fn a_divergence_that_the_sources_epochs_hide_fails_the_copy_for_good() {
     assert_eq!(retried.phase(), MirrorPhase::Failed);
     test.cluster.end();
 }
+
+#[tokio::test]
+async fn a_recovered_copy_of_unknown_age_takes_no_compacted_range() {
+    let test = Test::start(1, &[1]).await;
+    // Like a log that was loaded from the bucket, it has records and no mirror entry.
+    assert_eq!(test.produce(value("loaded")).await, PartitionError::None);
+    let end = test.leader(0).await.high_watermark().0;
+    test.set_config("cleanup.policy", "compact");
+    test.log(0, |log| log.append(end + 1, value("after a removed tombstone")));
+    test.set_state(MirrorState::Copying);
+    test.fails(0, "delete.retention.ms").await;
+    test.cluster.end();
+}
