@@ -31,6 +31,8 @@ pub struct FakeSource {
     pub is_down: bool,
     /// ListOffsets answers -1.
     pub hides_start: bool,
+    /// Metadata lists no brokers.
+    pub is_starting: bool,
 }
 
 #[derive(Clone, Default)]
@@ -99,6 +101,7 @@ impl FakeSource {
             fetch_version: 13,
             is_down: false,
             hides_start: false,
+            is_starting: false,
         }));
         let served = source.clone();
         tokio::spawn(async move {
@@ -152,8 +155,10 @@ impl FakeSource {
     fn metadata(&self) -> MetadataResponse {
         let mut answer = MetadataResponse::default();
         answer.cluster_id = Some(self.cluster_id.into());
-        let broker = add(&mut answer.brokers);
-        (broker.host, broker.port) = ("127.0.0.1".into(), self.port.into());
+        if !self.is_starting {
+            let broker = add(&mut answer.brokers);
+            (broker.host, broker.port) = ("127.0.0.1".into(), self.port.into());
+        }
         let topic = add(&mut answer.topics);
         topic.name = Some("t".into());
         let Some(topic_id) = self.topic_id else {

@@ -93,11 +93,25 @@ impl Client {
         versions: RangeInclusive<i16>,
         request: &R,
     ) -> Result<R::Response, Error> {
+        self.call_any_ready(versions, request, |_| true).await
+    }
+
+    /// Like `call_any`, but passes over the brokers whose answers show that they are not ready.
+    pub(crate) async fn call_any_ready<R: RequestResponsePair>(
+        &self,
+        versions: RangeInclusive<i16>,
+        request: &R,
+        is_ready: fn(&R::Response) -> bool,
+    ) -> Result<R::Response, Error> {
         let mut errors = Vec::new();
         for address in self.candidates() {
             // Before the call, which the caller may give up on.
             self.reorder(|other| *other == address);
             match self.call(&address, versions.clone(), request).await {
+                Ok(answer) if !is_ready(&answer) => errors.push(Error::Connection {
+                    address: address.clone(),
+                    cause: "the broker has no metadata yet".to_owned(),
+                }),
                 Ok(answer) => {
                     self.reorder(|other| *other != address);
                     return Ok(answer);

@@ -47,7 +47,9 @@ pub struct PartitionMetadata {
 impl Client {
     /// Describes these topics, or with None all that the user may see.
     pub async fn metadata(&self, topics: Option<&[&str]>) -> Result<Metadata, Error> {
-        let metadata = Metadata::new(&self.call_any(VERSIONS, &request(topics)).await?);
+        let request = request(topics);
+        let answer = self.call_any_ready(VERSIONS, &request, has_brokers).await?;
+        let metadata = Metadata::new(&answer);
         self.learn(&metadata.brokers);
         Ok(metadata)
     }
@@ -106,6 +108,11 @@ impl TopicMetadata {
             .binary_search_by_key(&index, |partition| partition.partition);
         self.partitions.get(at.ok()?)
     }
+}
+
+/// A broker that has not heard from its controller lists no brokers, and calls every topic unknown.
+fn has_brokers(answer: &MetadataResponse) -> bool {
+    !answer.brokers.is_empty()
 }
 
 pub(crate) fn request(topics: Option<&[&str]>) -> MetadataRequest {

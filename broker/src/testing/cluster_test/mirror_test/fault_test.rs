@@ -188,3 +188,17 @@ async fn a_recovered_copy_of_unknown_age_takes_no_compacted_range() {
     test.fails(0, "delete.retention.ms").await;
     test.cluster.end();
 }
+
+#[tokio::test]
+async fn a_broker_without_metadata_does_not_say_that_a_topic_is_deleted() {
+    let (starting, ready) = (FakeSource::serve(1).await, FakeSource::serve(1).await);
+    starting.lock().is_starting = true;
+    starting.lock().topic_id = None;
+    let addresses = [&starting, &ready].map(|one| format!("127.0.0.1:{}", one.lock().port));
+    let client = |count: usize| {
+        chronik_kafka_client::Client::new(&addresses[..count], None, &[].into()).unwrap()
+    };
+    let error = client(1).metadata(None).await.unwrap_err().to_string();
+    assert!(error.contains("no metadata yet"), "{error}");
+    assert!(!client(2).metadata(None).await.unwrap().topics[0].is_missing());
+}
