@@ -252,6 +252,10 @@ fn obstacles(phase: MirrorPhase, ends: [i64; 2], adjust: fn(&mut MirrorPartition
 #[test]
 fn a_planned_switch_needs_equal_ends_at_rest_and_no_open_transaction() {
     use MirrorPhase::{Copying, Failed, Sealed};
+    assert_eq!(
+        obstacles(Copying, [10, 10], |one| one.is_unverified = true),
+        "not-copying"
+    );
     for (phase, unreported) in [(Copying, "not-copying"), (Sealed, "not-held")] {
         assert_eq!(obstacles(phase, [10, 10], |_| {}), "");
         assert_eq!(

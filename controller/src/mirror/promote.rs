@@ -169,7 +169,9 @@ pub(super) fn compare(
         let cause = survey.report(partition).map_or("", |report| &report.reason);
         let (severity, kind, message) = match (
             first.zip(last),
-            survey.in_phase(record, partition, MirrorPhase::Copying),
+            survey
+                .in_phase(record, partition, MirrorPhase::Copying)
+                .filter(|report| !report.is_unverified),
         ) {
             (None, _) => (
                 Delay,
