@@ -380,3 +380,38 @@ fn a_mirror_removes_only_its_own_acls_and_none_of_a_switched_topic() {
     stop_first(&mut state, 1);
     check_acls(&mut state, &["DENY WRITE TOPIC t1"], &[local, switched]);
 }
+
+#[test]
+fn a_copy_that_stands_still_shows_no_lag_of_zero() {
+    let mut image = chronik_types::cluster_image::ClusterImage::clone(&with_topics(1).image);
+    let (epoch, mut before) = (image.revision, image.clone());
+    image.restores.push(chronik_types::cluster_image::Restore {
+        backup_revision: epoch,
+        revision: epoch + 100,
+    });
+    let image = std::sync::Arc::new(image);
+    let shown = |epoch, contact_age_ms| {
+        let report = MirrorPartition {
+            raft_group_id: 1,
+            phase: MirrorPhase::Copying.into(),
+            epoch,
+            copied_end_offset: 10,
+            source_end_offset: Some(10),
+            contact_age_ms: Some(contact_age_ms),
+            ..Default::default()
+        };
+        let topics = Survey::new(image.clone(), vec![report]).topics(&members(&image, NAME));
+        let one = &topics[0].partitions[0];
+        (one.state.clone(), one.lag_offsets, one.reason.is_some())
+    };
+    assert_eq!(shown(epoch, 100), ("copying".to_owned(), Some(0), false));
+    assert_eq!(shown(epoch, 60_000), ("copying".to_owned(), None, true));
+    assert_eq!(shown(epoch + 5, 100), ("failed".to_owned(), None, true));
+
+    // The topic was reversed, and reversed back, after the backup.
+    let (topic, mut record) = members(&image, NAME)[0];
+    assert_eq!(image.forgotten(&before, topic, None), None);
+    (record.epoch, before.revision) = (epoch + 5, epoch + 5);
+    before.resource_configs.set(record.resource(topic.topic_id));
+    assert!(image.forgotten(&before, topic, None).is_some());
+}

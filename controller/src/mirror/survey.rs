@@ -19,6 +19,10 @@ use crate::tier::status::ask_all;
 pub const FAILED: &str = "failed";
 const STARTING: &str = "starting";
 const UNKNOWN: &str = "unknown";
+/// An idle source answers several times a second.
+const SILENCE_MAX_MS: u64 = 30_000;
+const FORGOTTEN: &str = "the controllers' backup lacks a switch of this topic, so nothing is copied: run \
+                         `chronik topic recover`";
 
 pub struct Survey {
     pub image: Arc<ClusterImage>,
@@ -48,13 +52,21 @@ impl Survey {
 
     pub fn new(image: Arc<ClusterImage>, mut reports: Vec<v1::MirrorPartition>) -> Self {
         reports.sort_unstable_by_key(|report| report.leader_epoch);
-        Self {
-            image,
-            reports: reports
-                .into_iter()
-                .map(|report| (report.raft_group_id, report))
-                .collect(),
+        let mut reports: HashMap<_, _> = reports
+            .into_iter()
+            .map(|report| (report.raft_group_id, report))
+            .collect();
+        for (topic_id, record) in image.mirror_topics() {
+            let Some(topic) = image.topic(topic_id) else {
+                continue;
+            };
+            for partition in topic.partitions.iter() {
+                if let Some(report) = reports.get_mut(&partition.raft_group_id.0) {
+                    note_standstill(&image, &record, report);
+                }
+            }
         }
+        Self { image, reports }
     }
 
     /// Ignores a leader that is known to be replaced.
@@ -132,6 +144,26 @@ impl Survey {
             }
         }
         described
+    }
+}
+
+/// The phase only says what the log is meant to do. This corrects the report of a partition that does not do it.
+fn note_standstill(image: &ClusterImage, record: &MirrorTopic, report: &mut v1::MirrorPartition) {
+    if !matches!(report.phase(), MirrorPhase::Starting | MirrorPhase::Copying) {
+        return;
+    }
+    let is_forgotten = report.epoch > record.epoch && image.is_forgotten(report.epoch);
+    let is_silent = report.contact_age_ms.unwrap_or(report.lag_ms) > SILENCE_MAX_MS;
+    if is_forgotten {
+        report.phase = MirrorPhase::Failed.into();
+        report.reason = FORGOTTEN.to_owned();
+    } else if is_silent && report.reason.is_empty() {
+        report.reason = "nothing arrives from the source".to_owned();
+    }
+    // An old end of the source shows that records are missing, but not that none is.
+    if is_forgotten || is_silent {
+        let end = report.copied_end_offset;
+        report.source_end_offset = report.source_end_offset.filter(|there| *there > end);
     }
 }
 

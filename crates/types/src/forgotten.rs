@@ -105,12 +105,12 @@ impl ClusterImage {
                     .insert(name.clone(), effective(&then, name).to_owned());
             }
         }
-        // Such a topic would stay read-only, with no mirror to switch it.
+        // The logs of such a topic stay read-only, and follow no older state of its mirror.
         let was_reversed = before.mirrored_by(topic.topic_id).is_some()
-            && self.mirrored_by(topic.topic_id).is_none()
-            && before
-                .mirror_topic(topic.topic_id)
-                .is_some_and(|then| self.is_forgotten(then.epoch));
+            && before.mirror_topic(topic.topic_id).is_some_and(|then| {
+                let now = self.mirror_topic(topic.topic_id);
+                self.is_forgotten(then.epoch) && now.is_none_or(|now| now.epoch < then.epoch)
+            });
         (was_reversed || forgotten != Forgotten::default()).then_some(forgotten)
     }
 
