@@ -88,6 +88,7 @@ async fn one_controller_creates_topics_and_recovers_them() {
     );
     let second = group.allocate_producer_ids(leader, 500).await;
     assert_eq!(second, first + 500, "producer ids are given out once");
+    assert!(first >= 1 << 52, "Apache Kafka may have given out {first}");
 }
 
 #[tokio::test]
