@@ -29,6 +29,9 @@ pub use gather::gather;
 pub use splice::{SPLICED_BYTES_MIN, splice};
 pub use watch::{decode_image, encode_image};
 
+/// In place of the leader epoch of a committed offset: a mirror has copied it. Only from cluster level 3 on. Clients
+/// see -1.
+pub const COPIED_LEADER_EPOCH: i32 = i32::MIN;
 /// Before each gRPC message: a flag for compression, and the length.
 pub const MESSAGE_PREFIX_SIZE: usize = 5;
 /// Largest gRPC message that is accepted, in bytes: a produce request with Kafka's default

@@ -25,6 +25,7 @@ const COLUMNS: &[Column<Acl>] = &[
     ("PATTERN", |row| cell(&row.pattern_type)),
     ("NAME", |row| cell(&row.resource_name)),
 ];
+const MIRROR: &[Column<Acl>] = &[("MIRROR", |row| cell(&row.mirror))];
 
 #[derive(Subcommand)]
 pub enum AclCommand {
@@ -117,10 +118,7 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
                 resource_type,
                 resource_name,
             };
-            read(&reading, &with_query(ACLS, &query), |all: &Acls| {
-                table(COLUMNS, &all.acls)
-            })
-            .await
+            read(&reading, &with_query(ACLS, &query), render_list).await
         }
         AclCommand::Add { rules, access } => {
             rules.check_effect().map_err(UsageError)?;
@@ -173,6 +171,14 @@ async fn change(access: &Access, path: &str, rules: &Rules) -> anyhow::Result<An
     Ok(client(access)?
         .send(Method::POST, path, &AclChanges { acls })
         .await?)
+}
+
+fn render_list(all: &Acls) -> String {
+    let mut columns = COLUMNS.to_vec();
+    if all.acls.iter().any(|acl| acl.mirror.is_some()) {
+        columns.extend_from_slice(MIRROR);
+    }
+    table(&columns, &all.acls)
 }
 
 fn render_change(verb: &str, changed: &Acls) -> String {

@@ -1,15 +1,19 @@
 //! Copies the offsets of groups.
 //!
-//! Invariant: a copied offset is never past the copied records, and never lowers one that the group has here. That is
-//! decided from what the coordinator has, so a new leader needs no memory of earlier syncs.
+//! Invariant: a copied offset is never past the copied records, and never lowers one that the group has here. An
+//! offset that was set here is replaced only when the leader has seen the source's change. Copied offsets have a mark,
+//! so a new leader goes on with them.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use chronik_kafka_client::{Group, GroupOffset, Metadata};
 use chronik_proto::v1::{GroupError, MirrorPhase};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::TopicId;
 use chronik_types::mirror::MirrorState;
 use futures::{StreamExt, stream};
+use parking_lot::Mutex;
 
 use super::findings::Findings;
 use super::findings::Severity::{self, Blocker, Delay, Warning};
@@ -17,12 +21,27 @@ use super::member;
 use super::source::{PARALLEL_MAX, Source};
 use super::survey::Survey;
 use crate::controller::Controller;
-use crate::tier::groups::{SavedOffset, read_one, write_once};
+use crate::tier::groups::{SavedOffset, read_marked, write_once};
 
 /// The local id and the high watermark of each partition that is being copied.
 type Limits<'a> = HashMap<(&'a str, i32), (TopicId, i64)>;
 /// The severity, kind and message of a finding.
 type Remark = (Severity, &'static str, String);
+/// By local topic id and partition.
+type SeenOffsets = HashMap<(TopicId, i32), Seen>;
+/// Locked while the group's offsets are compared and committed, because a promotion runs beside the sync.
+type GroupMemory = Arc<tokio::sync::Mutex<SeenOffsets>>;
+
+/// What this leader's syncs have seen, by mirror and group. Without it, fewer offsets are replaced. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct Memory(Arc<Mutex<HashMap<(String, String), GroupMemory>>>);
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+struct Seen {
+    there: i64,
+    /// The offset here, if it follows the source.
+    copied: Option<i64>,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
@@ -47,6 +66,38 @@ struct Plan<'a> {
     is_ahead: bool,
     /// Without the commits, the group would start some partition by `auto.offset.reset`.
     lacks_offset: bool,
+    /// An offset that was set here is below the source's, and stays.
+    is_behind: bool,
+    /// An offset that was set here gives way to a new one of the source.
+    replaces: bool,
+    /// Before the commits.
+    seen: SeenOffsets,
+}
+
+impl Memory {
+    /// Forgets the mirror's other groups.
+    pub fn keep(&self, mirror: &str, groups: &[Group]) {
+        let ids: HashSet<&str> = groups.iter().map(|group| group.id.as_str()).collect();
+        self.0
+            .lock()
+            .retain(|(name, id), _| name != mirror || ids.contains(id.as_str()));
+    }
+
+    fn of(&self, mirror: &str, group: &str) -> GroupMemory {
+        let key = (mirror.to_owned(), group.to_owned());
+        self.0.lock().entry(key).or_default().clone()
+    }
+}
+
+impl Plan<'_> {
+    fn remember(&self, is_committed: bool, memory: &mut SeenOffsets) {
+        memory.extend(&self.seen);
+        for (_, one) in self.commits.iter().filter(|_| is_committed) {
+            if let Some(seen) = memory.get_mut(&(one.topic_id, one.partition)) {
+                seen.copied = Some(one.offset);
+            }
+        }
+    }
 }
 
 impl Purpose {
@@ -73,6 +124,10 @@ pub async fn copy(
         return;
     }
     let groups = source.groups(metadata, findings).await;
+    if purpose == Purpose::Refresh {
+        let memory = controller.mirror_syncs().offsets();
+        memory.keep(&source.mirror.name, &groups);
+    }
     if purpose.is_last() && source.lacks_coordinator().await {
         let message = "some groups have no coordinator at the source";
         findings.add(Delay, "groups-unreadable", message, "");
@@ -130,11 +185,26 @@ impl Copier<'_> {
         if there.is_empty() {
             return Ok(());
         }
+        let (mirror, syncs) = (&self.source.mirror.name, self.controller.mirror_syncs());
+        let mut memory = syncs.offsets().of(mirror, &group.id).lock_owned().await;
         let here = self.offsets_here(group).await?;
         // The offsets of a share group do not expire, and setting one forgets what was acknowledged after it.
         let refreshes = self.purpose == Purpose::Refresh && !group.is_share_group();
-        let plan = plan(&there, &here, &self.limits, refreshes);
-        match self.commit(group, plan.commits).await {
+        let plan = plan(&there, &here, &memory, &self.limits, refreshes);
+        let committed = self.commit(group, plan.commits.clone()).await;
+        // A change that the group's members have refused must not come back after they have stopped.
+        if self.purpose != Purpose::DryRun && matches!(committed, Ok(()) | Err((Warning, ..))) {
+            plan.remember(committed.is_ok(), &mut memory);
+            if plan.replaces && committed.is_ok() {
+                tracing::info!(
+                    mirror = mirror.as_str(),
+                    consumer_group = group.id.as_str(),
+                    "a new offset of the source has replaced one that was set here"
+                );
+            }
+        }
+        drop(memory);
+        match committed {
             Err((Warning, kind, _)) if is_last && plan.lacks_offset => {
                 let message = "the group has members here, but lacks offsets: stop them, or exclude the group";
                 return Err((Blocker, kind, message.to_owned()));
@@ -145,6 +215,11 @@ impl Copier<'_> {
             let message = "the group is further here than at the source, and is not rewound";
             return Err((Warning, "group-ahead", message.to_owned()));
         }
+        if plan.is_behind {
+            let message = "the group keeps a lower offset than the source has, until it commits there again: reset or \
+                           delete the group here, unless it should read those records again";
+            return Err((Warning, "group-behind", message.to_owned()));
+        }
         if is_last && group.has_members {
             let message = "the group has members at the source: what they commit after the switch is read again here";
             return Err((Warning, "group-active-at-source", message.to_owned()));
@@ -152,7 +227,7 @@ impl Copier<'_> {
         Ok(())
     }
 
-    async fn offsets_here(&self, group: &Group) -> Result<Vec<SavedOffset>, Remark> {
+    async fn offsets_here(&self, group: &Group) -> Result<Vec<(SavedOffset, bool)>, Remark> {
         if self
             .controller
             .image()
@@ -166,7 +241,7 @@ impl Copier<'_> {
             created.map_err(|status| (Blocker, "offsets-refused", status.message().to_owned()))?;
         }
         let image = self.controller.image();
-        read_one(self.controller, &image, &group.id, group.is_share_group())
+        read_marked(self.controller, &image, &group.id, group.is_share_group())
             .await
             .ok_or_else(no_coordinator)
     }
@@ -186,7 +261,8 @@ impl Copier<'_> {
         if commits.is_empty() || self.purpose == Purpose::DryRun {
             return Ok(());
         }
-        match write_once(self.controller, &group.id, group.is_share_group(), &commits).await {
+        let marks = image.level() >= ClusterLevel::V0_3;
+        match write_once(self.controller, &group.id, group.is_share_group(), &commits, marks).await {
             Some(GroupError::None) => Ok(()),
             None
             | Some(GroupError::NotCoordinator | GroupError::Loading | GroupError::TimedOut) => {
@@ -217,15 +293,17 @@ fn no_coordinator() -> Remark {
     )
 }
 
+/// Each offset `here` comes with whether it has the mark of a copy.
 fn plan<'a>(
     there: &'a [GroupOffset],
-    here: &[SavedOffset],
+    here: &[(SavedOffset, bool)],
+    memory: &SeenOffsets,
     limits: &Limits,
     refreshes: bool,
 ) -> Plan<'a> {
     let here: HashMap<_, _> = here
         .iter()
-        .map(|one| ((one.topic_id, one.partition), one))
+        .map(|(one, is_marked)| ((one.topic_id, one.partition), (one, *is_marked)))
         .collect();
     let (mut plan, mut seen) = (Plan::default(), HashSet::new());
     for one in there
@@ -248,16 +326,34 @@ fn plan<'a>(
             offset,
             metadata,
         };
-        match here.get(&(topic_id, one.partition)) {
-            Some(present) if present.offset > offset => {
-                plan.is_ahead |= present.offset > one.offset
+        let key = (topic_id, one.partition);
+        let (before, present) = (memory.get(&key), here.get(&key).copied());
+        let copied = present.and_then(|(present, is_marked)| {
+            let was_copied = before.is_some_and(|before| before.copied == Some(present.offset));
+            (is_marked || was_copied || present.offset == one.offset).then_some(present.offset)
+        });
+        let commits = match present {
+            None => {
+                plan.lacks_offset = true;
+                true
             }
-            Some(present) if **present == wanted && !refreshes => {}
-            present => {
-                plan.lacks_offset |= present.is_none();
-                plan.commits.push((&one.topic, wanted));
+            Some((present, _)) if present.offset > offset => {
+                plan.is_ahead |= present.offset > one.offset;
+                false
             }
+            Some((present, _)) if copied.is_some() => *present != wanted || refreshes,
+            Some(_) => {
+                let has_changed = before.is_some_and(|before| before.there != one.offset);
+                plan.replaces |= has_changed;
+                plan.is_behind |= !has_changed;
+                has_changed
+            }
+        };
+        if commits {
+            plan.commits.push((&one.topic, wanted));
         }
+        let there = one.offset;
+        plan.seen.insert(key, Seen { there, copied });
     }
     plan
 }
@@ -267,51 +363,121 @@ mod tests {
     use super::*;
     use crate::testing::topic_id;
 
-    /// The offset that is committed, and whether the group is ahead, with records copied up to 50.
-    fn check(there: i64, here: Option<i64>, refreshes: bool) -> (Option<i64>, bool) {
-        let there = [GroupOffset {
-            topic: "t".to_owned(),
-            partition: 0,
-            offset: there,
-            metadata: String::new(),
-            error: None,
-        }];
-        let here = here.map(|offset| SavedOffset {
-            topic_id: topic_id(1),
-            partition: 0,
-            offset,
-            metadata: String::new(),
-        });
-        let plan = plan(
-            &there,
-            here.as_slice(),
-            &[(("t", 0), (topic_id(1), 50))].into(),
-            refreshes,
-        );
-        (
-            plan.commits.first().map(|(_, one)| one.offset),
-            plan.is_ahead,
-        )
+    /// One partition of a group, in both clusters.
+    #[derive(Default)]
+    struct Pair {
+        marks: bool,
+        there: i64,
+        end: i64,
+        here: Option<(i64, bool)>,
+        has_members: bool,
+        memory: SeenOffsets,
+    }
+
+    impl Pair {
+        /// The offset that is committed, `ahead`, `behind`, or `-`.
+        fn sync(&mut self, refreshes: bool) -> String {
+            let there = [GroupOffset {
+                topic: "t".to_owned(),
+                partition: 0,
+                offset: self.there,
+                metadata: String::new(),
+                error: None,
+            }];
+            let here = self.here.map(|(offset, is_marked)| {
+                let saved = SavedOffset {
+                    topic_id: topic_id(1),
+                    partition: 0,
+                    offset,
+                    metadata: String::new(),
+                };
+                (saved, is_marked)
+            });
+            let limits = Limits::from([(("t", 0), (topic_id(1), self.end))]);
+            let plan = plan(&there, here.as_slice(), &self.memory, &limits, refreshes);
+            plan.remember(!self.has_members, &mut self.memory);
+            match plan.commits.first() {
+                Some((_, one)) if !self.has_members => {
+                    self.here = Some((one.offset, self.marks));
+                    one.offset.to_string()
+                }
+                _ if plan.is_ahead => "ahead".to_owned(),
+                _ if plan.is_behind => "behind".to_owned(),
+                _ => "-".to_owned(),
+            }
+        }
+    }
+
+    /// Runs the steps, with records copied up to 50 at first, and compares the results of the syncs.
+    #[track_caller]
+    fn check(marks: bool, steps: &str, expected: &str) {
+        let mut pair = Pair {
+            marks,
+            end: 50,
+            ..Pair::default()
+        };
+        let mut results = Vec::new();
+        for step in steps.split(' ') {
+            let (name, value) = step.split_once('=').unwrap_or((step, "0"));
+            let value: i64 = value.parse().unwrap();
+            match name {
+                "there" => pair.there = value,
+                "here" => pair.here = Some((value, false)),
+                "end" => pair.end = value,
+                "members" => pair.has_members = value > 0,
+                "delete" => pair.here = None,
+                "new-leader" => pair.memory.clear(),
+                "sync" | "refresh" => results.push(pair.sync(name == "refresh")),
+                _ => panic!("{step}"),
+            }
+        }
+        assert_eq!(results.join(" "), expected, "{steps}");
     }
 
     #[test]
     fn an_offset_is_never_past_the_copied_records() {
-        assert_eq!(check(40, None, false), (Some(40), false));
-        assert_eq!(check(90, Some(40), false), (Some(50), false));
-        assert_eq!(check(-1, None, false), (None, false));
-    }
-
-    #[test]
-    fn a_group_is_not_rewound_even_by_the_first_sync_of_a_new_leader() {
-        for refreshes in [false, true] {
-            assert_eq!(check(10, Some(30), refreshes), (None, true));
-            assert_eq!(check(90, Some(60), refreshes), (None, false));
+        for marks in [false, true] {
+            check(marks, "there=40 sync there=90 sync end=70 sync end=99 sync", "40 50 70 90");
+            check(marks, "there=-1 sync", "-");
         }
     }
 
     #[test]
+    fn a_group_is_not_rewound_even_by_the_first_sync_of_a_new_leader() {
+        check(true, "there=10 here=30 sync new-leader refresh", "ahead ahead");
+        check(true, "there=90 here=60 sync new-leader refresh", "- -");
+        check(true, "there=40 sync there=10 sync", "40 ahead");
+    }
+
+    #[test]
     fn an_unchanged_offset_is_committed_only_to_keep_it_from_expiring() {
-        assert_eq!(check(30, Some(30), false), (None, false));
-        assert_eq!(check(30, Some(30), true), (Some(30), false));
+        check(true, "there=30 here=30 sync refresh", "- 30");
+    }
+
+    #[test]
+    fn a_rewind_here_stays_until_the_offset_changes_at_the_source() {
+        for (steps, expected) in [
+            ("there=40 sync here=45 sync here=10 sync refresh", "40 ahead behind behind"),
+            ("there=40 sync here=10 new-leader refresh sync", "40 behind behind"),
+            ("there=90 sync here=10 end=99 sync", "50 behind"),
+            ("there=40 sync here=10 sync there=41 sync sync", "40 behind 41 -"),
+            ("there=40 sync here=10 sync delete sync", "40 behind 40"),
+            ("there=30 sync members=1 there=40 sync members=0 here=10 sync", "30 - behind"),
+            ("there=30 sync members=1 there=40 sync members=0 sync", "30 - 40"),
+        ] {
+            check(false, steps, expected);
+            check(true, steps, expected);
+        }
+    }
+
+    #[test]
+    fn a_new_leader_goes_on_with_marked_offsets_and_reports_the_others() {
+        for (steps, marked, unmarked) in [
+            ("there=30 sync new-leader there=40 sync", "30 40", "30 behind"),
+            ("there=90 sync new-leader end=99 sync", "50 90", "50 behind"),
+        ] {
+            check(true, steps, marked);
+            check(false, steps, unmarked);
+        }
     }
 }

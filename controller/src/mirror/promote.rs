@@ -19,8 +19,8 @@ use super::groups::Purpose;
 use super::source::{Ends, Source};
 use super::stop::{HELD, Switch, answer, dry_answer};
 use super::survey::{Survey, partition_name};
-use super::sync::failure;
-use super::{Member, acls, find, groups, topics};
+use super::sync::{failure, follow};
+use super::{Member, find, groups};
 
 /// The source's ends must not move for this long.
 const REST: Duration = Duration::from_secs(1);
@@ -90,7 +90,7 @@ async fn prepare(
     let controller = switch.controller;
     let (metadata, ends) = look(switch, source).await?;
     let rested = Instant::now() + REST;
-    let mut findings = topics::follow(controller, source, &metadata, switch.dry_run).await?;
+    let mut findings = follow(controller, source, &metadata, switch.dry_run).await?;
     sleep_until(rested).await;
     let survey = switch.survey().await;
     let purpose = if switch.dry_run {
@@ -107,7 +107,6 @@ async fn prepare(
         &mut findings,
     )
     .await;
-    acls::copy(controller, source, switch.dry_run, &mut findings).await;
     let (later, later_ends) = look(switch, source).await?;
     if shape(&later) != shape(&metadata) {
         findings.add(

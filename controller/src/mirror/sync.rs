@@ -1,12 +1,13 @@
 //! The leader's loop for each mirror, and what it found last.
 //!
-//! Invariant: a sync starts from the image and the source alone, so any leader can repeat it. A source that hangs
-//! delays neither other mirrors nor a switch. A stopped mirror does not contact its source.
+//! Invariant: any leader can repeat a sync. No topic is created before its ACLs. A source that hangs delays neither
+//! other mirrors nor a switch. A stopped mirror does not contact its source.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_kafka_client::Metadata;
 use chronik_rest_types::MirrorFinding;
 use chronik_telemetry::metrics::on_scrape;
 use chronik_types::clock::now_ms;
@@ -22,7 +23,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::{Code, Status};
 
 use super::findings::{BLOCKER, Findings, Severity, blockers};
-use super::groups::Purpose;
+use super::groups::{Memory, Purpose};
 use super::source::Source;
 use super::survey::Survey;
 use super::{acls, groups, members, stop, topics};
@@ -36,7 +37,7 @@ const FIRST_SYNC_WAIT: Duration = Duration::from_secs(20);
 
 /// The last sync of each active mirror. Empty unless this controller leads. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct Syncs(watch::Sender<BTreeMap<String, LastSync>>);
+pub struct Syncs(watch::Sender<BTreeMap<String, LastSync>>, Memory);
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct LastSync {
@@ -55,6 +56,10 @@ struct Entry<'a>(&'a Syncs, &'a str);
 impl Syncs {
     pub fn all(&self) -> BTreeMap<String, LastSync> {
         self.0.borrow().clone()
+    }
+
+    pub(super) fn offsets(&self) -> &Memory {
+        &self.1
     }
 
     /// Waits a while for a sync that has seen this revision.
@@ -104,6 +109,7 @@ impl Syncs {
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
         self.0.0.send_modify(|all| drop(all.remove(self.1)));
+        self.0.offsets().keep(self.1, &[]);
     }
 }
 
@@ -208,7 +214,7 @@ async fn sync(
     let name = &source.mirror.name;
     stop::catch_up_after_restore(controller, name).await?;
     let metadata = source.followed(&controller.image()).await?;
-    let mut findings = topics::follow(controller, source, &metadata, false)
+    let mut findings = follow(controller, source, &metadata, false)
         .await
         .unwrap_or_else(|status| failure(&status));
     let survey = Survey::take(controller, controller.image()).await;
@@ -221,7 +227,6 @@ async fn sync(
         &mut findings,
     )
     .await;
-    acls::copy(controller, source, false, &mut findings).await;
     let members = members(&survey.image, name);
     for (topic, _) in members
         .iter()
@@ -232,6 +237,27 @@ async fn sync(
     if members.is_empty() && metadata.topics.is_empty() {
         findings.add(Severity::Warning, "no-topics", topics::NONE_MATCHES, "");
     }
+    Ok(findings)
+}
+
+/// Copies the ACLs, and then the topics: an ALLOW for a prefix must not meet a new topic before its DENY does.
+pub(super) async fn follow(
+    controller: &Controller,
+    source: &Source,
+    metadata: &Metadata,
+    dry_run: bool,
+) -> Result<Findings, Status> {
+    let rights = acls::copy(controller, source, dry_run).await;
+    let without_new = rights.is_err().then(|| {
+        let (image, mut known) = (controller.image(), metadata.clone());
+        known
+            .topics
+            .retain(|topic| image.topic_by_name(&topic.name).is_some());
+        known
+    });
+    let metadata = without_new.as_ref().unwrap_or(metadata);
+    let mut findings = topics::follow(controller, source, metadata, dry_run).await?;
+    acls::report(&rights, &mut findings);
     Ok(findings)
 }
 

@@ -46,7 +46,14 @@ pub async fn list_acls(
         };
         let found = Acl::all(resources).filter(is_wanted).collect();
         let page = page_of(&page, found, |acl| (acl.resource().name, 0))?;
-        Ok(listed(&page.items, page.next_page_token))
+        let acls = page.items.iter().map(|acl| dto::Acl {
+            mirror: acl.copied_by(resources).map(str::to_owned),
+            ..describe(acl)
+        });
+        Ok(Json(dto::Acls {
+            acls: acls.collect(),
+            next_page_token: page.next_page_token,
+        }))
     })
     .await
 }
@@ -68,10 +75,10 @@ pub async fn add_acls(
     acls.sort_by_key(|acl| acl.permission);
     api.change_security(&caller, acls.iter().cloned().map(Change::AddAcl).collect())
         .await?;
-    Ok(listed(&acls, None))
+    Ok(listed(&acls))
 }
 
-/// Removes exactly these ACLs. One that does not exist is no error.
+/// Removes exactly these ACLs. One that does not exist is no error. One that a mirror copies is refused.
 #[utoipa::path(post, path = "/v1/acls/delete", tag = "security", request_body = dto::AclChanges,
     responses((status = 200, body = dto::Acls, description = "The ACLs that were removed"),
         (status = 400, body = Problem, content_type = "application/problem+json"),
@@ -91,7 +98,7 @@ pub async fn remove_acls(
     );
     let changes = acls.into_iter().map(|acl| Change::RemoveAcls(acl.into()));
     let done = api.change_security(&caller, changes.collect()).await?;
-    Ok(listed(done.iter().flat_map(|one| &one.removed), None))
+    Ok(listed(done.iter().flat_map(|one| &one.removed)))
 }
 
 /// Whether a principal may do something through Kafka's protocol, and why.
@@ -243,13 +250,10 @@ fn parse<T: FromStr<Err = UnknownName>>(field: &str, text: &str) -> Result<T, Ap
         .map_err(|error| ApiError::invalid_request(format!("{field}: {error}")))
 }
 
-fn listed<'a>(
-    acls: impl IntoIterator<Item = &'a Acl>,
-    next_page_token: Option<String>,
-) -> Json<dto::Acls> {
+fn listed<'a>(acls: impl IntoIterator<Item = &'a Acl>) -> Json<dto::Acls> {
     Json(dto::Acls {
         acls: acls.into_iter().map(describe).collect(),
-        next_page_token,
+        next_page_token: None,
     })
 }
 
@@ -262,5 +266,6 @@ fn describe(acl: &Acl) -> dto::Acl {
         resource_type: acl.resource_type.to_string(),
         pattern_type: acl.pattern_type.to_string(),
         resource_name: acl.resource_name.clone(),
+        mirror: None,
     }
 }

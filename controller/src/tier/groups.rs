@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use chronik_client::rpc::{self, Channel};
 use chronik_proto::v1::{self, GroupError};
-use chronik_proto::{uuid, uuid_bytes};
+use chronik_proto::{COPIED_LEADER_EPOCH, uuid, uuid_bytes};
 use chronik_tier::inventory::PARALLEL_MAX;
 use chronik_tier::layout::Place;
 use chronik_types::cluster_image::ClusterImage;
@@ -96,6 +96,17 @@ pub async fn read_one(
     id: &str,
     is_share_group: bool,
 ) -> Option<Vec<SavedOffset>> {
+    let offsets = read_marked(controller, image, id, is_share_group).await?;
+    Some(offsets.into_iter().map(|(one, _)| one).collect())
+}
+
+/// Each with whether it has a mirror's mark.
+pub async fn read_marked(
+    controller: &Controller,
+    image: &ClusterImage,
+    id: &str,
+    is_share_group: bool,
+) -> Option<Vec<(SavedOffset, bool)>> {
     let (channel, group) = coordinator(controller, image, id)?;
     if is_share_group {
         let answer = within(rpc::assigned_groups(channel).describe_share_offsets(group)).await?;
@@ -112,7 +123,7 @@ pub async fn read_one(
                     metadata: String::new(),
                 })
             });
-        return (answer.error() == GroupError::None).then(|| saved.collect());
+        return (answer.error() == GroupError::None).then(|| saved.map(|one| (one, false)).collect());
     }
     let asked = v1::GroupOffsetsRequest {
         raft_group_id: group.raft_group_id,
@@ -135,12 +146,13 @@ pub async fn read_one(
         .into_iter()
         .filter_map(|one| {
             let topic_id = *image.topic_ids.get(one.topic.as_str())?;
-            Some(SavedOffset {
+            let saved = SavedOffset {
                 topic_id,
                 partition: one.partition,
                 offset: one.offset,
                 metadata: one.metadata,
-            })
+            };
+            Some((saved, one.leader_epoch == COPIED_LEADER_EPOCH))
         });
     Some(saved.collect())
 }
@@ -154,7 +166,7 @@ pub async fn write(
 ) -> Result<(), String> {
     let attempts = async {
         loop {
-            match write_once(controller, id, is_share_group, offsets).await {
+            match write_once(controller, id, is_share_group, offsets, false).await {
                 Some(GroupError::None) => return Ok(()),
                 None
                 | Some(GroupError::NotCoordinator | GroupError::Loading | GroupError::TimedOut) => {
@@ -171,12 +183,13 @@ pub async fn write(
         .unwrap_or_else(|_| Err(format!("the coordinator of group '{id}' does not answer")))
 }
 
-/// `None`: the coordinator does not answer.
+/// `None`: the coordinator does not answer. The offsets of a share group cannot have a mirror's mark.
 pub async fn write_once(
     controller: &Controller,
     id: &str,
     is_share_group: bool,
     offsets: &[(&str, SavedOffset)],
+    marks: bool,
 ) -> Option<GroupError> {
     let (channel, group) = coordinator(controller, &controller.image(), id)?;
     if is_share_group {
@@ -202,7 +215,7 @@ pub async fn write_once(
         partition: one.partition,
         offset: one.offset,
         // Those of the old cluster mean nothing here.
-        leader_epoch: -1,
+        leader_epoch: if marks { COPIED_LEADER_EPOCH } else { -1 },
         metadata: one.metadata.clone(),
     });
     let request = v1::CommitOffsetsRequest {

@@ -5,7 +5,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::request::objects;
 
-/// Every field is required, so a misspelled one cannot widen a rule.
+/// Every field of the rule is required, so a misspelled one cannot widen a rule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Acl {
     /// `User:` and a name, or `User:*` for all users.
@@ -22,6 +22,9 @@ pub struct Acl {
     pub pattern_type: String,
     /// The literal `*` matches all names. The cluster's name is `kafka-cluster`.
     pub resource_name: String,
+    /// Only in lists: the mirror that has copied the ACL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

@@ -207,7 +207,7 @@ impl Batch {
         allowed.map_err(|too_low| Cause::LevelTooLow.because(too_low))?;
         let before = &image.resource_configs;
         let trust = Trust::of_actor(before, &self.actor);
-        let (mut draft, mut removals) = (Draft::new(before), acls::Removals::new(before));
+        let (mut draft, mut removals) = (Draft::new(before), acls::Removals::new(image));
         let mut results = Vec::with_capacity(self.changes.len());
         for change in &self.changes {
             results.push(match change {

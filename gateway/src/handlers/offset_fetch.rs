@@ -330,7 +330,10 @@ fn committed(offset: v1::CommittedOffset) -> Committed {
     Committed {
         partition: offset.partition,
         offset: offset.offset,
-        leader_epoch: offset.leader_epoch,
+        leader_epoch: match offset.leader_epoch {
+            chronik_proto::COPIED_LEADER_EPOCH => -1,
+            epoch => epoch,
+        },
         metadata: offset.metadata.into(),
         error: ErrorCode::None,
     }

@@ -163,6 +163,7 @@ impl Rules {
                 resource_type: resource_type.to_string(),
                 pattern_type: pattern_type.to_string(),
                 resource_name: name.to_owned(),
+                mirror: None,
             }));
         }
         acls

@@ -3,10 +3,11 @@
 //! Invariant: the work and the answer for one batch are bounded, however many filters meet however many ACLs.
 
 use chronik_types::cluster_image::ClusterImage;
+use chronik_types::mirror::MirrorState;
 use chronik_types::resource_configs::{Resource, ResourceConfigs};
 
 use super::{CHANGES_MAX, Cause, Done, Draft, Refusal};
-use crate::acl::{Acl, CLUSTER, ResourceType};
+use crate::acl::{Acl, CLUSTER, PatternType, ResourceType};
 use crate::acl_filter::{AclFilter, PatternFilter};
 
 const TEXT_BYTES_MAX: usize = 1024;
@@ -42,6 +43,12 @@ impl Acl {
         }
         Ok(())
     }
+
+    /// The mirror that has added the stored ACL.
+    pub fn copied_by<'a>(&self, resources: &'a ResourceConfigs) -> Option<&'a str> {
+        let Resource { kind, name, .. } = self.resource();
+        resources.text(kind, &name).filter(|mirror| !mirror.is_empty())
+    }
 }
 
 pub fn add(draft: &mut Draft, acl: &Acl) -> Result<Done, Refusal> {
@@ -58,10 +65,7 @@ pub fn copy(
     is_wanted: bool,
 ) -> Result<Done, Refusal> {
     acl.validate().map_err(|why| Cause::Invalid.because(why))?;
-    if !image
-        .mirror(mirror)
-        .is_some_and(|mirror| mirror.copies_acls && !mirror.is_stopped)
-    {
+    if !copies_acls(image, mirror) {
         return Err(Cause::Conflict.because(format!("mirror '{mirror}' copies no ACLs")));
     }
     let Resource { kind, name, .. } = acl.resource();
@@ -74,9 +78,36 @@ pub fn copy(
     }
 }
 
+fn copies_acls(image: &ClusterImage, mirror: &str) -> bool {
+    image
+        .mirror(mirror)
+        .is_some_and(|mirror| mirror.copies_acls && !mirror.is_stopped)
+}
+
+/// Refuses to remove an ACL that a mirror would add again.
+fn check_not_copied(image: &ClusterImage, acl: &Acl) -> Result<(), Refusal> {
+    let Some(mirror) = acl.copied_by(&image.resource_configs) else {
+        return Ok(());
+    };
+    let is_for_switched_topic = acl.resource_type == ResourceType::Topic
+        && acl.pattern_type == PatternType::Literal
+        && image
+            .topic_by_name(&acl.resource_name)
+            .and_then(|topic| image.mirror_topic(topic.topic_id))
+            .is_some_and(|record| record.mirror == mirror && record.state >= MirrorState::Stopping);
+    if is_for_switched_topic || !copies_acls(image, mirror) {
+        return Ok(());
+    }
+    Err(Cause::Conflict.because(format!(
+        "nothing was removed, because mirror '{mirror}' copies {acl}: remove it at the source. If it stays here, add \
+         it here to make it your own, and remove it then. `chronik mirror alter {mirror} --acls=false` ends the \
+         copying of all ACLs"
+    )))
+}
+
 /// The removals of one batch.
 pub struct Removals<'a> {
-    before: &'a ResourceConfigs,
+    before: &'a ClusterImage,
     /// By resource name, then by principal. Decoded for the first filter.
     sorted: Option<Vec<Acl>>,
     work: usize,
@@ -84,7 +115,7 @@ pub struct Removals<'a> {
 }
 
 impl<'a> Removals<'a> {
-    pub fn new(before: &'a ResourceConfigs) -> Self {
+    pub fn new(before: &'a ClusterImage) -> Self {
         Self {
             before,
             sorted: None,
@@ -95,7 +126,7 @@ impl<'a> Removals<'a> {
 
     /// A refusal is for the whole batch: a partial removal would be easy to overlook.
     pub fn remove(&mut self, draft: &mut Draft, filter: &AclFilter) -> Result<Done, Refusal> {
-        let mut candidates = &self.sorted.get_or_insert_with(|| sorted(self.before))[..];
+        let mut candidates = &self.sorted.get_or_insert_with(|| sorted(&self.before.resource_configs))[..];
         if let Some(name) = filter
             .resource_name
             .as_ref()
@@ -109,6 +140,7 @@ impl<'a> Removals<'a> {
         self.work += candidates.len();
         let mut done = Done::default();
         for acl in candidates.iter().filter(|acl| filter.matches(acl)) {
+            check_not_copied(self.before, acl)?;
             let Resource { kind, name, .. } = acl.resource();
             self.work += name.len();
             if draft

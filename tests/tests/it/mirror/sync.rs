@@ -161,7 +161,8 @@ fn assert_topics_follow(source: &Cluster, here: &Cluster) {
     here.expect_metrics("controller", "mirror_blockers{mirror=east} = 0");
 }
 
-/// They lose their leader epoch, stop at the end of the copy, and never go back.
+/// They lose their leader epoch, stop at the end of the copy, and never go back. A rewind here stays until the source
+/// has a new offset.
 fn assert_offsets_follow(source: &Cluster, here: &Cluster) {
     commit(source, 15);
     expect_copied_offset(here, 10);
@@ -169,5 +170,11 @@ fn assert_offsets_follow(source: &Cluster, here: &Cluster) {
     expect_copied_offset(here, 15);
     commit(source, 3);
     shows(here, MIRROR, "group-ahead");
+    expect_copied_offset(here, 15);
+    let rewind = json!({"to_offset": 1});
+    send(here, "POST /v1/groups/g/reset", rewind, 200, "");
+    shows(here, MIRROR, "group-behind");
+    expect_copied_offset(here, 1);
+    commit(source, 15);
     expect_copied_offset(here, 15);
 }

@@ -261,11 +261,19 @@ fn producers_keep_their_rights_and_a_failed_listing_removes_none() {
     (mirror["credentials"], mirror["acls"]) = (json!("east"), json!(true));
     send(&here, "POST /v1/mirrors", mirror, 201, "");
     assert!(!shows(&here, "/v1/acls", "User:former").contains("CLUSTER"));
+    let listed = Operator::of(&here).chronik("acl list --user former");
+    assert_eq!(listed["acls"][0]["mirror"], "east");
+    Operator::of(&here).assert_fails(
+        "acl remove --user former --operation read --topic t",
+        "remove it at the source",
+    );
 
     send(&source, "POST /v1/acls/delete", listing.clone(), 200, "");
     send(&source, "POST /v1/acls/delete", revoked, 200, "");
     shows(&here, MIRROR, "CLUSTER_AUTHORIZATION_FAILED");
+    source.rest().create_topic("later", 1, 1, json!({}));
     send(&here, PROMOTE, patient(), 409, "ACLs");
+    assert!(!shows(&here, TOPICS, r#""name":"t""#).contains("later"));
     shows(&here, "/v1/acls", "User:former");
     send(&source, "POST /v1/acls", listing, 200, "");
     wait_quietly_for("the removal", DEADLINE, || {
