@@ -120,9 +120,7 @@ pub async fn restore(config: &Config, from: &Path) -> anyhow::Result<Restored> {
 async fn restore_into(config: &Config, from: &Path) -> anyhow::Result<Restored> {
     let folder = &config.data_dir;
     let copy = folder.join(COPY_NAME);
-    copy_privately(from, &copy)
-        .and_then(|()| backup::copy_companions(from, &copy))
-        .with_context(|| format!("cannot copy {}", from.display()))?;
+    copy_privately(from, &copy).with_context(|| format!("cannot copy {}", from.display()))?;
     let (mut dump, label) = backup::read(&copy)
         .await
         .with_context(|| format!("{} cannot be restored", from.display()))?;
@@ -171,12 +169,16 @@ async fn restore_into(config: &Config, from: &Path) -> anyhow::Result<Restored> 
     Ok(restored)
 }
 
-/// `fs::copy` would pass on the backup's mode.
+/// Reads standard input if `from` is `-`. `fs::copy` would pass on the backup's mode.
 fn copy_privately(from: &Path, to: &Path) -> io::Result<()> {
+    if from == Path::new("-") {
+        return io::copy(&mut io::stdin().lock(), &mut private::open(to)?).map(drop);
+    }
     if !fs::metadata(from)?.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
-    io::copy(&mut File::open(from)?, &mut private::open(to)?).map(drop)
+    io::copy(&mut File::open(from)?, &mut private::open(to)?)?;
+    backup::copy_companions(from, to)
 }
 
 /// Name of some entry in `folder`, if there is any. Ignores `lost+found`, which file systems create themselves.

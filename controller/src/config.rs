@@ -259,7 +259,7 @@ pub enum Task {
     Restore {
         #[command(flatten)]
         basics: Basics,
-        /// The backup file, or `controller.db` in the data folder of a stopped controller.
+        /// The backup file, - for standard input, or `controller.db` in the data folder of a stopped controller.
         #[arg(long, value_name = "FILE")]
         from: PathBuf,
     },

@@ -168,7 +168,16 @@ fn a_backup_brings_the_metadata_back_and_nothing_newer_is_deleted() {
     std::fs::write(&damaged_file, damaged).expect("it can be written");
     let (done, told) = restore(&cluster, "controller-1", &damaged_file);
     assert!(!done && told.contains("damaged"), "{told}");
-    for name in CONTROLLERS {
+    let (done, told) = restore(&cluster, "controller-1", Path::new("-"));
+    assert!(!done && told.contains("cannot be restored"), "{told}");
+    let mut piped = std::process::Command::new("sh");
+    piped
+        .args(["-c", r#"cat "$1" | "$2" restore --from - --config "$3""#, "sh"])
+        .arg(&backup)
+        .arg(program("chronik-controller").get_program())
+        .arg(&cluster.service("controller-1").config);
+    run(&mut piped, "", DEADLINE).output_of_success("a restore from standard input");
+    for name in ["controller-2", "controller-3"] {
         let (done, told) = restore(&cluster, name, &backup);
         assert!(done, "{told}");
     }
