@@ -25,6 +25,8 @@ const ID: &str = "{id}";
 #[derive(Subcommand)]
 pub enum ScaleCommand {
     /// Before the change: move all replicas off the brokers that will stop, then add and remove controllers.
+    ///
+    /// If the highest brokers that stay are being decommissioned, as after an abandoned scale-down, their drains end.
     Prepare {
         #[command(flatten)]
         scale: Scale,
@@ -101,10 +103,13 @@ pub async fn run(command: ScaleCommand) -> anyhow::Result<()> {
         }
         return Ok(());
     };
-    for broker in staying
-        .iter()
-        .filter(|one| one.drain == DrainKind::Replicas.into())
-    {
+    let is_drained = |one: &&Broker| one.drain == DrainKind::Replicas.into();
+    // A scale-down drains the highest ids. If they stay after all, it was abandoned.
+    for broker in staying.iter().take_while(is_drained) {
+        set_drain(access, broker, None).await?;
+        output::note(&format!("ended the drain of broker {}", broker.broker_id));
+    }
+    for broker in staying.iter().skip_while(is_drained).filter(is_drained) {
         let id = broker.broker_id;
         output::note(&format!(
             "warning: broker {id} stays, but gets no replicas until `chronik broker undrain {id}`"
