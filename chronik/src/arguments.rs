@@ -14,7 +14,7 @@ pub use self::topic::{DescribeTopic, TopicCommand, key_value};
 use crate::certs::CertsCommand;
 use crate::commands::acl::AclCommand;
 use crate::commands::balancer::BalancerCommand;
-use crate::commands::check::Check;
+use crate::commands::check::{Check, StopCheck};
 use crate::commands::doctor::Doctor;
 use crate::commands::events::EventsCommand;
 use crate::commands::group::GroupCommand;
@@ -374,7 +374,7 @@ pub enum ControllerCommand {
     /// Exit codes: 0 it may; 1 it may not (the reasons are printed), or no controller answered; 64 usage error.
     MayStop {
         #[command(flatten)]
-        check: Check,
+        check: StopCheck,
         /// The controller's id.
         #[arg(env = "CHRONIK_CONTROLLER_CONTROLLER_ID")]
         controller_id: u64,
@@ -413,7 +413,7 @@ pub enum BrokerCommand {
     /// Exit codes: 0 it may; 1 it may not (the reasons are printed), or no controller answered; 64 usage error.
     MayStop {
         #[command(flatten)]
-        check: Check,
+        check: StopCheck,
         /// The broker's id.
         #[arg(env = "CHRONIK_BROKER_BROKER_ID")]
         broker_id: i32,

@@ -24,6 +24,8 @@ OUTAGE = 120
 # What docs/kubernetes.md recommends against a lost node.
 SHORT_TIMEOUTS = {"socket.timeout.ms": 5000, "socket.connection.setup.timeout.ms": 2000}
 
+# stopCheckSeconds of values.yaml.
+STOP_CHECK = 20
 THREE_PORTS = {10001, 10002, 10003}
 
 release = Release("open")
@@ -112,6 +114,24 @@ def drain_node() -> None:
             assert not release.brokers()[3]["fenced"]
         finally:
             release.kubectl("uncordon", "node-2", "node-3")
+        release.settle()
+
+
+def update_with_a_broker_down() -> None:
+    """Kubernetes deletes broker 3 although broker 1 is down. It must serve for longer than stopCheckSeconds."""
+    with clients("update while broker 1 is down", release.bootstrap, PLANNED) as load:
+        try:
+            release.kubectl("cordon", "node-1")
+            release.kubectl("delete", "pod/chronik-broker-1")
+            release.kubectl("rollout", "restart", "statefulset/chronik-broker")
+            wait_until("broker 3 is deleted", lambda: not is_ready(release.pods()["chronik-broker-3"]))
+            epoch, end = release.brokers()[3]["broker_epoch"], time.monotonic() + STOP_CHECK + 10
+            while time.monotonic() < end:
+                load.wait_for_writes()
+            broker = release.brokers()[3]
+            assert (broker["fenced"], broker["broker_epoch"]) == (False, epoch), broker
+        finally:
+            release.kubectl("uncordon", "node-1")
         release.settle()
 
 
@@ -214,6 +234,7 @@ SCENARIOS = {
         scale_controllers,
         lose_node,
         drain_node,
+        update_with_a_broker_down,
         lose_volume,
         delete_all_pods,
         reinstall,

@@ -89,6 +89,13 @@ class Chart(unittest.TestCase):
         self.addCleanup(shutil.rmtree, folder)
         return folder
 
+    def with_values_of_0_2(self) -> Path:
+        """With --reuse-values, the defaults of the earlier chart take the place of today's."""
+        reused = self.folder() / "chronik"
+        shutil.copytree(CHART, reused)
+        shutil.copy(ROOT / "tests/fixtures/2a4ab0a/chart-values.yaml", reused / "values.yaml")
+        return reused
+
     def test_lint_passes(self) -> None:
         for values in [{}, EVERYTHING]:
             said = run(HELM, "lint", "--strict", CHART, "--values=-", stdin=json.dumps(values))
@@ -174,6 +181,19 @@ class Chart(unittest.TestCase):
             startup = container["startupProbe"]
             self.assertGreaterEqual(startup["periodSeconds"] * startup["failureThreshold"], 1200)
 
+    def test_a_refusal_holds_a_stop_but_not_the_restart_of_a_process_that_hangs(self) -> None:
+        for objects in [DEFAULT, render({}, chart=self.with_values_of_0_2(), upgrade=True)]:
+            for spec in (pod(objects, role) for role in ["controller", "broker"]):
+                [container] = spec["containers"]
+                self.assertEqual(environment(container)["CHRONIK_STOP_HOLD"], "604800s")
+                self.assertEqual(spec["terminationGracePeriodSeconds"], 604860)
+                command = container["lifecycle"]["preStop"]["exec"]["command"]
+                self.assertEqual(command[2:], ["may-stop", "--wait", "60s"])
+                for kind, seconds in {"startup": 120, "liveness": 120, "readiness": None}.items():
+                    self.assertEqual(container[f"{kind}Probe"].get("terminationGracePeriodSeconds"), seconds)
+        short = render({"broker": {"stopHoldSeconds": 0}, "controller": {"stopCheckSeconds": 0}})
+        self.assertEqual([pod(short, role)["terminationGracePeriodSeconds"] for role in ROLES], [60, 120, 65])
+
     def test_each_role_is_spread_and_has_a_budget(self) -> None:
         for role in ROLES:
             selector = workload(DEFAULT, role)["selector"]
@@ -239,10 +259,7 @@ class Chart(unittest.TestCase):
         self.assertIn("*.kafka.example.test", objects["Certificate/chronik-gateway"]["spec"]["dnsNames"])
 
     def test_an_upgrade_keeps_the_addresses_of_0_2(self) -> None:
-        # With --reuse-values, the defaults of the earlier chart take the place of today's.
-        reused = self.folder() / "chronik"
-        shutil.copytree(CHART, reused)
-        shutil.copy(ROOT / "tests/fixtures/2a4ab0a/chart-values.yaml", reused / "values.yaml")
+        reused = self.with_values_of_0_2()
         for chart in [CHART, reused]:
             objects = render({"security": ON, "external": OUTSIDE}, chart=chart, upgrade=True)
             self.assertIsNone(broker_addresses(objects))

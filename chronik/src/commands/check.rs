@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use chronik_rest_types::{ClusterHealth, HealthProblem, MayStop};
+use chronik_rest_types::{ClusterHealth, HealthProblem, MayStop, ProblemKind};
 use clap::Args;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -26,10 +26,41 @@ pub struct Check {
     wait: Option<Duration>,
 }
 
+#[derive(Args)]
+pub struct StopCheck {
+    #[command(flatten)]
+    check: Check,
+    /// Wait up to this long while the cluster says no. --wait then only limits the time without a leading controller.
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
+    #[arg(env = "CHRONIK_STOP_HOLD")]
+    hold: Option<Duration>,
+}
+
+impl StopCheck {
+    pub async fn may_stop(&self, role: &str, id: i128) -> anyhow::Result<()> {
+        let path = format!("/v1/{role}s/{id}/may-stop");
+        let hold = self.hold.unwrap_or_default();
+        let check = async |access: &Access| {
+            let answer = self
+                .check
+                .ask(access, &path, hold, |answer: &MayStop| &answer.problems)
+                .await;
+            let answer = answer.with_context(|| format!("cannot check {role} {id}"))?;
+            let yes = format!("{role} {id} may stop");
+            show(access, &answer, |answer| {
+                render(&yes, &answer.problems, &answer.warnings)
+            })?;
+            ensure!(answer.may_stop, "{role} {id} may not stop now");
+            Ok(())
+        };
+        self.check.reading.run(check).await
+    }
+}
+
 impl Check {
     pub async fn health(&self) -> anyhow::Result<()> {
         let check = async |access: &Access| {
-            let health = self.ask(access, "/v1/cluster/health", |health: &ClusterHealth| {
+            let health = self.ask(access, "/v1/cluster/health", Duration::ZERO, |health: &ClusterHealth| {
                 &health.problems
             });
             let health = health.await.context("cannot check the cluster's health")?;
@@ -40,35 +71,21 @@ impl Check {
         self.reading.run(check).await
     }
 
-    pub async fn may_stop(&self, role: &str, id: i128) -> anyhow::Result<()> {
-        let path = format!("/v1/{role}s/{id}/may-stop");
-        let check = async |access: &Access| {
-            let answer = self
-                .ask(access, &path, |answer: &MayStop| &answer.problems)
-                .await;
-            let answer = answer.with_context(|| format!("cannot check {role} {id}"))?;
-            let yes = format!("{role} {id} may stop");
-            show(access, &answer, |answer| {
-                render(&yes, &answer.problems, &answer.warnings)
-            })?;
-            ensure!(answer.may_stop, "{role} {id} may not stop now");
-            Ok(())
-        };
-        self.reading.run(check).await
-    }
-
-    /// Returns the first answer without problems, or the last outcome when the wait is over.
+    /// Returns the first answer without problems, or the last outcome when the wait is over. During `hold`, each
+    /// refusal starts the wait again.
     async fn ask<T: DeserializeOwned>(
         &self,
         access: &Access,
         path: &str,
+        hold: Duration,
         problems: fn(&T) -> &[HealthProblem],
     ) -> anyhow::Result<Answer<T>> {
         let mut client = super::client(access)?;
         let Some(wait) = self.wait else {
             return Ok(client.get(path).await?);
         };
-        let deadline = Instant::now() + wait;
+        let began = Instant::now();
+        let mut deadline = began + wait;
         let spinner = progress::spinner(access, "checking");
         let mut outcome: Result<Answer<T>, RestError> = client.get(path).await;
         loop {
@@ -80,6 +97,9 @@ impl Check {
             };
             let Some(obstacle) = obstacle else { break };
             spinner.set_message(obstacle);
+            if outcome.as_ref().is_ok_and(|answer| is_refusal(problems(answer))) {
+                deadline = (Instant::now() + wait).min(began + hold.max(wait));
+            }
             // Behind a load balancer, a kept connection would stay with a controller that is cut off or removed.
             if access.rest_urls.len() == 1 {
                 client = super::client(access)?;
@@ -97,6 +117,13 @@ impl Check {
     }
 }
 
+/// Without a leader, controllers cannot tell. The stop may then be part of their repair, so it is not held.
+fn is_refusal(problems: &[HealthProblem]) -> bool {
+    problems
+        .iter()
+        .any(|one| one.kind != ProblemKind::NoControllerLeader.into())
+}
+
 pub(super) fn render_health(health: &ClusterHealth) -> String {
     render("healthy", &health.problems, &health.warnings)
 }
@@ -112,4 +139,25 @@ fn render(yes: &str, problems: &[HealthProblem], warnings: &[HealthProblem]) -> 
         }
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_answer_of_a_leader_holds_a_stop() {
+        for (kind, holds) in [
+            (ProblemKind::ControllersDown, true),
+            (ProblemKind::PartitionsUnderReplicated, true),
+            (ProblemKind::NoControllerLeader, false),
+        ] {
+            let problem = HealthProblem {
+                kind: kind.into(),
+                count: 1,
+                detail: String::new(),
+            };
+            assert_eq!(is_refusal(&[problem]), holds, "{kind:?}");
+        }
+    }
 }

@@ -52,8 +52,10 @@ broker:
   storage: { size: 100Gi, className: null, labels: {}, annotations: {} }
   # With a size, such as 8Gi, the WAL gets a volume of its own. vacate moves it back, before that volume is removed.
   walStorage: { size: "", className: null, labels: {}, annotations: {}, vacate: false }
-  # How long a terminating pod keeps serving while the cluster cannot do without it. 0: no check.
+  # How long a terminating pod keeps serving while no leading controller tells it whether it may stop. 0: no check.
   stopCheckSeconds: 60
+  # How long it keeps serving while the cluster cannot do without it. Kubernetes needs a limit; this is a week.
+  stopHoldSeconds: 604800
   # hard: never two on one node. soft: only if there is no other node. none: no rule.
   antiAffinity: hard
   # The same for an even spread over zones.
@@ -80,6 +82,7 @@ controller:
     limits: { memory: 512Mi }
   storage: { size: 10Gi, className: null, labels: {}, annotations: {} }
   stopCheckSeconds: 60
+  stopHoldSeconds: 604800
   antiAffinity: hard
   zoneSpread: soft
   disruptionBudget: true

@@ -15,7 +15,7 @@ spec:
   {{- include "chronik.podBasics" . | nindent 2 }}
   {{- include "chronik.pod.spread" . | nindent 2 }}
   serviceAccountName: {{ $.Values.serviceAccount.name | default (include "chronik.name" $) | quote }}
-  terminationGracePeriodSeconds: {{ add 60 $own.stopCheckSeconds $own.stopDelaySeconds }}
+  terminationGracePeriodSeconds: {{ add 60 (max $own.stopCheckSeconds (include "chronik.pod.hold" .)) $own.stopDelaySeconds }}
   containers:
     - name: {{ $role }}
       {{- include "chronik.containerBasics" $ | nindent 6 }}
@@ -26,6 +26,12 @@ spec:
       {{- include "chronik.pod.lifecycle" . | nindent 6 }}
       {{- include "chronik.pod.mounts" . | nindent 6 }}
   {{- include "chronik.pod.volumes" . | nindent 2 }}
+{{- end }}
+
+{{/* Seconds for which a refusal holds a stop. Values that are reused from 0.2 have no stopHoldSeconds. */}}
+{{- define "chronik.pod.hold" -}}
+{{- $own := get (first .).Values (last .) }}
+{{- empty $own.stopCheckSeconds | ternary 0 (dig "stopHoldSeconds" 604800 $own) | int }}
 {{- end }}
 
 {{- define "chronik.pod.spread" -}}
@@ -71,6 +77,8 @@ env:
   # Peers need not wait until DNS caches have dropped the pod's last address.
   - name: {{ $prefix }}_RPC_ADVERTISED_IP
     valueFrom: { fieldRef: { fieldPath: status.podIP } }
+  # For the stop check. It is no flag, because the program of 0.2 would refuse that and stop at once.
+  - { name: CHRONIK_STOP_HOLD, value: {{ include "chronik.pod.hold" . }}s }
   {{- include "chronik.commandEnv" (list $ (eq $role "broker" | ternary "stop-check" "admin")) | nindent 2 }}
   {{- end }}
   {{- if eq $role "controller" }}
@@ -115,7 +123,12 @@ ports:
 {{- range $kind, $timing := $.Values.probes }}
 {{- $path := eq $kind "readiness" | ternary "/readyz" "/healthz" }}
 {{- $request := dict "path" $path "port" "http" "scheme" (include "chronik.scheme" $ | upper) }}
-{{ $kind }}Probe: {{ merge (dict "httpGet" $request) $timing | toJson }}
+{{- $probe := merge (dict "httpGet" $request) $timing }}
+{{- if and $own.stopCheckSeconds (ne $kind "readiness") }}
+{{- /* A process that hangs serves no one, so its restart is not held. */}}
+{{- $_ := set $probe "terminationGracePeriodSeconds" (add 60 $own.stopCheckSeconds) }}
+{{- end }}
+{{ $kind }}Probe: {{ toJson $probe }}
 {{- end }}
 {{- with $own.stopDelaySeconds }}
 lifecycle:

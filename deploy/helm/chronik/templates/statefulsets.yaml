@@ -10,7 +10,7 @@ spec:
   serviceName: {{ include "chronik.name" $ }}-{{ $role }}
   # A pod's number is its id.
   ordinals: { start: 1 }
-  # No pod gets ready alone. Updates still go one by one.
+  # No pod gets ready alone. An update waits only for pods with higher numbers, and the stop check for all others.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
