@@ -72,6 +72,13 @@ class Release:
         }
         self.apply("PersistentVolume", {"name": folder.name.replace("_", "-")}, spec=spec)
 
+    def replace_volume(self, role: str, number: int, *pods: str) -> None:
+        """Deletes a claim and its volume, with the pod that still uses them."""
+        claim = f"pvc/data-chronik-{role}-{number}"
+        volume = self.kubectl("get", claim, "--output=jsonpath={.spec.volumeName}")
+        self.add_volume(role, number)
+        self.kubectl("delete", claim, *pods, f"pv/{volume}", "--grace-period=1")
+
     def is_installed(self) -> bool:
         return bool(self.helm("list", "--short").strip())
 

@@ -10,11 +10,12 @@ import sys
 import threading
 import time
 import traceback
+from functools import partial
 
 import secured
 from load import PARTITIONS, TOPIC, clients
 from release import MEMBERS, WORKLOADS, Release, is_ready, keep_pod_logs, load_images, save_state
-from tools import PREVIOUS, WORK, refusal, run, wait_until
+from tools import CHART, PREVIOUS, WORK, refusal, run, wait_until
 
 # The longest pauses of writes, in seconds.
 PLANNED = 2
@@ -160,10 +161,7 @@ def lose_volume() -> None:
     cluster_id = release.chronik("cluster describe")["cluster_id"]
     with clients("lost volumes of controller 1 and broker 1", release.bootstrap, OUTAGE):
         for role in ["controller", "broker"]:
-            claim = f"pvc/data-chronik-{role}-1"
-            volume = release.kubectl("get", claim, "--output=jsonpath={.spec.volumeName}")
-            release.add_volume(role, 1)
-            release.kubectl("delete", claim, f"pod/chronik-{role}-1", f"pv/{volume}", "--grace-period=1")
+            release.replace_volume(role, 1, f"pod/chronik-{role}-1")
         release.settle()
     own_view = ["chronik", "cluster", "describe", "--rest-url=127.0.0.1:8080"]
     assert cluster_id in release.kubectl("exec", "chronik-controller-1", "--", *own_view)
@@ -184,6 +182,37 @@ def reinstall() -> None:
     release.install({})
     with clients("after an installation on the old claims", release.bootstrap, PLANNED):
         assert release.chronik("cluster describe")["cluster_id"] == cluster_id
+
+
+def restore() -> None:
+    """The procedure of docs/kubernetes.md, with a backup that lacks a topic."""
+    backup, later = WORK / f"{secrets.token_hex(4)}.backup", f"later-{secrets.token_hex(2)}"
+    with clients("before the restore", release.bootstrap, PLANNED):
+        save = "exec chronik-controller-1 -- chronik cluster backup --to -"
+        run("sh", "-c", f'kubectl --namespace {release.namespace} {save} > "$0"', backup)
+        release.chronik(f"topic create {later} --partitions 1")
+    release.kubectl("delete", "service/chronik-rest", "statefulset/chronik-controller", "--cascade=foreground")
+    for number in [1, 2, 3]:
+        release.replace_volume("controller", number)
+    release.helm("upgrade", "chronik", CHART, "--reuse-values", "--set", "controller.restore=true", "--no-hooks")
+    for number in [1, 2, 3]:
+        pod, running = f"chronik-controller-{number}", "{.status.initContainerStatuses[*].state.running.startedAt}"
+        wait_until(f"{pod} waits for the backup", partial(release.kubectl, "get", "pod", pod, f"-o=jsonpath={running}"))
+        run("sh", "-c", f'kubectl --namespace {release.namespace} attach -i -c restore {pod} < "$0"', backup)
+
+    def topics() -> set[str]:
+        return {topic["name"] for topic in release.chronik("topic list")["topics"]}
+
+    def recover() -> bool:
+        release.chronik("topic recover --all --yes")
+        return later in topics()
+
+    wait_until("the controllers serve the backup", lambda: TOPIC in topics())
+    assert later not in topics()
+    wait_until("the later topic is back", recover)
+    release.upgrade("controller.restore=false")
+    with clients("after the restore", release.bootstrap, PLANNED):
+        assert release.voters() == [1, 2, 3]
 
 
 def upgrade_from_previous() -> None:
@@ -238,6 +267,7 @@ SCENARIOS = {
         lose_volume,
         delete_all_pods,
         reinstall,
+        restore,
         upgrade_from_previous,
         security,
     ]

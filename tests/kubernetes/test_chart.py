@@ -142,6 +142,20 @@ class Chart(unittest.TestCase):
             # The schema refuses a value that the chart has lost.
             self.assertIn("StatefulSet/chronik-broker", render(yaml.safe_load(file.read_text())))
 
+    def test_a_restore_gives_each_controller_a_container_that_reads_the_backup(self) -> None:
+        objects = render(EVERYTHING | {"controller": {"restore": True}})
+        self.assertEqual(restarted(FULL, objects), ["controller"])
+        spec, root = pod(objects, "controller"), self.folder()
+        [restore], [controller] = spec["initContainers"], spec["containers"]
+        self.assertTrue(restore["stdin"] and restore["stdinOnce"])
+        for key in ["image", "env", "volumeMounts", "securityContext"]:
+            self.assertEqual(restore[key], controller[key])
+        contents = make_secrets(objects, self.folder())
+        mount(spec, contents | {"chronik-controller": objects["ConfigMap/chronik-controller"]["data"]}, root)
+        arguments = [word.replace("/etc/", f"{root}/etc/") for word in restore["args"]]
+        said = refusal(lambda: run(PROGRAM, *arguments, "--data-dir", root, env=environment(restore)))
+        self.assertIn("is not empty", said)
+
     def test_nothing_is_generated(self) -> None:
         self.assertEqual(render(EVERYTHING), FULL)
         self.assertEqual(of_kind(FULL, "Secret"), [])

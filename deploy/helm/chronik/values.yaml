@@ -76,6 +76,8 @@ broker:
 controller:
   # 1, 3, 5 or 7.
   replicas: 3
+  # Only during a restore (docs/kubernetes.md): each pod waits for a backup before it starts.
+  restore: false
   config: {}
   resources:
     requests: { cpu: 300m, memory: 512Mi }

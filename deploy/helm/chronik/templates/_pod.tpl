@@ -16,6 +16,18 @@ spec:
   {{- include "chronik.pod.spread" . | nindent 2 }}
   serviceAccountName: {{ $.Values.serviceAccount.name | default (include "chronik.name" $) | quote }}
   terminationGracePeriodSeconds: {{ add 60 (max $own.stopCheckSeconds (include "chronik.pod.hold" .)) $own.stopDelaySeconds }}
+  {{- if $own.restore }}
+  # Waits for a backup from `kubectl attach`. It refuses a volume that is not empty.
+  initContainers:
+    - name: restore
+      {{- include "chronik.containerBasics" $ | nindent 6 }}
+      args: [controller, restore, --config, /etc/chronik/config/chronik.toml, --from, "-"]
+      stdin: true
+      stdinOnce: true
+      resources: {{ toJson $own.resources }}
+      {{- include "chronik.pod.env" . | nindent 6 }}
+      {{- include "chronik.pod.mounts" . | nindent 6 }}
+  {{- end }}
   containers:
     - name: {{ $role }}
       {{- include "chronik.containerBasics" $ | nindent 6 }}
