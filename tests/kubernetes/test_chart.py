@@ -16,6 +16,7 @@ OUTSIDE = ON | {"host": "kafka.example.test", "port": 443, "listener": {"proxy-p
 PORTS, NAMES, ONE_NODE = ({"addresses": {"form": form}} for form in ["ports", "names", "one-node"])
 EVERYTHING = {
     "clusterDomain": "example.test",
+    "networkPolicy": ON,
     "security": ON | {"certManager": ON},
     "external": OUTSIDE | PORTS,
     "bucket": {"url": "s3://records/a", "endpoint": "http://127.0.0.1:9", "region": "a", "credentialsSecret": "s3"},
@@ -225,6 +226,25 @@ class Chart(unittest.TestCase):
             self.assertEqual(spec["securityContext"], left | {"fsGroupChangePolicy": "OnRootMismatch"})
             self.assertFalse(spec["automountServiceAccountToken"] or "initContainers" in spec)
             self.assertEqual(spec["containers"][0]["securityContext"]["capabilities"], {"drop": ["ALL"]})
+
+    def test_network_policies_admit_each_peer_only_to_its_ports(self) -> None:
+        def rules(objects: Object, role: str) -> list[tuple[object, list[int]]]:
+            spec = objects[f"NetworkPolicy/chronik-{role}"]["spec"]
+            self.assertEqual(spec["podSelector"], workload(objects, role)["selector"])
+            return [(rule.get("from"), [one["port"] for one in rule.get("ports", [])]) for rule in spec["ingress"]]
+
+        labels = {"app.kubernetes.io/name": "chronik", "app.kubernetes.io/instance": "chronik"}
+        members: tuple[object, list[int]] = ([{"podSelector": {"matchLabels": labels}}], [])
+        namespace: list[Object] = [{"podSelector": {}}]
+        self.assertEqual(of_kind(DEFAULT, "NetworkPolicy"), [])
+        self.assertEqual(rules(FULL, "controller"), [members, (namespace, [8080])])
+        self.assertEqual(rules(FULL, "broker"), [members, (namespace, [9645])])
+        kafka = [(namespace, [9092, 10001, 10002, 10003]), (None, list(routes(FULL, "external").values()))]
+        self.assertEqual(rules(FULL, "gateway"), [members, (namespace, [9644, 8090]), *kafka])
+        reused = render({"networkPolicy": ON}, chart=self.with_values_of_0_2(), upgrade=True)
+        self.assertEqual(rules(reused, "gateway"), [members, (namespace, [9644, 8090]), (namespace, [9092])])
+        closed = render({"networkPolicy": ON | {"clients": [], "operators": []}})
+        self.assertEqual([rules(closed, role) for role in ROLES], [[members]] * 3)
 
     def test_each_role_gets_only_its_secrets(self) -> None:
         for role, own in {"controller": ["admin"], "broker": ["stop-check"], "gateway": []}.items():

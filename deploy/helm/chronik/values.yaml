@@ -178,6 +178,14 @@ security:
     # An issuer that allows URI names and provides ca.crt. Empty: a CA for this release alone.
     issuerRef: {}
 
+# Admits only this release's pods, the peers below, and anyone on the ports of `external`. An empty list admits no one.
+networkPolicy:
+  enabled: false
+  # Kafka clients inside Kubernetes, as in `from` of a NetworkPolicy. The default is every pod of the namespace.
+  clients: [{ podSelector: {} }]
+  # The same for REST, the console and metrics. Add your Prometheus.
+  operators: [{ podSelector: {} }]
+
 # The S3 tier.
 bucket:
   # s3://BUCKET or s3://BUCKET/PREFIX. Empty: no tier.
