@@ -48,7 +48,7 @@ program() {
 # monitoring FOLDER: dashboards and alert rules, with their runbooks.
 monitoring() {
     mkdir -p "$1"
-    cp -r deploy/monitoring/alerts deploy/monitoring/dashboards deploy/prometheus.yml docs/runbooks.md "$1/"
+    cp -rL deploy/monitoring/alerts deploy/monitoring/dashboards deploy/prometheus.yml docs/runbooks.md "$1/"
 }
 
 # completions FOLDER ZSH_FOLDER: the scripts for bash, zsh and fish, where those look below a folder `share`.

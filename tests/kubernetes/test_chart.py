@@ -182,6 +182,11 @@ class Chart(unittest.TestCase):
         for role in ROLES:
             self.assertEqual(workload(later, role), workload(FULL, role))
 
+    def test_a_copy_of_the_folder_is_complete(self) -> None:
+        copy = self.folder() / "chronik"
+        run("cp", "-r", CHART, copy)
+        self.assertEqual(render(EVERYTHING, chart=copy), FULL)
+
     def test_members_find_each_other_before_they_are_ready(self) -> None:
         for role in ["controller", "broker"]:
             self.assertEqual(workload(DEFAULT, role)["podManagementPolicy"], "Parallel")
