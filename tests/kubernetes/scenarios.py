@@ -15,7 +15,7 @@ from functools import partial
 import secured
 from load import PARTITIONS, TOPIC, clients
 from release import MEMBERS, WORKLOADS, Release, is_ready, keep_pod_logs, load_images, save_state
-from tools import CHART, PREVIOUS, WORK, refusal, run, wait_until
+from tools import CHART, PREVIOUS, PROGRAM, WORK, refusal, run, wait_until
 
 # The longest pauses of writes, in seconds.
 PLANNED = 2
@@ -204,7 +204,7 @@ def restore() -> None:
         return {topic["name"] for topic in release.chronik("topic list")["topics"]}
 
     def recover() -> bool:
-        release.chronik("topic recover --all --yes")
+        run(PROGRAM, "topic", "recover", "--all", "--yes", env=release.access)
         return later in topics()
 
     wait_until("the controllers serve the backup", lambda: TOPIC in topics())

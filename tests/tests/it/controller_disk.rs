@@ -171,10 +171,11 @@ fn a_backup_brings_the_metadata_back_and_nothing_newer_is_deleted() {
     let (done, told) = restore(&cluster, "controller-1", Path::new("-"));
     assert!(!done && told.contains("cannot be restored"), "{told}");
     let mut piped = std::process::Command::new("sh");
+    let script = r#"cat "$1" | "$2" controller restore --from - --config "$3""#;
     piped
-        .args(["-c", r#"cat "$1" | "$2" restore --from - --config "$3""#, "sh"])
+        .args(["-c", script, "sh"])
         .arg(&backup)
-        .arg(program("chronik-controller").get_program())
+        .arg(program("chronik").get_program())
         .arg(&cluster.service("controller-1").config);
     run(&mut piped, "", DEADLINE).output_of_success("a restore from standard input");
     for name in ["controller-2", "controller-3"] {

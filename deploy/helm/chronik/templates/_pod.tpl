@@ -15,7 +15,8 @@ spec:
   {{- include "chronik.podBasics" . | nindent 2 }}
   {{- include "chronik.pod.spread" . | nindent 2 }}
   serviceAccountName: {{ $.Values.serviceAccount.name | default (include "chronik.name" $) | quote }}
-  terminationGracePeriodSeconds: {{ add 60 (max $own.stopCheckSeconds (include "chronik.pod.hold" .)) $own.stopDelaySeconds }}
+  {{- $wait := max $own.stopCheckSeconds (include "chronik.pod.hold" .) }}
+  terminationGracePeriodSeconds: {{ add 60 $wait $own.stopDelaySeconds }}
   {{- if $own.restore }}
   # Waits for a backup from `kubectl attach`. It refuses a volume that is not empty.
   initContainers:

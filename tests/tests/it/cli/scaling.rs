@@ -10,6 +10,15 @@ use super::{create, start, text};
 fn brokers_are_emptied_before_they_leave_and_a_refusal_is_taken_back() {
     let mut cluster = start("cli-scale", Options::one_controller());
     let operator = Operator::of(&cluster);
+    // No scale-down drains a broker below one that stays.
+    text(&operator, "broker drain 2 --decommission");
+    let kept = operator.run("cluster scale prepare --brokers 3");
+    assert!(
+        kept.success && kept.stderr.contains("broker undrain 2"),
+        "{kept:?}"
+    );
+    text(&operator, "broker undrain 2");
+
     create(
         &cluster,
         &json!({"name": "orders", "assignments": [[3, 1], [2, 3]]}),
@@ -25,14 +34,6 @@ fn brokers_are_emptied_before_they_leave_and_a_refusal_is_taken_back() {
     // A rollback takes the scale-down back.
     text(&operator, "cluster scale prepare --brokers 3");
     assert_eq!(operator.chronik("broker describe 3")["drain"], "none");
-    // No scale-down drains a broker below one that stays.
-    text(&operator, "broker drain 2 --decommission --wait");
-    let kept = operator.run("cluster scale prepare --brokers 3");
-    assert!(
-        kept.success && kept.stderr.contains("broker undrain 2"),
-        "{kept:?}"
-    );
-    text(&operator, "broker undrain 2");
     text(&operator, "cluster scale prepare --brokers 2");
     cluster.kill_9("broker-3");
     for _ in 0..2 {
