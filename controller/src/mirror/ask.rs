@@ -33,6 +33,8 @@ pub enum Ask {
     FailOver(String, dto::NewMirrorSwitch),
     Reverse(dto::NewMirrorReversal),
     Check(dto::NewMirrorCheck),
+    /// With patterns of topics.
+    Readiness(String, Option<Vec<String>>),
 }
 
 pub struct MirrorRpc(pub Controller);
@@ -99,6 +101,15 @@ async fn answer(controller: &Controller, ask: Ask) -> Result<String, Status> {
         Ask::Promote(name, request) => {
             let switch = Switch::new(controller, &name, request)?;
             json(&promote::promote(&switch).await?)
+        }
+        Ask::Readiness(name, topics) => {
+            let request = dto::NewMirrorSwitch {
+                topics,
+                dry_run: true,
+                timeout_ms: None,
+            };
+            let switch = Switch::new(controller, &name, request)?;
+            json(&promote::readiness(&switch).await?)
         }
         Ask::FailOver(name, request) => {
             let switch = Switch::new(controller, &name, request)?;

@@ -16,9 +16,10 @@ use super::acls::{USERS_MISSING, is_for_clients, lacks_user};
 use super::configs::{COPIED, TIMESTAMP_DIFFERENCE};
 use super::findings::Findings;
 use super::findings::Severity::{Blocker, Info, Warning};
-use super::source::Source;
+use super::patterns::Filter;
+use super::source::{Source, is_internal};
 use super::topics::{self, Plan};
-use super::{patterns, settings};
+use super::{formats, patterns, settings};
 use crate::controller::Controller;
 
 /// Settings of a broker that clients notice.
@@ -35,6 +36,10 @@ const NOTICED: [&str; 10] = [
     "transactional.id.expiration.ms",
 ];
 const RECORD_FORMAT: &str = "message.format.version";
+/// A copy of a compacted topic fails if it is behind for `delete.retention.ms`. A first copy or a restart takes longer
+/// than the first of these, and an outage may take longer than the second.
+const TOMBSTONES_MS_MIN: i64 = 10_000;
+const TOMBSTONES_MS_SAFE: i64 = 3_600_000;
 
 pub async fn check(
     controller: &Controller,
@@ -62,6 +67,12 @@ pub async fn check(
             "",
         );
     }
+    if source.mirror.source.len() == 1 && metadata.brokers.len() > 1 {
+        let message = "name several addresses of the source: a switch fails while the only one is down";
+        findings.add(Warning, "one-address", message, "");
+    }
+    check_reserved(&source, &mut findings).await?;
+    formats::check(&source, &metadata, &mut findings).await;
     let groups = source.groups(&metadata, &mut findings).await;
     groups
         .iter()
@@ -111,13 +122,12 @@ async fn check_topics(
     let mut findings = Plan::new(controller, image, &source.mirror, &new, described.clone())
         .await?
         .findings;
-    if metadata.topics.is_empty() {
-        findings.add(Warning, "no-topics", topics::NONE_MATCHES, "");
-    }
+    topics::add_unmatched(&controller.image(), &source.mirror, metadata, &mut findings);
     let factor = controller.config().topic_defaults.replication_factor;
     for topic in &metadata.topics {
         if let Some(Ok(configs)) = described.get(&topic.name) {
             check_configs(&topic.name, configs, &defaults, &mut findings);
+            check_tombstones(&topic.name, &configs.effective, &mut findings);
         }
         if topic
             .partitions
@@ -136,6 +146,33 @@ async fn check_topics(
         }
     }
     Ok(findings)
+}
+
+async fn check_reserved(source: &Source, findings: &mut Findings) -> Result<(), Status> {
+    let all = source.metadata(None).await?;
+    let filter = Filter::new(&source.mirror.topics, &source.mirror.exclude_topics);
+    for topic in &all.topics {
+        if !is_internal(topic) && filter.takes(&topic.name) && !filter.takes_topic(&topic.name) {
+            let message = "a topic that begins with __ is copied only if its pattern does too";
+            findings.add(Warning, "topic-reserved", message, &topic.name);
+        }
+    }
+    Ok(())
+}
+
+fn check_tombstones(topic: &str, configs: &Configs, findings: &mut Findings) {
+    let kept_ms = topic_config::effective_number(configs, topic_config::DELETE_RETENTION_MS);
+    if topic_config::has_cleanup(configs, "compact") && kept_ms < TOMBSTONES_MS_SAFE {
+        let severity = if kept_ms < TOMBSTONES_MS_MIN {
+            Blocker
+        } else {
+            Warning
+        };
+        let message = format!(
+            "the copy fails once it is {kept_ms} ms behind: raise delete.retention.ms at the source"
+        );
+        findings.add(severity, "tombstones-short-lived", message, topic);
+    }
 }
 
 /// A copy gets this cluster's default, but an operator may choose the source's factor for it.
@@ -305,6 +342,22 @@ mod tests {
             check_factor("t", at_source, default, &mut findings);
             let kinds = Vec::from_iter(findings.list().into_iter().map(|one| one.kind));
             assert_eq!(kinds.join(" "), expected, "{at_source} {default}");
+        }
+    }
+
+    #[test]
+    fn a_compacted_topic_must_keep_its_tombstones_for_a_while() {
+        for (policy, kept_ms, expected) in [
+            ("compact", "100", "blocker"),
+            ("compact,delete", "60000", "warning"),
+            ("compact", "86400000", ""),
+            ("delete", "100", ""),
+        ] {
+            let configs = [("cleanup.policy", policy), ("delete.retention.ms", kept_ms)];
+            let mut findings = Findings::default();
+            check_tombstones("t", &crate::testing::configs(&configs), &mut findings);
+            let found = String::from_iter(findings.list().into_iter().map(|one| one.severity));
+            assert_eq!(found, expected, "{policy} {kept_ms}");
         }
     }
 

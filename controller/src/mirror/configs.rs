@@ -36,7 +36,11 @@ pub fn merged(local: &Configs, source: &Configs) -> Result<Configs, InvalidConfi
         let former = source
             .get(TIMESTAMP_DIFFERENCE)
             .filter(|_| limits.contains(&name));
-        if let Some(value) = source.get(name).or(former) {
+        // From 3.6 to 3.9 there are all three, and the former one applies where the others have no limit.
+        let own = source
+            .get(name)
+            .filter(|value| former.is_none() || value.parse::<i64>() != Ok(i64::MAX));
+        if let Some(value) = own.or(former) {
             configs.insert(name.to_owned(), config::canonical(name, value)?);
         }
     }
@@ -115,6 +119,23 @@ mod tests {
             Ok(expected)
         );
         assert!(merged(&Configs::new(), &configs(&[("compression.type", "brotli")])).is_err());
+    }
+
+    #[test]
+    fn the_former_timestamp_limit_applies_where_the_newer_ones_are_not_set() {
+        let [after, before] = [
+            config::MESSAGE_TIMESTAMP_AFTER_MAX_MS,
+            config::MESSAGE_TIMESTAMP_BEFORE_MAX_MS,
+        ];
+        let source = configs(&[
+            (TIMESTAMP_DIFFERENCE, "9"),
+            (after, "5"),
+            (before, "9223372036854775807"),
+        ]);
+        assert_eq!(
+            merged(&Configs::new(), &source),
+            Ok(configs(&[(after, "5"), (before, "9")]))
+        );
     }
 
     #[test]

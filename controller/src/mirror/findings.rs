@@ -52,6 +52,25 @@ impl Findings {
         }
     }
 
+    /// Keeps the findings for whose kind and message `keeps` is true.
+    pub fn retain(&mut self, keeps: impl Fn(&str, &str) -> bool) {
+        self.0.retain(|key, _| keeps(key.1, &key.2));
+    }
+
+    /// Turns the warnings of one kind into blockers with this message.
+    pub fn raise(&mut self, kind: &'static str, message: &str) {
+        let keys = Vec::from_iter(self.0.keys().filter(|key| key.1 == kind).cloned());
+        for key in keys {
+            if let Some((subjects, count)) = self.0.remove(&key) {
+                let raised = (Severity::Blocker, kind, message.to_owned());
+                let entry = self.0.entry(raised).or_default();
+                entry.0.extend(subjects);
+                entry.0.truncate(SUBJECTS_MAX);
+                entry.1 += count;
+            }
+        }
+    }
+
     pub fn has(&self, severity: Severity) -> bool {
         self.0.keys().any(|key| key.0 == severity)
     }

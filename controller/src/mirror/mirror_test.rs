@@ -18,9 +18,9 @@ use crate::command::{Command, Outcome, PartitionsPlan, SetTopicConfigs, TopicPla
 use crate::state::{State, StateDump};
 use crate::testing::{broker_ids, configs, registration, topic_id};
 
-const NAME: &str = "east";
+pub(super) const NAME: &str = "east";
 
-fn mirror() -> Mirror {
+pub(super) fn mirror() -> Mirror {
     Mirror {
         name: NAME.to_owned(),
         source: vec!["a:1".to_owned(), "b:2".to_owned()],
@@ -57,7 +57,7 @@ fn creation(numbers: impl IntoIterator<Item = u128>) -> Action {
     )
 }
 
-fn with_topics(count: u128) -> State {
+pub(super) fn with_topics(count: u128) -> State {
     let mut state = State::default();
     apply(
         &mut state,

@@ -10,6 +10,7 @@ mod check;
 pub mod command;
 pub mod configs;
 mod findings;
+mod formats;
 mod groups;
 pub mod patterns;
 mod promote;
@@ -24,6 +25,8 @@ mod topics;
 
 #[cfg(test)]
 mod mirror_test;
+#[cfg(test)]
+mod switch_test;
 
 pub use ask::{Ask, MirrorRpc, ask};
 pub use sync::{Syncs, run};

@@ -11,6 +11,8 @@ use crate::admin::limits::{TOPICS_MAX, check_count};
 
 const WILDCARDS_MAX: usize = 100;
 const PATTERN_BYTES_MAX: usize = 255;
+/// By convention, such topics belong to the cluster or to its provider.
+const RESERVED: &str = "__";
 
 #[derive(Debug, Clone)]
 pub struct Patterns {
@@ -49,6 +51,15 @@ impl Filter {
 
     pub fn takes(&self, name: &str) -> bool {
         self.included.matches(name) && !self.excluded.matches(name)
+    }
+
+    /// Only a pattern that begins with `__` takes a topic that does.
+    pub fn takes_topic(&self, name: &str) -> bool {
+        let is_named = |pattern: &String| pattern.starts_with(RESERVED) && matches(pattern, name);
+        self.takes(name)
+            && (!name.starts_with(RESERVED)
+                || self.included.names.contains(name)
+                || self.included.wildcards.iter().any(is_named))
     }
 
     /// Whether it may take a name that begins with `prefix`.
@@ -147,6 +158,16 @@ mod tests {
         assert_eq!(
             prefixes.map(|one| filter.overlaps(one)),
             [true, true, false, true, true, false, false]
+        );
+    }
+
+    #[test]
+    fn a_reserved_topic_is_taken_only_on_request() {
+        let filter = Filter::new(&list("* __own __app*"), &[]);
+        let names = ["_schemas", "__canary", "__own", "__app.1"];
+        assert_eq!(
+            names.map(|one| filter.takes_topic(one)),
+            [true, false, true, true]
         );
     }
 

@@ -1,4 +1,5 @@
-//! The planned switch: stops copying once the source has come to rest and everything has arrived.
+//! The planned switch: stops copying once the source has come to rest and everything has arrived. `prepare` is the one
+//! judgement of a switch, for a promotion, its dry run, `mirror wait`, and a reversal before it seals the source.
 //!
 //! Invariant: until its one command, a promotion does only what a sync does. The source's ends are read before and
 //! after everything else, and must be the same.
@@ -8,6 +9,7 @@ use std::time::Duration;
 use chronik_kafka_client::Metadata;
 use chronik_proto::v1::MirrorPhase;
 use chronik_rest_types as dto;
+use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{PartitionIndex, TopicId};
 use chronik_types::mirror::MirrorState;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -16,11 +18,12 @@ use tonic::{Code, Status};
 use super::findings::Findings;
 use super::findings::Severity::{Blocker, Delay, Warning};
 use super::groups::Purpose;
+use super::patterns::Patterns;
 use super::source::{Ends, Source};
-use super::stop::{HELD, Switch, answer, dry_answer};
+use super::stop::{GROUP_AHEAD, HELD, Switch, answer, dry_answer};
 use super::survey::{Survey, partition_name};
 use super::sync::{failure, follow};
-use super::{Member, find, groups};
+use super::{Member, find, groups, member, members};
 
 /// The source's ends must not move for this long.
 const REST: Duration = Duration::from_secs(1);
@@ -29,16 +32,28 @@ const BLOCKED_MAX: usize = 2;
 /// One attempt may take this much longer than the request wants to wait.
 const GRACE: Duration = Duration::from_secs(30);
 const LAST_LOOK_TIMEOUT: Duration = Duration::from_secs(10);
+/// Below the time that a request to the leader may take.
+const READINESS_TIMEOUT: Duration = Duration::from_secs(50);
+const SKIPS: &str = "the group is further here than at the source, so it would skip records: rewind it here, or \
+                     exclude it from the mirror if it has moved here";
+/// The findings that any source has while its clients run.
+const OF_USE: [&str; 5] = [
+    "copy-behind",
+    "group-active-at-source",
+    "source-changed",
+    "source-moving",
+    "transaction-open",
+];
 
 pub async fn promote(switch: &Switch<'_>) -> Result<dto::MirrorSwitch, Status> {
     let (deadline, mut blocked_count) = (Instant::now() + switch.timeout, 0);
     loop {
         let (begun, image) = (Instant::now(), switch.controller.image());
-        let (mirror, members) = (find(&image, switch.name)?, switch.members(&image));
-        let is_decided = members
+        let (mirror, chosen) = (find(&image, switch.name)?, switch.members(&image));
+        let is_decided = chosen
             .iter()
             .all(|(_, record)| record.state >= MirrorState::Stopping);
-        if is_decided && (mirror.is_stopped || !members.is_empty()) {
+        if is_decided && (mirror.is_stopped || !chosen.is_empty()) {
             if switch.dry_run {
                 return Ok(dry_answer(
                     &Findings::default(),
@@ -48,10 +63,9 @@ pub async fn promote(switch: &Switch<'_>) -> Result<dto::MirrorSwitch, Status> {
             return Ok(answer(Findings::default(), switch.complete().await));
         }
         let source = Source::new(switch.controller, mirror)?;
-        let attempt = tokio::time::timeout_at(deadline + GRACE, prepare(switch, &source)).await;
-        let findings = match attempt
-            .unwrap_or_else(|_| Err(Status::aborted("the source does not answer in time")))
-        {
+        let attempt =
+            tokio::time::timeout_at(deadline + GRACE, prepare(switch, &source, REST)).await;
+        let findings = match attempt.unwrap_or_else(|_| Err(too_slow())) {
             Ok((findings, survey, metadata)) if !findings.blocks() && !switch.dry_run => {
                 match switch.decide(&survey.image).await {
                     Ok(()) => return Ok(finish(switch, &source, &metadata, findings).await),
@@ -82,17 +96,63 @@ pub async fn promote(switch: &Switch<'_>) -> Result<dto::MirrorSwitch, Status> {
     }
 }
 
+/// Judges a source that may be in use. `switch` is a dry run.
+pub async fn readiness(switch: &Switch<'_>) -> Result<dto::MirrorReadiness, Status> {
+    let mirror = find(&switch.controller.image(), switch.name)?;
+    if mirror.is_stopped {
+        return Ok(while_in_use(Findings::default()));
+    }
+    let source = Source::new(switch.controller, mirror)?;
+    let attempt = timeout(READINESS_TIMEOUT, prepare(switch, &source, Duration::ZERO)).await;
+    let findings = match attempt.unwrap_or_else(|_| Err(too_slow())) {
+        Ok((findings, ..)) => findings,
+        Err(status) => {
+            let mut findings = Findings::default();
+            findings.add(Delay, "source-unreadable", status.message(), "");
+            findings
+        }
+    };
+    Ok(while_in_use(findings))
+}
+
+pub(super) fn while_in_use(mut findings: Findings) -> dto::MirrorReadiness {
+    // A transaction that commits offsets makes them unreadable until it ends.
+    findings.retain(|kind, message| {
+        !OF_USE.contains(&kind) && !message.ends_with("UNSTABLE_OFFSET_COMMIT")
+    });
+    let outcome = if findings.has(Blocker) {
+        "blocked"
+    } else if findings.has(Delay) {
+        "pending"
+    } else {
+        "ready"
+    };
+    dto::MirrorReadiness {
+        outcome: outcome.to_owned(),
+        findings: findings.list(),
+    }
+}
+
+fn too_slow() -> Status {
+    Status::aborted("the source does not answer in time")
+}
+
 /// The last sync. Without a blocker, the topics of the survey's image can be stopped.
 async fn prepare(
     switch: &Switch<'_>,
     source: &Source,
+    rest: Duration,
 ) -> Result<(Findings, Survey, Metadata), Status> {
     let controller = switch.controller;
     let (metadata, ends) = look(switch, source).await?;
-    let rested = Instant::now() + REST;
+    let rested = Instant::now() + rest;
     let mut findings = follow(controller, source, &metadata, switch.dry_run).await?;
     sleep_until(rested).await;
     let survey = switch.survey().await;
+    // Otherwise the findings say why a topic cannot be copied.
+    if !findings.blocks() {
+        add_missing(&survey.image, switch.name, &metadata, &mut findings);
+    }
     let purpose = if switch.dry_run {
         Purpose::DryRun
     } else {
@@ -107,6 +167,7 @@ async fn prepare(
         &mut findings,
     )
     .await;
+    findings.raise(GROUP_AHEAD, SKIPS);
     let (later, later_ends) = look(switch, source).await?;
     if shape(&later) != shape(&metadata) {
         findings.add(
@@ -116,19 +177,49 @@ async fn prepare(
             "",
         );
     }
-    for member in &switch.members(&survey.image) {
-        compare(&survey, member, [&ends, &later_ends], &mut findings);
+    for one in &switch.members(&survey.image) {
+        compare(&survey, one, [&ends, &later_ends], &mut findings);
     }
     Ok((findings, survey, metadata))
 }
 
 async fn look(switch: &Switch<'_>, source: &Source) -> Result<(Metadata, Ends), Status> {
-    let mut metadata = source.followed(&switch.controller.image()).await?;
-    metadata
-        .topics
-        .retain(|topic| switch.chosen.matches(&topic.name));
+    let image = switch.controller.image();
+    let mut metadata = source.followed(&image).await?;
+    keep_judged(&image, switch.name, &switch.chosen, &mut metadata);
     let ends = source.ends(&metadata).await;
     Ok((metadata, ends))
+}
+
+/// A mirror stops with its last topic, and copies no new one after that. So that switch also answers for those.
+pub(super) fn keep_judged(
+    image: &ClusterImage,
+    mirror: &str,
+    chosen: &Patterns,
+    metadata: &mut Metadata,
+) {
+    let is_last = members(image, mirror)
+        .iter()
+        .all(|(topic, record)| record.state >= MirrorState::Stopping || chosen.matches(&topic.name));
+    metadata.topics.retain(|topic| {
+        chosen.matches(&topic.name) || (is_last && image.topic_by_name(&topic.name).is_none())
+    });
+}
+
+/// Names the topics of the source that have no copy yet, or one with fewer partitions.
+pub(super) fn add_missing(
+    image: &ClusterImage,
+    mirror: &str,
+    metadata: &Metadata,
+    findings: &mut Findings,
+) {
+    for there in &metadata.topics {
+        let here = member(image, mirror, &there.name);
+        if here.is_none_or(|(topic, _)| topic.partitions.len() < there.partitions.len()) {
+            let message = "the topic, or some of its partitions, are not copied yet";
+            findings.add(Delay, "topic-not-copied", message, &there.name);
+        }
+    }
 }
 
 fn shape(metadata: &Metadata) -> Vec<(TopicId, usize)> {
@@ -180,7 +271,7 @@ pub(super) fn compare(
             (Some((first, last)), _) if first != last => (
                 Blocker,
                 "source-moving",
-                "the source still takes records: stop its producers",
+                "the source still takes records: stop its producers, or fail that topic over",
             ),
             (_, None) => (
                 Delay,

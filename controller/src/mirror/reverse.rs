@@ -4,6 +4,8 @@
 //! 2. Open transactions end, and the copies catch up.
 //! 3. If both ends are equal in all partitions, one command lets the topics copy from there on.
 //!
+//! A failback needs only the first step: the two logs differ, so its command saves the rest and deletes the topics.
+//!
 //! Invariant: at no time do both clusters take writes for a topic. A repeated request goes on where the last one ended.
 
 use std::collections::{BTreeSet, HashMap};
@@ -13,7 +15,7 @@ use chronik_proto::v1::MirrorPhase;
 use chronik_rest_types as dto;
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::id::TopicId;
-use chronik_types::mirror::MirrorState;
+use chronik_types::mirror::{Mirror, MirrorState};
 use chronik_types::topic_config::tier::TierConfig;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
@@ -21,6 +23,7 @@ use tonic::{Code, Status};
 use super::command::{Action, Step};
 use super::findings::Findings;
 use super::findings::Severity::{Blocker, Delay};
+use super::patterns::{self, Filter};
 use super::source::{Ends, Source};
 use super::stop::{POLL, dry_answer, timeout_of};
 use super::survey::{Survey, partition_name};
@@ -29,11 +32,14 @@ use crate::controller::Controller;
 
 const STILL_HELD: &str = "the topics are now read-only in both clusters; repeat the reversal, or undo it with \
                           `chronik mirror failover` at the old source. It has stopped because";
+const NOT_YET_HELD: &str = "the topics are becoming read-only at the old source; repeat the command, or undo it with \
+                            `chronik mirror failover` there. It has stopped because";
 
 struct Reversal<'a> {
     controller: &'a Controller,
     source: Source,
     topic_ids: BTreeSet<TopicId>,
+    holds_only: bool,
 }
 
 pub async fn reverse(
@@ -48,16 +54,26 @@ pub async fn reverse(
     }
     let mut mirror = settings::from_request(controller, request.mirror)?;
     mirror.source_cluster_id = request.source_cluster_id;
+    let image = controller.image();
+    if let Some(present) = image.mirror(&mirror.name) {
+        mirror = continued(present, mirror);
+        patterns::check_topics("topics", &mirror.topics)?;
+    }
+    let stopped = if request.hold_only {
+        NOT_YET_HELD
+    } else {
+        STILL_HELD
+    };
     let reversal = Reversal {
         controller,
         source: Source::new(controller, mirror)?,
         topic_ids: request.topic_ids.into_iter().map(TopicId).collect(),
+        holds_only: request.hold_only,
     };
     let (metadata, mirror) = (
         reversal.source.metadata(None).await?,
         &reversal.source.mirror,
     );
-    let image = controller.image();
     settings::check_place(&image, mirror)?;
     let (steps, findings) = reversal.plan(&image, &metadata);
     if request.dry_run {
@@ -77,7 +93,7 @@ pub async fn reverse(
             Ok(findings) => findings,
             Err(status) if matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) => {
                 return Err(Status::deadline_exceeded(format!(
-                    "{STILL_HELD}: {}",
+                    "{stopped}: {}",
                     status.message()
                 )));
             }
@@ -85,7 +101,7 @@ pub async fn reverse(
             Err(status) => super::sync::failure(&status),
         };
         if Instant::now() >= deadline {
-            return Err(findings.refusal(STILL_HELD));
+            return Err(findings.refusal(stopped));
         }
         sleep(poll.next_delay()).await;
     }
@@ -96,6 +112,28 @@ pub async fn reverse(
         findings: Vec::new(),
         topics,
     })
+}
+
+/// A mirror that exists keeps its settings. It takes the way to its source, and the patterns that it lacks.
+pub(super) fn continued(present: Mirror, requested: Mirror) -> Mirror {
+    let mut topics = present.topics.clone();
+    for pattern in requested.topics {
+        if !present
+            .topics
+            .iter()
+            .any(|own| patterns::matches(own, &pattern))
+        {
+            topics.push(pattern);
+        }
+    }
+    Mirror {
+        source: requested.source,
+        source_cluster_id: requested.source_cluster_id,
+        credentials: requested.credentials.or(present.credentials.clone()),
+        topics,
+        is_stopped: false,
+        ..present
+    }
 }
 
 impl Reversal<'_> {
@@ -114,6 +152,8 @@ impl Reversal<'_> {
             .map(|copy| (copy.name.as_str(), copy))
             .collect();
         let (mut steps, mut findings) = (Vec::new(), Findings::default());
+        let mirror = &self.source.mirror;
+        let filter = Filter::new(&mirror.topics, &mirror.exclude_topics);
         for id in &self.topic_ids {
             let Some(topic) = image.topic(*id) else {
                 findings.add(
@@ -124,6 +164,10 @@ impl Reversal<'_> {
                 );
                 continue;
             };
+            if self.holds_only && !filter.takes_topic(&topic.name) {
+                let message = "the patterns of the old source's mirror leave the topic out, so it would not come back";
+                findings.add(Blocker, "topic-refused", message, &topic.name);
+            }
             match self.hold(image, topic, copies.get(&*topic.name).copied()) {
                 Ok(step) => steps.extend(step),
                 Err(message) => findings.add(Blocker, "topic-refused", message, &topic.name),
@@ -153,7 +197,7 @@ impl Reversal<'_> {
         if topic.is_internal() || TierConfig::new(&topic.configs).is_read_only() {
             return Err("an internal or read-only topic cannot become a mirror");
         }
-        if copy.partitions.len() != topic.partitions.len() {
+        if !self.holds_only && copy.partitions.len() != topic.partitions.len() {
             return Err("the copy has another number of partitions");
         }
         Ok(Some(Step {
@@ -165,7 +209,8 @@ impl Reversal<'_> {
         }))
     }
 
-    /// Without a blocker, all topics copy now. NOT_FOUND: another request has released or deleted some.
+    /// Without a blocker, all topics copy now, or are sealed if that is all that was asked for. NOT_FOUND: another
+    /// request has released or deleted some.
     async fn try_to_copy(&self) -> Result<Findings, Status> {
         let survey = Survey::take(self.controller, self.controller.image()).await;
         let (mut held, mut findings) = (self.members(&survey.image), Findings::default());
@@ -175,6 +220,15 @@ impl Reversal<'_> {
             ));
         }
         held.retain(|(_, record)| record.state == MirrorState::Held);
+        if self.holds_only {
+            for one in &held {
+                if survey.count(one, MirrorPhase::Sealed) < one.0.partitions.len() {
+                    let message = "not all partitions are read-only yet";
+                    findings.add(Delay, "not-held", message, &one.0.name);
+                }
+            }
+            return Ok(findings);
+        }
         let names = Vec::from_iter(held.iter().map(|(topic, _)| &*topic.name));
         let ends = self
             .source

@@ -64,7 +64,7 @@ impl Source {
         metadata.topics.retain(
             |topic| match member(image, &self.mirror.name, &topic.name) {
                 Some((_, record)) => record.state == MirrorState::Copying,
-                None => !is_internal(topic) && filter.takes(&topic.name),
+                None => !is_internal(topic) && filter.takes_topic(&topic.name),
             },
         );
         metadata
@@ -141,6 +141,6 @@ pub fn unreadable(error: Error) -> Status {
     Status::failed_precondition(shortened(&format!("cannot read the source: {error}"), 1000))
 }
 
-fn is_internal(topic: &TopicMetadata) -> bool {
+pub fn is_internal(topic: &TopicMetadata) -> bool {
     topic.is_internal || INTERNAL.contains(&topic.name.as_str())
 }

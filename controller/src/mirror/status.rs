@@ -12,6 +12,7 @@ use chronik_types::mirror::{Mirror, MirrorState};
 use tokio::time::timeout;
 
 use super::findings::blockers;
+use super::stop::GROUP_AHEAD;
 use super::survey::{FAILED, Survey, progress};
 use super::sync::LastSync;
 use super::{Ask, ask, members};
@@ -88,6 +89,11 @@ pub async fn health(controller: &Controller) -> Health {
                 .first()
                 .map(|line| format!("{name}: {line}")),
         );
+        for ahead in last.findings.iter().filter(|one| one.kind == GROUP_AHEAD) {
+            let groups = ahead.subjects.join(", ");
+            let line = format!("{name}: groups would skip records after a switch ({groups})");
+            health.incomplete.push(line);
+        }
     }
     for topic in active
         .iter()

@@ -23,8 +23,9 @@ use super::survey::Survey;
 use super::{Member, find, member, members};
 use crate::controller::{Controller, Role};
 
-pub const HELD: &str = "the topic is read-only for a reversal: repeat `chronik mirror reverse`, or undo it with \
-                        `chronik mirror failover` in this cluster";
+pub const HELD: &str = "the topic is read-only for a reversal: repeat `chronik mirror reverse` or `failback`, or undo \
+                        it with `chronik mirror failover` in this cluster";
+pub const GROUP_AHEAD: &str = "group-ahead";
 pub const POLL: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 const TIMEOUT_MS: u64 = 30_000;
 const TIMEOUT_MS_MAX: u64 = 600_000;
@@ -201,8 +202,24 @@ impl<'a> Switch<'a> {
             "topics and group offsets were last copied in full {when}: groups may read records again"
         );
         findings.add(Warning, "last-sync", message, "");
-        for line in blockers(&last.findings) {
-            findings.add(Warning, "not-synced", line, "");
+        add_left_behind(&last.findings, findings);
+    }
+}
+
+/// What the findings of the last sync mean for a failover.
+pub(super) fn add_left_behind(of_sync: &[dto::MirrorFinding], findings: &mut Findings) {
+    for one in of_sync {
+        if one.kind == GROUP_AHEAD {
+            let message = "the group is further here than at the source, so it may skip records: rewind it here";
+            // Only the first groups are named, but all are counted.
+            for at in 0..one.count {
+                let group = one.subjects.get(at).map_or("", String::as_str);
+                findings.add(Warning, GROUP_AHEAD, message, group);
+            }
+        } else {
+            for line in blockers(std::slice::from_ref(one)) {
+                findings.add(Warning, "not-synced", line, "");
+            }
         }
     }
 }

@@ -234,9 +234,7 @@ async fn sync(
     {
         findings.add(Severity::Warning, "topic-held", stop::HELD, &topic.name);
     }
-    if members.is_empty() && metadata.topics.is_empty() {
-        findings.add(Severity::Warning, "no-topics", topics::NONE_MATCHES, "");
-    }
+    topics::add_unmatched(&survey.image, &source.mirror, &metadata, &mut findings);
     Ok(findings)
 }
 

@@ -3,7 +3,7 @@
 //! Invariant: a topic is created only with the source's configs, and follows only the source topic that it was created
 //! for. A topic that cannot be copied does not hold up the others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use chronik_kafka_client::{Error, Metadata, SourceConfigs, TopicMetadata};
@@ -18,14 +18,15 @@ use tonic::Status;
 use super::command::{Action, outdated};
 use super::configs::{COPIED, TIMESTAMP_DIFFERENCE, fit_tier, merged};
 use super::findings::{Findings, Severity};
-use super::member;
+use super::patterns::matches;
 use super::source::{Source, unreadable};
+use super::{member, members};
 use crate::admin::limits::off_thread;
 use crate::admin::{Planner, Refused};
 use crate::command::{PartitionsPlan, SetTopicConfigs, TopicPlan};
 use crate::controller::Controller;
 
-pub const NONE_MATCHES: &str =
+const NONE_MATCHES: &str =
     "no topic of the source matches the patterns, or the credentials may not describe it";
 const RECREATED: &str =
     "the source has another topic of this name now; to copy that, delete the one here";
@@ -67,6 +68,31 @@ pub async fn follow(
         }
     }
     Ok(plan.findings)
+}
+
+/// Names the patterns that match nothing, as after a typing error. `metadata` has the topics that are followed.
+pub fn add_unmatched(
+    image: &ClusterImage,
+    mirror: &Mirror,
+    metadata: &Metadata,
+    findings: &mut Findings,
+) {
+    let own = members(image, &mirror.name);
+    let mut names = BTreeSet::from_iter(metadata.topics.iter().map(|one| one.name.as_str()));
+    names.extend(own.iter().map(|(topic, _)| &*topic.name));
+    if names.is_empty() {
+        return findings.add(Severity::Warning, "no-topics", NONE_MATCHES, "");
+    }
+    for pattern in &mirror.topics {
+        let is_used = if pattern.contains('*') {
+            names.iter().any(|name| matches(pattern, name))
+        } else {
+            names.contains(pattern.as_str())
+        };
+        if !is_used {
+            findings.add(Severity::Warning, "no-topics", NONE_MATCHES, pattern);
+        }
+    }
 }
 
 pub async fn describe(

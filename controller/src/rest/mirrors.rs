@@ -10,7 +10,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
-use chronik_rest_types::{MirrorTopicQuery, PageQuery, Problem, ProblemKind};
+use chronik_rest_types::{MirrorReadinessQuery, MirrorTopicQuery, PageQuery, Problem, ProblemKind};
 use chronik_types::cluster_image::ClusterImage;
 
 use super::error::{ApiError, JsonBody, PathOf, QueryOf};
@@ -67,6 +67,26 @@ pub async fn list_mirror_topics(
         topics: survey.topics(&page.items),
         next_page_token: page.next_page_token,
     }))
+}
+
+/// What a switch would leave behind.
+///
+/// This reads the source as the dry run of a promotion does, but accepts that the source is in use.
+#[utoipa::path(get, path = "/v1/mirrors/{name}/readiness", tag = "mirrors",
+    params(("name" = String, Path, description = "Name of the mirror"), MirrorReadinessQuery),
+    responses((status = 200, body = dto::MirrorReadiness),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 404, body = Problem, content_type = "application/problem+json")))]
+pub async fn describe_mirror_readiness(
+    State(api): State<Api>,
+    PathOf(name): PathOf<String>,
+    QueryOf(query): QueryOf<MirrorReadinessQuery>,
+) -> Result<Response, ApiError> {
+    mirror::find(&api.controller.image(), &name)?;
+    let topics: Option<Vec<String>> = query
+        .topics
+        .map(|list| list.split(',').map(str::to_owned).collect());
+    answer(&api, Ask::Readiness(name, topics)).await
 }
 
 /// Starts to copy topics of another cluster.

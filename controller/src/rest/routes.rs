@@ -134,6 +134,7 @@ fn read() -> OpenApiRouter<Api> {
         .routes(routes!(mirrors::list_mirrors))
         .routes(routes!(mirrors::describe_mirror))
         .routes(routes!(mirrors::list_mirror_topics))
+        .routes(routes!(mirrors::describe_mirror_readiness))
         .routes(routes!(quotas::list_quotas))
 }
 

@@ -111,6 +111,22 @@ pub struct MirrorTopicQuery {
     pub topic: Option<String>,
 }
 
+#[derive(Debug, Clone, Default, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct MirrorReadinessQuery {
+    /// Patterns, comma-separated. Default: all that the mirror covers.
+    pub topics: Option<String>,
+}
+
+/// What would be left behind by a switch, apart from the records that are on their way.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct MirrorReadiness {
+    /// `ready`; `pending` if all blockers may pass by themselves; or `blocked`.
+    pub outcome: String,
+    /// Blockers first.
+    pub findings: Vec<MirrorFinding>,
+}
+
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct MirrorTopics {
     /// By name.
@@ -182,13 +198,17 @@ pub struct NewMirrorSwitch {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewMirrorReversal {
-    /// The mirror that this cluster gets. Its source is the cluster with the copies. If it exists, it is replaced.
+    /// The mirror that this cluster gets. Its source is the cluster with the copies. If it exists, it keeps its
+    /// settings, and takes only the addresses, the credentials and further patterns of topics.
     #[serde(deserialize_with = "crate::request::object")]
     pub mirror: NewMirror,
     /// The id of the cluster with the copies.
     pub source_cluster_id: String,
     /// The `source_topic_id` of each copy. All must be in the state `copying`.
     pub topic_ids: Vec<Uuid>,
+    /// After a failover: only make the topics read-only. The mirror copies each of them once it is deleted here.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hold_only: bool,
     #[serde(default)]
     pub dry_run: bool,
     /// Longest wait until the copies have all records. Default 30,000, at most 600,000.

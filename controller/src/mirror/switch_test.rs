@@ -1,0 +1,124 @@
+//! Tests of what a switch answers for, and of what a reversal does to a mirror that exists.
+
+use chronik_kafka_client::{Metadata, PartitionMetadata, TopicMetadata};
+use chronik_types::mirror::Mirror;
+
+use super::findings::Findings;
+use super::findings::Severity::{Blocker, Delay, Warning};
+use super::mirror_test::{NAME, mirror, with_topics};
+use super::patterns::Patterns;
+use super::{promote, reverse, stop, topics};
+
+fn list(text: &str) -> Vec<String> {
+    text.split(' ').map(str::to_owned).collect()
+}
+
+/// Each topic with its number of partitions.
+fn source(topics: &[(&str, usize)]) -> Metadata {
+    let topics = topics.iter().map(|(name, count)| TopicMetadata {
+        name: (*name).to_owned(),
+        partitions: vec![PartitionMetadata::default(); *count],
+        ..TopicMetadata::default()
+    });
+    Metadata {
+        topics: topics.collect(),
+        ..Metadata::default()
+    }
+}
+
+fn subjects(findings: &Findings) -> Vec<String> {
+    let listed = findings.list().into_iter();
+    listed.flat_map(|one| one.subjects).collect()
+}
+
+#[test]
+fn a_switch_waits_for_new_topics_and_partitions_and_the_last_one_for_all_of_them() {
+    let image = with_topics(2).image;
+    for (chosen, expected) in [
+        ("*", vec!["t2", "t3"]),
+        ("t1 t2", vec!["t2", "t3"]),
+        ("t2", vec!["t2"]),
+        ("t1", vec![]),
+    ] {
+        let mut metadata = source(&[("t1", 1), ("t2", 2), ("t3", 1)]);
+        let mut findings = Findings::default();
+        promote::keep_judged(&image, NAME, &Patterns::new(&list(chosen)), &mut metadata);
+        promote::add_missing(&image, NAME, &metadata, &mut findings);
+        assert_eq!(subjects(&findings), expected, "{chosen}");
+        assert_eq!(findings.blocks(), !expected.is_empty());
+    }
+}
+
+#[test]
+fn a_source_in_use_is_ready_unless_something_would_be_left_behind() {
+    for (severity, kind, expected) in [
+        (Blocker, "transaction-open", "ready"),
+        (Delay, "topic-not-copied", "pending"),
+        (Blocker, "topic-exists", "blocked"),
+        (Blocker, "group-ahead", "blocked"),
+    ] {
+        let mut findings = Findings::default();
+        findings.add(Blocker, "source-moving", "", "t1-0");
+        findings.add(severity, kind, "", "t1");
+        assert_eq!(promote::while_in_use(findings).outcome, expected, "{kind}");
+    }
+}
+
+#[test]
+fn a_mirror_keeps_its_settings_through_a_reversal() {
+    let present = Mirror {
+        replication_factor: Some(5),
+        ..mirror()
+    };
+    let requested = Mirror {
+        name: NAME.to_owned(),
+        source: list("c:3"),
+        source_cluster_id: present.source_cluster_id.clone(),
+        topics: list("t1 t2* u"),
+        ..Mirror::default()
+    };
+    let expected = Mirror {
+        source: list("c:3"),
+        topics: list("t* u"),
+        ..present.clone()
+    };
+    let stopped = Mirror {
+        is_stopped: true,
+        ..present
+    };
+    assert_eq!(reverse::continued(stopped, requested), expected);
+}
+
+#[test]
+fn a_raised_warning_blocks_and_keeps_its_groups() {
+    let mut findings = Findings::default();
+    findings.add(Warning, "group-behind", "behind", "f");
+    findings.raise(stop::GROUP_AHEAD, "skips");
+    assert!(!findings.blocks());
+    findings.add(Warning, stop::GROUP_AHEAD, "ahead", "g");
+    findings.raise(stop::GROUP_AHEAD, "skips");
+    assert!(findings.has(Blocker));
+    assert_eq!(subjects(&findings), ["g", "f"]);
+}
+
+#[test]
+fn a_failover_says_that_a_group_that_is_ahead_may_skip_records() {
+    for severity in [Warning, Blocker] {
+        let (mut of_sync, mut plan) = (Findings::default(), Findings::default());
+        of_sync.add(severity, "group-ahead", "ahead", "g");
+        stop::add_left_behind(&of_sync.list(), &mut plan);
+        assert!(plan.list()[0].message.contains("may skip records") && !plan.blocks());
+        assert_eq!(subjects(&plan), ["g"]);
+    }
+}
+
+#[test]
+fn a_pattern_that_matches_nothing_is_named() {
+    let mirror = Mirror {
+        topics: list("t1 orders paymnets or* x*"),
+        ..mirror()
+    };
+    let (image, mut findings) = (with_topics(1).image, Findings::default());
+    topics::add_unmatched(&image, &mirror, &source(&[("orders", 1)]), &mut findings);
+    assert_eq!(subjects(&findings), ["paymnets", "x*"]);
+}
