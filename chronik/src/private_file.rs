@@ -30,6 +30,14 @@ impl Draft {
         })
     }
 
+    /// Adds to the end, durably.
+    pub fn append(&mut self, content: &[u8]) -> anyhow::Result<()> {
+        let written = self.file.write_all(content);
+        written
+            .and_then(|()| self.file.as_file().sync_all())
+            .with_context(|| failure(&self.path))
+    }
+
     /// For a file without a secret, such as a certificate.
     pub fn public(self) -> anyhow::Result<Self> {
         let changed = self

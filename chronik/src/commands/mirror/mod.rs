@@ -1,19 +1,22 @@
 //! `chronik mirror`: copies topics of another cluster with their offsets, and switches between the two clusters.
 
+mod failback;
 mod reverse;
 mod settings;
 mod switch;
 mod views;
 mod wait;
 
-use chronik_rest_types::{Mirror, MirrorTopicQuery, MirrorTopics};
+use std::collections::BTreeMap;
+
+use chronik_rest_types::{Mirror, MirrorTopic, MirrorTopicQuery, MirrorTopics};
 use clap::Subcommand;
 use reqwest::Method;
 use serde_json::Value;
 
 use super::{client, read, show};
 use crate::arguments::Access;
-use crate::rest::{path_segment, with_query};
+use crate::rest::{RestClient, RestError, path_segment, with_query};
 use crate::watch::Reading;
 
 const MIRRORS: &str = "/v1/mirrors";
@@ -47,7 +50,7 @@ pub enum MirrorCommand {
         #[command(flatten)]
         reading: Reading,
     },
-    /// Wait until the copies have all records that the source has now. Exits with 1 if the mirror fails or stalls.
+    /// Wait until all topics and records that the source has now are copied. Exits with 1 on a blocker or a stall.
     Wait {
         /// Name of the mirror.
         name: String,
@@ -60,6 +63,8 @@ pub enum MirrorCommand {
     Failover(switch::Switch),
     /// Swap roles with a source that is a Chronik cluster: the copies become writable, and the originals mirror them.
     Reverse(Box<reverse::Reverse>),
+    /// After a failover: save the records that only the old source has, then let it mirror this cluster.
+    Failback(Box<failback::Failback>),
     /// Delete a mirror whose topics are switched. Topics, group offsets and ACLs stay.
     Delete {
         /// Name of the mirror.
@@ -98,6 +103,7 @@ pub async fn run(command: MirrorCommand) -> anyhow::Result<()> {
         MirrorCommand::Promote(switch) => switch.promote().await,
         MirrorCommand::Failover(switch) => switch.fail_over().await,
         MirrorCommand::Reverse(reverse) => reverse.run().await,
+        MirrorCommand::Failback(failback) => failback.run().await,
         MirrorCommand::Delete { name, access } => {
             let answer = client(&access)?
                 .request::<Value>(Method::DELETE, &path(&name))
@@ -116,6 +122,21 @@ async fn describe(access: &Access, name: &str) -> anyhow::Result<()> {
     show(access, &mirror, |mirror| {
         views::mirror(mirror) + &views::reasons(&list.topics)
     })
+}
+
+/// The topics of a mirror that match one of the patterns, by name. Without patterns: all.
+async fn matching(
+    client: &RestClient,
+    name: &str,
+    patterns: Option<&[String]>,
+) -> Result<Vec<MirrorTopic>, RestError> {
+    let (all, mut found) = (["*".to_owned()], BTreeMap::new());
+    for pattern in patterns.unwrap_or(&all) {
+        let path = topics_path(name, Some(pattern.clone()));
+        let topics = client.get::<MirrorTopics>(&path).await?.body.topics;
+        found.extend(topics.into_iter().map(|topic| (topic.name.clone(), topic)));
+    }
+    Ok(found.into_values().collect())
 }
 
 fn path(name: &str) -> String {

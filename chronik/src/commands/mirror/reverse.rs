@@ -1,10 +1,12 @@
 //! `chronik mirror reverse`: first turns the originals into mirrors of their copies, then promotes the copies.
 //!
 //! Invariant: only a topic whose original is read-only is promoted, so none is ever writable in both clusters. The
-//! command keeps no state: run again, it continues from what the two clusters report.
+//! source is sealed only after the copy has caught up without a blocker. The command keeps no state: run again, it
+//! continues from what the two clusters report.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use chronik_rest_types::{
@@ -15,11 +17,13 @@ use reqwest::StatusCode;
 
 use super::settings::entries;
 use super::switch::Switch;
-use super::{topics_path, views};
+use super::wait::Wait;
+use super::{matching, topics_path, views};
 use crate::output::{self, counted};
 use crate::rest::{RestClient, RestError};
+use crate::target::Target;
 
-const REVERSALS: &str = "/v1/mirror-reversals";
+pub(super) const REVERSALS: &str = "/v1/mirror-reversals";
 
 #[derive(Args)]
 #[command(group = clap::ArgGroup::new("source").required(true))]
@@ -40,20 +44,37 @@ pub struct Reverse {
     #[arg(long, value_name = "NAME")]
     new_name: Option<String>,
     #[command(flatten)]
-    switch: Switch,
+    pub(super) switch: Switch,
 }
 
 impl Reverse {
     pub async fn run(&self) -> anyhow::Result<()> {
         let switch = &self.switch;
         let (here, mirror) = switch.connect().await?;
-        let source = self.connect_source(&mirror).await?;
-        let topics = self.chosen_topics(&here, &source).await?;
+        let (source, _) = self.connect_source(&mirror).await?;
+        let (patterns, turned) = (switch.patterns(), self.turned_topics(&source).await?);
+        let mut topics = self.chosen_topics(&here, &turned).await?;
+        if topics
+            .iter()
+            .any(|topic| topic.state == "copying" && !turned.contains_key(&topic.name))
+        {
+            let limit = Duration::from_millis(switch.access.timeout_ms);
+            let wait = Wait::new(&here, &switch.name, patterns.as_deref(), limit);
+            let copying = wait.until_caught_up().await;
+            let copying = copying.context("nothing was reversed")?;
+            if switch.dry_run || !switch.consent.yes {
+                output::note(&views::topics(&copying));
+            }
+            // The wait may have found more topics.
+            topics.retain(|topic| topic.state != "copying");
+            topics.extend(copying);
+        }
         let copying = topics.iter().filter(|topic| topic.state == "copying");
         let mut reversal = NewMirrorReversal {
             mirror: self.new_mirror(mirror),
             source_cluster_id: here.get::<Cluster>("/v1/cluster").await?.body.cluster_id,
             topic_ids: copying.map(|topic| topic.source_topic_id).collect(),
+            hold_only: false,
             dry_run: true,
             timeout_ms: Some(switch.access.timeout_ms),
         };
@@ -72,12 +93,12 @@ impl Reverse {
                     .require("The source will refuse writes to these topics. Reverse?")?;
             }
             reversal.dry_run = false;
-            let turned = switch
+            let answer = switch
                 .post(&source, REVERSALS, &reversal)
                 .await
                 .context("at the source")?;
             ensure!(
-                turned.outcome == "done",
+                answer.outcome == "done",
                 "the source has not finished its part; repeat the command"
             );
             output::note(&format!(
@@ -93,16 +114,27 @@ impl Reverse {
             &promoted.context(
                 "the topics may be read-only in both clusters until you repeat the command",
             )?,
-        )
+        )?;
+        let mut late = matching(&here, &switch.name, patterns.as_deref()).await?;
+        late.retain(|topic| topic.state == "copying");
+        ensure!(
+            late.is_empty(),
+            "topics were created at the source meanwhile; repeat the command for them:\n{}",
+            views::topics(&late).trim_end()
+        );
+        Ok(())
     }
 
-    async fn connect_source(&self, mirror: &Mirror) -> anyhow::Result<RestClient> {
+    pub(super) async fn connect_source(
+        &self,
+        mirror: &Mirror,
+    ) -> anyhow::Result<(RestClient, Target)> {
         let login = &self.switch.access.login;
         let target = login.second_target(self.source_profile.as_deref(), &self.source_rest_url)?;
         let client = RestClient::new(
             &target.urls,
             target.ca_file.as_deref(),
-            target.login,
+            target.login.clone(),
             self.switch.timeout(),
         )?;
         let cluster = client.get::<Cluster>("/v1/cluster").await;
@@ -114,14 +146,14 @@ impl Reverse {
             found.cluster_id,
             mirror.source_cluster_id
         );
-        Ok(client)
+        Ok((client, target))
     }
 
     /// The topics that are being copied, and those that an earlier run has switched.
     async fn chosen_topics(
         &self,
         here: &RestClient,
-        source: &RestClient,
+        turned: &BTreeMap<String, String>,
     ) -> anyhow::Result<Vec<MirrorTopic>> {
         let mut chosen = BTreeMap::new();
         for pattern in self
@@ -137,14 +169,13 @@ impl Reverse {
             );
             chosen.extend(topics.into_iter().map(|topic| (topic.name.clone(), topic)));
         }
-        let turned = self.turned_topics(source).await?;
         let (topics, apart): (Vec<_>, Vec<_>) = chosen.into_values().partition(|topic| {
-            topic.state == "copying" || (topic.state != "held" && turned.contains(&topic.name))
+            let is_turned = turned.get(&topic.name).is_some_and(|state| state == "copying");
+            topic.state == "copying" || (topic.state != "held" && is_turned)
         });
         ensure!(
             !topics.is_empty(),
-            "none of these topics is being copied; after a promotion or failover, delete them in one cluster and \
-             mirror them from the other"
+            "none of these topics is being copied; after a promotion or failover, run `chronik mirror failback`"
         );
         ensure!(
             topics.iter().all(|topic| topic.progress.failed_count == 0),
@@ -160,7 +191,11 @@ impl Reverse {
         Ok(topics)
     }
 
-    async fn turned_topics(&self, source: &RestClient) -> anyhow::Result<BTreeSet<String>> {
+    /// The topics that are read-only at the source, with their states there: `held` or `copying`.
+    pub(super) async fn turned_topics(
+        &self,
+        source: &RestClient,
+    ) -> anyhow::Result<BTreeMap<String, String>> {
         let topics = match source
             .get::<MirrorTopics>(&topics_path(self.new_name(), None))
             .await
@@ -171,16 +206,19 @@ impl Reverse {
             }) => Vec::new(),
             answer => answer.context("at the source")?.body.topics,
         };
-        let copying = topics.into_iter().filter(|topic| topic.state == "copying");
-        Ok(copying.map(|topic| topic.name).collect())
+        let turned = topics
+            .into_iter()
+            .filter(|topic| matches!(topic.state.as_str(), "held" | "copying"));
+        Ok(turned.map(|topic| (topic.name, topic.state)).collect())
     }
 
-    fn new_name(&self) -> &str {
+    pub(super) fn new_name(&self) -> &str {
         self.new_name.as_ref().unwrap_or(&self.switch.name)
     }
 
-    /// The replication factor and the configs of new topics stay behind: they were chosen for this cluster.
-    fn new_mirror(&self, old: Mirror) -> NewMirror {
+    /// The replication factor and the configs of new topics stay behind: they were chosen for this cluster. A mirror
+    /// that the source has already keeps its own settings.
+    pub(super) fn new_mirror(&self, old: Mirror) -> NewMirror {
         NewMirror {
             name: self.new_name().to_owned(),
             source: entries(self.new_source.clone()),

@@ -184,7 +184,7 @@ pub fn switch(switch: &MirrorSwitch) -> String {
     )
 }
 
-fn findings(all: &[MirrorFinding]) -> String {
+pub fn findings(all: &[MirrorFinding]) -> String {
     all.iter()
         .map(|one| paragraph(&one.severity, &one.message, &one.subjects, one.count))
         .collect()

@@ -1,75 +1,178 @@
-//! `chronik mirror wait`: follows a mirror until it has caught up.
+//! `chronik mirror wait`: follows a mirror until it has caught up. A reversal does the same before it seals the source.
 //!
-//! Invariant: only an end that the source has reported since the command began counts. A lag of 0 may be old.
+//! Invariant: the controller judges what would be left behind, and only then do the offsets count. Only an end that the
+//! source has reported since the command began counts. A lag of 0 may be old.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use chronik_rest_types::{MirrorPartition, MirrorTopics};
+use chronik_rest_types::{
+    Mirror, MirrorPartition, MirrorReadiness, MirrorReadinessQuery, MirrorTopic, MirrorTopics,
+};
+use reqwest::StatusCode;
 
-use super::{topics_path, views};
+use super::{matching, path, topics_path, views};
 use crate::arguments::Access;
-use crate::commands::{client, show};
+use crate::commands::{client_with_timeout, show};
 use crate::output::counted;
 use crate::progress;
-use crate::rest::RestError;
+use crate::rest::{RestClient, RestError, with_query};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 const OUTAGE_MAX: Duration = Duration::from_secs(120);
+/// The controller reads the source before it answers.
+const JUDGEMENT_TIME: Duration = Duration::from_secs(60);
+/// A blocker must show this often in a row: a source that is in use changes while it is read.
+const BLOCKED_MAX: usize = 3;
+
+/// One wait for the topics of a mirror.
+pub struct Wait<'a> {
+    client: &'a RestClient,
+    name: &'a str,
+    patterns: Option<&'a [String]>,
+    began: Instant,
+    /// For the whole wait.
+    limit: Duration,
+    /// For a time without progress.
+    patience: Duration,
+    /// By the source's topic id and the partition.
+    goals: BTreeMap<(u128, i32), Option<i64>>,
+}
 
 pub async fn run(access: &Access, name: &str) -> anyhow::Result<()> {
-    let (client, path) = (client(access)?, topics_path(name, None));
-    let (began, mut asked_after) = (Instant::now(), Duration::ZERO);
-    let mut list = client.get::<MirrorTopics>(&path).await?;
-    let mut goals = BTreeMap::new();
-    let (mut last_offsets, mut moved_at) = (0, began);
-    let bar = progress::bar(None);
-    loop {
-        ensure!(
-            list.topics
+    let timeout = Duration::from_millis(access.timeout_ms);
+    let (client, path) = (
+        client_with_timeout(access, timeout + JUDGEMENT_TIME)?,
+        topics_path(name, None),
+    );
+    // This first request is not repeated, so a wrong address fails at once.
+    client.get::<MirrorTopics>(&path).await?;
+    let mut wait = Wait::new(&client, name, None, Duration::MAX);
+    wait.patience = OUTAGE_MAX.max(timeout);
+    let count = wait.until_caught_up().await?.len();
+    ensure!(count > 0, "the mirror copies no topic");
+    let list = through_outages(async || client.get::<MirrorTopics>(&path).await).await?;
+    show(access, &list, |_| {
+        format!("caught up: {}\n", counted(count, "topic"))
+    })
+}
+
+impl<'a> Wait<'a> {
+    pub fn new(
+        client: &'a RestClient,
+        name: &'a str,
+        patterns: Option<&'a [String]>,
+        limit: Duration,
+    ) -> Self {
+        Self {
+            client,
+            name,
+            patterns,
+            began: Instant::now(),
+            limit,
+            patience: OUTAGE_MAX,
+            goals: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the topics that are being copied.
+    pub async fn until_caught_up(mut self) -> anyhow::Result<Vec<MirrorTopic>> {
+        let (mut blocked_count, mut pending_since) = (0, None);
+        loop {
+            let readiness = through_outages(async || self.readiness().await).await?;
+            let mut goes_on = self.began.elapsed() < self.limit;
+            if readiness.outcome == "blocked" {
+                blocked_count += 1;
+                goes_on &= blocked_count < BLOCKED_MAX;
+            } else {
+                blocked_count = 0;
+                let topics = self.follow_offsets().await?;
+                if readiness.outcome == "ready" {
+                    return Ok(topics);
+                }
+                goes_on &= pending_since.get_or_insert_with(Instant::now).elapsed() < self.patience;
+            }
+            ensure!(
+                goes_on,
+                "the mirror does not copy everything:{}",
+                views::findings(&readiness.findings).trim_end()
+            );
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    async fn readiness(&self) -> Result<MirrorReadiness, RestError> {
+        let query = MirrorReadinessQuery {
+            topics: self.patterns.map(|list| list.join(",")),
+        };
+        let route = with_query(&format!("{}/readiness", path(self.name)), &query);
+        match self.client.get::<MirrorReadiness>(&route).await {
+            // This controller, or its leader, is of release 0.2. Then the last sync is all that is known.
+            Err(RestError::Refused {
+                status: StatusCode::NOT_FOUND | StatusCode::BAD_REQUEST,
+                ..
+            }) => {
+                let mirror = self.client.get::<Mirror>(&path(self.name)).await?.body;
+                let blocks = mirror.findings.iter().any(|one| one.severity == "blocker");
+                Ok(MirrorReadiness {
+                    outcome: if blocks { "pending" } else { "ready" }.to_owned(),
+                    findings: mirror.findings,
+                })
+            }
+            answer => Ok(answer?.body),
+        }
+    }
+
+    /// Waits until each partition that is being copied has reached its goal.
+    async fn follow_offsets(&mut self) -> anyhow::Result<Vec<MirrorTopic>> {
+        let (client, name, patterns) = (self.client, self.name, self.patterns);
+        let (mut last_offsets, mut moved_at) = (0, Instant::now());
+        let bar = progress::bar(None);
+        loop {
+            let asked_after = self.began.elapsed();
+            let mut topics = through_outages(async || matching(client, name, patterns).await).await?;
+            ensure!(
+                topics.iter().all(|topic| topic.progress.failed_count == 0),
+                "the mirror cannot catch up:{}",
+                views::reasons(&topics).trim_end()
+            );
+            topics.retain(|topic| topic.state == "copying");
+            let mut left = Vec::new();
+            for topic in &topics {
+                for one in &topic.partitions {
+                    let key = (topic.source_topic_id.as_u128(), one.partition);
+                    let goal = self.goals.entry(key).or_default();
+                    left.push(offsets_left(one, goal, asked_after));
+                }
+            }
+            left.retain(|offsets| *offsets != Some(0));
+            if left.is_empty() {
+                return Ok(topics);
+            }
+            let offsets = left
                 .iter()
-                .all(|topic| topic.progress.failed_count == 0),
-            "the mirror cannot catch up:{}",
-            views::reasons(&list.topics).trim_end()
-        );
-        let copying = Vec::from_iter(list.topics.iter().filter(|topic| topic.state == "copying"));
-        ensure!(!copying.is_empty(), "the mirror copies no topic");
-        let mut left = Vec::new();
-        for topic in &copying {
-            left.extend(topic.partitions.iter().map(|one| {
-                let goal = goals
-                    .entry((topic.source_topic_id, one.partition))
-                    .or_default();
-                offsets_left(one, goal, asked_after)
-            }));
+                .flatten()
+                .fold(0, |sum: i64, one| sum.saturating_add(*one));
+            if offsets != last_offsets {
+                (last_offsets, moved_at) = (offsets, Instant::now());
+            }
+            ensure!(
+                moved_at.elapsed() < self.patience,
+                "the mirror makes no progress{}",
+                views::reasons(&topics).trim_end()
+            );
+            ensure!(
+                asked_after < self.limit,
+                "the copy has not caught up within --timeout-ms:\n{}",
+                views::topics(&topics).trim_end()
+            );
+            bar.set_message(format!(
+                "{offsets} offsets left in {}",
+                counted(left.len(), "partition")
+            ));
+            tokio::time::sleep(INTERVAL).await;
         }
-        left.retain(|offsets| *offsets != Some(0));
-        if left.is_empty() {
-            drop(bar);
-            return show(access, &list, |_| {
-                format!("caught up: {}\n", counted(copying.len(), "topic"))
-            });
-        }
-        let offsets = left
-            .iter()
-            .flatten()
-            .fold(0, |sum: i64, one| sum.saturating_add(*one));
-        if offsets != last_offsets {
-            (last_offsets, moved_at) = (offsets, Instant::now());
-        }
-        ensure!(
-            moved_at.elapsed() < OUTAGE_MAX.max(Duration::from_millis(access.timeout_ms)),
-            "the mirror makes no progress{}",
-            views::reasons(&list.topics).trim_end()
-        );
-        bar.set_message(format!(
-            "{offsets} offsets left in {}",
-            counted(left.len(), "partition")
-        ));
-        tokio::time::sleep(INTERVAL).await;
-        asked_after = began.elapsed();
-        list = through_outages(async || client.get(&path).await).await?;
     }
 }
 

@@ -94,32 +94,24 @@ pub struct Consume {
     access: Access,
 }
 
-struct Search {
-    client: RestClient,
+pub(super) struct Search<'a> {
+    client: &'a RestClient,
     path: String,
     request: RecordSearch,
     /// How long failures may last, unless the search follows.
     patience: Duration,
     failing_since: Option<Instant>,
-    has_skipped: bool,
+    pub(super) has_skipped: bool,
     scanned_count: u64,
     found_count: usize,
-    bar: ProgressBar,
+    pub(super) bar: ProgressBar,
 }
 
 impl Consume {
     pub async fn run(self) -> anyhow::Result<()> {
-        let mut search = Search {
-            path: format!("{}/records/search", topic_path(&self.name)?),
-            client: gateways(&self.access).await?,
-            request: self.request(),
-            patience: Duration::from_millis(self.access.timeout_ms),
-            failing_since: None,
-            has_skipped: false,
-            scanned_count: 0,
-            found_count: 0,
-            bar: ProgressBar::hidden(),
-        };
+        let topic = topic_path(&self.name)?;
+        let client = gateways(&self.access).await?;
+        let mut search = Search::new(&client, &topic, self.request(), &self.access);
         let mut printer = Printer::new(self.format());
         let mut left = self.count.unwrap_or(u64::MAX);
         let mut goes_on = true;
@@ -186,9 +178,29 @@ impl Consume {
     }
 }
 
-impl Search {
+impl<'a> Search<'a> {
+    /// `topic` is the topic's REST path.
+    pub(super) fn new(
+        client: &'a RestClient,
+        topic: &str,
+        request: RecordSearch,
+        access: &Access,
+    ) -> Self {
+        Self {
+            client,
+            path: format!("{topic}/records/search"),
+            request,
+            patience: Duration::from_millis(access.timeout_ms),
+            failing_since: None,
+            has_skipped: false,
+            scanned_count: 0,
+            found_count: 0,
+            bar: ProgressBar::hidden(),
+        }
+    }
+
     /// Returns the newest records, oldest first. The next step follows the topic from there.
-    async fn last(&mut self, count: u64) -> anyhow::Result<Vec<FoundRecord>> {
+    pub(super) async fn last(&mut self, count: u64) -> anyhow::Result<Vec<FoundRecord>> {
         let (mut records, mut held_bytes, mut after) = (Vec::new(), 0, None);
         loop {
             let found = self.step(count - records.len() as u64).await?;
@@ -214,7 +226,7 @@ impl Search {
         Ok(records)
     }
 
-    async fn step(&mut self, wanted: u64) -> anyhow::Result<FoundRecords> {
+    pub(super) async fn step(&mut self, wanted: u64) -> anyhow::Result<FoundRecords> {
         self.request.limit = Some(wanted.min(RECORDS_MAX as u64) as u32);
         let found: FoundRecords = loop {
             match self

@@ -5,6 +5,7 @@
 pub mod consume;
 pub mod download;
 pub mod produce;
+pub mod tail;
 
 mod input;
 mod json_line;
@@ -16,10 +17,9 @@ use anyhow::{Context as _, bail, ensure};
 use chronik_rest_types::{Gateways, Identity};
 use reqwest::StatusCode;
 
-use super::client;
 use crate::arguments::Access;
 use crate::rest::{RestClient, RestError};
-use crate::target::is_loopback;
+use crate::target::{Target, is_loopback};
 
 const WHOAMI: &str = "/v1/whoami";
 /// Time between two attempts while the gateways are busy or unreachable.
@@ -28,9 +28,18 @@ const PAUSE: Duration = Duration::from_secs(1);
 const MARGIN: Duration = Duration::from_secs(5);
 
 /// A client for the given addresses if they are those of gateways, or else for the gateways that they name.
-async fn gateways(access: &Access) -> anyhow::Result<RestClient> {
-    let given = client(access)?;
-    let target = access.login.target(&access.rest_urls)?;
+pub(super) async fn gateways(access: &Access) -> anyhow::Result<RestClient> {
+    gateways_of(access.login.target(&access.rest_urls)?, access).await
+}
+
+/// The same for any cluster.
+pub(super) async fn gateways_of(target: Target, access: &Access) -> anyhow::Result<RestClient> {
+    let given = RestClient::new(
+        &target.urls,
+        target.ca_file.as_deref(),
+        target.login.clone(),
+        Duration::from_millis(access.timeout_ms),
+    )?;
     let mut urls = target.urls;
     let identity = match given.get::<Identity>(WHOAMI).await {
         Err(RestError::Refused {

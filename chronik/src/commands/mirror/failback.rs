@@ -1,0 +1,243 @@
+//! `chronik mirror failback`: after a failover, turns the old source into a mirror of this cluster.
+//!
+//! Invariant: a topic is deleted at the old source only after it is read-only there, and all its records from the end
+//! of the copy on are in a synced file. Run again, the command continues from what the two clusters report.
+
+use std::fs::File;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, ensure};
+use chronik_rest_types::{Cluster, MirrorTopic, NewMirrorReversal, Topic};
+use clap::Args;
+use reqwest::{Method, StatusCode};
+use serde_json::Value;
+
+use super::reverse::{REVERSALS, Reverse};
+use super::{matching, views};
+use crate::commands::records::{gateways, gateways_of, tail};
+use crate::commands::show;
+use crate::commands::topic::topic_path;
+use crate::output::{self, counted};
+use crate::private_file;
+use crate::rest::{RestClient, RestError};
+
+#[derive(Args)]
+pub struct Failback {
+    /// The folder for the records that only the old source has: TOPIC.jsonl, which `topic produce --input json` reads.
+    #[arg(long, value_name = "FOLDER")]
+    save_to: PathBuf,
+    #[command(flatten)]
+    clusters: Reverse,
+}
+
+impl Failback {
+    pub async fn run(&self) -> anyhow::Result<()> {
+        let (clusters, switch) = (&self.clusters, &self.clusters.switch);
+        let (here, mirror) = switch.connect().await?;
+        let (source, target) = clusters.connect_source(&mirror).await?;
+        let topics = self.chosen_topics(&here, &source).await?;
+        if topics.is_empty() {
+            output::note("nothing to do: the old source has no original of these topics left");
+            return Ok(());
+        }
+        let of_source = gateways_of(target, &switch.access)
+            .await
+            .context("at the source")?;
+        let own = gateways(&switch.access).await?;
+        let is_partial = mirror.state != "stopped";
+        let mut mirror = clusters.new_mirror(mirror);
+        if is_partial {
+            mirror.topics = topics.iter().map(|topic| topic.name.clone()).collect();
+        }
+        let mut reversal = NewMirrorReversal {
+            mirror,
+            source_cluster_id: here.get::<Cluster>("/v1/cluster").await?.body.cluster_id,
+            topic_ids: topics.iter().map(|topic| topic.source_topic_id).collect(),
+            hold_only: true,
+            dry_run: true,
+            timeout_ms: Some(switch.access.timeout_ms),
+        };
+        if switch.dry_run || !switch.consent.yes {
+            let plan = switch.post(&source, REVERSALS, &reversal).await;
+            let plan = plan.context("at the source")?;
+            output::note(&format!(
+                "the old source's records are saved from END on:\n{}",
+                views::partitions(&topics)
+            ));
+            if switch.dry_run || plan.outcome != "ready" {
+                return switch.report(&plan);
+            }
+            switch
+                .consent
+                .require("These topics will be deleted at the old source. Fail back?")?;
+        }
+        self.prepare_folder(&topics)?;
+        reversal.dry_run = false;
+        let held = switch.post(&source, REVERSALS, &reversal).await;
+        let held = held.context("at the source")?;
+        let mut report = String::new();
+        for copy in &topics {
+            let original = held.topics.iter().find(|one| one.name == copy.name);
+            let original = original
+                .filter(|one| one.state == "held")
+                .with_context(|| format!("{} is not read-only at the old source", copy.name))?;
+            let file = self.file(copy);
+            let count = self
+                .save([&of_source, &own], copy, original)
+                .await
+                .context("nothing was deleted; the topics stay read-only at the old source")?;
+            report += &format!("saved {} to {}\n", counted(count, "record"), file.display());
+        }
+        for topic in &topics {
+            source
+                .request::<Value>(Method::DELETE, &topic_path(&topic.name)?)
+                .await
+                .context("the records are saved; repeat the command with another folder")?;
+        }
+        show(&switch.access, &held, |_| {
+            format!(
+                "{report}mirror {} of the old source copies {} from this cluster now\n",
+                clusters.new_name(),
+                counted(topics.len(), "topic")
+            )
+        })
+    }
+
+    /// `clusters`: the gateways of the old source, and those of this cluster. Returns the number of records.
+    async fn save(
+        &self,
+        clusters: [&RestClient; 2],
+        copy: &MirrorTopic,
+        original: &MirrorTopic,
+    ) -> anyhow::Result<usize> {
+        let (access, name) = (&self.clusters.switch.access, &copy.name);
+        let mut starts = starts(copy, original)?;
+        for (partition, start) in &mut starts {
+            // The old source may have lost records, and used their offsets again.
+            if *start > 0 && !tail::agree(clusters, access, name, *partition, *start).await? {
+                output::note(&format!(
+                    "{name}-{partition} is saved whole: the clusters do not have the same records before END"
+                ));
+                *start = 0;
+            }
+        }
+        tail::save(clusters[0], access, name, &starts, &self.file(copy)).await
+    }
+
+    /// The topics that take writes here, and whose originals the old source still has.
+    async fn chosen_topics(
+        &self,
+        here: &RestClient,
+        source: &RestClient,
+    ) -> anyhow::Result<Vec<MirrorTopic>> {
+        let switch = &self.clusters.switch;
+        let mut switched = matching(here, &switch.name, switch.patterns().as_deref()).await?;
+        ensure!(
+            switched.iter().all(|topic| topic.state != "stopping"),
+            "the failover is not complete: repeat it first"
+        );
+        switched.retain(|topic| topic.state == "stopped");
+        ensure!(
+            !switched.is_empty(),
+            "none of these topics has been failed over or promoted"
+        );
+        let (turned, mut topics) = (self.clusters.turned_topics(source).await?, Vec::new());
+        for topic in switched {
+            if turned.get(&topic.name).is_some_and(|state| state == "copying") {
+                continue;
+            }
+            let original = match source.get::<Topic>(&topic_path(&topic.name)?).await {
+                Err(RestError::Refused {
+                    status: StatusCode::NOT_FOUND,
+                    ..
+                }) => continue,
+                answer => answer.context("at the source")?.body,
+            };
+            ensure!(
+                original.topic_id == topic.source_topic_id.to_string(),
+                "the old source has another topic {} now: leave it out with --topics, or delete it there",
+                topic.name
+            );
+            ensure!(
+                topic.partitions.iter().all(|one| one.end_offset.is_some()),
+                "a partition of {} has no leader here, so the end of its copy is unknown",
+                topic.name
+            );
+            topics.push(topic);
+        }
+        Ok(topics)
+    }
+
+    fn file(&self, topic: &MirrorTopic) -> PathBuf {
+        self.save_to.join(format!("{}.jsonl", topic.name))
+    }
+
+    /// Fails before the source is changed if a file exists, or cannot be written.
+    fn prepare_folder(&self, topics: &[MirrorTopic]) -> anyhow::Result<()> {
+        let folder = &self.save_to;
+        if !folder.is_dir() {
+            std::fs::create_dir(folder)
+                .and_then(|()| File::open(folder.join(".."))?.sync_all())
+                .with_context(|| format!("cannot create {}", folder.display()))?;
+        }
+        topics
+            .iter()
+            .try_for_each(|topic| private_file::check_new(&self.file(topic)))
+    }
+}
+
+/// Each partition of the original, with the first offset that its copy lacks.
+fn starts(copy: &MirrorTopic, original: &MirrorTopic) -> anyhow::Result<Vec<(i32, i64)>> {
+    let mut starts = Vec::new();
+    for one in &original.partitions {
+        let end = one.end_offset.with_context(|| {
+            format!(
+                "{}-{} has no leader at the old source: repeat the command",
+                original.name, one.partition
+            )
+        })?;
+        let here = copy
+            .partitions
+            .iter()
+            .find(|here| here.partition == one.partition);
+        // An original that is shorter than its copy has lost records, and may have others in their place.
+        let copied = here
+            .and_then(|here| here.end_offset)
+            .filter(|copied| *copied <= end);
+        starts.push((one.partition, copied.unwrap_or(0)));
+    }
+    Ok(starts)
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_rest_types::MirrorPartition;
+
+    use super::*;
+
+    fn topic(ends: &[Option<i64>]) -> MirrorTopic {
+        let partitions = (0..).zip(ends).map(|(partition, end)| MirrorPartition {
+            partition,
+            end_offset: *end,
+            ..MirrorPartition::default()
+        });
+        MirrorTopic {
+            name: "t".to_owned(),
+            source_topic_id: Default::default(),
+            state: String::new(),
+            progress: Default::default(),
+            partitions: partitions.collect(),
+        }
+    }
+
+    #[test]
+    fn a_partition_is_saved_from_the_end_of_its_copy_or_else_whole() {
+        let copy = topic(&[Some(5), Some(5), Some(5)]);
+        let original = topic(&[Some(9), Some(5), Some(3), Some(4)]);
+        assert_eq!(
+            starts(&copy, &original).unwrap(),
+            [(0, 5), (1, 5), (2, 0), (3, 0)]
+        );
+        assert!(starts(&copy, &topic(&[None])).is_err());
+    }
+}
