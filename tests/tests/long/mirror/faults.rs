@@ -166,7 +166,7 @@ fn a_distant_copy_survives_kills_and_a_cut_then_takes_over_and_hands_back() {
 
     guide.run("Fail back");
     assert!(
-        std::fs::read_to_string(east.file("orders-of-east.jsonl"))
+        std::fs::read_to_string(east.file("of-east/orders.jsonl"))
             .unwrap()
             .contains("only-in-east")
     );

@@ -2,6 +2,7 @@
 //! mirror `standby` of the cluster `east`.
 
 mod copying;
+mod failback;
 mod faults;
 mod kafka;
 mod mistakes;

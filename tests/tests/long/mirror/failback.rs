@@ -1,0 +1,119 @@
+//! Switches that must leave nothing behind: `wait`, `reverse` and `failback`.
+
+use chronik_tests::cluster::Options;
+use chronik_tests::mirror::sync::{commit, expect_copied_offset};
+use chronik_tests::mirror::{Application, DEADLINE, UNCOMMITTED, read};
+use chronik_tests::numbered;
+use chronik_tests::operator::Operator;
+use serde_json::Value;
+
+use super::{
+    assert_catches_up, assert_read_only, create_mirror, create_topic, orders, reverse, run,
+    start_pair,
+};
+
+#[test]
+fn a_blocker_or_a_lag_stops_a_reversal_before_the_source_is_sealed() {
+    let (east, west) = start_pair("behind", Options::smallest());
+    for cluster in [&east, &west] {
+        create_topic(cluster, "taken", 1);
+    }
+    create_topic(&east, "t", 1);
+    numbered::write(&east, "t", 0, 10);
+    create_mirror(&east, &west, "--topics *");
+    let operator = Operator::with_deadline(&west, DEADLINE);
+    let reversal = reverse(&east, &west);
+    let assert_refused = |flags: &str, cause: &str| {
+        for mode in ["--dry-run", "--yes"] {
+            operator.assert_fails(&format!("{reversal} {mode}{flags}"), cause);
+        }
+        assert!(!run(&east, "mirror list").contains("standby"));
+    };
+    operator.assert_fails("mirror wait standby", "taken");
+    assert_refused("", "taken");
+    run(&west, "mirror alter standby --exclude-topics taken");
+
+    commit(&east, 9);
+    expect_copied_offset(&west, 9);
+    commit(&east, 1);
+    operator.assert_fails("mirror promote standby --yes", "skip records");
+    assert_refused("", "skip records");
+    assert!(run(&west, "mirror failover standby --dry-run").contains("skip records"));
+
+    run(
+        &west,
+        "mirror alter standby --exclude-groups g --bytes-per-second 1000",
+    );
+    let lines = format!("{}\n", "x".repeat(1000)).repeat(10_000);
+    orders(&east).write("-X batch.size=20000", &lines);
+    assert_refused(" --timeout-ms 5000", "has not caught up");
+    run(&west, "mirror alter standby --bytes-per-second 0");
+
+    create_topic(&east, "new", 1);
+    numbered::write(&east, "new", 0, 3);
+    run(&west, &format!("{reversal} --yes --timeout-ms 150000"));
+    numbered::write(&west, "new", 3, 1);
+    assert_eq!(numbered::read(&west, "new"), [0, 1, 2, 3]);
+}
+
+#[test]
+fn a_drill_with_one_topic_keeps_the_settings_of_the_mirror() {
+    let (east, west) = start_pair("drill", Options::smallest());
+    create_topic(&east, "drill", 1);
+    create_mirror(
+        &east,
+        &west,
+        "--topics * --replication-factor 1 --config segment.bytes=2000000",
+    );
+    let settings = || {
+        let mirror = Operator::of(&west).chronik("mirror describe standby");
+        ["topics", "replication_factor", "topic_configs"].map(|field| mirror[field].clone())
+    };
+    let before = settings();
+    for (source, copy) in [(&east, &west), (&west, &east)] {
+        let line = reverse(source, copy);
+        run(copy, &format!("{line} --topics drill --yes"));
+    }
+    assert_eq!(settings(), before);
+    create_topic(&east, "later", 1);
+    numbered::write(&east, "later", 0, 3);
+    run(&west, "mirror wait standby");
+    west.wait_until_spread();
+    assert_eq!(numbered::read(&west, "later"), [0, 1, 2]);
+}
+
+#[test]
+fn a_failback_saves_all_that_only_the_old_source_has() {
+    let (east, west) = start_pair("failback", Options::smallest());
+    numbered::write(&east, "orders", 0, 5);
+    create_mirror(&east, &west, "--topics *");
+    assert_catches_up(&east, &west);
+    run(&west, "mirror failover standby --yes");
+    // Records behind an open transaction are invisible to a consumer of committed ones.
+    let mut holder = Application::start(&east, &["hold", &east.bootstrap(), "orders"]);
+    holder.wait_for_total(1);
+    numbered::write(&east, "orders", 5, 50);
+    numbered::write(&west, "orders", 100, 2);
+    let only_east = read(&orders(&east), UNCOMMITTED).into_keys();
+    let only_east = Vec::from_iter(only_east.map(|(_, offset)| offset).filter(|at| *at >= 5));
+
+    let folder = west.file("saved");
+    let line = reverse(&east, &west).replace("mirror reverse", "mirror failback");
+    let line = format!("{line} --save-to {}", folder.display());
+    run(&west, &format!("{line} --dry-run"));
+    assert!(!folder.exists());
+    for _ in 0..2 {
+        run(&west, &format!("{line} --yes"));
+    }
+    let saved = std::fs::read_to_string(folder.join("orders.jsonl")).unwrap();
+    let offsets = saved.lines().map(|line| {
+        let record: Value = serde_json::from_str(line).unwrap();
+        record["offset"].as_u64().unwrap()
+    });
+    assert_eq!(Vec::from_iter(offsets), only_east);
+    assert!(only_east.len() > 50);
+    run(&east, "mirror wait standby");
+    east.wait_until_spread();
+    assert_catches_up(&west, &east);
+    assert_read_only(&east);
+}
