@@ -89,6 +89,7 @@ struct Broker {
     security: SecurityReporter,
     /// Incarnations of this broker's replicas in the image that was saved before it started.
     saved_incarnations: Arc<HashMap<RaftGroupId, u64>>,
+    saved_revision: u64,
     /// The last revision that `reconcile` has fully applied.
     acted_revision: Arc<AtomicU64>,
 }
@@ -117,11 +118,13 @@ impl ControllerClient {
             &client.view().borrow().image,
             options.registration.broker_id,
         );
+        let saved_revision = client.view().borrow().image.revision;
         let broker = Broker {
             registration: Arc::new(options.registration),
             held: options.held,
             security: options.security,
             saved_incarnations: Arc::new(saved),
+            saved_revision,
             acted_revision: Arc::default(),
         };
         Ok(Self {
@@ -240,6 +243,7 @@ impl Member for Broker {
             cluster_id,
             held_replicas: self.held_replicas(),
             names_held_replicas: true,
+            revision: self.saved_revision.max(self.acted_revision.load(Ordering::Relaxed)),
             transaction_version: TRANSACTION_VERSION,
             level_max: ClusterLevel::TOP.0,
             build: Some(chronik_client::own_build()),

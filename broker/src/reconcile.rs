@@ -129,6 +129,9 @@ impl Reconciler {
             let complete = self.reconcile_traced(&now).await;
             if let Some(request) = request.take() {
                 self.answer(request).await;
+                if complete && self.done.is_none() {
+                    continue;
+                }
             }
             let retry = async {
                 match complete {
@@ -187,13 +190,20 @@ impl Reconciler {
             .map(|(group, running)| (*group, running.replica_id));
         let wanted = self.assignment.wanted();
         let running = running.collect();
-        let plan = plan(
+        let mut plan = plan(
             self.assignment.groups(),
             wanted,
             &running,
             &self.logs,
             trust,
         );
+        // A move is no decision to delete a kept log. Its replica waits until an operator has deleted that.
+        let is_blocked = |group: &RaftGroupId| {
+            self.logs.contains_key(group) && self.assignment.is_moving_in(*group) && self.is_given_up(*group)
+        };
+        let blocked: BTreeSet<RaftGroupId> = plan.open.iter().copied().filter(is_blocked).collect();
+        plan.open.retain(|group| !blocked.contains(group));
+        plan.kept.extend(blocked);
         self.close(&plan).await;
         for (group, reason) in &plan.delete {
             self.delete(*group, reason);
@@ -210,7 +220,9 @@ impl Reconciler {
         let complete = self.open(&plan).await;
         let missing = self.assignment.wanted().keys();
         let missing =
-            missing.filter(|group| !self.running.contains_key(group) && !plan.lost.contains(group));
+            missing.filter(|group| {
+                !self.running.contains_key(group) && !plan.lost.contains(group) && !plan.kept.contains(group)
+            });
         self.options.missing.send_replace(missing.count());
         if complete && trust == Trust::Full {
             self.options.storage.stop_marking_new_logs();

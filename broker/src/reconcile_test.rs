@@ -343,3 +343,15 @@ fn a_new_default_reaches_the_replicas_of_its_broker() {
         assert_eq!(state.log.retention_ms, expected);
     }
 }
+
+#[tokio::test]
+async fn a_broker_with_an_empty_disk_pauses_deletions_after_a_restore() {
+    let mut restored = image(&[(7, &[replica(1, 5), replica(2, 5)])]);
+    let pause = chronik_types::forgotten::pause_resource(Some(1));
+    restored.resource_configs.set(pause);
+    let (folder, restored) = (tempfile::tempdir().unwrap(), Arc::new(restored));
+    let mut before = BeforeRestores::load(folder.path(), BrokerId(1));
+    let mut assignment = Assignment::new(BrokerId(1));
+    assignment.apply(&restored, before.follow(&restored).await);
+    assert_eq!(assignment.wanted[&RaftGroupId(7)].state.log.retention_ms, -1);
+}

@@ -139,19 +139,19 @@ async fn restore_into(config: &Config, from: &Path) -> anyhow::Result<Restored> 
         backup_id: label.backup_id,
         backup_revision: dump.revision,
     });
-    // The group comes from the configuration, not from the backup.
+    let founder_ids = founder_ids(config, &dump);
     dump.controller_leader = None;
     dump.controllers.clear();
     dump.resources
         .retain(|resource| !is_about_members(resource));
-    let voters: BTreeSet<NodeId> = config
-        .founder_ids()
+    let voters: BTreeSet<NodeId> = founder_ids
         .into_iter()
         .map(NodeId::founder)
         .collect();
     anyhow::ensure!(
         voters.contains(&NodeId::founder(config.controller_id)),
-        "a restore founds a new group: founder-count must include this controller"
+        "a restore founds a new group: founder-count must include this controller, or the backup if its \
+         controller ids have a gap"
     );
     let database = folder.join(RESTORED_NAME);
     backup::write_restored(&database, &dump, &raft::restored_start(&voters)?).await?;
@@ -179,6 +179,16 @@ fn copy_privately(from: &Path, to: &Path) -> io::Result<()> {
     }
     io::copy(&mut File::open(from)?, &mut private::open(to)?)?;
     backup::copy_companions(from, to)
+}
+
+/// The group comes from the configuration. But `founder-count` cannot name ids with a gap, which removals leave.
+fn founder_ids(config: &Config, dump: &StateDump) -> BTreeSet<u64> {
+    let members = BTreeSet::from_iter(dump.controllers.iter().map(|one| one.controller_id.0));
+    let has_gap = members.iter().zip(1u64..).any(|(id, next)| *id != next);
+    match has_gap && !config.discovery.is_empty() {
+        true => members,
+        false => config.founder_ids(),
+    }
 }
 
 /// Name of some entry in `folder`, if there is any. Ignores `lost+found`, which file systems create themselves.

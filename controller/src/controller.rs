@@ -77,6 +77,7 @@ struct Inner {
     admission: tokio::sync::RwLock<()>,
     moves: Mutex<Moves>,
     caught_up: Mutex<CaughtUp>,
+    behind: Mutex<Option<String>>,
     /// Held while the cluster's settings are read, changed and written, so that no change undoes another.
     settings: tokio::sync::Mutex<()>,
     /// Held while changes of mirror topics are planned and proposed.
@@ -126,6 +127,7 @@ impl Controller {
             member_levels: Mutex::default(),
             moves: Mutex::default(),
             caught_up: Mutex::default(),
+            behind: Mutex::default(),
             admission: tokio::sync::RwLock::default(),
             settings: tokio::sync::Mutex::default(),
             mirror_turn: tokio::sync::Mutex::default(),
@@ -211,6 +213,11 @@ impl Controller {
         self.inner.caught_up.lock()
     }
 
+    /// Set while this controller leads and a broker has shown a newer revision. The text says which.
+    pub fn behind(&self) -> MutexGuard<'_, Option<String>> {
+        self.inner.behind.lock()
+    }
+
     /// Shared by registrations, and exclusive while the cluster level is raised. Otherwise an old member could register
     /// between the check of all members and the command.
     pub fn admission(&self) -> &tokio::sync::RwLock<()> {
@@ -252,9 +259,11 @@ impl Controller {
             true => command,
             false => rules::hold_back(command),
         };
-        let result = match self.feed().level.allow(&command, "this change") {
-            Ok(()) => self.inner.node.propose(&command).await,
-            Err(too_low) => Err(too_low.into()),
+        let behind = self.behind().clone();
+        let result = match (behind, self.feed().level.allow(&command, "this change")) {
+            (Some(why), _) => Err(ProposeError::Behind(why)),
+            (None, Ok(())) => self.inner.node.propose(&command).await,
+            (None, Err(too_low)) => Err(too_low.into()),
         };
         self.inner.metrics.proposed(&result);
         result
@@ -346,7 +355,7 @@ impl Controller {
 }
 
 /// The revision that an answer is based on; 0 if it names none.
-fn revision_of<T>(response: &Response<T>) -> u64 {
+pub(crate) fn revision_of<T>(response: &Response<T>) -> u64 {
     let revision = response.metadata().get(REVISION);
     let revision = revision.and_then(|value| value.to_str().ok());
     revision.and_then(|text| text.parse().ok()).unwrap_or(0)

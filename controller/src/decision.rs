@@ -25,6 +25,8 @@ pub enum Decision {
     RecoverTopics(Vec<TopicRecovery>),
     /// These topics stay as the restored backup has them.
     KeepRestored(Vec<TopicId>),
+    /// Ends the pause that the restore at this revision has begun.
+    ResumeDeletions(u64),
     RecoverGroups(Vec<GroupRecovery>),
     /// Lets the controller at these addresses become a voter.
     AddController(Controller),
@@ -52,7 +54,7 @@ pub struct TopicRecovery {
     /// The configs when the plan was made; `None` if the topic did not exist.
     pub expected: Option<Configs>,
     pub configs: Configs,
-    /// In order. Each is appended, or replaces a partition that has no leader.
+    /// In order. Each is appended, or replaces a partition that is stranded.
     pub partitions: Vec<Partition>,
     /// What was recorded for these partitions.
     pub resources: Vec<Resource>,

@@ -39,6 +39,8 @@ pub async fn run(controller: Controller, stop: CancellationToken) {
             Leadership::Local { term } => (Role::Waiting, Some(term)),
         };
         set_role(&controller, role);
+        // The brokers show the next leader their revisions again.
+        *controller.behind() = None;
         tokio::select! {
             changed = leadership.changed() => if changed.is_err() { return },
             () = lead(&controller, term) => {}
@@ -98,7 +100,7 @@ async fn lead(controller: &Controller, term: Option<u64>) {
 }
 
 /// Resumes from a restored backup. Numbers given out from now on must be above all numbers given out since the
-/// backup. The time in microseconds is high enough, because no counter rises a million times a second.
+/// backup. The time in microseconds is the first guess; `history::check_broker` raises it above the brokers' revisions.
 async fn begin_after_restore(controller: &Controller) {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
     let micros = since_epoch.unwrap_or_default().as_micros();
@@ -122,6 +124,10 @@ async fn watch_sessions(controller: &Controller) {
     loop {
         let check = controller.liveness().next_check(Instant::now());
         tokio::time::sleep_until(check.into()).await;
+        let is_behind = controller.behind().is_some();
+        if is_behind {
+            return std::future::pending().await;
+        }
         // Sessions that become due during the check of this leader wait for the next round.
         let now = Instant::now();
         let is_due = controller.liveness().next_check(now) <= now;

@@ -23,6 +23,7 @@ pub mod image_feed;
 pub mod raft;
 
 pub mod controller;
+mod history;
 mod lanes;
 pub mod leader;
 mod members;

@@ -213,7 +213,7 @@ impl Metrics {
     pub fn proposed(&self, result: &Result<Outcome, ProposeError>) {
         if let Err(error) = result {
             self.node.raft.proposal_failed(match error {
-                ProposeError::NotLeader => ProposalFailure::NotLeader,
+                ProposeError::NotLeader | ProposeError::Behind(_) => ProposalFailure::NotLeader,
                 ProposeError::UnknownOutcome => ProposalFailure::UnknownOutcome,
                 ProposeError::Stopped(_) => ProposalFailure::Storage,
                 ProposeError::Unencodable(_) | ProposeError::LevelTooLow(_) => {
@@ -223,7 +223,7 @@ impl Metrics {
         }
         let result = match result {
             Ok(_) => "applied",
-            Err(ProposeError::NotLeader) => "not_leader",
+            Err(ProposeError::NotLeader | ProposeError::Behind(_)) => "not_leader",
             Err(ProposeError::UnknownOutcome) => "unknown",
             Err(
                 ProposeError::Stopped(_)

@@ -35,6 +35,20 @@ pub struct GatewayMember {
     pub memory: Meter,
 }
 
+impl GatewayMember {
+    /// The error sends all calls of this gateway on to the next controller.
+    fn check_history<T>(&self, answer: &tonic::Response<T>) -> Result<(), Status> {
+        let revision = answer.metadata().get("chronik-revision");
+        let revision = revision.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+        if revision.is_some_and(|revision| revision < self.cache.load().image.restored_at()) {
+            return Err(Status::unavailable(
+                "the controller is from before the last restore",
+            ));
+        }
+        Ok(())
+    }
+}
+
 impl Member for GatewayMember {
     /// Gateway id and incarnation identify the session.
     type Session = ();
@@ -65,7 +79,9 @@ impl Member for GatewayMember {
             level_max: ClusterLevel::TOP.0,
             build: Some(chronik_client::own_build()),
         };
-        let answer = controller.register_gateway(request).await?.into_inner();
+        let answer = controller.register_gateway(request).await?;
+        self.check_history(&answer)?;
+        let answer = answer.into_inner();
         let (gateway_id, registered_as) = (&own.gateway_id, &answer.registered_as);
         if registered_as.is_empty() || registered_as == gateway_id {
             info!(gateway_id, "gateway registered");
@@ -106,6 +122,7 @@ impl Member for GatewayMember {
             build: Some(chronik_client::own_build()),
         };
         let answer = controller.gateway_heartbeat(request).await?;
+        self.check_history(&answer)?;
         self.sampler.delivered(&sample);
         Ok(!answer.get_ref().expired)
     }

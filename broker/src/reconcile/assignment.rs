@@ -142,6 +142,13 @@ impl Assignment {
                 .is_some_and(|one| one.leader.is_some())
     }
 
+    /// Whether a move has brought the group to this broker, and is not over yet.
+    pub fn is_moving_in(&self, group: RaftGroupId) -> bool {
+        let partition = self.groups.partition(group);
+        let moving = partition.and_then(|one| one.reassignment.as_deref());
+        moving.is_some_and(|moving| !moving.original.contains(&self.broker_id))
+    }
+
     /// Addresses of the brokers that share a partition with this one.
     pub fn peer_addresses(&self, image: &ClusterImage) -> BTreeMap<BrokerId, String> {
         let address = |peer: &BrokerId| Some((*peer, image.brokers.get(peer)?.rpc_address.clone()));

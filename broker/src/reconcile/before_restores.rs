@@ -79,7 +79,7 @@ impl BeforeRestores {
         self.earlier.clone()
     }
 
-    /// Takes the next image. Returns the topics whose configs it has from an outdated backup.
+    /// Takes the next image. Returns the topics whose configs it has, or may have, from an outdated backup.
     pub(super) async fn follow(&mut self, image: &Arc<ClusterImage>) -> BTreeSet<TopicId> {
         let last = std::mem::replace(&mut self.last, image.clone());
         let is_new = image.is_forgotten(last.revision)
@@ -107,6 +107,7 @@ impl BeforeRestores {
                 }
             }
         }
+        outdated.extend(image.paused_topics());
         let mut earlier = [&self.images[..], std::slice::from_ref(image)].concat();
         earlier.sort_by_key(|one| Reverse(one.revision));
         self.earlier.0.store(Arc::new(earlier));

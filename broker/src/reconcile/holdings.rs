@@ -70,6 +70,8 @@ impl Reconciler {
             )));
         }
         self.set_kept(&self.kept - &groups);
+        // A replica may have waited for this.
+        self.done = None;
         let groups: Vec<RaftGroupId> = groups.into_iter().collect();
         for group in &groups {
             self.delete(*group, "an operator deleted the kept log");

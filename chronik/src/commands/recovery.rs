@@ -117,6 +117,10 @@ pub(super) trait Plan: DeserializeOwned {
 
     fn rows(&self) -> &[Self::Row];
     fn render(&self) -> String;
+
+    fn has_work(&self) -> bool {
+        !self.rows().is_empty()
+    }
 }
 
 /// The plan with only the chosen rows. They are chosen in the document, which keeps their unknown fields.
@@ -145,7 +149,7 @@ impl Steps {
 
     /// Returns whether the command goes on. If so, JSON output is left to the result.
     fn show_plan<P: Plan>(&self, plan: &Answer<P>) -> anyhow::Result<bool> {
-        let goes_on = !self.dry_run && !plan.rows().is_empty();
+        let goes_on = !self.dry_run && plan.has_work();
         if goes_on && self.access.output == OutputFormat::Json {
             plan.render().lines().for_each(output::note);
         } else {
@@ -223,6 +227,7 @@ pub async fn topics(command: RecoverTopics) -> anyhow::Result<()> {
             "no reachable broker has forgotten changes of topic '{name}'"
         );
     }
+    let resume_deletions = command.all && plan.deletions_paused;
     if !command.steps.show_plan(&plan)? {
         return Ok(());
     }
@@ -233,20 +238,18 @@ pub async fn topics(command: RecoverTopics) -> anyhow::Result<()> {
     let body = NewTopicRecoveries {
         topics: rows.iter().map(chosen).collect(),
         keep_restored: command.keep_restored,
+        resume_deletions,
     };
     let verb = if command.keep_restored {
         "give up the changes of"
     } else {
         "recover"
     };
-    command
-        .steps
-        .carry_out(
-            &format!("{verb} {}", counted(rows.len(), "topic")),
-            TOPICS,
-            body,
-        )
-        .await
+    let mut what = format!("{verb} {}", counted(rows.len(), "topic"));
+    if resume_deletions {
+        what += ", and resume retention and compaction";
+    }
+    command.steps.carry_out(&what, TOPICS, body).await
 }
 
 pub async fn groups(command: RecoverGroups) -> anyhow::Result<()> {
@@ -373,6 +376,10 @@ impl Plan for ForgottenTopics {
         &self.topics
     }
 
+    fn has_work(&self) -> bool {
+        !self.topics.is_empty() || self.deletions_paused
+    }
+
     fn render(&self) -> String {
         let columns: &[Column<ForgottenTopic>] = &[
             ("TOPIC", |row| cell(&row.name)),
@@ -381,12 +388,16 @@ impl Plan for ForgottenTopics {
             ("OBSTACLE", |row| cell(&row.obstacle)),
             ("FORGOTTEN CONFIGS", |row| cell(&row.configs)),
         ];
-        render(
+        let mut text = render(
             &self.topics,
             &self.unreachable_brokers,
             columns,
             "no topic has forgotten changes",
-        )
+        );
+        if self.deletions_paused {
+            text += "retention and compaction are paused since the restore; --all resumes them\n";
+        }
+        text
     }
 }
 

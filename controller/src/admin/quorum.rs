@@ -80,8 +80,11 @@ pub async fn watch_progress(controller: &Controller) {
 
 pub async fn describe_quorum(
     controller: &Controller,
-    _: v1::DescribeQuorumRequest,
+    request: v1::DescribeQuorumRequest,
 ) -> Result<v1::DescribeQuorumResponse, Status> {
+    if request.confirm {
+        crate::history::barrier(controller).await?;
+    }
     let node = controller.node();
     let quorum = node
         .quorum()
@@ -111,6 +114,7 @@ pub async fn describe_quorum(
         term: quorum.term,
         committed_end_index: quorum.committed_end,
         members: members.collect(),
+        behind: controller.behind().clone().unwrap_or_default(),
     })
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use chronik_types::cluster_image::{ClusterImage, ImageChange, Partition, Topic};
 use chronik_types::cluster_level::ClusterLevel;
-use chronik_types::forgotten::{decision_resource, group_decision_resource};
+use chronik_types::forgotten::{decision_resource, group_decision_resource, pause_resource};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use chronik_types::recovery::{Recovery, RecoverySource};
 use chronik_types::resource_configs::{Resource, ResourceKind};
@@ -38,6 +38,11 @@ pub fn decide(
         Decision::RecoverGroups(plans) => recover_groups(&state.image, plans, change)?,
         Decision::AddController(controller) => controllers::add(&state.image, controller, change)?,
         Decision::RemoveController(id) => controllers::remove(&state.image, id, change),
+        Decision::ResumeDeletions(paused_at) => match state.image.deletions_paused_at() {
+            Some(since) if since == paused_at => change.resources.push(pause_resource(None)),
+            Some(_) => return Err("the controllers were restored again meanwhile".to_owned()),
+            None => {}
+        },
         Decision::KeepRestored(topic_ids) => {
             let decided = topic_ids
                 .into_iter()
@@ -238,7 +243,10 @@ fn recovered(image: &ClusterImage, plan: &TopicRecovery, revision: u64) -> Resul
         let index = usize::try_from(next.partition.0).map_err(|_| changed())?;
         let is_next = index == partitions.len();
         match partitions.get_mut(index) {
-            Some(slot) if slot.leader.is_none() => {
+            Some(slot) if image.is_stranded(partition, slot) => {
+                if slot.leader.is_some() {
+                    next.leader_epoch = next.leader_epoch.max(slot.leader_epoch);
+                }
                 next.partition_epoch = next.partition_epoch.max(following(slot));
                 *slot = next;
             }

@@ -16,6 +16,7 @@ mod topics;
 
 pub use brokers::can_spare;
 pub use reassignment::check as check_reassignment;
+pub use restore::STEP_MIN as RESTORE_STEP;
 pub use topic_names::TopicNames;
 
 #[cfg(test)]

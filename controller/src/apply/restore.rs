@@ -9,19 +9,29 @@ use std::sync::Arc;
 use chronik_types::cluster_image::{ImageChange, Partition, Restore, Topic};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::PartitionEpoch;
+use chronik_types::forgotten::pause_resource;
 use chronik_types::id::RaftGroupId;
 
 use crate::command::{HeldReplica, Outcome};
 use crate::state::State;
 
 /// Numbers rise by at least this much if the clock that chose the floor may be wrong.
-const STEP_MIN: u64 = 1 << 32;
+pub const STEP_MIN: u64 = 1 << 32;
 /// More changes than a partition goes through between a backup and its restore.
 const PARTITION_EPOCH_STEP: i32 = 1 << 20;
 
-/// Resumes from the restored state. Takes effect only once; every broker has to register again.
+/// Resumes from the restored state. Every broker has to register again. Until the first one has, the restore can
+/// begin once more at a higher floor.
 pub fn begin(state: &mut State, floor: u64, change: &mut ImageChange) -> Outcome {
-    let Some(pending) = state.pending_restore.take() else {
+    let backup_revision = match state.pending_restore.take() {
+        Some(pending) => Some(pending.backup_revision),
+        None if floor > state.image.revision && state.image.can_raise_restore() => {
+            let last = Arc::make_mut(&mut state.image).restores.pop();
+            last.map(|restore| restore.backup_revision)
+        }
+        None => None,
+    };
+    let Some(backup_revision) = backup_revision else {
         return Outcome::Done;
     };
     // After an earlier restore, the numbers are times. A step could put them ahead of the clock, and the next restore
@@ -37,9 +47,12 @@ pub fn begin(state: &mut State, floor: u64, change: &mut ImageChange) -> Outcome
     state.next_producer_id = i64::try_from(above(producer_id)).unwrap_or(i64::MAX);
     let image = Arc::make_mut(&mut state.image);
     image.restores.push(Restore {
-        backup_revision: pending.backup_revision,
+        backup_revision,
         revision: change.revision,
     });
+    if image.level() >= ClusterLevel::V0_3 {
+        change.resources.push(pause_resource(Some(change.revision)));
+    }
     change.brokers = image.brokers.values().cloned().collect();
     for broker in &mut change.brokers {
         broker.fenced = true;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chronik_types::cluster_image::Restore;
+use chronik_types::cluster_image::{Restore, Topic};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use uuid::Uuid;
@@ -10,6 +10,7 @@ use uuid::Uuid;
 use crate::apply::apply;
 use crate::apply::tests::{accepted, create, partition, report};
 use crate::command::{Command, HeldReplica, Outcome, RegisterBroker};
+use crate::decision::Decision;
 use crate::state::{PendingRestore, State, StateDump};
 use crate::testing::{gateway, registration, topic_id};
 
@@ -171,4 +172,39 @@ fn brokers_report_the_replicas_that_they_hold() {
     // Later registrations change nothing: by then brokers hold what the controllers assigned.
     register(&mut state, 3, Some(&[]));
     assert_eq!(replicas(&state, 1), now);
+}
+
+#[test]
+fn a_restore_pauses_deletions_until_an_operator_decides() {
+    let mut backup = cluster();
+    assert!(restored(&backup, FLOOR).image.paused_topics().is_empty());
+    Arc::make_mut(&mut backup.image).set_level(ClusterLevel::V0_3);
+    let mut state = restored(&backup, FLOOR);
+    assert_eq!(state.image.paused_topics().len(), 2);
+    for (decision, left) in [
+        (Decision::ResumeDeletions(FLOOR - 1), 2),
+        (Decision::KeepRestored(vec![topic_id(1)]), 1),
+        (Decision::ResumeDeletions(FLOOR), 0),
+    ] {
+        apply(&mut state, Command::Decide { decision });
+        assert_eq!(state.image.paused_topics().len(), left);
+    }
+}
+
+#[test]
+fn a_move_stays_forgotten_while_its_old_leader_has_no_majority() {
+    let mut backup = cluster();
+    Arc::make_mut(&mut backup.image).set_level(ClusterLevel::V0_3);
+    let mut state = restored(&backup, FLOOR);
+    register(&mut state, 1, None);
+    let epoch = partition(&state).partition_epoch;
+    assert_eq!(report(&mut state, 1, 2, epoch, &[1]), accepted());
+    for (brokers, is_forgotten) in [([1, 4, 5], true), ([1, 2, 5], false)] {
+        let mut topic = Topic::clone(&backup.image.topics[&topic_id(1)]);
+        for (replica, id) in topic.partitions[0].replicas.iter_mut().zip(brokers) {
+            replica.broker_id = BrokerId(id);
+        }
+        let forgotten = state.image.forgotten(&backup.image, &topic, None);
+        assert_eq!(forgotten.is_some(), is_forgotten, "{brokers:?}");
+    }
 }

@@ -72,6 +72,7 @@ impl Gated for Decision {
             | Self::RecoverGroups(_)
             | Self::AddController(_)
             | Self::RemoveController(_) => ClusterLevel::V0_2,
+            Self::ResumeDeletions(_) => ClusterLevel::V0_3,
             Self::RecoverTopics(topics) => topics
                 .iter()
                 .map(|topic| topic.resources.needed_level())

@@ -17,6 +17,10 @@ pub const CONTROLLER_ID_MAX: u64 = (1 << CONTROLLER_ID_BITS) - 1;
 /// Exclusive upper bound of incarnations, so that a node id fits into a signed 64-bit integer.
 pub const INCARNATION_END: u64 = 1 << 47;
 
+/// Why two controllers refuse each other.
+pub const OTHER_HISTORY: &str = "the controllers belong to different histories: start the one from before the \
+    restore on an empty data folder";
+
 /// Id of a member of the controllers' Raft group: one controller on one disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NodeId(u64);
@@ -85,6 +89,20 @@ impl Identity {
             node_id: None,
             founders: Vec::new(),
         }
+    }
+
+    /// Names the history that this controller takes part in; `None` until it does. Every founding has other disks, also
+    /// that after a restore, and later members inherit the founders (docs/decisions/0054).
+    pub fn history(&self) -> Option<String> {
+        let disks = self.founders.iter().map(|one| one.disk_id.as_u128());
+        let name = Uuid::from_u128(disks.fold(0, u128::wrapping_add));
+        self.node_id.map(|_| name.to_string())
+    }
+
+    /// False if either side names no history.
+    pub fn is_other_history(&self, theirs: Option<&str>) -> bool {
+        let both = self.history().zip(theirs);
+        both.is_some_and(|(ours, theirs)| ours != theirs)
     }
 }
 

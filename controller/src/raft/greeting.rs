@@ -117,6 +117,10 @@ impl RaftNode {
                 return None;
             }
         };
+        let history = answer.standing.identity.history();
+        if self.standing().identity.is_other_history(history.as_deref()) {
+            return None;
+        }
         if self.peers().cluster().is_known()
             || answer.members.is_empty()
             || self.is_among(&answer.members)
@@ -195,6 +199,7 @@ impl RaftNode {
                 .map(|ip| ip.to_string())
                 .unwrap_or_default(),
             node_id: node_id.map(NodeId::to_raft),
+            history: self.standing().identity.history(),
         }
     }
 
@@ -203,10 +208,14 @@ impl RaftNode {
             addresses: Some(addresses),
             rpc_ip,
             node_id,
+            history,
         }) = card
         else {
             return;
         };
+        if self.standing().identity.is_other_history(history.as_deref()) {
+            return;
+        }
         let (id, addresses) = (addresses.controller_id, Addresses::from(addresses));
         if id == self.controller_id() || check_addresses(&addresses).is_err() {
             return;

@@ -159,12 +159,12 @@ impl Joining {
         let mut last_warning: Option<(Instant, Obstacle)> = None;
         let mut backoff = Backoff::new(ASK_RETRY_MIN, ASK_RETRY_MAX);
         let mut retry = backoff.next_delay();
-        let mut missing = self.config.founder_ids();
+        let mut missing = self.node.standing().group;
         loop {
             missing.remove(&self.config.controller_id);
             self.node.expect(missing);
             let round = self.node.greet_all().await;
-            missing = self.config.founder_ids();
+            missing = self.node.standing().group;
             missing.retain(|id| !round.answers.contains_key(id));
             let is_outside = round
                 .newest()

@@ -16,7 +16,7 @@ use openraft::type_config::async_runtime::WatchReceiver;
 use super::introduction;
 use super::node::{ControllersRaft, Leadership, RaftNode};
 use super::type_config::{Membership, TypeConfig};
-use crate::raft::founding::NodeId;
+use crate::raft::founding::{NodeId, OTHER_HISTORY};
 
 /// Most entries that a new member may lack when it becomes a voter.
 const LAG_ENTRIES_MAX: u64 = 100;
@@ -182,11 +182,16 @@ impl RaftNode {
             .channel(id)
             .filter(|_| image.controllers.contains_key(&ControllerId(id)));
         let channel = channel.ok_or_else(|| format!("controller {id} has not been added"))?;
+        let own = self.standing().identity;
+        let is_other = |history: String| own.is_other_history(Some(&history));
         match introduction::describe(channel, self.controller_id(), id).await {
             Ok(found) if ClusterLevel::reported(found.rules) < image.level() => Err(format!(
                 "controller {id} does not support cluster level {}: upgrade it",
                 image.level()
             )),
+            Ok(found) if found.standing.identity.history().is_some_and(is_other) => {
+                Err(OTHER_HISTORY.to_owned())
+            }
             Ok(found) if found.standing.identity.node_id == Some(joiner) => Ok(()),
             Ok(_) => Err(format!(
                 "another process answers at the address of controller {id}"

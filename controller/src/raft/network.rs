@@ -23,6 +23,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use prost::Message;
+use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::codec;
@@ -33,7 +34,7 @@ use super::state_machine::Snapshot;
 use super::type_config::{RaftVote, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::admin::limits::off_thread;
 use crate::peers::Peers;
-use crate::raft::founding::NodeId;
+use crate::raft::founding::{NodeId, OTHER_HISTORY};
 use crate::state::{SCHEMA_VERSION, StateDump};
 
 /// Longest wait for an answer to anything but a snapshot.
@@ -43,16 +44,25 @@ const SNAPSHOT_CHUNK_BYTES: usize = 512 * 1024;
 /// Largest snapshot that is accepted; enough for millions of partitions.
 const SNAPSHOT_BYTES_MAX: usize = 2 * 1024 * 1024 * 1024;
 
+/// Metadata key of a Raft request: the history of its sender. Releases before 0.3 send none.
+const HISTORY: &str = "chronik-history";
+
 /// Creates the client of each peer.
 #[derive(Clone)]
 pub struct Network {
     peers: Peers,
     metrics: Arc<RaftMetrics>,
+    history: Option<AsciiMetadataValue>,
 }
 
 impl Network {
-    pub fn new(peers: Peers, metrics: Arc<RaftMetrics>) -> Self {
-        Self { peers, metrics }
+    pub fn new(peers: Peers, metrics: Arc<RaftMetrics>, history: Option<String>) -> Self {
+        let history = history.and_then(|name| name.parse().ok());
+        Self {
+            peers,
+            metrics,
+            history,
+        }
     }
 }
 
@@ -64,6 +74,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             target,
             peers: self.peers.clone(),
             metrics: self.metrics.clone(),
+            history: self.history.clone(),
         }
     }
 }
@@ -73,11 +84,20 @@ pub struct PeerClient {
     target: u64,
     peers: Peers,
     metrics: Arc<RaftMetrics>,
+    history: Option<AsciiMetadataValue>,
 }
 
 type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
 
 impl PeerClient {
+    fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        if let Some(history) = &self.history {
+            request.metadata_mut().insert(HISTORY, history.clone());
+        }
+        request
+    }
+
     async fn call<T>(
         &self,
         kind: RpcKind,
@@ -122,7 +142,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             self.metrics.append_sent(wire.encoded_len());
             RpcKind::Append
         };
-        let response = self.call(kind, self.client()?.append(wire)).await?;
+        let response = self.call(kind, self.client()?.append(self.request(wire))).await?;
         let response = append_response_from_wire(&request, response)?;
         if response.is_err() {
             self.metrics.appends_rejected.inc();
@@ -136,7 +156,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         _option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
         let wire = codec::vote_request_to_wire(self.target, &request);
-        let response = self.call(RpcKind::Vote, self.client()?.vote(wire)).await?;
+        let response = self.call(RpcKind::Vote, self.client()?.vote(self.request(wire))).await?;
         self.voted(RpcKind::Vote, response)
     }
 
@@ -147,7 +167,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     ) -> RpcResult<VoteResponse<TypeConfig>> {
         let wire = codec::vote_request_to_wire(self.target, &request);
         let response = self
-            .call(RpcKind::PreVote, self.client()?.pre_vote(wire))
+            .call(RpcKind::PreVote, self.client()?.pre_vote(self.request(wire)))
             .await?;
         self.voted(RpcKind::PreVote, response)
     }
@@ -165,7 +185,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             .map_err(network_error::<StreamingError<TypeConfig>>)?
             .map_err(network_error::<StreamingError<TypeConfig>>)?;
         let mut client = self.client()?;
-        let send = client.install_snapshot(futures::stream::iter(chunks));
+        let send = client.install_snapshot(self.request(futures::stream::iter(chunks)));
         let response = tokio::select! {
             response = self.call(RpcKind::Snapshot, send) => response,
             closed = cancel => return Err(closed.into()),
@@ -192,7 +212,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let response = self
             .call(
                 RpcKind::TransferLeader,
-                self.client()?.transfer_leader(wire),
+                self.client()?.transfer_leader(self.request(wire)),
             )
             .await?;
         if response.accepted {
@@ -320,6 +340,16 @@ impl RaftRpc {
         )))
     }
 
+    /// The founders of every history have the same node ids, and their terms and indexes overlap.
+    fn check_history<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        let theirs = request.metadata().get(HISTORY);
+        let theirs = theirs.and_then(|name| name.to_str().ok());
+        if self.node.standing().identity.is_other_history(theirs) {
+            return Err(Status::failed_precondition(OTHER_HISTORY));
+        }
+        Ok(())
+    }
+
     fn check_controller(&self, to: u64) -> Result<(), Status> {
         let own_id = self.node.controller_id();
         if to == own_id {
@@ -338,6 +368,7 @@ impl ControllerRaft for RaftRpc {
         &self,
         request: Request<v1::ControllerAppendRequest>,
     ) -> Result<Response<v1::ControllerAppendResponse>, Status> {
+        self.check_history(&request)?;
         let wire = request.into_inner();
         let raft = self.raft(wire.to)?;
         let request = codec::append_from_wire(wire).map_err(malformed)?;
@@ -356,6 +387,7 @@ impl ControllerRaft for RaftRpc {
         &self,
         request: Request<v1::ControllerVoteRequest>,
     ) -> Result<Response<v1::ControllerVoteResponse>, Status> {
+        self.check_history(&request)?;
         let wire = request.into_inner();
         let raft = self.raft(wire.to)?;
         let held = raft.server_metrics().borrow_watched().vote;
@@ -368,6 +400,7 @@ impl ControllerRaft for RaftRpc {
         &self,
         request: Request<v1::ControllerVoteRequest>,
     ) -> Result<Response<v1::ControllerVoteResponse>, Status> {
+        self.check_history(&request)?;
         let wire = request.into_inner();
         let raft = self.raft(wire.to)?;
         let held = raft.server_metrics().borrow_watched().vote;
@@ -380,6 +413,7 @@ impl ControllerRaft for RaftRpc {
         &self,
         request: Request<Streaming<v1::ControllerSnapshotChunk>>,
     ) -> Result<Response<v1::ControllerSnapshotResponse>, Status> {
+        self.check_history(&request)?;
         let mut chunks = request.into_inner();
         let header = chunks
             .message()
@@ -411,6 +445,7 @@ impl ControllerRaft for RaftRpc {
         &self,
         request: Request<v1::ControllerTransferLeaderRequest>,
     ) -> Result<Response<v1::ControllerTransferLeaderResponse>, Status> {
+        self.check_history(&request)?;
         let wire = request.into_inner();
         let raft = self.raft(wire.to)?;
         let from = codec::vote_from_wire(wire.from_leader).map_err(malformed)?;

@@ -61,6 +61,8 @@ pub enum ProposeError {
     Stopped(String),
     #[error("the command cannot be encoded: {0}")]
     Unencodable(String),
+    #[error("{0}")]
+    Behind(String),
     #[error(transparent)]
     LevelTooLow(#[from] LevelTooLow),
 }
@@ -132,13 +134,14 @@ impl Unstarted {
         let Some(node_id) = identity.node_id else {
             return Err(RaftStartError::Raft("no node id was decided".into()));
         };
+        let history = identity.history();
         // Publish the identity before this node can vote: a peer that still sees an empty disk may found a group.
         self.node.inner.standing.lock().identity = identity;
         let growth = self.log_store.growth();
         let raft = Raft::new(
             node_id.to_raft(),
             Arc::new(self.config),
-            Network::new(self.node.inner.peers.clone(), self.node.metrics().clone()),
+            Network::new(self.node.inner.peers.clone(), self.node.metrics().clone(), history),
             self.log_store,
             self.machine,
         )
@@ -163,10 +166,16 @@ impl RaftNode {
         mut contents: Contents,
         base: String,
     ) -> Result<(Unstarted, ImageFeed), RaftStartError> {
+        let group = match &contents.applied {
+            Some(applied) if !base.is_empty() && !config.discovery.is_empty() => {
+                super::codec::restored_group(applied)?
+            }
+            _ => config.founder_ids(),
+        };
         let standing = Standing {
             identity: contents.identity.clone(),
             base,
-            group: config.founder_ids(),
+            group,
         };
         let metrics = db.metrics().clone();
         let log_store = LogStore::new(db.clone(), &mut contents, config.memory_budget().part(4))?;

@@ -146,7 +146,7 @@ impl StateMachine {
                 })?;
                 let step = Step::below(proposal.trace().as_ref(), "raft.apply");
                 step.number("log_index", log_id.index);
-                let was_pending = self.state.pending_restore.is_some();
+                let restored_at = self.state.image.restored_at();
                 let (outcome, change) =
                     apply_observed(&mut self.state, command, &mut |state, change, outcome| {
                         let time_ms = proposal.time_ms().unwrap_or_else(now_ms);
@@ -154,7 +154,7 @@ impl StateMachine {
                             .events
                             .extend(events::derive(state, change, outcome, time_ms));
                     });
-                batch.resets_image |= was_pending && self.state.pending_restore.is_none();
+                batch.resets_image |= self.state.image.restored_at() != restored_at;
                 if let Some(change) = change {
                     if let Some(trace) = step.context() {
                         self.feed.traces.add(change.revision, trace.clone());

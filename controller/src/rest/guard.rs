@@ -22,7 +22,10 @@ use chronik_types::resource_configs::ResourceKind;
 use super::error::ApiError;
 use super::routes::Needs;
 use crate::controller::Controller;
+use crate::history;
 use crate::security::find_user;
+
+const BACKUP_PATH: &str = "/v1/cluster/backup";
 
 /// An extension of a request for a new session, once its password is checked.
 #[derive(Clone)]
@@ -41,6 +44,7 @@ enum Refusal {
     LoginBody(ApiError),
     NoMetricsPassword,
     NoUsers,
+    NotCurrent(String),
     Role(Role),
 }
 
@@ -71,6 +75,29 @@ impl Guard {
             logins: Logins::default(),
             needs,
         })
+    }
+
+    /// Changes and backups are checked again with the latest users, because this controller may lack a deletion. The
+    /// first check keeps callers without a login from causing work for the leader.
+    async fn check_latest(
+        &self,
+        need: Need,
+        request: &mut Request,
+        caller: &mut Caller,
+    ) -> Result<(), Refusal> {
+        let (revision, anonymous) = (self.controller.image().revision, caller.clone());
+        self.check(need, request, caller).await?;
+        let is_read = request.method().is_safe() && request.uri().path() != BACKUP_PATH;
+        if is_read || !matches!(need, Need::Role(_)) || !requires_login(&self.controller, request) {
+            return Ok(());
+        }
+        let current = history::confirm_current(&self.controller).await;
+        current.map_err(|status| Refusal::NotCurrent(status.message().to_owned()))?;
+        if self.controller.image().revision == revision {
+            return Ok(());
+        }
+        *caller = anonymous;
+        self.check(need, request, caller).await
     }
 
     /// Fills in `caller` as far as it becomes known, also for a request that is refused.
@@ -154,7 +181,7 @@ impl Refusal {
             | Self::LoginBody(_)
             | Self::NoMetricsPassword => "no_login",
             Self::Login(LoginError::Wrong) => "wrong_login",
-            Self::NoUsers | Self::Login(LoginError::Busy) => "unavailable",
+            Self::NoUsers | Self::NotCurrent(_) | Self::Login(LoginError::Busy) => "unavailable",
             Self::Role(_) => "forbidden",
         }
     }
@@ -164,6 +191,7 @@ impl Refusal {
             Self::Site(why) => ApiError::forbidden(why),
             Self::Login(error) => error.into(),
             Self::LoginBody(error) => error,
+            Self::NotCurrent(why) => ApiError::unavailable(why),
             Self::NoMetricsPassword => {
                 ApiError::unauthenticated("send the password of telemetry.metrics-password-file")
             }
@@ -195,7 +223,7 @@ pub async fn admit(State(guard): State<Arc<Guard>>, mut request: Request, next: 
     let caller = Caller::anonymous(host.unwrap_or_default());
     let mut line = AuditLine::new(guard.controller.audit(), caller, &request, route, need);
     let metrics = &guard.controller.metrics().security;
-    if let Err(refusal) = guard.check(need, &mut request, &mut line.caller).await {
+    if let Err(refusal) = guard.check_latest(need, &mut request, &mut line.caller).await {
         metrics.count_rest_request(refusal.label());
         let error = refusal.into_error(&line.caller);
         line.refuse(&error);

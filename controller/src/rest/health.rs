@@ -57,6 +57,11 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
     let mut warnings = Vec::from_iter(too_few_replicas(&survey.image));
     warnings.extend(two_replicas(&survey.image));
     warnings.extend(upgrade_not_finalized(&survey.image));
+    warnings.extend(survey.image.deletions_paused_at().map(|_| dto::HealthProblem {
+        kind: ProblemKind::DeletionsPaused.into(),
+        count: 1,
+        detail: "retention and compaction are paused since the restore (see `chronik topic recover --all`)".to_owned(),
+    }));
     warnings.extend(mirrors);
     warnings.extend(brokers::files_set_aside(&survey));
     warnings.extend(blocked);

@@ -12,7 +12,7 @@ use crate::raft::ProposeError;
 
 pub fn proposal(error: ProposeError) -> Status {
     match error {
-        ProposeError::NotLeader => Status::unavailable(error.to_string()),
+        ProposeError::NotLeader | ProposeError::Behind(_) => Status::unavailable(error.to_string()),
         ProposeError::UnknownOutcome | ProposeError::Stopped(_) => unknown_outcome(),
         ProposeError::LevelTooLow(_) => Status::failed_precondition(error.to_string()),
         ProposeError::Unencodable(_) => Status::internal(error.to_string()),

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use chronik_client::rpc;
 use chronik_proto::v1::sessions_server::Sessions;
-use chronik_proto::{uuid, v1};
+use chronik_proto::{uuid, uuid_bytes, v1};
+use chronik_types::cluster_image::Broker;
 use chronik_types::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::topic_name::TRANSACTION_STATE;
@@ -22,6 +23,7 @@ use crate::command::{
     ReportPartitions,
 };
 use crate::controller::{Controller, Route, now};
+use crate::history;
 use crate::upgrade::Support;
 
 const NAME_LENGTH_MAX: usize = 255;
@@ -29,6 +31,8 @@ const NAME_LENGTH_MAX: usize = 255;
 const MEMBERS_MAX: usize = 10_000;
 /// Most reports in one command.
 const REPORTS_PER_COMMAND: usize = 5000;
+/// Longest wait for the process that holds a broker id, when another one asks for that id.
+const HOLDER_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub struct SessionsRpc {
     controller: Controller,
@@ -42,6 +46,19 @@ impl SessionsRpc {
     async fn propose(&self, command: Command) -> Result<Outcome, Status> {
         let outcome = self.controller.propose(command).await;
         outcome.map_err(error::proposal)
+    }
+
+    /// Whether the registered process answers. A killed one refuses the connection at once.
+    async fn still_runs(&self, broker: &Broker) -> bool {
+        let Some(channel) = self.controller.brokers().get(&broker.rpc_address) else {
+            return false;
+        };
+        let mut client = rpc::broker_health(channel);
+        let ask = client.describe_health(v1::DescribeHealthRequest { version_only: true });
+        let Ok(Ok(answer)) = tokio::time::timeout(HOLDER_TIMEOUT, ask).await else {
+            return false;
+        };
+        answer.into_inner().incarnation_id == uuid_bytes(broker.incarnation_id)
     }
 
     async fn register_broker_here(
@@ -60,6 +77,8 @@ impl SessionsRpc {
         if broker_id.0 < 0 {
             return Err(error::invalid(format!("broker id {broker_id} is below 0")));
         }
+        history::check_broker(&self.controller, broker_id, request.revision).await?;
+        let image = self.controller.image();
         if !image.brokers.contains_key(&broker_id) && image.brokers.len() >= MEMBERS_MAX {
             return Err(Status::resource_exhausted("too many brokers"));
         }
@@ -70,6 +89,19 @@ impl SessionsRpc {
         check_length("rack", request.rack.as_deref().unwrap_or("none"))?;
         let incarnation_id =
             uuid("incarnation_id", &request.incarnation_id).map_err(error::invalid)?;
+        // At the same address, the new process has the port, so the registered one has ended.
+        if let Some(holder) = image.brokers.get(&broker_id)
+            && !holder.fenced
+            && holder.incarnation_id != incarnation_id
+            && holder.rpc_address != request.rpc_address
+            && self.still_runs(holder).await
+        {
+            return Err(Status::already_exists(format!(
+                "broker id {broker_id} is in use by another process with another data folder, or with a copy of \
+                 this one: it runs at {}",
+                holder.rpc_address
+            )));
+        }
         self.controller.member_levels().admit(
             &image,
             incarnation_id,
@@ -142,6 +174,7 @@ impl SessionsRpc {
             broker_id: BrokerId(request.broker_id),
             broker_epoch: BrokerEpoch(request.broker_epoch),
         };
+        history::check_broker(&self.controller, session.broker_id, request.revision).await?;
         let image = self.controller.image();
         let broker = image.brokers.get(&session.broker_id);
         let live = broker.is_some_and(|b| !b.fenced && b.broker_epoch == session.broker_epoch);

@@ -15,13 +15,14 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use crate::controller::Controller;
+use crate::controller::{Controller, Role};
 use crate::image_feed::Missing;
 
 /// Most events that wait for one watcher.
 const EVENTS_MAX: usize = 16;
 /// Longest time for which a watcher that is ahead of this controller waits for it.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
 pub struct WatchRpc {
     controller: Controller,
@@ -77,6 +78,11 @@ async fn feed_watcher(
     let has_cluster = images.wait_for(|image| !image.cluster_id.is_empty());
     has_cluster.await.ok()?;
     let mut revision = first_revision(&mut images, &request).await;
+    if revision == 0 {
+        // The watcher may have nothing to compare the image with. Without it, it asks the next controller.
+        let caught_up = tokio::time::timeout(CATCH_UP_TIMEOUT, until_caught_up(controller));
+        caught_up.await.ok()?;
+    }
     loop {
         images.borrow_and_update();
         match feed.missing_since(revision) {
@@ -95,6 +101,17 @@ async fn feed_watcher(
                 }
             }
         }
+    }
+}
+
+/// The image on disk may be from long before this start, with users that were deleted since.
+async fn until_caught_up(controller: &Controller) {
+    loop {
+        let leads = *controller.role().borrow() == Role::Leader;
+        if leads || controller.node().has_caught_up() {
+            return;
+        }
+        tokio::time::sleep(LOOK_INTERVAL).await;
     }
 }
 

@@ -7,6 +7,7 @@ mod common;
 mod damage;
 mod disk;
 mod growth;
+mod histories;
 mod lagging;
 mod large;
 mod limits;

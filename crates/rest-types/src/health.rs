@@ -54,6 +54,8 @@ pub enum ProblemKind {
     LogsKept,
     ControllersLagging,
     ControllersDisagree,
+    ControllersBehind,
+    DeletionsPaused,
     BrokersUnreachable,
     PeersUnreachable,
     GatewaysCutOff,

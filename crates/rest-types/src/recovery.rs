@@ -48,6 +48,9 @@ pub struct AcceptedLoss {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ForgottenTopics {
     pub topics: Vec<ForgottenTopic>,
+    /// A restore has paused retention and compaction of all topics that no operator has decided about.
+    #[serde(default)]
+    pub deletions_paused: bool,
     /// Brokers that did not answer. They may have seen later changes.
     pub unreachable_brokers: Vec<i32>,
 }
@@ -74,6 +77,9 @@ pub struct NewTopicRecoveries {
     /// Leave the topics as the backup has them. Their retention and compaction resume, and unused logs stay kept.
     #[serde(default)]
     pub keep_restored: bool,
+    /// Afterwards, resume retention and compaction of all other topics too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub resume_deletions: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

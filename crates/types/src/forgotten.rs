@@ -11,12 +11,14 @@ use crate::id::{BrokerId, PartitionIndex, TopicId};
 use crate::resource_configs::{Configs, Resource, ResourceKind};
 use crate::topic_config::effective;
 
+const PAUSE: &str = "deletions-paused";
+
 /// The changes of one topic between a backup and its restore.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Forgotten {
     /// Partitions that the controllers do not have; all of them if the topic is missing.
     pub missing: Vec<PartitionIndex>,
-    /// Partitions that had other replicas, and have no leader now.
+    /// Partitions that had other replicas, and cannot work with the present ones.
     pub moved: Vec<PartitionIndex>,
     /// The values that were in force, where others are in force now.
     pub configs: Configs,
@@ -40,7 +42,53 @@ fn group_decision_name(group: &str) -> String {
     format!("decided-group/{group}")
 }
 
+/// Pauses retention and compaction from this revision on; `None` ends the pause.
+pub fn pause_resource(since: Option<u64>) -> Resource {
+    match since {
+        Some(revision) => Resource::with_value(ResourceKind::Cluster, PAUSE, revision),
+        None => Resource::removed(ResourceKind::Cluster, PAUSE.to_owned()),
+    }
+}
+
 impl ClusterImage {
+    /// The revision of the restore that has paused deletions, until an operator resumes them.
+    pub fn deletions_paused_at(&self) -> Option<u64> {
+        self.resource_configs.value(ResourceKind::Cluster, PAUSE)
+    }
+
+    /// The topics that the pause covers: all that no operator has decided about since.
+    pub fn paused_topics(&self) -> BTreeSet<TopicId> {
+        let Some(since) = self.deletions_paused_at() else {
+            return BTreeSet::new();
+        };
+        let is_undecided = |topic_id: &TopicId| {
+            let decided_at: Option<u64> = self
+                .resource_configs
+                .value(ResourceKind::Cluster, &decision_name(*topic_id));
+            decided_at < Some(since)
+        };
+        let all = self.topics.values().map(|topic| topic.topic_id);
+        all.filter(is_undecided).collect()
+    }
+
+    /// Whether the last restore may still move to higher numbers, because no broker has registered since.
+    pub fn can_raise_restore(&self) -> bool {
+        let mut brokers = self.brokers.values();
+        !self.restores.is_empty()
+            && self.level() >= ClusterLevel::V0_3
+            && brokers.all(|broker| self.is_from_before_restore(broker))
+    }
+
+    /// Whether `now` cannot move back by itself from `then`, its state before a restore. A leader from before the
+    /// restore reports itself even if the majority of its voters is no longer assigned.
+    pub fn is_stranded(&self, then: &Partition, now: &Partition) -> bool {
+        let staying = then.brokers().filter(|id| now.replica_on(*id).is_some());
+        now.leader.is_none()
+            || (self.level() >= ClusterLevel::V0_3
+                && now.is_under_replicated()
+                && staying.count() <= then.replicas.len() / 2)
+    }
+
     /// The group's configs in the image `before`, if a restore has replaced them.
     pub fn forgotten_group_configs<'a>(
         &self,
@@ -124,6 +172,6 @@ impl ClusterImage {
         let was_recovered_since = self
             .recovery(now.raft_group_id)
             .is_some_and(|recovery| recovery.first_voter.incarnation >= self.restored_at());
-        now.leader.is_none() && place(then) != place(now) && !was_recovered_since
+        self.is_stranded(then, now) && place(then) != place(now) && !was_recovered_since
     }
 }

@@ -31,7 +31,7 @@ pub async fn handle(
     }
     let controllers = &context.services.controllers;
     let quorum = match controllers
-        .describe_quorum(v1::DescribeQuorumRequest {})
+        .describe_quorum(v1::DescribeQuorumRequest::default())
         .await
     {
         Ok(quorum) => quorum,

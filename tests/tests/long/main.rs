@@ -13,6 +13,7 @@ mod discovery;
 mod failover;
 mod figures;
 mod kafka;
+mod kept_logs;
 mod memory;
 mod mirror;
 mod packages;

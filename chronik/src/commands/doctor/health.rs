@@ -41,6 +41,10 @@ fn advice(kind: ProblemKind) -> &'static str {
         ControllersLagging => {
             "Check that controller's log, its disk, and its network to the leader."
         }
+        ControllersBehind => {
+            "If newer controllers run, stop these. Otherwise restore the controllers (docs/controllers.md)."
+        }
+        DeletionsPaused => "Start all brokers, and run `chronik topic recover --all`.",
         ControllersDisagree => {
             "Restart the controller that differs from the majority with an empty data folder (docs/controllers.md)."
         }

@@ -39,6 +39,13 @@ pub async fn problems(api: &Api) -> Vec<HealthProblem> {
                 .to_owned(),
         });
     }
+    if let Some(quorum) = quorum.as_ref().filter(|quorum| !quorum.behind.is_empty()) {
+        problems.push(HealthProblem {
+            kind: ProblemKind::ControllersBehind.into(),
+            count: 1,
+            detail: quorum.behind.clone(),
+        });
+    }
     let named = |ids: &[u64]| Vec::from_iter(ids.iter().map(|id| format!("controller {id}")));
     let what = "controllers that do not answer or do not take part yet";
     problems.extend(problem(ProblemKind::ControllersDown, what, &named(&silent)));

@@ -29,6 +29,7 @@ pub async fn list_forgotten_topics(State(api): State<Api>) -> Json<ForgottenTopi
             .iter()
             .map(|one| describe(&image, one, &one.topic.name))
             .collect(),
+        deletions_paused: image.deletions_paused_at().is_some(),
         unreachable_brokers: numbers(&holdings.unreachable),
     })
 }
@@ -83,6 +84,13 @@ pub async fn recover_topics(
     DecisionsRpc(api.controller.clone())
         .submit(&decision)
         .await?;
+    let paused_at = image.deletions_paused_at();
+    if let Some(revision) = paused_at.filter(|_| asked.resume_deletions) {
+        DecisionsRpc(api.controller.clone())
+            .submit(&Decision::ResumeDeletions(revision))
+            .await?;
+        tracing::info!("an operator resumed retention and compaction after the restore");
+    }
     for topic in &topics {
         tracing::info!(
             topic = topic.name,
@@ -92,6 +100,7 @@ pub async fn recover_topics(
     }
     Ok(Json(ForgottenTopics {
         topics,
+        deletions_paused: paused_at.is_some() && !asked.resume_deletions,
         unreachable_brokers: numbers(&with_logs.unreachable),
     }))
 }

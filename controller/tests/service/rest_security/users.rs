@@ -106,3 +106,19 @@ async fn a_bad_body_names_its_fault_and_never_a_password() {
     let log = secured.audited(&["PATCH", "400"]).await;
     assert!(!log.contains("s3cret"), "{log}");
 }
+
+#[tokio::test]
+async fn a_controller_without_a_majority_authorises_reads_only() {
+    let mut secured = Secured::start(3).await;
+    let asked = secured.controllers.remove(secured.asked);
+    for other in std::mem::replace(&mut secured.controllers, vec![asked]) {
+        other.kill().await;
+    }
+    secured.asked = 0;
+    for route in ["DELETE /v1/groups/g", "GET /v1/cluster/backup"] {
+        let reply = secured.as_user("admin", route).await;
+        assert_eq!(reply.status, 503, "{reply:?}");
+        assert!(reply.text.contains("may not have the latest"), "{reply:?}");
+    }
+    assert_eq!(secured.as_user("admin", "GET /v1/topics").await.status, 200);
+}

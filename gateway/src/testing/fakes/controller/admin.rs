@@ -312,6 +312,7 @@ impl v1::admin_server::Admin for ControllerService {
             leader_id: 1,
             term: 7,
             committed_end_index: Some(40),
+            behind: String::new(),
             members: vec![
                 member(1, true, Some(42)),
                 member(2, true, None),

@@ -1,0 +1,75 @@
+//! Finds out whether the controllers are behind their brokers, and whether this one is behind its leader.
+//!
+//! Invariant: a leader counts as behind only after a barrier, so a lag in applying is never taken for lost metadata.
+//! From then on it changes nothing: it would give out the same revisions and ids again (docs/decisions/0054).
+
+use std::time::Duration;
+
+use chronik_proto::v1;
+use chronik_proto::v1::admin_server::Admin as _;
+use chronik_types::id::BrokerId;
+use tonic::{Request, Status};
+
+use crate::apply::RESTORE_STEP;
+use crate::command::Command;
+use crate::controller::{Controller, revision_of};
+use crate::rpc::admin::AdminRpc;
+use crate::rpc::error;
+
+/// A follower may apply a change, and send it to a broker, a moment before the leader applies it.
+const APPLY_WAIT: Duration = Duration::from_millis(100);
+
+/// Returns when the leader has applied all that was committed before the call. It takes no revision.
+pub async fn barrier(controller: &Controller) -> Result<(), Status> {
+    let nothing = Command::RaiseProducerIds { floor: 0 };
+    let outcome = controller.propose(nothing).await;
+    outcome.map(drop).map_err(error::proposal)
+}
+
+/// For the leader. Refuses a broker that has seen a revision which these controllers have never had.
+pub async fn check_broker(
+    controller: &Controller,
+    broker_id: BrokerId,
+    revision: u64,
+) -> Result<(), Status> {
+    if revision <= controller.image().revision || controller.reaches(revision, APPLY_WAIT).await {
+        return Ok(());
+    }
+    barrier(controller).await?;
+    let image = controller.image();
+    if revision > image.revision && image.can_raise_restore() {
+        let floor = revision.saturating_add(RESTORE_STEP);
+        let raised = controller.propose(Command::BeginAfterRestore { floor }).await;
+        raised.map_err(error::proposal)?;
+    }
+    let ours = controller.image().revision;
+    if revision <= ours {
+        return Ok(());
+    }
+    let why = format!(
+        "the controllers are behind their brokers and change nothing: broker {broker_id} has revision {revision}, \
+         they have {ours}"
+    );
+    tracing::error!(why, "the controllers have lost metadata: restore them");
+    *controller.behind() = Some(why.clone());
+    Err(Status::unavailable(why))
+}
+
+/// Returns when this controller has all changes that were complete before the call.
+pub async fn confirm_current(controller: &Controller) -> Result<(), Status> {
+    let request = Request::new(v1::DescribeQuorumRequest { confirm: true });
+    let admin = AdminRpc::new(controller.clone());
+    let answer = admin.describe_quorum(request).await.map_err(|status| {
+        Status::unavailable(format!(
+            "this controller may not have the latest metadata: {}",
+            status.message()
+        ))
+    })?;
+    let limit = controller.config().leader_wait();
+    if controller.reaches(revision_of(&answer), limit).await {
+        return Ok(());
+    }
+    Err(Status::unavailable(
+        "this controller has not caught up with the leader yet",
+    ))
+}

@@ -1,0 +1,185 @@
+//! Controllers from before a restore, controllers that are behind their brokers, ids with a gap, and clones.
+
+use axum::http::Method;
+use chronik_controller::backup::restore;
+use chronik_controller::config::Config;
+use chronik_controller::controller::Role;
+use chronik_proto::v1::broker_health_server::{BrokerHealth, BrokerHealthServer};
+use chronik_proto::{uuid_bytes, v1};
+use chronik_types::id::ControllerId;
+use tokio::net::TcpListener;
+use tonic::transport::Server;
+use tonic::{Code, Request, Response, Status};
+use uuid::Uuid;
+
+use crate::backup::{back_up, restore_at};
+use crate::common::{FakeBroker, Group, heartbeat, new_topic, registration, registration_with, until};
+use crate::rest::{call, router};
+
+async fn health(group: &Group, index: usize) -> String {
+    let router = router(group.controller(index));
+    let (_, answer) = call(&router, Method::GET, "/v1/cluster/health", "").await;
+    answer.to_string()
+}
+
+#[tokio::test]
+async fn controllers_from_before_a_restore_stay_apart() {
+    let mut group = Group::start(3).await;
+    let leader = group.leader().await;
+    FakeBroker::register(&group, leader, 1).await;
+    let backup = back_up(&group, leader, "a.backup").await;
+    group.kill_all().await;
+    group.lose_disk(0);
+    let alone = Config {
+        controllers: group.addresses[..1].to_vec(),
+        ..group.config(0)
+    };
+    restore(&alone, &backup).await.unwrap();
+    group.restart_with(0, alone).await;
+    group.leader().await;
+    FakeBroker::register(&group, 0, 1).await;
+    group.create_leaderless(0, new_topic("new", 1, 1)).await;
+
+    group.restart(1).await;
+    group.restart(2).await;
+    let leads = |group: &Group, index: usize| *group.controller(index).role().borrow() == Role::Leader;
+    let old_leads = |group: &Group| leads(group, 1) || leads(group, 2);
+    group.until("a leader of the old history", old_leads).await;
+    let old = if leads(&group, 1) { 1 } else { 2 };
+    let request = v1::BrokerHeartbeatRequest {
+        revision: group.controller(0).image().revision,
+        ..heartbeat(1, 1, 0)
+    };
+    group.sessions(old).broker_heartbeat(request).await.unwrap_err();
+    group.create_leaderless(0, new_topic("later", 1, 1)).await;
+    assert!(leads(&group, 0));
+    assert_eq!(group.controller(0).node().voter_ids().len(), 1);
+    assert!(group.controller(old).image().topic_by_name("new").is_none());
+}
+
+#[tokio::test]
+async fn controllers_that_are_behind_a_broker_change_nothing() {
+    let group = Group::start(1).await;
+    group.leader().await;
+    let broker = FakeBroker::register(&group, 0, 1).await;
+    assert!(!health(&group, 0).await.contains("controllers-behind"));
+    let request = v1::BrokerHeartbeatRequest {
+        revision: group.controller(0).image().revision + 100,
+        ..heartbeat(1, broker.broker_epoch, 0)
+    };
+    let refused = group.sessions(0).broker_heartbeat(request).await;
+    assert_eq!(refused.unwrap_err().code(), Code::Unavailable);
+    let request = v1::AllocateProducerIdsRequest { count: 1 };
+    let refused = group.admin(0).allocate_producer_ids(request).await;
+    assert!(refused.unwrap_err().message().contains("behind their brokers"));
+    assert!(health(&group, 0).await.contains("controllers-behind"));
+}
+
+#[tokio::test]
+async fn a_restore_starts_above_a_broker_whatever_the_clock_says() {
+    let mut group = Group::start(1).await;
+    group.leader().await;
+    FakeBroker::register(&group, 0, 1).await;
+    let backup = back_up(&group, 0, "a.backup").await;
+    group.kill(0).await;
+    group.lose_disk(0);
+    restore_at(&group, 0, &backup).await.unwrap();
+    group.restart(0).await;
+    group.leader().await;
+    // As after an earlier restore with a clock that was a day ahead.
+    let seen = group.controller(0).image().revision + 86_400_000_000;
+    let request = v1::RegisterBrokerRequest {
+        revision: seen,
+        ..registration_with(1, 0)
+    };
+    group.sessions(0).register_broker(request).await.unwrap();
+    let image = group.controller(0).image();
+    assert!(image.is_forgotten(seen) && image.restores.len() == 1);
+    assert_eq!(image.deletions_paused_at(), Some(image.restored_at()));
+    assert!(group.allocate_producer_ids(0, 1).await.cast_unsigned() > seen);
+
+    assert!(health(&group, 0).await.contains("deletions-paused"));
+    let resume = r#"{"topics":[],"resume_deletions":true}"#;
+    let rest = router(group.controller(0));
+    let (status, answer) = call(&rest, Method::POST, "/v1/recovery/topics", resume).await;
+    assert!(status.is_success(), "{answer}");
+    assert_eq!(group.controller(0).image().deletions_paused_at(), None);
+}
+
+#[tokio::test]
+async fn controllers_with_discovery_are_restored_although_their_ids_have_a_gap() {
+    let mut group = Group::start(3).await;
+    group.leader().await;
+    let is_removed = async || {
+        let rest = router(group.controller(0));
+        let (status, _) = call(&rest, Method::DELETE, "/v1/controllers/2", "").await;
+        status.is_success().then_some(())
+    };
+    until("a removal", is_removed).await;
+    group.kill(1).await;
+    let leader = group.leader().await;
+    let backup = back_up(&group, leader, "a.backup").await;
+    for index in [0, 2] {
+        group.kill(index).await;
+        group.lose_disk(index);
+    }
+    for index in [0, 2] {
+        let config = Config {
+            controllers: Vec::new(),
+            discovery: vec![group.addresses[2 - index].rpc_address.clone()],
+            founder_count: 3,
+            rpc_advertised: Some(group.addresses[index].rpc_address.clone()),
+            rest_advertised: Some(group.addresses[index].rest_address.clone()),
+            ..group.config(index)
+        };
+        restore(&config, &backup).await.unwrap();
+        group.restart_with(index, config).await;
+    }
+    let image = group.controller(group.leader().await).image();
+    let ids = Vec::from_iter(image.controllers.keys().copied());
+    assert_eq!(ids, [1, 3].map(ControllerId));
+}
+
+/// A broker process with this incarnation id.
+struct Process(Uuid);
+
+#[tonic::async_trait]
+impl BrokerHealth for Process {
+    async fn describe_health(
+        &self,
+        _: Request<v1::DescribeHealthRequest>,
+    ) -> Result<Response<v1::DescribeHealthResponse>, Status> {
+        Ok(Response::new(v1::DescribeHealthResponse {
+            incarnation_id: uuid_bytes(self.0),
+            ..Default::default()
+        }))
+    }
+}
+
+#[tokio::test]
+async fn a_clone_is_refused_while_the_registered_broker_runs() {
+    let group = Group::start(1).await;
+    group.leader().await;
+    let [running, other, folder] = [1, 2, 3].map(Uuid::from_u128);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let first = v1::RegisterBrokerRequest {
+        rpc_address: listener.local_addr().unwrap().to_string(),
+        ..registration(1, running, folder)
+    };
+    let server = Server::builder().add_service(BrokerHealthServer::new(Process(running)));
+    let incoming = chronik_client::rpc::incoming(listener, &Default::default());
+    tokio::spawn(server.serve_with_incoming(incoming));
+    let mut sessions = group.sessions(0);
+    sessions.register_broker(first.clone()).await.unwrap();
+    let clone = registration(1, other, folder);
+    let refused = sessions.register_broker(clone.clone()).await;
+    assert_eq!(refused.unwrap_err().code(), Code::AlreadyExists);
+
+    // Once another process has that address, the registered one has ended.
+    let restarted = v1::RegisterBrokerRequest {
+        incarnation_id: uuid_bytes(Uuid::from_u128(4)),
+        ..first
+    };
+    sessions.register_broker(restarted).await.unwrap();
+    sessions.register_broker(clone).await.unwrap();
+}
