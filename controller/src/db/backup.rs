@@ -18,7 +18,7 @@ use uuid::Uuid;
 use super::journal::beside;
 use super::migrations::{self, has_table, migrate, stored_level};
 use super::raft_tables::{self, LogPosition, VoteRow};
-use super::seal::{self, Sealer};
+use super::seal::Sealer;
 use super::state_tables::{self, AppliedRow};
 use super::{DbError, FILE_NAME, LOCK_NAME, damage, end, execute, identity, private};
 use crate::raft::founding::Identity;
@@ -83,9 +83,12 @@ pub async fn write(file: &Path, dump: &StateDump, label: &BackupLabel) -> Result
 pub fn copy_companions(from: &Path, copy: &Path) -> io::Result<()> {
     if from.ends_with(FILE_NAME)
         && let Ok(lock) = File::open(from.with_file_name(LOCK_NAME))
-        && matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock))
     {
-        return Err(io::Error::other("its controller still runs: stop it first"));
+        if matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)) {
+            return Err(io::Error::other("its controller still runs: stop it first"));
+        }
+        // Tells `read` that the whole folder was there, also below level 3, where no end is recorded.
+        private::open(&beside(copy, end::SUFFIX))?;
     }
     for suffix in COMPANIONS {
         let mut file = match File::open(beside(from, suffix)) {
@@ -137,7 +140,7 @@ pub async fn read(copy: &Path) -> Result<(StateDump, BackupLabel), BackupError> 
                 .map_err(|error| BackupError::Damaged(format!("its id: {error}")))?,
             created_at_ms,
         },
-        None => label_of_survivor(&mut connection, applied, &dump).await?,
+        None => label_of_survivor(&mut connection, copy, applied, &dump).await?,
     };
     connection.close().await.map_err(damaged)?;
     Ok((dump, label))
@@ -146,20 +149,13 @@ pub async fn read(copy: &Path) -> Result<(StateDump, BackupLabel), BackupError> 
 /// Checks the database of a controller as its own start would.
 async fn check_survivor(connection: &mut SqliteConnection, copy: &Path) -> Result<(), BackupError> {
     let recorded = end::recorded(copy).map_err(|error| BackupError::Damaged(error.to_string()))?;
-    damage::check(connection, recorded).await?;
-    let is_sealed = seal::load(connection).await.map_err(DbError::from)?.is_some();
-    if is_sealed && !beside(copy, end::SUFFIX).exists() {
-        return Err(BackupError::NoBackup(
-            "it is only a part of a controller's database, and may lack the latest changes: copy \
-             the whole data folder",
-        ));
-    }
-    Ok(())
+    Ok(damage::check(connection, recorded).await?)
 }
 
 /// Every copy of the same database gets the same id, because the restored controllers compare it.
 async fn label_of_survivor(
     connection: &mut SqliteConnection,
+    copy: &Path,
     applied: Option<AppliedRow>,
     dump: &StateDump,
 ) -> Result<BackupLabel, BackupError> {
@@ -171,6 +167,12 @@ async fn label_of_survivor(
     };
     if dump.cluster_id.is_empty() {
         return Err(BackupError::NoBackup(NO_STATE));
+    }
+    if !beside(copy, end::SUFFIX).exists() {
+        return Err(BackupError::NoBackup(
+            "it is only a part of a controller's database, and may lack the latest changes: copy \
+             the whole data folder",
+        ));
     }
     Ok(BackupLabel {
         backup_id: Uuid::from_u128(identity.disk_id.as_u128() ^ u128::from(position.index)),

@@ -196,3 +196,19 @@ async fn the_database_of_a_survivor_is_read_like_a_backup_if_it_is_whole() {
     let why = backup::read(&file(&folder, "")).await.unwrap_err();
     assert!(why.to_string().contains("the whole data folder"), "{why}");
 }
+
+#[tokio::test]
+async fn a_survivor_is_only_read_from_its_folder_at_every_level() {
+    for level in [ClusterLevel::V0_2, ClusterLevel::TOP] {
+        let folder = stopped(level).await;
+        let [piped, whole] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        for copy in [&piped, &whole] {
+            fs::copy(file(&folder, ""), file(copy, "")).unwrap();
+        }
+        let why = backup::read(&file(&piped, "")).await.unwrap_err();
+        assert!(why.to_string().contains("the whole data folder"), "{why}");
+        backup::copy_companions(&file(&folder, ""), &file(&whole, "")).unwrap();
+        let (state, _) = backup::read(&file(&whole, "")).await.unwrap();
+        assert_eq!(state, dump(level));
+    }
+}
