@@ -44,6 +44,9 @@ impl Failback {
             .await
             .context("at the source")?;
         let own = gateways(&switch.access).await?;
+        let own_id = here.get::<Cluster>("/v1/cluster").await?.body.cluster_id;
+        check_cluster(&of_source, &mirror.source_cluster_id).await?;
+        check_cluster(&own, &own_id).await?;
         let is_partial = mirror.state != "stopped";
         let mut mirror = clusters.new_mirror(mirror);
         if is_partial {
@@ -51,7 +54,7 @@ impl Failback {
         }
         let mut reversal = NewMirrorReversal {
             mirror,
-            source_cluster_id: here.get::<Cluster>("/v1/cluster").await?.body.cluster_id,
+            source_cluster_id: own_id,
             topic_ids: topics.iter().map(|topic| topic.source_topic_id).collect(),
             hold_only: true,
             dry_run: true,
@@ -87,6 +90,15 @@ impl Failback {
                 .await
                 .context("nothing was deleted; the topics stay read-only at the old source")?;
             report += &format!("saved {} to {}\n", counted(count, "record"), file.display());
+        }
+        // Saving can take long, and a failover at the old source ends the hold.
+        let turned = clusters.turned_topics(&source).await?;
+        for topic in &topics {
+            ensure!(
+                turned.get(&topic.name).is_some_and(|state| state == "held"),
+                "nothing was deleted: {} is no longer read-only at the old source",
+                topic.name
+            );
         }
         for topic in &topics {
             source
@@ -141,18 +153,25 @@ impl Failback {
             !switched.is_empty(),
             "none of these topics has been failed over or promoted"
         );
-        let (turned, mut topics) = (self.clusters.turned_topics(source).await?, Vec::new());
+        let mut present = Vec::new();
         for topic in switched {
-            if turned.get(&topic.name).is_some_and(|state| state == "copying") {
-                continue;
-            }
-            let original = match source.get::<Topic>(&topic_path(&topic.name)?).await {
+            match source.get::<Topic>(&topic_path(&topic.name)?).await {
                 Err(RestError::Refused {
                     status: StatusCode::NOT_FOUND,
                     ..
-                }) => continue,
-                answer => answer.context("at the source")?.body,
-            };
+                }) => {}
+                answer => present.push((topic, answer.context("at the source")?.body)),
+            }
+        }
+        // Read last: after an earlier run, the old source may be creating its copies right now.
+        let (turned, mut topics) = (self.clusters.turned_topics(source).await?, Vec::new());
+        for (topic, original) in present {
+            if turned
+                .get(&topic.name)
+                .is_some_and(|state| state == "copying")
+            {
+                continue;
+            }
             ensure!(
                 original.topic_id == topic.source_topic_id.to_string(),
                 "the old source has another topic {} now: leave it out with --topics, or delete it there",
@@ -184,6 +203,16 @@ impl Failback {
             .iter()
             .try_for_each(|topic| private_file::check_new(&self.file(topic)))
     }
+}
+
+/// After a failover, the name that a gateway advertises may lead to the other cluster, which has the same topics.
+async fn check_cluster(gateways: &RestClient, expected: &str) -> anyhow::Result<()> {
+    let found = gateways.get::<Cluster>("/v1/cluster").await?.body.cluster_id;
+    ensure!(
+        found == expected,
+        "the REST addresses of the gateways of cluster {expected} lead to cluster {found}: give a gateway's own address"
+    );
+    Ok(())
 }
 
 /// Each partition of the original, with the first offset that its copy lacks.

@@ -78,7 +78,7 @@ impl<'a> Wait<'a> {
 
     /// Returns the topics that are being copied.
     pub async fn until_caught_up(mut self) -> anyhow::Result<Vec<MirrorTopic>> {
-        let (mut blocked_count, mut pending_since) = (0, None);
+        let (mut blocked_count, mut copying_time, mut first_pending) = (0, Duration::ZERO, None);
         loop {
             let readiness = through_outages(async || self.readiness().await).await?;
             let mut goes_on = self.began.elapsed() < self.limit;
@@ -87,11 +87,15 @@ impl<'a> Wait<'a> {
                 goes_on &= blocked_count < BLOCKED_MAX;
             } else {
                 blocked_count = 0;
+                let judged_at = Instant::now();
                 let topics = self.follow_offsets().await?;
                 if readiness.outcome == "ready" {
                     return Ok(topics);
                 }
-                goes_on &= pending_since.get_or_insert_with(Instant::now).elapsed() < self.patience;
+                // The judgement is from before the records were copied, which may take hours.
+                copying_time += judged_at.elapsed();
+                let waited = self.began.elapsed().saturating_sub(copying_time);
+                goes_on &= waited < *first_pending.get_or_insert(waited) + self.patience;
             }
             ensure!(
                 goes_on,
