@@ -145,7 +145,7 @@ func (s *session) normalScalar(api, name string, value reflect.Value) any {
 		return "<subscription>"
 	case what == "" || plain == "" || plain == unknownMember || value.CanInt() && value.Int() < 0:
 		return plain
-	case what == "producer" && value.Int() >= chosenProducer:
+	case what == "producer" && value.Int() >= chosenProducer && value.Int() < 2*chosenProducer:
 		return plain
 	case what == "member" || what == "producer":
 		return s.alias(what, plain)

@@ -13,7 +13,7 @@ const (
 	transactionKeyType     int8  = 1
 	// Other scenarios count the records of partition 0.
 	transactionPartition int32 = 2
-	// Clusters of tests do not give out this id, or any higher one.
+	// Clusters of tests give out no id from this one to its double: Apache Kafka stays below, and Chronik above.
 	chosenProducer     int64 = 1_000_000
 	transactionFeature       = "transaction.version"
 	ongoing                  = "Ongoing"
