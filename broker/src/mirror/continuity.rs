@@ -49,15 +49,35 @@ pub async fn has_diverged(
     Ok(ours.is_some_and(|ours| differ(&ours, theirs, replica.log_config().compacts)))
 }
 
-/// Compaction and the backups of compacted topics change checksums, also of batches that keep all their records.
+/// Compaction changes checksums, also of batches that keep all their records. So does a load from the bucket, which
+/// removes the producer.
 fn differ(ours: &BatchHeader, theirs: &BatchHeader, compacts: bool) -> bool {
     let is_whole = |batch: &BatchHeader| {
         i64::from(batch.record_count) == i64::from(batch.last_offset_delta) + 1
             && batch.delete_horizon_ms().is_none()
     };
+    let keeps_checksum = !compacts && ours.is_idempotent() == theirs.is_idempotent();
     is_whole(ours)
         && is_whole(theirs)
         && (ours.base_offset != theirs.base_offset
             || ours.max_timestamp != theirs.max_timestamp
-            || !compacts && ours.crc != theirs.crc)
+            || keeps_checksum && ours.crc != theirs.crc)
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::id::ProducerId;
+
+    use super::*;
+    use crate::testing::batches::idempotent;
+
+    #[test]
+    fn a_batch_that_was_loaded_without_its_producer_is_the_same() {
+        let theirs = BatchHeader::parse(&idempotent(3, 0, 0, 1)).unwrap();
+        let mut ours = theirs;
+        ours.crc ^= 1;
+        assert!(differ(&ours, &theirs, false));
+        ours.producer_id = ProducerId(-1);
+        assert!(!differ(&ours, &theirs, false));
+    }
 }
