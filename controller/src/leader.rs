@@ -80,6 +80,7 @@ async fn lead(controller: &Controller, term: Option<u64>) {
     let image = controller.image();
     controller.liveness().reset(&image, Instant::now());
     controller.caught_up().reset();
+    controller.node().presence().took_over();
     set_role(controller, Role::Leader);
     drop(step);
     tracing::info!(

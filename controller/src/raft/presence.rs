@@ -58,6 +58,11 @@ impl Presence {
         }
     }
 
+    /// A leader that has taken over has all that was committed before.
+    pub(crate) fn took_over(&self) {
+        self.first_committed.lock().get_or_insert(0);
+    }
+
     pub(super) fn heard_leader(&self, committed: Option<u64>) {
         *self.last_heard.lock() = Some(Instant::now());
         if let Some(index) = committed {
@@ -67,7 +72,7 @@ impl Presence {
 }
 
 impl RaftNode {
-    /// Whether a leader has reached this process, and all that it had committed then is applied here.
+    /// Whether this process has led, or a leader has reached it and all that it had committed then is applied here.
     pub fn has_caught_up(&self) -> bool {
         let committed = *self.presence().first_committed.lock();
         committed.is_some_and(|index| self.status().applied_log_index >= index)

@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-use crate::controller::{Controller, Role};
+use crate::controller::Controller;
 use crate::image_feed::Missing;
 
 /// Most events that wait for one watcher.
@@ -106,11 +106,7 @@ async fn feed_watcher(
 
 /// The image on disk may be from long before this start, with users that were deleted since.
 async fn until_caught_up(controller: &Controller) {
-    loop {
-        let leads = *controller.role().borrow() == Role::Leader;
-        if leads || controller.node().has_caught_up() {
-            return;
-        }
+    while !controller.node().has_caught_up() {
         tokio::time::sleep(LOOK_INTERVAL).await;
     }
 }

@@ -201,6 +201,7 @@ async fn any_controller_accepts_writes_and_the_group_survives_its_leader() {
 async fn without_a_majority_writes_fail_and_reads_continue() {
     let mut group = Group::start(3).await;
     let leader = group.leader().await;
+    assert!(group.controller(leader).node().has_caught_up());
     let last = group.follower_of(leader);
     group
         .image(last, "joined", |image| !image.cluster_id.is_empty())

@@ -21,7 +21,7 @@ async fn the_watch_lag_is_that_of_a_brokers_last_heartbeat() {
     );
     assert!(!page.contains(no_lag), "{page}");
     let mut current = heartbeat(1, broker.broker_epoch, 0);
-    current.revision = u64::MAX;
+    current.revision = group.controller(0).image().revision;
     broker.sessions.broker_heartbeat(current).await.unwrap();
     assert_shows(&group, no_lag).await;
 }

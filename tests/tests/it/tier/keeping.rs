@@ -52,8 +52,9 @@ fn restored_controllers_delete_nothing_and_only_consent_empties_the_bucket() {
     tiered.alter("late", &format!("{on} --delete local.retention.ms"));
     write(&tiered.cluster, "late", 100, 100);
     wait_for_upload(&tiered, "late", 200);
-    // A restore pauses deletions until an operator has decided.
-    tiered.operator().chronik("topic recover --all --yes");
+    // A restore pauses deletions until an operator has decided. The brokers remember a local retention of 1 ms.
+    let decide = "topic recover --all --keep-restored --yes";
+    tiered.operator().chronik(decide);
     tiered.alter(
         "late",
         "--set remote.storage.enable=false --set remote.log.delete.on.disable=true",
