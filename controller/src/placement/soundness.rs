@@ -1,7 +1,7 @@
 //! The one judgement of a broker that sends heartbeats: is it reachable, does its disk work, and has it room? Health
 //! and `may-stop` apply it to a survey. Placement, healing and drains apply it to the samples. Pure.
 //!
-//! Invariant: a fault only steers where replicas go, and refuses no topic. One late answer is no fault, and neither is
+//! Invariant: a fault only steers where replicas go, and refuses no topic. Late answers are no fault, and neither is
 //! the silence of most brokers, which points at this controller.
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::BrokerId;
 use uuid::Uuid;
 
-/// A broker is unreachable once it has missed every sample for this long.
+/// A broker is unreachable once every call for a sample has been refused for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Why a broker is not sound, the worst first.
@@ -108,6 +108,16 @@ impl Soundness {
         Self(all)
     }
 
+    /// Takes back the silence of brokers that were only late. Healing would add to their load.
+    pub fn excuse(&mut self, late: &[BrokerId]) {
+        for id in late {
+            if let Some(judged) = self.0.get_mut(id) {
+                judged.silent_since = None;
+                judged.fault = judged.fault.filter(|fault| *fault != Fault::Unreachable);
+            }
+        }
+    }
+
     /// Only of the processes that are live in `image`, which may be newer than the sample.
     pub fn faults(&self, image: &ClusterImage) -> Faults {
         let faults = self.0.iter().filter_map(|(id, judged)| {
@@ -144,6 +154,19 @@ mod tests {
         assert!(faults_after(&[(0, &[1, 2]), (5, &[1, 2, 3]), (10, &[1, 2])]).is_empty());
         assert!(faults_after(&[(0, &[1, 2]), (10, &[1, 2]), (11, &[1, 2, 3])]).is_empty());
         assert!(faults_after(&[(0, &[1]), (60, &[1])]).is_empty());
+    }
+
+    #[test]
+    fn a_busy_broker_stays_sound() {
+        let (mut image, start) = (image(2, &[]), Instant::now());
+        image.set_level(ClusterLevel::V0_2);
+        let answers = BTreeMap::from([(BrokerId(1), None)]);
+        let mut soundness = Soundness::default();
+        for second in [0, 10, 600] {
+            soundness = soundness.after(&image, &answers, start + Duration::from_secs(second));
+            soundness.excuse(&[BrokerId(2)]);
+            assert!(soundness.faults(&image).is_empty());
+        }
     }
 
     #[test]

@@ -17,6 +17,8 @@ use tonic::{Response, Status};
 use crate::controller::Controller;
 
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A call that fails sooner was refused. No timeout is shorter.
+const LATE_AFTER: Duration = Duration::from_secs(1);
 
 /// Another process's wall clock, compared with this one.
 #[derive(Clone, Copy, Default)]
@@ -31,7 +33,11 @@ pub(super) struct Answer {
     pub clock: ClockOffset,
 }
 
-pub(super) async fn take_samples(controller: &Controller, image: &ClusterImage) -> Vec<Answer> {
+/// Also returns the brokers whose call ran out of time, as that of a busy broker does.
+pub(super) async fn take_samples(
+    controller: &Controller,
+    image: &ClusterImage,
+) -> (Vec<Answer>, Vec<BrokerId>) {
     let mut calls = Vec::new();
     for broker in image.brokers.values() {
         calls.push(async move {
@@ -39,20 +45,29 @@ pub(super) async fn take_samples(controller: &Controller, image: &ClusterImage) 
             let sample = call(controller, broker, |mut client| async move {
                 client.take_sample(v1::TakeSampleRequest {}).await
             })
-            .await?;
+            .await;
+            let Some(sample) = sample else {
+                return (None, (sent.elapsed() >= LATE_AFTER).then_some(broker.broker_id));
+            };
             let clock = ClockOffset {
                 ahead_ms: sample.clock_ms.saturating_sub(sent_ms.midpoint(now_ms())),
                 round_trip_ms: u64::try_from(sent.elapsed().as_millis()).unwrap_or(u64::MAX),
             };
             let is_registered = sample.incarnation_id == uuid_bytes(broker.incarnation_id);
-            is_registered.then_some(Answer {
+            let answer = Answer {
                 broker_id: broker.broker_id,
                 sample,
                 clock,
-            })
+            };
+            (is_registered.then_some(answer), None)
         });
     }
-    join_all(calls).await.into_iter().flatten().collect()
+    let (mut answers, mut late) = (Vec::new(), Vec::new());
+    for (answer, late_id) in join_all(calls).await {
+        answers.extend(answer);
+        late.extend(late_id);
+    }
+    (answers, late)
 }
 
 /// The replicas of these partitions as they are now, on the brokers that answer.

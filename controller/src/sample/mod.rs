@@ -130,16 +130,17 @@ async fn take_samples(controller: &Controller, leads: bool) {
             _ = wanted.wait_for(|wanted| *wanted > last_begun) => false,
         };
         let (begun, time_ms, image) = (Instant::now(), now_ms(), controller.image());
-        let answers = brokers::take_samples(controller, &image).await;
+        let (answers, late) = brokers::take_samples(controller, &image).await;
         let (own, before) = (controller.clone(), scheduled.clone());
         // The controller's one worker thread answers heartbeats.
         let summed = tokio::task::spawn_blocking(move || {
-            let sample = Sample::new(
+            let mut sample = Sample::new(
                 image,
                 answers,
                 (begun, time_ms),
                 last.as_ref().map(|view| &*view.sample),
             );
+            sample.soundness.excuse(&late);
             let rates = match before {
                 Some(before) if is_scheduled => Arc::new(Rates::between(&before, &sample)),
                 Some(before) => before.rates,
