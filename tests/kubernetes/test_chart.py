@@ -128,7 +128,7 @@ class Chart(unittest.TestCase):
         commands = [(job["spec"]["template"]["spec"]["containers"][0]["args"], {}) for job in of_kind(FULL, "Job")]
         for container in (pod(DEFAULT, role)["containers"][0] for role in ["controller", "broker"]):
             commands.append((container["lifecycle"]["preStop"]["exec"]["command"][1:], environment(container)))
-        self.assertEqual(len(commands), 6)
+        self.assertEqual(len(commands), 7)
         # A profile is read after the arguments, and before any request.
         profile = self.folder() / "missing.toml"
         for words, env in commands:
@@ -206,6 +206,8 @@ class Chart(unittest.TestCase):
             for spec in (pod(objects, role) for role in ["controller", "broker"]):
                 [container] = spec["containers"]
                 self.assertEqual(environment(container)["CHRONIK_STOP_HOLD"], "604800s")
+                self.assertRegex(environment(container)["CHRONIK_STOP_HOLD_WHILE"], r"^chronik-ready\.")
+                self.assertEqual(objects["Service/chronik-ready"]["spec"]["clusterIP"], "None")
                 self.assertEqual(spec["terminationGracePeriodSeconds"], 604860)
                 command = container["lifecycle"]["preStop"]["exec"]["command"]
                 self.assertEqual(command[2:], ["may-stop", "--wait", "60s"])
@@ -213,6 +215,13 @@ class Chart(unittest.TestCase):
                     self.assertEqual(container[f"{kind}Probe"].get("terminationGracePeriodSeconds"), seconds)
         short = render({"broker": {"stopHoldSeconds": 0}, "controller": {"stopCheckSeconds": 0}})
         self.assertEqual([pod(short, role)["terminationGracePeriodSeconds"] for role in ROLES], [60, 120, 65])
+
+    def test_only_a_rollback_ends_a_decommission(self) -> None:
+        for job in of_kind(DEFAULT, "Job"):
+            names = [one["name"] for one in job["spec"]["template"]["spec"]["containers"][0]["env"]]
+            is_rollback = job["metadata"]["annotations"]["helm.sh/hook"] == "pre-rollback"
+            self.assertEqual("CHRONIK_SCALE_ROLLBACK" in names, is_rollback)
+        self.assertIn("Job/chronik-scale-back", DEFAULT)
 
     def test_each_role_is_spread_and_has_a_budget(self) -> None:
         for role in ROLES:

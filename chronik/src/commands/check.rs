@@ -34,12 +34,15 @@ pub struct StopCheck {
     #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
     #[arg(env = "CHRONIK_STOP_HOLD")]
     hold: Option<Duration>,
+    /// Let a no extend the wait only while this host name has an address.
+    #[arg(long, value_name = "HOST", env = "CHRONIK_STOP_HOLD_WHILE")]
+    hold_while: Option<String>,
 }
 
 impl StopCheck {
     pub async fn may_stop(&self, role: &str, id: i128) -> anyhow::Result<()> {
         let path = format!("/v1/{role}s/{id}/may-stop");
-        let hold = self.hold.unwrap_or_default();
+        let hold = (self.hold.unwrap_or_default(), self.hold_while.as_deref());
         let check = async |access: &Access| {
             let answer = self
                 .check
@@ -60,7 +63,7 @@ impl StopCheck {
 impl Check {
     pub async fn health(&self) -> anyhow::Result<()> {
         let check = async |access: &Access| {
-            let health = self.ask(access, "/v1/cluster/health", Duration::ZERO, |health: &ClusterHealth| {
+            let health = self.ask(access, "/v1/cluster/health", (Duration::ZERO, None), |health: &ClusterHealth| {
                 &health.problems
             });
             let health = health.await.context("cannot check the cluster's health")?;
@@ -72,12 +75,12 @@ impl Check {
     }
 
     /// Returns the first answer without problems, or the last outcome when the wait is over. During `hold`, each
-    /// refusal starts the wait again.
+    /// refusal starts the wait again, unless `hold_while` has no address.
     async fn ask<T: DeserializeOwned>(
         &self,
         access: &Access,
         path: &str,
-        hold: Duration,
+        (hold, hold_while): (Duration, Option<&str>),
         problems: fn(&T) -> &[HealthProblem],
     ) -> anyhow::Result<Answer<T>> {
         let mut client = super::client(access)?;
@@ -97,7 +100,9 @@ impl Check {
             };
             let Some(obstacle) = obstacle else { break };
             spinner.set_message(obstacle);
-            if outcome.as_ref().is_ok_and(|answer| is_refusal(problems(answer))) {
+            if outcome.as_ref().is_ok_and(|answer| is_refusal(problems(answer)))
+                && is_resolved(hold_while).await
+            {
                 deadline = (Instant::now() + wait).min(began + hold.max(wait));
             }
             // Behind a load balancer, a kept connection would stay with a controller that is cut off or removed.
@@ -122,6 +127,13 @@ fn is_refusal(problems: &[HealthProblem]) -> bool {
     problems
         .iter()
         .any(|one| one.kind != ProblemKind::NoControllerLeader.into())
+}
+
+/// Members that all stop for good would hold each other. Only the platform knows of that, and shows it in DNS.
+async fn is_resolved(host: Option<&str>) -> bool {
+    let Some(host) = host else { return true };
+    let found = tokio::net::lookup_host((host, 0_u16)).await;
+    found.is_ok_and(|mut addresses| addresses.next().is_some())
 }
 
 pub(super) fn render_health(health: &ClusterHealth) -> String {

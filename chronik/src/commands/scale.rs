@@ -25,8 +25,6 @@ const ID: &str = "{id}";
 #[derive(Subcommand)]
 pub enum ScaleCommand {
     /// Before the change: move all replicas off the brokers that will stop, then add and remove controllers.
-    ///
-    /// If the highest brokers that stay are being decommissioned, as after an abandoned scale-down, their drains end.
     Prepare {
         #[command(flatten)]
         scale: Scale,
@@ -67,6 +65,9 @@ pub struct Plan {
     /// The number of controllers before the change, for --if-reachable.
     #[arg(long, value_name = "N", env = "CHRONIK_PREVIOUS_CONTROLLERS")]
     previous_controllers: Option<u64>,
+    /// Take back an abandoned scale-down: end the decommission of the highest brokers that stay.
+    #[arg(long, env = "CHRONIK_SCALE_ROLLBACK")]
+    rollback: bool,
 }
 
 pub async fn run(command: ScaleCommand) -> anyhow::Result<()> {
@@ -104,12 +105,13 @@ pub async fn run(command: ScaleCommand) -> anyhow::Result<()> {
         return Ok(());
     };
     let is_drained = |one: &&Broker| one.drain == DrainKind::Replicas.into();
-    // A scale-down drains the highest ids. If they stay after all, it was abandoned.
-    for broker in staying.iter().take_while(is_drained) {
+    // A scale-down drains the highest ids. Outside a rollback, such a drain may be an operator's.
+    let is_abandoned = |one: &&Broker| plan.rollback && is_drained(one);
+    for broker in staying.iter().take_while(is_abandoned) {
         set_drain(access, broker, None).await?;
         output::note(&format!("ended the drain of broker {}", broker.broker_id));
     }
-    for broker in staying.iter().skip_while(is_drained).filter(is_drained) {
+    for broker in staying.iter().skip_while(is_abandoned).filter(is_drained) {
         let id = broker.broker_id;
         output::note(&format!(
             "warning: broker {id} stays, but gets no replicas until `chronik broker undrain {id}`"

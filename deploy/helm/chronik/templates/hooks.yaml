@@ -1,14 +1,19 @@
 {{- if .Values.scaling.enabled }}
 {{- $brokers := print "--brokers=" .Values.broker.replicas }}
 {{- $host := printf "%s-controller-{id}.%s" (include "chronik.name" .) (include "chronik.host" (list . "controller")) }}
+{{- $counts := include "chronik.previousCounts" . }}
+{{- $prepare := list "cluster" "scale" "prepare" "--if-reachable" $brokers
+  (print "--controllers=" .Values.controller.replicas)
+  (print "--rpc-address=" $host ":7001")
+  (print "--rest-address=" $host ":8080") }}
 ---
 {{ include "chronik.job" (dict
-  "root" . "name" "scale-prepare" "events" "pre-upgrade,pre-rollback" "retries" 0
-  "env" (include "chronik.previousCounts" .)
-  "args" (list "cluster" "scale" "prepare" "--if-reachable" $brokers
-    (print "--controllers=" .Values.controller.replicas)
-    (print "--rpc-address=" $host ":7001")
-    (print "--rest-address=" $host ":8080"))) }}
+  "root" . "name" "scale-prepare" "events" "pre-upgrade" "retries" 0 "env" $counts "args" $prepare) }}
+{{- /* The program of 0.2 would refuse the flag. */}}
+---
+{{ include "chronik.job" (dict
+  "root" . "name" "scale-back" "events" "pre-rollback" "retries" 0
+  "env" (print $counts "\n- { name: CHRONIK_SCALE_ROLLBACK, value: 'true' }") "args" $prepare) }}
 ---
 {{ include "chronik.job" (dict
   "root" . "name" "scale-finish" "events" "post-upgrade,post-rollback" "retries" 2

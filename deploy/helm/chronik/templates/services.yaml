@@ -26,6 +26,19 @@ spec:
   ports:
     - { name: rest, port: 8080, targetPort: http }
 ---
+# Its name has no address once all controllers are terminating, which ends the hold of the stop checks. The Service
+# above still leads to such pods, and the deletion of a namespace removes it only after them.
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "chronik.metadata" (list . "ready" "controller") | nindent 2 }}
+spec:
+  clusterIP: None
+  selector:
+    {{- include "chronik.selector" (list . "controller") | nindent 4 }}
+  ports:
+    - { name: rest, port: 8080, targetPort: http }
+---
 apiVersion: v1
 kind: Service
 metadata:

@@ -12,7 +12,7 @@ fn brokers_are_emptied_before_they_leave_and_a_refusal_is_taken_back() {
     let operator = Operator::of(&cluster);
     // No scale-down drains a broker below one that stays.
     text(&operator, "broker drain 2 --decommission");
-    let kept = operator.run("cluster scale prepare --brokers 3");
+    let kept = operator.run("cluster scale prepare --brokers 3 --rollback");
     assert!(
         kept.success && kept.stderr.contains("broker undrain 2"),
         "{kept:?}"
@@ -31,8 +31,13 @@ fn brokers_are_emptied_before_they_leave_and_a_refusal_is_taken_back() {
         text(&operator, "cluster scale prepare --brokers 2");
         assert_eq!(operator.chronik("broker describe 3")["replica_count"], 0);
     }
-    // A rollback takes the scale-down back.
-    text(&operator, "cluster scale prepare --brokers 3");
+    let kept = operator.run("cluster scale prepare --brokers 3");
+    assert!(
+        kept.success && kept.stderr.contains("broker undrain 3"),
+        "{kept:?}"
+    );
+    // Only a rollback takes the scale-down back.
+    text(&operator, "cluster scale prepare --brokers 3 --rollback");
     assert_eq!(operator.chronik("broker describe 3")["drain"], "none");
     text(&operator, "cluster scale prepare --brokers 2");
     cluster.kill_9("broker-3");
