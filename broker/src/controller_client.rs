@@ -243,7 +243,9 @@ impl Member for Broker {
             cluster_id,
             held_replicas: self.held_replicas(),
             names_held_replicas: true,
-            revision: self.saved_revision.max(self.acted_revision.load(Ordering::Relaxed)),
+            revision: self
+                .saved_revision
+                .max(self.acted_revision.load(Ordering::Relaxed)),
             transaction_version: TRANSACTION_VERSION,
             level_max: ClusterLevel::TOP.0,
             build: Some(chronik_client::own_build()),

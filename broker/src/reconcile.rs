@@ -199,7 +199,9 @@ impl Reconciler {
         );
         // A move is no decision to delete a kept log. Its replica waits until an operator has deleted that.
         let is_blocked = |group: &RaftGroupId| {
-            self.logs.contains_key(group) && self.assignment.is_moving_in(*group) && self.is_given_up(*group)
+            self.logs.contains_key(group)
+                && self.assignment.is_moving_in(*group)
+                && self.is_given_up(*group)
         };
         let blocked: BTreeSet<RaftGroupId> = plan.open.iter().copied().filter(is_blocked).collect();
         plan.open.retain(|group| !blocked.contains(group));
@@ -219,10 +221,11 @@ impl Reconciler {
         self.set_lost(plan.lost.clone());
         let complete = self.open(&plan).await;
         let missing = self.assignment.wanted().keys();
-        let missing =
-            missing.filter(|group| {
-                !self.running.contains_key(group) && !plan.lost.contains(group) && !plan.kept.contains(group)
-            });
+        let missing = missing.filter(|group| {
+            !self.running.contains_key(group)
+                && !plan.lost.contains(group)
+                && !plan.kept.contains(group)
+        });
         self.options.missing.send_replace(missing.count());
         if complete && trust == Trust::Full {
             self.options.storage.stop_marking_new_logs();

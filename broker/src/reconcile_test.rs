@@ -353,5 +353,8 @@ async fn a_broker_with_an_empty_disk_pauses_deletions_after_a_restore() {
     let mut before = BeforeRestores::load(folder.path(), BrokerId(1));
     let mut assignment = Assignment::new(BrokerId(1));
     assignment.apply(&restored, before.follow(&restored).await);
-    assert_eq!(assignment.wanted[&RaftGroupId(7)].state.log.retention_ms, -1);
+    assert_eq!(
+        assignment.wanted[&RaftGroupId(7)].state.log.retention_ms,
+        -1
+    );
 }

@@ -144,10 +144,7 @@ async fn restore_into(config: &Config, from: &Path) -> anyhow::Result<Restored> 
     dump.controllers.clear();
     dump.resources
         .retain(|resource| !is_about_members(resource));
-    let voters: BTreeSet<NodeId> = founder_ids
-        .into_iter()
-        .map(NodeId::founder)
-        .collect();
+    let voters: BTreeSet<NodeId> = founder_ids.into_iter().map(NodeId::founder).collect();
     anyhow::ensure!(
         voters.contains(&NodeId::founder(config.controller_id)),
         "a restore founds a new group: founder-count must include this controller, or the backup if its \
@@ -210,7 +207,10 @@ fn remove_unfinished(folder: &Path) -> anyhow::Result<()> {
 }
 
 fn remove_database(folder: &Path, name: &str) -> anyhow::Result<()> {
-    for suffix in ["", "-journal", "-shm"].into_iter().chain(backup::COMPANIONS) {
+    for suffix in ["", "-journal", "-shm"]
+        .into_iter()
+        .chain(backup::COMPANIONS)
+    {
         let path = folder.join(format!("{name}{suffix}"));
         match fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {

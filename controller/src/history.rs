@@ -39,7 +39,9 @@ pub async fn check_broker(
     let image = controller.image();
     if revision > image.revision && image.can_raise_restore() {
         let floor = revision.saturating_add(RESTORE_STEP);
-        let raised = controller.propose(Command::BeginAfterRestore { floor }).await;
+        let raised = controller
+            .propose(Command::BeginAfterRestore { floor })
+            .await;
         raised.map_err(error::proposal)?;
     }
     let ours = controller.image().revision;

@@ -63,9 +63,12 @@ impl StopCheck {
 impl Check {
     pub async fn health(&self) -> anyhow::Result<()> {
         let check = async |access: &Access| {
-            let health = self.ask(access, "/v1/cluster/health", (Duration::ZERO, None), |health: &ClusterHealth| {
-                &health.problems
-            });
+            let health = self.ask(
+                access,
+                "/v1/cluster/health",
+                (Duration::ZERO, None),
+                |health: &ClusterHealth| &health.problems,
+            );
             let health = health.await.context("cannot check the cluster's health")?;
             show(access, &health, render_health)?;
             ensure!(health.healthy, "the cluster is not healthy");
@@ -100,7 +103,9 @@ impl Check {
             };
             let Some(obstacle) = obstacle else { break };
             spinner.set_message(obstacle);
-            if outcome.as_ref().is_ok_and(|answer| is_refusal(problems(answer)))
+            if outcome
+                .as_ref()
+                .is_ok_and(|answer| is_refusal(problems(answer)))
                 && is_resolved(hold_while).await
             {
                 deadline = (Instant::now() + wait).min(began + hold.max(wait));

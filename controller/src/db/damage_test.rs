@@ -41,7 +41,8 @@ async fn fill(db: &Db, level: ClusterLevel) {
             .unwrap();
         db.save_vote(VoteRow { term, ..VOTE }).await.unwrap();
     }
-    db.append((1..=5).map(row).collect(), Box::new(|_| {})).await;
+    db.append((1..=5).map(row).collect(), Box::new(|_| {}))
+        .await;
     db.truncate_after(Some(4)).await.unwrap();
     db.purge(LogPosition { term: 7, index: 1 }).await.unwrap();
 }

@@ -19,7 +19,8 @@ const CREATE: &str = "CREATE TABLE IF NOT EXISTS seal (
     checksum INTEGER NOT NULL
 ) STRICT";
 /// Nothing depends on the events, so damage to one is no reason to give up the database.
-const COLUMNS: &str = "SELECT t.name, c.name FROM sqlite_schema AS t JOIN pragma_table_info(t.name) AS c
+const COLUMNS: &str =
+    "SELECT t.name, c.name FROM sqlite_schema AS t JOIN pragma_table_info(t.name) AS c
     WHERE t.type = 'table' AND t.name NOT IN ('seal', 'events') AND t.name NOT GLOB 'sqlite_*'
     ORDER BY t.name, c.cid";
 const SCHEMA_LINES: &str = "SELECT 1, CAST(sql AS BLOB) FROM sqlite_schema
@@ -129,9 +130,8 @@ async fn sum(connection: &mut SqliteConnection, query: String) -> Result<i64, sq
 /// Makes the triggers for the present schema, and returns its version. They are temporary, so the file does not have
 /// them. A row that `INSERT OR REPLACE` removes is listed only with `recursive_triggers`.
 async fn list_changes(connection: &mut SqliteConnection) -> Result<i64, sqlx::Error> {
-    let mut statements = vec![
-        "CREATE TEMP TABLE IF NOT EXISTS changed_rows (sign INTEGER, line BLOB)".to_owned(),
-    ];
+    let mut statements =
+        vec!["CREATE TEMP TABLE IF NOT EXISTS changed_rows (sign INTEGER, line BLOB)".to_owned()];
     for (table, columns) in tables(connection).await? {
         let added = format!("(1, {})", line(&table, &columns, "NEW"));
         let removed = format!("(-1, {})", line(&table, &columns, "OLD"));

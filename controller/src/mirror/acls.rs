@@ -156,16 +156,25 @@ pub(super) fn plan(
     let listed = BTreeSet::from_iter(listed.into_iter().map(for_clients));
     let chosen = listed.iter().filter(|acl| scope.chooses(acl));
     let allows = ByPrincipal::new(Permission::Allow, chosen.chain(own.iter().copied()));
-    let taken = Vec::from_iter(listed.iter().filter(|acl| scope.chooses(acl) || allows.overlap(acl)));
+    let taken = Vec::from_iter(
+        listed
+            .iter()
+            .filter(|acl| scope.chooses(acl) || allows.overlap(acl)),
+    );
     let principals = BTreeSet::from_iter(taken.iter().map(|acl| acl.principal.as_str()));
     let mut plan = Plan {
-        missing_count: principals.into_iter().filter(|one| lacks_user(image, one)).count(),
+        missing_count: principals
+            .into_iter()
+            .filter(|one| lacks_user(image, one))
+            .count(),
         ..Plan::default()
     };
 
     let new = Vec::from_iter(taken.into_iter().filter(|acl| !present.contains_key(*acl)));
     let wanted = plan.additions(&scope, &new);
-    let gone = own.into_iter().filter(|acl| !listed.contains(*acl) && !wanted.contains(*acl));
+    let gone = own
+        .into_iter()
+        .filter(|acl| !listed.contains(*acl) && !wanted.contains(*acl));
     let removed = plan.removals(&scope, gone.collect());
     let added = wanted.iter().filter(|acl| !present.contains_key(*acl));
     let mut changes = Vec::from_iter(added.map(|acl| (acl, true)));
@@ -177,11 +186,13 @@ pub(super) fn plan(
         (Permission::Allow, true) => 2,
         (Permission::Deny, false) => 3,
     });
-    let changes = changes.into_iter().map(|(acl, is_wanted)| Change::MirrorAcl {
-        mirror: mirror.name.clone(),
-        acl: acl.clone(),
-        is_wanted,
-    });
+    let changes = changes
+        .into_iter()
+        .map(|(acl, is_wanted)| Change::MirrorAcl {
+            mirror: mirror.name.clone(),
+            acl: acl.clone(),
+            is_wanted,
+        });
     plan.changes = changes.collect();
     plan
 }
@@ -233,7 +244,8 @@ impl<'a> Scope<'a> {
     ) -> Self {
         let ids = BTreeSet::from_iter(metadata.topics.iter().map(|topic| topic.topic_id));
         let names = metadata.topics.iter().map(|topic| topic.name.clone());
-        let mut copied_names = Vec::from_iter(names.filter(|name| image.topic_by_name(name).is_none()));
+        let mut copied_names =
+            Vec::from_iter(names.filter(|name| image.topic_by_name(name).is_none()));
         let (mut switched, mut lost_topics) = (Vec::new(), Vec::new());
         for (topic, record) in members(image, &mirror.name) {
             if record.state == MirrorState::Copying && !ids.contains(&record.source_topic_id) {
@@ -326,7 +338,11 @@ impl<'a> ByPrincipal<'a> {
             return self.0.values().flatten().any(meets);
         }
         let principals = [acl.principal.as_str(), ANY_USER];
-        principals.into_iter().filter_map(|one| self.0.get(one)).flatten().any(meets)
+        principals
+            .into_iter()
+            .filter_map(|one| self.0.get(one))
+            .flatten()
+            .any(meets)
     }
 }
 

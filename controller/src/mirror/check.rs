@@ -68,7 +68,8 @@ pub async fn check(
         );
     }
     if source.mirror.source.len() == 1 && metadata.brokers.len() > 1 {
-        let message = "name several addresses of the source: a switch fails while the only one is down";
+        let message =
+            "name several addresses of the source: a switch fails while the only one is down";
         findings.add(Warning, "one-address", message, "");
     }
     check_reserved(&source, &mut findings).await?;

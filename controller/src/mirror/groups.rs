@@ -262,7 +262,15 @@ impl Copier<'_> {
             return Ok(());
         }
         let marks = image.level() >= ClusterLevel::V0_3;
-        match write_once(self.controller, &group.id, group.is_share_group(), &commits, marks).await {
+        match write_once(
+            self.controller,
+            &group.id,
+            group.is_share_group(),
+            &commits,
+            marks,
+        )
+        .await
+        {
             Some(GroupError::None) => Ok(()),
             None
             | Some(GroupError::NotCoordinator | GroupError::Loading | GroupError::TimedOut) => {
@@ -437,14 +445,22 @@ mod tests {
     #[test]
     fn an_offset_is_never_past_the_copied_records() {
         for marks in [false, true] {
-            check(marks, "there=40 sync there=90 sync end=70 sync end=99 sync", "40 50 70 90");
+            check(
+                marks,
+                "there=40 sync there=90 sync end=70 sync end=99 sync",
+                "40 50 70 90",
+            );
             check(marks, "there=-1 sync", "-");
         }
     }
 
     #[test]
     fn a_group_is_not_rewound_even_by_the_first_sync_of_a_new_leader() {
-        check(true, "there=10 here=30 sync new-leader refresh", "ahead ahead");
+        check(
+            true,
+            "there=10 here=30 sync new-leader refresh",
+            "ahead ahead",
+        );
         check(true, "there=90 here=60 sync new-leader refresh", "- -");
         check(true, "there=40 sync there=10 sync", "40 ahead");
     }
@@ -457,13 +473,28 @@ mod tests {
     #[test]
     fn a_rewind_here_stays_until_the_offset_changes_at_the_source() {
         for (steps, expected) in [
-            ("there=40 sync here=45 sync here=10 sync refresh", "40 ahead behind behind"),
-            ("there=40 sync here=10 new-leader refresh sync", "40 behind behind"),
+            (
+                "there=40 sync here=45 sync here=10 sync refresh",
+                "40 ahead behind behind",
+            ),
+            (
+                "there=40 sync here=10 new-leader refresh sync",
+                "40 behind behind",
+            ),
             ("there=90 sync here=10 end=99 sync", "50 behind"),
-            ("there=40 sync here=10 sync there=41 sync sync", "40 behind 41 -"),
+            (
+                "there=40 sync here=10 sync there=41 sync sync",
+                "40 behind 41 -",
+            ),
             ("there=40 sync here=10 sync delete sync", "40 behind 40"),
-            ("there=30 sync members=1 there=40 sync members=0 here=10 sync", "30 - behind"),
-            ("there=30 sync members=1 there=40 sync members=0 sync", "30 - 40"),
+            (
+                "there=30 sync members=1 there=40 sync members=0 here=10 sync",
+                "30 - behind",
+            ),
+            (
+                "there=30 sync members=1 there=40 sync members=0 sync",
+                "30 - 40",
+            ),
         ] {
             check(false, steps, expected);
             check(true, steps, expected);
@@ -473,7 +504,11 @@ mod tests {
     #[test]
     fn a_new_leader_goes_on_with_marked_offsets_and_reports_the_others() {
         for (steps, marked, unmarked) in [
-            ("there=30 sync new-leader there=40 sync", "30 40", "30 behind"),
+            (
+                "there=30 sync new-leader there=40 sync",
+                "30 40",
+                "30 behind",
+            ),
             ("there=90 sync new-leader end=99 sync", "50 90", "50 behind"),
         ] {
             check(true, steps, marked);

@@ -445,14 +445,26 @@ fn rules(text: &str) -> Vec<&str> {
 #[test]
 fn acls_are_chosen_by_the_patterns_and_an_allow_brings_every_deny_that_limits_it() {
     for (copied, others) in [
-        ("ALLOW READ TOPIC t-later+, DENY READ TOPIC t9", "DENY READ TOPIC payroll"),
+        (
+            "ALLOW READ TOPIC t-later+, DENY READ TOPIC t9",
+            "DENY READ TOPIC payroll",
+        ),
         (
             "ALLOW READ TOPIC *, DENY READ TOPIC payroll, DENY ALL TOPIC pii-+ *, DENY DESCRIBE TOPIC x",
             "DENY WRITE TOPIC payroll, DENY READ TOPIC payroll other, DENY READ GROUP h",
         ),
-        ("ALLOW ALL TOPIC * *, DENY WRITE TOPIC payroll other", "ALLOW READ TOPIC payroll"),
-        ("ALLOW READ GROUP b+, DENY READ GROUP bank", "DENY READ GROUP cash"),
-        ("ALLOW IDEMPOTENT_WRITE CLUSTER kafka-cluster", "DENY DESCRIBE CLUSTER kafka-cluster"),
+        (
+            "ALLOW ALL TOPIC * *, DENY WRITE TOPIC payroll other",
+            "ALLOW READ TOPIC payroll",
+        ),
+        (
+            "ALLOW READ GROUP b+, DENY READ GROUP bank",
+            "DENY READ GROUP cash",
+        ),
+        (
+            "ALLOW IDEMPOTENT_WRITE CLUSTER kafka-cluster",
+            "DENY DESCRIBE CLUSTER kafka-cluster",
+        ),
     ] {
         let at_source = [rules(copied), rules(others)].concat();
         // Also before the first topic exists.
@@ -469,7 +481,10 @@ fn acls_are_chosen_by_the_patterns_and_an_allow_brings_every_deny_that_limits_it
 
 #[test]
 fn no_acl_is_removed_while_the_source_has_lost_a_topic() {
-    let (mut state, copied) = (with_topics(2), rules("ALLOW READ TOPIC t+, ALLOW READ GROUP g"));
+    let (mut state, copied) = (
+        with_topics(2),
+        rules("ALLOW READ TOPIC t+, ALLOW READ GROUP g"),
+    );
     check_acls(&mut state, &copied, &copied);
     for numbers in [&[][..], &[1, 3][..]] {
         let plan = acl_plan(&state, &[], numbers);
@@ -488,13 +503,33 @@ fn changes_at_the_source_spare_a_switched_topic_and_its_clients() {
     // At the source before and after the switch of t1, and then here.
     for (before, after, expected, findings) in [
         (same(""), same("DENY WRITE TOPIC t1"), same(""), ""),
-        (same(""), same("DENY WRITE TRANSACTIONAL_ID x"), same(""), "acls-spared"),
-        (same(""), same("DENY WRITE TOPIC *"), same("DENY WRITE TOPIC t2"), "acls-spared"),
+        (
+            same(""),
+            same("DENY WRITE TRANSACTIONAL_ID x"),
+            same(""),
+            "acls-spared",
+        ),
+        (
+            same(""),
+            same("DENY WRITE TOPIC *"),
+            same("DENY WRITE TOPIC t2"),
+            "acls-spared",
+        ),
         (same(""), rules(""), same(""), "acls-spared"),
         (same(limited), same(""), same(limited), "acls-spared"),
         (same("ALLOW READ GROUP g other"), same(""), same(""), ""),
-        (same(""), same("ALLOW READ GROUP bill+"), same("ALLOW READ GROUP bill+"), ""),
-        (same(""), same("ALLOW READ GROUP *, DENY READ GROUP h"), same(""), "acls-spared"),
+        (
+            same(""),
+            same("ALLOW READ GROUP bill+"),
+            same("ALLOW READ GROUP bill+"),
+            "",
+        ),
+        (
+            same(""),
+            same("ALLOW READ GROUP *, DENY READ GROUP h"),
+            same(""),
+            "acls-spared",
+        ),
         (
             same(""),
             same("ALLOW READ TOPIC * other, DENY READ TOPIC t1 other"),
@@ -526,9 +561,15 @@ fn a_copied_acl_is_removed_by_hand_only_if_the_mirror_would_not_add_it_again() {
         let mut plan = Batch::new(Actor::controller(), changes).plan(&state.image);
         plan.results.remove(0).map(|done| done.removed.len())
     };
-    assert_eq!(acl(&first).copied_by(&state.image.resource_configs), Some(NAME));
+    assert_eq!(
+        acl(&first).copied_by(&state.image.resource_configs),
+        Some(NAME)
+    );
     let refusal = remove(&state, first).unwrap_err().message;
-    assert!(refusal.contains("mirror 'east'") && refusal.contains("at the source"), "{refusal}");
+    assert!(
+        refusal.contains("mirror 'east'") && refusal.contains("at the source"),
+        "{refusal}"
+    );
     let command = security_change(&state, vec![Change::AddAcl(acl(&group))]);
     apply(&mut state, command);
     assert_eq!(remove(&state, group), Ok(1));

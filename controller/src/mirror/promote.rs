@@ -198,9 +198,9 @@ pub(super) fn keep_judged(
     chosen: &Patterns,
     metadata: &mut Metadata,
 ) {
-    let is_last = members(image, mirror)
-        .iter()
-        .all(|(topic, record)| record.state >= MirrorState::Stopping || chosen.matches(&topic.name));
+    let is_last = members(image, mirror).iter().all(|(topic, record)| {
+        record.state >= MirrorState::Stopping || chosen.matches(&topic.name)
+    });
     metadata.topics.retain(|topic| {
         chosen.matches(&topic.name) || (is_last && image.topic_by_name(&topic.name).is_none())
     });

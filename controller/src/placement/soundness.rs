@@ -179,9 +179,10 @@ mod tests {
         };
         let (mut image, now) = (image(1, &[]), Instant::now());
         let answers = BTreeMap::from([(BrokerId(1), Fault::of_disks([disk].iter()))]);
-        let soundness = Soundness::default()
-            .after(&image, &answers, now)
-            .after(&image, &BTreeMap::new(), now);
+        let soundness =
+            Soundness::default()
+                .after(&image, &answers, now)
+                .after(&image, &BTreeMap::new(), now);
         assert_eq!(soundness.faults(&image)[&BrokerId(1)], Fault::FolderMissing);
         broker_mut(&mut image, 1).incarnation_id = Uuid::from_u128(2);
         assert!(soundness.faults(&image).is_empty());

@@ -141,7 +141,9 @@ pub fn restored_start(voters: &BTreeSet<NodeId>) -> Result<RaftStart, serde_json
 pub fn restored_group(applied: &AppliedRow) -> Result<BTreeSet<u64>, DbError> {
     let membership = membership_from_json(&applied.membership)?;
     let voters = membership.voter_ids();
-    Ok(voters.map(|id| NodeId::of_raft(id).controller_id()).collect())
+    Ok(voters
+        .map(|id| NodeId::of_raft(id).controller_id())
+        .collect())
 }
 
 fn membership_json(membership: &Membership) -> Result<String, serde_json::Error> {

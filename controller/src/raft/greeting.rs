@@ -118,7 +118,11 @@ impl RaftNode {
             }
         };
         let history = answer.standing.identity.history();
-        if self.standing().identity.is_other_history(history.as_deref()) {
+        if self
+            .standing()
+            .identity
+            .is_other_history(history.as_deref())
+        {
             return None;
         }
         if self.peers().cluster().is_known()
@@ -213,7 +217,11 @@ impl RaftNode {
         else {
             return;
         };
-        if self.standing().identity.is_other_history(history.as_deref()) {
+        if self
+            .standing()
+            .identity
+            .is_other_history(history.as_deref())
+        {
             return;
         }
         let (id, addresses) = (addresses.controller_id, Addresses::from(addresses));

@@ -142,7 +142,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             self.metrics.append_sent(wire.encoded_len());
             RpcKind::Append
         };
-        let response = self.call(kind, self.client()?.append(self.request(wire))).await?;
+        let response = self
+            .call(kind, self.client()?.append(self.request(wire)))
+            .await?;
         let response = append_response_from_wire(&request, response)?;
         if response.is_err() {
             self.metrics.appends_rejected.inc();
@@ -156,7 +158,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         _option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
         let wire = codec::vote_request_to_wire(self.target, &request);
-        let response = self.call(RpcKind::Vote, self.client()?.vote(self.request(wire))).await?;
+        let response = self
+            .call(RpcKind::Vote, self.client()?.vote(self.request(wire)))
+            .await?;
         self.voted(RpcKind::Vote, response)
     }
 
@@ -167,7 +171,10 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     ) -> RpcResult<VoteResponse<TypeConfig>> {
         let wire = codec::vote_request_to_wire(self.target, &request);
         let response = self
-            .call(RpcKind::PreVote, self.client()?.pre_vote(self.request(wire)))
+            .call(
+                RpcKind::PreVote,
+                self.client()?.pre_vote(self.request(wire)),
+            )
             .await?;
         self.voted(RpcKind::PreVote, response)
     }

@@ -141,7 +141,11 @@ impl Unstarted {
         let raft = Raft::new(
             node_id.to_raft(),
             Arc::new(self.config),
-            Network::new(self.node.inner.peers.clone(), self.node.metrics().clone(), history),
+            Network::new(
+                self.node.inner.peers.clone(),
+                self.node.metrics().clone(),
+                history,
+            ),
             self.log_store,
             self.machine,
         )

@@ -103,10 +103,7 @@ pub(super) async fn warnings(api: &Api) -> Vec<dto::HealthProblem> {
         ),
     ];
     let warnings = blocked.into_iter().filter_map(|(task, kind, what)| {
-        let obstacles = status
-            .obstacles
-            .iter()
-            .filter(|one| one.task == task);
+        let obstacles = status.obstacles.iter().filter(|one| one.task == task);
         let ids = BTreeSet::from_iter(obstacles.filter_map(|one| one.broker_id));
         let names = Vec::from_iter(ids.iter().map(|id| format!("broker {id}")));
         problem(

@@ -223,7 +223,10 @@ pub async fn admit(State(guard): State<Arc<Guard>>, mut request: Request, next: 
     let caller = Caller::anonymous(host.unwrap_or_default());
     let mut line = AuditLine::new(guard.controller.audit(), caller, &request, route, need);
     let metrics = &guard.controller.metrics().security;
-    if let Err(refusal) = guard.check_latest(need, &mut request, &mut line.caller).await {
+    if let Err(refusal) = guard
+        .check_latest(need, &mut request, &mut line.caller)
+        .await
+    {
         metrics.count_rest_request(refusal.label());
         let error = refusal.into_error(&line.caller);
         line.refuse(&error);

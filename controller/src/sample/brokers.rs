@@ -47,7 +47,10 @@ pub(super) async fn take_samples(
             })
             .await;
             let Some(sample) = sample else {
-                return (None, (sent.elapsed() >= LATE_AFTER).then_some(broker.broker_id));
+                return (
+                    None,
+                    (sent.elapsed() >= LATE_AFTER).then_some(broker.broker_id),
+                );
             };
             let clock = ClockOffset {
                 ahead_ms: sample.clock_ms.saturating_sub(sent_ms.midpoint(now_ms())),

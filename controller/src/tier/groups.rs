@@ -123,7 +123,8 @@ pub async fn read_marked(
                     metadata: String::new(),
                 })
             });
-        return (answer.error() == GroupError::None).then(|| saved.map(|one| (one, false)).collect());
+        return (answer.error() == GroupError::None)
+            .then(|| saved.map(|one| (one, false)).collect());
     }
     let asked = v1::GroupOffsetsRequest {
         raft_group_id: group.raft_group_id,

@@ -16,7 +16,9 @@ async fn with_topic(count: usize) -> Group {
     let group = Group::start(count).await;
     let leader = group.leader().await;
     FakeBroker::register(&group, leader, 1).await;
-    group.create_leaderless(leader, new_topic(TOPIC, 1, 1)).await;
+    group
+        .create_leaderless(leader, new_topic(TOPIC, 1, 1))
+        .await;
     for index in 0..count {
         until_it_has_the_topic(&group, index).await;
     }
@@ -74,12 +76,18 @@ async fn a_lone_damaged_controller_stops_and_founds_no_new_cluster() {
     };
     for _ in 0..2 {
         let why = refusal().await;
-        assert!(why.contains("is damaged") && why.contains("restore"), "{why}");
+        assert!(
+            why.contains("is damaged") && why.contains("restore"),
+            "{why}"
+        );
     }
     // As if it had peers, and none of them had the metadata.
     set_aside(&folder).unwrap();
     let why = refusal().await;
-    assert!(why.contains("was damaged") && why.contains("restore"), "{why}");
+    assert!(
+        why.contains("was damaged") && why.contains("restore"),
+        "{why}"
+    );
 }
 
 #[tokio::test]

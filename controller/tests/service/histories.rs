@@ -13,7 +13,9 @@ use tonic::{Code, Request, Response, Status};
 use uuid::Uuid;
 
 use crate::backup::{back_up, restore_at};
-use crate::common::{FakeBroker, Group, heartbeat, new_topic, registration, registration_with, until};
+use crate::common::{
+    FakeBroker, Group, heartbeat, new_topic, registration, registration_with, until,
+};
 use crate::rest::{call, router};
 
 async fn health(group: &Group, index: usize) -> String {
@@ -42,7 +44,8 @@ async fn controllers_from_before_a_restore_stay_apart() {
 
     group.restart(1).await;
     group.restart(2).await;
-    let leads = |group: &Group, index: usize| *group.controller(index).role().borrow() == Role::Leader;
+    let leads =
+        |group: &Group, index: usize| *group.controller(index).role().borrow() == Role::Leader;
     let old_leads = |group: &Group| leads(group, 1) || leads(group, 2);
     group.until("a leader of the old history", old_leads).await;
     let old = if leads(&group, 1) { 1 } else { 2 };
@@ -50,7 +53,11 @@ async fn controllers_from_before_a_restore_stay_apart() {
         revision: group.controller(0).image().revision,
         ..heartbeat(1, 1, 0)
     };
-    group.sessions(old).broker_heartbeat(request).await.unwrap_err();
+    group
+        .sessions(old)
+        .broker_heartbeat(request)
+        .await
+        .unwrap_err();
     group.create_leaderless(0, new_topic("later", 1, 1)).await;
     assert!(leads(&group, 0));
     assert_eq!(group.controller(0).node().voter_ids().len(), 1);
@@ -71,7 +78,12 @@ async fn controllers_that_are_behind_a_broker_change_nothing() {
     assert_eq!(refused.unwrap_err().code(), Code::Unavailable);
     let request = v1::AllocateProducerIdsRequest { count: 1 };
     let refused = group.admin(0).allocate_producer_ids(request).await;
-    assert!(refused.unwrap_err().message().contains("behind their brokers"));
+    assert!(
+        refused
+            .unwrap_err()
+            .message()
+            .contains("behind their brokers")
+    );
     assert!(health(&group, 0).await.contains("controllers-behind"));
 }
 

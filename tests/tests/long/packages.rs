@@ -74,7 +74,10 @@ fn the_debian_package_is_installed_upgraded_and_removed_and_keeps_the_data() {
     let limit = "systemctl show --value --property StartLimitIntervalUSec chronik-broker";
     assert_eq!(machine.run_ok(limit, ""), "0\n");
     // The cluster gives no yes for a broker that is not registered.
-    machine.run_ok("echo CHRONIK_BROKER_BROKER_ID=9 >/etc/chronik/environment", "");
+    machine.run_ok(
+        "echo CHRONIK_BROKER_BROKER_ID=9 >/etc/chronik/environment",
+        "",
+    );
     machine.run_ok(&format!("dpkg --install {newer}"), "");
     assert_eq!(machine.run_ok(pid, ""), before, "it stopped without a yes");
     machine.run_ok("rm /etc/chronik/environment", "");

@@ -45,7 +45,8 @@ pub async fn next(
             .reading
             .run(move || add_chunk(&log, upload, unmarked, until, high_watermark, max_bytes))
             .await;
-        (upload, unmarked) = added.ok_or_else(|| PassError::Log("the broker stops".to_owned()))??;
+        (upload, unmarked) =
+            added.ok_or_else(|| PassError::Log("the broker stops".to_owned()))??;
         let size_bytes = upload.size_bytes() - before;
         if size_bytes == 0 {
             break;
@@ -161,7 +162,11 @@ mod tests {
             (idempotent(3, 0, 0, 1), false),
             (commit_marker(0, 1).batch(0), false),
         ] {
-            note(&mut unmarked, &BatchHeader::parse(&batch).unwrap(), is_abort);
+            note(
+                &mut unmarked,
+                &BatchHeader::parse(&batch).unwrap(),
+                is_abort,
+            );
         }
         let left = unmarked
             .values()

@@ -92,7 +92,9 @@ fn advice(kind: ProblemKind) -> &'static str {
         FilesSetAside => {
             "See `chronik broker delete-set-aside ID --dry-run`, and docs/disks.md before you delete any."
         }
-        HealingBlocked | ReliefBlocked | DrainBlocked => "`chronik balancer status` has the causes.",
+        HealingBlocked | ReliefBlocked | DrainBlocked => {
+            "`chronik balancer status` has the causes."
+        }
         MirrorsFailed | MirrorsIncomplete => "`chronik mirror describe NAME` has the causes.",
         TierFailing | BackupsFailing => {
             "Check the bucket and its credentials. `chronik tier status` has the errors."

@@ -207,7 +207,11 @@ impl Failback {
 
 /// After a failover, the name that a gateway advertises may lead to the other cluster, which has the same topics.
 async fn check_cluster(gateways: &RestClient, expected: &str) -> anyhow::Result<()> {
-    let found = gateways.get::<Cluster>("/v1/cluster").await?.body.cluster_id;
+    let found = gateways
+        .get::<Cluster>("/v1/cluster")
+        .await?
+        .body
+        .cluster_id;
     ensure!(
         found == expected,
         "the REST addresses of the gateways of cluster {expected} lead to cluster {found}: give a gateway's own address"

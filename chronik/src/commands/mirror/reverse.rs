@@ -110,11 +110,9 @@ impl Reverse {
         let promoted = switch
             .request(&here, "promote", Some(names), switch.dry_run)
             .await;
-        switch.report(
-            &promoted.context(
-                "the topics may be read-only in both clusters until you repeat the command",
-            )?,
-        )?;
+        switch.report(&promoted.context(
+            "the topics may be read-only in both clusters until you repeat the command",
+        )?)?;
         let mut late = matching(&here, &switch.name, patterns.as_deref()).await?;
         late.retain(|topic| topic.state == "copying");
         ensure!(
@@ -170,7 +168,9 @@ impl Reverse {
             chosen.extend(topics.into_iter().map(|topic| (topic.name.clone(), topic)));
         }
         let (topics, apart): (Vec<_>, Vec<_>) = chosen.into_values().partition(|topic| {
-            let is_turned = turned.get(&topic.name).is_some_and(|state| state == "copying");
+            let is_turned = turned
+                .get(&topic.name)
+                .is_some_and(|state| state == "copying");
             topic.state == "copying" || (topic.state != "held" && is_turned)
         });
         ensure!(

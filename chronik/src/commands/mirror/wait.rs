@@ -135,7 +135,8 @@ impl<'a> Wait<'a> {
         let bar = progress::bar(None);
         loop {
             let asked_after = self.began.elapsed();
-            let mut topics = through_outages(async || matching(client, name, patterns).await).await?;
+            let mut topics =
+                through_outages(async || matching(client, name, patterns).await).await?;
             ensure!(
                 topics.iter().all(|topic| topic.progress.failed_count == 0),
                 "the mirror cannot catch up:{}",

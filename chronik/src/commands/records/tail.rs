@@ -29,7 +29,11 @@ pub async fn agree(
 ) -> anyhow::Result<bool> {
     let (path, mut both) = (topic_path(topic)?, Vec::new());
     for gateways in clusters {
-        let request = request(partition, SearchStart::Offset, Some((end - COMPARED).max(0)));
+        let request = request(
+            partition,
+            SearchStart::Offset,
+            Some((end - COMPARED).max(0)),
+        );
         let (mut search, mut lines) = (Search::new(gateways, &path, request, access), Vec::new());
         loop {
             let found = search.step(COMPARED.unsigned_abs()).await?;

@@ -11,7 +11,9 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 use super::*;
-use crate::placement::plan::tests::{by_broker, by_group, cluster, complete, fence, request_move, rotated};
+use crate::placement::plan::tests::{
+    by_broker, by_group, cluster, complete, fence, request_move, rotated,
+};
 use crate::placement::policy::PolicyChange;
 use crate::testing::{broker_mut, topic_id};
 
@@ -48,9 +50,9 @@ impl Scene {
     /// Plans after some time, and carries the plan out.
     fn after(&mut self, seconds: u64) -> Vec<Move> {
         self.now += Duration::from_secs(seconds);
-        let (_, plan) = self
-            .balancer
-            .pass(&self.image, self.usage.clone(), &HashSet::new(), self.now);
+        let (_, plan) =
+            self.balancer
+                .pass(&self.image, self.usage.clone(), &HashSet::new(), self.now);
         self.balancer.remember(&plan.moves, self.now);
         complete(&mut self.image, &plan.moves);
         plan.moves
@@ -136,9 +138,9 @@ impl Scene {
     fn withdrawn(&mut self, seconds: u64, still: &[NewReplica]) -> usize {
         self.now += Duration::from_secs(seconds);
         let still: HashSet<NewReplica> = still.iter().copied().collect();
-        let (withdrawals, _) = self
-            .balancer
-            .pass(&self.image, self.usage.clone(), &still, self.now);
+        let (withdrawals, _) =
+            self.balancer
+                .pass(&self.image, self.usage.clone(), &still, self.now);
         withdrawals.len()
     }
 }
@@ -148,7 +150,13 @@ fn a_broker_whose_folder_has_vanished_is_healed() {
     let mut scene = Scene::new(4);
     scene.impair(1, Fault::FolderMissing);
     scene.assert_waits(899, "its folder has vanished; its replicas are due");
-    request_move(&mut scene.image, 0, &[4, 2, 3], ReassignmentCause::Heal, false);
+    request_move(
+        &mut scene.image,
+        0,
+        &[4, 2, 3],
+        ReassignmentCause::Heal,
+        false,
+    );
     assert_eq!(scene.withdrawn(0, &[]), 0, "its heartbeats are no return");
     let moves = scene.after(1);
     assert_eq!(moves.len(), 5);
@@ -158,7 +166,13 @@ fn a_broker_whose_folder_has_vanished_is_healed() {
 #[test]
 fn a_move_that_stands_still_or_goes_to_an_unsound_broker_is_taken_back() {
     let mut scene = Scene::new(4);
-    request_move(&mut scene.image, 0, &[4, 2, 3], ReassignmentCause::Drain, true);
+    request_move(
+        &mut scene.image,
+        0,
+        &[4, 2, 3],
+        ReassignmentCause::Drain,
+        true,
+    );
     assert_eq!(scene.withdrawn(0, &[]), 0);
     assert_eq!(scene.withdrawn(0, &[(RaftGroupId(0), BrokerId(4))]), 1);
     scene.impair(4, Fault::DiskFull);

@@ -277,11 +277,16 @@ impl<'a> Layout<'a> {
         !self.slots[slot].nodes.contains(&to)
             && self.fits(slot, to, mark)
             && !self.has_stood_still(slot, to)
-            && !self.conditions.moved_off.contains_key(&self.replica(slot, to))
+            && !self
+                .conditions
+                .moved_off
+                .contains_key(&self.replica(slot, to))
     }
 
     pub fn has_stood_still(&self, slot: usize, to: usize) -> bool {
-        self.conditions.stood_still.contains(&self.replica(slot, to))
+        self.conditions
+            .stood_still
+            .contains(&self.replica(slot, to))
     }
 
     fn replica(&self, slot: usize, node: usize) -> (RaftGroupId, BrokerId) {

@@ -83,9 +83,18 @@ pub fn withdrawals(
         let moving = partition.reassignment.as_deref()?;
         let (task, adding) = (Task::of(partition), partition.adding());
         let is_wanted = |task| match task {
-            _ if !adding.iter().all(|id| conditions.takes_replicas(image, *id)) => false,
+            _ if !adding
+                .iter()
+                .all(|id| conditions.takes_replicas(image, *id)) =>
+            {
+                false
+            }
             Task::Heal => {
-                scope >= Scope::Heal && !partition.removing().iter().all(|id| conditions.is_up(image, *id))
+                scope >= Scope::Heal
+                    && !partition
+                        .removing()
+                        .iter()
+                        .all(|id| conditions.is_up(image, *id))
             }
             _ if excluded.contains(&topic_id) => false,
             Task::Disk => scope >= Scope::Disks,
@@ -94,7 +103,9 @@ pub fn withdrawals(
         let is_automatic = task.is_some() || moving.cause == ReassignmentCause::Drain;
         let is_given_up = is_automatic
             && scope >= Scope::Heal
-            && adding.iter().any(|id| is_stuck(partition.raft_group_id, *id));
+            && adding
+                .iter()
+                .any(|id| is_stuck(partition.raft_group_id, *id));
         let is_obsolete = !moving.active && !task.is_none_or(is_wanted);
         (is_given_up || is_obsolete).then(|| ReassignmentChange {
             topic_id,

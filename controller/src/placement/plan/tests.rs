@@ -116,7 +116,11 @@ fn replicas_of_a_drained_broker_move_to_the_emptiest_suitable_one() {
     for (id, rack) in [(1, "a"), (2, "b"), (3, "c"), (4, "a"), (5, "b")] {
         broker_mut(&mut image, id).rack = Some(rack.to_owned());
     }
-    assert!(drain_moves(&image, &Conditions::default(), 100).0.is_empty());
+    assert!(
+        drain_moves(&image, &Conditions::default(), 100)
+            .0
+            .is_empty()
+    );
     broker_mut(&mut image, 1).drain = Drain::Replicas;
     let moves = drain_moves(&image, &Conditions::default(), 100).0;
     // Partition 0 keeps racks b and c, so broker 4 of rack a. Partition 2 keeps racks c and a, so broker 5 of rack b.

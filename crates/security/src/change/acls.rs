@@ -47,7 +47,9 @@ impl Acl {
     /// The mirror that has added the stored ACL.
     pub fn copied_by<'a>(&self, resources: &'a ResourceConfigs) -> Option<&'a str> {
         let Resource { kind, name, .. } = self.resource();
-        resources.text(kind, &name).filter(|mirror| !mirror.is_empty())
+        resources
+            .text(kind, &name)
+            .filter(|mirror| !mirror.is_empty())
     }
 }
 
@@ -126,7 +128,9 @@ impl<'a> Removals<'a> {
 
     /// A refusal is for the whole batch: a partial removal would be easy to overlook.
     pub fn remove(&mut self, draft: &mut Draft, filter: &AclFilter) -> Result<Done, Refusal> {
-        let mut candidates = &self.sorted.get_or_insert_with(|| sorted(&self.before.resource_configs))[..];
+        let mut candidates = &self
+            .sorted
+            .get_or_insert_with(|| sorted(&self.before.resource_configs))[..];
         if let Some(name) = filter
             .resource_name
             .as_ref()

@@ -149,7 +149,12 @@ async fn a_divergence_that_the_sources_epochs_hide_fails_the_copy_for_good() {
     let original = test.log(0, |log| log.clone());
     test.cluster.stop_in_order(1).await;
     // Records that were mounted from a bucket have no epochs. The last partition has lost none of them.
-    for (partition, second, end) in [(0, "another", 3), (1, "another", 2), (2, "", 1), (3, "copied", 3)] {
+    for (partition, second, end) in [
+        (0, "another", 3),
+        (1, "another", 2),
+        (2, "", 1),
+        (3, "copied", 3),
+    ] {
         test.log(partition, |log| {
             *log = Log {
                 epoch: -1,
@@ -183,7 +188,9 @@ async fn a_recovered_copy_of_unknown_age_takes_no_compacted_range() {
     assert_eq!(test.produce(value("loaded")).await, PartitionError::None);
     let end = test.leader(0).await.high_watermark().0;
     test.set_config("cleanup.policy", "compact");
-    test.log(0, |log| log.append(end + 1, value("after a removed tombstone")));
+    test.log(0, |log| {
+        log.append(end + 1, value("after a removed tombstone"))
+    });
     test.set_state(MirrorState::Copying);
     test.fails(0, "delete.retention.ms").await;
     test.cluster.end();
