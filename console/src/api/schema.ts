@@ -6,6 +6,7 @@ export interface components {
   schemas: {
     Acl: {
       host: string;
+      mirror?: string | null;
       operation: string;
       pattern_type: string;
       permission: string;
@@ -614,8 +615,12 @@ export interface components {
       | "groups-forgotten"
       | "logs-kept"
       | "controllers-lagging"
+      | "controllers-disagree"
+      | "controllers-behind"
+      | "deletions-paused"
       | "brokers-unreachable"
       | "peers-unreachable"
+      | "gateways-cut-off"
       | "disks-full"
       | "disks-stuck"
       | "logs-damaged"
@@ -628,6 +633,7 @@ export interface components {
       | "mirrors-incomplete"
       | "healing-blocked"
       | "relief-blocked"
+      | "drain-blocked"
       | "tier-failing"
       | "backups-failing"
       | "objects-kept"
