@@ -1,7 +1,7 @@
 //! `chronik mirror failback`: after a failover, turns the old source into a mirror of this cluster.
 //!
-//! Invariant: a topic is deleted at the old source only after it is read-only there, and all its records from the end
-//! of the copy on are in a synced file. Run again, the command continues from what the two clusters report.
+//! Invariant: a topic is deleted at the old source only after it is read-only there, and all its records that the copy
+//! lacks or has aborted are in a synced file. Run again, the command continues from what the two clusters report.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -64,7 +64,7 @@ impl Failback {
             let plan = switch.post(&source, REVERSALS, &reversal).await;
             let plan = plan.context("at the source")?;
             output::note(&format!(
-                "the old source's records are saved from END on:\n{}",
+                "the old source's records are saved from END on, and all of a partition with TRANSACTIONS:\n{}",
                 views::partitions(&topics)
             ));
             if switch.dry_run || plan.outcome != "ready" {
@@ -124,6 +124,14 @@ impl Failback {
     ) -> anyhow::Result<usize> {
         let (access, name) = (&self.clusters.switch.access, &copy.name);
         let mut starts = starts(copy, original)?;
+        for one in &copy.partitions {
+            if one.open_transaction_count > 0 {
+                output::note(&format!(
+                    "{name}-{} is saved whole: the failover has aborted transactions that may be committed there",
+                    one.partition
+                ));
+            }
+        }
         for (partition, start) in &mut starts {
             // The old source may have lost records, and used their offsets again.
             if *start > 0 && !tail::agree(clusters, access, name, *partition, *start).await? {
@@ -219,7 +227,7 @@ async fn check_cluster(gateways: &RestClient, expected: &str) -> anyhow::Result<
     Ok(())
 }
 
-/// Each partition of the original, with the first offset that its copy lacks.
+/// Each partition of the original, with an offset below which its copy has all that it has.
 fn starts(copy: &MirrorTopic, original: &MirrorTopic) -> anyhow::Result<Vec<(i32, i64)>> {
     let mut starts = Vec::new();
     for one in &original.partitions {
@@ -233,8 +241,10 @@ fn starts(copy: &MirrorTopic, original: &MirrorTopic) -> anyhow::Result<Vec<(i32
             .partitions
             .iter()
             .find(|here| here.partition == one.partition);
-        // An original that is shorter than its copy has lost records, and may have others in their place.
+        // An original that is shorter than its copy has lost records, and may have others in their place. It may also
+        // have committed the transactions that the failover has aborted, and the copy does not say where those began.
         let copied = here
+            .filter(|here| here.open_transaction_count == 0)
             .and_then(|here| here.end_offset)
             .filter(|copied| *copied <= end);
         starts.push((one.partition, copied.unwrap_or(0)));
@@ -272,5 +282,13 @@ mod tests {
             [(0, 5), (1, 5), (2, 0), (3, 0)]
         );
         assert!(starts(&copy, &topic(&[None])).is_err());
+    }
+
+    #[test]
+    fn a_partition_with_aborted_transactions_is_saved_whole() {
+        let mut copy = topic(&[Some(5), Some(5)]);
+        copy.partitions[1].open_transaction_count = 1;
+        let original = topic(&[Some(6), Some(6)]);
+        assert_eq!(starts(&copy, &original).unwrap(), [(0, 5), (1, 0)]);
     }
 }

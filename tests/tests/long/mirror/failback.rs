@@ -86,9 +86,14 @@ fn a_drill_with_one_topic_keeps_the_settings_of_the_mirror() {
 fn a_failback_saves_all_that_only_the_old_source_has() {
     let (east, west) = start_pair("failback", Options::smallest());
     numbered::write(&east, "orders", 0, 5);
+    create_topic(&east, "torn", 1);
     create_mirror(&east, &west, "--topics *");
+    // The failover aborts this transaction, and the old source commits it afterwards.
+    let mut torn = Application::start(&east, &["hold", &east.bootstrap(), "torn"]);
+    torn.wait_for_total(1);
     assert_catches_up(&east, &west);
     run(&west, "mirror failover standby --yes");
+    torn.stop_after(1);
     // Records behind an open transaction are invisible to a consumer of committed ones.
     let mut holder = Application::start(&east, &["hold", &east.bootstrap(), "orders"]);
     holder.wait_for_total(1);
@@ -112,6 +117,9 @@ fn a_failback_saves_all_that_only_the_old_source_has() {
     });
     assert_eq!(Vec::from_iter(offsets), only_east);
     assert!(only_east.len() > 50);
+    let saved = std::fs::read_to_string(folder.join("torn.jsonl")).unwrap();
+    let record: Value = serde_json::from_str(&saved).unwrap();
+    assert_eq!(record["offset"], 0);
     run(&east, "mirror wait standby");
     east.wait_until_spread();
     assert_catches_up(&west, &east);
