@@ -231,6 +231,13 @@ pub async fn topics(command: RecoverTopics) -> anyhow::Result<()> {
     if !command.steps.show_plan(&plan)? {
         return Ok(());
     }
+    // The controllers check this too, but a broker that is back by then has topics that this plan lacks.
+    ensure!(
+        !resume_deletions || command.keep_restored || plan.unreachable_brokers.is_empty(),
+        "nothing was changed, and retention and compaction stay paused: brokers {:?} did not answer, and may have the \
+         only newer configs; start or unregister them, or name the topics to recover",
+        plan.unreachable_brokers
+    );
     let chosen = |row: &ForgottenTopic| ChosenTopic {
         topic_id: row.topic_id,
         name: command.name.clone(),

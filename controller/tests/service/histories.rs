@@ -113,7 +113,13 @@ async fn a_restore_starts_above_a_broker_whatever_the_clock_says() {
     assert!(health(&group, 0).await.contains("deletions-paused"));
     let resume = r#"{"topics":[],"resume_deletions":true}"#;
     let rest = router(group.controller(0));
+    // The broker does not say what it remembers.
     let (status, answer) = call(&rest, Method::POST, "/v1/recovery/topics", resume).await;
+    assert_eq!(status.as_u16(), 409, "{answer}");
+    assert!(format!("{answer:?}").contains("brokers [1] did not answer"));
+    assert!(group.controller(0).image().deletions_paused_at().is_some());
+    let keep = r#"{"topics":[],"resume_deletions":true,"keep_restored":true}"#;
+    let (status, answer) = call(&rest, Method::POST, "/v1/recovery/topics", keep).await;
     assert!(status.is_success(), "{answer}");
     assert_eq!(group.controller(0).image().deletions_paused_at(), None);
 }

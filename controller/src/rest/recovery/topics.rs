@@ -45,6 +45,18 @@ pub async fn recover_topics(
 ) -> Result<Json<ForgottenTopics>, ApiError> {
     let image = api.controller.image();
     let holdings = Holdings::ask(&api.controller, &image, Vec::new(), PLAN_TIMEOUT).await;
+    let paused_at = image.deletions_paused_at();
+    // Nothing is recovered either, since a recovered topic resumes its own deletions.
+    if paused_at.is_some()
+        && asked.resume_deletions
+        && !asked.keep_restored
+        && !holdings.unreachable.is_empty()
+    {
+        return Err(conflict(format!(
+            "retention and compaction stay paused: brokers {:?} did not answer, and may have the only newer configs",
+            numbers(&holdings.unreachable)
+        )));
+    }
     let mut found: BTreeMap<_, _> = find(&image, &holdings)
         .into_iter()
         .map(|one| (one.topic.topic_id.0, one))
@@ -84,7 +96,6 @@ pub async fn recover_topics(
     DecisionsRpc(api.controller.clone())
         .submit(&decision)
         .await?;
-    let paused_at = image.deletions_paused_at();
     if let Some(revision) = paused_at.filter(|_| asked.resume_deletions) {
         DecisionsRpc(api.controller.clone())
             .submit(&Decision::ResumeDeletions(revision))
