@@ -10,34 +10,36 @@ use chronik_telemetry::metrics::{Scrape, on_scrape};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 
+use super::progress::LAG_UNKNOWN;
 use super::status::{MirrorStatus, describe};
 
 /// Name, help and value.
 type Row<T> = (&'static str, &'static str, fn(&Values) -> T);
 
-const GAUGES: [Row<f64>; 5] = [
+/// A gauge whose value is unknown has no series.
+const GAUGES: [Row<Option<f64>>; 5] = [
     ("partitions", "Partitions that copy from the source", |v| {
-        v.copying
+        Some(v.copying)
     }),
     (
         "failed_partitions",
         "Partitions that cannot follow the source",
-        |v| v.failed,
+        |v| Some(v.failed),
     ),
     (
         "lag_offsets",
         "Offsets that the source had at the last contact and that are not copied yet",
-        |v| v.lag_offsets,
+        |v| Some(v.lag_offsets),
     ),
     (
         "lag_seconds",
         "How far the slowest partition is behind the source",
-        |v| v.lag_ms as f64 / 1000.0,
+        |v| v.lag.seconds(),
     ),
     (
         "last_contact_seconds",
         "Longest time since the source answered for a partition",
-        |v| v.silence_ms as f64 / 1000.0,
+        |v| v.silence.seconds(),
     ),
 ];
 const COUNTERS: [Row<u64>; 4] = [
@@ -74,8 +76,30 @@ struct Values {
     copying: f64,
     failed: f64,
     lag_offsets: f64,
-    lag_ms: u64,
-    silence_ms: u64,
+    lag: Longest,
+    silence: Longest,
+}
+
+/// The longest of the times of partitions.
+#[derive(Default)]
+struct Longest {
+    known_ms: u64,
+    has_unknown: bool,
+}
+
+impl Longest {
+    fn add(&mut self, ms: u64) {
+        if ms == LAG_UNKNOWN {
+            self.has_unknown = true;
+        } else {
+            self.known_ms = self.known_ms.max(ms);
+        }
+    }
+
+    /// A partition whose time is unknown does not hide another's from alerts, but it rules out 0.
+    fn seconds(&self) -> Option<f64> {
+        (self.known_ms > 0 || !self.has_unknown).then_some(self.known_ms as f64 / 1000.0)
+    }
 }
 
 pub fn register(registry: &mut Registry, status: MirrorStatus) {
@@ -115,7 +139,7 @@ fn write(scrape: &mut Scrape, mirrors: &BTreeMap<String, Values>) -> fmt::Result
     for (name, help, value) in GAUGES {
         let series = mirrors
             .iter()
-            .map(|(mirror, values)| (mirror.as_str(), value(values)));
+            .filter_map(|(mirror, values)| Some((mirror.as_str(), value(values)?)));
         scrape.gauges(
             &format!("chronik_broker_mirror_{name}"),
             help,
@@ -144,13 +168,26 @@ impl Values {
                 self.copying += 1.0;
                 self.lag_offsets +=
                     (partition.source_end_offset() - partition.high_watermark).max(0) as f64;
-                self.lag_ms = self.lag_ms.max(partition.lag_ms);
-                self.silence_ms = self
-                    .silence_ms
-                    .max(partition.contact_age_ms.unwrap_or(partition.lag_ms));
+                self.lag.add(partition.lag_ms);
+                self.silence
+                    .add(partition.contact_age_ms.unwrap_or(partition.lag_ms));
             }
             MirrorPhase::Failed => self.failed += 1.0,
             MirrorPhase::Stopping | MirrorPhase::Stopped | MirrorPhase::Sealed => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_lag_is_no_number_and_hides_no_other() {
+        let mut longest = Longest::default();
+        for (ms, seconds) in [(0, Some(0.0)), (LAG_UNKNOWN, None), (2000, Some(2.0))] {
+            longest.add(ms);
+            assert_eq!(longest.seconds(), seconds);
         }
     }
 }

@@ -121,11 +121,16 @@ impl Progress {
     }
 }
 
+/// The lag of a copy that does not know when it was up to date. Controllers know this value too.
+pub const LAG_UNKNOWN: u64 = u64::MAX;
+
 /// The lag in time of a log that ends at `end`.
 pub fn lag_ms(entry: &MirrorEntry, end: Offset, now_ms: i64) -> u64 {
     let is_fresh = now_ms.saturating_sub(entry.contact_ms) < CONTACT_FRESH_MS;
     if is_fresh && end >= entry.source_end_offset {
         0
+    } else if entry.synced_ms == 0 {
+        LAG_UNKNOWN
     } else {
         age_ms(entry.synced_ms, now_ms)
     }
@@ -153,7 +158,7 @@ mod tests {
                 second * 1000,
             ) / 1000
         };
-        assert_eq!(lag(0, 1000), 1000);
+        assert_eq!(lag(0, 1000), LAG_UNKNOWN / 1000);
         assert!((400..450).contains(&lag(600, 1000)));
         assert_eq!(lag(1000, 1001), 0);
         assert_eq!(lag(1000, 1060), 60, "a silent source may have more");

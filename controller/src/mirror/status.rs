@@ -20,7 +20,7 @@ use crate::controller::Controller;
 
 /// A broker or controller that takes longer is a problem of its own.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// A partition whose fetches fail is reported once it is this far behind.
+/// A partition whose fetches fail is reported once it is this far behind, or if that is unknown.
 const STALLED_SECONDS: f64 = 30.0;
 
 /// The mirrors' part of the cluster's health.
@@ -104,13 +104,14 @@ pub async fn health(controller: &Controller) -> Health {
                 .incomplete
                 .push(format!("{}: read-only for a reversal", topic.name));
         }
+        let is_copying = topic.state == MirrorState::Copying.name();
         for one in topic.partitions {
             let line = one
                 .reason
                 .map(|reason| format!("{}-{}: {reason}", topic.name, one.partition));
             if one.state == FAILED {
                 health.failed.extend(line);
-            } else if one.lag_seconds > Some(STALLED_SECONDS) {
+            } else if is_copying && one.lag_seconds.is_none_or(|lag| lag > STALLED_SECONDS) {
                 health.incomplete.extend(line);
             }
         }

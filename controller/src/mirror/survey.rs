@@ -139,7 +139,8 @@ impl Survey {
                     .map(|there| there.saturating_sub(end).max(0));
             }
             if record.state == MirrorState::Copying {
-                described.lag_seconds = Some(seconds(report.lag_ms));
+                // The highest value says that the copy does not know when it was up to date.
+                described.lag_seconds = (report.lag_ms != u64::MAX).then(|| seconds(report.lag_ms));
                 described.contact_seconds = report.contact_age_ms.map(seconds);
             }
         }
