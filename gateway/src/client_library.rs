@@ -11,7 +11,7 @@ const SAME_VERSION: [&str; 3] = ["librdkafka", "confluent-kafka-go", "confluent-
 pub enum ClientLibrary {
     /// Apache Kafka's own clients and tools.
     Java,
-    /// librdkafka from 2.10 on. It may hang if its group coordinator disappears from Metadata.
+    /// librdkafka from 2.10 on. Its transactions can hang (`connection/stuck_offsets.rs`).
     Librdkafka,
     Other,
 }

@@ -7,6 +7,7 @@
 mod end;
 mod frames;
 mod login;
+mod stuck_offsets;
 mod transport;
 mod writer;
 
@@ -35,6 +36,7 @@ use crate::seats::Seat;
 use crate::services::{Context, Origin, Services};
 use frames::Frames;
 use login::Session;
+use stuck_offsets::StuckOffsets;
 use transport::WriteHalf;
 use writer::Writer;
 
@@ -156,6 +158,7 @@ impl Connection {
             bytes_units,
             progress: progress.clone(),
             idle,
+            stuck_offsets: StuckOffsets::default(),
             drain,
         };
         let closed = self.write.until_closed();
@@ -227,6 +230,7 @@ struct Reader {
     bytes_units: usize,
     progress: Arc<Progress>,
     idle: Duration,
+    stuck_offsets: StuckOffsets,
     drain: CancellationToken,
 }
 
@@ -264,8 +268,9 @@ impl Reader {
     /// `None`: a large frame is next.
     async fn next_frame(&mut self) -> Result<Option<Bytes>, End> {
         loop {
+            let patience = self.stuck_offsets.patience().unwrap_or(self.idle);
             let next = tokio::select! {
-                next = timeout(self.idle, self.frames.next_or_pause()) => next,
+                next = timeout(patience, self.frames.next_or_pause()) => next,
                 () = self.drain.cancelled() => return Err(End::Drain),
                 () = self.producing.end().cancelled() => return Err(End::OutOfOrder),
             };
@@ -273,6 +278,7 @@ impl Reader {
                 Ok(frame) => return frame,
                 // A client that waits for a broker is not idle.
                 Err(_) if self.progress.waiting.load(Ordering::Relaxed) > 0 => {}
+                Err(_) if self.stuck_offsets.waits_again() => {}
                 Err(_) => return Err(End::Idle),
             }
         }
@@ -320,6 +326,7 @@ impl Reader {
             };
         }
         self.take_seat(api).await;
+        self.stuck_offsets.see(api, &self.origin);
         let arrived = match api {
             Api::Produce if earliest < read => Gate::produce_arrival(earliest, read),
             _ if does_harm_late(api) => earliest,

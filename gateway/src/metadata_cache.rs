@@ -2,15 +2,12 @@
 //!
 //! Invariant: `load` never waits, not even while a new image is stored.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use chronik_security::access::Access;
 use chronik_security::quota_index::QuotaIndex;
 use chronik_types::cluster_image::{ClusterImage, Gateway};
-use chronik_types::id::BrokerId;
 use chronik_types::resource_configs::ResourceKind;
 use tokio::sync::watch;
 
@@ -22,8 +19,6 @@ use crate::client_metrics::subscriptions::Subscriptions;
 pub struct Snapshot {
     pub image: Arc<ClusterImage>,
     pub endpoints: EndpointPools,
-    /// Since when this gateway has seen each fenced broker as fenced.
-    pub fenced_since: BTreeMap<BrokerId, Instant>,
     pub subscriptions: Arc<Subscriptions>,
     pub access: Access,
     /// `None` if no quota is set.
@@ -115,15 +110,6 @@ impl MetadataCache {
             true => before.subscriptions.clone(),
             false => Arc::new(Subscriptions::new(subscribed)),
         };
-        let since = |id| {
-            before
-                .fenced_since
-                .get(id)
-                .copied()
-                .unwrap_or_else(Instant::now)
-        };
-        let fenced = image.brokers.iter().filter(|(_, broker)| broker.fenced);
-        let fenced_since = fenced.map(|(id, _)| (*id, since(id))).collect();
         let is_same = |kind| {
             before
                 .image
@@ -137,7 +123,6 @@ impl MetadataCache {
             access: before.access.updated(&image.resource_configs),
             image,
             endpoints,
-            fenced_since,
             subscriptions,
         }));
         if !has_same_users {

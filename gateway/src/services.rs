@@ -34,7 +34,6 @@ use crate::error::{CallError, ErrorCode, admin_call_error, admin_error};
 use crate::fetch_memory::QueuePlace;
 use crate::fetch_sessions::FetchSessions;
 use crate::first_leaders::FirstLeaders;
-use crate::handlers::cached_coordinators::CachedCoordinators;
 use crate::leader_router::LeaderRouter;
 use crate::listener::UnboundPorts;
 use crate::log_limit::LogLimit;
@@ -116,7 +115,6 @@ pub struct Origin {
     pub fetched_large_batches: AtomicBool,
     pub fetch_place: QueuePlace,
     pub share_sessions: ShareSessions,
-    pub cached_coordinators: CachedCoordinators,
 }
 
 /// A request without its body.
@@ -169,7 +167,6 @@ impl Origin {
             fetched_large_batches: AtomicBool::new(false),
             fetch_place: QueuePlace::default(),
             share_sessions: ShareSessions::default(),
-            cached_coordinators: CachedCoordinators::default(),
         }
     }
 

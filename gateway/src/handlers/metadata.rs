@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use chronik_security::acl::{CLUSTER, ResourceType};
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
@@ -15,7 +15,6 @@ use crate::addresses::View;
 use crate::authorization::needs::metadata::{
     CREATE_CLUSTER, CREATE_TOPIC, DESCRIBE_CLUSTER, DESCRIBE_TOPIC,
 };
-use crate::client_library::ClientLibrary;
 use crate::error::ErrorCode;
 use crate::metadata_cache::Snapshot;
 use crate::protocol::messages::metadata_request::MetadataRequestTopic;
@@ -28,8 +27,6 @@ use crate::services::{CREATION_WAIT, Context, Services};
 
 /// First version that may name topics by id. The two before it have the field, but no way to answer for an unknown id.
 const TOPIC_IDS_FROM: i16 = 12;
-/// librdkafka forgets a coordinator that it has not used for 15 minutes (`metadata.max.age.ms`).
-const FENCED_LISTED_FOR: Duration = Duration::from_secs(16 * 60);
 
 pub async fn handle(context: Context, request: m::MetadataRequest) -> m::MetadataResponse {
     let services = &context.services;
@@ -239,10 +236,8 @@ fn broker_nodes(
     snapshot: &Snapshot,
     alive: &BTreeSet<BrokerId>,
 ) -> Vec<MetadataResponseBroker> {
-    let library = context.origin.library();
-    let is_kept = |id| library == ClientLibrary::Librdkafka && may_be_cached(context, snapshot, id);
     let listed = snapshot.image.brokers.keys().copied();
-    let listed = listed.filter(|id| alive.is_empty() || alive.contains(id) || is_kept(*id));
+    let listed = listed.filter(|id| alive.is_empty() || alive.contains(id));
     let nodes = context.origin.view(snapshot).nodes(listed).into_iter();
     let nodes = nodes.map(|node| {
         message!(MetadataResponseBroker {
@@ -253,15 +248,6 @@ fn broker_nodes(
         })
     });
     nodes.collect()
-}
-
-/// Whether a transactional producer of librdkafka may still have a fenced broker as its group's coordinator. It would
-/// hang if Metadata dropped that broker.
-fn may_be_cached(context: &Context, snapshot: &Snapshot, broker_id: BrokerId) -> bool {
-    let since = snapshot.fenced_since.get(&broker_id);
-    let is_recent = since.is_some_and(|since| context.arrived < *since + FENCED_LISTED_FOR);
-    let transactions = snapshot.image.topic_by_name(topic_name::TRANSACTION_STATE);
-    transactions.is_some() && is_recent
 }
 
 fn unknown(key: &TopicKey, code: ErrorCode) -> MetadataResponseTopic {

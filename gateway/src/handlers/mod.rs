@@ -6,7 +6,6 @@
 
 mod acl_requests;
 mod assigned_groups;
-pub mod cached_coordinators;
 mod config_changes;
 pub mod coordinator;
 mod resolve;

@@ -8,7 +8,6 @@ use chronik_proto::v1::GroupError;
 use chronik_types::cluster_image::Partition;
 use chronik_types::topic_name::CONSUMER_OFFSETS;
 
-use super::cached_coordinators::is_outdated;
 use super::coordinator::partition_of_group;
 use super::resolve::has_partition;
 use super::transaction_coordinator::{Confirming, ask, check_support, confirm};
@@ -92,9 +91,6 @@ async fn commit(
         return Err(ErrorCode::InvalidGroupId);
     }
     let partition = partition_of_group(snapshot, &request.group_id)?;
-    if is_outdated(context, snapshot, &partition) {
-        return Err(ErrorCode::NotCoordinator);
-    }
     let mut commit = v1::CommitTransactionOffsetsRequest {
         raft_group_id: 0,
         arrived_ms: 0,

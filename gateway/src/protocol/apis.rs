@@ -35,7 +35,7 @@ macro_rules! kafka_apis {
                 {; DESCRIBE_TOPIC, CREATE_TOPIC "to create it", CREATE_CLUSTER "in place of that",
                 DESCRIBE_CLUSTER "to see its authorized operations"}
                 "Brokers have their own ids and the addresses of gateways. The answer waits for a moment until new \
-                topics have leaders. [librdkafka](compatibility.md#librdkafka) gets a list of its own.";
+                topics have leaders.";
             OffsetCommit (8, 2..=10, flexible 8) offset_commit []
                 {READ_GROUP(group_id); READ_TOPIC} "";
             OffsetFetch (9, 1..=10, flexible 6) offset_fetch []

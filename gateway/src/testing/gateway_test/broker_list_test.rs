@@ -1,7 +1,6 @@
 //! When a fenced broker is listed.
 
 use chronik_types::id::BrokerId;
-use chronik_types::topic_name::TRANSACTION_STATE;
 
 use super::fetch_test::fetch;
 use super::protocol_test::api_versions;
@@ -33,26 +32,6 @@ impl Cluster {
 async fn hosts(client: &mut KafkaClient) -> Vec<String> {
     let brokers = client.call(&all_topics(), 1).await.brokers;
     brokers.iter().map(|one| one.host.to_string()).collect()
-}
-
-#[tokio::test]
-async fn a_fenced_broker_stays_listed_for_librdkafka_if_transactions_are_used() {
-    let cluster = Cluster::start(3).await;
-    cluster.fence_second().await;
-    let mut client = cluster.library("librdkafka", "2.16.0").await;
-    assert_eq!(hosts(&mut client).await.len(), 2);
-    cluster
-        .controller
-        .add_topic(TRANSACTION_STATE, 90, &[Some(2)]);
-    until("the broker is listed", async || {
-        hosts(&mut client).await.len() == 3
-    })
-    .await;
-    let metadata = client.call(&all_topics(), 5).await;
-    let partition = &metadata.topics[0].partitions[0];
-    assert_eq!(partition.leader_id, -1);
-    assert_eq!(partition.offline_replicas, [2]);
-    assert_eq!(hosts(&mut cluster.client(0).await).await.len(), 2);
 }
 
 #[tokio::test]

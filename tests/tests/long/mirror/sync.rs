@@ -141,7 +141,11 @@ fn controllers_that_are_restored_from_before_a_switch_learn_it_from_the_brokers(
 
     source.restore_controller(&backups[0]);
     shows(&source, "/v1/recovery/topics", r#""name":"t""#);
-    shows(&source, "/v1/recovery/topics", r#""unreachable_brokers":[]"#);
+    shows(
+        &source,
+        "/v1/recovery/topics",
+        r#""unreachable_brokers":[]"#,
+    );
     Operator::of(&source).chronik("topic recover --all --yes");
     write(&here, "t", 1);
     shows(&source, TOPICS, r#""end_offset":12"#);

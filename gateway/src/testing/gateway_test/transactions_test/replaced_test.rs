@@ -63,32 +63,19 @@ async fn no_request_waits_for_a_frozen_coordinator_that_was_replaced() {
 }
 
 #[tokio::test]
-async fn librdkafka_is_sent_to_the_new_coordinator_once_although_the_endpoint_is_the_same() {
+async fn a_silent_librdkafka_is_disconnected_only_between_its_offsets_and_its_commit() {
     let cluster = Cluster::with_coordinators().await;
-    let mut topic = k::txn_offset_commit_request::TxnOffsetCommitRequestTopic::default();
-    (topic.name, topic.partitions) = ("t".into(), vec![Default::default()]);
-    let mut request = k::TxnOffsetCommitRequest::default();
-    (request.transactional_id, request.group_id, request.topics) =
-        (ID.into(), "g".into(), vec![topic]);
-    let commit = async |client: &mut KafkaClient| {
-        client.call(&request, 5).await.topics[0].partitions[0].error_code
-    };
-    let (mut librdkafka, mut other) = (cluster.client(0).await, cluster.client(0).await);
-    let mut software = api_versions();
-    software.client_software_name = "librdkafka".into();
-    software.client_software_version = "2.16.0".into();
-    librdkafka.call(&software, 3).await;
-    assert_eq!(
-        (commit(&mut librdkafka).await, commit(&mut other).await),
-        (0, 0)
-    );
-    cluster.replace_coordinators().await;
-    assert_eq!(
-        commit(&mut librdkafka).await,
-        ErrorCode::NotCoordinator.code()
-    );
-    assert_eq!(
-        (commit(&mut librdkafka).await, commit(&mut other).await),
-        (0, 0)
-    );
+    let mut offsets = k::AddOffsetsToTxnRequest::default();
+    (offsets.transactional_id, offsets.group_id) = (ID.into(), "g".into());
+    let mut other = cluster.client(0).await;
+    other.call(&offsets, 0).await;
+    let mut committed = cluster.library("librdkafka", "2.16.0").await;
+    committed.call(&offsets, 0).await;
+    committed.call(&end(true), 1).await;
+    let mut stuck = cluster.library("librdkafka", "2.16.0").await;
+    stuck.call(&offsets, 0).await;
+    assert_eq!(stuck.frame().await, None);
+    for mut client in [other, committed] {
+        assert!(!client.call(&all_topics(), 1).await.brokers.is_empty());
+    }
 }

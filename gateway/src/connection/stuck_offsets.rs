@@ -1,0 +1,53 @@
+//! Frees a librdkafka producer that hangs in `send_offsets_to_transaction`.
+//!
+//! The library drops its brokers when they leave Metadata, or when all its connections break, as at the restart of a
+//! gateway. But it keeps its group's coordinator in a cache, and after AddOffsetsToTxn waits for that dropped broker. It
+//! looks the coordinator up again only if some connection changes its state, at least a second later. So the gateway
+//! closes the connection to the transaction's coordinator if it stays silent.
+//!
+//! Invariant: nothing is unanswered at that moment, so a producer that was only slow just connects again.
+
+use std::time::Duration;
+
+use crate::client_library::ClientLibrary;
+use crate::protocol::Api;
+use crate::services::Origin;
+
+const PATIENCE: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub enum StuckOffsets {
+    #[default]
+    Impossible,
+    /// The transaction has got offsets, and has not ended.
+    Possible,
+    /// It was silent for a while, though perhaps only just after its last answer.
+    Likely,
+}
+
+impl StuckOffsets {
+    pub fn see(&mut self, api: Api, origin: &Origin) {
+        match api {
+            Api::AddOffsetsToTxn if origin.library() == ClientLibrary::Librdkafka => {
+                *self = Self::Possible;
+            }
+            Api::EndTxn | Api::InitProducerId => *self = Self::Impossible,
+            _ if *self == Self::Likely => *self = Self::Possible,
+            _ => {}
+        }
+    }
+
+    /// How long to wait for the next request, instead of the usual time.
+    pub fn patience(&self) -> Option<Duration> {
+        (*self != Self::Impossible).then_some(PATIENCE)
+    }
+
+    /// Whether the connection stays open after a silence.
+    pub fn waits_again(&mut self) -> bool {
+        let is_first = *self == Self::Possible;
+        if is_first {
+            *self = Self::Likely;
+        }
+        is_first
+    }
+}
