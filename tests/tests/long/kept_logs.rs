@@ -32,7 +32,10 @@ fn a_move_waits_until_an_operator_has_deleted_a_kept_log() {
     cluster.stop_service("broker-2");
     cluster.start_service("broker-1");
     wait_for("the plan", DEADLINE, || {
-        let plan = operator.chronik("partition recover --all --dry-run");
+        let line = "partition recover --all --dry-run";
+        let attempt = operator.run(line);
+        holds(attempt.success, attempt.stderr)?;
+        let plan = operator.chronik(line);
         holds(plan["partitions"][0]["end_offset"] == 300, &plan)
     });
     operator.chronik("partition recover --all --yes");

@@ -49,19 +49,20 @@ fn a_broker_whose_folder_has_vanished_is_replaced_by_one_that_is_reachable() {
     wait_for_output(&cluster, "balancer status", "`rpc-advertised`");
 
     std::fs::rename(cluster.data_dir().join("broker-2"), cluster.file("away")).unwrap();
-    let rest = cluster.rest();
-    wait_for("the replacement", DEADLINE, || {
-        let partition = rest.partition("orders", 0)?;
-        let is_healed = partition.replicas == [1, 5, 3] && partition.is_healthy();
-        holds(is_healed, format!("{partition:?}"))
-    });
-    wait_for_output(&cluster, "balancer status", "its folder has vanished");
     wait_for("/readyz to name the cause", DEADLINE, || {
         let reply = cluster.http("broker-2").exchange("GET /readyz", &[], None);
         holds(
             reply.status == 503 && reply.text.contains("vanished"),
             reply.text,
         )
+    });
+    wait_for_output(&cluster, "balancer status", "its folder has vanished");
+    // The broker then stops, because it cannot delete its former replica.
+    let rest = cluster.rest();
+    wait_for("the replacement", DEADLINE, || {
+        let partition = rest.partition("orders", 0)?;
+        let is_healed = partition.replicas == [1, 5, 3] && partition.is_healthy();
+        holds(is_healed, format!("{partition:?}"))
     });
     rest.create_topic("new", 10, 1, json!({}));
     for partition in rest.wait_until_healthy("new", DEADLINE) {

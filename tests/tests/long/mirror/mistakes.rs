@@ -99,7 +99,7 @@ fn a_source_that_is_in_use_or_gone_is_not_promoted() {
         application.stop_after(1);
     }
     kill_all(&mut east);
-    assert_refused(&east.bootstrap());
+    assert_refused(&east.kafka()[0]);
 
     run(&west, "mirror failover standby --yes");
     start_all(&mut east);
