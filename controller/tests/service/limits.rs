@@ -9,7 +9,11 @@ use crate::common::{FakeBroker, Group, new_topic, within};
 use crate::rest::{call, router};
 
 async fn with_topic(name: &str) -> Group {
-    let group = Group::start(1).await;
+    let mut group = Group::unstarted(1).await;
+    // The largest request takes seconds in a test build, and its speed is not the subject.
+    let mut config = group.config(0);
+    config.write_timeout_ms = 20_000;
+    group.restart_with(0, config).await;
     group.leader().await;
     FakeBroker::register(&group, 0, 1).await;
     group.create_leaderless(0, new_topic(name, 1, 1)).await;
