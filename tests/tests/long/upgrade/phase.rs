@@ -115,6 +115,6 @@ impl Phase {
 /// - A consumer has skipped aborted records of a new leader epoch. franz-go keeps the epoch of the last record that it
 ///   returned, so it suspects a truncation at the next leader change. The judge would find a real one.
 fn is_notice(why: &str) -> bool {
-    why.starts_with("unable to join group session: unable to dial")
+    (why.starts_with("unable to join group session") && why.contains(": unable to dial"))
         || (why.starts_with("topic checker-transacted-") && why.contains("lost records"))
 }
