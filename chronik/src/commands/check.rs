@@ -127,7 +127,7 @@ impl Check {
     }
 }
 
-/// Without a leader, controllers cannot tell. The stop may then be part of their repair, so it is not held.
+/// Controllers without a leader cannot judge a stop. It may be part of their repair, so it is not held.
 fn is_refusal(problems: &[HealthProblem]) -> bool {
     problems
         .iter()

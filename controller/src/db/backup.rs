@@ -87,7 +87,7 @@ pub fn copy_companions(from: &Path, copy: &Path) -> io::Result<()> {
         if matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)) {
             return Err(io::Error::other("its controller still runs: stop it first"));
         }
-        // Tells `read` that the whole folder was there, also below level 3, where no end is recorded.
+        // Shows `read` that the whole folder was there, also below level 3, where no end is recorded.
         private::open(&beside(copy, end::SUFFIX))?;
     }
     for suffix in COMPANIONS {

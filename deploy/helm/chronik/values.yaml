@@ -52,7 +52,7 @@ broker:
   storage: { size: 100Gi, className: null, labels: {}, annotations: {} }
   # With a size, such as 8Gi, the WAL gets a volume of its own. vacate moves it back, before that volume is removed.
   walStorage: { size: "", className: null, labels: {}, annotations: {}, vacate: false }
-  # How long a terminating pod keeps serving while no leading controller tells it whether it may stop. 0: no check.
+  # How long a terminating pod keeps serving while no leading controller answers its stop check. 0: no check.
   stopCheckSeconds: 60
   # How long it keeps serving while the cluster cannot do without it. Kubernetes needs a limit; this is a week.
   stopHoldSeconds: 604800

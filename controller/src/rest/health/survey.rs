@@ -102,7 +102,7 @@ impl Survey {
         }
     }
 
-    /// Whether the broker sends heartbeats, and was not asked in vain.
+    /// Whether the broker sends heartbeats, and has answered if it was asked.
     pub fn is_up(&self, id: BrokerId) -> bool {
         self.image.is_live(id) && !self.unreachable.contains_key(&id)
     }
