@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use chronik_client::ClusterView;
 use chronik_security::audit::{Event, Outcome};
 use chronik_security::principal::Principal;
+use chronik_security::user::check_source;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -86,12 +87,17 @@ pub async fn follow_contact(services: Arc<Services>, mut view: watch::Receiver<C
 }
 
 impl Attempt<'_> {
-    /// For a client that has proved its name. Returns whether it is let in.
-    pub fn admit(&self, principal: &Principal, is_renewal: bool) -> bool {
+    /// For a client that has proved its name. The error tells it why it is not let in.
+    pub fn admit(&self, principal: &Principal, is_renewal: bool) -> Result<(), String> {
         if self.services.config.security.denies(principal) {
             self.refuse(Some(principal), "the user is in security.denied-users");
-            return false;
+            return Err("the user is denied on this gateway".to_owned());
         }
+        check_source(
+            &self.services.cache.load().image.resource_configs,
+            principal,
+        )
+        .inspect_err(|why| self.refuse(Some(principal), why))?;
         let suffix = if is_renewal {
             ": re-authentication"
         } else {
@@ -102,7 +108,7 @@ impl Attempt<'_> {
             Outcome::Allowed,
             &[self.mechanism, suffix].concat(),
         );
-        true
+        Ok(())
     }
 
     pub fn refuse(&self, principal: Option<&Principal>, reason: &str) {

@@ -351,7 +351,7 @@ impl Connections {
             ),
             None => (Principal::anonymous(), attempt("none")),
         };
-        if !attempt.admit(&principal, false) {
+        if attempt.admit(&principal, false).is_err() {
             return Err(End::LoginFailed);
         }
         Ok(Connection::new(stream, services.clone(), origin, principal))

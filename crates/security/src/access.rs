@@ -67,7 +67,7 @@ impl Access {
     }
 
     pub fn is_super_user(&self, principal: &Principal) -> bool {
-        Role::of(&self.resources, principal.name()) == Some(Role::Administer)
+        Role::of_principal(&self.resources, principal) == Some(Role::Administer)
     }
 
     pub fn decide(

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use crate::acl::{ANY_USER, Acl, PatternType, ResourceType, WILDCARD};
+use crate::acl::{Acl, PatternType, ResourceType, WILDCARD};
 use crate::principal::Principal;
 
 #[derive(Debug, Default)]
@@ -75,8 +75,8 @@ impl ByPrincipal {
     }
 
     pub fn of(&self, principal: &Principal) -> impl Iterator<Item = &Acl> {
-        [principal.as_str(), ANY_USER]
-            .into_iter()
+        principal
+            .acl_names()
             .filter_map(|name| self.0.get(name))
             .flatten()
     }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::acl::Acl;
 use crate::acl_filter::AclFilter;
 use crate::credential::{Credential, ScramMechanism};
-use crate::principal::Principal;
+use crate::principal::{Principal, Source};
 use crate::quota::QuotaChange;
 use crate::user::Role;
 use draft::Draft;
@@ -40,6 +40,10 @@ pub struct Batch {
 pub struct Actor {
     /// Without `User:`.
     pub user: String,
+    #[serde(default)]
+    pub source: Source,
+    #[serde(default)]
+    pub groups: Vec<String>,
     pub host: String,
     pub via: Via,
 }
@@ -141,6 +145,8 @@ impl Actor {
     pub fn new(principal: &Principal, host: &str, via: Via) -> Self {
         Self {
             user: principal.name().to_owned(),
+            source: principal.source(),
+            groups: principal.groups().map(str::to_owned).collect(),
             host: host.to_owned(),
             via,
         }
@@ -149,9 +155,15 @@ impl Actor {
     pub fn controller() -> Self {
         Self {
             user: String::new(),
+            source: Source::None,
+            groups: Vec::new(),
             host: String::new(),
             via: Via::Controller,
         }
+    }
+
+    pub fn principal(&self) -> Principal {
+        Principal::new(&self.user, self.source, &self.groups)
     }
 }
 

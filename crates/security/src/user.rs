@@ -6,6 +6,10 @@ use chronik_types::resource_configs::{Resource, ResourceConfigs, ResourceKind};
 use serde::{Deserialize, Serialize};
 
 use crate::credential::{Credential, ScramMechanism};
+use crate::principal::{Principal, Source};
+
+/// The config of both resources of a user that lists how it may log in, separated by commas.
+const LOGINS: &str = "logins";
 
 /// What a user may do through REST. Each role includes those before it. An administrator is also a super user of
 /// Kafka's protocol.
@@ -35,6 +39,12 @@ impl Role {
         }
     }
 
+    /// The role of a client.
+    pub fn of_principal(resources: &ResourceConfigs, principal: &Principal) -> Option<Self> {
+        Self::of(resources, principal.name()).filter(|_| is_user(resources, principal))
+    }
+
+    /// The role that is stored for a user. A client of that name has it only if `is_user`.
     pub fn of(resources: &ResourceConfigs, user: &str) -> Option<Self> {
         let name = resources.text(ResourceKind::Role, user)?;
         Self::ALL.into_iter().find(|role| role.name() == name)
@@ -91,4 +101,44 @@ impl User {
             },
         ]
     }
+}
+
+/// Whether a client is the user of its name, and so has that user's role. A user that does not list its logins is its
+/// password, or without one, any token or certificate of its name.
+///
+/// Needs the credentials, which brokers lack.
+pub fn is_user(resources: &ResourceConfigs, principal: &Principal) -> bool {
+    let (name, source) = (principal.name(), principal.source());
+    match source {
+        Source::Password => true,
+        Source::None => false,
+        Source::Token | Source::Certificate => match listed_logins(resources, name) {
+            Some(mut listed) => listed.any(|one| one == source),
+            None => !has_password(resources, name),
+        },
+    }
+}
+
+/// Refuses a client that has the name of a user, but logs in in a way that the user does not list.
+pub fn check_source(resources: &ResourceConfigs, principal: &Principal) -> Result<(), String> {
+    let (name, source) = (principal.name(), principal.source());
+    if listed_logins(resources, name).is_none() || is_user(resources, principal) {
+        return Ok(());
+    }
+    Err(format!(
+        "user '{name}' may not log in with a {}",
+        source.name()
+    ))
+}
+
+pub(crate) fn has_password(resources: &ResourceConfigs, name: &str) -> bool {
+    resources.of(ResourceKind::Credentials).contains_key(name)
+}
+
+fn listed_logins(resources: &ResourceConfigs, name: &str) -> Option<impl Iterator<Item = Source>> {
+    let kinds = [ResourceKind::Role, ResourceKind::Credentials];
+    let listed = kinds
+        .into_iter()
+        .find_map(|kind| resources.get(kind, name).get(LOGINS))?;
+    Some(listed.split(',').filter_map(Source::from_name))
 }

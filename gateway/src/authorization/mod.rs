@@ -14,6 +14,7 @@ use chronik_proto::v1;
 use chronik_security::access::{Caller, Decision};
 use chronik_security::acl::{CLUSTER, Operation, ResourceType};
 use chronik_security::audit::Outcome;
+use chronik_security::user::{Role, is_user};
 
 use self::needs::Need;
 use crate::config::AclMode;
@@ -110,11 +111,15 @@ impl Context {
     /// For a group's coordinator, which decides on the topics that a regular expression matches.
     pub fn member_caller(&self) -> Option<v1::MemberCaller> {
         self.enforces().then(|| {
-            let caller = self.caller(&self.services.cache.load());
+            let snapshot = self.services.cache.load();
+            let (caller, resources) = (self.caller(&snapshot), &snapshot.image.resource_configs);
+            let has_role = Role::of(resources, self.principal.name()).is_some();
             v1::MemberCaller {
                 user: caller.principal.name().to_owned(),
                 host: caller.host.to_owned(),
                 allow_if_no_acl: caller.allow_if_no_acl,
+                groups: self.principal.groups().map(str::to_owned).collect(),
+                is_namesake: has_role && !is_user(resources, &self.principal),
             }
         })
     }

@@ -302,21 +302,29 @@ impl Session {
             Ok(Step::Done(login, _))
                 if self
                     .principal()
-                    .is_some_and(|first| first != login.principal) =>
+                    .is_some_and(|first| first.name() != login.principal.name()) =>
             {
                 let failure = Failure::new("a connection cannot change its user");
                 self.attempt()
                     .refuse(Some(&login.principal), &failure.reason);
                 failure
             }
-            Ok(Step::Done(login, token)) => {
+            // Queued requests have the old groups. A closed connection makes the client log in again with the new ones.
+            Ok(Step::Done(login, _))
                 if self
+                    .principal()
+                    .is_some_and(|first| first != login.principal) =>
+            {
+                Failure::temporary("the token has other groups".to_owned())
+            }
+            Ok(Step::Done(login, token)) => {
+                let admitted = self
                     .attempt()
-                    .admit(&login.principal, self.renewed.is_some())
-                {
-                    return Ok((token, self.begin(login)));
+                    .admit(&login.principal, self.renewed.is_some());
+                match admitted {
+                    Ok(()) => return Ok((token, self.begin(login))),
+                    Err(why) => Failure::new(why),
                 }
-                Failure::new("the user is denied on this gateway")
             }
             Err(failure) => {
                 let principal = failure.user.as_deref().map(Principal::user);

@@ -117,7 +117,7 @@ impl Policy {
             Some(name) if ["", "*", ANONYMOUS].contains(&name.as_str()) => Err(format!(
                 "the principal rules turn '{text:.256}' into '{name}', which is no user's name"
             )),
-            Some(name) => Ok(Principal::user(&name)),
+            Some(name) => Ok(Principal::certificate(&name)),
         }
     }
 }

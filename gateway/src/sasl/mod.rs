@@ -221,7 +221,7 @@ impl Failure {
         }
     }
 
-    fn temporary(reason: String) -> Self {
+    pub fn temporary(reason: String) -> Self {
         Self {
             user: None,
             reason,

@@ -105,7 +105,7 @@ pub async fn log_in(shared: &Authenticator, message: &[u8]) -> Result<Step, Fail
     check_authorization_id(&id, name)?;
     let expires_ms = (claims["exp"].as_f64().unwrap_or_default() * 1000.0) as i64;
     let login = Login {
-        principal: Principal::user(name),
+        principal: Principal::token(name, None::<&str>),
         expires_ms: Some(expires_ms),
         credential: None,
     };

@@ -7,7 +7,7 @@ use chronik_types::resource_configs::{ResourceConfigs, ResourceKind};
 use super::{Actor, Cause, Done, Draft, Refusal, RoleChange, UserChange, Via};
 use crate::acl::WILDCARD;
 use crate::principal::ANONYMOUS;
-use crate::user::{Role, User};
+use crate::user::{Role, User, has_password};
 
 const NAME_BYTES_MAX: usize = 512;
 const SALT_BYTES_MAX: usize = 1024;
@@ -49,7 +49,7 @@ impl Trust {
         match actor.via {
             Via::Controller => Self::Confirmed,
             Via::Rest if actor.user == ANONYMOUS => Self::Open,
-            _ if Role::of(resources, &actor.user) == Some(Role::Administer) => {
+            _ if Role::of_principal(resources, &actor.principal()) == Some(Role::Administer) => {
                 Self::of_user(resources, &actor.user)
             }
             _ if actor.user == ANONYMOUS
@@ -240,10 +240,6 @@ fn check_last_administrator(
 fn administrators(resources: &ResourceConfigs) -> impl Iterator<Item = &str> {
     let names = resources.of(ResourceKind::Role).keys().map(String::as_str);
     names.filter(|name| Role::of(resources, name) == Some(Role::Administer))
-}
-
-fn has_password(resources: &ResourceConfigs, name: &str) -> bool {
-    resources.of(ResourceKind::Credentials).contains_key(name)
 }
 
 fn exists(user: &User) -> bool {

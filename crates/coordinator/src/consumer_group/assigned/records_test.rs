@@ -92,6 +92,7 @@ pub fn all_types() -> Vec<Record> {
             user: "billing".to_owned(),
             host: "127.0.0.1".to_owned(),
             allow_if_no_acl: true,
+            ..Default::default()
         }),
         ..Profile::default()
     };

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use chronik_proto::v1;
 use chronik_security::access::Caller;
 use chronik_security::acl::{Operation, ResourceType};
-use chronik_security::principal::Principal;
+use chronik_security::principal::{Principal, Source};
 use chronik_types::id::TopicId;
 use chronik_types::re2::{self, Alphabet};
 use chronik_types::shared_map::SharedMap;
@@ -216,8 +216,14 @@ fn describable(
     let Some(caller) = caller else {
         return topics.to_vec();
     };
+    // Only the gateway has the credentials that decide whether the user's role applies.
+    let source = if caller.is_namesake {
+        Source::None
+    } else {
+        Source::Password
+    };
     let caller = Caller {
-        principal: &Principal::user(&caller.user),
+        principal: &Principal::new(&caller.user, source, &caller.groups),
         host: &caller.host,
         allow_if_no_acl: caller.allow_if_no_acl,
     };

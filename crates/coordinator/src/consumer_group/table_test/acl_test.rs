@@ -45,6 +45,7 @@ fn from(host: &str, mut request: Heartbeat) -> Heartbeat {
         user: request.member_id.clone(),
         host: host.to_owned(),
         allow_if_no_acl: false,
+        ..Default::default()
     });
     request
 }
