@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use chronik_types::cluster_image::{Broker, ClusterImage, Partition, Restore, Topic};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::{BrokerEpoch, LeaderEpoch};
+use chronik_types::facts::Fact;
 use chronik_types::group_index::GroupIndex;
 use chronik_types::id::{PartitionIndex, TopicId};
 use chronik_types::recovery::{Recovery, RecoverySource};
@@ -190,8 +191,8 @@ fn elect(image: &mut ClusterImage, leader_epoch: i32) {
 fn a_log_is_deleted_by_a_recorded_deletion_and_not_by_absence() {
     let mut image = image(&[]);
     image.set_level(ClusterLevel::V0_2);
-    for resource in image.record_deleted(groups(&[9])) {
-        image.resource_configs.set(resource);
+    for fact in image.record_deleted(groups(&[9])) {
+        image.set_fact(fact);
     }
     let plan = check(&image, &[(7, replica(1, 5))], &[7, 9], Trust::Full);
     assert_eq!(plan.delete, [(RaftGroupId(9), TOPIC_DELETED)]);
@@ -227,7 +228,7 @@ fn other_logs_are_untouched_until_a_recovery_has_a_leader() {
         leader_epoch: LeaderEpoch(1000),
     };
     for group in groups(&[7, 8]) {
-        image.resource_configs.set(recovery.resource(group));
+        image.set_fact(recovery.fact(group));
     }
     let mut expected = Plan {
         kept: [RaftGroupId(8)].into(),
@@ -347,8 +348,7 @@ fn a_new_default_reaches_the_replicas_of_its_broker() {
 #[tokio::test]
 async fn a_broker_with_an_empty_disk_pauses_deletions_after_a_restore() {
     let mut restored = image(&[(7, &[replica(1, 5), replica(2, 5)])]);
-    let pause = chronik_types::forgotten::pause_resource(Some(1));
-    restored.resource_configs.set(pause);
+    restored.set_fact(Fact::DeletionsPausedAt(Some(1)));
     let (folder, restored) = (tempfile::tempdir().unwrap(), Arc::new(restored));
     let mut before = BeforeRestores::load(folder.path(), BrokerId(1));
     let mut assignment = Assignment::new(BrokerId(1));

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail};
 use chronik_types::clock::now_ms;
-use chronik_types::members::is_about_members;
+use chronik_types::stored::is_about_members;
 use uuid::Uuid;
 
 use crate::config::Config;
@@ -128,12 +128,14 @@ async fn restore_into(config: &Config, from: &Path) -> anyhow::Result<Restored> 
         let (theirs, ours) = (&dump.cluster_id, &config.cluster_id);
         bail!("the backup is from cluster {theirs}, but cluster-id is {ours}");
     }
+    let state = State::try_from(dump.clone())
+        .with_context(|| format!("{} cannot be restored", from.display()))?;
     let restored = Restored {
         cluster_id: dump.cluster_id.clone(),
         backup_id: label.backup_id,
         revision: dump.revision,
         topic_count: dump.topics.len(),
-        warning: revived_rights(&State::from(dump.clone()).image.resource_configs),
+        warning: revived_rights(&state.image.resource_configs),
     };
     dump.pending_restore = Some(PendingRestore {
         backup_id: label.backup_id,

@@ -15,6 +15,7 @@ use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
 use chronik_types::id::{BrokerId, ControllerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
 use chronik_types::resource_configs::Resource;
+use chronik_types::stored::Unreadable;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -295,6 +296,8 @@ pub enum Outcome {
     Decided(Result<(), String>),
     /// The state that the command was planned for has changed.
     Outdated,
+    /// The log entry is damaged. Nothing was changed, and the state machine stops.
+    Unreadable(Unreadable),
 }
 
 /// Why a move was refused when it was applied, although it had passed the leader's checks.

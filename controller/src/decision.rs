@@ -5,9 +5,10 @@
 use chronik_types::cluster_image::{Controller, Partition};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::LeaderEpoch;
+use chronik_types::facts::Fact;
 use chronik_types::id::{BrokerId, ControllerId, TopicId};
 use chronik_types::recovery::RecoverySource;
-use chronik_types::resource_configs::{Configs, Resource};
+use chronik_types::resource_configs::Configs;
 use serde::{Deserialize, Serialize};
 
 use crate::command::PartitionAt;
@@ -57,7 +58,8 @@ pub struct TopicRecovery {
     /// In order. Each is appended, or replaces a partition that is stranded.
     pub partitions: Vec<Partition>,
     /// What was recorded for these partitions.
-    pub resources: Vec<Resource>,
+    #[serde(rename = "resources")]
+    pub facts: Vec<Fact>,
 }
 
 /// Settles the configs of a group after a restore: on the forgotten ones, or on the restored ones.

@@ -11,6 +11,7 @@ use chronik_types::cluster_image::{
 };
 use chronik_types::id::{BrokerId, ControllerId, RaftGroupId};
 use chronik_types::resource_configs::Resource;
+use chronik_types::stored::Unreadable;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -114,7 +115,7 @@ pub struct StateDump {
     /// Since schema version 3.
     #[serde(default)]
     pub pending_restore: Option<PendingRestore>,
-    /// Since schema version 4.
+    /// Configs and facts. Since schema version 4.
     #[serde(default)]
     pub resources: Vec<Resource>,
 }
@@ -151,13 +152,15 @@ impl From<&State> for StateDump {
             settings: image.settings.clone(),
             restores: image.restores.clone(),
             pending_restore: state.pending_restore.clone(),
-            resources: image.resource_configs.all(),
+            resources: image.stored_resources(),
         }
     }
 }
 
-impl From<StateDump> for State {
-    fn from(dump: StateDump) -> Self {
+impl TryFrom<StateDump> for State {
+    type Error = Unreadable;
+
+    fn try_from(dump: StateDump) -> Result<Self, Unreadable> {
         let groups = dump
             .topics
             .iter()
@@ -186,10 +189,9 @@ impl From<StateDump> for State {
             gateways: dump.gateways,
             topics: dump.topics,
             settings: Some(dump.settings),
-            resources: dump.resources,
-            ..Default::default()
+            ..ImageChange::of_stored(dump.resources)?
         });
-        Self {
+        Ok(Self {
             image: Arc::new(image),
             storage_ids,
             next_raft_group_id: dump.next_raft_group_id,
@@ -197,7 +199,7 @@ impl From<StateDump> for State {
             groups,
             pending_restore: dump.pending_restore,
             tally: Tally::default(),
-        }
+        })
     }
 }
 

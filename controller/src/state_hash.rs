@@ -49,7 +49,7 @@ impl StateHasher {
             Vec::from_iter(image.gateways.values()),
             &image.settings,
             &image.restores,
-            image.resource_configs.all(),
+            image.stored_resources(),
         ));
         let revision = image.revision;
         *last = (image, sum);
@@ -78,17 +78,20 @@ fn crc(value: &impl Serialize) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use chronik_types::facts::Fact;
+
     use super::*;
     use crate::testing::{broker_mut, configs, image, partition_mut, topic_id, topic_mut};
 
     #[test]
     fn the_hash_shows_each_change_and_does_not_depend_on_earlier_images() {
-        let changes: [fn(&mut ClusterImage); 5] = [
+        let changes: [fn(&mut ClusterImage); 6] = [
             |_| {},
             |image| topic_mut(image).configs = configs(&[("retention.ms", "06400000")]),
             |image| partition_mut(image, 1).leader = None,
             |image| broker_mut(image, 2).fenced = true,
             |image| image.remove_topic(topic_id(1)),
+            |image| image.set_fact(Fact::DeletionsPausedAt(Some(1))),
         ];
         let (hasher, mut seen) = (StateHasher::default(), Vec::new());
         let mut current = image(3, &[&[1, 2], &[2, 3]]);

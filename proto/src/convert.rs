@@ -10,6 +10,7 @@ use chronik_types::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
 use chronik_types::id::{BrokerId, ControllerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
 use chronik_types::listener::{NamedListener, SecurityProtocol};
 use chronik_types::resource_configs::{Resource, ResourceKind};
+use chronik_types::stored::Unreadable;
 use uuid::Uuid;
 
 use crate::v1;
@@ -25,6 +26,8 @@ pub enum InvalidMessage {
     InvalidPort(u32),
     #[error(transparent)]
     Undecodable(#[from] prost::DecodeError),
+    #[error(transparent)]
+    Unreadable(#[from] Unreadable),
 }
 
 /// A UUID from its 16 bytes.
@@ -334,12 +337,7 @@ impl From<&image::ClusterImage> for v1::ClusterImage {
                     revision: restore.revision,
                 })
                 .collect(),
-            resources: image
-                .resource_configs
-                .all()
-                .iter()
-                .map(Into::into)
-                .collect(),
+            resources: image.stored_resources().iter().map(Into::into).collect(),
         }
     }
 }
@@ -393,7 +391,8 @@ impl From<&Resource> for v1::Resource {
     }
 }
 
-fn resources(wire: Vec<v1::Resource>) -> Vec<Resource> {
+/// The change that sets these configs and facts.
+fn resources(wire: Vec<v1::Resource>) -> Result<image::ImageChange, Unreadable> {
     let known = |one: v1::Resource| {
         Some(Resource {
             kind: resource_kind(one.kind)?,
@@ -401,7 +400,7 @@ fn resources(wire: Vec<v1::Resource>) -> Vec<Resource> {
             configs: one.configs.into_iter().collect(),
         })
     };
-    wire.into_iter().filter_map(known).collect()
+    image::ImageChange::of_stored(wire.into_iter().filter_map(known).collect())
 }
 
 impl TryFrom<v1::ClusterImage> for image::ClusterImage {
@@ -431,8 +430,7 @@ impl TryFrom<v1::ClusterImage> for image::ClusterImage {
             gateways: try_all(wire.gateways)?,
             topics: topics.into_iter().map(Arc::new).collect(),
             settings: wire.settings.map(Into::into),
-            resources: resources(wire.resources),
-            ..Default::default()
+            ..resources(wire.resources)?
         });
         Ok(image)
     }
@@ -472,7 +470,10 @@ impl From<&image::ImageChange> for v1::ImageChange {
                 })
                 .collect(),
             settings: change.settings.as_ref().map(Into::into),
-            resources: change.resources.iter().map(Into::into).collect(),
+            resources: change
+                .stored_resources()
+                .map(|one| v1::Resource::from(&one))
+                .collect(),
         }
     }
 }
@@ -516,7 +517,7 @@ impl TryFrom<v1::ImageChange> for image::ImageChange {
                 .map(partition)
                 .collect::<Result<_, _>>()?,
             settings: wire.settings.map(Into::into),
-            resources: resources(wire.resources),
+            ..resources(wire.resources)?
         })
     }
 }

@@ -1,5 +1,7 @@
 //! Images and their changes survive the wire.
 
+use chronik_types::facts::Fact;
+
 use super::*;
 
 pub fn sample() -> image::ClusterImage {
@@ -81,6 +83,7 @@ pub fn sample() -> image::ClusterImage {
             leader_balance_enable: false,
         }),
         resources: vec![resource(ResourceKind::ClientMetrics, &["metrics"])],
+        facts: vec![Fact::DeletionsPausedAt(Some(5))],
         ..Default::default()
     });
     image
@@ -122,10 +125,20 @@ fn a_change_survives_the_wire() {
             resource(ResourceKind::ClientMetrics, &[]),
             resource(ResourceKind::Group, &["share.delivery.count.limit"]),
         ],
+        facts: vec![Fact::DeletionsPausedAt(None)],
         ..Default::default()
     };
     assert_eq!(
         image::ImageChange::try_from(v1::ImageChange::from(&change)),
         Ok(change)
     );
+}
+
+#[test]
+fn an_image_with_an_unreadable_fact_is_refused() {
+    let mut wire = v1::ClusterImage::from(&sample());
+    let pause = wire.resources.last_mut().unwrap();
+    pause.configs.insert("value".to_owned(), "5x".to_owned());
+    let error = image::ClusterImage::try_from(wire).unwrap_err();
+    assert!(error.to_string().contains("deletions-paused"), "{error}");
 }

@@ -206,10 +206,7 @@ impl Assignment {
                 self.update(topic, topic.partitions.iter(), &mut change);
             }
         }
-        if !image
-            .resource_configs
-            .has_same(ResourceKind::MirrorTopic, &before.resource_configs)
-        {
+        if image.facts.mirror_topics != before.facts.mirror_topics {
             self.follow_mirrors(image, &mut change);
         }
         if change.moved || change.placed {

@@ -44,7 +44,7 @@ fn range_start(image: &ClusterImage) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use chronik_types::cluster_level::founding_resource;
+    use chronik_types::facts::Fact;
     use uuid::Uuid;
 
     use super::*;
@@ -57,8 +57,7 @@ mod tests {
                 ..ClusterImage::default()
             };
             if let Some(founding) = founding {
-                let resource = founding_resource(Uuid::from_u128(founding));
-                image.resource_configs.set(resource);
+                image.set_fact(Fact::Founding(Uuid::from_u128(founding)));
             }
             range_start(&image)
         };

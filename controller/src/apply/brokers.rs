@@ -98,8 +98,8 @@ pub fn register(state: &mut State, command: RegisterBroker, change: &mut ImageCh
         }
     };
     take_out_of_service(&state.tally, &replaced, incarnation, change);
-    change.resources.extend(records);
-    change.resources.extend(
+    change.facts.extend(records);
+    change.facts.extend(
         state
             .image
             .announcement(MemberId::Broker(broker_id), command.rpc_ip),
@@ -237,7 +237,7 @@ pub fn unregister(state: &mut State, broker_id: BrokerId, change: &mut ImageChan
     state.storage_ids.remove(&broker_id);
     change.removed_brokers.push(broker_id);
     change
-        .resources
+        .facts
         .extend(state.image.announcement(MemberId::Broker(broker_id), None));
     Outcome::Broker(Ok(()))
 }

@@ -45,7 +45,7 @@ pub fn add(image: &ClusterImage, new: Controller, change: &mut ImageChange) -> R
             ));
         }
     }
-    change.resources.push(image.controller_change(id));
+    change.facts.push(image.controller_change(id));
     change.controllers.push(new);
     Ok(())
 }
@@ -53,9 +53,9 @@ pub fn add(image: &ClusterImage, new: Controller, change: &mut ImageChange) -> R
 pub fn remove(image: &ClusterImage, id: ControllerId, change: &mut ImageChange) {
     if image.controllers.contains_key(&id) {
         change.removed_controllers.push(id);
-        change.resources.push(image.controller_change(id));
+        change.facts.push(image.controller_change(id));
         change
-            .resources
+            .facts
             .extend(image.announcement(MemberId::Controller(id), None));
     }
 }
@@ -70,7 +70,7 @@ pub fn locate(
     let present = image.controllers.get(&id);
     if present.is_some() || !image.is_changed_controller(id) {
         change
-            .resources
+            .facts
             .extend(image.announcement(MemberId::Controller(id), ip));
         if present != Some(&controller) {
             change.controllers.push(controller);

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use chronik_types::cluster_image::{ClusterImage, ImageChange, Partition, Topic};
 use chronik_types::cluster_level::ClusterLevel;
-use chronik_types::forgotten::{decision_resource, group_decision_resource, pause_resource};
+use chronik_types::facts::Fact;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
-use chronik_types::recovery::{Recovery, RecoverySource};
+use chronik_types::recovery::{PartitionPast, Recovery, RecoverySource};
 use chronik_types::resource_configs::{Resource, ResourceKind};
 
 use super::brokers::following;
@@ -29,7 +29,7 @@ pub fn decide(
     match decision {
         Decision::RaiseLevel(level) => {
             if state.image.level() < level {
-                change.resources.push(level.resource());
+                change.facts.push(Fact::Level(level));
             }
         }
         Decision::ChangeBalancer(policy) => policy.apply(&state.image, change),
@@ -39,15 +39,15 @@ pub fn decide(
         Decision::AddController(controller) => controllers::add(&state.image, controller, change)?,
         Decision::RemoveController(id) => controllers::remove(&state.image, id, change),
         Decision::ResumeDeletions(paused_at) => match state.image.deletions_paused_at() {
-            Some(since) if since == paused_at => change.resources.push(pause_resource(None)),
+            Some(since) if since == paused_at => change.facts.push(Fact::DeletionsPausedAt(None)),
             Some(_) => return Err("the controllers were restored again meanwhile".to_owned()),
             None => {}
         },
         Decision::KeepRestored(topic_ids) => {
             let decided = topic_ids
                 .into_iter()
-                .map(|id| decision_resource(id, change.revision));
-            change.resources.extend(decided);
+                .map(|id| Fact::DecidedTopic(id, change.revision));
+            change.facts.extend(decided);
         }
     }
     Ok(())
@@ -65,12 +65,12 @@ pub fn record_deletions(image: &ClusterImage, change: &mut ImageChange) {
     let groups = topics
         .flat_map(|topic| &topic.partitions)
         .map(|partition| partition.raft_group_id);
-    change.resources.extend(
+    change.facts.extend(
         groups
             .clone()
             .filter_map(|group| without_record(image, group)),
     );
-    change.resources.extend(image.record_deleted(groups));
+    change.facts.extend(image.record_deleted(groups));
 }
 
 /// After a restore, setting a group's configs also decides against those that the brokers remember.
@@ -80,8 +80,8 @@ pub fn set_resource(image: &ClusterImage, resource: Resource, change: &mut Image
         && image.level() >= ClusterLevel::V0_2
     {
         change
-            .resources
-            .push(group_decision_resource(&resource.name, change.revision));
+            .facts
+            .push(Fact::DecidedGroup(resource.name.clone(), change.revision));
     }
     if *image.resource_configs.get(resource.kind, &resource.name) != resource.configs {
         change.resources.push(resource);
@@ -116,10 +116,9 @@ fn recover_groups(
     Ok(())
 }
 
-fn without_record(image: &ClusterImage, group: RaftGroupId) -> Option<Resource> {
-    let (kind, name) = (ResourceKind::Partition, group.to_string());
-    let has_record = image.resource_configs.of(kind).contains_key(&name);
-    has_record.then(|| Resource::removed(kind, name))
+fn without_record(image: &ClusterImage, group: RaftGroupId) -> Option<Fact> {
+    let has_record = image.facts.partitions.contains_key(&group);
+    has_record.then(|| Fact::Partition(group, PartitionPast::default()))
 }
 
 fn recover_partitions(
@@ -152,7 +151,7 @@ fn recover_partitions(
         let mut group = present.raft_group_id;
         if plan.source != RecoverySource::Replica {
             // Logs of the former group are not deleted: if one turns up, its broker keeps it.
-            change.resources.extend(without_record(&image, group));
+            change.facts.extend(without_record(&image, group));
             state.groups.remove(&group);
             group = RaftGroupId(state.next_raft_group_id);
             state.next_raft_group_id += 1;
@@ -178,7 +177,7 @@ fn recover_partitions(
             first_voter: next.replicas[0],
             leader_epoch: plan.leader_epoch,
         };
-        change.resources.push(recovery.resource(group));
+        change.facts.push(recovery.fact(group));
         change.partitions.push((plan.at.topic_id, next));
     }
     Ok(())
@@ -211,10 +210,10 @@ fn recover_topics(
                 (topic.topic_id, partition.partition),
             );
         }
-        change.resources.extend(plan.resources);
+        change.facts.extend(plan.facts);
         change
-            .resources
-            .push(decision_resource(topic.topic_id, change.revision));
+            .facts
+            .push(Fact::DecidedTopic(topic.topic_id, change.revision));
         change.topics.push(Arc::new(topic));
     }
     Ok(())

@@ -4,11 +4,10 @@
 //! that was down. Once the replacement is complete it does not: a majority of outdated folders could elect a leader.
 
 use chronik_types::cluster_image::{ClusterImage, Partition};
+use chronik_types::facts::Fact;
 use chronik_types::id::{BrokerId, ReplicaId};
-use chronik_types::resource_configs::{Resource, ResourceKind};
 use uuid::Uuid;
 
-const PREFIX: &str = "folder/";
 /// Folders remembered for one replica. A broker without a volume has a new one at every start.
 const FOLDERS_MAX: usize = 4;
 
@@ -19,42 +18,31 @@ pub fn exchange(
     replica: ReplicaId,
     from: Uuid,
     to: Uuid,
-) -> (Resource, Option<u64>) {
-    let mut record = record(image, partition);
-    let folders = &mut record.configs;
-    let key = |folder| format!("{PREFIX}{}/{folder}", replica.broker_id);
-    let returned = folders.remove(&key(to)).and_then(|held| held.parse().ok());
-    folders.insert(key(from), replica.incarnation.to_string());
-    let mut own: Vec<(Option<u64>, String)> = (folders.iter())
-        .filter(|(key, _)| broker_of(key) == Some(replica.broker_id))
-        .map(|(key, held)| (held.parse().ok(), key.clone()))
+) -> (Fact, Option<u64>) {
+    let (group, broker_id) = (partition.raft_group_id, replica.broker_id);
+    let mut past = image.past_of(group);
+    let folders = &mut past.former_folders;
+    let returned = folders.remove(&(broker_id, to));
+    folders.insert((broker_id, from), replica.incarnation);
+    let mut own: Vec<(u64, Uuid)> = (folders.iter())
+        .filter(|((id, _), _)| *id == broker_id)
+        .map(|((_, folder), held)| (*held, *folder))
         .collect();
     if own.len() > FOLDERS_MAX {
         // The oldest one stays: it was the last in sync.
         own.sort_unstable();
-        folders.remove(&own[1].1);
+        folders.remove(&(broker_id, own[1].1));
     }
-    (record, returned)
+    (Fact::Partition(group, past), returned)
 }
 
 /// Drops the folders of brokers that a leader has just reported in sync, or that have left the partition.
-pub fn without_replaced(image: &ClusterImage, partition: &Partition) -> Option<Resource> {
-    let mut record = record(image, partition);
-    let count = record.configs.len();
-    let is_replaced = |id| partition.isr.contains(&id) || partition.replica_on(id).is_none();
-    record
-        .configs
-        .retain(|key, _| !broker_of(key).is_some_and(is_replaced));
-    (record.configs.len() < count).then_some(record)
-}
-
-fn record(image: &ClusterImage, partition: &Partition) -> Resource {
-    image
-        .resource_configs
-        .resource(ResourceKind::Partition, partition.raft_group_id.to_string())
-}
-
-fn broker_of(key: &str) -> Option<BrokerId> {
-    let (broker, _) = key.strip_prefix(PREFIX)?.split_once('/')?;
-    broker.parse().ok().map(BrokerId)
+pub fn without_replaced(image: &ClusterImage, partition: &Partition) -> Option<Fact> {
+    let group = partition.raft_group_id;
+    let mut past = image.past_of(group);
+    let count = past.former_folders.len();
+    let is_replaced =
+        |id: BrokerId| partition.isr.contains(&id) || partition.replica_on(id).is_none();
+    past.former_folders.retain(|(id, _), _| !is_replaced(*id));
+    (past.former_folders.len() < count).then_some(Fact::Partition(group, past))
 }

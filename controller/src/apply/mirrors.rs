@@ -5,15 +5,15 @@
 
 use std::collections::{HashMap, HashSet};
 
-use chronik_security::change::security_revision_resource;
 use chronik_types::cluster_image::{ClusterImage, ImageChange};
+use chronik_types::facts::Fact;
 use chronik_types::id::TopicId;
 use chronik_types::mirror::{Mirror, MirrorState, MirrorTopic};
-use chronik_types::resource_configs::{Configs, Resource, ResourceKind};
+use chronik_types::resource_configs::{Resource, ResourceKind};
 
 use super::topics;
 use crate::command::{Outcome, TopicPlan};
-use crate::mirror::command::{Action, MirrorCommand, Step};
+use crate::mirror::command::{Action, MirrorCommand, Step, settings_of};
 use crate::state::State;
 
 pub fn apply(state: &mut State, command: MirrorCommand, change: &mut ImageChange) -> Outcome {
@@ -23,7 +23,7 @@ pub fn apply(state: &mut State, command: MirrorCommand, change: &mut ImageChange
         action,
     } = command;
     let image = &state.image;
-    if *image.resource_configs.get(ResourceKind::Mirror, &name) != expected {
+    if settings_of(image, &name) != expected {
         return Outcome::Outdated;
     }
     let is_active = image.mirror(&name).is_some_and(|mirror| !mirror.is_stopped);
@@ -33,7 +33,10 @@ pub fn apply(state: &mut State, command: MirrorCommand, change: &mut ImageChange
             .is_some_and(|one| one.mirror == name && one.state == MirrorState::Copying)
     };
     match action {
-        Action::Store { settings, steps } => store(image, &name, settings, &steps, change),
+        Action::Store { settings, steps } => match Mirror::of_settings(&name, settings) {
+            Ok(mirror) => store(image, &mirror, &steps, change),
+            Err(error) => Outcome::Unreadable(error),
+        },
         Action::Delete => delete(image, &name, change),
         Action::CreateTopics(plans) if is_active => create(state, &name, plans, change),
         Action::CreatePartitions(plans) if plans.iter().all(|plan| is_copied(plan.topic_id)) => {
@@ -57,15 +60,12 @@ pub fn forget_deleted(image: &ClusterImage, change: &mut ImageChange) {
         .removed_topics
         .iter()
         .filter(|id| image.mirror_topic(**id).is_some());
-    change
-        .resources
-        .extend(mirrored.copied().map(without_record));
+    change.facts.extend(mirrored.copied().map(without_record));
 }
 
 fn store(
     image: &ClusterImage,
-    name: &str,
-    settings: Configs,
+    mirror: &Mirror,
     steps: &[Step],
     change: &mut ImageChange,
 ) -> Outcome {
@@ -75,10 +75,8 @@ fn store(
             .is_some_and(|topic| topic.partitions.len() == step.partition_count)
             && image.mirror_topic(step.topic_id).map(|record| record.epoch) == step.epoch
     };
-    let (mirror, stepped) = (
-        Mirror::read(name, &settings),
-        HashSet::<_>::from_iter(steps.iter().map(|one| one.topic_id)),
-    );
+    let name = mirror.name.as_str();
+    let stepped = HashSet::<_>::from_iter(steps.iter().map(|one| one.topic_id));
     let is_left_out = |(id, record): (TopicId, MirrorTopic)| {
         record.mirror == name && record.state < MirrorState::Stopping && !stepped.contains(&id)
     };
@@ -86,18 +84,11 @@ fn store(
     {
         return Outcome::Outdated;
     }
-    let kind = ResourceKind::Mirror;
-    if *image.resource_configs.get(kind, name) != settings {
-        change.resources.push(Resource {
-            kind,
-            name: name.to_owned(),
-            configs: settings,
-        });
+    if image.mirror(name).as_ref() != Some(mirror) {
+        change.facts.push(mirror.fact());
         if mirror.is_stopped && mirror.copies_acls {
             // A copy of ACLs that is planned already must not be applied after this.
-            change
-                .resources
-                .push(security_revision_resource(change.revision));
+            change.facts.push(Fact::SecurityRevision(change.revision));
         }
     }
     for step in steps {
@@ -109,7 +100,7 @@ fn store(
             epoch: kept_epoch.unwrap_or(change.revision),
         };
         if image.mirror_topic(step.topic_id) != Some(record) {
-            change.resources.push(record.resource(step.topic_id));
+            change.facts.push(record.fact(step.topic_id));
         }
     }
     Outcome::Done
@@ -134,16 +125,10 @@ fn delete(image: &ClusterImage, name: &str, change: &mut ImageChange) -> Outcome
         .resources
         .extend(acls.map(|acl| Resource::with_value(kind, acl, "")));
     if !change.resources.is_empty() {
-        change
-            .resources
-            .push(security_revision_resource(change.revision));
+        change.facts.push(Fact::SecurityRevision(change.revision));
     }
-    change
-        .resources
-        .extend(own().map(|(id, _)| without_record(id)));
-    change
-        .resources
-        .push(Resource::removed(ResourceKind::Mirror, name.to_owned()));
+    change.facts.extend(own().map(|(id, _)| without_record(id)));
+    change.facts.push(Fact::Mirror(name.to_owned(), None));
     Outcome::Done
 }
 
@@ -169,11 +154,11 @@ fn create(
             state: MirrorState::Copying,
             epoch: change.revision,
         };
-        change.resources.push(record.resource(topic.topic_id));
+        change.facts.push(record.fact(topic.topic_id));
     }
     outcome
 }
 
-fn without_record(topic_id: TopicId) -> Resource {
-    Resource::removed(ResourceKind::MirrorTopic, topic_id.to_string())
+fn without_record(topic_id: TopicId) -> Fact {
+    Fact::MirrorTopic(topic_id, None)
 }

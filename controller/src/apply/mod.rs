@@ -24,9 +24,9 @@ mod tests;
 
 use std::sync::Arc;
 
-use chronik_security::change::{security_revision, security_revision_resource};
+use chronik_security::change::security_revision;
 use chronik_types::cluster_image::ImageChange;
-use chronik_types::cluster_level::founding_resource;
+use chronik_types::facts::Fact;
 use chronik_types::resource_configs::Resource;
 
 use crate::command::{BecomeLeader, Command, GatewaySession, Outcome};
@@ -104,6 +104,9 @@ fn run(state: &mut State, command: Command, change: &mut ImageChange) -> Outcome
             }
             Outcome::Done
         }
+        Command::SetResourceConfigs(resource) if resource.kind.is_fact() => {
+            set_fact(state, resource, change)
+        }
         Command::SetResourceConfigs(resource) => {
             decisions::set_resource(&state.image, resource, change);
             Outcome::Done
@@ -125,9 +128,9 @@ fn become_leader(state: &mut State, command: BecomeLeader, change: &mut ImageCha
     if image.cluster_id.is_empty() {
         image.cluster_id = command.cluster_id;
         if let Some(founding) = command.founding {
-            change.resources = vec![
-                founding.level.resource(),
-                founding_resource(founding.founding_id),
+            change.facts = vec![
+                Fact::Level(founding.level),
+                Fact::Founding(founding.founding_id),
             ];
         }
     }
@@ -155,6 +158,15 @@ fn remove_gateways(
     Outcome::Done
 }
 
+fn set_fact(state: &State, resource: Resource, change: &mut ImageChange) -> Outcome {
+    match Fact::try_from(resource) {
+        Ok(fact) if state.image.facts.has(&fact) => {}
+        Ok(fact) => change.facts.push(fact),
+        Err(error) => return Outcome::Unreadable(error),
+    }
+    Outcome::Done
+}
+
 fn change_security(
     state: &State,
     based_on: u64,
@@ -165,10 +177,12 @@ fn change_security(
         return Outcome::Outdated;
     }
     if !resources.is_empty() {
-        change.resources = resources;
-        change
-            .resources
-            .push(security_revision_resource(change.revision));
+        let read = match ImageChange::of_stored(resources) {
+            Ok(read) => read,
+            Err(error) => return Outcome::Unreadable(error),
+        };
+        (change.resources, change.facts) = (read.resources, read.facts);
+        change.facts.push(Fact::SecurityRevision(change.revision));
     }
     Outcome::Done
 }

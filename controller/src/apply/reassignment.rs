@@ -45,7 +45,7 @@ pub fn alter(state: &State, changes: Vec<ReassignmentChange>, change: &mut Image
         }
         results.push(next.map(|next| changed.put(key, next)));
     }
-    change.resources.extend(
+    change.facts.extend(
         by_hand
             .into_iter()
             .filter_map(|id| policy::exclusion(&state.image, id)),

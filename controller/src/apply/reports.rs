@@ -45,7 +45,7 @@ pub fn report(state: &State, command: &ReportPartitions, change: &mut ImageChang
         if outcome == ReportOutcome::Accepted {
             let now = next.as_ref().unwrap_or(partition);
             change
-                .resources
+                .facts
                 .extend(former_folders::without_replaced(&state.image, now));
         }
         if let Some(next) = next {

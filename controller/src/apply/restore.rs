@@ -9,7 +9,7 @@ use std::sync::Arc;
 use chronik_types::cluster_image::{ImageChange, Partition, Restore, Topic};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::PartitionEpoch;
-use chronik_types::forgotten::pause_resource;
+use chronik_types::facts::Fact;
 use chronik_types::id::RaftGroupId;
 
 use crate::command::{HeldReplica, Outcome};
@@ -51,7 +51,9 @@ pub fn begin(state: &mut State, floor: u64, change: &mut ImageChange) -> Outcome
         revision: change.revision,
     });
     if image.level() >= ClusterLevel::V0_3 {
-        change.resources.push(pause_resource(Some(change.revision)));
+        change
+            .facts
+            .push(Fact::DeletionsPausedAt(Some(change.revision)));
     }
     change.brokers = image.brokers.values().cloned().collect();
     for broker in &mut change.brokers {

@@ -59,7 +59,7 @@ fn restored(backup: &State, floor: u64) -> State {
         backup_id: Uuid::nil(),
         backup_revision: dump.revision,
     });
-    let mut state = State::from(dump);
+    let mut state = State::try_from(dump).unwrap();
     let (outcome, change) = apply(&mut state, Command::BeginAfterRestore { floor });
     assert_eq!((outcome, change.is_some()), (Outcome::Done, true));
     state
@@ -106,7 +106,10 @@ fn no_id_or_epoch_is_reused_after_a_restore() {
     assert_eq!(again.image.restores.len(), 2);
     // The state is the same after it was written and read.
     let dump = StateDump::from(&again);
-    assert_eq!(StateDump::from(&State::from(dump.clone())), dump);
+    assert_eq!(
+        StateDump::from(&State::try_from(dump.clone()).unwrap()),
+        dump
+    );
 }
 
 #[test]

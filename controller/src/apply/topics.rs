@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use chronik_types::cluster_image::{ClusterImage, ImageChange, Partition, Topic};
 use chronik_types::epoch::{LeaderEpoch, PartitionEpoch};
+use chronik_types::facts::Fact;
 use chronik_types::id::{BrokerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
-use chronik_types::resource_configs::{Resource, ResourceKind};
 use chronik_types::topic_config::tier::TierConfig;
 use chronik_types::topic_name::TRANSACTION_STATE;
 
@@ -30,7 +30,7 @@ pub fn create(state: &mut State, plans: Vec<TopicPlan>, change: &mut ImageChange
         names.add(&plan.name);
         if plan.by_hand {
             change
-                .resources
+                .facts
                 .extend(policy::exclusion(&state.image, plan.topic_id));
         }
         let partitions = plan
@@ -71,14 +71,11 @@ pub fn delete(
                     && !tier.is_read_only()
                     && rules::are_in_force(&state.image)
                 {
-                    change.resources.push(Resource {
-                        kind: ResourceKind::DeletedTopic,
-                        name: topic_id.0.to_string(),
-                        configs: [("topic".to_owned(), topic.name.to_string())].into(),
-                    });
+                    let name = Some(topic.name.to_string());
+                    change.facts.push(Fact::DeletedTopic(*topic_id, name));
                 }
                 change
-                    .resources
+                    .facts
                     .extend(policy::inclusion(&state.image, *topic_id));
                 change.removed_topics.push(*topic_id);
                 results.push(Ok(*topic_id));
@@ -115,7 +112,7 @@ pub fn create_partitions(
                     grown_ids.insert(topic.topic_id);
                     if plan.by_hand {
                         change
-                            .resources
+                            .facts
                             .extend(policy::exclusion(&state.image, plan.topic_id));
                     }
                     change

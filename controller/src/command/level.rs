@@ -75,7 +75,7 @@ impl Gated for Decision {
             Self::ResumeDeletions(_) => ClusterLevel::V0_3,
             Self::RecoverTopics(topics) => topics
                 .iter()
-                .map(|topic| topic.resources.needed_level())
+                .map(|topic| topic.facts.needed_level())
                 .fold(ClusterLevel::V0_2, Ord::max),
         }
     }

@@ -26,6 +26,7 @@ use std::time::Instant;
 use chronik_rest_types::Event;
 use chronik_telemetry::metrics::RaftMetrics;
 use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::stored::Unreadable;
 use sqlx::migrate::MigrateError;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
 use sqlx::{ConnectOptions, Connection, SqliteConnection};
@@ -69,6 +70,8 @@ pub enum DbError {
     Migrate(Arc<MigrateError>),
     #[error("database holds an unreadable {what}: {why}")]
     Corrupt { what: &'static str, why: String },
+    #[error("database holds {0}")]
+    Unreadable(Unreadable),
     #[error("the controller's database is damaged: {0}")]
     Damaged(String),
     #[error("cannot record the end of the database: {0}")]
@@ -82,6 +85,12 @@ pub enum DbError {
 impl From<sqlx::Error> for DbError {
     fn from(error: sqlx::Error) -> Self {
         Self::Sql(Arc::new(error))
+    }
+}
+
+impl From<Unreadable> for DbError {
+    fn from(error: Unreadable) -> Self {
+        Self::Unreadable(error)
     }
 }
 

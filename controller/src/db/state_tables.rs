@@ -69,7 +69,7 @@ pub struct StateRows {
 }
 
 pub async fn save(connection: &mut SqliteConnection, rows: &StateRows) -> Result<(), DbError> {
-    if let Some(level) = ClusterLevel::set_by(&rows.resources) {
+    if let Some(level) = ClusterLevel::set_by(&rows.resources)? {
         migrate(connection, level).await?;
     }
     save_applied(connection, &rows.applied).await?;
@@ -114,7 +114,7 @@ pub async fn replace(
     dump: &StateDump,
     applied: &AppliedRow,
 ) -> Result<(), DbError> {
-    let level = ClusterLevel::set_by(&dump.resources).unwrap_or(ClusterLevel::V0_1);
+    let level = ClusterLevel::set_by(&dump.resources)?.unwrap_or(ClusterLevel::V0_1);
     migrate(connection, level).await?;
     for sql in [
         "DELETE FROM controllers",

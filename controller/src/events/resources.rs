@@ -1,4 +1,4 @@
-//! Events of settings, configs, users, ACLs and quotas.
+//! Events of settings, configs, facts, users, ACLs and quotas.
 //!
 //! Invariant: no event has any part of a credential.
 
@@ -8,10 +8,10 @@ use chronik_security::acl::Acl;
 use chronik_security::user::{Role, User};
 use chronik_types::broker_config::ALL_BROKERS;
 use chronik_types::cluster_image::{ClusterImage, ClusterSettings, ImageChange};
+use chronik_types::facts::Fact;
 use chronik_types::resource_configs::{Configs, Resource, ResourceConfigs, ResourceKind};
 
 use super::{BROKER, CLUSTER, Draft, GROUP, MOVE, SECURITY, Subject};
-use crate::placement::policy;
 
 const OF_USERS: [ResourceKind; 2] = [ResourceKind::Role, ResourceKind::Credentials];
 
@@ -32,9 +32,14 @@ pub fn derive(image: &ClusterImage, change: &ImageChange, drafts: &mut Vec<Draft
                 .push(resource.clone());
         } else {
             drafts.extend(of_resource(image, resource));
-            drafts.extend(of_balancer(image, change, resource));
         }
     }
+    drafts.extend(
+        change
+            .facts
+            .iter()
+            .filter_map(|fact| of_fact(image, change, fact)),
+    );
     drafts.extend(
         users
             .into_iter()
@@ -93,8 +98,6 @@ fn of_resource(image: &ClusterImage, resource: &Resource) -> Option<Draft> {
             let message = format!("quotas of {name}: {}", changes()?);
             Some(Subject::new(SECURITY, name).info("quotas-changed", message))
         }
-        ResourceKind::Mirror => super::mirrors::of_mirror(image, resource),
-        ResourceKind::MirrorTopic => super::mirrors::of_topic(image, resource),
         // Its value only says which mirror has added it.
         ResourceKind::Acl
             if image.resource_configs.get(resource.kind, name).is_empty()
@@ -108,38 +111,36 @@ fn of_resource(image: &ClusterImage, resource: &Resource) -> Option<Draft> {
             };
             Some(Subject::new(SECURITY, &acl.principal).info(kind, format!("ACL {what}: {acl}")))
         }
-        ResourceKind::Cluster if image.revision > 0 && *name == image.level().resource().name => {
-            let message = format!(
-                "the upgrade to cluster level {} was finalized",
-                resource.configs.values().next()?
-            );
-            Some(Subject::CLUSTER.info("upgrade-finalized", message))
-        }
         _ => None,
     }
 }
 
-/// A topic's creation or deletion is event enough for its exclusion.
-fn of_balancer(image: &ClusterImage, change: &ImageChange, resource: &Resource) -> Option<Draft> {
-    if resource.kind != ResourceKind::Cluster || !change.removed_topics.is_empty() {
-        return None;
+fn of_fact(image: &ClusterImage, change: &ImageChange, fact: &Fact) -> Option<Draft> {
+    match fact {
+        Fact::Mirror(name, next) => super::mirrors::of_mirror(image, name, next.as_deref()),
+        Fact::MirrorTopic(id, Some(next)) => super::mirrors::of_topic(image, *id, next),
+        Fact::Level(level) if image.revision > 0 => {
+            let message = format!("the upgrade to cluster level {level} was finalized");
+            Some(Subject::CLUSTER.info("upgrade-finalized", message))
+        }
+        Fact::BalancerMode(mode) => {
+            let message = format!("the balancer's mode is now {}", mode.name());
+            Some(Subject::CLUSTER.info("balancer-changed", message))
+        }
+        // A topic's creation or deletion is event enough for its exclusion.
+        Fact::ExcludedTopic(id, is_excluded) if change.removed_topics.is_empty() => {
+            let name = &image.topic(*id)?.name;
+            let (kind, what) = match *is_excluded {
+                true => (
+                    "topic-excluded",
+                    "is excluded from balancing, until `chronik balancer include`",
+                ),
+                false => ("topic-included", "is no longer excluded from balancing"),
+            };
+            Some(Subject::new(MOVE, name).info(kind, format!("topic '{name}' {what}")))
+        }
+        _ => None,
     }
-    let value = resource.configs.values().next();
-    if resource.name == policy::MODE {
-        return Some(Subject::CLUSTER.info(
-            "balancer-changed",
-            format!("the balancer's mode is now {}", value?),
-        ));
-    }
-    let name = &image.topic(policy::excluded_by(&resource.name)?)?.name;
-    let (kind, what) = match value {
-        Some(_) => (
-            "topic-excluded",
-            "is excluded from balancing, until `chronik balancer include`",
-        ),
-        None => ("topic-included", "is no longer excluded from balancing"),
-    };
-    Some(Subject::new(MOVE, name).info(kind, format!("topic '{name}' {what}")))
 }
 
 fn of_user(stored: &ResourceConfigs, name: &str, changed: Vec<Resource>) -> Option<Draft> {

@@ -6,7 +6,7 @@
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::TopicId;
 use chronik_types::mirror::{Mirror, MirrorState};
-use chronik_types::resource_configs::{Configs, ResourceKind};
+use chronik_types::resource_configs::Configs;
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
@@ -67,7 +67,7 @@ impl Step {
 impl Action {
     pub fn store(mirror: &Mirror, steps: Vec<Step>) -> Self {
         Self::Store {
-            settings: mirror.resource().configs,
+            settings: mirror.settings(),
             steps,
         }
     }
@@ -75,10 +75,7 @@ impl Action {
     pub fn planned_on(self, image: &ClusterImage, name: &str) -> Command {
         Command::ChangeMirror(MirrorCommand {
             name: name.to_owned(),
-            expected: image
-                .resource_configs
-                .get(ResourceKind::Mirror, name)
-                .clone(),
+            expected: settings_of(image, name),
             action: self,
         })
     }
@@ -101,6 +98,12 @@ impl Action {
             _ => Err(error::unexpected("ChangeMirror")),
         }
     }
+}
+
+/// The value of `MirrorCommand::expected` for this image.
+pub fn settings_of(image: &ClusterImage, name: &str) -> Configs {
+    let mirror = image.facts.mirrors.get(name);
+    mirror.map(|mirror| mirror.settings()).unwrap_or_default()
 }
 
 pub fn outdated() -> Status {

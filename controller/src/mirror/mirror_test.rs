@@ -117,7 +117,9 @@ fn thousands_of_topics_stop_in_one_revision_that_a_snapshot_keeps() {
     let before = state.image.revision;
     stop_first(&mut state, 3000);
     let snapshot = serde_json::to_string(&StateDump::from(&state)).unwrap();
-    let image = State::from(serde_json::from_str::<StateDump>(&snapshot).unwrap()).image;
+    let image = State::try_from(serde_json::from_str::<StateDump>(&snapshot).unwrap())
+        .unwrap()
+        .image;
     assert_eq!(
         image.mirror(NAME),
         Some(Mirror {
@@ -434,7 +436,7 @@ fn a_copy_that_stands_still_shows_no_lag_of_zero() {
     let (topic, mut record) = members(&image, NAME)[0];
     assert_eq!(image.forgotten(&before, topic, None), None);
     (record.epoch, before.revision) = (epoch + 5, epoch + 5);
-    before.resource_configs.set(record.resource(topic.topic_id));
+    before.set_fact(record.fact(topic.topic_id));
     assert!(image.forgotten(&before, topic, None).is_some());
 }
 

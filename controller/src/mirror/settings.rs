@@ -7,7 +7,7 @@ use chronik_rest_types as dto;
 use chronik_telemetry::config::address::Address;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::mirror::{Mirror, MirrorState};
-use chronik_types::resource_configs::{Configs, ResourceKind};
+use chronik_types::resource_configs::Configs;
 use chronik_types::{topic_config, topic_name};
 use tonic::Status;
 
@@ -134,7 +134,7 @@ pub fn check_place(image: &ClusterImage, mirror: &Mirror) -> Result<(), Status> 
         Some(present) if present.source_cluster_id != mirror.source_cluster_id => {
             format!("mirror '{}' exists, with another source", mirror.name)
         }
-        None if image.resource_configs.of(ResourceKind::Mirror).len() >= MIRRORS_MAX => {
+        None if image.facts.mirrors.size() >= MIRRORS_MAX => {
             format!("a cluster has at most {MIRRORS_MAX} mirrors")
         }
         _ => return Ok(()),

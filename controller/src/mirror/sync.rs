@@ -13,7 +13,6 @@ use chronik_telemetry::metrics::on_scrape;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::mirror::{Mirror, MirrorState};
-use chronik_types::resource_configs::ResourceKind;
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use prometheus_client::registry::Registry;
@@ -139,19 +138,12 @@ async fn sync_all(controller: &Controller) {
 }
 
 async fn mirrors_change(controller: &Controller, known: Arc<ClusterImage>) {
-    let (mut images, resources) = (
-        controller.feed().subscribe(),
-        known.resource_configs.clone(),
-    );
+    let (mut images, mirrors) = (controller.feed().subscribe(), known.facts.mirrors.clone());
     drop(known);
     // The controller has the sender.
     drop(
         images
-            .wait_for(|image| {
-                !image
-                    .resource_configs
-                    .has_same(ResourceKind::Mirror, &resources)
-            })
+            .wait_for(|image| image.facts.mirrors != mirrors)
             .await,
     );
 }
@@ -294,15 +286,11 @@ async fn settle_all(controller: &Controller) {
             ))
             .await;
         } else {
-            let known = image.resource_configs.clone();
+            let known = image.facts.mirror_topics.clone();
             drop(image);
             drop(
                 images
-                    .wait_for(|image| {
-                        !image
-                            .resource_configs
-                            .has_same(ResourceKind::MirrorTopic, &known)
-                    })
+                    .wait_for(|image| image.facts.mirror_topics != known)
                     .await,
             );
         }

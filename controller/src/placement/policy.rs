@@ -8,14 +8,11 @@ use chronik_rest_types::BalancerMode;
 use chronik_types::broker_config::ALL_BROKERS;
 use chronik_types::cluster_image::{ClusterImage, ImageChange};
 use chronik_types::cluster_level::{ClusterLevel, LevelTooLow};
+use chronik_types::facts::{self, Fact};
 use chronik_types::id::TopicId;
-use chronik_types::resource_configs::{Configs, Resource, ResourceKind};
+use chronik_types::resource_configs::{Configs, ResourceKind};
 use chronik_types::topic_config::{LEADER_RACKS, words};
 use serde::{Deserialize, Serialize};
-
-/// Names among the resources of the cluster. The second is followed by a topic id.
-pub const MODE: &str = "balancer";
-const EXCLUDED: &str = "balancer-excludes/";
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -28,20 +25,20 @@ pub struct PolicyChange {
 impl PolicyChange {
     pub fn apply(self, image: &ClusterImage, change: &mut ImageChange) {
         if let Some(mode) = self.mode.filter(|mode| stored_mode(image) != Some(*mode)) {
-            change.resources.push(Resource::with_value(
-                ResourceKind::Cluster,
-                MODE,
-                mode.name(),
-            ));
+            change.facts.push(Fact::BalancerMode(match mode {
+                BalancerMode::Off => facts::BalancerMode::Off,
+                BalancerMode::Heal => facts::BalancerMode::Heal,
+                BalancerMode::Full => facts::BalancerMode::Full,
+            }));
         }
         let existing = self
             .exclude
             .into_iter()
             .filter(|id| image.topic(*id).is_some());
         change
-            .resources
+            .facts
             .extend(existing.filter_map(|id| exclusion(image, id)));
-        change.resources.extend(
+        change.facts.extend(
             self.include
                 .into_iter()
                 .filter_map(|id| inclusion(image, id)),
@@ -58,39 +55,28 @@ pub fn mode(image: &ClusterImage, default: Option<BalancerMode>) -> BalancerMode
 }
 
 fn stored_mode(image: &ClusterImage) -> Option<BalancerMode> {
-    image.resource_configs.value(ResourceKind::Cluster, MODE)
+    image.facts.balancer_mode.map(|mode| match mode {
+        facts::BalancerMode::Off => BalancerMode::Off,
+        facts::BalancerMode::Heal => BalancerMode::Heal,
+        facts::BalancerMode::Full => BalancerMode::Full,
+    })
 }
 
 pub fn excluded(image: &ClusterImage) -> BTreeSet<TopicId> {
-    let names = image.resource_configs.of(ResourceKind::Cluster).keys();
-    names.filter_map(|name| excluded_by(name)).collect()
+    image.facts.excluded_topics.iter().copied().collect()
 }
 
-/// The topic that a resource of this name excludes.
-pub fn excluded_by(name: &str) -> Option<TopicId> {
-    name.strip_prefix(EXCLUDED)?.parse().ok().map(TopicId)
-}
-
-/// What to store so that the balancer leaves a topic alone, if anything.
-pub fn exclusion(image: &ClusterImage, topic_id: TopicId) -> Option<Resource> {
-    let (name, is_excluded) = record(image, topic_id);
+/// What to record so that the balancer leaves a topic alone, if anything.
+pub fn exclusion(image: &ClusterImage, topic_id: TopicId) -> Option<Fact> {
+    let is_excluded = image.facts.excluded_topics.contains(&topic_id);
     (!is_excluded && image.level() >= ClusterLevel::V0_2)
-        .then(|| Resource::with_value(ResourceKind::Cluster, name, true))
+        .then_some(Fact::ExcludedTopic(topic_id, true))
 }
 
-/// What to store to end a topic's exclusion, if anything.
-pub fn inclusion(image: &ClusterImage, topic_id: TopicId) -> Option<Resource> {
-    let (name, is_excluded) = record(image, topic_id);
-    is_excluded.then(|| Resource::removed(ResourceKind::Cluster, name))
-}
-
-fn record(image: &ClusterImage, topic_id: TopicId) -> (String, bool) {
-    let name = format!("{EXCLUDED}{}", topic_id.0);
-    let is_stored = image
-        .resource_configs
-        .text(ResourceKind::Cluster, &name)
-        .is_some();
-    (name, is_stored)
+/// What to record to end a topic's exclusion, if anything.
+pub fn inclusion(image: &ClusterImage, topic_id: TopicId) -> Option<Fact> {
+    let is_excluded = image.facts.excluded_topics.contains(&topic_id);
+    is_excluded.then_some(Fact::ExcludedTopic(topic_id, false))
 }
 
 /// The racks in which a topic's leaders should be, by preference.

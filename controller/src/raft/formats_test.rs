@@ -15,6 +15,27 @@ use crate::tier::backup::Backup;
 use crate::tier::heartbeat::Heartbeat;
 use crate::tier::rewind::Choice;
 
+/// The samples have placeholders where releases write the settings of a mirror, and a deleted topic. These are no
+/// readable facts, so the commands get real values, and the snapshot gets the placeholders back.
+const PLACEHOLDERS: [(&str, &str); 4] = [
+    (
+        r#""settings":{"a":"b"}"#,
+        r#""settings":{"acls":"false","stopped":"false"}"#,
+    ),
+    (
+        r#""expected":{"a":"b"},"action""#,
+        r#""expected":{"acls":"false","stopped":"false"},"action""#,
+    ),
+    (
+        r#""mirror","name":"m","configs":{"a":"b"}"#,
+        r#""mirror","name":"m","configs":{"acls":"false","stopped":"false"}"#,
+    ),
+    (
+        r#""deleted_topic","name":"a","configs":{"a":"b"}"#,
+        r#""deleted_topic","name":"aaaaaaaa-0000-0000-0000-000000000000","configs":{"topic":"a"}"#,
+    ),
+];
+
 fn recode<T: Serialize + DeserializeOwned>(
     json: &str,
     level_of: fn(&T) -> ClusterLevel,
@@ -24,7 +45,9 @@ fn recode<T: Serialize + DeserializeOwned>(
 }
 
 fn level_of_snapshot(dump: &StateDump) -> ClusterLevel {
-    ClusterLevel::set_by(&dump.resources).unwrap_or(ClusterLevel::V0_1)
+    ClusterLevel::set_by(&dump.resources)
+        .unwrap()
+        .unwrap_or(ClusterLevel::V0_1)
 }
 
 #[test]
@@ -62,10 +85,16 @@ fn the_commands_of_a_level_give_the_snapshot_of_its_release() {
                 Command::SetResourceConfigs(ClusterLevel(level).resource()),
             );
         }
-        for json in (1..=level).flat_map(|at| samples(at, "command")) {
+        for mut json in (1..=level).flat_map(|at| samples(at, "command")) {
+            for (placeholder, real) in PLACEHOLDERS {
+                json = json.replace(placeholder, real);
+            }
             apply(&mut state, Proposal(json.into()).decode().unwrap());
         }
-        let snapshot = serde_json::to_string(&StateDump::from(&state)).unwrap();
+        let mut snapshot = serde_json::to_string(&StateDump::from(&state)).unwrap();
+        for (placeholder, real) in PLACEHOLDERS {
+            snapshot = snapshot.replace(real, placeholder);
+        }
         vec![("state after the commands", snapshot)]
     });
 }

@@ -95,7 +95,7 @@ fn read_snapshot(input: &[u8]) {
         ..Default::default()
     };
     if let Ok((_, snapshot)) = snapshot_from_wire(header, input) {
-        drop(State::from(snapshot.snapshot));
+        drop(State::try_from(snapshot.snapshot));
     }
 }
 

@@ -61,7 +61,8 @@ impl StateMachine {
         contents: &mut Contents,
         watch_history_max: usize,
     ) -> Result<(Self, ImageFeed), DbError> {
-        let mut state = contents.state.take().map(State::from).unwrap_or_default();
+        let stored = contents.state.take().map(State::try_from);
+        let mut state = stored.transpose()?.unwrap_or_default();
         let (applied, membership) = match &contents.applied {
             Some(row) => codec::applied_from_row(row)?,
             None => Default::default(),
@@ -154,6 +155,9 @@ impl StateMachine {
                             .events
                             .extend(events::derive(state, change, outcome, time_ms));
                     });
+                if let Outcome::Unreadable(error) = &outcome {
+                    return Err(io::Error::other(format!("log entry {log_id} has {error}")));
+                }
                 batch.resets_image |= self.state.image.restored_at() != restored_at;
                 if let Some(change) = change {
                     if let Some(trace) = step.context() {
@@ -236,11 +240,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, dump: StateDump) -> io::Result<()> {
         let began = Instant::now();
         let applied = codec::applied_row(meta.last_log_id.as_ref(), &meta.last_membership)?;
-        self.db.replace_state(dump.clone(), applied).await?;
+        let copy = dump.clone();
+        let read = spawn_blocking(move || State::try_from(copy)).await?;
+        let next =
+            read.map_err(|error| io::Error::other(format!("the leader's snapshot has {error}")))?;
         let events = events::missed(self.state.image.revision, dump.revision, now_ms());
+        self.db.replace_state(dump, applied).await?;
         self.off_worker(|machine| {
             let state = &mut machine.state;
-            let before = std::mem::replace(state, State::from(dump));
+            let before = std::mem::replace(state, next);
             // Readers of the image then find the differences quickly.
             state.image = Arc::new(ClusterImage::clone(&state.image).sharing_with(&before.image));
             state.tally = before.tally;
@@ -339,7 +347,7 @@ impl Touched {
         self.topics
             .extend(change.topics.iter().map(|topic| topic.topic_id));
         self.topics.extend(&change.removed_topics);
-        self.resources.extend(change.resources.iter().cloned());
+        self.resources.extend(change.stored_resources());
         for (topic_id, partition) in &change.partitions {
             let key = (*topic_id, partition.partition);
             self.partitions.entry(*topic_id).or_default().insert(key);

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
+use chronik_types::facts::Fact;
 use chronik_types::forgotten::Forgotten;
 use chronik_types::mirror::{Mirror, MirrorTopic};
-use chronik_types::resource_configs::{Resource, ResourceKind};
 
 use super::Holdings;
 use crate::decision::{NEW_INCARNATION, TopicRecovery};
@@ -51,7 +51,7 @@ impl ForgottenTopic<'_> {
     }
 
     /// The logs of a mirror topic stay read-only until its record says otherwise.
-    fn mirror_records(&self, image: &ClusterImage) -> Vec<Resource> {
+    fn mirror_records(&self, image: &ClusterImage) -> Vec<Fact> {
         let topic_id = self.topic.topic_id;
         let is_newer = |record: &MirrorTopic| {
             image
@@ -68,15 +68,15 @@ impl ForgottenTopic<'_> {
         });
         mirror
             .iter()
-            .map(Mirror::resource)
-            .chain([record.resource(topic_id)])
+            .map(Mirror::fact)
+            .chain([record.fact(topic_id)])
             .collect()
     }
 
     /// `holdings` must have been asked for the logs of `partitions`.
     pub fn recovery(&self, image: &ClusterImage, holdings: &Holdings, name: &str) -> TopicRecovery {
         let mut partitions: Vec<Partition> = self.partitions().cloned().collect();
-        let mut resources = Vec::new();
+        let mut facts = Vec::new();
         for partition in &mut partitions {
             let group = partition.raft_group_id;
             // If all replicas were new, they would found an empty group.
@@ -89,13 +89,9 @@ impl ForgottenTopic<'_> {
                     replica.incarnation = NEW_INCARNATION;
                 }
             }
-            resources.push(
-                self.before
-                    .resource_configs
-                    .resource(ResourceKind::Partition, group.to_string()),
-            );
+            facts.push(Fact::Partition(group, self.before.past_of(group)));
         }
-        resources.extend(self.mirror_records(image));
+        facts.extend(self.mirror_records(image));
         // A forgotten default becomes the topic's own value, because other topics may rely on the present default.
         let mut configs = self.topic.configs.clone();
         configs.extend(self.forgotten.configs.clone());
@@ -107,7 +103,7 @@ impl ForgottenTopic<'_> {
                 .map(|present| present.configs.clone()),
             configs,
             partitions,
-            resources,
+            facts,
         }
     }
 }

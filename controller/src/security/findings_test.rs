@@ -1,7 +1,8 @@
 //! Tests that each gap in a secured cluster is found, and nothing else.
 
-use chronik_security::change::{Actor, Batch, Change, UserChange, Via, security_revision_resource};
+use chronik_security::change::{Actor, Batch, Change, UserChange, Via};
 use chronik_security::credential::{Credential, ScramMechanism};
+use chronik_types::facts::Fact;
 use v1::security_report::{Certificate, Listener};
 
 use super::*;
@@ -32,7 +33,7 @@ fn with_user(
 fn secured_image() -> ClusterImage {
     let mut image = ClusterImage::default();
     image.set_level(ClusterLevel::V0_2);
-    image.resource_configs.set(security_revision_resource(7));
+    image.set_fact(Fact::SecurityRevision(7));
     with_user(
         image,
         Actor::controller(),

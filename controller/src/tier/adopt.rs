@@ -20,7 +20,7 @@ use chronik_tier::manifest::Owner;
 use chronik_tier::writer::Writer;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::TopicId;
-use chronik_types::resource_configs::{Configs, ResourceKind};
+use chronik_types::resource_configs::Configs;
 use chronik_types::topic_config::tier::{MOUNT, Mount, TierConfig};
 use chronik_types::topic_config::{
     LOCAL_RETENTION_MS, REMOTE_LOG_COPY_DISABLE, REMOTE_STORAGE_ENABLE, RETENTION_BYTES,
@@ -179,10 +179,7 @@ pub fn plan(
 }
 
 pub fn is_being_deleted(image: &ClusterImage, topic_id: TopicId) -> bool {
-    image
-        .resource_configs
-        .of(ResourceKind::DeletedTopic)
-        .contains_key(&topic_id.0.to_string())
+    image.facts.deleted_topics.contains_key(&topic_id)
 }
 
 /// Afterwards the surveys have the manifests as they were taken.

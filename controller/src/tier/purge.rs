@@ -10,8 +10,8 @@ use chronik_proto::v1::{self, AdminError};
 use chronik_tier::layout::topic_prefix;
 use chronik_tier::manifest::Owner;
 use chronik_tier::{Bucket, TierError, inventory};
+use chronik_types::facts::Fact;
 use chronik_types::id::TopicId;
-use chronik_types::resource_configs::{Configs, Resource, ResourceKind};
 use tracing::{debug, info, warn};
 
 use super::adopt::is_being_deleted;
@@ -38,13 +38,11 @@ pub async fn run(controller: &Controller, bucket: &Bucket) {
     loop {
         let (image, mut kept) = (controller.image(), Vec::new());
         empty_since.retain(|topic_id, _| is_being_deleted(&image, *topic_id));
-        for name in image.resource_configs.of(ResourceKind::DeletedTopic).keys() {
-            if let Ok(topic_id) = name.parse().map(TopicId)
-                && let Err(error) =
-                    remove_deleted(controller, bucket, topic_id, &mut empty_since).await
+        for &topic_id in image.facts.deleted_topics.keys() {
+            if let Err(error) = remove_deleted(controller, bucket, topic_id, &mut empty_since).await
             {
                 warn!(%topic_id, %error, "objects of a deleted topic cannot be deleted, will retry");
-                kept.push(format!("deleted topic {name}: {error}"));
+                kept.push(format!("deleted topic {topic_id}: {error}"));
                 if error.is_of_bucket() {
                     break;
                 }
@@ -63,11 +61,7 @@ pub async fn run(controller: &Controller, bucket: &Bucket) {
 
 /// Removes the record of a topic's deletion.
 pub fn forget(topic_id: TopicId) -> Command {
-    Command::SetResourceConfigs(Resource {
-        kind: ResourceKind::DeletedTopic,
-        name: topic_id.0.to_string(),
-        configs: Configs::new(),
-    })
+    Command::SetResourceConfigs(Fact::DeletedTopic(topic_id, None).resource())
 }
 
 /// A topic is forgotten once no object has appeared for `orphan-age-ms`: a broker may upload until it learns of the

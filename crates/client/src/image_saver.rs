@@ -101,13 +101,12 @@ mod tests {
                 ..saved.clone()
             }
         ));
-        for resource in [
-            ClusterLevel::V0_2.resource(),
-            Resource::with_value(Role, "reader", "read"),
-        ] {
-            let mut now = saved.clone();
-            now.resource_configs.set(resource);
-            assert!(is_urgent(&saved, &now));
-        }
+        let (mut raised, mut granted) = (saved.clone(), saved.clone());
+        raised.set_level(ClusterLevel::V0_2);
+        granted
+            .resource_configs
+            .set(Resource::with_value(Role, "reader", "read"));
+        assert!(is_urgent(&saved, &raised));
+        assert!(is_urgent(&saved, &granted));
     }
 }

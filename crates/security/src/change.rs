@@ -11,7 +11,7 @@ mod change_test;
 
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
-use chronik_types::resource_configs::{Resource, ResourceKind};
+use chronik_types::resource_configs::Resource;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::Acl;
@@ -25,7 +25,6 @@ pub use users::{Trust, check_user_name};
 
 /// Most changes in one batch, and most ACLs that it removes. Apache Kafka has the same limit.
 pub const CHANGES_MAX: usize = 10_000;
-const REVISION: &str = "security-revision";
 
 /// The changes of one request. Each is accepted or refused alone, and the accepted ones take effect together.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -250,12 +249,5 @@ impl Batch {
 
 /// The revision of the last change of a user, an ACL or a quota; 0 if there was none.
 pub fn security_revision(image: &ClusterImage) -> u64 {
-    image
-        .resource_configs
-        .value(ResourceKind::Cluster, REVISION)
-        .unwrap_or(0)
-}
-
-pub fn security_revision_resource(revision: u64) -> Resource {
-    Resource::with_value(ResourceKind::Cluster, REVISION, revision)
+    image.facts.security_revision.unwrap_or(0)
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
+use crate::facts::{Fact, Facts};
 use crate::id::{BrokerId, ControllerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
 use crate::listener::NamedListener;
 use crate::partition_list::PartitionList;
@@ -321,6 +322,7 @@ pub struct ClusterImage {
     pub topic_ids: SharedMap<Arc<str>, TopicId>,
     pub settings: ClusterSettings,
     pub resource_configs: ResourceConfigs,
+    pub facts: Arc<Facts>,
     /// Oldest first. A change never adds one: after a restore, brokers and gateways get a full image instead.
     pub restores: Vec<Restore>,
 }
@@ -431,6 +433,9 @@ impl ClusterImage {
         for resource in change.resources {
             self.resource_configs.set(resource);
         }
+        for fact in change.facts {
+            self.set_fact(fact);
+        }
         for controller in change.controllers {
             self.controllers
                 .insert(controller.controller_id, controller);
@@ -493,6 +498,8 @@ pub struct ImageChange {
     pub settings: Option<ClusterSettings>,
     /// Resources whose configs changed.
     pub resources: Vec<Resource>,
+    /// A later one replaces an earlier one.
+    pub facts: Vec<Fact>,
 }
 
 /// Java's `String.hashCode`.

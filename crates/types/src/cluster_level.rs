@@ -11,10 +11,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::cluster_image::{ClusterImage, TRANSACTION_VERSION};
-use crate::resource_configs::{Resource, ResourceKind};
-
-const LEVEL: &str = "level";
-const FOUNDING: &str = "founding";
+use crate::facts::Fact;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -35,16 +32,6 @@ impl ClusterLevel {
     /// The highest level that a member supports. Releases without levels report 0.
     pub fn reported(number: u32) -> Self {
         Self(number).max(Self::V0_1)
-    }
-
-    pub fn resource(self) -> Resource {
-        Resource::with_value(ResourceKind::Cluster, LEVEL, self)
-    }
-
-    /// The level that these resources set, if they set one.
-    pub fn set_by(resources: &[Resource]) -> Option<Self> {
-        let is_level = |one: &&Resource| one.kind == ResourceKind::Cluster && one.name == LEVEL;
-        resources.iter().rfind(is_level)?.value().map(Self)
     }
 }
 
@@ -107,15 +94,10 @@ pub struct LevelTooLow {
     pub needed: ClusterLevel,
 }
 
-pub fn founding_resource(founding_id: Uuid) -> Resource {
-    Resource::with_value(ResourceKind::Cluster, FOUNDING, founding_id)
-}
-
 impl ClusterImage {
     pub fn level(&self) -> ClusterLevel {
-        let stored = self.resource_configs.value(ResourceKind::Cluster, LEVEL);
-        match stored {
-            Some(level) => ClusterLevel(level),
+        match self.facts.level {
+            Some(level) => level,
             None if self.transaction_version() >= TRANSACTION_VERSION => ClusterLevel::V0_1,
             None => ClusterLevel::BASE,
         }
@@ -134,11 +116,11 @@ impl ClusterImage {
 
     /// For images that tests make up.
     pub fn set_level(&mut self, level: ClusterLevel) {
-        self.resource_configs.set(level.resource());
+        self.set_fact(Fact::Level(level));
     }
 
     /// Distinguishes clusters that were founded under the same id. `None`: a release before 0.2 founded this one.
     pub fn founding_id(&self) -> Option<Uuid> {
-        self.resource_configs.value(ResourceKind::Cluster, FOUNDING)
+        self.facts.founding_id
     }
 }

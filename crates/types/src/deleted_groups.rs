@@ -6,57 +6,48 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use rpds::RedBlackTreeMapSync;
+
 use crate::cluster_image::ClusterImage;
+use crate::facts::Fact;
 use crate::id::RaftGroupId;
-use crate::resource_configs::ResourceKind::DeletedGroups;
-use crate::resource_configs::{Resource, ResourceConfigs};
 
 impl ClusterImage {
     /// Whether a user has deleted the group's topic. Deletions are recorded from `ClusterLevel::V0_2` on.
     pub fn is_deleted(&self, group: RaftGroupId) -> bool {
-        range_with(&self.resource_configs, group.0).is_some()
+        range_with(&self.facts.deleted_groups, group.0).is_some()
     }
 
     /// The changes that record the deletion of these groups.
-    pub fn record_deleted(&self, groups: impl IntoIterator<Item = RaftGroupId>) -> Vec<Resource> {
-        let mut resources = self.resource_configs.clone();
+    pub fn record_deleted(&self, groups: impl IntoIterator<Item = RaftGroupId>) -> Vec<Fact> {
+        let mut ranges = self.facts.deleted_groups.clone();
         let mut changed = BTreeSet::new();
         for RaftGroupId(id) in groups {
-            if range_with(&resources, id).is_some() {
+            if range_with(&ranges, id).is_some() {
                 continue;
             }
             let mut range = id..id.saturating_add(1);
-            if let Some(before) = id.checked_sub(1).and_then(|id| range_with(&resources, id)) {
+            if let Some(before) = id.checked_sub(1).and_then(|id| range_with(&ranges, id)) {
                 range.start = before.start;
             }
-            if let Some(after) = range_with(&resources, range.end) {
-                resources.set(Resource::removed(DeletedGroups, name(after.start)));
-                changed.insert(name(after.start));
+            if let Some(after) = range_with(&ranges, range.end) {
+                ranges.remove_mut(&after.start);
+                changed.insert(after.start);
                 range.end = after.end;
             }
-            resources.set(Resource::with_value(
-                DeletedGroups,
-                name(range.start),
-                range.end,
-            ));
-            changed.insert(name(range.start));
+            ranges.insert_mut(range.start, range.end);
+            changed.insert(range.start);
         }
         let changed = changed.into_iter();
         changed
-            .map(|name| resources.resource(DeletedGroups, name))
+            .map(|start| Fact::DeletedGroups(start, ranges.get(&start).copied()))
             .collect()
     }
 }
 
-/// A range is named by its start. Names sort as numbers do.
-fn name(start: u64) -> String {
-    format!("{start:020}")
-}
-
-fn range_with(resources: &ResourceConfigs, id: u64) -> Option<Range<u64>> {
-    let (start, _) = resources.of(DeletedGroups).range(..=name(id)).next_back()?;
-    let range = start.parse().ok()?..resources.value(DeletedGroups, start)?;
-    range.contains(&id).then_some(range)
+fn range_with(ranges: &RedBlackTreeMapSync<u64, u64>, id: u64) -> Option<Range<u64>> {
+    let (start, end) = ranges.range(..=id).next_back()?;
+    (id < *end).then_some(*start..*end)
 }
 
 #[cfg(test)]
@@ -70,8 +61,8 @@ mod tests {
         fn exactly_the_deleted_groups_are_recorded_in_the_fewest_ranges(deletions in vec(vec(0..30u64, 0..6), 0..10)) {
             let (mut image, mut deleted) = (ClusterImage::default(), BTreeSet::new());
             for ids in deletions {
-                for resource in image.record_deleted(ids.iter().copied().map(RaftGroupId)) {
-                    image.resource_configs.set(resource);
+                for fact in image.record_deleted(ids.iter().copied().map(RaftGroupId)) {
+                    image.set_fact(fact);
                 }
                 deleted.extend(ids);
             }
@@ -79,7 +70,7 @@ mod tests {
                 assert_eq!(image.is_deleted(RaftGroupId(id)), deleted.contains(&id), "{id}");
             }
             let ends = deleted.iter().filter(|id| !deleted.contains(&(*id + 1)));
-            assert_eq!(image.resource_configs.of(DeletedGroups).len(), ends.count());
+            assert_eq!(image.facts.deleted_groups.size(), ends.count());
         }
     }
 }

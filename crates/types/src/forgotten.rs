@@ -8,10 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::cluster_image::{ClusterImage, Partition, Topic};
 use crate::cluster_level::ClusterLevel;
 use crate::id::{BrokerId, PartitionIndex, TopicId};
-use crate::resource_configs::{Configs, Resource, ResourceKind};
+use crate::resource_configs::{Configs, ResourceKind};
 use crate::topic_config::effective;
-
-const PAUSE: &str = "deletions-paused";
 
 /// The changes of one topic between a backup and its restore.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,36 +22,10 @@ pub struct Forgotten {
     pub configs: Configs,
 }
 
-/// Records that an operator has decided about the topic at this revision.
-pub fn decision_resource(topic_id: TopicId, revision: u64) -> Resource {
-    Resource::with_value(ResourceKind::Cluster, decision_name(topic_id), revision)
-}
-
-fn decision_name(topic_id: TopicId) -> String {
-    format!("decided/{topic_id}")
-}
-
-/// Records that the group's configs were set, or accepted as they are, at this revision.
-pub fn group_decision_resource(group: &str, revision: u64) -> Resource {
-    Resource::with_value(ResourceKind::Cluster, group_decision_name(group), revision)
-}
-
-fn group_decision_name(group: &str) -> String {
-    format!("decided-group/{group}")
-}
-
-/// Pauses retention and compaction from this revision on; `None` ends the pause.
-pub fn pause_resource(since: Option<u64>) -> Resource {
-    match since {
-        Some(revision) => Resource::with_value(ResourceKind::Cluster, PAUSE, revision),
-        None => Resource::removed(ResourceKind::Cluster, PAUSE.to_owned()),
-    }
-}
-
 impl ClusterImage {
     /// The revision of the restore that has paused deletions, until an operator resumes them.
     pub fn deletions_paused_at(&self) -> Option<u64> {
-        self.resource_configs.value(ResourceKind::Cluster, PAUSE)
+        self.facts.deletions_paused_at
     }
 
     /// The topics that the pause covers: all that no operator has decided about since.
@@ -61,12 +33,7 @@ impl ClusterImage {
         let Some(since) = self.deletions_paused_at() else {
             return BTreeSet::new();
         };
-        let is_undecided = |topic_id: &TopicId| {
-            let decided_at: Option<u64> = self
-                .resource_configs
-                .value(ResourceKind::Cluster, &decision_name(*topic_id));
-            decided_at < Some(since)
-        };
+        let is_undecided = |id: &TopicId| self.facts.decided_topics.get(id).copied() < Some(since);
         let all = self.topics.values().map(|topic| topic.topic_id);
         all.filter(is_undecided).collect()
     }
@@ -101,7 +68,7 @@ impl ClusterImage {
         }
         let now = &self.resource_configs;
         let then = before.resource_configs.get(ResourceKind::Group, group);
-        let decided_at = now.value(ResourceKind::Cluster, &group_decision_name(group));
+        let decided_at = self.facts.decided_groups.get(group).copied();
         (decided_at <= Some(before.revision) && then != now.get(ResourceKind::Group, group))
             .then_some(then)
     }
@@ -126,9 +93,7 @@ impl ClusterImage {
         topic: &Topic,
         broker: Option<BrokerId>,
     ) -> Option<Forgotten> {
-        let decided_at = self
-            .resource_configs
-            .value(ResourceKind::Cluster, &decision_name(topic.topic_id));
+        let decided_at = self.facts.decided_topics.get(&topic.topic_id).copied();
         let is_deleted = |partition: &Partition| self.is_deleted(partition.raft_group_id);
         if decided_at > Some(before.revision) || topic.partitions.iter().any(is_deleted) {
             return None;

@@ -3,14 +3,14 @@
 //! Invariant: the image has only the name of a mirror's credentials. It says what leaders should do; whether a
 //! partition takes writes again is decided by its log.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
-use uuid::Uuid;
 
 use crate::cluster_image::ClusterImage;
+use crate::facts::Fact;
 use crate::id::TopicId;
-use crate::resource_configs::{Configs, Resource, ResourceKind};
-
-const TOPIC_CONFIG_PREFIX: &str = "config.";
+use crate::resource_configs::Configs;
 
 /// No entry of its lists is empty or has a line break.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -45,6 +45,15 @@ pub struct MirrorTopic<'a> {
     pub epoch: u64,
 }
 
+/// A `MirrorTopic` as the image holds it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OwnedMirrorTopic {
+    pub mirror: String,
+    pub source_topic_id: TopicId,
+    pub state: MirrorState,
+    pub epoch: u64,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MirrorState {
@@ -57,7 +66,7 @@ pub enum MirrorState {
 }
 
 impl MirrorState {
-    const ALL: [Self; 4] = [Self::Held, Self::Copying, Self::Stopping, Self::Stopped];
+    pub(crate) const ALL: [Self; 4] = [Self::Held, Self::Copying, Self::Stopping, Self::Stopped];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -70,114 +79,53 @@ impl MirrorState {
 }
 
 impl Mirror {
-    pub fn resource(&self) -> Resource {
-        let limit = self.bytes_per_second.map(|limit| limit.to_string());
-        let factor = self.replication_factor.map(|factor| factor.to_string());
-        let fields = [
-            ("source", self.source.join("\n")),
-            ("source-cluster-id", self.source_cluster_id.clone()),
-            ("credentials", self.credentials.clone().unwrap_or_default()),
-            ("topics", self.topics.join("\n")),
-            ("exclude-topics", self.exclude_topics.join("\n")),
-            ("groups", self.groups.join("\n")),
-            ("exclude-groups", self.exclude_groups.join("\n")),
-            ("acls", self.copies_acls.to_string()),
-            ("bytes-per-second", limit.unwrap_or_default()),
-            ("replication-factor", factor.unwrap_or_default()),
-            ("stopped", self.is_stopped.to_string()),
-        ];
-        let mut configs = Configs::from(fields.map(|(key, value)| (key.to_owned(), value)));
-        configs.retain(|_, value| !value.is_empty());
-        for (key, value) in &self.topic_configs {
-            configs.insert(format!("{TOPIC_CONFIG_PREFIX}{key}"), value.clone());
-        }
-        Resource {
-            kind: ResourceKind::Mirror,
-            name: self.name.clone(),
-            configs,
-        }
-    }
-
-    /// Reads what `resource` has stored.
-    pub fn read(name: &str, stored: &Configs) -> Self {
-        let text = |key: &str| stored.get(key).map_or("", String::as_str);
-        let list = |key: &str| text(key).lines().map(str::to_owned).collect();
-        let topic_configs = stored.iter().filter_map(|(key, value)| {
-            Some((
-                key.strip_prefix(TOPIC_CONFIG_PREFIX)?.to_owned(),
-                value.clone(),
-            ))
-        });
-        Self {
-            name: name.to_owned(),
-            source: list("source"),
-            source_cluster_id: text("source-cluster-id").to_owned(),
-            credentials: stored.get("credentials").cloned(),
-            topics: list("topics"),
-            exclude_topics: list("exclude-topics"),
-            groups: list("groups"),
-            exclude_groups: list("exclude-groups"),
-            copies_acls: text("acls") == "true",
-            bytes_per_second: text("bytes-per-second").parse().ok(),
-            replication_factor: text("replication-factor").parse().ok(),
-            topic_configs: topic_configs.collect(),
-            is_stopped: text("stopped") == "true",
-        }
+    pub fn fact(&self) -> Fact {
+        Fact::Mirror(self.name.clone(), Some(Arc::new(self.clone())))
     }
 }
 
-impl<'a> MirrorTopic<'a> {
-    pub fn resource(&self, topic_id: TopicId) -> Resource {
-        let value = format!(
-            "{} {} {} {}",
-            self.mirror,
-            self.source_topic_id,
-            self.state.name(),
-            self.epoch
-        );
-        Resource::with_value(ResourceKind::MirrorTopic, topic_id.to_string(), value)
+impl MirrorTopic<'_> {
+    pub fn fact(&self, topic_id: TopicId) -> Fact {
+        let owned = OwnedMirrorTopic {
+            mirror: self.mirror.to_owned(),
+            source_topic_id: self.source_topic_id,
+            state: self.state,
+            epoch: self.epoch,
+        };
+        Fact::MirrorTopic(topic_id, Some(owned))
     }
+}
 
-    /// Reads what `resource` has stored.
-    pub fn read(stored: &'a Configs) -> Option<Self> {
-        let mut words = stored.values().next()?.split(' ');
-        let (mirror, source_topic_id, state) = (words.next()?, words.next()?, words.next()?);
-        Some(Self {
-            mirror,
-            source_topic_id: TopicId(source_topic_id.parse().ok()?),
-            state: MirrorState::ALL
-                .into_iter()
-                .find(|one| one.name() == state)?,
-            epoch: words.next()?.parse().ok()?,
-        })
+impl OwnedMirrorTopic {
+    fn borrowed(&self) -> MirrorTopic<'_> {
+        MirrorTopic {
+            mirror: &self.mirror,
+            source_topic_id: self.source_topic_id,
+            state: self.state,
+            epoch: self.epoch,
+        }
     }
 }
 
 impl ClusterImage {
     pub fn mirror(&self, name: &str) -> Option<Mirror> {
-        let stored = self.resource_configs.of(ResourceKind::Mirror).get(name)?;
-        Some(Mirror::read(name, stored))
+        self.facts.mirrors.get(name).map(|one| Mirror::clone(one))
     }
 
     /// By name.
     pub fn mirrors(&self) -> impl Iterator<Item = Mirror> + '_ {
-        let stored = self.resource_configs.of(ResourceKind::Mirror).iter();
-        stored.map(|(name, stored)| Mirror::read(name, stored))
+        self.facts.mirrors.values().map(|one| Mirror::clone(one))
     }
 
     /// Does not allocate.
     pub fn mirror_topic(&self, topic_id: TopicId) -> Option<MirrorTopic<'_>> {
-        let mut buffer = Uuid::encode_buffer();
-        let name = topic_id.0.hyphenated().encode_lower(&mut buffer);
-        MirrorTopic::read(self.resource_configs.get(ResourceKind::MirrorTopic, name))
+        Some(self.facts.mirror_topics.get(&topic_id)?.borrowed())
     }
 
     /// The topics of all mirrors.
     pub fn mirror_topics(&self) -> impl Iterator<Item = (TopicId, MirrorTopic<'_>)> {
-        let stored = self.resource_configs.of(ResourceKind::MirrorTopic).iter();
-        stored.filter_map(|(id, stored)| {
-            Some((TopicId(id.parse().ok()?), MirrorTopic::read(stored)?))
-        })
+        let all = self.facts.mirror_topics.iter();
+        all.map(|(id, topic)| (*id, topic.borrowed()))
     }
 
     /// The mirror that makes the topic read-only.

@@ -3,14 +3,23 @@
 //! Invariant: a recovery stays in the image until the next one, or until the topic is deleted. A log from before it can
 //! return at any time, and must then be recognized.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use crate::cluster_image::ClusterImage;
 use crate::epoch::LeaderEpoch;
+use crate::facts::Fact;
 use crate::id::{BrokerId, RaftGroupId, ReplicaId};
-use crate::resource_configs::{Resource, ResourceKind};
 
-const KEY: &str = "recovery";
+/// What the image records about the earlier replicas of a Raft group.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PartitionPast {
+    pub recovery: Option<Recovery>,
+    /// The incarnation of the replica that each former data folder of a broker holds.
+    pub former_folders: BTreeMap<(BrokerId, Uuid), u64>,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Recovery {
@@ -33,6 +42,8 @@ pub enum RecoverySource {
 }
 
 impl RecoverySource {
+    pub(crate) const ALL: [Self; 3] = [Self::Replica, Self::Bucket, Self::Empty];
+
     pub fn name(self) -> &'static str {
         match self {
             Self::Replica => "replica",
@@ -44,42 +55,27 @@ impl RecoverySource {
 
 impl Recovery {
     /// Replaces all that the image has recorded for the group.
-    pub fn resource(&self, group: RaftGroupId) -> Resource {
-        let ReplicaId {
-            broker_id,
-            incarnation,
-        } = self.first_voter;
-        let (source, epoch) = (self.source.name(), self.leader_epoch.0);
-        Resource {
-            kind: ResourceKind::Partition,
-            name: group.to_string(),
-            configs: [(
-                KEY.to_owned(),
-                format!("{source} {broker_id} {incarnation} {epoch}"),
-            )]
-            .into(),
-        }
+    pub fn fact(&self, group: RaftGroupId) -> Fact {
+        let past = PartitionPast {
+            recovery: Some(*self),
+            former_folders: BTreeMap::new(),
+        };
+        Fact::Partition(group, past)
     }
 }
 
 impl ClusterImage {
     /// The last recovery of the group.
     pub fn recovery(&self, group: RaftGroupId) -> Option<Recovery> {
-        use RecoverySource::{Bucket, Empty, Replica};
-        let recorded = self
-            .resource_configs
-            .get(ResourceKind::Partition, &group.to_string());
-        let mut words = recorded.get(KEY)?.split(' ');
-        let source = words.next()?;
-        Some(Recovery {
-            source: [Replica, Bucket, Empty]
-                .into_iter()
-                .find(|one| one.name() == source)?,
-            first_voter: ReplicaId {
-                broker_id: BrokerId(words.next()?.parse().ok()?),
-                incarnation: words.next()?.parse().ok()?,
-            },
-            leader_epoch: LeaderEpoch(words.next()?.parse().ok()?),
-        })
+        self.facts.partitions.get(&group)?.recovery
+    }
+
+    /// A copy to change and set again. Empty if nothing is recorded.
+    pub fn past_of(&self, group: RaftGroupId) -> PartitionPast {
+        self.facts
+            .partitions
+            .get(&group)
+            .cloned()
+            .unwrap_or_default()
     }
 }

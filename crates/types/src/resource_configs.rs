@@ -1,12 +1,11 @@
-//! Configs stored by resource name: for brokers, groups and client metrics subscriptions. The controllers record
-//! their own decisions in the same form.
+//! Configs by resource name: for brokers, groups, client metrics subscriptions, users, ACLs and quotas.
 //!
-//! Invariant: a resource is stored as long as it has a config.
+//! Invariant: a resource is stored as long as it has a config. `ResourceConfigs` has none of the kinds in which facts
+//! are stored (see `stored`).
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Deref;
-use std::str::FromStr;
 use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync;
@@ -15,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster_level::{ClusterLevel, Gated};
 
 /// The only config of a resource that is a single value.
-const VALUE: &str = "value";
+pub(crate) const VALUE: &str = "value";
 
 /// Values by Kafka's names.
 pub type Configs = BTreeMap<String, String>;
@@ -27,15 +26,12 @@ pub enum ResourceKind {
     ClientMetrics,
     /// See `group_config`.
     Group,
-    /// A topic whose objects the controllers still have to delete from the bucket. Its name is the topic's id.
+    /// See `stored`, also for the other kinds of facts.
     DeletedTopic,
     /// See `broker_config`.
     Broker,
-    /// Single values; see `cluster_level` and `forgotten`.
     Cluster,
-    /// See `deleted_groups`.
     DeletedGroups,
-    /// A partition's `recovery`, and its replicas in former data folders. Its name is the Raft group id.
     Partition,
     /// A user's role, by the user's name. `chronik_security` reads this kind and the next three.
     Role,
@@ -43,9 +39,7 @@ pub enum ResourceKind {
     Credentials,
     Acl,
     Quota,
-    /// See `mirror`.
     Mirror,
-    /// Its name is the topic's id.
     MirrorTopic,
 }
 
@@ -76,8 +70,8 @@ impl Resource {
     }
 
     /// Reads what `with_value` has stored.
-    pub fn value<T: FromStr>(&self) -> Option<T> {
-        self.configs.get(VALUE)?.parse().ok()
+    pub fn value(&self) -> Option<String> {
+        self.configs.get(VALUE).cloned()
     }
 
     pub fn removed(kind: ResourceKind, name: String) -> Self {
@@ -180,10 +174,6 @@ impl ResourceConfigs {
     }
 
     /// Reads what `Resource::with_value` has stored.
-    pub fn value<T: FromStr>(&self, kind: ResourceKind, name: &str) -> Option<T> {
-        self.text(kind, name)?.parse().ok()
-    }
-
     pub fn text(&self, kind: ResourceKind, name: &str) -> Option<&str> {
         self.get(kind, name).get(VALUE).map(String::as_str)
     }
@@ -201,6 +191,10 @@ impl ResourceConfigs {
     }
 
     pub fn set(&mut self, resource: Resource) {
+        assert!(
+            !resource.kind.is_fact(),
+            "a fact is no config: {resource:?}"
+        );
         let kinds = Arc::make_mut(&mut self.kinds);
         let Resources(resources) = kinds.entry(resource.kind).or_default();
         if resource.configs.is_empty() {

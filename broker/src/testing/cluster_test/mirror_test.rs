@@ -59,7 +59,7 @@ impl Test {
         };
         self.controller.change(|image| {
             image.set_level(ClusterLevel::V0_2);
-            image.resource_configs.set(mirror.resource());
+            image.set_fact(mirror.fact());
         });
     }
 
@@ -72,9 +72,8 @@ impl Test {
                 state,
                 epoch: image.revision,
             };
-            image
-                .resource_configs
-                .set(tie.resource(topic(image).topic_id));
+            let fact = tie.fact(topic(image).topic_id);
+            image.set_fact(fact);
         });
     }
 

@@ -204,7 +204,7 @@ proptest! {
             }
             let dump = StateDump::from(&other);
             let json = serde_json::to_string(&dump).unwrap();
-            other = State::from(serde_json::from_str::<StateDump>(&json).unwrap());
+            other = State::try_from(serde_json::from_str::<StateDump>(&json).unwrap()).unwrap();
             prop_assert_eq!(StateDump::from(&one), StateDump::from(&other));
             prop_assert_eq!(&watched, &*one.image, "a watcher of changes sees the same image");
             check_invariants(&one);

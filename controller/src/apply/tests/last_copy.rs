@@ -2,7 +2,6 @@
 
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::recovery::RecoverySource;
-use chronik_types::resource_configs::ResourceKind;
 
 use super::*;
 use crate::command::PartitionAt;
@@ -41,14 +40,7 @@ fn a_folder_gets_its_replica_back_after_any_number_of_empty_ones() {
     for folder in 200..220 {
         assert_eq!(start_on(&mut state, folder), state.image.revision);
     }
-    assert_eq!(
-        state
-            .image
-            .resource_configs
-            .get(ResourceKind::Partition, "1")
-            .len(),
-        4
-    );
+    assert_eq!(state.image.past_of(RaftGroupId(1)).former_folders.len(), 4);
     let epoch = partition(&state).partition_epoch;
     assert_eq!(report(&mut state, 1, 2, epoch, &[1, 3]), accepted());
     assert_eq!(start_on(&mut state, 102), first);
@@ -64,13 +56,7 @@ fn a_folder_whose_replacement_is_complete_returns_as_a_new_replica() {
     assert_eq!(start_on(&mut state, 200), replacement);
     delete(&mut state);
     assert!(state.image.is_deleted(RaftGroupId(1)));
-    assert!(
-        state
-            .image
-            .resource_configs
-            .of(ResourceKind::Partition)
-            .is_empty()
-    );
+    assert!(state.image.facts.partitions.is_empty());
 }
 
 #[test]
@@ -80,7 +66,7 @@ fn nothing_new_is_stored_before_the_upgrade_is_finalized() {
         assert_eq!(start_on(&mut state, folder), state.image.revision);
     }
     delete(&mut state);
-    assert_eq!(state.image.resource_configs.all(), []);
+    assert_eq!(state.image.stored_resources(), []);
 }
 
 #[test]

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_rest_types::BalancerMode;
 use chronik_types::cluster_image::{Drain, ImageChange, ReassignmentCause};
-use chronik_types::cluster_level::{ClusterLevel, founding_resource};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::BrokerEpoch;
+use chronik_types::facts::Fact;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -93,10 +94,7 @@ fn an_upgraded_cluster_only_heals_and_not_before_it_is_finalized() {
     scene.assert_waits(3600, "upgrade finalize");
     scene.image.set_level(ClusterLevel::V0_2);
     assert_eq!(scene.after(0).len(), 6);
-    scene
-        .image
-        .resource_configs
-        .set(founding_resource(Uuid::nil()));
+    scene.image.set_fact(Fact::Founding(Uuid::nil()));
     assert_eq!(policy::mode(&scene.image, None), BalancerMode::Full);
 }
 

@@ -73,7 +73,8 @@ pub async fn run(controller: &Controller) {
         let is_outdated = |now: &ClusterImage| {
             let has_same = |kind| now.resource_configs.has_same(kind, &image.resource_configs);
             now.brokers != image.brokers
-                || !has_same(ResourceKind::Cluster)
+                || now.level() != image.level()
+                || now.facts.excluded_topics != image.facts.excluded_topics
                 || !has_same(ResourceKind::Broker)
         };
         // Healing goes on even if every plan is overtaken, as by a broker that keeps restarting.

@@ -105,7 +105,7 @@ fn unfinished_moves_count_as_done_and_use_up_the_limit() {
 fn an_excluded_topic_moves_only_by_command_or_to_heal() {
     let mut image = cluster("----", &[rotated(4)]);
     let exclusion = policy::exclusion(&image, topic_id(1)).unwrap();
-    image.resource_configs.set(exclusion);
+    image.set_fact(exclusion);
     assert_eq!(balance(&image, &within(Scope::Everything)).moves, []);
     assert_ne!(balance(&image, &within(Scope::Command)).moves, []);
     let conditions = lose(&mut image, 2);

@@ -49,7 +49,7 @@ async fn the_bucket_gets_and_gives_no_credential_and_no_role() {
     grant(&lost).await;
     lost.create_leaderless(0, new_topic("orders", 1, 1)).await;
     until("a backup", async || newest_backup(bucket.path())).await;
-    let all_resources = lost.controller(0).image().resource_configs.all();
+    let all_resources = lost.controller(0).image().stored_resources();
     lost.kill(0).await;
     let path = newest_backup(bucket.path()).unwrap();
     let text = fs::read_to_string(&path).unwrap();

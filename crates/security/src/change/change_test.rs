@@ -1,5 +1,7 @@
 //! Tests the rules for changes of users, ACLs and quotas.
 
+use chronik_types::resource_configs::ResourceKind;
+
 use super::*;
 use crate::acl::{Operation, PatternType, Permission, ResourceType};
 use crate::acl_filter::PatternFilter;

@@ -37,8 +37,8 @@ fn only_a_deletion_takes_offsets_and_share_state_along() {
     let mut absent = ClusterImage::default();
     absent.set_level(ClusterLevel::V0_2);
     let mut deleted = absent.clone();
-    for resource in absent.record_deleted([RaftGroupId::default()]) {
-        deleted.resource_configs.set(resource);
+    for fact in absent.record_deleted([RaftGroupId::default()]) {
+        deleted.set_fact(fact);
     }
     for (image, expected) in [(restored, (1, 4)), (absent, (1, 4)), (deleted, (0, 0))] {
         let (mut consumers, mut sharers) = (Coordinator::new(), Coordinator::new());

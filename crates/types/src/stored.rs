@@ -1,0 +1,384 @@
+//! The form of `Fact` in databases, log entries, snapshots, backups and gRPC messages: a `Resource` of strings, as
+//! release 0.2 reads and writes it. No other module knows that form.
+//!
+//! Invariant: a resource is readable only if the fact that it gives is written as the same resource. So nothing that is
+//! damaged, missing or unknown in it turns into a default, and reading and writing it again loses nothing.
+
+use std::str::FromStr;
+use std::sync::Arc;
+
+use crate::cluster_image::{ClusterImage, ImageChange};
+use crate::cluster_level::{ClusterLevel, Gated};
+use crate::epoch::LeaderEpoch;
+use crate::facts::{BalancerMode, Fact};
+use crate::id::{BrokerId, ControllerId, RaftGroupId, ReplicaId, TopicId};
+use crate::members::MemberId;
+use crate::mirror::{Mirror, MirrorState, OwnedMirrorTopic};
+use crate::recovery::{PartitionPast, Recovery, RecoverySource};
+use crate::resource_configs::{Configs, Resource, ResourceKind, VALUE};
+
+// Names of resources of the cluster. The last four are followed by '/' and what they are about.
+const LEVEL: &str = "level";
+const FOUNDING: &str = "founding";
+const SECURITY_REVISION: &str = "security-revision";
+const CHANGED_CONTROLLERS: &str = "changed-controllers";
+const BALANCER: &str = "balancer";
+const PAUSE: &str = "deletions-paused";
+const IP: &str = "ip";
+const EXCLUDED: &str = "balancer-excludes";
+const DECIDED: &str = "decided";
+const DECIDED_GROUP: &str = "decided-group";
+
+// Names of configs.
+const TOPIC: &str = "topic";
+const RECOVERY: &str = "recovery";
+const FOLDER_PREFIX: &str = "folder/";
+const TOPIC_CONFIG_PREFIX: &str = "config.";
+
+/// A stored or received resource that this release cannot read. Its message has no credentials.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("unreadable metadata: {0:?}")]
+pub struct Unreadable(pub Resource);
+
+impl ResourceKind {
+    /// Whether its resources are the stored form of facts, and no configs.
+    pub fn is_fact(self) -> bool {
+        matches!(
+            self,
+            Self::Cluster
+                | Self::DeletedTopic
+                | Self::DeletedGroups
+                | Self::Partition
+                | Self::Mirror
+                | Self::MirrorTopic
+        )
+    }
+}
+
+impl ClusterImage {
+    /// Its configs and facts, by kind and name.
+    pub fn stored_resources(&self) -> Vec<Resource> {
+        let mut all = self.resource_configs.all();
+        all.extend(self.facts.all().iter().map(Fact::resource));
+        all.sort_by(|one, other| (one.kind, &one.name).cmp(&(other.kind, &other.name)));
+        all
+    }
+}
+
+impl ImageChange {
+    /// Its configs and facts. A later one replaces an earlier one.
+    pub fn stored_resources(&self) -> impl Iterator<Item = Resource> + '_ {
+        let facts = self.facts.iter().map(Fact::resource);
+        self.resources.iter().cloned().chain(facts)
+    }
+
+    /// The change that sets these configs and facts.
+    pub fn of_stored(resources: Vec<Resource>) -> Result<Self, Unreadable> {
+        let mut change = Self::default();
+        for resource in resources {
+            match resource.kind.is_fact() {
+                true => change.facts.push(Fact::try_from(resource)?),
+                false => change.resources.push(resource),
+            }
+        }
+        Ok(change)
+    }
+}
+
+impl ClusterLevel {
+    pub fn resource(self) -> Resource {
+        Fact::Level(self).resource()
+    }
+
+    /// The level that these resources set, if they set one.
+    pub fn set_by(resources: &[Resource]) -> Result<Option<Self>, Unreadable> {
+        let is_level = |one: &&Resource| one.kind == ResourceKind::Cluster && one.name == LEVEL;
+        let Some(resource) = resources.iter().rfind(is_level) else {
+            return Ok(None);
+        };
+        match Fact::try_from(resource.clone())? {
+            Fact::Level(level) => Ok(Some(level)),
+            _ => Err(Unreadable(resource.clone())),
+        }
+    }
+}
+
+impl Mirror {
+    /// The configs of its resource.
+    pub fn settings(&self) -> Configs {
+        let limit = self.bytes_per_second.map(|limit| limit.to_string());
+        let factor = self.replication_factor.map(|factor| factor.to_string());
+        let fields = [
+            ("source", self.source.join("\n")),
+            ("source-cluster-id", self.source_cluster_id.clone()),
+            ("credentials", self.credentials.clone().unwrap_or_default()),
+            ("topics", self.topics.join("\n")),
+            ("exclude-topics", self.exclude_topics.join("\n")),
+            ("groups", self.groups.join("\n")),
+            ("exclude-groups", self.exclude_groups.join("\n")),
+            ("acls", self.copies_acls.to_string()),
+            ("bytes-per-second", limit.unwrap_or_default()),
+            ("replication-factor", factor.unwrap_or_default()),
+            ("stopped", self.is_stopped.to_string()),
+        ];
+        let mut configs = Configs::from(fields.map(|(key, value)| (key.to_owned(), value)));
+        configs.retain(|_, value| !value.is_empty());
+        for (key, value) in &self.topic_configs {
+            configs.insert(format!("{TOPIC_CONFIG_PREFIX}{key}"), value.clone());
+        }
+        configs
+    }
+
+    pub fn of_settings(name: &str, settings: Configs) -> Result<Self, Unreadable> {
+        let mirror = guess_mirror(name, &settings);
+        if mirror.settings() != settings {
+            return Err(Unreadable(Resource {
+                kind: ResourceKind::Mirror,
+                name: name.to_owned(),
+                configs: settings,
+            }));
+        }
+        Ok(mirror)
+    }
+}
+
+impl Fact {
+    pub fn resource(&self) -> Resource {
+        use ResourceKind as Kind;
+        let cluster = |name: &str, configs: Configs| (Kind::Cluster, name.to_owned(), configs);
+        let (kind, name, configs) = match self {
+            Self::Level(level) => cluster(LEVEL, single(Some(level))),
+            Self::Founding(id) => cluster(FOUNDING, single(Some(id))),
+            Self::SecurityRevision(at) => cluster(SECURITY_REVISION, single(Some(at))),
+            Self::ChangedControllers(ids) => {
+                let configs = ids.iter().map(|id| (id.to_string(), String::new()));
+                cluster(CHANGED_CONTROLLERS, configs.collect())
+            }
+            Self::AnnouncedIp(member, ip) => cluster(&format!("{IP}/{member}"), single(*ip)),
+            Self::BalancerMode(mode) => cluster(BALANCER, single(Some(mode.name()))),
+            Self::ExcludedTopic(id, is_excluded) => cluster(
+                &format!("{EXCLUDED}/{id}"),
+                single(is_excluded.then_some(true)),
+            ),
+            Self::DeletionsPausedAt(at) => cluster(PAUSE, single(*at)),
+            Self::DecidedTopic(id, at) => cluster(&format!("{DECIDED}/{id}"), single(Some(at))),
+            Self::DecidedGroup(group, at) => {
+                cluster(&format!("{DECIDED_GROUP}/{group}"), single(Some(at)))
+            }
+            Self::DeletedTopic(id, name) => {
+                let configs = name.iter().map(|name| (TOPIC.to_owned(), name.clone()));
+                (Kind::DeletedTopic, id.to_string(), configs.collect())
+            }
+            // Release 0.2 needs names that sort as numbers do.
+            Self::DeletedGroups(start, end) => {
+                (Kind::DeletedGroups, format!("{start:020}"), single(*end))
+            }
+            Self::Partition(group, past) => (Kind::Partition, group.to_string(), write_past(past)),
+            Self::Mirror(name, mirror) => {
+                let settings = mirror.as_deref().map(Mirror::settings);
+                (Kind::Mirror, name.clone(), settings.unwrap_or_default())
+            }
+            Self::MirrorTopic(id, topic) => {
+                let value = topic.as_ref().map(write_mirror_topic);
+                (Kind::MirrorTopic, id.to_string(), single(value))
+            }
+        };
+        Resource {
+            kind,
+            name,
+            configs,
+        }
+    }
+}
+
+impl From<Fact> for Resource {
+    fn from(fact: Fact) -> Self {
+        fact.resource()
+    }
+}
+
+impl TryFrom<Resource> for Fact {
+    type Error = Unreadable;
+
+    fn try_from(resource: Resource) -> Result<Self, Unreadable> {
+        let fact = guess(&resource).filter(|fact| fact.resource() == resource);
+        fact.ok_or(Unreadable(resource))
+    }
+}
+
+impl Gated for Fact {
+    fn needed_level(&self) -> ClusterLevel {
+        self.resource().needed_level()
+    }
+}
+
+/// Whether the resource is about where members are. A restore drops those, because it founds a new group.
+pub fn is_about_members(resource: &Resource) -> bool {
+    matches!(
+        guess(resource),
+        Some(Fact::ChangedControllers(_) | Fact::AnnouncedIp(..))
+    )
+}
+
+fn single(value: Option<impl ToString>) -> Configs {
+    Configs::from_iter(value.map(|value| (VALUE.to_owned(), value.to_string())))
+}
+
+fn write_past(past: &PartitionPast) -> Configs {
+    let mut configs = Configs::new();
+    if let Some(recovery) = &past.recovery {
+        let ReplicaId {
+            broker_id,
+            incarnation,
+        } = recovery.first_voter;
+        let (source, epoch) = (recovery.source.name(), recovery.leader_epoch.0);
+        let value = format!("{source} {broker_id} {incarnation} {epoch}");
+        configs.insert(RECOVERY.to_owned(), value);
+    }
+    for ((broker_id, folder), incarnation) in &past.former_folders {
+        let key = format!("{FOLDER_PREFIX}{broker_id}/{folder}");
+        configs.insert(key, incarnation.to_string());
+    }
+    configs
+}
+
+fn write_mirror_topic(topic: &OwnedMirrorTopic) -> String {
+    let (mirror, source) = (&topic.mirror, topic.source_topic_id);
+    format!("{mirror} {source} {} {}", topic.state.name(), topic.epoch)
+}
+
+/// The only fact that `resource` can be. This and the functions below skip what they cannot read, so the caller has to
+/// compare the result's resource.
+fn guess(resource: &Resource) -> Option<Fact> {
+    let (name, configs) = (resource.name.as_str(), &resource.configs);
+    Some(match resource.kind {
+        ResourceKind::Cluster => guess_of_cluster(name, configs)?,
+        ResourceKind::DeletedTopic => {
+            Fact::DeletedTopic(TopicId(parse(name)?), configs.get(TOPIC).cloned())
+        }
+        ResourceKind::DeletedGroups => Fact::DeletedGroups(parse(name)?, value(configs)),
+        ResourceKind::Partition => Fact::Partition(RaftGroupId(parse(name)?), guess_past(configs)),
+        ResourceKind::Mirror => {
+            let mirror = (!configs.is_empty()).then(|| Arc::new(guess_mirror(name, configs)));
+            Fact::Mirror(name.to_owned(), mirror)
+        }
+        ResourceKind::MirrorTopic => {
+            Fact::MirrorTopic(TopicId(parse(name)?), guess_mirror_topic(configs))
+        }
+        _ => return None,
+    })
+}
+
+fn guess_of_cluster(name: &str, configs: &Configs) -> Option<Fact> {
+    let (name, about) = name.split_once('/').unwrap_or((name, ""));
+    Some(match name {
+        LEVEL => Fact::Level(ClusterLevel(value(configs)?)),
+        FOUNDING => Fact::Founding(value(configs)?),
+        SECURITY_REVISION => Fact::SecurityRevision(value(configs)?),
+        CHANGED_CONTROLLERS => {
+            let ids = configs.keys().filter_map(|id| parse(id).map(ControllerId));
+            Fact::ChangedControllers(ids.collect())
+        }
+        BALANCER => {
+            let stored = configs.get(VALUE)?;
+            Fact::BalancerMode(named(BalancerMode::ALL, BalancerMode::name, stored)?)
+        }
+        PAUSE => Fact::DeletionsPausedAt(value(configs)),
+        IP => {
+            let member = match about.split_once(' ')? {
+                ("broker", id) => MemberId::Broker(BrokerId(parse(id)?)),
+                (_, id) => MemberId::Controller(ControllerId(parse(id)?)),
+            };
+            Fact::AnnouncedIp(member, value(configs))
+        }
+        EXCLUDED => Fact::ExcludedTopic(TopicId(parse(about)?), !configs.is_empty()),
+        DECIDED => Fact::DecidedTopic(TopicId(parse(about)?), value(configs)?),
+        DECIDED_GROUP => Fact::DecidedGroup(about.to_owned(), value(configs)?),
+        _ => return None,
+    })
+}
+
+fn guess_past(configs: &Configs) -> PartitionPast {
+    let folders = configs.iter().filter_map(|(key, incarnation)| {
+        let (broker_id, folder) = key.strip_prefix(FOLDER_PREFIX)?.split_once('/')?;
+        Some((
+            (BrokerId(parse(broker_id)?), parse(folder)?),
+            parse(incarnation)?,
+        ))
+    });
+    PartitionPast {
+        recovery: guess_recovery(configs),
+        former_folders: folders.collect(),
+    }
+}
+
+fn guess_recovery(configs: &Configs) -> Option<Recovery> {
+    let mut words = configs.get(RECOVERY)?.split(' ');
+    Some(Recovery {
+        source: named(RecoverySource::ALL, RecoverySource::name, words.next()?)?,
+        first_voter: ReplicaId {
+            broker_id: BrokerId(parse(words.next()?)?),
+            incarnation: parse(words.next()?)?,
+        },
+        leader_epoch: LeaderEpoch(parse(words.next()?)?),
+    })
+}
+
+fn guess_mirror(name: &str, stored: &Configs) -> Mirror {
+    let text = |key: &str| stored.get(key).map_or("", String::as_str);
+    let list = |key: &str| -> Vec<String> {
+        let entries = stored.get(key).into_iter().flat_map(|all| all.split('\n'));
+        entries.map(str::to_owned).collect()
+    };
+    let topic_configs = stored.iter().filter_map(|(key, value)| {
+        Some((
+            key.strip_prefix(TOPIC_CONFIG_PREFIX)?.to_owned(),
+            value.clone(),
+        ))
+    });
+    Mirror {
+        name: name.to_owned(),
+        source: list("source"),
+        source_cluster_id: text("source-cluster-id").to_owned(),
+        credentials: stored.get("credentials").cloned(),
+        topics: list("topics"),
+        exclude_topics: list("exclude-topics"),
+        groups: list("groups"),
+        exclude_groups: list("exclude-groups"),
+        copies_acls: text("acls") == "true",
+        bytes_per_second: parse(text("bytes-per-second")),
+        replication_factor: parse(text("replication-factor")),
+        topic_configs: topic_configs.collect(),
+        is_stopped: text("stopped") == "true",
+    }
+}
+
+fn guess_mirror_topic(configs: &Configs) -> Option<OwnedMirrorTopic> {
+    let mut words = configs.get(VALUE)?.split(' ');
+    Some(OwnedMirrorTopic {
+        mirror: words.next()?.to_owned(),
+        source_topic_id: TopicId(parse(words.next()?)?),
+        state: named(MirrorState::ALL, MirrorState::name, words.next()?)?,
+        epoch: parse(words.next()?)?,
+    })
+}
+
+fn named<T: Copy, const N: usize>(
+    all: [T; N],
+    name: fn(T) -> &'static str,
+    text: &str,
+) -> Option<T> {
+    all.into_iter().find(|one| name(*one) == text)
+}
+
+fn value<T: FromStr>(configs: &Configs) -> Option<T> {
+    parse(configs.get(VALUE)?)
+}
+
+fn parse<T: FromStr>(text: &str) -> Option<T> {
+    text.parse().ok()
+}
+
+#[cfg(test)]
+#[path = "stored_test.rs"]
+mod tests;
