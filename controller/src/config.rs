@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use chronik_kafka_client::Credentials;
+use chronik_oauth::OauthConfig;
 use chronik_telemetry::build::version_and_commit;
 use chronik_telemetry::config::{TelemetryConfig, settings_help};
 use chronik_telemetry::settings;
@@ -140,6 +141,7 @@ settings! {
         topic_defaults: TopicDefaults = TopicDefaults::default();
         balancer: BalancerSettings = BalancerSettings::default();
         bucket: BucketConfig = BucketConfig::default();
+        oauth: OauthConfig = OauthConfig::default();
         raft: RaftSettings = RaftSettings::default();
         security: SecuritySettings = SecuritySettings::default();
         service_tls: ServiceTlsConfig = ServiceTlsConfig::default();

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use chronik_client::image_at;
 use chronik_client::rpc::{Channel, Channels};
+use chronik_oauth::Provider;
 use chronik_security::audit::AuditLog;
 use chronik_tier::Bucket;
 use chronik_types::cluster_image::ClusterImage;
@@ -183,6 +184,11 @@ impl Controller {
 
     pub fn security(&self) -> &Security {
         &self.inner.security
+    }
+
+    /// The identity provider, if there is the table `[oauth]`.
+    pub fn provider(&self) -> Option<&Provider> {
+        self.inner.security.provider.as_ref()
     }
 
     pub fn audit(&self) -> &AuditLog {

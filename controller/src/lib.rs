@@ -129,11 +129,12 @@ async fn start_parts(
     config.rest_listen = listeners.rest.local_addr()?;
     config.validate().map_err(|why| anyhow!(why))?;
     let tls = config.load_tls().map_err(|why| anyhow!(why))?;
-    let security = security::Security::open(&config.security)?;
+    let security = security::Security::open(&config)?;
     let stop = CancellationToken::new();
     let cluster = own_cluster(&config).with_tls(tls.clone());
     let (metrics, mut registry) = Metrics::with_tls(&tls);
     cluster.names().register(&mut registry);
+    chronik_oauth::register(&mut registry, security.provider.clone());
     let budget = config.memory_budget();
     budget.register(&mut registry, Vec::new);
     cluster.limit_windows(budget);
@@ -201,6 +202,9 @@ async fn start_parts(
     tasks.spawn("rpc", async move { Ok(rpc.await?) });
     whole.send_replace(Some(rest.with_state(())));
     tasks.spawn("tls", tls.reload_until(stop.clone()).map(Ok));
+    if let Some(provider) = controller.provider().cloned() {
+        tasks.spawn_endless("oauth-keys", async move { provider.refresh_keys().await });
+    }
     let mut images = controller.feed().subscribe();
     tasks.spawn_endless("identity", async move {
         images.mark_changed();

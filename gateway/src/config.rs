@@ -18,7 +18,7 @@ use chronik_telemetry::settings;
 use chronik_telemetry::tls::{HttpTlsConfig, ServiceTlsConfig};
 use clap::Parser;
 
-pub use crate::sasl::OauthConfig;
+pub use chronik_oauth::OauthConfig;
 pub use listeners::{ClientAuth, ListenerAddress, ListenerConfig, PrincipalFrom};
 pub use schema_registry::SchemaRegistryConfig;
 pub use security::{AclMode, SecurityConfig};

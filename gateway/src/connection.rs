@@ -3,6 +3,7 @@
 //! Invariants: produce requests go to the brokers in the order in which they came, without waiting for each other's
 //! answers. As in Apache Kafka, any other request waits until all earlier ones are answered, and later produce
 //! requests wait for it. Requests and bytes in flight are bounded. Malformed bytes end only this connection.
+//! No request begins after the login under which it was sent has expired.
 
 mod end;
 mod frames;
@@ -172,7 +173,7 @@ impl Connection {
         let served = async {
             let end = tokio::select! {
                 end = reader.run() => end,
-                end = &mut writer => end,
+                end = &mut writer => return end,
             };
             if end.is_orderly() {
                 // The reader has ended, so the writer ends after the last answer. The owner of the listeners sets the
@@ -339,6 +340,7 @@ impl Reader {
             &header,
             arrived,
         );
+        context.expires = self.sasl.as_deref().and_then(Session::expires);
         context.throttle = self.gate.throttle(&context, api, size_bytes);
         let reply = self.dispatch(api, context, body, barrier).await?;
         self.enqueue(api, since, reply, memory).await
@@ -394,11 +396,14 @@ impl Reader {
         body: Bytes,
         barrier: &mut Option<oneshot::Receiver<()>>,
     ) -> Result<BoxFuture<'static, Reply>, End> {
-        let throttle = context.throttle.clone();
+        let (throttle, expires) = (context.throttle.clone(), context.expires);
         let reply = if api == Api::Produce {
             if let Some(answered) = barrier.take() {
                 // Fails if the writer has dropped the request. The connection then ends anyway.
                 let _ = answered.await;
+            }
+            if has_passed(expires) {
+                return Err(End::Expired);
             }
             let begin = pin!(dispatch::produce(context, self.producing.clone(), body));
             let reply = throttle.timed(begin).await?;
@@ -411,6 +416,10 @@ impl Reader {
                 .await;
             let reply = throttle.charged(reply);
             Box::pin(async move {
+                // The writer polls this only when the request's turn has come.
+                if has_passed(expires) {
+                    return Reply::Expired;
+                }
                 let reply = reply.await;
                 let _ = answered.send(());
                 reply
@@ -464,6 +473,10 @@ impl Reader {
             room: None,
         })
     }
+}
+
+fn has_passed(deadline: Option<Instant>) -> bool {
+    deadline.is_some_and(|deadline| Instant::now() > deadline)
 }
 
 /// Whether a late copy of the request could do something to a later transaction of the client, or confirm a

@@ -5,7 +5,9 @@
 use std::sync::Arc;
 
 use chronik_client::{ClusterView, Member, Registered, SecurityReporter, Sessions};
+use chronik_oauth::Provider;
 use chronik_proto::v1;
+use chronik_rest::bearer;
 use chronik_telemetry::memory::Meter;
 use chronik_types::cluster_image::Gateway;
 use chronik_types::cluster_level::ClusterLevel;
@@ -29,6 +31,7 @@ pub struct GatewayMember {
     pub rest_url: String,
     pub offsets_topic: v1::OffsetsTopic,
     pub security: SecurityReporter,
+    pub provider: Option<Provider>,
     pub addresses: Reporter,
     pub cache: Arc<MetadataCache>,
     pub sampler: Sampler,
@@ -36,6 +39,13 @@ pub struct GatewayMember {
 }
 
 impl GatewayMember {
+    fn security_report(&self) -> v1::SecurityReport {
+        v1::SecurityReport {
+            oauth_keys: self.provider.as_ref().map(bearer::key_report),
+            ..self.security.report(self.cache.load().image.revision)
+        }
+    }
+
     /// The error sends all calls of this gateway on to the next controller.
     fn check_history<T>(&self, answer: &tonic::Response<T>) -> Result<(), Status> {
         let revision = answer.metadata().get("chronik-revision");
@@ -115,7 +125,7 @@ impl Member for GatewayMember {
             leaving: leaves,
             rest_url: self.rest_url.clone(),
             offsets_topic: Some(self.offsets_topic),
-            security: Some(self.security.report(self.cache.load().image.revision)),
+            security: Some(self.security_report()),
             has_named_endpoints: self.own.named_listeners().next().is_some(),
             transaction_version: self.own.transaction_version,
             level_max: ClusterLevel::TOP.0,

@@ -38,6 +38,8 @@ pub enum Reply {
     Malformed(Malformed),
     /// The protocol has no response that would be correct, so the connection ends.
     Close(&'static str),
+    /// The client's login expired while the request waited for its turn, so the connection ends.
+    Expired,
 }
 
 /// Starts a produce request. When this returns, the request is on its way to the brokers.

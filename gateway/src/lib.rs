@@ -171,6 +171,8 @@ async fn start_parts(config: Config, console: Console) -> anyhow::Result<Running
     controllers.cluster().limit_windows(services.memory.budget);
     let memory = services.memory.clone().register(&mut registry);
     metrics::register_audit_log(&mut registry, services.audit.clone());
+    let provider = services.authenticator.provider().cloned();
+    chronik_oauth::register(&mut registry, provider.clone());
 
     // 3. Tasks. `drain` stops what brings new work, `stop` what the remaining work needs.
     let tracker = TaskTracker::new();
@@ -201,6 +203,7 @@ async fn start_parts(config: Config, console: Console) -> anyhow::Result<Running
             router.clone(),
         ),
         security: security_report::reporter(&services.config, &tls, policies.tls_contexts()),
+        provider,
         cache: cache.clone(),
     };
     controllers.start(Observed(member, presence.clone()), &session);

@@ -126,6 +126,8 @@ pub struct Context {
     pub client_id: String,
     /// When the request was read from the client's connection; earlier if a quota kept it waiting there.
     pub arrived: Instant,
+    /// When the login of its connection ends.
+    pub expires: Option<Instant>,
     pub version: i16,
     pub correlation_id: i32,
     pub throttle: Throttle,
@@ -145,10 +147,20 @@ impl Context {
             principal,
             client_id: header.client_id.as_deref().unwrap_or_default().to_owned(),
             arrived,
+            expires: None,
             version: header.api_version,
             correlation_id: header.correlation_id,
             throttle: Throttle::default(),
         }
+    }
+
+    /// How long a fetch waits for records: as long as it asks, but not beyond the end of its login.
+    pub fn long_poll(&self, max_wait_ms: i32) -> Duration {
+        let asked = Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0));
+        // Brokers get whole milliseconds, rounded down.
+        let left =
+            |at: Instant| at.saturating_duration_since(Instant::now()) + Duration::from_millis(1);
+        self.expires.map_or(asked, |at| asked.min(left(at)))
     }
 }
 

@@ -95,6 +95,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'chronik_oauth_keys_age_seconds{instance="g1"}', values: 0+60x24 0x9 }
+    alert_rule_test:
+      - { alertname: ChronikOauthKeysOutdated, eval_time: 16m }
+      - alertname: ChronikOauthKeysOutdated
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: g1 }
+            exp_annotations:
+              summary: "g1 cannot read the identity provider's keys."
+              runbook: docs/runbooks.md#chronikoauthkeysoutdated
+      - { alertname: ChronikOauthKeysOutdated, eval_time: 25m }
+
+  - interval: 1m
+    input_series:
       - series: 'chronik_gateway_acl_denied_total{instance="g1", api="Produce", mode="enforce"}'
         values: 0x4 600+600x19 12000x29
       - { series: 'chronik_gateway_acl_denied_total{instance="g1", api="Fetch", mode="log"}', values: 0+600x40 }

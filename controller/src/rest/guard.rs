@@ -8,10 +8,11 @@ use std::sync::Arc;
 use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use chronik_oauth::TokenError;
 pub use chronik_rest::Caller;
 use chronik_rest::audit::AuditLine;
 use chronik_rest::login::{Login, LoginError, Logins};
-use chronik_rest::{Forwarded, Need, peer};
+use chronik_rest::{Forwarded, Need, bearer, peer};
 use chronik_security::secret::Secret;
 use chronik_security::user::Role;
 use chronik_telemetry::http::Visit;
@@ -42,6 +43,7 @@ enum Refusal {
     Site(String),
     Login(LoginError),
     LoginBody(ApiError),
+    Token(TokenError),
     NoMetricsPassword,
     NoUsers,
     NotCurrent(String),
@@ -145,6 +147,15 @@ impl Guard {
         request: &mut Request,
         caller: &mut Caller,
     ) -> Result<(), Refusal> {
+        let token = bearer::token(request.headers(), &self.controller.image().cluster_id);
+        if let Some(token) = token.filter(|_| need != Need::Password) {
+            if !self.has_administrator() {
+                return Err(Refusal::NoUsers);
+            }
+            let (provider, image) = (self.controller.provider(), || self.controller.image());
+            let checked = bearer::authenticate(provider, &token, image, caller).await;
+            return checked.map_err(Refusal::Token);
+        }
         let login = if need == Need::Password {
             Login::of_body(request).await.map_err(Refusal::LoginBody)?
         } else {
@@ -180,7 +191,8 @@ impl Refusal {
             Self::Login(LoginError::Missing | LoginError::SessionEnded)
             | Self::LoginBody(_)
             | Self::NoMetricsPassword => "no_login",
-            Self::Login(LoginError::Wrong) => "wrong_login",
+            Self::Login(LoginError::Wrong) | Self::Token(TokenError::Invalid(_)) => "wrong_login",
+            Self::Token(TokenError::Unavailable(_)) => "unavailable",
             Self::NoUsers | Self::NotCurrent(_) | Self::Login(LoginError::Busy) => "unavailable",
             Self::Role(_) => "forbidden",
         }
@@ -191,6 +203,7 @@ impl Refusal {
             Self::Site(why) => ApiError::forbidden(why),
             Self::Login(error) => error.into(),
             Self::LoginBody(error) => error,
+            Self::Token(error) => error.into(),
             Self::NotCurrent(why) => ApiError::unavailable(why),
             Self::NoMetricsPassword => {
                 ApiError::unauthenticated("send the password of telemetry.metrics-password-file")

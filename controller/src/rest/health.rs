@@ -9,6 +9,7 @@ pub(super) mod controllers;
 mod gateways;
 pub(super) mod may_stop;
 pub(crate) mod memory;
+mod oauth_keys;
 pub(super) mod survey;
 
 use std::time::Duration;
@@ -36,7 +37,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 #[utoipa::path(get, path = "/v1/cluster/health", tag = "cluster",
     responses((status = 200, body = dto::ClusterHealth)))]
 pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth> {
-    let (mut problems, survey, unaccounted, mirrors, blocked, tier, memory, reports) = tokio::join!(
+    let (mut problems, survey, unaccounted, mirrors, blocked, tier, memory, reports, keys) = tokio::join!(
         controllers::problems(&api),
         Survey::take(&api.controller),
         super::recovery::problems(&api.controller),
@@ -44,7 +45,8 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
         super::balancer::warnings(&api),
         crate::tier::health::findings(&api.controller),
         memory::Findings::of_gateways(&api.controller),
-        gateways::reports(&api.controller)
+        gateways::reports(&api.controller),
+        oauth_keys::reports(&api.controller)
     );
     let memory = memory.with_brokers(&survey);
     problems.extend(member_problems(&survey.image));
@@ -52,6 +54,7 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
     problems.extend(broker_ports::unbound_in(&reports));
     problems.extend(gateways::cut_off(&reports, &survey));
     problems.extend(memory.problem());
+    problems.extend(oauth_keys::missing(&keys));
     problems.extend(partition_problems(&survey));
     problems.extend(unaccounted);
     let mut warnings = Vec::from_iter(too_few_replicas(&survey.image));
@@ -66,6 +69,7 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
     warnings.extend(brokers::files_set_aside(&survey));
     warnings.extend(blocked);
     warnings.extend(memory.warning());
+    warnings.extend(oauth_keys::outdated(&keys));
     let what = "partitions whose uploads or reads from the bucket fail";
     problems.extend(problem(ProblemKind::TierFailing, what, &tier.failing));
     let (what, cause) = (

@@ -7,6 +7,7 @@ use std::time::Duration;
 use chronik_client::{SecurityReporter, rpc};
 use chronik_proto::v1;
 use chronik_proto::v1::security_admin_server::SecurityAdmin;
+use chronik_rest::bearer;
 use futures::future::join_all;
 use tonic::{Code, Request, Status};
 
@@ -48,6 +49,7 @@ pub fn own_report(controller: &Controller) -> v1::SecurityReport {
         http_login: config.security.rest_login,
         audit_log: Some(controller.audit().is_on()),
         reset_admin: config.security.reset_admin,
+        oauth_keys: controller.provider().map(bearer::key_report),
         ..reporter.report(controller.image().revision)
     }
 }

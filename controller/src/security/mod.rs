@@ -12,6 +12,7 @@ pub mod restores;
 
 use std::sync::Arc;
 
+use chronik_oauth::Provider;
 use chronik_proto::v1;
 use chronik_security::audit::AuditLog;
 use chronik_security::change::{Batch, CHANGES_MAX, Done, Results, security_revision};
@@ -21,7 +22,7 @@ use tonic::Status;
 
 use crate::admin::limits::{check_count, off_thread};
 use crate::command::{Command, Outcome};
-use crate::config::SecuritySettings;
+use crate::config::Config;
 use crate::controller::Controller;
 use crate::rpc::error;
 use crate::rpc::security::SecurityRpc;
@@ -36,6 +37,8 @@ const ATTEMPTS: usize = 3;
 pub struct Security {
     pub audit: AuditLog,
     pub first_admin: FirstAdmin,
+    /// `None` without the table `[oauth]`.
+    pub provider: Option<Provider>,
     /// Held from planning a batch until it is applied.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -49,10 +52,12 @@ pub struct Changed {
 }
 
 impl Security {
-    pub fn open(settings: &SecuritySettings) -> anyhow::Result<Self> {
+    pub fn open(config: &Config) -> anyhow::Result<Self> {
+        let settings = &config.security;
         Ok(Self {
             audit: AuditLog::open(settings.audit_log.as_deref())?,
             first_admin: FirstAdmin::new(settings).map_err(anyhow::Error::msg)?,
+            provider: Provider::open(&config.oauth).map_err(anyhow::Error::msg)?,
             turn: Arc::default(),
         })
     }

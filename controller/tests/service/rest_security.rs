@@ -3,6 +3,7 @@
 mod acls;
 mod events;
 mod guard;
+mod tokens;
 mod users;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};

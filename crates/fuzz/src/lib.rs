@@ -7,6 +7,7 @@ mod budget;
 pub mod formats;
 mod memory;
 mod random;
+pub mod tokens;
 
 use std::cell::Cell;
 use std::ops::Range;

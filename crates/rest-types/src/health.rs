@@ -79,4 +79,6 @@ pub enum ProblemKind {
     MemoryPoolsStalled,
     MemoryOverBudget,
     BrokerPortsUnbound,
+    OauthKeysMissing,
+    OauthKeysOutdated,
 }

@@ -5,6 +5,7 @@ mod json;
 pub mod openapi;
 
 pub mod audit;
+pub mod bearer;
 pub mod login;
 pub mod session;
 pub mod work_queue;

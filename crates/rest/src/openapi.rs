@@ -39,8 +39,10 @@ pub fn document(api: &OpenApi) -> Value {
     }
     let login = json!({"type": "http", "scheme": "basic", "description": "Needed if security.rest-login is set"});
     document["components"]["securitySchemes"]["login"] = login;
+    let token = json!({"type": "http", "scheme": "bearer", "description": "An access token, if oauth is set"});
+    document["components"]["securitySchemes"]["token"] = token;
     // The empty alternative is for clusters without a login.
-    document["security"] = json!([{"login": []}, {}]);
+    document["security"] = json!([{"login": []}, {"token": []}, {}]);
     document
 }
 

@@ -96,9 +96,10 @@ impl Config {
         }
         self.validate_listener_tables()?;
         self.address_forms()?;
-        if Policies::load(self)?.offer(Mechanism::OauthBearer) || self.oauth.is_set() {
-            self.oauth.validate()?;
+        if Policies::load(self)?.offer(Mechanism::OauthBearer) && !self.oauth.is_set() {
+            return Err("OAUTHBEARER needs oauth.issuer and oauth.audience".to_owned());
         }
+        self.oauth.validate()?;
         self.validate_acl_mode(&addresses)
     }
 }

@@ -45,7 +45,7 @@ pub enum End {
     Proxy(&'static str),
     #[error("the client did not log in again before its session expired")]
     Expired,
-    #[error("the user's password was deleted or replaced")]
+    #[error("the user's password was deleted or replaced, or the key of its token was withdrawn")]
     Revoked,
     #[error("the cluster image is missing or too old; no controller answers")]
     NoImage,

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use chronik_security::principal::Principal;
 use chronik_types::clock::now_ms;
+use futures::future::OptionFuture;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -129,9 +130,15 @@ impl Session {
         Ok(false)
     }
 
-    /// Completes when the image no longer allows the last login.
+    /// When the last login ends.
+    pub fn expires(&self) -> Option<Instant> {
+        self.expires
+    }
+
+    /// Completes when the image no longer allows the last login, or the key of its token is withdrawn.
     pub fn revoked(&self) -> impl Future<Output = ()> + use<> {
         let (cache, mut login) = (self.services.cache.clone(), self.login.subscribe());
+        let provider = self.services.authenticator.provider().cloned();
         async move {
             let mut users = cache.subscribe_to_users();
             while !login
@@ -139,9 +146,14 @@ impl Session {
                 .as_ref()
                 .is_some_and(|login| login.is_revoked(&cache.load().image))
             {
+                let key = login.borrow().as_ref().and_then(|login| login.key.clone());
+                let signer = provider.as_ref().zip(key.as_ref());
+                let withdrawn = signer.map(|(provider, key)| provider.until_withdrawn(key));
                 tokio::select! {
-                    _ = users.changed() => {}
+                    biased;
                     Ok(()) = login.changed() => {}
+                    _ = users.changed() => {}
+                    Some(()) = OptionFuture::from(withdrawn) => return,
                 }
             }
         }

@@ -169,6 +169,7 @@ impl Batch {
             }
             Reply::Nothing => {}
             Reply::Malformed(error) => return Err(End::Malformed(error)),
+            Reply::Expired => return Err(End::Expired),
             Reply::Close(why) => return Err(End::NoAnswer(why)),
         }
         self.answered.push((taken, trace));

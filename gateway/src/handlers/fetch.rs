@@ -7,7 +7,7 @@
 mod retrieval;
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use chronik_security::acl::CLUSTER;
 use chronik_telemetry::trace::{Span, TraceContext};
@@ -82,7 +82,7 @@ fn reading(context: &Context, request: &m::FetchRequest) -> Reading {
     let client_rack = Some(&*request.rack_id).filter(|rack| !rack.is_empty());
     let rack = config.rack.as_deref().or(client_rack);
     Reading {
-        max_wait: Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)),
+        max_wait: context.long_poll(request.max_wait_ms),
         min_bytes: positive(request.min_bytes).min(max_bytes),
         max_bytes,
         last_bytes: context.origin.last_fetched_bytes.load(Ordering::Relaxed),

@@ -34,7 +34,7 @@ pub async fn handle(
     request: m::ShareFetchRequest,
 ) -> (m::ShareFetchResponse, FetchShare) {
     let mut memory = FetchShare::new(&context.services.memory.fetch);
-    let max_wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    let max_wait = context.long_poll(request.max_wait_ms);
     let deadline = Instant::now() + max_wait.min(REFUSAL_WAIT_MAX);
     let answer = match read(&context, request, max_wait, &mut memory) {
         Ok(request) => exchange(&context, request, &mut memory).await,

@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use chronik_rest::audit::AuditLine;
 use chronik_rest::error::ApiError;
 use chronik_rest::login::{Login, Logins};
-use chronik_rest::{Caller, Need, console, peer, session};
+use chronik_rest::{Caller, Need, bearer, console, peer, session};
 use chronik_security::principal::host_text;
 use chronik_security::user::User;
 use chronik_telemetry::http::Visit;
@@ -65,6 +65,7 @@ impl Guard {
             config,
             cache,
             admission,
+            authenticator,
             ..
         } = &*self.services;
         if !cache.load().is_known() {
@@ -77,7 +78,11 @@ impl Guard {
                 "no contact to a controller for security.image-max-age-ms",
             ));
         }
-        if config.requires_rest_login() {
+        let token = bearer::token(headers, &cache.load().image.cluster_id);
+        if let Some(token) = token.filter(|_| config.requires_rest_login()) {
+            let image = || cache.load().image.clone();
+            bearer::authenticate(authenticator.provider(), &token, image, caller).await?;
+        } else if config.requires_rest_login() {
             let login = Login::of(headers, &cache.load().image.cluster_id)?;
             if cache
                 .load()

@@ -2,14 +2,13 @@
 //!
 //! Invariant: a client cannot distinguish an unknown user from a wrong password, and no error has a part of a secret.
 
-mod jwks;
 mod oauth;
 mod plain;
 mod scram;
-mod signature;
 
 use std::sync::Arc;
 
+use chronik_oauth::{KeyPrint, OauthConfig, Provider};
 use chronik_security::credential::{Credential, ScramMechanism};
 use chronik_security::principal::Principal;
 use chronik_security::secret::random;
@@ -17,9 +16,7 @@ use chronik_security::user::User;
 use chronik_types::cluster_image::ClusterImage;
 use tokio::sync::Semaphore;
 
-pub use oauth::OauthConfig;
-
-/// Passwords and signatures that are checked at the same time, each on a thread that serves no requests.
+/// Passwords that are checked at the same time, each on a thread that serves no requests.
 const CHECKS_MAX: usize = 2;
 /// Longest message of PLAIN and SCRAM.
 const PASSWORD_MESSAGE_SIZE_MAX: usize = 4096;
@@ -33,7 +30,7 @@ pub enum Mechanism {
 
 /// What the logins of all connections share.
 pub struct Authenticator {
-    oauth: Option<oauth::Validator>,
+    provider: Option<Provider>,
     checks: Arc<Semaphore>,
     decoy_seed: [u8; 16],
 }
@@ -58,6 +55,8 @@ pub struct Login {
     pub principal: Principal,
     /// When its token expires, in milliseconds since 1970.
     pub expires_ms: Option<i64>,
+    /// The key that signed its token.
+    pub key: Option<KeyPrint>,
     /// What its password was checked against.
     credential: Option<Credential>,
 }
@@ -98,19 +97,21 @@ impl Mechanism {
 impl Authenticator {
     pub fn new(oauth: &OauthConfig) -> Result<Self, String> {
         Ok(Self {
-            oauth: oauth
-                .is_set()
-                .then(|| oauth::Validator::new(oauth))
-                .transpose()?,
+            provider: Provider::open(oauth)?,
             checks: Arc::new(Semaphore::new(CHECKS_MAX)),
             decoy_seed: random(),
         })
     }
 
+    /// `None` without the table `[oauth]`.
+    pub fn provider(&self) -> Option<&Provider> {
+        self.provider.as_ref()
+    }
+
     /// Keeps the identity provider's keys up to date. Never returns.
     pub async fn refresh_keys(&self) {
-        match &self.oauth {
-            Some(oauth) => oauth.keys.refresh_regularly().await,
+        match &self.provider {
+            Some(provider) => provider.refresh_keys().await,
             None => std::future::pending().await,
         }
     }
@@ -194,6 +195,7 @@ impl Login {
         Self {
             principal: Principal::user(name),
             expires_ms: None,
+            key: None,
             credential: Some(credential),
         }
     }
@@ -268,7 +270,5 @@ fn check_authorization_id(id: &str, name: &str) -> Result<(), Failure> {
     ))
 }
 
-#[cfg(test)]
-mod oauth_test;
 #[cfg(test)]
 mod password_test;

@@ -16,7 +16,18 @@ const EDGES: &[(&str, &[&str])] = &[
     ("storage", &["records", "types"]),
     ("proto", &["types"]),
     ("rest-types", &[]),
-    ("rest", &["proto", "rest-types", "security", "telemetry"]),
+    ("oauth", &["security", "telemetry", "tls"]),
+    (
+        "rest",
+        &[
+            "oauth",
+            "proto",
+            "rest-types",
+            "security",
+            "telemetry",
+            "types",
+        ],
+    ),
     ("security", &["types"]),
     ("tls", &[]),
     ("telemetry", &["security", "tls"]),
@@ -28,6 +39,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "kafka-client",
             "client",
+            "oauth",
             "proto",
             "rest",
             "rest-types",
@@ -43,6 +55,7 @@ const EDGES: &[(&str, &[&str])] = &[
         &[
             "client",
             "compression",
+            "oauth",
             "proto",
             "rest",
             "records",
@@ -87,6 +100,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "controller",
             "broker",
             "gateway",
+            "oauth",
             "rest",
             "rest-types",
             "security",
@@ -105,6 +119,7 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("openraft", &["broker", "controller"]),
     ("aws-sdk-s3", &["tier"]),
     ("rustls", &["tls"]),
+    ("jsonwebtoken", &["oauth"]),
     ("kafka-wire", &["gateway", "kafka-client"]),
     ("axum", &["controller", "gateway", "rest", "telemetry"]),
 ];

@@ -238,6 +238,8 @@ fn files_are_written_durably() {
         // Nothing reads these after a power cut: the settings of one run, an old log, and the files of tests.
         ("chronik/src/dev/mod.rs", "fs::write("),
         ("chronik/src/dev/process.rs", "fs::rename("),
+        ("crates/fuzz/src/tokens.rs", "fs::write("),
+        ("crates/fuzz/src/tokens.rs", "fs::rename("),
         ("crates/tls/src/testing.rs", "fs::write("),
     ];
     let files = files();

@@ -105,7 +105,9 @@ fn describe(metric: &Metric) -> String {
     ))
 }
 
-fn registries() -> [(&'static str, Registry); 4] {
+fn registries() -> [(&'static str, Registry); 5] {
+    let mut of_tokens = Registry::default();
+    chronik_oauth::register(&mut of_tokens, None);
     let mut common = chronik_telemetry::http::common_metrics();
     chronik_telemetry::tls::register_examples(&mut common);
     Budget::new(None, chronik_broker::memory::NEEDS)
@@ -113,6 +115,7 @@ fn registries() -> [(&'static str, Registry); 4] {
     chronik_client::names::Names::default().register(&mut common);
     [
         ("All services", common),
+        ("Controller and gateway", of_tokens),
         (
             "Controller",
             chronik_controller::metrics::Metrics::examples(),

@@ -99,6 +99,9 @@ fn advice(kind: ProblemKind) -> &'static str {
         TierFailing | BackupsFailing => {
             "Check the bucket and its credentials. `chronik tier status` has the errors."
         }
+        OauthKeysMissing | OauthKeysOutdated => {
+            "Check the identity provider, and `oauth.jwks-url` with its CA and token (docs/tokens.md)."
+        }
         ObjectsKept => "See `chronik tier check`, and docs/restore.md before you purge any.",
         UpgradeNotFinalized => "Once you need no way back, run `chronik cluster upgrade finalize`.",
         MemoryPoolsStalled => {

@@ -56,6 +56,15 @@ groups:
           summary: "Logins keep failing in {{ $labels.job }}."
           runbook: docs/runbooks.md#chronikloginsfailing
 
+      # The keys are read every 5 minutes.
+      - alert: ChronikOauthKeysOutdated
+        expr: chronik_oauth_keys_age_seconds > 900
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot read the identity provider's keys."
+          runbook: docs/runbooks.md#chronikoauthkeysoutdated
+
       - alert: ChronikAclDenials
         expr: sum by (cluster, api) (rate(chronik_gateway_acl_denied_total{mode="enforce"}[5m])) > 0.1
         for: 10m

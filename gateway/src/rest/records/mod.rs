@@ -269,6 +269,7 @@ fn context(services: &Arc<Services>, caller: Caller) -> Context {
         principal: caller.principal,
         client_id: CLIENT_ID.to_owned(),
         arrived: Instant::now(),
+        expires: None,
         version: 0,
         correlation_id: 0,
         throttle: Throttle::default(),

@@ -5,6 +5,7 @@
 mod sasl_test;
 mod settings_test;
 pub mod tls_test;
+mod tokens_test;
 
 use chronik_types::listener::SecurityProtocol;
 use serde_json::Value;

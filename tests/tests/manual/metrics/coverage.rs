@@ -55,6 +55,7 @@ const TESTS: [(&str, &[&str]); 6] = [
             "controller/tests/service/metrics.rs",
             "controller/tests/service/reach.rs",
             "crates/client/src/names/names_test.rs",
+            "crates/oauth/src/provider_test.rs",
             "tests/tests/it/balancer.rs",
             "tests/tests/it/client_metrics.rs",
             "tests/tests/it/connections.rs",

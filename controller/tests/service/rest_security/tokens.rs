@@ -1,0 +1,84 @@
+//! Bearer tokens on the REST port of controllers, and a failing identity provider in the cluster's health.
+
+use chronik_fuzz::tokens::{AUDIENCE, ISSUER, Signer, publish};
+
+use super::*;
+
+fn with_keys(config: &mut Config) {
+    let keys = config.data_dir.with_extension("keys");
+    publish(&keys, &[&Signer::new("one", 1)]);
+    config.oauth.jwks_file = Some(keys);
+    config.oauth.issuer = ISSUER.to_owned();
+    config.oauth.audience = AUDIENCE.to_owned();
+}
+
+impl Secured {
+    async fn with_token(&self, token: &str, route: &str, status: u16, part: &str) {
+        let header = format!("Authorization: Bearer {token}\r\n");
+        let reply = self.send(route, &header, "").await;
+        assert!(
+            reply.status == status && reply.text.contains(part),
+            "{route}: {reply:?}"
+        );
+    }
+
+    /// Whether the list `problems` or `warnings` of the cluster's health has this kind, for controller 1.
+    async fn finds(&self, list: &str, kind: &str) -> bool {
+        let health = self.as_user("admin", "GET /v1/cluster/health").await.body;
+        let is_it = |one: &Value| {
+            one["kind"] == kind && one["detail"].to_string().contains("controller 1 (")
+        };
+        health[list].as_array().unwrap().iter().any(is_it)
+    }
+}
+
+#[tokio::test]
+async fn a_token_logs_in_until_its_key_is_withdrawn_and_health_shows_the_provider() {
+    let secured = Secured::launch(1, 1, with_keys).await.ready().await;
+    let keys = secured.folder.path().join("controller-1.keys");
+    let signer = Signer::new("one", 1);
+    let (token, unknown) = (
+        signer.token(Value::Null),
+        Signer::new("two", 2).token(Value::Null),
+    );
+    secured
+        .change(
+            "POST /v1/users",
+            json!({"name": "billing", "role": "read"}),
+            201,
+        )
+        .await;
+    secured.with_token(&token, "GET /v1/topics", 200, "").await;
+    secured
+        .with_token(&token, "GET /v1/cluster/backup", 403, "needs the role")
+        .await;
+    let namesake = signer.token(json!({"sub": "admin"}));
+    let header = format!("Authorization: Bearer {namesake}\r\n");
+    let reply = secured.send("GET /v1/topics", &header, "").await;
+    assert!(matches!(reply.status, 401 | 403), "{reply:?}");
+    let id_token = signer.token(json!({"nonce": "n"}));
+    secured
+        .with_token(&id_token, "GET /v1/topics", 401, "ID token")
+        .await;
+    assert!(!secured.finds("warnings", "oauth-keys-outdated").await);
+
+    std::fs::remove_file(&keys).unwrap();
+    secured
+        .with_token(&unknown, "GET /v1/topics", 503, "cannot be read now")
+        .await;
+    secured.with_token(&token, "GET /v1/topics", 200, "").await;
+    assert!(secured.finds("warnings", "oauth-keys-outdated").await);
+
+    publish(&keys, &[]);
+    secured
+        .with_token(&unknown, "GET /v1/topics", 401, "has no key")
+        .await;
+    secured
+        .with_token(&token, "GET /v1/topics", 401, "has no key")
+        .await;
+    assert!(secured.finds("problems", "oauth-keys-missing").await);
+    let log = secured
+        .audited(&["User:billing", "/v1/cluster/backup"])
+        .await;
+    assert!(!log.contains(&token));
+}

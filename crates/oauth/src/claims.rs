@@ -1,0 +1,125 @@
+//! What the claims of a verified token say: whether it is meant for a login, and its user and groups.
+//!
+//! Invariant: groups that cannot be read refuse the token. Left out, they would escape their DENY rules.
+
+use chronik_security::principal::{ANONYMOUS, GROUP_BYTES_MAX, GROUPS_MAX, Principal};
+use serde_json::Value;
+
+use crate::OauthConfig;
+
+/// Types are in lower case. The names without `+jwt` are those of Keycloak and Amazon Cognito.
+const ACCESS_TYPES: &[&str] = &["at+jwt", "bearer", "access"];
+const ID_TYPES: &[&str] = &["id_token+jwt", "id"];
+const OTHER_TYPES: &[&str] = &["logout+jwt", "secevent+jwt", "logout", "refresh", "offline"];
+/// OpenID Connect defines these for ID tokens. Some providers copy `nonce` into access tokens.
+const ID_CLAIMS: [&str; 3] = ["nonce", "at_hash", "c_hash"];
+const SCOPE_CLAIMS: [&str; 2] = ["scope", "scp"];
+const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
+
+/// Refuses a token that was issued for something other than access to this cluster.
+pub fn check_purpose(
+    config: &OauthConfig,
+    header_type: Option<&str>,
+    claims: &Value,
+) -> Result<(), String> {
+    let stated = [
+        header_type,
+        claims["typ"].as_str(),
+        claims["token_use"].as_str(),
+    ];
+    let types = Vec::from_iter(stated.into_iter().flatten().map(plain_type));
+    let is_any = |names: &[&str]| types.iter().any(|one| names.contains(&one.as_str()));
+    let has = |name: &&str| !claims[*name].is_null();
+    if is_any(OTHER_TYPES) || !claims["events"][LOGOUT_EVENT].is_null() {
+        return Err(
+            "the token is for a logout, an event or a refresh; send an access token".to_owned(),
+        );
+    }
+    let is_for_access = is_any(ACCESS_TYPES) || SCOPE_CLAIMS.iter().any(has);
+    let is_id_token = is_any(ID_TYPES) || !is_for_access && ID_CLAIMS.iter().any(has);
+    if is_id_token && !config.accept_id_tokens {
+        return Err(
+            "the token is an ID token; send an access token, or see oauth.accept-id-tokens"
+                .to_owned(),
+        );
+    }
+    if let Some(required) = &config.required_type
+        && !types.contains(&plain_type(required))
+    {
+        return Err(format!("the token is not of the type '{required}'"));
+    }
+    if let Some(required) = &config.required_scope {
+        let lists = SCOPE_CLAIMS
+            .into_iter()
+            .filter_map(|name| texts(&claims[name]));
+        let mut scopes = lists.flatten().flat_map(|list| list.split(' '));
+        if !scopes.any(|scope| scope == required.as_str()) {
+            return Err(format!("the token lacks the scope '{required}'"));
+        }
+    }
+    Ok(())
+}
+
+pub fn principal(config: &OauthConfig, claims: &Value) -> Result<Principal, String> {
+    let subject = match &config.fallback_subject_claim {
+        Some(fallback) if find(claims, &config.subject_claim).is_none() => fallback,
+        _ => &config.subject_claim,
+    };
+    let name = find(claims, subject)
+        .and_then(Value::as_str)
+        .filter(|name| !["", "*", ANONYMOUS].contains(&name.trim()))
+        .ok_or_else(|| format!("the token's claim '{subject}' names no user"))?;
+    let names = match &config.groups_claim {
+        Some(claim) => groups(claims, claim)?,
+        None => Vec::new(),
+    };
+    Ok(Principal::token(name, names))
+}
+
+/// Providers leave the claim out for a user without groups.
+fn groups<'a>(claims: &'a Value, claim: &str) -> Result<Vec<&'a str>, String> {
+    let Some(value) = find(claims, claim) else {
+        // The provider has more groups than fit into a token, and refers to a service instead.
+        if !claims["_claim_names"][claim].is_null()
+            || claim == "groups" && !claims["hasgroups"].is_null()
+        {
+            return Err(format!(
+                "the provider left the claim '{claim}' out of the token; let it send fewer groups"
+            ));
+        }
+        return Ok(Vec::new());
+    };
+    let names = texts(value)
+        .ok_or_else(|| format!("the token's claim '{claim}' is not a list of names"))?;
+    if names.len() > GROUPS_MAX || names.iter().any(|name| name.len() > GROUP_BYTES_MAX) {
+        return Err(format!(
+            "the token's claim '{claim}' may have {GROUPS_MAX} groups of up to {GROUP_BYTES_MAX} bytes"
+        ));
+    }
+    Ok(names)
+}
+
+/// A dot is part of a name if a claim has that name, as in `kubernetes.io.namespace`. Otherwise it leads inwards.
+fn find<'a>(claims: &'a Value, path: &str) -> Option<&'a Value> {
+    let whole = claims.get(path).filter(|value| !value.is_null());
+    whole.or_else(|| {
+        path.rmatch_indices('.')
+            .find_map(|(at, _)| find(claims.get(&path[..at])?, &path[at + 1..]))
+    })
+}
+
+/// One text, or a list of texts.
+fn texts(value: &Value) -> Option<Vec<&str>> {
+    match value {
+        Value::String(text) => Some(vec![text.as_str()]),
+        Value::Array(list) => list.iter().map(Value::as_str).collect(),
+        _ => None,
+    }
+}
+
+/// RFC 7515 lets a type leave out `application/`.
+fn plain_type(name: &str) -> String {
+    name.to_ascii_lowercase()
+        .trim_start_matches("application/")
+        .to_owned()
+}
