@@ -159,6 +159,7 @@ fn advice(path: &str, status: StatusCode) -> &'static str {
         "/v1/cluster/upgrade",
         "/v1/controllers/",
         "/v1/users",
+        "/v1/group-roles",
         "/v1/acls",
         "/v1/quotas",
         "/v1/mirror",

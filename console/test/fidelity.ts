@@ -188,7 +188,7 @@ await step("abort a transaction", async () => {
 await step("users, ACLs, quotas and events stay text", async () => {
   await visit("users");
   await button("Create user").click();
-  await submit("Save", { Name: MARKUP, Role: "read" });
+  await submit("Save", { Name: MARKUP, Role: "read", "Logs in with": "token" });
   await follow("ACLs", row(MARKUP));
   await button("Add ACLs").click();
   await submit("Add", { Topic: "samples", Group: MARKUP });
@@ -197,7 +197,7 @@ await step("users, ACLs, quotas and events stay text", async () => {
   await submit("Remove");
   await row("GROUP").waitFor({ state: "detached" });
   await button("Check access").click();
-  await fill({ Resource: "samples" });
+  await fill({ Resource: "samples", "Logs in with": "token" });
   await button("Check", dialog).click();
   await sees("Allowed", dialog);
   await visit("quotas");

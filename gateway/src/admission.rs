@@ -86,6 +86,15 @@ pub async fn follow_contact(services: Arc<Services>, mut view: watch::Receiver<C
     }
 }
 
+/// Completes when the user of the client's name no longer allows the way in which the client has logged in.
+pub async fn until_source_refused(services: &Services, principal: &Principal) {
+    let mut users = services.cache.subscribe_to_users();
+    while check_source(&services.cache.load().image.resource_configs, principal).is_ok() {
+        // Cannot fail: `services` keeps the sender alive.
+        let _ = users.changed().await;
+    }
+}
+
 impl Attempt<'_> {
     /// For a client that has proved its name. The error tells it why it is not let in.
     pub fn admit(&self, principal: &Principal, is_renewal: bool) -> Result<(), String> {

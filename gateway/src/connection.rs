@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use chronik_security::principal::Principal;
+use chronik_security::principal::{Principal, Source};
 use chronik_tls::Stream;
 use futures::future::{BoxFuture, OptionFuture, lazy, poll_immediate};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -27,6 +27,7 @@ use tokio::task::yield_now;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use crate::admission::until_source_refused;
 use crate::dispatch::{self, Reply};
 use crate::handlers::produce::Producing;
 use crate::listener::Policy;
@@ -203,11 +204,14 @@ impl Connection {
     /// Completes when the client must no longer be served, even if it is idle or waits for an answer.
     fn cut(&self) -> impl Future<Output = End> + use<> {
         let revoked = OptionFuture::from(self.sasl.as_deref().map(Session::revoked));
-        let services = self.services.clone();
+        let (services, principal) = (self.services.clone(), self.principal.clone());
         async move {
+            let is_named_elsewhere =
+                matches!(principal.source(), Source::Token | Source::Certificate);
             let has_age_limit = services.config.security.image_max_age_ms > 0;
             tokio::select! {
                 Some(()) = revoked => End::Revoked,
+                () = until_source_refused(&services, &principal), if is_named_elsewhere => End::Revoked,
                 () = services.admission.until_fresh(false), if has_age_limit => End::NoImage,
                 else => pending().await,
             }

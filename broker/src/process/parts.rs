@@ -129,6 +129,8 @@ impl Parts {
                 groups.map(|group| (group, incarnation(group))).collect()
             })
         };
+        let mut security = SecurityReporter::new(&tls, &config.telemetry);
+        security.fixed.has_plaintext_bucket = config.bucket.is_plaintext();
         let client_options = ClientOptions {
             registration: Registration {
                 broker_id,
@@ -146,7 +148,7 @@ impl Parts {
             data_dir: config.data_dir.clone(),
             level: storage.level().clone(),
             held,
-            security: SecurityReporter::new(&tls, &config.telemetry),
+            security,
             tls: tls.clone(),
             stop: stop.clone(),
         };

@@ -3,8 +3,9 @@
 mod rules;
 
 use anyhow::{Context as _, ensure};
-use chronik_rest_types::{Acl, AclChanges, AclExplanation, AclQuery, AclQuestion, Acls};
+use chronik_rest_types::{Acl, AclChanges, AclExplanation, AclQuery, AclQuestion, Acls, NO_ROLE};
 use chronik_security::acl::{CLUSTER, Operation, ResourceType};
+use chronik_security::principal::Source;
 use clap::{Args, Subcommand};
 use reqwest::Method;
 
@@ -31,7 +32,7 @@ const MIRROR: &[Column<Acl>] = &[("MIRROR", |row| cell(&row.mirror))];
 pub enum AclCommand {
     /// List ACLs, or only those that apply to a user or a resource.
     List {
-        /// Only ACLs that apply to this user.
+        /// Only ACLs that apply to this user, or to Group:NAME.
         #[arg(long, value_name = "NAME", value_parser = principal)]
         user: Option<String>,
         #[command(flatten)]
@@ -58,6 +59,12 @@ pub enum AclCommand {
         /// The user's name.
         #[arg(long, value_name = "NAME", value_parser = principal)]
         user: String,
+        /// A group that the user's token names. Can be repeated.
+        #[arg(long, value_name = "GROUP")]
+        member_of: Vec<String>,
+        /// How the client logs in. Default: token with --member-of, else password.
+        #[arg(long, value_name = "WAY", value_parser = Source::LOGINS.map(Source::name))]
+        logs_in_with: Option<String>,
         /// The client's IP address. Without it, only ACLs for all hosts count.
         #[arg(long, value_name = "ADDRESS")]
         host: Option<String>,
@@ -141,6 +148,8 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
         }
         AclCommand::Explain {
             user,
+            member_of,
+            logs_in_with,
             host,
             operation,
             resource,
@@ -151,6 +160,8 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
             let operation = operation.to_string();
             let question = AclQuestion {
                 principal: user,
+                source: logs_in_with,
+                groups: (!member_of.is_empty()).then(|| member_of.join("\n")),
                 host,
                 operation,
                 resource_type,
@@ -196,6 +207,10 @@ fn render_explanation(explanation: &AclExplanation) -> String {
         "denied"
     };
     let mut text = format!("{outcome}: {}\n", cell(&explanation.reason));
+    for group in &explanation.groups {
+        let role = group.role.as_deref().unwrap_or(NO_ROLE);
+        text += &format!("group: {} (role {role})\n", cell(&group.name));
+    }
     for note in &explanation.notes {
         text += &format!("note: {}\n", cell(note));
     }

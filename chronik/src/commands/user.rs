@@ -5,7 +5,10 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use chronik_rest_types::{Identity, NO_ROLE, NewUser, User, UserChange, Users};
+use chronik_rest_types::{
+    GroupRole, GroupRoles, Identity, NO_ROLE, NewGroupRole, NewUser, User, UserChange, Users,
+};
+use chronik_security::principal::Source;
 use clap::builder::{NonEmptyStringValueParser, PossibleValue};
 use clap::{ArgGroup, Args, Subcommand};
 use reqwest::Method;
@@ -21,6 +24,12 @@ const COLUMNS: &[Column<User>] = &[
     ("NAME", |row| cell(&row.name)),
     ("ROLE", |row| cell(&row.role)),
     ("PASSWORD FOR", |row| cell(&row.mechanisms)),
+    ("LOGS IN WITH", |row| cell(&row.logins)),
+];
+const GROUP_ROLES: &str = "/v1/group-roles";
+const GROUP_COLUMNS: &[Column<GroupRole>] = &[
+    ("GROUP", |row| cell(&row.name)),
+    ("ROLE", |row| cell(&row.role)),
 ];
 
 #[derive(Subcommand)]
@@ -38,7 +47,7 @@ pub enum UserCommand {
         #[arg(long)]
         if_missing: bool,
     },
-    /// Change a user's role or password. Without flags, asks for a new password.
+    /// Change a user's role, password or logins. Without flags, asks for a new password.
     Set(UserFlags),
     /// Delete a user, which ends its connections. Its ACLs and quotas stay.
     Delete {
@@ -47,6 +56,22 @@ pub enum UserCommand {
         /// The user's name.
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         name: String,
+    },
+    /// List the groups that have a role. Tokens name the groups of their users.
+    GroupRoles {
+        #[command(flatten)]
+        reading: Reading,
+    },
+    /// Give a role to all clients whose tokens name a group.
+    SetGroupRole {
+        #[command(flatten)]
+        access: Access,
+        /// The group, as tokens name it.
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        group: String,
+        /// With none, the group loses its role.
+        #[arg(value_parser = [NO_ROLE, "read", "operate", "administer"])]
+        role: String,
     },
     /// Show as which user, and with which role, commands act.
     Whoami {
@@ -78,6 +103,10 @@ pub struct UserFlags {
     /// The user has no password, and logs in by certificate or token.
     #[arg(long, group = "source")]
     no_password: bool,
+    /// How the user may log in, comma-separated. Its role goes with each of these, and other logins of its name are
+    /// refused. Without password in the list, the user has none.
+    #[arg(long, value_name = "WAYS", value_delimiter = ',', value_parser = Source::LOGINS.map(Source::name))]
+    logs_in_with: Option<Vec<String>>,
     #[command(flatten)]
     access: Access,
 }
@@ -106,8 +135,12 @@ pub async fn run(command: UserCommand) -> anyhow::Result<()> {
         }
         UserCommand::Create { flags, if_missing } => {
             let path = path(&flags.name);
+            let listed = flags.logs_in_with.as_ref();
+            let asks =
+                listed.is_none_or(|all| all.iter().any(|one| one == Source::Password.name()));
             let body = NewUser {
-                password: flags.new_password(true)?,
+                password: flags.new_password(asks)?,
+                logins: flags.logs_in_with,
                 name: flags.name,
                 role: flags.role,
             };
@@ -124,7 +157,9 @@ pub async fn run(command: UserCommand) -> anyhow::Result<()> {
         }
         UserCommand::Set(flags) => {
             let body = UserChange {
-                password: flags.new_password(flags.role.is_none())?,
+                password: flags
+                    .new_password(flags.role.is_none() && flags.logs_in_with.is_none())?,
+                logins: flags.logs_in_with,
                 remove_password: flags.no_password,
                 role: flags.role,
             };
@@ -150,8 +185,44 @@ pub async fn run(command: UserCommand) -> anyhow::Result<()> {
             }
             Ok(())
         }
+        UserCommand::GroupRoles { reading } => {
+            read(&reading, GROUP_ROLES, |all: &GroupRoles| {
+                table(GROUP_COLUMNS, &all.groups)
+            })
+            .await
+        }
+        UserCommand::SetGroupRole {
+            access,
+            group,
+            role,
+        } => set_group_role(&access, &group, role).await,
         UserCommand::Whoami { reading } => read(&reading, "/v1/whoami", render_identity).await,
     }
+}
+
+async fn set_group_role(access: &Access, group: &str, role: String) -> anyhow::Result<()> {
+    let (client, path) = (
+        client(access)?,
+        format!("{GROUP_ROLES}/{}", path_segment(group)),
+    );
+    if role != NO_ROLE {
+        let answer = client
+            .send(Method::PUT, &path, &NewGroupRole { role })
+            .await;
+        let answer = answer.context("cannot set the role")?;
+        return show(access, &answer, |set: &GroupRole| {
+            table(GROUP_COLUMNS, [set])
+        });
+    }
+    let answer = client.request::<()>(Method::DELETE, &path).await;
+    answer.context("cannot remove the role")?;
+    if access.output == OutputFormat::Table {
+        output::print_line(&format!(
+            "group '{}' has no role; its ACLs stay",
+            cell(&group)
+        ))?;
+    }
+    Ok(())
 }
 
 fn path(name: &str) -> String {
@@ -164,10 +235,12 @@ fn render(user: &User) -> String {
 
 fn render_identity(identity: &Identity) -> String {
     let mut text = labelled(
-        6,
+        8,
         &[
             ("user", cell(&identity.name)),
             ("role", cell(&identity.role)),
+            ("source", cell(&identity.source)),
+            ("groups", cell(&identity.groups)),
         ],
     );
     if !identity.login_required {

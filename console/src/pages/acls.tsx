@@ -6,7 +6,7 @@ import { usePoll } from "../api/poll";
 import { plural } from "../format";
 import { useParams } from "../router";
 import { Opens } from "../ui/dialog";
-import { Check, Choice, Confirm, Field, FormDialog, Row, type Values } from "../ui/form";
+import { Check, Choice, Confirm, Field, FormDialog, Lines, Row, type Values } from "../ui/form";
 import { Badge, Heading, Notice } from "../ui/parts";
 import { ChoiceFilter, type Column, Filters, PagedTable, TextFilter, usePages } from "../ui/table";
 
@@ -19,7 +19,7 @@ const OPERATIONS: Record<string, string[]> = {
 };
 const PRESETS = { consumer: "Consumer", producer: "Producer", single: "One rule" };
 
-const principalOf = (user: string) => (user.startsWith("User:") ? user : `User:${user}`);
+const principalOf = (user: string) => (/^(User|Group):/.test(user) ? user : `User:${user}`);
 
 function ResourceFields({ withAll }: { withAll?: boolean }) {
   const [type, setType] = useState("TOPIC");
@@ -55,10 +55,10 @@ async function add(values: Values) {
   return `Added ${plural(acls.length, "ACL")}.`;
 }
 
-function UserFields() {
+function UserFields({ hint }: { hint?: string }) {
   return (
     <Row>
-      <Field label="User" name="user" defaultValue={useParams().user} required />
+      <Field label="User" name="user" hint={hint} defaultValue={useParams().user} required />
       <Field label="IP address" name="host" placeholder="Any" />
     </Row>
   );
@@ -68,7 +68,7 @@ function AddAcls() {
   const [preset, setPreset] = useState("consumer");
   return (
     <FormDialog title="Add ACLs" submit="Add" action={add}>
-      <UserFields />
+      <UserFields hint="Or Group:NAME, for all tokens that name this group" />
       <Row>
         <Choice label="Rights" name="preset" options={PRESETS} onChange={setPreset} />
         {preset === "single" && <Choice label="Permission" name="permission" options={["ALLOW", "DENY"]} />}
@@ -114,18 +114,32 @@ function describe(acl: Api["Acl"]): string {
 
 function Explain() {
   const [answer, setAnswer] = useState<Api["AclExplanation"]>();
+  const [source, setSource] = useState("password");
   const action = async (values: Values) => {
-    const query = { principal: principalOf(values("user")), host: values("host") || undefined, ...resourceOf(values) };
+    const query = {
+      principal: principalOf(values("user")),
+      host: values("host") || undefined,
+      source: values("source"),
+      groups: values("groups") || undefined,
+      ...resourceOf(values),
+    };
     setAnswer(await call("GET /v1/acls/explain", { query }));
     return null;
   };
   return (
     <FormDialog title="Check access" submit="Check" action={action} onInput={() => setAnswer(undefined)}>
       <UserFields />
+      <Choice label="Logs in with" name="source" options={["password", "token", "certificate"]} onChange={setSource} />
+      {source === "token" && <Lines label="Member of" name="groups" hint="One group on each line" rows={2} />}
       <ResourceFields />
       {answer && (
         <Notice tone={answer.allowed ? "good" : "warn"}>
           <b>{answer.allowed ? "Allowed" : "Denied"}</b>: {answer.reason}
+          {answer.groups?.map(({ name, role }) => (
+            <p key={name}>
+              Group {name}: role {role ?? "none"}
+            </p>
+          ))}
           {answer.notes.map((note) => (
             <p key={note}>{note}</p>
           ))}

@@ -105,6 +105,7 @@ pub async fn alter_resource_configs(
         | ResourceKind::Cluster
         | ResourceKind::DeletedGroups
         | ResourceKind::Role
+        | ResourceKind::GroupRole
         | ResourceKind::Credentials
         | ResourceKind::Acl
         | ResourceKind::Quota

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_security::acl::Acl;
-use chronik_security::user::{Role, User};
+use chronik_security::user::{Role, User, logins, logins_text};
 use chronik_types::broker_config::ALL_BROKERS;
 use chronik_types::cluster_image::{ClusterImage, ClusterSettings, ImageChange};
 use chronik_types::facts::Fact;
@@ -94,6 +94,16 @@ fn of_resource(image: &ClusterImage, resource: &Resource) -> Option<Draft> {
             Subject::new(CLUSTER, name),
             &format!("client metrics '{name}'"),
         ),
+        ResourceKind::GroupRole => {
+            let old = image
+                .resource_configs
+                .text(resource.kind, name)
+                .map(str::to_owned);
+            let [old, new] =
+                [old, resource.value()].map(|role| role.unwrap_or_else(|| "none".to_owned()));
+            let message = format!("group '{name}' now has the role {new} (was {old})");
+            (old != new).then(|| Subject::new(SECURITY, name).info("group-role-changed", message))
+        }
         ResourceKind::Quota => {
             let message = format!("quotas of {name}: {}", changes()?);
             Some(Subject::new(SECURITY, name).info("quotas-changed", message))
@@ -149,6 +159,7 @@ fn of_user(stored: &ResourceConfigs, name: &str, changed: Vec<Resource>) -> Opti
     for resource in present.into_iter().chain(changed) {
         next.set(resource);
     }
+    let (old_logins, new_logins) = (logins(stored, name), logins(&next, name));
     let role = |user: &User| user.role.map_or("none", Role::name);
     let (kind, what) = match (User::find(stored, name), User::find(&next, name)) {
         (None, Some(new)) => (
@@ -156,11 +167,15 @@ fn of_user(stored: &ResourceConfigs, name: &str, changed: Vec<Resource>) -> Opti
             format!("was created with the role {}", role(&new)),
         ),
         (Some(_), None) => ("user-deleted", "was deleted".to_owned()),
-        (Some(old), Some(new)) if old != new => {
+        (Some(old), Some(new)) if old != new || old_logins != new_logins => {
             let changes = [
                 (old.role != new.role)
                     .then(|| format!("the role {} (was {})", role(&new), role(&old))),
                 (old.credentials != new.credentials).then(|| "other credentials".to_owned()),
+                (old_logins != new_logins).then(|| match &new_logins {
+                    Some(listed) => format!("the logins {}", logins_text(listed)),
+                    None => "no list of logins".to_owned(),
+                }),
             ];
             (
                 "user-changed",

@@ -11,7 +11,7 @@ use chronik_security::acl::{
     ANY_USER, Acl, Operation, PatternType, Permission, ResourceType, WILDCARD,
 };
 use chronik_security::change::{Actor, Batch, CHANGES_MAX, Change};
-use chronik_security::principal::ANONYMOUS;
+use chronik_security::principal::{ANONYMOUS, GROUP_PREFIX};
 use chronik_security::user::User;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::mirror::{Mirror, MirrorState};
@@ -55,10 +55,12 @@ struct Scope<'a> {
     switched: Filter,
     /// The principals with a right to a switched topic.
     moved: BTreeSet<&'a str>,
+    /// Whether one of them can stand for any user.
+    has_shared_moved: bool,
     lost_topics: Vec<String>,
 }
 
-/// ACLs of one permission.
+/// ACLs of one permission. Those of principals that can stand for any user are all under `ANY_USER`.
 struct ByPrincipal<'a>(BTreeMap<&'a str, Vec<&'a Acl>>);
 
 /// After an error, a DENY may be missing here.
@@ -258,7 +260,7 @@ impl<'a> Scope<'a> {
             }
         }
         let switched = Filter::new(&switched, &[]);
-        let moved = present
+        let moved: BTreeSet<&str> = present
             .keys()
             .filter(|acl| acl.permission == Permission::Allow)
             .filter(|acl| acl.resource_type == ResourceType::Topic && is_about(acl, &switched))
@@ -272,6 +274,7 @@ impl<'a> Scope<'a> {
             copied: Filter::new(&copied_names, &[]),
             copied_names,
             switched,
+            has_shared_moved: moved.iter().any(|one| is_shared(one)),
             moved,
             lost_topics,
         }
@@ -298,8 +301,8 @@ impl<'a> Scope<'a> {
     fn reaches_moved(&self, acl: &Acl) -> bool {
         match acl.resource_type {
             ResourceType::Topic => is_about(acl, &self.switched),
-            _ if acl.principal == ANY_USER => !self.moved.is_empty(),
-            _ => self.moved.contains(ANY_USER) || self.moved.contains(acl.principal.as_str()),
+            _ if is_shared(&acl.principal) => !self.moved.is_empty(),
+            _ => self.has_shared_moved || self.moved.contains(acl.principal.as_str()),
         }
     }
 
@@ -322,7 +325,12 @@ impl<'a> ByPrincipal<'a> {
     fn new(permission: Permission, acls: impl Iterator<Item = &'a Acl>) -> Self {
         let mut all: BTreeMap<&'a str, Vec<&'a Acl>> = BTreeMap::new();
         for acl in acls.filter(|acl| acl.permission == permission) {
-            all.entry(acl.principal.as_str()).or_default().push(acl);
+            let principal = if is_shared(&acl.principal) {
+                ANY_USER
+            } else {
+                acl.principal.as_str()
+            };
+            all.entry(principal).or_default().push(acl);
         }
         Self(all)
     }
@@ -334,7 +342,7 @@ impl<'a> ByPrincipal<'a> {
             (Permission::Allow, Permission::Deny) => limits(other, acl),
             _ => false,
         };
-        if acl.principal == ANY_USER {
+        if is_shared(&acl.principal) {
             return self.0.values().flatten().any(meets);
         }
         let principals = [acl.principal.as_str(), ANY_USER];
@@ -344,6 +352,11 @@ impl<'a> ByPrincipal<'a> {
             .flatten()
             .any(meets)
     }
+}
+
+/// Whether it can stand for any user. Only the identity provider has the members of a group.
+fn is_shared(principal: &str) -> bool {
+    principal == ANY_USER || principal.starts_with(GROUP_PREFIX)
 }
 
 /// Leaves principals and hosts aside.

@@ -267,7 +267,7 @@ async fn check_rights(source: &Source, image: &ClusterImage, findings: &mut Find
             findings.add(
                 Warning,
                 "principal-type",
-                "only principals of the type User match a client here",
+                "here, a Group matches only tokens that name it, and other types than User match no client",
                 &principal,
             );
         } else if lacks_user(image, &principal) {

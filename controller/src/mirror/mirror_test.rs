@@ -318,7 +318,10 @@ fn acl(text: &&str) -> Acl {
         }
         .parse()
         .unwrap(),
-        principal: format!("User:{}", words.get(4).unwrap_or(&"billing")),
+        principal: match words.get(4).copied().unwrap_or("billing") {
+            group if group.starts_with("Group:") => group.to_owned(),
+            user => format!("User:{user}"),
+        },
         host: "*".to_owned(),
     }
 }
@@ -388,6 +391,26 @@ fn acls_for_writing_and_denials_are_copied_but_no_rights_over_the_cluster() {
         &[&copied[..], &others].concat(),
         &copied,
     );
+}
+
+#[test]
+fn any_user_may_be_in_a_group_so_its_denials_come_with_the_groups_rights() {
+    for copied in [
+        [
+            "ALLOW READ TOPIC * Group:staff",
+            "DENY READ TOPIC payroll ann",
+        ],
+        [
+            "ALLOW READ TOPIC * ann",
+            "DENY READ TOPIC payroll Group:guests",
+        ],
+        [
+            "ALLOW READ TOPIC * Group:staff",
+            "DENY READ TOPIC payroll Group:guests",
+        ],
+    ] {
+        check_acls(&mut with_topics(1), &copied, &copied);
+    }
 }
 
 #[test]

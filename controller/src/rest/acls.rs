@@ -13,12 +13,14 @@ use chronik_security::access::{self, Access, Decision};
 use chronik_security::acl::{ANY_USER, Acl, UnknownName, WILDCARD};
 use chronik_security::acl_filter::{AclFilter, PatternFilter};
 use chronik_security::change::{CHANGES_MAX, Change};
-use chronik_security::principal::{Principal, host_text};
+use chronik_security::principal::{GROUP_PREFIX, GROUPS_MAX, Principal, Source, host_text};
+use chronik_security::user::{Role, check_source};
 use chronik_types::resource_configs::ResourceConfigs;
 
 use super::error::{ApiError, JsonBody, QueryOf};
 use super::guard::Caller;
 use super::page::page_of;
+use super::users::describe_group;
 use super::{Api, dto};
 use crate::security;
 
@@ -152,12 +154,7 @@ fn explain(
     question: &AclQuestion,
     allow_if_no_acl: bool,
 ) -> Result<dto::AclExplanation, ApiError> {
-    let principal = question
-        .principal
-        .strip_prefix("User:")
-        .map(Principal::user);
-    let principal =
-        &principal.ok_or_else(|| ApiError::invalid_request("principal must start with 'User:'"))?;
+    let principal = &principal_of(question)?;
     let address = question.host.as_deref().map(IpAddr::from_str).transpose();
     let address = address.map_err(|_| ApiError::invalid_request("host must be an IP address"))?;
     let operation = parse("operation", &question.operation)?;
@@ -176,18 +173,46 @@ fn explain(
         )
     };
     let decision = decide(&address.map(host_text).unwrap_or_default());
-    let is_for_one_host = |acl: Acl| {
-        acl.host != WILDCARD
-            && acl.resource_type == resource_type
-            && acl.covers_name(name)
-            && applies(&acl, principal.as_str())
-    };
+    let covering = Vec::from_iter(
+        access
+            .acls()
+            .filter(|acl| acl.resource_type == resource_type && acl.covers_name(name)),
+    );
+    let is_own = |acl: &Acl| principal.acl_names().any(|own| own == acl.principal);
     let mut notes = Vec::new();
-    if address.is_none() && Acl::all(resources).any(is_for_one_host) {
+    if address.is_none()
+        && covering
+            .iter()
+            .any(|acl| acl.host != WILDCARD && is_own(acl))
+    {
         notes.push(
             "ACLs for single hosts were left out; give the client's host to include them"
                 .to_owned(),
         );
+    }
+    let other_groups = covering.iter().filter(|acl| !is_own(acl));
+    let other_groups = BTreeSet::from_iter(
+        other_groups.filter_map(|acl| acl.principal.strip_prefix(GROUP_PREFIX)),
+    );
+    if !other_groups.is_empty() {
+        let names = Vec::from_iter(other_groups.into_iter().map(str::to_owned));
+        notes.push(format!(
+            "ACLs for these groups were left out; give the groups of the client's token to include them: {}",
+            security::restores::listed(&names)
+        ));
+    }
+    let groups = principal
+        .groups()
+        .map(|group| describe_group(group, Role::of_group(resources, group)));
+    let groups = groups.collect();
+    if let Err(reason) = check_source(resources, principal) {
+        return Ok(dto::AclExplanation {
+            allowed: false,
+            reason,
+            acl: None,
+            groups,
+            notes: Vec::new(),
+        });
     }
     Ok(dto::AclExplanation {
         allowed: decision.is_allowed(),
@@ -196,8 +221,29 @@ fn explain(
             Decision::ByAcl(acl) => Some(describe(acl)),
             Decision::SuperUser | Decision::Unprotected | Decision::NotAllowed => None,
         },
+        groups,
         notes,
     })
+}
+
+fn principal_of(question: &AclQuestion) -> Result<Principal, ApiError> {
+    let name = question.principal.strip_prefix("User:").ok_or_else(|| {
+        ApiError::invalid_request("principal must start with 'User:'; give its groups separately")
+    })?;
+    let groups = Vec::from_iter(question.groups.iter().flat_map(|text| text.lines()));
+    let source = match question.source.as_deref() {
+        Some(given) => Source::from_name(given).ok_or_else(|| {
+            ApiError::invalid_request("source must be one of password, token, certificate")
+        })?,
+        None if groups.is_empty() => Source::Password,
+        None => Source::Token,
+    };
+    if !groups.is_empty() && (source != Source::Token || groups.len() > GROUPS_MAX) {
+        return Err(ApiError::invalid_request(format!(
+            "only a token has groups, and at most {GROUPS_MAX}"
+        )));
+    }
+    Ok(Principal::new(name, source, groups))
 }
 
 /// Reading all ACLs can take too long for the thread that also runs Raft.

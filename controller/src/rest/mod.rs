@@ -89,6 +89,11 @@ impl Api {
         caller: &Caller,
         changes: Vec<Change>,
     ) -> Result<Vec<Done>, ApiError> {
+        for change in &changes {
+            change
+                .check_level(&self.controller.image())
+                .map_err(crate::rpc::error::refusal)?;
+        }
         let batch = Batch::new(
             Actor::new(&caller.principal, &caller.host, Via::Rest),
             changes,

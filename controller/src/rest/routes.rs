@@ -184,6 +184,8 @@ fn administer() -> OpenApiRouter<Api> {
             users::alter_user,
             users::delete_user
         ))
+        .routes(routes!(users::list_group_roles))
+        .routes(routes!(users::set_group_role, users::delete_group_role))
         .routes(routes!(acls::list_acls, acls::add_acls))
         .routes(routes!(acls::remove_acls))
         .routes(routes!(acls::explain_acls))

@@ -5,6 +5,7 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use chronik_rest::{Forwarded, session};
+use chronik_security::principal::Source;
 
 use super::guard::{Caller, NewToken, requires_login};
 use super::{Api, dto};
@@ -48,7 +49,10 @@ fn cookie(api: &Api, request: &Request) -> [(header::HeaderName, String); 1] {
 }
 
 fn identity(api: &Api, caller: &Caller, request: &Request) -> Json<dto::Identity> {
+    let source = caller.principal.source();
     Json(dto::Identity {
+        source: (source != Source::None).then(|| source.name().to_owned()),
+        groups: caller.principal.groups().map(str::to_owned).collect(),
         name: caller.principal.name().to_owned(),
         role: caller.role.map(|role| role.name().to_owned()),
         login_required: requires_login(&api.controller, request),

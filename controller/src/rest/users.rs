@@ -1,6 +1,8 @@
-//! Routes for users.
+//! Routes for users, and for the roles of groups.
 //!
 //! Invariant: a password gets no further than this file. Other controllers receive only the keys derived from it.
+
+use std::collections::BTreeSet;
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -8,11 +10,12 @@ use axum::{Extension, Json};
 use chronik_rest_types::{NO_ROLE, PageQuery, Problem};
 use chronik_security::change::{Change, RoleChange, UserChange};
 use chronik_security::credential::{Credential, ScramMechanism};
+use chronik_security::principal::Source;
 use chronik_security::secret::Secret;
-use chronik_security::user::{Role, User};
+use chronik_security::user::{Role, User, logins};
 use chronik_types::cluster_image::ClusterImage;
 
-use super::error::{ApiError, PathOf, PrivateBody, QueryOf};
+use super::error::{ApiError, JsonBody, PathOf, PrivateBody, QueryOf};
 use super::guard::Caller;
 use super::page::page_of;
 use super::{Api, dto};
@@ -25,10 +28,15 @@ pub async fn list_users(
     State(api): State<Api>,
     QueryOf(query): QueryOf<PageQuery>,
 ) -> Result<Json<dto::Users>, ApiError> {
-    let users = User::all(&api.controller.image().resource_configs);
+    let image = api.controller.image();
+    let users = User::all(&image.resource_configs);
     let page = page_of(&query, users, |user| (user.name.clone(), 0))?;
     Ok(Json(dto::Users {
-        users: page.items.into_iter().map(describe).collect(),
+        users: page
+            .items
+            .into_iter()
+            .map(|user| describe(&image, user))
+            .collect(),
         next_page_token: page.next_page_token,
     }))
 }
@@ -53,6 +61,7 @@ pub async fn create_user(
     let change = UserChange::Create {
         role: parse_role(user.role.as_deref().unwrap_or(NO_ROLE))?,
         credentials: derive(&api, user.password).await?.unwrap_or_default(),
+        logins: parse_logins(user.logins)?,
     };
     Ok((
         StatusCode::CREATED,
@@ -72,7 +81,7 @@ pub async fn describe_user(
     user_in(&api.controller.image(), &name)
 }
 
-/// Changes a user's role or password.
+/// Changes a user's role, password or logins.
 #[utoipa::path(patch, path = "/v1/users/{name}", tag = "security", request_body = dto::UserChange,
     params(("name" = String, Path, description = "User name")),
     responses((status = 200, body = dto::User),
@@ -98,6 +107,7 @@ pub async fn alter_user(
         credentials: derive(&api, body.password)
             .await?
             .or(body.remove_password.then(Vec::new)),
+        logins: parse_logins(body.logins)?,
     };
     store(&api, &caller, &name, change).await
 }
@@ -121,6 +131,77 @@ pub async fn delete_user(
     Ok(StatusCode::NO_CONTENT)
 }
 
+/// The groups that have a role, by name.
+#[utoipa::path(get, path = "/v1/group-roles", tag = "security", params(PageQuery),
+    responses((status = 200, body = dto::GroupRoles),
+        (status = 400, body = Problem, content_type = "application/problem+json")))]
+pub async fn list_group_roles(
+    State(api): State<Api>,
+    QueryOf(query): QueryOf<PageQuery>,
+) -> Result<Json<dto::GroupRoles>, ApiError> {
+    let image = api.controller.image();
+    let groups = Role::of_all_groups(&image.resource_configs)
+        .map(|(name, role)| describe_group(name, Some(role)));
+    let page = page_of(&query, Vec::from_iter(groups), |group| {
+        (group.name.clone(), 0)
+    })?;
+    Ok(Json(dto::GroupRoles {
+        groups: page.items,
+        next_page_token: page.next_page_token,
+    }))
+}
+
+/// Gives a role to all clients whose tokens name the group.
+#[utoipa::path(put, path = "/v1/group-roles/{name}", tag = "security", request_body = dto::NewGroupRole,
+    params(("name" = String, Path, description = "The group as tokens name it")),
+    responses((status = 200, body = dto::GroupRole),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
+        (status = 409, body = Problem, content_type = "application/problem+json"),
+        (status = 503, body = Problem, content_type = "application/problem+json"),
+        (status = 504, body = Problem, content_type = "application/problem+json")))]
+pub async fn set_group_role(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    PathOf(name): PathOf<String>,
+    JsonBody(body): JsonBody<dto::NewGroupRole>,
+) -> Result<Json<dto::GroupRole>, ApiError> {
+    let role = Role::from_name(&body.role);
+    if role.is_none() {
+        return Err(ApiError::invalid_request(
+            "role must be one of read, operate, administer",
+        ));
+    }
+    let answer = describe_group(&name, role);
+    api.change_security(&caller, vec![Change::GroupRole { group: name, role }])
+        .await?;
+    Ok(Json(answer))
+}
+
+/// Takes its role from a group. Its ACLs stay.
+#[utoipa::path(delete, path = "/v1/group-roles/{name}", tag = "security",
+    params(("name" = String, Path, description = "The group as tokens name it")),
+    responses((status = 204),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 409, body = Problem, content_type = "application/problem+json"),
+        (status = 503, body = Problem, content_type = "application/problem+json"),
+        (status = 504, body = Problem, content_type = "application/problem+json")))]
+pub async fn delete_group_role(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    PathOf(group): PathOf<String>,
+) -> Result<StatusCode, ApiError> {
+    api.change_security(&caller, vec![Change::GroupRole { group, role: None }])
+        .await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) fn describe_group(name: &str, role: Option<Role>) -> dto::GroupRole {
+    dto::GroupRole {
+        name: name.to_owned(),
+        role: role.map(|role| role.name().to_owned()),
+    }
+}
+
 async fn store(
     api: &Api,
     caller: &Caller,
@@ -140,8 +221,18 @@ async fn store(
 fn check_can_log_in(image: &ClusterImage, name: &str, change: &UserChange) -> Result<(), ApiError> {
     let old = User::find(&image.resource_configs, name);
     let (role, credentials) = match (change, &old) {
-        (UserChange::Create { role, credentials }, _) => (*role, credentials),
-        (UserChange::Update { role, credentials }, Some(old)) => {
+        (
+            UserChange::Create {
+                role, credentials, ..
+            },
+            _,
+        ) => (*role, credentials),
+        (
+            UserChange::Update {
+                role, credentials, ..
+            },
+            Some(old),
+        ) => {
             let role = match role {
                 RoleChange::Keep => old.role,
                 RoleChange::Set(role) => *role,
@@ -177,7 +268,7 @@ async fn derive(api: &Api, password: Option<String>) -> Result<Option<Vec<Creden
 }
 
 fn parse_role(name: &str) -> Result<Option<Role>, ApiError> {
-    let role = Role::ALL.into_iter().find(|role| role.name() == name);
+    let role = Role::from_name(name);
     if role.is_none() && name != NO_ROLE {
         return Err(ApiError::invalid_request(
             "role must be one of none, read, operate, administer",
@@ -186,14 +277,27 @@ fn parse_role(name: &str) -> Result<Option<Role>, ApiError> {
     Ok(role)
 }
 
+fn parse_logins(names: Option<Vec<String>>) -> Result<Option<BTreeSet<Source>>, ApiError> {
+    let parse = |name: String| {
+        Source::from_name(&name).ok_or_else(|| {
+            ApiError::invalid_request("logins must be some of password, token, certificate")
+        })
+    };
+    names
+        .map(|names| names.into_iter().map(parse).collect())
+        .transpose()
+}
+
 fn user_in(image: &ClusterImage, name: &str) -> Result<Json<dto::User>, ApiError> {
-    let user = User::find(&image.resource_configs, name).map(describe);
+    let user = User::find(&image.resource_configs, name).map(|user| describe(image, user));
     user.map(Json)
         .ok_or_else(|| ApiError::not_found(format!("there is no user '{name}'")))
 }
 
-fn describe(user: User) -> dto::User {
+fn describe(image: &ClusterImage, user: User) -> dto::User {
+    let listed = logins(&image.resource_configs, &user.name);
     dto::User {
+        logins: listed.map(|all| all.iter().map(|one| one.name().to_owned()).collect()),
         name: user.name,
         role: user.role.map(|role| role.name().to_owned()),
         mechanisms: user

@@ -2,11 +2,13 @@
 //!
 //! Invariant: every change that may have taken effect has a line, and no line has a credential.
 
+use std::collections::BTreeSet;
+
 use chronik_security::audit::{Event, Outcome};
 use chronik_security::change::{Batch, Change, Results, RoleChange, UserChange, Via};
 use chronik_security::credential::Credential;
-use chronik_security::principal::Principal;
-use chronik_security::user::Role;
+use chronik_security::principal::{Principal, Source};
+use chronik_security::user::{Role, logins_text};
 use tonic::{Code, Status};
 
 use super::metrics::Kind;
@@ -80,6 +82,12 @@ fn describe(change: &Change) -> (Kind, &'static str, String, String) {
             let (action, details) = describe_user(change);
             (Kind::User, action, name.clone(), details)
         }
+        Change::GroupRole { group, role } => (
+            Kind::GroupRole,
+            "set-group-role",
+            group.clone(),
+            format!("role {}", role.map_or("none", Role::name)),
+        ),
         Change::AddAcl(acl) => (Kind::Acl, "add-acl", acl.to_string(), String::new()),
         Change::RemoveAcls(filter) => (
             Kind::Acl,
@@ -110,7 +118,7 @@ fn describe(change: &Change) -> (Kind, &'static str, String, String) {
 }
 
 fn describe_user(change: &UserChange) -> (&'static str, String) {
-    let details = |role, credentials: Option<&[Credential]>| {
+    let details = |role, credentials: Option<&[Credential]>, logins: Option<&BTreeSet<Source>>| {
         let role = match role {
             RoleChange::Keep => "unchanged",
             RoleChange::Set(role) => role.map_or("none", Role::name),
@@ -120,16 +128,29 @@ fn describe_user(change: &UserChange) -> (&'static str, String) {
             Some([]) => "none",
             Some(_) => "set",
         };
-        format!("role {role}, password {password}")
+        let logins = logins.map(|listed| format!(", logins {}", logins_text(listed)));
+        format!(
+            "role {role}, password {password}{}",
+            logins.unwrap_or_default()
+        )
     };
     match change {
-        UserChange::Create { role, credentials } => (
+        UserChange::Create {
+            role,
+            credentials,
+            logins,
+        } => (
             "create-user",
-            details(RoleChange::Set(*role), Some(credentials)),
+            details(RoleChange::Set(*role), Some(credentials), logins.as_ref()),
         ),
-        UserChange::Update { role, credentials } => {
-            ("change-user", details(*role, credentials.as_deref()))
-        }
+        UserChange::Update {
+            role,
+            credentials,
+            logins,
+        } => (
+            "change-user",
+            details(*role, credentials.as_deref(), logins.as_ref()),
+        ),
         UserChange::Delete => ("delete-user", String::new()),
         UserChange::SetCredential(credential) => {
             ("set-credential", credential.mechanism.name().to_owned())

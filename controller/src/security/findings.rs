@@ -10,7 +10,7 @@ use chronik_security::acl::{
 };
 use chronik_security::change::{Trust, security_revision};
 use chronik_security::principal::Principal;
-use chronik_security::user::{Role, User};
+use chronik_security::user::{Role, User, logins};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
 
@@ -47,7 +47,7 @@ kinds! {
         "set security.admin-password-file and security.rest-login";
     GatewayRest "gateway-rest-login" "a gateway's REST port serves records without a login"
         "set security.rest-login on the gateway, or remove its rest-listen";
-    UnconfirmedUser "unconfirmed-user" "users that go back to a request without a login"
+    UnconfirmedUser "unconfirmed-user" "users, and roles of groups, that go back to a request without a login"
         "as the administrator of security.admin-password-file, delete each, or set its password and role again";
     AnonymousListener "anonymous-listener" "clients connect without authentication"
         "move the clients to a listener with SASL or required certificates, then remove this one";
@@ -65,6 +65,11 @@ kinds! {
         "set security.admin-password-file on the controllers";
     ResetAdmin "reset-admin" "each start resets the administrator's password"
         "remove security.reset-admin";
+    RoleByName "role-by-name" "any token or certificate with the name of one of these users has its role"
+        "say how each logs in: `chronik user set NAME --logs-in-with token` or `certificate`; needs cluster level 3";
+    UndecidedLogins "undecided-logins"
+        "a token or certificate with the name of one of these users has its ACLs, but since 0.3 not its role"
+        "run `chronik user set NAME --logs-in-with password`, adding token or certificate; needs cluster level 3";
     Lag "gateway-lag" "the last change of users, ACLs or quotas had not arrived at the last heartbeat"
         "if this lasts, check the connections to the controllers, and between them";
     BroadAcl "broad-acl" "broad rights for every user"
@@ -77,6 +82,10 @@ kinds! {
         "set telemetry.metrics-password-file";
     Collector "plaintext-collector" "telemetry goes to the collector without TLS"
         "use https in telemetry.otlp-endpoint, unless the collector is on the same machine";
+    Bucket "plaintext-bucket" "records and backups travel to the bucket without TLS"
+        "use https in bucket.endpoint";
+    Mirror "plaintext-mirror" "mirrors read their sources without TLS"
+        "give each mirror credentials whose protocol is SASL_SSL or SSL";
 }
 
 const FIRST_WARNING: Kind = Kind::Expiry;
@@ -128,6 +137,10 @@ impl Findings {
             Kind::Collector,
             &member,
         );
+        self.add_if(report.has_plaintext_bucket, Kind::Bucket, &member);
+        for mirror in &report.plaintext_mirrors {
+            self.add_if(true, Kind::Mirror, &format!("mirror {mirror} of {member}"));
+        }
         for certificate in &report.certificates {
             let days = certificate
                 .expires_unix_seconds
@@ -170,11 +183,35 @@ impl Findings {
             Kind::NoAdministrator,
             &"the cluster",
         );
-        for User { name, .. } in users {
+        let resources = &image.resource_configs;
+        for User {
+            name,
+            role,
+            credentials,
+        } in users
+        {
             self.add_if(
-                Trust::of_user(&image.resource_configs, name).is_anonymous(),
+                Trust::of_user(resources, name).is_anonymous(),
                 Kind::UnconfirmedUser,
                 name,
+            );
+            let undecided = if credentials.is_empty() {
+                Kind::RoleByName
+            } else {
+                Kind::UndecidedLogins
+            };
+            self.add_if(
+                role.is_some() && logins(resources, name).is_none(),
+                undecided,
+                name,
+            );
+        }
+        for (group, _) in Role::of_all_groups(resources) {
+            let is_anonymous = Trust::of_group(resources, group).is_anonymous();
+            self.add_if(
+                is_anonymous,
+                Kind::UnconfirmedUser,
+                &format!("the role of group {group}"),
             );
         }
     }

@@ -1,7 +1,8 @@
 //! Tests that each gap in a secured cluster is found, and nothing else.
 
-use chronik_security::change::{Actor, Batch, Change, UserChange, Via};
+use chronik_security::change::{Actor, Batch, Change, RoleChange, UserChange, Via};
 use chronik_security::credential::{Credential, ScramMechanism};
+use chronik_security::principal::Source;
 use chronik_types::facts::Fact;
 use v1::security_report::{Certificate, Listener};
 
@@ -31,8 +32,12 @@ fn with_user(
 }
 
 fn secured_image() -> ClusterImage {
+    secured_at(ClusterLevel::TOP)
+}
+
+fn secured_at(level: ClusterLevel) -> ClusterImage {
     let mut image = ClusterImage::default();
-    image.set_level(ClusterLevel::V0_2);
+    image.set_level(level);
     image.set_fact(Fact::SecurityRevision(7));
     with_user(
         image,
@@ -118,6 +123,41 @@ fn each_weak_setting_is_found() {
         with(|r| r.sends_telemetry_in_plaintext = true),
         "/plaintext-collector"
     );
+    assert_eq!(with(|r| r.has_plaintext_bucket = true), "/plaintext-bucket");
+    assert_eq!(
+        with(|r| r.plaintext_mirrors = vec!["m".into()]),
+        "/plaintext-mirror"
+    );
+}
+
+#[test]
+fn an_upgraded_cluster_must_say_how_its_users_with_roles_log_in() {
+    let without_password = UserChange::Create {
+        role: Some(Role::Read),
+        credentials: Vec::new(),
+        logins: None,
+    };
+    let admin = Actor::new(&Principal::user("admin"), "", Via::Rest);
+    let mut image = with_user(
+        secured_at(ClusterLevel::V0_2),
+        admin.clone(),
+        "tool",
+        without_password,
+    );
+    image.set_level(ClusterLevel::TOP);
+    assert_eq!(
+        kinds(&image, Some(secured_report())),
+        "/role-by-name undecided-logins"
+    );
+    for (name, source) in [("admin", Source::Password), ("tool", Source::Token)] {
+        let change = UserChange::Update {
+            role: RoleChange::Keep,
+            credentials: None,
+            logins: Some([source].into()),
+        };
+        image = with_user(image, admin.clone(), name, change);
+    }
+    assert_eq!(kinds(&image, Some(secured_report())), "/");
 }
 
 #[test]

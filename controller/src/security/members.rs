@@ -45,12 +45,26 @@ pub async fn members_here(controller: &Controller) -> Vec<v1::MemberSecurity> {
 pub fn own_report(controller: &Controller) -> v1::SecurityReport {
     let config = controller.config();
     let reporter = SecurityReporter::new(controller.peers().cluster().tls(), &config.telemetry);
+    let has_tls = |credentials: &String| {
+        let known = config.mirror_credentials.get(credentials);
+        known
+            .and_then(|one| one.protocol)
+            .is_some_and(|protocol| protocol.has_tls())
+    };
+    let image = controller.image();
+    let plaintext_mirrors = image
+        .mirrors()
+        .filter(|mirror| !mirror.is_stopped && !mirror.credentials.as_ref().is_some_and(has_tls))
+        .map(|mirror| mirror.name.clone())
+        .collect();
     v1::SecurityReport {
+        has_plaintext_bucket: config.bucket.is_plaintext(),
+        plaintext_mirrors,
         http_login: config.security.rest_login,
         audit_log: Some(controller.audit().is_on()),
         reset_admin: config.security.reset_admin,
         oauth_keys: controller.provider().map(bearer::key_report),
-        ..reporter.report(controller.image().revision)
+        ..reporter.report(image.revision)
     }
 }
 

@@ -25,6 +25,7 @@ type Labels<const N: usize> = [(&'static str, &'static str); N];
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
     User,
+    GroupRole,
     Acl,
     Quota,
 }
@@ -42,6 +43,7 @@ impl Kind {
     fn label(self) -> (&'static str, &'static str) {
         let name = match self {
             Self::User => "user",
+            Self::GroupRole => "group_role",
             Self::Acl => "acl",
             Self::Quota => "quota",
         };
@@ -80,7 +82,7 @@ impl SecurityMetrics {
         for result in REST_RESULTS {
             drop(self.rest_requests.get_or_create(&[("result", result)]));
         }
-        for kind in [Kind::User, Kind::Acl, Kind::Quota] {
+        for kind in [Kind::User, Kind::GroupRole, Kind::Acl, Kind::Quota] {
             self.changes(kind, true);
             self.changes(kind, false);
         }
@@ -105,6 +107,7 @@ impl SecurityMetrics {
             .filter(|name| !with_password.contains_key(*name));
         for (kind, count) in [
             (Kind::User, with_password.len() + without.count()),
+            (Kind::GroupRole, of(ResourceKind::GroupRole).len()),
             (Kind::Acl, of(ResourceKind::Acl).len()),
             (Kind::Quota, of(ResourceKind::Quota).len()),
         ] {

@@ -63,6 +63,7 @@ fn new_admin(name: &str) -> Change {
         UserChange::Create {
             role: Some(Role::Administer),
             credentials: vec![key()],
+            logins: None,
         },
     )
 }
@@ -274,6 +275,7 @@ async fn the_password_file_replaces_a_planted_password_and_resets_a_lost_one() {
     let lose = UserChange::Update {
         role: RoleChange::Keep,
         credentials: Some(vec![key()]),
+        logins: None,
     };
     change(group.controller(0), "admin", vec![user("admin", lose)]).await;
     assert!(!restart_with_password(&mut group, "first").await);

@@ -3,12 +3,13 @@
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
+use crate::GroupRole;
 use crate::request::objects;
 
 /// Every field of the rule is required, so a misspelled one cannot widen a rule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Acl {
-    /// `User:` and a name, or `User:*` for all users.
+    /// `User:` and a name, `User:*` for all users, or `Group:` and a group that tokens name.
     pub principal: String,
     /// The client's IP address, or `*`.
     pub host: String,
@@ -59,6 +60,10 @@ pub struct AclQuery {
 pub struct AclQuestion {
     /// `User:` and a name.
     pub principal: String,
+    /// `password`, `token` or `certificate`. Default: `token` with groups, else `password`.
+    pub source: Option<String>,
+    /// The groups that the client's token names, one on each line.
+    pub groups: Option<String>,
     /// The client's IP address. Without it, only ACLs for all hosts count.
     pub host: Option<String>,
     pub operation: String,
@@ -73,6 +78,9 @@ pub struct AclExplanation {
     pub reason: String,
     /// The ACL that decides, if one does.
     pub acl: Option<Acl>,
+    /// The groups that were taken into account, with their roles.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<GroupRole>,
     /// Why a client could see another outcome.
     pub notes: Vec<String>,
 }

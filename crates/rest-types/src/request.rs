@@ -42,6 +42,7 @@ request_bodies! {
     NewDrain,
     NewElections,
     NewGroupRecoveries,
+    NewGroupRole,
     NewHangingAbort,
     NewMirror,
     NewMirrorCheck,

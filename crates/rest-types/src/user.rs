@@ -15,6 +15,10 @@ pub struct User {
     pub role: Option<String>,
     /// The SCRAM mechanisms for which a password is stored. Any of them also serves PLAIN and REST.
     pub mechanisms: Vec<String>,
+    /// How the user may log in: `password`, `token`, `certificate`. Absent: it has not said so, and its role goes with
+    /// its password or, without one, with any token or certificate of its name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub logins: Option<Vec<String>>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -35,6 +39,9 @@ pub struct NewUser {
     /// A user that logs in by certificate or token needs none.
     #[schema(format = Password)]
     pub password: Option<String>,
+    /// Some of `password`, `token` and `certificate`. Default for a user with a role and a password: `password`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub logins: Option<Vec<String>>,
 }
 
 /// What is absent or null stays as it is.
@@ -47,6 +54,32 @@ pub struct UserChange {
     pub password: Option<String>,
     #[serde(default)]
     pub remove_password: bool,
+    /// Some of `password`, `token` and `certificate`. Without `password`, the password is removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub logins: Option<Vec<String>>,
+}
+
+/// A group that tokens can name.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct GroupRole {
+    pub name: String,
+    /// `read`, `operate` or `administer`. Null: the group has only its ACLs.
+    pub role: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct GroupRoles {
+    pub groups: Vec<GroupRole>,
+    /// Present if there are more groups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_page_token: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewGroupRole {
+    /// `read`, `operate` or `administer`.
+    pub role: String,
 }
 
 /// As whom a request acts.
@@ -56,6 +89,12 @@ pub struct Identity {
     pub name: String,
     /// Null if the user has no role.
     pub role: Option<String>,
+    /// `password` or `token`. Absent without a login.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
+    /// The groups that its token names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
     /// Whether the controller, or the gateway before it, asks for a login.
     pub login_required: bool,
     /// Whether this is a gateway's port, which has the routes for records.

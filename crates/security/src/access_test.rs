@@ -91,6 +91,58 @@ fn only_an_administrator_is_a_super_user() {
 }
 
 #[test]
+fn a_namesake_of_an_administrator_is_no_super_user() {
+    let mut resources = stored("deny * * all *");
+    resources.set(Resource::with_value(ResourceKind::Role, "u", "administer"));
+    resources.set(Resource::with_value(ResourceKind::Credentials, "u", "keys"));
+    resources.set(Resource::with_value(
+        ResourceKind::GroupRole,
+        "ops",
+        "administer",
+    ));
+    let access = Access::new(&resources);
+    assert!(access.is_super_user(&Principal::user("u")));
+    assert!(!access.is_super_user(&Principal::token("u", ["staff"])));
+    assert!(!access.is_super_user(&Principal::certificate("u")));
+    assert!(access.is_super_user(&Principal::token("v", ["ops"])));
+}
+
+#[test]
+fn the_acls_of_all_groups_of_a_token_apply() {
+    let mut resources = stored("allow u * read own");
+    for (group, text) in [
+        ("staff", "allow - * read a+"),
+        ("guests", "deny - * read *"),
+    ] {
+        let principal = format!("Group:{group}");
+        resources.set(
+            Acl {
+                principal,
+                ..acl(text)
+            }
+            .resource(),
+        );
+    }
+    let access = Access::new(&resources);
+    for (name, groups, topic, expected) in [
+        ("u", &["staff"][..], "ab", true),
+        ("u", &["staff"], "own", true),
+        ("u", &["staff", "guests"], "ab", false),
+        ("u", &["guests"], "own", false),
+        ("staff", &[], "ab", false),
+        ("Group:staff", &[], "ab", false),
+    ] {
+        let caller = Caller {
+            principal: &Principal::token(name, groups),
+            host: "h",
+            allow_if_no_acl: false,
+        };
+        let decision = access.decide(caller, Operation::Read, Topic, topic);
+        assert_eq!(decision.is_allowed(), expected, "{name} {groups:?} {topic}");
+    }
+}
+
+#[test]
 fn some_topic_is_allowed_unless_a_deny_covers_the_whole_pattern() {
     for (acls, expected) in [
         ("allow u * read a", false),

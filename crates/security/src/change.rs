@@ -9,6 +9,8 @@ mod users;
 #[cfg(test)]
 mod change_test;
 
+use std::collections::BTreeSet;
+
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::resource_configs::Resource;
@@ -73,21 +75,33 @@ pub enum Change {
         acl: Acl,
         is_wanted: bool,
     },
+    /// Without a role, it removes the one that the group has.
+    GroupRole {
+        group: String,
+        role: Option<Role>,
+    },
 }
 
-/// Kafka's clients can ask only for `SetCredential` and `RemoveCredential`.
+/// Kafka's clients can ask only for `SetCredential` and `RemoveCredential`, and only for users without a role.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum UserChange {
     Create {
         role: Option<Role>,
         credentials: Vec<Credential>,
+        /// How the user may log in. `None`: a user with a role and a password may use only that.
+        #[serde(default)]
+        logins: Option<BTreeSet<Source>>,
     },
-    /// `credentials` replaces all of them; `None` keeps them.
+    /// `credentials` replaces all of them; `None` keeps them. So does `logins`.
     Update {
         role: RoleChange,
         credentials: Option<Vec<Credential>>,
+        /// Without `Password`, it removes the credentials.
+        #[serde(default)]
+        logins: Option<BTreeSet<Source>>,
     },
     Delete,
+    /// If it replaces a credential, the password has changed, and the other mechanism's credential is removed.
     SetCredential(Credential),
     RemoveCredential(ScramMechanism),
     /// Makes the user an administrator with these credentials. Unless it `resets`, it does nothing if an administrator
@@ -166,6 +180,28 @@ impl Actor {
     }
 }
 
+impl Change {
+    /// Also for the controller that forwards a change: a leader of 0.2 would ignore the parts that it does not know.
+    pub fn check_level(&self, image: &ClusterImage) -> Result<(), Refusal> {
+        let feature = match self {
+            Self::User {
+                change:
+                    UserChange::Create {
+                        logins: Some(_), ..
+                    }
+                    | UserChange::Update {
+                        logins: Some(_), ..
+                    },
+                ..
+            } => "listing a user's logins",
+            Self::GroupRole { .. } => "a role for a group",
+            _ => return Ok(()),
+        };
+        let allowed = image.require_level(ClusterLevel::V0_3, feature);
+        allowed.map_err(|too_low| Cause::LevelTooLow.because(too_low))
+    }
+}
+
 impl Cause {
     pub fn because(self, message: impl ToString) -> Refusal {
         Refusal {
@@ -221,9 +257,16 @@ impl Batch {
         let (mut draft, mut removals) = (Draft::new(before), acls::Removals::new(image));
         let mut results = Vec::with_capacity(self.changes.len());
         for change in &self.changes {
+            if let Err(refusal) = change.check_level(image) {
+                results.push(Err(refusal));
+                continue;
+            }
             results.push(match change {
                 Change::User { name, change } => {
-                    users::change(&mut draft, &self.actor.via, trust, name, change)
+                    users::change(&mut draft, image, &self.actor.via, trust, name, change)
+                }
+                Change::GroupRole { group, role } => {
+                    users::set_group_role(&mut draft, trust, group, *role)
                 }
                 Change::AddAcl(acl) => acls::add(&mut draft, acl),
                 Change::RemoveAcls(filter) => Ok(removals.remove(&mut draft, filter)?),

@@ -1,6 +1,8 @@
-//! Users as the image stores them. A user has a role, credentials, or both.
+//! Users and the roles of groups, as the image stores them. A user has a role, credentials, or both.
 //!
 //! Invariant: the two are separate resources, so that brokers and the bucket can be given no credentials.
+
+use std::collections::BTreeSet;
 
 use chronik_types::resource_configs::{Resource, ResourceConfigs, ResourceKind};
 use serde::{Deserialize, Serialize};
@@ -9,7 +11,7 @@ use crate::credential::{Credential, ScramMechanism};
 use crate::principal::{Principal, Source};
 
 /// The config of both resources of a user that lists how it may log in, separated by commas.
-const LOGINS: &str = "logins";
+pub(crate) const LOGINS: &str = "logins";
 
 /// What a user may do through REST. Each role includes those before it. An administrator is also a super user of
 /// Kafka's protocol.
@@ -39,15 +41,32 @@ impl Role {
         }
     }
 
-    /// The role of a client.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|role| role.name() == name)
+    }
+
+    /// The role of a client: the highest of its user's and its groups'.
     pub fn of_principal(resources: &ResourceConfigs, principal: &Principal) -> Option<Self> {
-        Self::of(resources, principal.name()).filter(|_| is_user(resources, principal))
+        let own = Self::of(resources, principal.name()).filter(|_| is_user(resources, principal));
+        let of_groups = principal
+            .groups()
+            .filter_map(|group| Self::of_group(resources, group));
+        of_groups.chain(own).max()
+    }
+
+    pub fn of_group(resources: &ResourceConfigs, group: &str) -> Option<Self> {
+        Self::from_name(resources.text(ResourceKind::GroupRole, group)?)
+    }
+
+    /// The groups that have a role, ordered by name.
+    pub fn of_all_groups(resources: &ResourceConfigs) -> impl Iterator<Item = (&str, Self)> {
+        let groups = resources.of(ResourceKind::GroupRole).keys();
+        groups.filter_map(move |group| Some((group.as_str(), Self::of_group(resources, group)?)))
     }
 
     /// The role that is stored for a user. A client of that name has it only if `is_user`.
     pub fn of(resources: &ResourceConfigs, user: &str) -> Option<Self> {
-        let name = resources.text(ResourceKind::Role, user)?;
-        Self::ALL.into_iter().find(|role| role.name() == name)
+        Self::from_name(resources.text(ResourceKind::Role, user)?)
     }
 }
 
@@ -68,8 +87,7 @@ impl User {
     /// Ordered by name.
     pub fn all(resources: &ResourceConfigs) -> Vec<Self> {
         let kinds = [ResourceKind::Role, ResourceKind::Credentials].into_iter();
-        let names: std::collections::BTreeSet<_> =
-            kinds.flat_map(|kind| resources.of(kind).keys()).collect();
+        let names: BTreeSet<_> = kinds.flat_map(|kind| resources.of(kind).keys()).collect();
         names
             .into_iter()
             .filter_map(|name| Self::find(resources, name))
@@ -129,6 +147,16 @@ pub fn check_source(resources: &ResourceConfigs, principal: &Principal) -> Resul
         "user '{name}' may not log in with a {}",
         source.name()
     ))
+}
+
+/// How the user may log in, if it says so. The list has `Password` exactly if the user has one.
+pub fn logins(resources: &ResourceConfigs, name: &str) -> Option<BTreeSet<Source>> {
+    listed_logins(resources, name).map(Iterator::collect)
+}
+
+/// Such as `password,token`.
+pub fn logins_text(logins: &BTreeSet<Source>) -> String {
+    Vec::from_iter(logins.iter().map(|one| one.name())).join(",")
 }
 
 pub(crate) fn has_password(resources: &ResourceConfigs, name: &str) -> bool {

@@ -41,6 +41,17 @@ pub enum Location {
 }
 
 impl BucketConfig {
+    /// Whether records travel to the bucket without TLS.
+    pub fn is_plaintext(&self) -> bool {
+        self.url
+            .as_deref()
+            .is_some_and(|url| url.starts_with("s3:"))
+            && self
+                .endpoint
+                .as_deref()
+                .is_some_and(|url| url.starts_with("http:"))
+    }
+
     /// Checks the settings. None: there is no tier.
     pub fn location(&self) -> Result<Option<Location>, String> {
         let is_http = |url: &str| url.starts_with("http://") || url.starts_with("https://");

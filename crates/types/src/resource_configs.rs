@@ -41,6 +41,8 @@ pub enum ResourceKind {
     Quota,
     Mirror,
     MirrorTopic,
+    /// The role of all clients whose tokens name this group. `chronik_security` reads it.
+    GroupRole,
 }
 
 impl ResourceKind {
@@ -90,6 +92,7 @@ impl Gated for Resource {
             ClientMetrics | Group | DeletedTopic | Broker => ClusterLevel::V0_1,
             Cluster | DeletedGroups | Partition | Role | Credentials | Acl | Quota | Mirror
             | MirrorTopic => ClusterLevel::V0_2,
+            GroupRole => ClusterLevel::V0_3,
         }
     }
 }

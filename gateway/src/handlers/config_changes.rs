@@ -146,6 +146,7 @@ async fn alter_other(
             | ResourceKind::Cluster
             | ResourceKind::DeletedGroups
             | ResourceKind::Role
+            | ResourceKind::GroupRole
             | ResourceKind::Credentials
             | ResourceKind::Acl
             | ResourceKind::Quota

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use chronik_rest_types::Acl;
 use chronik_security::acl::{CLUSTER, Operation, PatternType, Permission, ResourceType, WILDCARD};
-use chronik_security::principal::Principal;
+use chronik_security::principal::{GROUP_PREFIX, Principal};
 use clap::{ArgGroup, Args};
 
 pub const NO_RESOURCE: &str =
@@ -16,7 +16,8 @@ pub const NO_RESOURCE: &str =
 #[derive(Args)]
 #[command(group = ArgGroup::new("what").required(true).multiple(true))]
 pub struct Rules {
-    /// The user's name, or '*' for all clients, even those without a login. Can be repeated.
+    /// The user's name, Group:NAME for all tokens that name this group, or '*' for all clients, even those without a
+    /// login. Can be repeated.
     #[arg(long = "user", value_name = "NAME", required = true, value_parser = principal)]
     principals: Vec<String>,
     /// What a producer needs: write to the topics, and use the transactional ids. To let it create the topics too, add
@@ -170,8 +171,14 @@ impl Rules {
     }
 }
 
-/// Takes a user's name, also with `User:` in front as Kafka's tools write it.
+/// Takes a user's name, also with `User:` in front as Kafka's tools write it, or a group with `Group:`.
 pub fn principal(text: &str) -> Result<String, String> {
+    if let Some(group) = text.strip_prefix(GROUP_PREFIX) {
+        return match group {
+            "" | WILDCARD => Err("name one group; '*' alone stands for all clients".to_owned()),
+            _ => Ok(text.to_owned()),
+        };
+    }
     match text.strip_prefix("User:").unwrap_or(text) {
         "" => Err("the name is empty".to_owned()),
         name => Ok(Principal::user(name).to_string()),
@@ -241,6 +248,13 @@ mod tests {
         ] {
             assert_eq!(add(flags).as_deref(), Ok(expected));
         }
+    }
+
+    #[test]
+    fn a_group_is_not_taken_for_a_user() {
+        assert_eq!(principal("Group:x").as_deref(), Ok("Group:x"));
+        assert_eq!(principal("User:Group:x").as_deref(), Ok("User:Group:x"));
+        assert!(principal("Group:").is_err() && principal("Group:*").is_err());
     }
 
     #[test]

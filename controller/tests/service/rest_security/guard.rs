@@ -66,6 +66,7 @@ fn readers_change_nothing_and_only_administrators_get_around_acls() {
     let reserved = [
         "/backup",
         "/v1/users",
+        "/v1/group-roles",
         "/v1/acls",
         "POST /v1/tier/",
         "/tier/contents",

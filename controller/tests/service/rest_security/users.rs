@@ -17,8 +17,8 @@ async fn each_change_of_a_user_counts_from_the_next_request_at_a_follower() {
     };
     secured.create_user(name, "read").await;
     assert_eq!(status(PASSWORD).await, 200);
-    let expected =
-        json!({"name": name, "role": "read", "mechanisms": ["SCRAM-SHA-256", "SCRAM-SHA-512"]});
+    let expected = json!({"name": name, "role": "read", "mechanisms": ["SCRAM-SHA-256", "SCRAM-SHA-512"],
+            "logins": ["password"]});
     assert_eq!(
         secured.as_user("admin", &format!("GET {path}")).await.body,
         expected
@@ -121,4 +121,59 @@ async fn a_controller_without_a_majority_authorises_reads_only() {
         assert!(reply.text.contains("may not have the latest"), "{reply:?}");
     }
     assert_eq!(secured.as_user("admin", "GET /v1/topics").await.status, 200);
+}
+
+#[tokio::test]
+async fn groups_have_roles_and_acls_and_the_explanation_shows_them() {
+    let secured = Secured::start(1).await;
+    let get = async |path: &str| secured.as_user("admin", &format!("GET {path}")).await.body;
+    let explain = async |who: &str| {
+        let question = "operation=read&resource_type=topic&resource_name=t";
+        get(&format!("/v1/acls/explain?{question}&principal=User:{who}")).await
+    };
+    let acl = json!({
+        "principal": "Group:staff", "host": "*", "permission": "ALLOW", "operation": "READ",
+        "resource_type": "TOPIC", "pattern_type": "LITERAL", "resource_name": "t",
+    });
+    secured
+        .change("POST /v1/acls", json!({"acls": [acl]}), 200)
+        .await;
+    let ops = secured
+        .change(
+            "PUT /v1/group-roles/ops",
+            json!({"role": "administer"}),
+            200,
+        )
+        .await;
+    assert_eq!(get("/v1/group-roles").await, json!({"groups": [ops]}));
+
+    let alone = explain("ann").await;
+    assert!(
+        alone["allowed"] == false && alone["notes"][0].to_string().contains("staff"),
+        "{alone}"
+    );
+    assert_eq!(explain("ann&groups=other%0Astaff").await["acl"], acl);
+    let by_role = explain("ann&groups=ops").await;
+    assert!(
+        by_role["allowed"] == true && by_role["groups"] == json!([ops]),
+        "{by_role}"
+    );
+    assert_eq!(
+        secured
+            .as_user("admin", "DELETE /v1/group-roles/ops")
+            .await
+            .status,
+        204
+    );
+    assert_eq!(explain("ann&groups=ops").await["allowed"], false);
+
+    assert_eq!(explain("admin&source=token").await["allowed"], false);
+    secured
+        .change(
+            "PATCH /v1/users/admin",
+            json!({"logins": ["password", "token"]}),
+            200,
+        )
+        .await;
+    assert_eq!(explain("admin&source=token").await["allowed"], true);
 }

@@ -66,7 +66,11 @@ impl ClusterView {
             deleted.by_name.retain(|_, at_ms| *at_ms > kept_since_ms);
         }
         let resources = &image.resource_configs;
-        for kind in [ResourceKind::Acl, ResourceKind::Role] {
+        for kind in [
+            ResourceKind::Acl,
+            ResourceKind::Role,
+            ResourceKind::GroupRole,
+        ] {
             has_changed |= !resources.has_same(kind, &self.image.resource_configs);
         }
         ClusterView {

@@ -8,7 +8,7 @@ use crate::acl_filter::PatternFilter;
 use crate::principal::ANONYMOUS;
 use crate::quota::{Entity, Quota};
 use crate::secret::random;
-use crate::user::User;
+use crate::user::{User, check_source, logins};
 
 struct Cluster(ClusterImage);
 
@@ -23,6 +23,27 @@ impl Cluster {
         let mut cluster = Self::open();
         assert!(cluster.start(false));
         cluster
+    }
+
+    fn finalized() -> Self {
+        let mut cluster = Self::open();
+        cluster.0.set_level(ClusterLevel::TOP);
+        assert!(cluster.start(false));
+        cluster
+    }
+
+    /// The role of a client, or why it cannot log in.
+    fn role(&self, principal: &Principal) -> Result<Option<Role>, String> {
+        check_source(&self.0.resource_configs, principal)?;
+        Ok(Role::of_principal(&self.0.resource_configs, principal))
+    }
+
+    fn group_role(&mut self, actor: Actor, group: &str, role: Option<Role>) -> Result<(), Cause> {
+        let group = group.to_owned();
+        let result = self
+            .run(actor, vec![Change::GroupRole { group, role }])
+            .remove(0);
+        result.map(drop).map_err(|refusal| refusal.cause)
     }
 
     /// Whether the password file takes effect.
@@ -84,6 +105,7 @@ fn create(role: Role) -> UserChange {
     UserChange::Create {
         role: Some(role),
         credentials: vec![key()],
+        logins: None,
     }
 }
 
@@ -91,7 +113,20 @@ fn update(role: Role, credentials: Option<Vec<Credential>>) -> UserChange {
     UserChange::Update {
         role: RoleChange::Set(Some(role)),
         credentials,
+        logins: None,
     }
+}
+
+fn list(logins: &[Source]) -> UserChange {
+    UserChange::Update {
+        role: RoleChange::Keep,
+        credentials: None,
+        logins: Some(logins.iter().copied().collect()),
+    }
+}
+
+fn token(name: &str) -> Principal {
+    Principal::token(name, None::<&str>)
 }
 
 fn acl(name: impl ToString) -> Acl {
@@ -122,6 +157,7 @@ fn the_last_administrator_with_a_password_stays() {
     let without_password = UserChange::Create {
         role: Some(Role::Administer),
         credentials: Vec::new(),
+        logins: None,
     };
     for loss in [
         UserChange::Delete,
@@ -169,6 +205,8 @@ fn no_kafka_permission_leads_to_a_role() {
         for actor in [
             kafka("billing"),
             kafka("reader"),
+            // Whoever has a gateway's key can name this actor.
+            kafka("admin"),
             kafka(ANONYMOUS),
             rest("reader"),
         ] {
@@ -178,10 +216,6 @@ fn no_kafka_permission_leads_to_a_role() {
             );
         }
     }
-    assert_eq!(
-        cluster.user(kafka("admin"), "reader", UserChange::SetCredential(key())),
-        Ok(true)
-    );
     assert_eq!(
         cluster.user(rest("admin"), "reader", update(Role::Operate, None)),
         Ok(true)
@@ -193,6 +227,7 @@ fn a_planted_password_gains_no_role() {
     let without_role = UserChange::Create {
         role: None,
         credentials: vec![key()],
+        logins: None,
     };
     for (actor, plant) in [
         (kafka("billing"), UserChange::SetCredential(key())),
@@ -399,5 +434,121 @@ fn changes_of_one_quota_add_up_unless_they_are_only_validated() {
             .values
             .len(),
         2
+    );
+}
+
+#[test]
+fn a_role_reaches_only_the_logins_that_its_user_lists() {
+    let (mut cluster, admin) = (Cluster::finalized(), Ok(Some(Role::Administer)));
+    assert!(cluster.role(&token("admin")).is_err());
+    let both = list(&[Source::Password, Source::Token]);
+    assert_eq!(cluster.user(rest("admin"), "admin", both), Ok(true));
+    // Another change keeps the list.
+    let new_password = update(Role::Administer, Some(vec![key()]));
+    assert_eq!(cluster.user(rest("admin"), "admin", new_password), Ok(true));
+    assert_eq!(cluster.role(&token("admin")), admin);
+    assert_eq!(cluster.role(&Principal::user("admin")), admin);
+    assert!(cluster.role(&Principal::certificate("admin")).is_err());
+    for (listed, cause) in [
+        (&[Source::Token][..], Cause::Conflict),
+        (&[], Cause::Invalid),
+    ] {
+        assert_eq!(
+            cluster.user(rest("admin"), "admin", list(listed)),
+            Err(cause)
+        );
+    }
+    assert!(cluster.start(true));
+    assert!(cluster.role(&token("admin")).is_err());
+}
+
+#[test]
+fn users_from_before_the_upgrade_keep_their_role_where_it_was_meant() {
+    let mut cluster = Cluster::with_admin();
+    let without_password = UserChange::Create {
+        role: Some(Role::Administer),
+        credentials: Vec::new(),
+        logins: None,
+    };
+    cluster
+        .user(rest("admin"), "tool", without_password)
+        .unwrap();
+    assert_eq!(logins(&cluster.0.resource_configs, "admin"), None);
+    for of in [token, Principal::certificate] {
+        assert_eq!(cluster.role(&of("admin")), Ok(None));
+        assert_eq!(cluster.role(&of("tool")), Ok(Some(Role::Administer)));
+    }
+    let namesake = Actor::new(&token("admin"), "", Via::Rest);
+    assert_eq!(
+        cluster.user(namesake, "tool", UserChange::Delete),
+        Err(Cause::Forbidden)
+    );
+    let decide = || list(&[Source::Certificate]);
+    assert_eq!(
+        cluster.user(rest("admin"), "tool", decide()),
+        Err(Cause::LevelTooLow)
+    );
+    assert_eq!(
+        cluster.group_role(rest("admin"), "ops", Some(Role::Read)),
+        Err(Cause::LevelTooLow)
+    );
+    cluster.0.set_level(ClusterLevel::TOP);
+    assert_eq!(cluster.user(rest("admin"), "tool", decide()), Ok(true));
+    assert!(cluster.role(&token("tool")).is_err());
+}
+
+#[test]
+fn a_client_has_the_highest_role_of_its_groups() {
+    let mut cluster = Cluster::finalized();
+    let member = Principal::token("ann", ["staff", "ops", "other"]);
+    let as_member = || Actor::new(&member, "", Via::Rest);
+    for actor in [kafka("admin"), as_member()] {
+        assert_eq!(
+            cluster.group_role(actor, "ops", Some(Role::Read)),
+            Err(Cause::Forbidden)
+        );
+    }
+    cluster
+        .group_role(rest("admin"), "ops", Some(Role::Administer))
+        .unwrap();
+    cluster
+        .group_role(as_member(), "staff", Some(Role::Read))
+        .unwrap();
+    assert_eq!(cluster.role(&member), Ok(Some(Role::Administer)));
+    assert_eq!(cluster.role(&token("ops")), Ok(None));
+    cluster.group_role(as_member(), "ops", None).unwrap();
+    assert_eq!(cluster.role(&member), Ok(Some(Role::Read)));
+    assert_eq!(
+        cluster.group_role(rest("admin"), "ops", None),
+        Err(Cause::NotFound)
+    );
+}
+
+#[test]
+fn a_new_password_ends_the_old_one_for_both_mechanisms() {
+    let mut cluster = Cluster::with_admin();
+    let strong = || Credential::from_salted(ScramMechanism::Sha512, 4096, b"salt", &random::<32>());
+    let both = UserChange::Create {
+        role: None,
+        credentials: vec![key(), strong()],
+        logins: None,
+    };
+    cluster.user(rest("admin"), "tool", both).unwrap();
+    let mut set = |credential: &Credential| {
+        let change = UserChange::SetCredential(credential.clone());
+        cluster.user(kafka("admin"), "tool", change).unwrap();
+        User::find(&cluster.0.resource_configs, "tool")
+            .unwrap()
+            .credentials
+    };
+    let new = [key(), strong()];
+    assert_eq!(set(&new[1]), new[1..]);
+    // The other mechanism can follow, and a repeated request removes nothing.
+    assert_eq!(set(&new[0]), new);
+    assert_eq!(set(&new[0]), new);
+    // Only a gateway vouches for who has set this password.
+    assert_eq!(
+        cluster.user(rest("admin"), "tool", update(Role::Read, None)),
+        Err(Cause::Conflict)
     );
 }

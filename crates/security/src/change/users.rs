@@ -1,17 +1,22 @@
-//! The rules for changing a user.
+//! The rules for changing a user, and the role of a group.
 //!
-//! Invariant: no permission of Kafka's protocol leads to a role, and no change locks out the last administrator.
+//! Invariant: nothing that a gateway passes on leads to a role, whichever actor it names. No change locks out the last
+//! administrator.
 
-use chronik_types::resource_configs::{ResourceConfigs, ResourceKind};
+use std::collections::BTreeSet;
+
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::resource_configs::{Resource, ResourceConfigs, ResourceKind};
 
 use super::{Actor, Cause, Done, Draft, Refusal, RoleChange, UserChange, Via};
 use crate::acl::WILDCARD;
-use crate::principal::ANONYMOUS;
-use crate::user::{Role, User, has_password};
+use crate::principal::{ANONYMOUS, GROUP_BYTES_MAX, Principal, Source};
+use crate::user::{LOGINS, Role, User, has_password, is_user, logins, logins_text};
 
 const NAME_BYTES_MAX: usize = 512;
 const SALT_BYTES_MAX: usize = 1024;
-/// The config of both resources of a user that holds its `Trust`. Absent for `Confirmed`.
+/// The config of a user's resources, or of a group's role, that holds its `Trust`. Absent for `Confirmed`.
 const SET_BY: &str = "set-by";
 
 /// Where a user's password and role come from. A change passes on the trust of its actor, and never more.
@@ -19,7 +24,7 @@ const SET_BY: &str = "set-by";
 pub enum Trust {
     /// A Kafka client without a login.
     Anonymous,
-    /// A Kafka client that is no administrator.
+    /// A Kafka client. Only its gateway vouches for it, so it never counts as an administrator.
     Client,
     /// Anyone who could reach REST while it asked for no login.
     Open,
@@ -33,6 +38,14 @@ impl Trust {
         let stored = kinds
             .into_iter()
             .find_map(|kind| resources.get(kind, name).get(SET_BY));
+        Self::read(stored)
+    }
+
+    pub fn of_group(resources: &ResourceConfigs, group: &str) -> Self {
+        Self::read(resources.get(ResourceKind::GroupRole, group).get(SET_BY))
+    }
+
+    fn read(stored: Option<&String>) -> Self {
         let is_stored = |trust: &Self| trust.stored() == stored.map(String::as_str);
         [Self::Confirmed, Self::Open, Self::Client]
             .into_iter()
@@ -46,19 +59,32 @@ impl Trust {
     }
 
     pub(super) fn of_actor(resources: &ResourceConfigs, actor: &Actor) -> Self {
+        let is_anonymous =
+            actor.user == ANONYMOUS || Self::of_user(resources, &actor.user).is_anonymous();
+        let of_client = if is_anonymous {
+            Self::Anonymous
+        } else {
+            Self::Client
+        };
         match actor.via {
             Via::Controller => Self::Confirmed,
             Via::Rest if actor.user == ANONYMOUS => Self::Open,
-            _ if Role::of_principal(resources, &actor.principal()) == Some(Role::Administer) => {
-                Self::of_user(resources, &actor.user)
-            }
-            _ if actor.user == ANONYMOUS
-                || Self::of_user(resources, &actor.user).is_anonymous() =>
-            {
-                Self::Anonymous
-            }
-            Via::Rest | Via::Kafka(_) => Self::Client,
+            Via::Rest => Self::of_administrator(resources, &actor.principal()).unwrap_or(of_client),
+            Via::Kafka(_) => of_client,
         }
+    }
+
+    /// The highest trust among the user and the groups that make it an administrator.
+    fn of_administrator(resources: &ResourceConfigs, principal: &Principal) -> Option<Self> {
+        let (name, wanted) = (principal.name(), Some(Role::Administer));
+        let is_own = Role::of(resources, name) == wanted && is_user(resources, principal);
+        let groups = principal
+            .groups()
+            .filter(|group| Role::of_group(resources, group) == wanted);
+        groups
+            .map(|group| Self::of_group(resources, group))
+            .chain(is_own.then(|| Self::of_user(resources, name)))
+            .max()
     }
 
     /// For a user with keys from both.
@@ -67,6 +93,10 @@ impl Trust {
             Self::Client if self.max(other) == Self::Open => Self::Anonymous,
             lower => lower,
         }
+    }
+
+    fn config(self) -> Option<(String, String)> {
+        Some((SET_BY.to_owned(), self.stored()?.to_owned()))
     }
 
     fn stored(self) -> Option<&'static str> {
@@ -95,8 +125,43 @@ pub fn check_user_name(name: &str) -> Result<(), String> {
 }
 
 /// `trust` is that of the actor.
+pub fn set_group_role(
+    draft: &mut Draft,
+    trust: Trust,
+    group: &str,
+    role: Option<Role>,
+) -> Result<Done, Refusal> {
+    if trust <= Trust::Client {
+        return Err(
+            Cause::Forbidden.because("only an administrator may change the role of a group")
+        );
+    }
+    if !(1..=GROUP_BYTES_MAX).contains(&group.len())
+        || group.contains(char::is_control)
+        || group == WILDCARD
+    {
+        return Err(Cause::Invalid.because(format!(
+            "a group's name has 1 to {GROUP_BYTES_MAX} bytes and no control characters, and is not '*'"
+        )));
+    }
+    let resource = match role {
+        Some(role) => {
+            let mut resource = Resource::with_value(ResourceKind::GroupRole, group, role.name());
+            resource.configs.extend(trust.config());
+            resource
+        }
+        None if Role::of_group(draft.resources(), group).is_none() => {
+            return Err(Cause::NotFound.because(format!("group '{group}' has no role")));
+        }
+        None => Resource::removed(ResourceKind::GroupRole, group.to_owned()),
+    };
+    draft.store("roles of groups", [resource])
+}
+
+/// `trust` is that of the actor. `image` has the level.
 pub fn change(
     draft: &mut Draft,
+    image: &ClusterImage,
     via: &Via,
     trust: Trust,
     name: &str,
@@ -119,9 +184,9 @@ pub fn change(
         }
     };
     if !is_allowed {
-        return Err(
-            Cause::Forbidden.because(format!("only an administrator may change user '{name}'"))
-        );
+        return Err(Cause::Forbidden.because(format!(
+            "only an administrator may change user '{name}', and only by REST"
+        )));
     }
     let is_confirmed =
         |name| has_password(resources, name) && Trust::of_user(resources, name) == Trust::Confirmed;
@@ -131,6 +196,9 @@ pub fn change(
         return Ok(Done::default());
     }
     let new = changed(old.clone(), change)?;
+    let listed = new_logins(logins(resources, name), &new, change)?
+        .filter(|_| image.level() >= ClusterLevel::V0_3)
+        .map(|listed| (LOGINS.to_owned(), logins_text(&listed)));
     check_last_administrator(resources, &old, &new)?;
     let keeps_password = *via != Via::Controller
         && new
@@ -153,13 +221,47 @@ pub fn change(
         .iter_mut()
         .filter(|resource| !resource.configs.is_empty())
     {
-        resource.configs.extend(
-            new_trust
-                .stored()
-                .map(|value| (SET_BY.to_owned(), value.to_owned())),
-        );
+        resource.configs.extend(new_trust.config());
+        resource.configs.extend(listed.clone());
     }
     draft.store("users", stored)
+}
+
+/// The logins that `user` lists after the change.
+fn new_logins(
+    old: Option<BTreeSet<Source>>,
+    user: &User,
+    change: &UserChange,
+) -> Result<Option<BTreeSet<Source>>, Refusal> {
+    let has_password = !user.credentials.is_empty();
+    match change {
+        UserChange::Create {
+            logins: Some(given),
+            ..
+        }
+        | UserChange::Update {
+            logins: Some(given),
+            ..
+        } => {
+            if given.is_empty() || given.contains(&Source::Password) != has_password {
+                return Err(Cause::Invalid.because(
+                    "a user needs a way to log in, and lists 'password' exactly if it has a password",
+                ));
+            }
+            Ok(Some(given.clone()))
+        }
+        UserChange::Create { .. } | UserChange::FirstAdministrator { .. } => {
+            Ok((has_password && user.role.is_some()).then(|| [Source::Password].into()))
+        }
+        _ => {
+            let kept = old.map(|mut listed| {
+                listed.remove(&Source::Password);
+                listed.extend(has_password.then_some(Source::Password));
+                listed
+            });
+            Ok(kept.filter(|listed| !listed.is_empty()))
+        }
+    }
 }
 
 fn changed(mut user: User, change: &UserChange) -> Result<User, Refusal> {
@@ -177,19 +279,28 @@ fn changed(mut user: User, change: &UserChange) -> Result<User, Refusal> {
                 mechanism.name()
             )));
         }
-        UserChange::Create { role, credentials } => {
-            (user.role, user.credentials) = (role, credentials)
-        }
-        UserChange::Update { role, credentials } => {
+        UserChange::Create {
+            role, credentials, ..
+        } => (user.role, user.credentials) = (role, credentials),
+        UserChange::Update {
+            role,
+            credentials,
+            logins,
+        } => {
             if let RoleChange::Set(role) = role {
                 user.role = role;
+            }
+            if logins.is_some_and(|listed| !listed.contains(&Source::Password)) {
+                user.credentials.clear();
             }
             user.credentials = credentials.unwrap_or(user.credentials);
         }
         UserChange::Delete => (user.role, user.credentials) = (None, Vec::new()),
+        UserChange::SetCredential(credential) if user.credentials.contains(&credential) => {}
         UserChange::SetCredential(credential) => {
-            user.credentials
-                .retain(|one| one.mechanism != credential.mechanism);
+            if user.credential(credential.mechanism).is_some() {
+                user.credentials.clear();
+            }
             user.credentials.push(credential);
         }
         UserChange::RemoveCredential(mechanism) => {
@@ -218,7 +329,8 @@ fn changed(mut user: User, change: &UserChange) -> Result<User, Refusal> {
     Ok(user)
 }
 
-/// REST takes only passwords, so an administrator without one is no replacement for one that has it.
+/// A token needs its provider and REST takes no certificate, so an administrator without a password is no replacement
+/// for one that has it.
 fn check_last_administrator(
     resources: &ResourceConfigs,
     old: &User,

@@ -87,6 +87,17 @@ fn an_administrator_manages_access_and_gets_back_in_after_a_lock_out() {
     shell.assert_prints(create, "reader operate -");
     shell.assert_prints("user delete reader", "deleted");
     shell.assert_prints(create, "reader read -");
+    shell.assert_prints(
+        "user set reader --logs-in-with token",
+        "reader read - token",
+    );
+    shell.assert_prints("user set-group-role ops administer", "ops administer");
+    shell.assert_prints("user group-roles", "ops administer");
+    shell.assert_prints(
+        "acl explain --user reader --member-of ops --operation read --topic any",
+        "group: ops (role administer)",
+    );
+    shell.assert_prints("user set-group-role ops none", "has no role");
     shell.assert_prints("user delete reader", "deleted");
     shell.assert_fails("user delete reader", "there is no user 'reader'");
     for line in [

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use chronik_telemetry::process::ServiceConfig as _;
 use chronik_tls::{Authority, Order, Usage, Validity, client_config, connect};
+use chronik_types::resource_configs::{Resource, ResourceKind};
 
 use super::*;
 use crate::config::{ClientAuth, PrincipalFrom};
@@ -126,6 +127,27 @@ async fn rules_turn_subjects_into_users() {
     }
     let expected = ["User:billing", "User:ANONYMOUS", "User:reader", "", ""];
     assert_eq!(cluster.audited_logins(&["principal"]).await, expected);
+}
+
+#[tokio::test]
+async fn a_certificate_is_cut_and_refused_once_its_user_lists_only_other_logins() {
+    let certificates = Certificates::new();
+    let listener = certificates.mutual_listener(ClientAuth::Required);
+    let cluster = Cluster::with_outside(listener, |_| {}).await;
+    let log_in = async || {
+        certificates
+            .client(&cluster.gateway, Some(named("tool", &[])))
+            .await
+    };
+    let mut client = log_in().await;
+    assert!(is_served(&mut client).await);
+    let mut role = Resource::with_value(ResourceKind::Role, "CN=tool", "administer");
+    role.configs.insert("logins".to_owned(), "token".to_owned());
+    cluster
+        .controller
+        .change_image(|image| image.resource_configs.set(role));
+    cluster.gateway.until_cut("revoked").await;
+    assert!(!is_served(&mut log_in().await).await);
 }
 
 #[tokio::test]
