@@ -3,8 +3,10 @@
 //! A source compares leader epochs only as far back as it has kept them, and records that were mounted from a bucket
 //! have none. So the fetcher asks for the last copied offset again whenever the source's log may have been replaced.
 //!
-//! Invariant: only a difference that compaction cannot have made counts as a divergence.
+//! Invariant: only a difference that compaction cannot have made counts as a divergence. Once the source was found to
+//! lack records, only an identical batch counts as their return.
 
+use bytes::Bytes;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::BatchHeader;
@@ -25,12 +27,36 @@ pub async fn has_diverged(
     if theirs.next_offset() != end || has_epochs && theirs.leader_epoch != epoch {
         return Ok(true);
     }
+    // Copying should not wait for the bucket.
+    if has_epochs && replica.is_cold(end.plus(-1)) {
+        return Ok(false);
+    }
+    let ours = last_batch(replica, end).await?;
+    Ok(ours.is_some_and(|ours| differ(&ours, theirs, replica.log_config().compacts)))
+}
+
+/// Whether the source has the very batch with which the copy ends. The arguments are those of `has_diverged`.
+pub async fn is_identical(
+    replica: &Replica,
+    end: Offset,
+    epoch: LeaderEpoch,
+    theirs: &BatchHeader,
+) -> Result<bool, ReadError> {
+    if theirs.record_count == 0
+        || replica.log_start_offset() >= end
+        || has_diverged(replica, end, epoch, theirs).await?
+    {
+        return Ok(false);
+    }
+    let ours = last_batch(replica, end).await?;
+    Ok(ours.is_some_and(|ours| (ours.base_offset, ours.crc) == (theirs.base_offset, theirs.crc)))
+}
+
+/// None: compaction has removed it.
+async fn last_batch(replica: &Replica, end: Offset) -> Result<Option<BatchHeader>, ReadError> {
     let last = end.plus(-1);
     let batches = if !replica.is_cold(last) {
         replica.read_committed_from(last, 1).await?
-    } else if has_epochs {
-        // Copying should not wait for the bucket.
-        return Ok(false);
     } else {
         let request = ReadRequest {
             offset: last,
@@ -42,11 +68,14 @@ pub async fn has_diverged(
         let begun = replica.begin_read(&request, false).await?;
         replica.read_cold(request, begun).await?.records
     };
-    let ours = batches
-        .first()
-        .and_then(|batch| BatchHeader::parse(batch).ok())
-        .filter(|ours| ours.base_offset < end);
-    Ok(ours.is_some_and(|ours| differ(&ours, theirs, replica.log_config().compacts)))
+    Ok(first_header(&batches)?.filter(|ours| ours.base_offset < end))
+}
+
+fn first_header(batches: &[Bytes]) -> Result<Option<BatchHeader>, ReadError> {
+    let parsed = batches.first().map(|batch| BatchHeader::parse(batch));
+    parsed
+        .transpose()
+        .map_err(|error| ReadError::Corrupt(error.to_string()))
 }
 
 /// Compaction changes checksums, also of batches that keep all their records. So does a load from the bucket, which
@@ -70,6 +99,15 @@ mod tests {
 
     use super::*;
     use crate::testing::batches::idempotent;
+
+    #[test]
+    fn an_unreadable_batch_of_the_copy_is_an_error() {
+        let batch = Bytes::from(idempotent(3, 0, 0, 1));
+        let cut = first_header(&[batch.slice(..20)]);
+        assert!(matches!(cut, Err(ReadError::Corrupt(_))));
+        assert!(first_header(&[batch]).unwrap().is_some());
+        assert!(first_header(&[]).unwrap().is_none());
+    }
 
     #[test]
     fn a_batch_that_was_loaded_without_its_producer_is_the_same() {

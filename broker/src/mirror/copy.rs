@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::batches::{Checked, Flaw, Input, OFFSETS_MAX, broken};
-use super::continuity::has_diverged;
+use super::continuity::{has_diverged, is_identical};
 use super::partition::Led;
 use super::source::Source;
 use crate::blocking;
@@ -69,6 +69,38 @@ impl Answer {
         self.led.progress.lock().verified_in = Some(leader_epoch);
         if self.note() {
             self.copy().await?;
+        }
+        Ok(())
+    }
+
+    /// For an answer that begins at the last copied offset, after the source was found to lack records. The partition
+    /// copies again if they are back, and otherwise stays failed.
+    pub async fn recheck(mut self) -> Result<(), AppendError> {
+        let (led, bytes) = (self.led.clone(), self.records.batches.clone());
+        if led.copying() != Some((self.entry, self.end)) {
+            return Ok(());
+        }
+        let epoch = self.entry.source_epochs.last(self.end);
+        let parsed = BatchHeader::parse(&bytes);
+        let is_back = match parsed.and_then(|first| first.verify_crc(&bytes).map(|()| first)) {
+            _ if self.records.high_watermark < self.end => Ok(false),
+            Ok(first) => is_identical(&led.replica, self.end, epoch, &first)
+                .await
+                .map_err(|error| error.to_string()),
+            // Other partitions may have filled the answer.
+            Err(error) => Err(error.to_string()),
+        };
+        match is_back {
+            Ok(true) => {
+                self.publish(|entry| entry.phase = MirrorPhase::Copying)
+                    .await?;
+                led.end_recheck();
+            }
+            Ok(false) => led.end_recheck(),
+            Err(cause) => {
+                let problem = format!("cannot compare the last copied batch: {cause}");
+                led.progress.lock().postpone(problem, Instant::now());
+            }
         }
         Ok(())
     }

@@ -98,7 +98,7 @@ fn choose(routes: &[Route], round: usize, now: Instant) -> (Vec<Asked>, Vec<Fetc
         let start = led.replica.log_start_offset();
         let must_verify = progress.verified_in != Some(*leader_epoch)
             && start.max(progress.skip_to.unwrap_or(start)) < end;
-        let offset = if must_verify && !progress.is_source_short {
+        let offset = if !entry.phase.fetches() || must_verify && !progress.is_source_short {
             end.plus(-1)
         } else {
             skip_to.unwrap_or(end)
@@ -147,7 +147,21 @@ fn take(
     if led.copying() != Some((entry, end)) {
         return None;
     }
+    let answer = |records| Answer {
+        source: source.clone(),
+        led: led.clone(),
+        entry,
+        end,
+        fetch_offset: fetch_offset.max(end),
+        asked_ms,
+        records,
+    };
+    let is_recheck = !entry.phase.fetches();
     match fetched {
+        Fetched::Records(records) if is_recheck => {
+            return led.spawn(answer(records).recheck().boxed());
+        }
+        Fetched::Diverged | Fetched::OutOfRange { .. } if is_recheck => led.end_recheck(),
         // The next fetch from the end shows whether the source's log is shorter, or only its high watermark lags.
         Fetched::Records(records) if must_verify && records.high_watermark < end => {
             led.progress.lock().is_source_short = true;
@@ -157,15 +171,7 @@ fn take(
             led.progress.lock().is_source_short = false;
         }
         Fetched::Records(records) => {
-            let answer = Answer {
-                source: source.clone(),
-                led: led.clone(),
-                entry,
-                end,
-                fetch_offset: fetch_offset.max(end),
-                asked_ms,
-                records,
-            };
+            let answer = answer(records);
             if must_verify {
                 return led.spawn(answer.verify_and_copy(leader_epoch).boxed());
             }

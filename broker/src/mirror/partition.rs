@@ -43,6 +43,9 @@ pub struct Led {
     pub progress: Arc<Mutex<Progress>>,
     turn: Arc<tokio::sync::Mutex<()>>,
     is_settled: AtomicBool,
+    /// The log says that the source lacks copied records, and an operator has asked for a retry. The partition fetches,
+    /// but takes nothing until the source has shown its last batch. A new leader leaves it failed.
+    is_rechecking: AtomicBool,
 }
 
 impl Led {
@@ -63,12 +66,21 @@ impl Led {
             progress,
             turn,
             is_settled: AtomicBool::new(false),
+            is_rechecking: AtomicBool::new(false),
         }
     }
 
     /// Whether the log has followed the image, and nothing from before that is in flight.
     pub fn is_settled(&self) -> bool {
         self.is_settled.load(Ordering::Acquire)
+    }
+
+    pub fn is_rechecking(&self) -> bool {
+        self.is_rechecking.load(Ordering::Acquire)
+    }
+
+    pub fn end_recheck(&self) {
+        self.is_rechecking.store(false, Ordering::Release);
     }
 
     pub fn is_busy(&self) -> bool {
@@ -78,8 +90,10 @@ impl Led {
     /// The committed entry and the log's end, if the partition copies from the source that the image names.
     pub fn copying(&self) -> Option<(MirrorEntry, Offset)> {
         let (entry, end) = self.replica.mirror_entry();
-        let entry = entry
-            .filter(|entry| entry.epoch == self.assigned.goal.epoch && entry.phase.fetches())?;
+        let entry = entry.filter(|entry| {
+            entry.epoch == self.assigned.goal.epoch
+                && (entry.phase.fetches() || self.is_rechecking())
+        })?;
         self.is_settled().then_some((entry, end))
     }
 
@@ -157,12 +171,18 @@ impl Led {
                     if entry.is_none() && next.phase == MirrorPhase::Copying {
                         next.synced_ms = 0;
                     }
+                    let is_failed = matches!(next.phase, MirrorPhase::Failed(_));
+                    self.is_rechecking.store(is_failed, Ordering::Release);
                     next
                 };
             replica.publish_mirror(&self.leadership, next).await?;
         }
         self.is_settled.store(true, Ordering::Release);
         let verdict = self.progress.lock().verdict;
+        if verdict.is_some() {
+            // The log keeps its failure. With another one, the next retry would need no proof.
+            self.end_recheck();
+        }
         if let Some((failure, (entry, end))) = verdict.zip(self.copying()) {
             let failed = MirrorEntry {
                 phase: MirrorPhase::Failed(failure),
@@ -198,7 +218,7 @@ fn next_entry(
     };
     next.phase = match (goal.state, copy) {
         (MirrorState::Copying, Some(copy)) if copy.phase.fetches() => copy.phase,
-        // What showed the divergence may be deleted or compacted at the source by now.
+        // What showed a divergence may be deleted or compacted at the source by now, so only a recheck ends this.
         (MirrorState::Copying, Some(copy))
             if copy.phase == MirrorPhase::Failed(MirrorFailure::Truncated) =>
         {

@@ -78,6 +78,7 @@ pub(super) fn describe(replica: &Replica, led: Option<&Led>) -> Option<v1::Mirro
     let phase = match entry.phase {
         MirrorPhase::Starting => v1::MirrorPhase::Starting,
         MirrorPhase::Copying => v1::MirrorPhase::Copying,
+        MirrorPhase::Failed(_) if led.is_some_and(Led::is_rechecking) => v1::MirrorPhase::Starting,
         MirrorPhase::Failed(failure) => {
             reason = format!("stopped at offset {end}: {failure}");
             v1::MirrorPhase::Failed

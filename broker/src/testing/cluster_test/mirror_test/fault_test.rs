@@ -143,10 +143,9 @@ async fn an_outage_fails_only_the_partition_whose_tombstones_may_be_gone() {
 }
 
 #[tokio::test]
-async fn a_divergence_that_the_sources_epochs_hide_fails_the_copy_for_good() {
+async fn a_divergence_that_the_sources_epochs_hide_fails_the_copy_through_every_retry() {
     let mut test = Test::start(4, &[1]).await;
     let copied = copy_two(&test, 4).await;
-    let original = test.log(0, |log| log.clone());
     test.cluster.stop_in_order(1).await;
     // Records that were mounted from a bucket have no epochs. The last partition has lost none of them.
     for (partition, second, end) in [
@@ -174,10 +173,47 @@ async fn a_divergence_that_the_sources_epochs_hide_fails_the_copy_for_good() {
     assert!(!test.catches_up(3).await.is_unverified);
     assert_eq!(test.contents(3, 0).await, test.source_contents(3));
 
-    test.log(0, |log| *log = original);
+    // Compaction and retention remove what showed the divergence.
+    test.log(0, |log| log.batches.remove(1));
+    test.log(1, |log| {
+        log.start = 2;
+        log.append(2, value("third"));
+    });
     test.set_state(MirrorState::Copying);
-    let retried = test.reports(0, "the retry", &|_| true).await;
-    assert_eq!(retried.phase(), MirrorPhase::Failed);
+    for partition in 0..3 {
+        test.fails(partition, "truncated").await;
+        assert_eq!(test.contents(partition, 0).await, copied);
+    }
+    test.cluster.end();
+}
+
+#[tokio::test]
+async fn a_retry_goes_on_if_the_source_was_only_shorter_for_a_while() {
+    let test = Test::start(2, &[1]).await;
+    let copied = copy_two(&test, 2).await;
+    let mut last_batches = Vec::new();
+    for partition in 0..2 {
+        last_batches.push(test.log(partition, |log| {
+            log.end = 1;
+            log.batches.pop().unwrap().1
+        }));
+    }
+    for partition in 0..2 {
+        test.fails(partition, "truncated").await;
+    }
+    // The second partition has used the offset again, in the same leader epoch.
+    last_batches[1] = value("another");
+    for (partition, last) in (0..).zip(last_batches) {
+        test.log(partition, |log| {
+            log.append(1, last);
+            log.append(2, value("third"));
+        });
+    }
+    test.set_state(MirrorState::Copying);
+    test.catches_up(0).await;
+    assert_eq!(test.contents(0, 0).await, test.source_contents(0));
+    test.fails(1, "truncated").await;
+    assert_eq!(test.contents(1, 0).await, copied);
     test.cluster.end();
 }
 
