@@ -7,10 +7,10 @@ use std::fmt;
 
 use chronik_proto::v1::{MirrorPartition, MirrorPhase};
 use chronik_telemetry::metrics::{Scrape, on_scrape};
+use chronik_types::mirror::LAG_UNKNOWN;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 
-use super::progress::LAG_UNKNOWN;
 use super::status::{MirrorStatus, describe};
 
 /// Name, help and value.

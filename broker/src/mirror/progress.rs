@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use chronik_types::backoff::Backoff;
 use chronik_types::epoch::LeaderEpoch;
+use chronik_types::mirror::LAG_UNKNOWN;
 use chronik_types::offset::Offset;
 use tokio::time::Instant;
 
@@ -31,6 +32,8 @@ pub struct Progress {
     pub verified_in: Option<LeaderEpoch>,
     /// The source's high watermark is below this log's end, so there is no batch to compare yet.
     pub is_source_short: bool,
+    /// The source's last stable offset at the last contact.
+    pub source_stable_end: Offset,
     /// Why the last attempt has failed.
     pub problem: Option<String>,
     suspicion: Option<(MirrorFailure, Instant, u32)>,
@@ -49,6 +52,7 @@ impl Default for Progress {
             skip_to: None,
             verified_in: None,
             is_source_short: false,
+            source_stable_end: Offset::ZERO,
             problem: None,
             suspicion: None,
             verdict: None,
@@ -120,9 +124,6 @@ impl Progress {
         self.verdict.is_none() && self.retry_at.is_none_or(|at| at <= now)
     }
 }
-
-/// The lag of a copy that does not know when it was up to date. Controllers know this value too.
-pub const LAG_UNKNOWN: u64 = u64::MAX;
 
 /// The lag in time of a log that ends at `end`.
 pub fn lag_ms(entry: &MirrorEntry, end: Offset, now_ms: i64) -> u64 {

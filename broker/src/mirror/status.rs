@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use chronik_proto::v1;
 use chronik_types::clock::now_ms;
 use chronik_types::id::RaftGroupId;
+use chronik_types::mirror::LAG_UNKNOWN;
 use parking_lot::Mutex;
 
 use super::metrics::Counters;
@@ -15,6 +16,9 @@ use super::partition::Led;
 use super::progress::{age_ms, lag_ms};
 use crate::replica::{MirrorEntry, MirrorPhase, Replica};
 use crate::replicas::WeakReplicas;
+
+const LACKS_MARKER: &str = "the source has ended a transaction without a marker, so read_committed stops before it \
+                            here, and a failover aborts it";
 
 /// A handle that keeps no replica alive.
 #[derive(Clone)]
@@ -72,8 +76,15 @@ pub(super) fn describe(replica: &Replica, led: Option<&Led>) -> Option<v1::Mirro
     let mut reason = led
         .and_then(|led| led.progress.lock().problem.clone())
         .unwrap_or_default();
+    let (stable_end, mut lacks_marker) = (replica.ends().last_stable_offset.min(end), false);
     if let Some(led) = led.filter(|_| entry.phase.fetches()) {
-        entry = led.progress.lock().update(entry, end);
+        let mut progress = led.progress.lock();
+        entry = progress.update(entry, end);
+        lacks_marker =
+            end == entry.source_end_offset && stable_end < progress.source_stable_end.min(end);
+    }
+    if lacks_marker && reason.is_empty() {
+        reason = LACKS_MARKER.to_owned();
     }
     let phase = match entry.phase {
         MirrorPhase::Starting => v1::MirrorPhase::Starting,
@@ -101,10 +112,12 @@ pub(super) fn describe(replica: &Replica, led: Option<&Led>) -> Option<v1::Mirro
         epoch: entry.epoch,
         log_start_offset: replica.log_start_offset().0,
         high_watermark: end.0,
-        last_stable_offset: replica.ends().last_stable_offset.min(end).0,
+        last_stable_offset: stable_end.0,
         source_end_offset: had_contact.then_some(entry.source_end_offset.0),
         lag_ms: if entry.phase == MirrorPhase::Sealed {
             0
+        } else if lacks_marker {
+            LAG_UNKNOWN
         } else {
             lag_ms(&entry, copied_end, now_ms)
         },
@@ -113,6 +126,7 @@ pub(super) fn describe(replica: &Replica, led: Option<&Led>) -> Option<v1::Mirro
         lost_offset_count: entry.lost_offset_count,
         copied_end_offset: copied_end.0,
         open_transaction_count: open_count,
+        lacks_marker,
         is_unverified: entry.phase.fetches()
             && led.is_none_or(|led| led.progress.lock().verified_in.is_none()),
     })

@@ -39,6 +39,8 @@ pub struct FakeSource {
 pub struct Log {
     pub start: i64,
     pub end: i64,
+    /// The last stable offset.
+    pub stable_end: i64,
     pub epoch: i32,
     pub batches: Vec<(BatchHeader, Vec<u8>)>,
     pub fetch_count: usize,
@@ -72,6 +74,7 @@ impl Log {
             ) = (epoch, header.base_offset.0);
         } else if (self.start..=self.end).contains(&offset) && epoch <= self.epoch {
             (answer.log_start_offset, answer.high_watermark) = (self.start, self.end);
+            answer.last_stable_offset = self.stable_end;
             let wanted = self
                 .batches
                 .iter()

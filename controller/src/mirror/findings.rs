@@ -52,9 +52,8 @@ impl Findings {
         }
     }
 
-    /// Keeps the findings for whose kind and message `keeps` is true.
-    pub fn retain(&mut self, keeps: impl Fn(&str, &str) -> bool) {
-        self.0.retain(|key, _| keeps(key.1, &key.2));
+    pub fn remove(&mut self, kinds: &[&'static str]) {
+        self.0.retain(|key, _| !kinds.contains(&key.1));
     }
 
     /// Turns the warnings of one kind into blockers with this message.

@@ -7,7 +7,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use chronik_kafka_client::{Group, GroupOffset, Metadata};
+use chronik_kafka_client::{Error, ErrorCode, Group, GroupOffset, Metadata};
 use chronik_proto::v1::{GroupError, MirrorPhase};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::TopicId;
@@ -166,21 +166,14 @@ fn limits<'a>(mirror: &str, metadata: &Metadata, survey: &'a Survey) -> Limits<'
 impl Copier<'_> {
     async fn copy(&self, group: &Group) -> Result<(), Remark> {
         let is_last = self.purpose.is_last();
-        let unreadable = |cause: String| {
-            (
-                Delay,
-                "offsets-unreadable",
-                format!("cannot read the group's offsets: {cause}"),
-            )
-        };
         let there = self.source.client.group_offsets(group, is_last).await;
-        let mut there = there.map_err(|error| unreadable(error.to_string()))?;
+        let mut there = there.map_err(unreadable)?;
         there.retain(|one| {
             self.limits
                 .contains_key(&(one.topic.as_str(), one.partition))
         });
-        if let Some(error) = there.iter().find_map(|one| one.error.as_ref()) {
-            return Err(unreadable(error.to_string()));
+        if let Some(code) = there.iter().find_map(|one| one.error) {
+            return Err(unreadable(Error::Refused(code)));
         }
         if there.is_empty() {
             return Ok(());
@@ -291,6 +284,15 @@ impl Copier<'_> {
             )),
         }
     }
+}
+
+fn unreadable(error: Error) -> Remark {
+    if error == Error::Refused(ErrorCode::UNSTABLE_OFFSET_COMMIT) {
+        let message = "a transaction that commits offsets of the group is open at the source";
+        return (Delay, "transaction-open", message.to_owned());
+    }
+    let message = format!("cannot read the group's offsets: {error}");
+    (Delay, "offsets-unreadable", message)
 }
 
 fn no_coordinator() -> Remark {
@@ -440,6 +442,21 @@ mod tests {
             }
         }
         assert_eq!(results.join(" "), expected, "{steps}");
+    }
+
+    #[test]
+    fn offsets_in_an_open_transaction_do_not_hold_up_a_wait() {
+        for (code, expected) in [
+            (ErrorCode::UNSTABLE_OFFSET_COMMIT, "ready"),
+            (ErrorCode::NOT_COORDINATOR, "pending"),
+        ] {
+            let (severity, kind, message) = unreadable(Error::Refused(code));
+            let mut findings = Findings::default();
+            findings.add(severity, kind, message, "g");
+            assert!(findings.blocks());
+            let readiness = crate::mirror::promote::while_in_use(findings);
+            assert_eq!(readiness.outcome, expected);
+        }
     }
 
     #[test]

@@ -116,10 +116,7 @@ pub async fn readiness(switch: &Switch<'_>) -> Result<dto::MirrorReadiness, Stat
 }
 
 pub(super) fn while_in_use(mut findings: Findings) -> dto::MirrorReadiness {
-    // A transaction that commits offsets makes them unreadable until it ends.
-    findings.retain(|kind, message| {
-        !OF_USE.contains(&kind) && !message.ends_with("UNSTABLE_OFFSET_COMMIT")
-    });
+    findings.remove(&OF_USE);
     let outcome = if findings.has(Blocker) {
         "blocked"
     } else if findings.has(Delay) {
@@ -267,6 +264,11 @@ pub(super) fn compare(
                 Delay,
                 "source-end-unknown",
                 "the source does not report where the partition ends",
+            ),
+            (_, Some(report)) if report.lacks_marker => (
+                Delay,
+                "marker-missing",
+                "the copy waits for the end of a transaction",
             ),
             (Some((first, last)), _) if first != last => (
                 Blocker,

@@ -10,7 +10,7 @@ use chronik_client::rpc;
 use chronik_proto::v1::{self, MirrorPhase};
 use chronik_rest_types as dto;
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
-use chronik_types::mirror::{MirrorState, MirrorTopic};
+use chronik_types::mirror::{LAG_UNKNOWN, MirrorState, MirrorTopic};
 
 use super::Member;
 use crate::controller::Controller;
@@ -139,8 +139,8 @@ impl Survey {
                     .map(|there| there.saturating_sub(end).max(0));
             }
             if record.state == MirrorState::Copying {
-                // The highest value says that the copy does not know when it was up to date.
-                described.lag_seconds = (report.lag_ms != u64::MAX).then(|| seconds(report.lag_ms));
+                described.lag_seconds =
+                    (report.lag_ms != LAG_UNKNOWN).then(|| seconds(report.lag_ms));
                 described.contact_seconds = report.contact_age_ms.map(seconds);
             }
         }

@@ -65,6 +65,8 @@ pub struct Records {
     /// At most the high watermark.
     pub log_start_offset: Offset,
     pub high_watermark: Offset,
+    /// Negative if the source does not report it.
+    pub last_stable_offset: Offset,
     /// Unchecked. There may be none, and the last one may be cut off.
     pub batches: Bytes,
 }
@@ -329,6 +331,7 @@ fn fetched(partition: PartitionData) -> Fetched {
         Fetched::Records(Records {
             log_start_offset: Offset(start),
             high_watermark: Offset(end),
+            last_stable_offset: Offset(partition.last_stable_offset),
             batches: partition
                 .records
                 .filter(|batches| !batches.is_empty())

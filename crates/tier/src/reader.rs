@@ -38,7 +38,8 @@ pub struct Source {
     pub log_id: u64,
     /// The manifest reaches at least this far.
     pub end_offset: i64,
-    /// Batches below it have leader epochs of another cluster, and are served without one.
+    /// Batches below it have leader epochs of another cluster, and are served without one. Committed ones are also
+    /// served without their transaction: its marker may never have been uploaded, and a mirror would wait for it.
     pub foreign_end_offset: i64,
 }
 
@@ -391,9 +392,13 @@ impl Located {
             ));
         }
         let mut bytes = BytesMut::from(bytes);
-        for (_, position, _) in batches.iter().filter(|_| is_foreign) {
+        for (_, position, is_aborted) in batches.iter().filter(|_| is_foreign) {
             let batch = &mut bytes[*position as usize..];
-            record_batch::stamp(batch, header_of(batch).base_offset, LeaderEpoch(-1));
+            let header = header_of(batch);
+            record_batch::stamp(batch, header.base_offset, LeaderEpoch(-1));
+            if header.is_transactional() && !header.is_control() && !*is_aborted {
+                record_batch::remove_producer(&mut batch[..header.size_bytes()]);
+            }
         }
         Ok(Loaded {
             bytes: bytes.freeze(),

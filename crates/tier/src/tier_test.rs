@@ -330,7 +330,7 @@ async fn missing_and_damaged_objects_are_named_and_never_served() {
 }
 
 #[tokio::test]
-async fn a_read_lists_its_own_aborted_transactions_and_hides_foreign_epochs() {
+async fn a_read_lists_its_own_aborted_transactions_and_hides_foreign_epochs_and_commits() {
     let scene = Scene::new();
     let mut writer = scene.writer().await;
     let kinds = [
@@ -389,6 +389,17 @@ async fn a_read_lists_its_own_aborted_transactions_and_hides_foreign_epochs() {
             BatchHeader::parse(&read.batches[0]).unwrap().leader_epoch.0,
             epoch
         );
+    }
+    let mounted = Source {
+        foreign_end_offset: 6,
+        ..scene.source(6)
+    };
+    let read = reader.read(mounted, 0, usize::MAX).await.unwrap().unwrap();
+    assert_eq!(read.aborted, [(7, 0), (7, 5)]);
+    for (offset, batch) in read.batches.iter().enumerate() {
+        let header = BatchHeader::parse(batch).unwrap();
+        assert_eq!(header.is_transactional(), offset != 3, "{offset}");
+        assert!(header.is_transactional() || header.verify_crc(batch).is_ok());
     }
 }
 

@@ -12,6 +12,9 @@ use crate::facts::Fact;
 use crate::id::TopicId;
 use crate::resource_configs::Configs;
 
+/// The lag in time that a broker reports for a copy if it does not know when that was up to date.
+pub const LAG_UNKNOWN: u64 = u64::MAX;
+
 /// No entry of its lists is empty or has a line break.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Mirror {

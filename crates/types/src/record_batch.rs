@@ -255,6 +255,15 @@ fn stamp_time(bytes: &mut [u8], kind: i16, max_timestamp: i64) {
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
 }
 
+/// Makes the batch that of no producer and no transaction. `bytes` is exactly one batch, which must have been parsed.
+pub fn remove_producer(bytes: &mut [u8]) {
+    let attributes = i16::from_be_bytes(array(bytes, 21)) & !TRANSACTIONAL;
+    bytes[21..23].copy_from_slice(&attributes.to_be_bytes());
+    bytes[43..57].fill(0xff);
+    let crc = crc32c(&bytes[CRC_START..]);
+    bytes[17..21].copy_from_slice(&crc.to_be_bytes());
+}
+
 /// CRC-32C (Castagnoli), as in Kafka and the WAL.
 pub fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes) as u32

@@ -14,7 +14,7 @@ use chronik_types::clock::now_ms;
 use chronik_types::epoch::{LeaderEpoch, ProducerEpoch};
 use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
-use chronik_types::record_batch::{self, BatchHeader, crc32c};
+use chronik_types::record_batch::{self, BatchHeader};
 use tokio::time::Instant;
 
 use super::Tier;
@@ -25,8 +25,6 @@ use crate::replica::filler;
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// Read for one Raft entry. Empty batches can almost double it.
 const READ_BYTES: usize = 512 * 1024;
-/// In the low byte of a batch's attributes.
-const TRANSACTIONAL: u8 = 0x10;
 
 /// Batches without gaps, for one Raft entry.
 struct Entry {
@@ -143,16 +141,13 @@ impl Entry {
         }
     }
 
-    /// Adds a batch without its producer. `record_batch` has the layout.
+    /// Adds a batch without its producer.
     fn push(&mut self, batch: &[u8], end: Offset) {
         let at = self.bytes.len();
         self.bytes.extend_from_slice(batch);
         let batch = &mut self.bytes[at..];
         record_batch::stamp(batch, self.end, self.leader_epoch);
-        batch[22] &= !TRANSACTIONAL;
-        batch[43..57].fill(0xff);
-        let crc = crc32c(&batch[21..]);
-        batch[17..21].copy_from_slice(&crc.to_be_bytes());
+        record_batch::remove_producer(batch);
         self.end = end;
     }
 

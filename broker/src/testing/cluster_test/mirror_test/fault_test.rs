@@ -245,3 +245,22 @@ async fn a_broker_without_metadata_does_not_say_that_a_topic_is_deleted() {
     assert!(error.contains("no metadata yet"), "{error}");
     assert!(!client(2).metadata(None).await.unwrap().topics[0].is_missing());
 }
+
+#[tokio::test]
+async fn a_transaction_that_the_source_has_ended_without_a_marker_is_reported() {
+    let test = Test::start(1, &[1]).await;
+    test.log(0, |log| log.append(0, transactional(7, 0, 0, 2)));
+    test.set_state(MirrorState::Copying);
+    assert!(!test.catches_up(0).await.lacks_marker);
+    test.log(0, |log| log.stable_end = 2);
+    let stuck = test.reports(0, "no marker", &|one| one.lacks_marker).await;
+    assert!(stuck.reason.contains("without a marker"), "{stuck:?}");
+    assert_eq!(stuck.lag_ms, chronik_types::mirror::LAG_UNKNOWN);
+    // A read-only mount gets the marker with a later upload.
+    test.log(0, |log| {
+        log.append(2, marker(false));
+        log.stable_end = 3;
+    });
+    assert!(!test.catches_up(0).await.lacks_marker);
+    test.cluster.end();
+}
