@@ -1,13 +1,16 @@
 //! Producer ids for idempotent producers, in blocks from the controllers. Blocks are fetched ahead, so that producers
 //! can start while the controllers are down.
 //!
-//! Invariant: an id is given out only once. Ids that are left of a block when the gateway stops are never used.
+//! Invariant: an id is given out only once. Ids that are left of a block when the gateway stops are never used. Nor
+//! are those that a controller of release 0.2 has sent, once the upgrade is finalized: other clusters use them too.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_proto::v1::AllocateProducerIdsRequest;
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::id::ProducerId;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::debug;
@@ -58,9 +61,21 @@ impl ProducerIds {
             _ = cache.wait_until(|snapshot| !snapshot.image.topics.is_empty()) => {}
             () = self.wanted.notified() => {}
         }
-        let mut left = self.left.subscribe();
+        let (mut left, mut is_finalized) = (self.left.subscribe(), false);
         loop {
-            drop(left.wait_for(|left| left.len() <= BLOCK as usize / 2).await);
+            let runs_low =
+                async { drop(left.wait_for(|left| left.len() <= BLOCK as usize / 2).await) };
+            let finalized =
+                cache.wait_until(|snapshot| snapshot.image.level() >= ClusterLevel::V0_3);
+            tokio::select! {
+                biased;
+                _ = finalized, if !is_finalized => {
+                    is_finalized = true;
+                    self.left.send_modify(|left| left.retain(|id| ProducerId(*id).is_unique()));
+                    continue;
+                }
+                () = runs_low => {}
+            }
             let request = AllocateProducerIdsRequest { count: BLOCK };
             match controllers.allocate_producer_ids(request).await {
                 Ok(block) => {

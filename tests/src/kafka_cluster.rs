@@ -106,6 +106,11 @@ impl KafkaCluster {
         self.processes.iter().map(|child| child.0.id()).collect()
     }
 
+    /// Ends all nodes. Their ports stay reserved, so the test can listen on them.
+    pub fn kill(&mut self) {
+        self.processes.clear();
+    }
+
     /// Asserts that no node has ended.
     pub fn assert_runs(&mut self) {
         for (node, process) in self.nodes.iter().zip(&mut self.processes) {

@@ -5,6 +5,7 @@
 
 use chronik_proto::v1;
 use chronik_types::cluster_image::ClusterImage;
+use chronik_types::id::ProducerId;
 use chronik_types::record_batch::crc32c;
 use tonic::Status;
 
@@ -12,8 +13,6 @@ use crate::command::{Command, Outcome};
 use crate::controller::Controller;
 use crate::rpc::error;
 
-/// Apache Kafka and earlier releases count from 0, and stay below this.
-const LOWEST: i64 = 1 << 52;
 /// Random bits of a range's start. Ids stay below 2^53, which all readers of JSON keep exact.
 const START_BITS: u32 = 51;
 
@@ -39,7 +38,7 @@ fn range_start(image: &ClusterImage) -> i64 {
         Some(founding_id) => founding_id.as_u64_pair().1 % (1 << START_BITS),
         None => u64::from(crc32c(image.cluster_id.as_bytes())) << (START_BITS - u32::BITS),
     };
-    LOWEST + random.cast_signed()
+    ProducerId::LOWEST_UNIQUE.0 + random.cast_signed()
 }
 
 #[cfg(test)]

@@ -50,6 +50,16 @@ number_id!(
     ProducerId(i64)
 );
 
+impl ProducerId {
+    /// From here on, each cluster has a range of its own. Apache Kafka and releases before 0.3 count from 0.
+    pub const LOWEST_UNIQUE: ProducerId = ProducerId(1 << 52);
+
+    /// Whether no other cluster gives out this id.
+    pub fn is_unique(self) -> bool {
+        self.0 >= Self::LOWEST_UNIQUE.0
+    }
+}
+
 /// A topic's identity for its whole life (KIP-516); its name may be used again after deletion.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,

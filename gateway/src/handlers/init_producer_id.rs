@@ -2,6 +2,8 @@
 //! coordinator.
 
 use chronik_proto::v1;
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::id::ProducerId;
 
 use super::coordinator::partition_of_transactional_id;
 use super::transaction_coordinator::{ask, check_support, fenced_before};
@@ -52,18 +54,21 @@ pub async fn new_producer_id(context: &Context) -> Result<i64, ErrorCode> {
     next.ok_or(ErrorCode::CoordinatorLoadInProgress)
 }
 
-/// Producer ids come from the controllers, so one is taken only if the coordinator refuses the request without it.
+/// Producer ids come from the controllers, so one is taken only if the coordinator refuses the request without it, or
+/// if a new producer would inherit an id from before release 0.3.
 async fn init_transactional(
     context: &Context,
     request: &m::InitProducerIdRequest,
 ) -> Result<v1::ProducerResponse, ErrorCode> {
     check_support(&context.services.cache.load().image)?;
+    let level = context.services.cache.load().image.level();
+    let can_renew = request.producer_id == NO_ID && level >= ClusterLevel::V0_3;
     match ask_coordinator(context, request, NO_ID).await {
-        Err(ErrorCode::InvalidRequest) => {
-            ask_coordinator(context, request, new_producer_id(context).await?).await
-        }
-        answer => answer,
+        Err(ErrorCode::InvalidRequest) => {}
+        Ok(given) if can_renew && !ProducerId(given.producer_id).is_unique() => {}
+        answer => return answer,
     }
+    ask_coordinator(context, request, new_producer_id(context).await?).await
 }
 
 async fn ask_coordinator(

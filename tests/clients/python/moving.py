@@ -2,6 +2,7 @@
 
 moving.py write BOOTSTRAP TOPIC...    writes transactions, aborts every third, and prints `committed` for the others
 moving.py hold BOOTSTRAP TOPIC        writes `held` to partition 0, prints `open`, and commits at the end
+moving.py pause BOOTSTRAP TOPIC NAME  writes 5 records now and 5 at the end, and prints the acknowledged ones
 moving.py read BOOTSTRAP TOPIC GROUP  prints partition and offset of each committed record
 """
 
@@ -11,7 +12,7 @@ import threading
 from itertools import count
 
 import login
-from confluent_kafka import Consumer, KafkaException, Producer
+from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer
 
 DEADLINE_SECONDS = 120
 KEYS = 23
@@ -69,6 +70,20 @@ def hold(topic: str) -> None:
     producer.commit_transaction(DEADLINE_SECONDS)
 
 
+def pause(topic: str, name: str) -> None:
+    producer = Producer({**SETTINGS, "enable.idempotence": True})
+
+    def report(error: KafkaError | None, record: Message) -> None:
+        if error is None:
+            print((record.value() or b"").decode(), flush=True)
+
+    for number in range(10):
+        if number == 5:
+            stopped.wait()
+        producer.produce(topic, f"{name}-{number}", partition=0, on_delivery=report)
+        producer.flush(DEADLINE_SECONDS)
+
+
 def read(topic: str, group: str) -> None:
     settings = {"auto.offset.reset": "earliest", "auto.commit.interval.ms": 200, "fetch.wait.max.ms": 50}
     # With its own store, librdkafka can commit past the unread rest of a transaction when it closes.
@@ -93,6 +108,8 @@ match sys.argv[1]:
         write(*sys.argv[3:])
     case "hold":
         hold(*sys.argv[3:])
+    case "pause":
+        pause(*sys.argv[3:])
     case "read":
         read(*sys.argv[3:])
     case other:

@@ -192,7 +192,7 @@ mod tests {
             let mut bytes = transactional(producer, 0, 0, 1).to_vec();
             record_batch::stamp(&mut bytes, Offset(offset), LeaderEpoch(99));
             bytes[22] |= u8::from(is_marker) << 5;
-            let crc = crc32c(&bytes[21..]);
+            let crc = record_batch::crc32c(&bytes[21..]);
             bytes[17..21].copy_from_slice(&crc.to_be_bytes());
             bytes.into()
         };

@@ -67,7 +67,7 @@ impl TransactionTable {
                 answer: Err(TransactionError::Concurrent),
             };
         }
-        let next = Transaction {
+        let mut next = Transaction {
             status: Status::Empty,
             timeout_ms: request.timeout_ms,
             partitions: Partitions::new(),
@@ -76,6 +76,11 @@ impl TransactionTable {
             version: 0,
             ..known.with_next_producer(request.new_producer_id, request.current.is_some())
         };
+        // A producer that comes from a mirror's source without a restart may have the same id.
+        let can_renew = request.current.is_none() && request.new_producer_id.is_unique();
+        if can_renew && !next.producer.id.is_unique() {
+            next.replace_producer_id(request.new_producer_id);
+        }
         write(id, &next, next.producer)
     }
 }

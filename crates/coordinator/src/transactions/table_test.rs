@@ -147,6 +147,11 @@ impl Script {
                 self.table = loaded(&self.log, self.now);
                 "ok".to_owned()
             }
+            // The controllers give out the ids of release 0.3 from now on.
+            "upgrade" => {
+                self.next_producer_id = ProducerId::LOWEST_UNIQUE.0;
+                "ok".to_owned()
+            }
             // As if the producer had reached this epoch.
             "epoch" => {
                 let producer = producer(words[2]);
@@ -415,6 +420,22 @@ fn a_producer_that_continues_gets_the_next_epoch_once() {
         add2 a 1/4 t-0 -> ok
         init a 1/2 -> Fenced
         show a -> Ongoing 1/4 t-0
+        ",
+    );
+}
+
+#[test]
+fn a_restarted_producer_gives_up_an_id_that_other_clusters_use_too() {
+    check(
+        "
+        init a -> 1/0
+        upgrade -> ok
+        A producer that continues keeps its id.
+        init a 1/0 -> 1/1
+        init a -> 4503599627370497/0
+        init a 1/1 -> Fenced
+        commit2 a 1/1 -> InvalidProducerId
+        init a -> 4503599627370497/1
         ",
     );
 }

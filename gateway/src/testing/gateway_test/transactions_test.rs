@@ -8,6 +8,8 @@ mod replaced_test;
 use std::sync::atomic::Ordering;
 
 use chronik_proto::v1::TransactionError;
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::id::ProducerId;
 use parking_lot::MutexGuard;
 
 use super::protocol_test::api_versions;
@@ -91,6 +93,26 @@ async fn a_transactional_id_gets_a_producer_in_every_version() {
         );
         assert_eq!(seen, (fenced.code(), -1, -1), "{version}");
     }
+}
+
+#[tokio::test]
+async fn after_the_upgrade_no_new_producer_gets_an_id_that_other_clusters_use_too() {
+    let cluster = Cluster::with_coordinators().await;
+    let mut client = cluster.client(0).await;
+    let old = client.call(&init(Some(ID)), 5).await.producer_id;
+    assert_eq!(old, 5000);
+    cluster
+        .controller
+        .change_image(|image| image.set_level(ClusterLevel::TOP));
+    let mut old_count = 0;
+    until("the gateway drops its block", async || {
+        old_count += 1;
+        ProducerId(client.call(&init(None), 5).await.producer_id).is_unique()
+    })
+    .await;
+    assert!(old_count < 999, "it has used the block up");
+    let renewed = client.call(&init(Some(ID)), 5).await.producer_id;
+    assert!(ProducerId(renewed).is_unique(), "{renewed}");
 }
 
 #[tokio::test]

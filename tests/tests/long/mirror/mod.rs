@@ -7,6 +7,7 @@ mod faults;
 mod kafka;
 mod mistakes;
 mod moves;
+mod producers;
 mod switching;
 mod sync;
 
