@@ -1,14 +1,17 @@
 //! The old source's half of a reversal: its topics become mirrors of their copies, which are promoted afterwards.
 //!
-//! 1. One command holds the topics. Their leaders commit that, and refuse records from then on.
-//! 2. Open transactions end, and the copies catch up.
-//! 3. If both ends are equal in all partitions, one command lets the topics copy from there on.
+//! 1. The copies reach the ends that the topics had when the request began. Otherwise nothing is changed.
+//! 2. One command holds the topics. Their leaders commit that, and refuse records from then on.
+//! 3. Open transactions end, and the copies get the rest.
+//! 4. If both ends are equal in all partitions, one command lets the topics copy from there on.
 //!
-//! A failback needs only the first step: the two logs differ, so its command saves the rest and deletes the topics.
+//! A failback needs only the second step: the two logs differ, so its command saves the rest and deletes the topics.
 //!
 //! Invariant: at no time do both clusters take writes for a topic. A repeated request goes on where the last one ended.
 
 use std::collections::{BTreeSet, HashMap};
+use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use chronik_kafka_client::{Metadata, TopicMetadata};
 use chronik_proto::v1::MirrorPhase;
@@ -29,6 +32,7 @@ use super::stop::{POLL, dry_answer, timeout_of};
 use super::survey::{Survey, partition_name};
 use super::{Member, find, members, settings};
 use crate::controller::Controller;
+use crate::rest::broker_calls::{HIGH_WATERMARK, Offsets, offsets_at};
 
 const STILL_HELD: &str = "the topics are now read-only in both clusters; repeat the reversal, or undo it with \
                           `chronik mirror failover` at the old source. It has stopped because";
@@ -46,7 +50,7 @@ pub async fn reverse(
     controller: &Controller,
     request: dto::NewMirrorReversal,
 ) -> Result<dto::MirrorSwitch, Status> {
-    let deadline = Instant::now() + timeout_of(request.timeout_ms)?;
+    let timeout = timeout_of(request.timeout_ms)?;
     if request.topic_ids.is_empty() || request.source_cluster_id.is_empty() {
         return Err(Status::invalid_argument(
             "topic_ids and source_cluster_id must not be empty",
@@ -75,7 +79,10 @@ pub async fn reverse(
         &reversal.source.mirror,
     );
     settings::check_place(&image, mirror)?;
-    let (steps, findings) = reversal.plan(&image, &metadata);
+    let (steps, mut findings) = reversal.plan(&image, &metadata);
+    if !findings.blocks() && !reversal.holds_only && !steps.is_empty() {
+        findings = reversal.await_copies(&steps, timeout).await?;
+    }
     if request.dry_run {
         let topics = steps.iter().filter_map(|step| planned(&image, step));
         return Ok(dry_answer(&findings, topics.collect()));
@@ -86,7 +93,7 @@ pub async fn reverse(
     Action::store(mirror, steps)
         .propose(controller, &image, &mirror.name)
         .await?;
-    let mut poll = POLL;
+    let (deadline, mut poll) = (Instant::now() + timeout, POLL);
     loop {
         let findings = match reversal.try_to_copy().await {
             Ok(findings) if !findings.blocks() => break,
@@ -209,6 +216,49 @@ impl Reversal<'_> {
         }))
     }
 
+    /// Waits until the copies have what the topics of `steps` have now, while those still take records.
+    async fn await_copies(&self, steps: &[Step], timeout: Duration) -> Result<Findings, Status> {
+        let (deadline, mut poll) = (Instant::now() + timeout, POLL);
+        let mut goals = Offsets::new();
+        loop {
+            let image = self.controller.image();
+            let topics =
+                Vec::from_iter(steps.iter().filter_map(|step| {
+                    Some((&**image.topic(step.topic_id)?, step.source_topic_id))
+                }));
+            let names = Vec::from_iter(topics.iter().map(|(topic, _)| &*topic.name));
+            let partitions =
+                Vec::from_iter(topics.iter().flat_map(|(topic, _)| topic.partitions.iter()));
+            // The copies are read first, so one that is ahead has records of its own.
+            let metadata = self.source.metadata(Some(&names)).await?;
+            let copied = self.source.ends(&metadata).await;
+            let ends = offsets_at(self.controller, &image, &partitions, HIGH_WATERMARK).await;
+            let mut findings = Findings::default();
+            for (topic, copy_id) in &topics {
+                for partition in topic.partitions.iter() {
+                    let group = partition.raft_group_id;
+                    let there = copied.get(&(*copy_id, partition.partition));
+                    let obstacle = match ends.get(&group) {
+                        Some(end) => {
+                            compare_ends(*goals.entry(group).or_insert(*end)..=*end, there)
+                        }
+                        None => Some((
+                            "source-end-unknown",
+                            "the old source does not report where the partition ends",
+                        )),
+                    };
+                    if let Some((kind, message)) = obstacle {
+                        findings.add(Delay, kind, message, &partition_name(topic, partition));
+                    }
+                }
+            }
+            if !findings.blocks() || Instant::now() >= deadline {
+                return Ok(findings);
+            }
+            sleep(poll.next_delay()).await;
+        }
+    }
+
     /// Without a blocker, all topics copy now, or are sealed if that is all that was asked for. NOT_FOUND: another
     /// request has released or deleted some.
     async fn try_to_copy(&self) -> Result<Findings, Status> {
@@ -273,23 +323,28 @@ pub(super) fn compare(
 ) {
     for partition in &topic.partitions {
         let there = ends.get(&(record.source_topic_id, partition.partition));
-        let (kind, message) = match (
-            survey.in_phase(record, partition, MirrorPhase::Sealed),
-            there,
-        ) {
-            (None, _) => ("not-held", "no leader has made the partition read-only yet"),
-            (Some(here), _) if here.open_transaction_count > 0 => {
-                ("transaction-open", "a transaction is still open")
+        let obstacle = match survey.in_phase(record, partition, MirrorPhase::Sealed) {
+            None => Some(("not-held", "no leader has made the partition read-only yet")),
+            Some(here) if here.open_transaction_count > 0 => {
+                Some(("transaction-open", "a transaction is still open"))
             }
-            (_, None) => ("copy-end-unknown", "the copy does not report where it ends"),
-            (Some(here), Some(end)) if *end < here.high_watermark => {
-                ("copy-behind", "the copy has not caught up")
-            }
-            (Some(here), Some(end)) if *end > here.high_watermark => {
-                ("copy-ahead", "the copy has records of its own")
-            }
-            (Some(_), Some(_)) => continue,
+            Some(here) => compare_ends(here.high_watermark..=here.high_watermark, there),
         };
-        findings.add(Delay, kind, message, &partition_name(topic, partition));
+        if let Some((kind, message)) = obstacle {
+            findings.add(Delay, kind, message, &partition_name(topic, partition));
+        }
+    }
+}
+
+/// The kind and message of a finding, unless the copy ends within `wanted`.
+fn compare_ends(
+    wanted: RangeInclusive<i64>,
+    copied: Option<&i64>,
+) -> Option<(&'static str, &'static str)> {
+    match copied {
+        None => Some(("copy-end-unknown", "the copy does not report where it ends")),
+        Some(end) if end < wanted.start() => Some(("copy-behind", "the copy has not caught up")),
+        Some(end) if end > wanted.end() => Some(("copy-ahead", "the copy has records of its own")),
+        Some(_) => None,
     }
 }

@@ -172,7 +172,8 @@ pub async fn fail_over_mirror(
 
 /// Turns topics of this cluster into mirrors of their copies in another one.
 ///
-/// Promote the copies afterwards. Until then, neither cluster takes writes for these topics.
+/// It is refused unless the copies catch up first. Promote them afterwards. Until then, neither cluster takes writes
+/// for these topics.
 #[utoipa::path(post, path = "/v1/mirror-reversals", tag = "mirrors", request_body = dto::NewMirrorReversal,
     responses((status = 200, body = dto::MirrorSwitch),
         (status = 400, body = Problem, content_type = "application/problem+json"),

@@ -6,7 +6,7 @@
 mod acls;
 mod backup;
 mod balancer;
-mod broker_calls;
+pub(crate) mod broker_calls;
 mod cluster;
 mod controllers;
 pub(crate) mod convert;

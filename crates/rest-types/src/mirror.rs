@@ -211,7 +211,8 @@ pub struct NewMirrorReversal {
     pub hold_only: bool,
     #[serde(default)]
     pub dry_run: bool,
-    /// Longest wait until the copies have all records. Default 30,000, at most 600,000.
+    /// Longest wait for the copies to catch up while the topics take writes, and then for the last records. Default
+    /// 30,000, at most 600,000.
     pub timeout_ms: Option<u64>,
 }
 

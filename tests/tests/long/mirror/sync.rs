@@ -99,17 +99,25 @@ fn a_reversal_goes_on_after_a_crash_and_can_be_undone_halfway() {
         REVERSE,
         reversal(&here, 0),
         409,
-        "read-only in both clusters",
+        "nothing was reversed",
     );
+    // As if the copy had failed just after the topic became read-only.
+    let interrupt = || {
+        let mut hold = reversal(&here, 140_000);
+        hold["hold_only"] = json!(true);
+        send(&source, REVERSE, hold, 200, DONE);
+        send(
+            &source,
+            REVERSE,
+            reversal(&here, 0),
+            409,
+            "read-only in both clusters",
+        );
+    };
+    interrupt();
     send(&source, FAIL_OVER, patient(), 200, DONE);
     write(&source, "t", 5);
-    send(
-        &source,
-        REVERSE,
-        reversal(&here, 0),
-        409,
-        "read-only in both clusters",
-    );
+    interrupt();
     shows(&source, "/v1/cluster/health", "read-only for a reversal");
     source.crash_and_restart(CONTROLLER, DEADLINE);
     source.crash_and_restart(BROKER, DEADLINE);
@@ -125,6 +133,26 @@ fn a_reversal_goes_on_after_a_crash_and_can_be_undone_halfway() {
     send(&here, PROMOTE, patient(), 200, DONE);
     write(&here, "t", 5);
     shows(&source, TOPICS, r#""end_offset":20"#);
+}
+
+#[test]
+fn the_old_source_itself_refuses_a_reversal_whose_copy_is_behind() {
+    let (source, here) = pair("sync-lag");
+    let slow = json!({"bytes_per_second": 1000});
+    send(&here, &format!("PATCH {MIRROR}"), slow, 200, "");
+    let lines = format!("{}\n", "x".repeat(1000)).repeat(10_000);
+    Kcat::of(&source, "t", DEADLINE).write("-X batch.size=20000", &lines);
+    let mut request = reversal(&here, 1000);
+    send(
+        &source,
+        REVERSE,
+        request.clone(),
+        409,
+        "nothing was reversed: the copy has not caught up",
+    );
+    request["dry_run"] = json!(true);
+    send(&source, REVERSE, request, 200, r#""outcome":"blocked""#);
+    write(&source, "t", 1);
 }
 
 #[test]
