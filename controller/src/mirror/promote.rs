@@ -62,7 +62,7 @@ pub async fn promote(switch: &Switch<'_>) -> Result<dto::MirrorSwitch, Status> {
             }
             return Ok(answer(Findings::default(), switch.complete().await));
         }
-        let source = Source::new(switch.controller, mirror)?;
+        let source = Source::of_running(switch.controller, mirror)?;
         let attempt =
             tokio::time::timeout_at(deadline + GRACE, prepare(switch, &source, REST)).await;
         let findings = match attempt.unwrap_or_else(|_| Err(too_slow())) {
@@ -102,7 +102,7 @@ pub async fn readiness(switch: &Switch<'_>) -> Result<dto::MirrorReadiness, Stat
     if mirror.is_stopped {
         return Ok(while_in_use(Findings::default()));
     }
-    let source = Source::new(switch.controller, mirror)?;
+    let source = Source::of_running(switch.controller, mirror)?;
     let attempt = timeout(READINESS_TIMEOUT, prepare(switch, &source, Duration::ZERO)).await;
     let findings = match attempt.unwrap_or_else(|_| Err(too_slow())) {
         Ok((findings, ..)) => findings,

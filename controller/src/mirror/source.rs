@@ -40,6 +40,14 @@ impl Source {
         Ok(Self { mirror, client })
     }
 
+    /// For a stored mirror. It also tries the brokers that the sync has found, since the given ones may be down.
+    pub fn of_running(controller: &Controller, mirror: Mirror) -> Result<Self, Status> {
+        let last = controller.mirror_syncs().all().remove(&mirror.name);
+        let source = Self::new(controller, mirror)?;
+        source.client.inherit(last.unwrap_or_default().learned);
+        Ok(source)
+    }
+
     /// Without `topics`: of all topics. A mirror that is not stored yet accepts any cluster.
     pub async fn metadata(&self, topics: Option<&[&str]>) -> Result<Metadata, Status> {
         let metadata = self.client.metadata(topics).await.map_err(unreadable)?;

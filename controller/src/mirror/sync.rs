@@ -47,6 +47,9 @@ pub struct LastSync {
     /// When the last sync without a blocker began.
     pub synced_ms: Option<i64>,
     pub findings: Vec<MirrorFinding>,
+    /// The source's other brokers.
+    #[serde(skip)]
+    pub learned: Vec<String>,
 }
 
 /// Removes a mirror from the `Syncs` when its loop ends, or is dropped with the leadership.
@@ -182,6 +185,9 @@ async fn keep_in_sync(controller: &Controller, mirror: &Mirror) {
         controller.mirror_syncs().update(&mirror.name, |last| {
             let was_blocked = !blockers(&last.findings).is_empty();
             (last.revision, last.findings) = (revision, findings.list());
+            if let Ok(source) = &source {
+                last.learned = source.client.learned();
+            }
             if !findings.blocks() {
                 last.synced_ms = Some(begun_ms);
             } else if !was_blocked {

@@ -145,6 +145,16 @@ impl Client {
             .collect();
     }
 
+    /// The source's brokers apart from the bootstrap addresses, as of the last metadata.
+    pub fn learned(&self) -> Vec<String> {
+        self.state.lock().learned.clone()
+    }
+
+    /// Takes what another client of the same source has `learned`.
+    pub fn inherit(&self, learned: Vec<String>) {
+        self.state.lock().learned = learned;
+    }
+
     fn candidates(&self) -> Vec<String> {
         let state = self.state.lock();
         state

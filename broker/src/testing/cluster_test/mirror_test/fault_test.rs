@@ -264,3 +264,19 @@ async fn a_transaction_that_the_source_has_ended_without_a_marker_is_reported() 
     assert!(!test.catches_up(0).await.lacks_marker);
     test.cluster.end();
 }
+
+#[tokio::test]
+async fn a_new_client_reaches_a_source_through_the_brokers_that_another_has_found() {
+    let (given, other) = (FakeSource::serve(1).await, FakeSource::serve(1).await);
+    let addresses = [format!("127.0.0.1:{}", given.lock().port)];
+    // Its metadata names the other broker.
+    let other_port = other.lock().port;
+    given.lock().port = other_port;
+    let client = || chronik_kafka_client::Client::new(&addresses, None, &[].into()).unwrap();
+    let (of_sync, of_switch) = (client(), client());
+    of_sync.metadata(None).await.unwrap();
+    given.lock().is_down = true;
+    assert!(of_switch.metadata(None).await.is_err());
+    of_switch.inherit(of_sync.learned());
+    assert_eq!(of_switch.metadata(None).await.unwrap().cluster_id, "source");
+}
