@@ -4,9 +4,10 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use chronik_proto::convert::uuid_bytes;
 use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin;
-use chronik_rest_types::{PageQuery, Problem};
+use chronik_rest_types::{PageQuery, Problem, TopicIdQuery};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::topic_config::{TOPIC_CONFIGS, described};
 use tonic::Request;
@@ -128,8 +129,9 @@ pub async fn describe_configs(
 
 /// Deletes a topic and its records.
 #[utoipa::path(delete, path = "/v1/topics/{name}", tag = "topics",
-    params(("name" = String, Path, description = "Topic name")),
+    params(("name" = String, Path, description = "Topic name"), TopicIdQuery),
     responses((status = 204),
+        (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
         (status = 503, body = Problem, content_type = "application/problem+json"),
         (status = 504, body = Problem, content_type = "application/problem+json")))]
@@ -137,10 +139,22 @@ pub async fn delete_topic(
     State(api): State<Api>,
 
     PathOf(name): PathOf<String>,
+    QueryOf(query): QueryOf<TopicIdQuery>,
 ) -> Result<StatusCode, ApiError> {
+    if let Some(id) = query.topic_id {
+        let image = api.controller.image();
+        if image
+            .topic_by_name(&name)
+            .is_none_or(|topic| topic.topic_id.0 != id)
+        {
+            return Err(ApiError::not_found(format!(
+                "there is no topic '{name}' with the id {id}"
+            )));
+        }
+    }
     let topics = vec![v1::TopicRef {
-        name: name.clone(),
-        ..Default::default()
+        name,
+        topic_id: query.topic_id.map(uuid_bytes).unwrap_or_default(),
     }];
     let request = v1::DeleteTopicsRequest {
         topics,

@@ -166,7 +166,14 @@ async fn topics_are_managed_through_any_controller() {
         let refused = refusal(&router, Method::POST, uri, r#"{"total_count":3}"#).await;
         assert_eq!(refused, "400 invalid-partitions");
 
-        let (status, _) = call(&router, Method::DELETE, "/v1/topics/t", "").await;
+        let earlier = "/v1/topics/t?topic_id=00000000-0000-0000-0000-000000000007";
+        let refused = refusal(&router, Method::DELETE, earlier, "").await;
+        assert_eq!(refused, "404 not-found");
+        let uri = format!(
+            "/v1/topics/t?topic_id={}",
+            topic["topic_id"].as_str().unwrap()
+        );
+        let (status, _) = call(&router, Method::DELETE, &uri, "").await;
         assert_eq!(status, StatusCode::NO_CONTENT);
         let refused = refusal(&router, Method::GET, "/v1/topics/t", "").await;
         assert_eq!(refused, "404 unknown-topic");

@@ -3,9 +3,17 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
+use uuid::Uuid;
 
 use crate::Partition;
+
+#[derive(Debug, Default, Serialize, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct TopicIdQuery {
+    /// Only if the topic has this id, and is not a later one of the same name. Releases before 0.3 ignore it.
+    pub topic_id: Option<Uuid>,
+}
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct Topics {

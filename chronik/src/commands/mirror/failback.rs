@@ -7,7 +7,7 @@ use std::fs::File;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
-use chronik_rest_types::{Cluster, MirrorTopic, NewMirrorReversal, Topic};
+use chronik_rest_types::{Cluster, MirrorTopic, NewMirrorReversal, Topic, TopicIdQuery};
 use clap::Args;
 use reqwest::{Method, StatusCode};
 use serde_json::Value;
@@ -19,7 +19,7 @@ use crate::commands::show;
 use crate::commands::topic::topic_path;
 use crate::output::{self, counted};
 use crate::private_file;
-use crate::rest::{RestClient, RestError};
+use crate::rest::{RestClient, RestError, with_query};
 
 #[derive(Args)]
 pub struct Failback {
@@ -101,8 +101,15 @@ impl Failback {
             );
         }
         for topic in &topics {
+            // Another run may have replaced the original with its copy by now.
+            let original = TopicIdQuery {
+                topic_id: Some(topic.source_topic_id),
+            };
             source
-                .request::<Value>(Method::DELETE, &topic_path(&topic.name)?)
+                .request::<Value>(
+                    Method::DELETE,
+                    &with_query(&topic_path(&topic.name)?, &original),
+                )
                 .await
                 .context("the records are saved; repeat the command with another folder")?;
         }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use chronik_rest_types::{
     Mirror, MirrorPartition, MirrorReadiness, MirrorReadinessQuery, MirrorTopic, MirrorTopics,
+    UpgradeStatus,
 };
 use reqwest::StatusCode;
 
@@ -25,6 +26,8 @@ const OUTAGE_MAX: Duration = Duration::from_secs(120);
 const JUDGEMENT_TIME: Duration = Duration::from_secs(60);
 /// A blocker must show this often in a row: a source that is in use changes while it is read.
 const BLOCKED_MAX: usize = 3;
+/// Controllers that support this cluster level have the route for readiness.
+const READINESS_LEVEL: u32 = 3;
 
 /// One wait for the topics of a mirror.
 pub struct Wait<'a> {
@@ -112,11 +115,21 @@ impl<'a> Wait<'a> {
         };
         let route = with_query(&format!("{}/readiness", path(self.name)), &query);
         match self.client.get::<MirrorReadiness>(&route).await {
-            // This controller, or its leader, is of release 0.2. Then the last sync is all that is known.
-            Err(RestError::Refused {
-                status: StatusCode::NOT_FOUND | StatusCode::BAD_REQUEST,
-                ..
-            }) => {
+            // Release 0.2 lacks the route, and as a leader it refuses the request that another controller forwards.
+            Err(
+                error @ RestError::Refused {
+                    status: StatusCode::NOT_FOUND | StatusCode::BAD_REQUEST,
+                    ..
+                },
+            ) => {
+                let upgrade = self
+                    .client
+                    .get::<UpgradeStatus>("/v1/cluster/upgrade")
+                    .await?;
+                if !has_old_controller(&upgrade) {
+                    return Err(error);
+                }
+                // The last sync is all that such a controller reports.
                 let mirror = self.client.get::<Mirror>(&path(self.name)).await?.body;
                 let blocks = mirror.findings.iter().any(|one| one.severity == "blocker");
                 Ok(MirrorReadiness {
@@ -181,6 +194,17 @@ impl<'a> Wait<'a> {
     }
 }
 
+fn has_old_controller(upgrade: &UpgradeStatus) -> bool {
+    let controllers = upgrade
+        .members
+        .iter()
+        .filter(|one| one.role == "controller");
+    controllers
+        .filter_map(|one| one.level_max)
+        .chain([upgrade.level_max])
+        .any(|level| level < READINESS_LEVEL)
+}
+
 /// `None` while it is unknown. The first recent end of the source becomes the goal.
 fn offsets_left(
     partition: &MirrorPartition,
@@ -215,6 +239,24 @@ pub async fn through_outages<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_controller_of_an_earlier_release_excuses_a_refused_judgement() {
+        for (own, role, level_max, expected) in [
+            (2, "controller", Some(3), true),
+            (3, "controller", Some(2), true),
+            (3, "controller", Some(3), false),
+            (3, "controller", None, false),
+            (3, "broker", Some(2), false),
+        ] {
+            let upgrade = serde_json::json!({
+                "level": 2, "level_max": own, "blockers": [],
+                "members": [{"role": role, "id": "1", "level_max": level_max}]
+            });
+            let upgrade: UpgradeStatus = serde_json::from_value(upgrade).unwrap();
+            assert_eq!(has_old_controller(&upgrade), expected, "{upgrade:?}");
+        }
+    }
 
     #[test]
     fn the_goal_is_the_first_end_that_the_source_reports_during_the_wait() {
