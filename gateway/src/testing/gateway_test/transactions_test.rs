@@ -104,6 +104,11 @@ async fn after_the_upgrade_no_new_producer_gets_an_id_that_other_clusters_use_to
     cluster
         .controller
         .change_image(|image| image.set_level(ClusterLevel::TOP));
+    let revision = cluster.controller.image.borrow().revision as f64;
+    cluster
+        .gateway
+        .until_metric("image_revision", |seen| seen >= revision)
+        .await;
     let mut old_count = 0;
     until("the gateway drops its block", async || {
         old_count += 1;

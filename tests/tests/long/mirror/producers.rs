@@ -14,7 +14,8 @@ use super::{orders, run};
 fn forward(from: &str, to: String) {
     let listener = TcpListener::bind(from).expect("the port is reserved");
     let pump = |input: &TcpStream, output: &TcpStream| {
-        let (mut input, mut output) = (input.try_clone().unwrap(), output.try_clone().unwrap());
+        let [mut input, mut output] =
+            [input, output].map(|one| one.try_clone().expect("it is open"));
         thread::spawn(move || {
             let _ = io::copy(&mut input, &mut output);
             let _ = output.shutdown(Shutdown::Both);
