@@ -9,6 +9,7 @@ use chronik_proto::v1;
 use chronik_types::clock::now_ms;
 use chronik_types::id::RaftGroupId;
 use chronik_types::mirror::LAG_UNKNOWN;
+use chronik_types::offset::Offset;
 use parking_lot::Mutex;
 
 use super::metrics::Counters;
@@ -76,13 +77,15 @@ pub(super) fn describe(replica: &Replica, led: Option<&Led>) -> Option<v1::Mirro
     let mut reason = led
         .and_then(|led| led.progress.lock().problem.clone())
         .unwrap_or_default();
-    let (stable_end, mut lacks_marker) = (replica.ends().last_stable_offset.min(end), false);
+    let mut source_stable_end = None;
     if let Some(led) = led.filter(|_| entry.phase.fetches()) {
         let mut progress = led.progress.lock();
         entry = progress.update(entry, end);
-        lacks_marker =
-            end == entry.source_end_offset && stable_end < progress.source_stable_end.min(end);
+        source_stable_end = Some(progress.source_stable_end);
     }
+    let lacks_marker = open_count > 0
+        && end == entry.source_end_offset
+        && source_stable_end.is_some_and(|stable_end| is_open_below(replica, stable_end.min(end)));
     if lacks_marker && reason.is_empty() {
         reason = LACKS_MARKER.to_owned();
     }
@@ -112,7 +115,7 @@ pub(super) fn describe(replica: &Replica, led: Option<&Led>) -> Option<v1::Mirro
         epoch: entry.epoch,
         log_start_offset: replica.log_start_offset().0,
         high_watermark: end.0,
-        last_stable_offset: stable_end.0,
+        last_stable_offset: replica.ends().last_stable_offset.min(end).0,
         source_end_offset: had_contact.then_some(entry.source_end_offset.0),
         lag_ms: if entry.phase == MirrorPhase::Sealed {
             0
@@ -130,4 +133,11 @@ pub(super) fn describe(replica: &Replica, led: Option<&Led>) -> Option<v1::Mirro
         is_unverified: entry.phase.fetches()
             && led.is_none_or(|led| led.progress.lock().verified_in.is_none()),
     })
+}
+
+/// Whether an open transaction holds up consumers before this offset.
+fn is_open_below(replica: &Replica, offset: Offset) -> bool {
+    let open = replica.open_transactions();
+    let mut starts = open.iter().filter_map(|one| one.transaction_start);
+    replica.log_start_offset() < offset && starts.any(|start| start < offset)
 }
