@@ -3,6 +3,7 @@
 Usage: steady.py librdkafka|kafka-python BOOTSTRAP TOPIC PAUSE-MS
 """
 
+import logging
 import os
 import select
 import sys
@@ -58,6 +59,8 @@ def librdkafka(bootstrap: str, topic: str, pause: float) -> None:
 def kafka_python(bootstrap: str, topic: str, pause: float) -> None:
     from kafka import KafkaConsumer, KafkaProducer
 
+    # The log shows if a reset connection ended the library's refresh of metadata (docs/compatibility.md).
+    logging.basicConfig()
     settings = {"bootstrap_servers": bootstrap, "security_protocol": login.PROTOCOL, "ssl_cafile": login.CA_FILE}
     producer = KafkaProducer(**settings)
     for partition, number in records(pause):
