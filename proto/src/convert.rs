@@ -359,6 +359,7 @@ impl From<ResourceKind> for v1::ResourceKind {
             ResourceKind::Quota => Self::Quota,
             ResourceKind::Mirror => Self::Mirror,
             ResourceKind::MirrorTopic => Self::MirrorTopic,
+            ResourceKind::Logouts => Self::Logouts,
         }
     }
 }
@@ -380,6 +381,7 @@ pub fn resource_kind(wire: i32) -> Option<ResourceKind> {
         v1::ResourceKind::Quota => ResourceKind::Quota,
         v1::ResourceKind::Mirror => ResourceKind::Mirror,
         v1::ResourceKind::MirrorTopic => ResourceKind::MirrorTopic,
+        v1::ResourceKind::Logouts => ResourceKind::Logouts,
     })
 }
 

@@ -111,6 +111,7 @@ pub async fn alter_resource_configs(
         | ResourceKind::Quota
         | ResourceKind::Mirror
         | ResourceKind::MirrorTopic
+        | ResourceKind::Logouts
         | ResourceKind::Partition => {
             return Err(Status::invalid_argument(
                 "this kind of resource has no configs",

@@ -108,6 +108,7 @@ fn describe(change: &Change) -> (Kind, &'static str, String, String) {
                 format!("mirror '{mirror}'"),
             )
         }
+        Change::Logout(_) => (Kind::Session, "end-session", String::new(), String::new()),
         Change::Quota(quota) => (
             Kind::Quota,
             "change-quota",

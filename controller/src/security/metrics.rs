@@ -28,6 +28,7 @@ pub enum Kind {
     GroupRole,
     Acl,
     Quota,
+    Session,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -46,6 +47,7 @@ impl Kind {
             Self::GroupRole => "group_role",
             Self::Acl => "acl",
             Self::Quota => "quota",
+            Self::Session => "session",
         };
         ("kind", name)
     }
@@ -56,7 +58,7 @@ impl SecurityMetrics {
     pub fn register(&self, registry: &mut Registry) {
         registry.register(
             "chronik_controller_security_changes",
-            "Changes of users, ACLs and quotas decided as leader",
+            "Changes of users, ACLs and quotas, and logouts, decided as leader",
             self.changes.clone(),
         );
         registry.register(
@@ -82,7 +84,13 @@ impl SecurityMetrics {
         for result in REST_RESULTS {
             drop(self.rest_requests.get_or_create(&[("result", result)]));
         }
-        for kind in [Kind::User, Kind::GroupRole, Kind::Acl, Kind::Quota] {
+        for kind in [
+            Kind::User,
+            Kind::GroupRole,
+            Kind::Acl,
+            Kind::Quota,
+            Kind::Session,
+        ] {
             self.changes(kind, true);
             self.changes(kind, false);
         }

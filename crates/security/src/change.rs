@@ -4,6 +4,7 @@
 
 mod acls;
 mod draft;
+mod logouts;
 mod users;
 
 #[cfg(test)]
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::acl::Acl;
 use crate::acl_filter::AclFilter;
 use crate::credential::{Credential, ScramMechanism};
+use crate::logout::Session;
 use crate::principal::{Principal, Source};
 use crate::quota::QuotaChange;
 use crate::user::Role;
@@ -69,6 +71,8 @@ pub enum Change {
     /// The filter sees the ACLs as they were before the batch.
     RemoveAcls(AclFilter),
     Quota(QuotaChange),
+    /// Ends a session of the actor. The controller that asks has checked its cookie.
+    Logout(Session),
     /// Adds or removes an ACL as a mirror's own. An equal ACL from elsewhere stays as it is.
     MirrorAcl {
         mirror: String,
@@ -275,6 +279,9 @@ impl Batch {
                     acl,
                     is_wanted,
                 } => acls::copy(&mut draft, image, mirror, acl, *is_wanted),
+                Change::Logout(session) => {
+                    logouts::add(&mut draft, image, &self.actor.via, session)
+                }
                 Change::Quota(quota) => match quota.apply(draft.resources()) {
                     Ok(resource) => draft.store("quotas", [resource]),
                     Err(invalid) => Err(Cause::Invalid.because(invalid)),

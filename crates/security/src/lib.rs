@@ -1,6 +1,7 @@
 //! Who may do what: users and their credentials, ACLs, quotas, and the audit log. Only the audit log does I/O.
 
 pub mod credential;
+pub mod logout;
 pub mod principal;
 pub mod secret;
 pub mod session;

@@ -43,6 +43,8 @@ pub enum ResourceKind {
     MirrorTopic,
     /// The role of all clients whose tokens name this group. `chronik_security` reads it.
     GroupRole,
+    /// The sessions of one user that have ended; see `chronik_security::logout`.
+    Logouts,
 }
 
 impl ResourceKind {
@@ -92,7 +94,7 @@ impl Gated for Resource {
             ClientMetrics | Group | DeletedTopic | Broker => ClusterLevel::V0_1,
             Cluster | DeletedGroups | Partition | Role | Credentials | Acl | Quota | Mirror
             | MirrorTopic => ClusterLevel::V0_2,
-            GroupRole => ClusterLevel::V0_3,
+            GroupRole | Logouts => ClusterLevel::V0_3,
         }
     }
 }

@@ -152,6 +152,7 @@ async fn alter_other(
             | ResourceKind::Quota
             | ResourceKind::Mirror
             | ResourceKind::MirrorTopic
+            | ResourceKind::Logouts
             | ResourceKind::Partition => None,
         };
         let is_shown = |s: &Snapshot| {

@@ -1,0 +1,160 @@
+//! The sessions that have ended by a logout, as the image stores them.
+//!
+//! Invariant: the list is bounded, and no session that has ended becomes valid again. What is dropped from the list
+//! raises a mark, and all sessions that began up to that mark have ended. No clock takes part in this.
+
+use chronik_types::resource_configs::{Configs, Resource, ResourceConfigs, ResourceKind};
+use serde::{Deserialize, Serialize};
+
+use crate::principal::Principal;
+
+const KIND: ResourceKind = ResourceKind::Logouts;
+/// Each user has a mark of its own, so its logouts end no sessions of others.
+const SESSIONS_PER_USER_MAX: usize = 8;
+const USERS_MAX: usize = 4096;
+/// In the place of a session's id: the mark. In the place of a user: all users.
+const ALL: &str = "*";
+
+/// Identifies the session of a browser, and all copies of its cookie.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Session {
+    /// The source and name of its user.
+    user: String,
+    id: String,
+    /// Seconds since 1970, as the token says.
+    began: u64,
+}
+
+impl Session {
+    /// `id` is base64, and no secret.
+    pub fn new(principal: &Principal, id: String, began: u64) -> Self {
+        let user = format!("{}:{}", principal.source().name(), principal.name());
+        Self { user, id, began }
+    }
+
+    pub fn began(&self) -> u64 {
+        self.began
+    }
+
+    pub fn has_ended(&self, resources: &ResourceConfigs) -> bool {
+        let lists = [self.user.as_str(), ALL].map(|user| resources.get(KIND, user));
+        lists.into_iter().any(|list| {
+            let mark = list.get(ALL).map(|mark| seconds(mark));
+            list.contains_key(&self.id) || mark >= Some(self.began)
+        })
+    }
+
+    /// What to store, so that this session has ended.
+    pub(crate) fn end(&self, resources: &ResourceConfigs) -> Vec<Resource> {
+        if self.has_ended(resources) {
+            return Vec::new();
+        }
+        let mut own = resources.resource(KIND, self.user.clone());
+        let mut changed = Vec::new();
+        if own.configs.is_empty() && resources.of(KIND).len() > USERS_MAX {
+            let users = resources.of(KIND).iter().filter(|(user, _)| *user != ALL);
+            let latest =
+                users.map(|(user, list)| (list.values().map(|at| seconds(at)).max(), user));
+            if let Some((Some(began), user)) = latest.min() {
+                let mut all = resources.resource(KIND, ALL.to_owned());
+                raise_mark(&mut all.configs, began);
+                changed = vec![Resource::removed(KIND, user.clone()), all];
+            }
+        }
+        own.configs.insert(self.id.clone(), self.began.to_string());
+        let listed = own.configs.iter().filter(|(id, _)| *id != ALL);
+        let listed = Vec::from_iter(listed.map(|(id, at)| (seconds(at), id.clone())));
+        if listed.len() > SESSIONS_PER_USER_MAX
+            && let Some((began, id)) = listed.into_iter().min()
+        {
+            own.configs.remove(&id);
+            raise_mark(&mut own.configs, began);
+        }
+        changed.push(own);
+        changed
+    }
+}
+
+fn raise_mark(list: &mut Configs, began: u64) {
+    let before = list.get(ALL).map_or(0, |mark| seconds(mark));
+    list.insert(ALL.to_owned(), began.max(before).to_string());
+}
+
+/// An unreadable mark ends all sessions.
+fn seconds(stored: &str) -> u64 {
+    stored.parse().unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::cluster_image::ClusterImage;
+    use chronik_types::cluster_level::ClusterLevel;
+
+    use super::*;
+    use crate::change::{Actor, Batch, Cause, Change, Via};
+
+    fn session(user: &str, began: u64) -> Session {
+        Session::new(&Principal::user(user), format!("id{began}"), began)
+    }
+
+    fn end(resources: &mut ResourceConfigs, session: &Session) {
+        for resource in session.end(resources) {
+            resources.set(resource);
+        }
+    }
+
+    #[test]
+    fn a_logout_ends_only_its_own_session() {
+        let mut resources = ResourceConfigs::default();
+        end(&mut resources, &session("ana", 20));
+        assert!(session("ana", 20).has_ended(&resources));
+        let of_provider = Session::new(&Principal::token("ana", ["a"]), "id20".to_owned(), 20);
+        for other in [session("ana", 10), session("bo", 20), of_provider] {
+            assert!(!other.has_ended(&resources), "{other:?}");
+        }
+    }
+
+    #[test]
+    fn many_logouts_of_one_user_revive_no_session_and_end_none_of_others() {
+        let mut resources = ResourceConfigs::default();
+        let ended = Vec::from_iter((1..=100).map(|number| session("ana", number * 37 % 101)));
+        for (index, one) in ended.iter().enumerate() {
+            end(&mut resources, one);
+            assert!(ended[..=index].iter().all(|one| one.has_ended(&resources)));
+            assert!(resources.get(KIND, &one.user).len() <= SESSIONS_PER_USER_MAX + 1);
+        }
+        assert!(!session("ana", 101).has_ended(&resources));
+        assert!(!session("bo", 1).has_ended(&resources));
+    }
+
+    #[test]
+    fn logouts_of_many_users_revive_no_session() {
+        let mut resources = ResourceConfigs::default();
+        let numbers = 1..=USERS_MAX as u64 + 10;
+        let ended = Vec::from_iter(numbers.map(|number| session(&format!("u{number}"), number)));
+        for one in &ended {
+            end(&mut resources, one);
+        }
+        assert!(resources.of(KIND).len() <= USERS_MAX + 2);
+        assert!(ended.iter().all(|one| one.has_ended(&resources)));
+        assert!(!session("another", 11).has_ended(&resources));
+    }
+
+    #[test]
+    fn a_logout_needs_level_3_and_comes_from_rest() {
+        let kafka = Via::Kafka("outside".to_owned());
+        for (level, via, expected) in [
+            (ClusterLevel::V0_2, Via::Rest, Err(Cause::LevelTooLow)),
+            (ClusterLevel::V0_3, kafka, Err(Cause::Forbidden)),
+            (ClusterLevel::V0_3, Via::Rest, Ok(())),
+        ] {
+            let mut image = ClusterImage::default();
+            image.set_level(level);
+            let actor = Actor::new(&Principal::user("ana"), "", via);
+            let mut plan = Batch::new(actor, vec![Change::Logout(session("ana", 1))]).plan(&image);
+            let result = plan.results.remove(0).map(drop);
+            assert_eq!(result.map_err(|refusal| refusal.cause), expected);
+            assert_eq!(plan.resources.len(), usize::from(expected.is_ok()));
+        }
+    }
+}
