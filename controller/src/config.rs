@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use chronik_kafka_client::Credentials;
 use chronik_oauth::OauthConfig;
+use chronik_rest::sign_on::SsoConfig;
 use chronik_telemetry::build::version_and_commit;
 use chronik_telemetry::config::{TelemetryConfig, settings_help};
 use chronik_telemetry::settings;
@@ -144,6 +145,7 @@ settings! {
         oauth: OauthConfig = OauthConfig::default();
         raft: RaftSettings = RaftSettings::default();
         security: SecuritySettings = SecuritySettings::default();
+        sso: SsoConfig = SsoConfig::default();
         service_tls: ServiceTlsConfig = ServiceTlsConfig::default();
         http_tls: HttpTlsConfig = HttpTlsConfig::default();
         telemetry: TelemetryConfig = TelemetryConfig::default();

@@ -7,6 +7,7 @@ mod listeners;
 mod rest;
 mod schema_registry;
 mod security;
+mod sso;
 mod validation;
 
 use std::net::SocketAddr;
@@ -22,6 +23,7 @@ pub use chronik_oauth::OauthConfig;
 pub use listeners::{ClientAuth, ListenerAddress, ListenerConfig, PrincipalFrom};
 pub use schema_registry::SchemaRegistryConfig;
 pub use security::{AclMode, SecurityConfig};
+pub use sso::SsoConfig;
 
 pub const ENV_PREFIX: &str = "CHRONIK_GATEWAY_";
 
@@ -73,6 +75,7 @@ settings! {
         transactions_topic: TransactionsTopic = TransactionsTopic::default();
         oauth: OauthConfig = OauthConfig::default();
         security: SecurityConfig = SecurityConfig::default();
+        sso: SsoConfig = SsoConfig::default();
         schema_registry: SchemaRegistryConfig = SchemaRegistryConfig::default();
         limits: Limits = Limits::default();
         service_tls: ServiceTlsConfig = ServiceTlsConfig::default();

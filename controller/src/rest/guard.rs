@@ -12,7 +12,7 @@ use chronik_oauth::TokenError;
 pub use chronik_rest::Caller;
 use chronik_rest::audit::AuditLine;
 use chronik_rest::login::{Login, LoginError, Logins};
-use chronik_rest::{Forwarded, Need, bearer, peer};
+use chronik_rest::{Forwarded, Need, bearer, peer, session, sign_on};
 use chronik_security::secret::Secret;
 use chronik_security::user::Role;
 use chronik_telemetry::http::Visit;
@@ -22,13 +22,14 @@ use chronik_types::resource_configs::ResourceKind;
 
 use super::error::ApiError;
 use super::routes::Needs;
+use super::session::flow;
 use crate::controller::Controller;
 use crate::history;
 use crate::security::find_user;
 
 const BACKUP_PATH: &str = "/v1/cluster/backup";
 
-/// An extension of a request for a new session, once its password is checked.
+/// An extension of a request for a new session, once its password or code is checked.
 #[derive(Clone)]
 pub struct NewToken(pub Secret);
 
@@ -44,6 +45,7 @@ enum Refusal {
     Login(LoginError),
     LoginBody(ApiError),
     Token(TokenError),
+    Code(ApiError),
     NoMetricsPassword,
     NoUsers,
     NotCurrent(String),
@@ -117,7 +119,7 @@ impl Guard {
             Need::Nothing => return Ok(()),
             Need::Metrics if self.port.is_scraper(headers) => return Ok(()),
             Need::Metrics => Some(Role::Read),
-            Need::Password | Need::Login => None,
+            Need::Password | Need::Code | Need::Login => None,
             Need::Role(role) => Some(role),
         };
         if requires_login(&self.controller, request) {
@@ -147,6 +149,25 @@ impl Guard {
         request: &mut Request,
         caller: &mut Caller,
     ) -> Result<(), Refusal> {
+        if need == Need::Code {
+            let token = self.exchange_code(request).await.map_err(Refusal::Code)?;
+            self.sign_on(&token, caller).await.map_err(Refusal::Token)?;
+            request.extensions_mut().insert(NewToken(token));
+            return Ok(());
+        }
+        let token = sign_on::token(request.headers(), &self.controller.image().cluster_id);
+        if let Some(token) = token.filter(|_| need != Need::Password) {
+            if !self.has_administrator() {
+                return Err(Refusal::NoUsers);
+            }
+            return self
+                .sign_on(&token, caller)
+                .await
+                .map_err(|error| match error {
+                    TokenError::Invalid(_) => Refusal::Login(LoginError::SessionEnded),
+                    TokenError::Unavailable(_) => Refusal::Token(error),
+                });
+        }
         let token = bearer::token(request.headers(), &self.controller.image().cluster_id);
         if let Some(token) = token.filter(|_| need != Need::Password) {
             if !self.has_administrator() {
@@ -171,6 +192,9 @@ impl Guard {
             .authenticate(&login, &find, caller)
             .await
             .map_err(Refusal::Login)?;
+        login
+            .check_logout(&credential, &self.controller.image().resource_configs)
+            .map_err(Refusal::Login)?;
         if let (Need::Password, Login::Password(name, password)) = (need, login) {
             let token = self
                 .logins
@@ -180,6 +204,19 @@ impl Guard {
             request.extensions_mut().insert(NewToken(token));
         }
         Ok(())
+    }
+
+    async fn exchange_code(&self, request: &mut Request) -> Result<Secret, ApiError> {
+        let answer = session::body(request).await?;
+        let secret =
+            session::sign_on_secret(request.headers(), &self.controller.image().cluster_id);
+        flow(&self.controller)?.finish(secret, answer).await
+    }
+
+    async fn sign_on(&self, token: &Secret, caller: &mut Caller) -> Result<(), TokenError> {
+        let flow = self.controller.security().sign_on.as_ref();
+        let (sessions, image) = (flow.map(|flow| &flow.sessions), || self.controller.image());
+        sign_on::authenticate(sessions, token, image, caller).await
     }
 }
 
@@ -194,6 +231,8 @@ impl Refusal {
             Self::Login(LoginError::Wrong) | Self::Token(TokenError::Invalid(_)) => "wrong_login",
             Self::Token(TokenError::Unavailable(_)) => "unavailable",
             Self::NoUsers | Self::NotCurrent(_) | Self::Login(LoginError::Busy) => "unavailable",
+            Self::Code(error) if error.0.status >= 500 => "unavailable",
+            Self::Code(_) => "wrong_login",
             Self::Role(_) => "forbidden",
         }
     }
@@ -202,7 +241,7 @@ impl Refusal {
         match self {
             Self::Site(why) => ApiError::forbidden(why),
             Self::Login(error) => error.into(),
-            Self::LoginBody(error) => error,
+            Self::LoginBody(error) | Self::Code(error) => error,
             Self::Token(error) => error.into(),
             Self::NotCurrent(why) => ApiError::unavailable(why),
             Self::NoMetricsPassword => {

@@ -75,7 +75,14 @@ pub fn all() -> (Router<Api>, Needs, Value) {
     for (need, routes) in [
         (
             Need::Nothing,
-            OpenApiRouter::default().routes(routes!(session::delete_session)),
+            OpenApiRouter::default()
+                .routes(routes!(session::delete_session))
+                .routes(routes!(session::describe_sign_on))
+                .routes(routes!(session::start_sign_on)),
+        ),
+        (
+            Need::Code,
+            OpenApiRouter::default().routes(routes!(session::finish_sign_on)),
         ),
         (
             Need::Password,

@@ -1,14 +1,30 @@
 //! Routes for the session of a browser. The guard has checked the login.
 
+use std::time::SystemTime;
+
 use axum::extract::{Request, State};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
+use chronik_oauth::TokenError;
+use chronik_rest::sign_on::{self, Flow};
 use chronik_rest::{Forwarded, session};
-use chronik_security::principal::Source;
+use chronik_security::change::Change;
+use chronik_security::logout::Session;
+use chronik_security::principal::{Principal, Source};
+use chronik_security::secret::Secret;
+use chronik_security::session::{Token, is_current};
+use chronik_types::cluster_level::ClusterLevel;
+use tonic::Status;
 
+use super::error::ApiError;
 use super::guard::{Caller, NewToken, requires_login};
 use super::{Api, dto};
+use crate::controller::Controller;
+use crate::history;
+use crate::security::find_user;
+
+const NOT_SET_UP: &str = "single sign-on needs the table [sso] on all controllers";
 
 /// The user that sent this request, and its role.
 #[utoipa::path(get, path = "/v1/whoami", tag = "security", responses((status = 200, body = dto::Identity)))]
@@ -31,21 +47,101 @@ pub async fn create_session(
     (cookie(&api, &request), identity(&api, &caller, &request))
 }
 
-/// Removes the cookie from the browser. A copy of it stays valid until it expires or the password changes.
+/// Ends the session on all controllers and gateways, also for copies of its cookie. Below cluster level 3, it only
+/// removes the cookie from the browser.
 #[utoipa::path(delete, path = "/v1/session", tag = "security", responses((status = 204)))]
-pub async fn delete_session(State(api): State<Api>, request: Request) -> impl IntoResponse {
-    (StatusCode::NO_CONTENT, cookie(&api, &request))
+pub async fn delete_session(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    request: Request,
+) -> impl IntoResponse {
+    let (image, removal) = (api.controller.image(), cookie(&api, &request));
+    let ended = match session::token(request.headers(), &image.cluster_id) {
+        Some(token) if image.level() >= ClusterLevel::V0_3 => end(&api, caller, token).await,
+        _ => Ok(()),
+    };
+    let status = ended.map(|()| StatusCode::NO_CONTENT);
+    (removal, status.map_err(session::logout_failed))
+}
+
+/// Whether the console offers single sign-on.
+#[utoipa::path(get, path = "/v1/sso", tag = "security", responses((status = 200, body = dto::SignOnOffer)))]
+pub async fn describe_sign_on(State(api): State<Api>) -> Json<dto::SignOnOffer> {
+    let enabled = flow(&api.controller).is_ok();
+    Json(dto::SignOnOffer { enabled })
+}
+
+/// Begins a single sign-on: sets a cookie, and names the identity provider's login page.
+#[utoipa::path(post, path = "/v1/sso/start", tag = "security", request_body = dto::NewSignOn,
+    responses((status = 200, body = dto::SignOnRedirect)))]
+pub async fn start_sign_on(
+    State(api): State<Api>,
+    mut request: Request,
+) -> Result<(HeaderMap, Json<dto::SignOnRedirect>), ApiError> {
+    let dto::NewSignOn { console_url } = session::body(&mut request).await?;
+    let (url, secret) = flow(&api.controller)?.start(&console_url).await?;
+    let cookie = session::sign_on_cookie(&request, &api.controller.image().cluster_id, &secret);
+    Ok((cookie, Json(dto::SignOnRedirect { url })))
+}
+
+/// Logs a browser in with the identity provider's code: sets a cookie that lasts as long as the ID token.
+#[utoipa::path(post, path = "/v1/sso/finish", tag = "security", request_body = dto::SignOnCode,
+    responses((status = 200, body = dto::Identity)))]
+pub async fn finish_sign_on(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    request: Request,
+) -> impl IntoResponse {
+    (cookie(&api, &request), identity(&api, &caller, &request))
+}
+
+pub fn flow(controller: &Controller) -> Result<&Flow, ApiError> {
+    let flow = controller.security().sign_on.as_ref();
+    let flow = flow.ok_or_else(|| Status::failed_precondition(NOT_SET_UP))?;
+    let allowed = controller
+        .image()
+        .require_level(ClusterLevel::V0_3, "single sign-on");
+    allowed.map_err(|too_low| Status::failed_precondition(too_low.to_string()))?;
+    Ok(flow)
+}
+
+/// Succeeds only if the token is no longer valid.
+async fn end(api: &Api, mut caller: Caller, token: Secret) -> Result<(), ApiError> {
+    let found = if sign_on::is_token(&token) {
+        match flow(&api.controller)?.sessions.check(&token).await {
+            Ok(found) => Some(found),
+            Err(TokenError::Invalid(_)) => None,
+            Err(error) => return Err(error.into()),
+        }
+    } else if let Some(token) = Token::parse(token.expose()) {
+        if of_password(&api.controller, &token).is_none() {
+            // This controller may lack the user's latest password.
+            history::confirm_current(&api.controller).await?;
+        }
+        of_password(&api.controller, &token)
+    } else {
+        None
+    };
+    let image = api.controller.image();
+    let live = found.filter(|(_, session)| !session.has_ended(&image.resource_configs));
+    let Some((principal, session)) = live else {
+        return Ok(());
+    };
+    caller.principal = principal;
+    let changes = vec![Change::Logout(session)];
+    api.change_security(&caller, changes).await.map(drop)
+}
+
+fn of_password(controller: &Controller, token: &Token) -> Option<(Principal, Session)> {
+    let user = find_user(controller, &token.user)?;
+    let session = user.credentials.iter().find_map(|one| token.session(one))?;
+    is_current(session.began(), SystemTime::now()).then(|| (Principal::user(&token.user), session))
 }
 
 /// Stores the token that the guard has issued. Without one, it removes the cookie.
-fn cookie(api: &Api, request: &Request) -> [(header::HeaderName, String); 1] {
+fn cookie(api: &Api, request: &Request) -> HeaderMap {
     let token = request.extensions().get().map(|NewToken(token)| token);
-    let cookie = session::cookie(
-        &api.controller.image().cluster_id,
-        token,
-        session::is_https(request),
-    );
-    [(header::SET_COOKIE, cookie)]
+    session::cookies(request, &api.controller.image().cluster_id, token)
 }
 
 fn identity(api: &Api, caller: &Caller, request: &Request) -> Json<dto::Identity> {

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use chronik_oauth::Provider;
 use chronik_proto::v1;
+use chronik_rest::sign_on::Flow;
 use chronik_security::audit::AuditLog;
 use chronik_security::change::{Batch, CHANGES_MAX, Done, Results, security_revision};
 use chronik_types::cluster_image::ClusterImage;
@@ -39,6 +40,8 @@ pub struct Security {
     pub first_admin: FirstAdmin,
     /// `None` without the table `[oauth]`.
     pub provider: Option<Provider>,
+    /// `None` without the table `[sso]`.
+    pub sign_on: Option<Flow>,
     /// Held from planning a batch until it is applied.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -54,10 +57,13 @@ pub struct Changed {
 impl Security {
     pub fn open(config: &Config) -> anyhow::Result<Self> {
         let settings = &config.security;
+        let provider = Provider::open(&config.oauth).map_err(anyhow::Error::msg)?;
+        let sign_on = Flow::open(&config.sso, provider.as_ref(), &config.oauth);
         Ok(Self {
             audit: AuditLog::open(settings.audit_log.as_deref())?,
             first_admin: FirstAdmin::new(settings).map_err(anyhow::Error::msg)?,
-            provider: Provider::open(&config.oauth).map_err(anyhow::Error::msg)?,
+            provider,
+            sign_on: sign_on.map_err(anyhow::Error::msg)?,
             turn: Arc::default(),
         })
     }

@@ -57,6 +57,7 @@ request_bodies! {
     NewRecords,
     NewRestore,
     NewSession,
+    NewSignOn,
     NewTopic,
     NewTopicRecoveries,
     NewUser,
@@ -64,6 +65,7 @@ request_bodies! {
     QuotaChange,
     RecordSearch,
     SetAsideDeletion,
+    SignOnCode,
     UserChange,
 }
 

@@ -8,6 +8,7 @@ pub mod audit;
 pub mod bearer;
 pub mod login;
 pub mod session;
+pub mod sign_on;
 pub mod work_queue;
 
 pub mod console;
@@ -46,6 +47,8 @@ pub enum Need {
     Nothing,
     /// A user's name and password in the body.
     Password,
+    /// A code of the identity provider in the body.
+    Code,
     /// Any user, also one without a role.
     Login,
     /// The password of `/metrics`, or the role read.
@@ -66,7 +69,7 @@ impl Caller {
 impl Need {
     pub fn name(self) -> &'static str {
         match self {
-            Self::Nothing | Self::Password | Self::Login => "none",
+            Self::Nothing | Self::Password | Self::Code | Self::Login => "none",
             Self::Metrics => Role::Read.name(),
             Self::Role(role) => role.name(),
         }

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
-use axum::extract::{FromRequest as _, Request};
+use axum::extract::Request;
 use axum::http::HeaderMap;
 use chronik_rest_types::NewSession;
 use chronik_security::credential::{Credential, ScramMechanism};
@@ -15,10 +15,11 @@ use chronik_security::secret::{Secret, random};
 use chronik_security::session::Token;
 use chronik_security::user::User;
 use chronik_telemetry::http_guard::basic_login;
+use chronik_types::resource_configs::ResourceConfigs;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::error::{ApiError, PrivateBody, limited_body};
+use super::error::ApiError;
 use super::work_queue::WorkQueue;
 use super::{Caller, session};
 
@@ -76,13 +77,22 @@ impl Login {
 
     /// Takes the body of a request for a new session.
     pub async fn of_body(request: &mut Request) -> Result<Self, ApiError> {
-        let body =
-            limited_body(std::mem::take(request.body_mut()), session::BODY_BYTES_MAX).await?;
-        let mut copy = Request::new(body.into());
-        copy.headers_mut().clone_from(request.headers());
-        let PrivateBody(NewSession { name, password }) =
-            PrivateBody::from_request(copy, &()).await?;
+        let NewSession { name, password } = session::body(request).await?;
         Ok(Self::Password(name, Secret::new(password)))
+    }
+
+    /// Refuses a session that has logged out. `credential` has accepted the login.
+    pub fn check_logout(
+        &self,
+        credential: &Credential,
+        resources: &ResourceConfigs,
+    ) -> Result<(), LoginError> {
+        let Self::Session(token) = self else {
+            return Ok(());
+        };
+        let session = token.session(credential);
+        let live = session.filter(|session| !session.has_ended(resources));
+        live.map(drop).ok_or(LoginError::SessionEnded)
     }
 }
 

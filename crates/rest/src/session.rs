@@ -1,27 +1,82 @@
-//! The cookie that holds a browser's session token.
+//! The cookies that hold a browser's session token.
 //!
-//! Invariant: scripts cannot read it, and browsers do not send it with the requests of other sites.
+//! Invariant: scripts cannot read them, and browsers do not send them with the requests of other sites.
 
-use axum::extract::Request;
-use axum::http::{HeaderMap, header};
+use std::time::Duration;
+
+use axum::extract::{FromRequest as _, Request};
+use axum::http::{HeaderMap, HeaderValue, header};
+use chronik_rest_types::RequestBody;
 use chronik_security::secret::Secret;
 use chronik_security::session::LIFETIME;
 use chronik_telemetry::http::Transport;
 
-use crate::{Forwarded, fingerprint};
+use crate::error::{ApiError, PrivateBody, limited_body};
+use crate::{Forwarded, fingerprint, sign_on};
 
 pub const PATH: &str = "/v1/session";
 /// Largest body of a login. It is small because it is read before any check of the client.
 pub const BODY_BYTES_MAX: usize = 16 * 1024;
+pub(crate) const TOKEN_BYTES_MAX: usize = PIECES_MAX * PIECE_BYTES;
+/// Browsers drop a cookie of more than 4 KiB, so a long ID token takes several.
+const PIECE_BYTES: usize = 3800;
+const PIECES_MAX: usize = 8;
+/// The time that a user has at the identity provider.
+const SIGN_ON_TIME: Duration = Duration::from_secs(15 * 60);
 
-/// The header `Set-Cookie` that stores the token, or without one removes it.
-pub fn cookie(cluster_id: &str, token: Option<&Secret>, is_https: bool) -> String {
-    let (value, seconds) = token.map_or(("", 0), |token| (token.expose(), LIFETIME.as_secs()));
-    let secure = if is_https { "; Secure" } else { "" };
-    format!(
-        "{}={value}; Max-Age={seconds}; Path=/; HttpOnly; SameSite=Strict{secure}",
-        name(cluster_id)
-    )
+/// Whether the route begins or ends a session, and so comes before a login.
+pub fn is_route(path: &str) -> bool {
+    path == PATH || sign_on::PATHS.contains(&path)
+}
+
+/// Takes the body of such a route.
+pub async fn body<T: RequestBody>(request: &mut Request) -> Result<T, ApiError> {
+    let body = limited_body(std::mem::take(request.body_mut()), BODY_BYTES_MAX).await?;
+    let mut copy = Request::new(body.into());
+    copy.headers_mut().clone_from(request.headers());
+    let PrivateBody(body) = PrivateBody::<T>::from_request(copy, &()).await?;
+    Ok(body)
+}
+
+/// The headers that store the token, or without one remove it. They remove what is left of earlier logins.
+pub fn cookies(request: &Request, cluster_id: &str, token: Option<&Secret>) -> HeaderMap {
+    let mut pieces = token
+        .map_or("", Secret::expose)
+        .as_bytes()
+        .chunks(PIECE_BYTES);
+    let mut headers = HeaderMap::new();
+    let names = piece_names(cluster_id).chain([sign_on_name(cluster_id)]);
+    for (index, name) in names.enumerate() {
+        if let Some(piece) = pieces.next() {
+            set(&mut headers, request, &name, piece, LIFETIME);
+        } else if index == 0 || find(request.headers(), &name).is_some() {
+            set(&mut headers, request, &name, b"", Duration::ZERO);
+        }
+    }
+    headers
+}
+
+/// The header that stores the secret of a single sign-on while the browser is at the provider.
+pub fn sign_on_cookie(request: &Request, cluster_id: &str, secret: &Secret) -> HeaderMap {
+    let (mut headers, name) = (HeaderMap::new(), sign_on_name(cluster_id));
+    set(
+        &mut headers,
+        request,
+        &name,
+        secret.expose().as_bytes(),
+        SIGN_ON_TIME,
+    );
+    headers
+}
+
+/// For a logout that was not stored, or whose outcome is unknown.
+pub fn logout_failed(mut error: ApiError) -> ApiError {
+    let detail = &mut error.0.detail;
+    detail.insert_str(
+        0,
+        "the cookie is removed, but a copy of it may still be valid: ",
+    );
+    error
 }
 
 /// Whether the client uses TLS: to this port, to a gateway, or to a proxy before either.
@@ -35,13 +90,46 @@ pub fn is_https(request: &Request) -> bool {
         || origin.is_some_and(|origin| origin.as_bytes().starts_with(b"https://"))
 }
 
-pub(crate) fn token(headers: &HeaderMap, cluster_id: &str) -> Option<Secret> {
-    let start = name(cluster_id) + "=";
+pub fn token(headers: &HeaderMap, cluster_id: &str) -> Option<Secret> {
+    let pieces = Vec::from_iter(piece_names(cluster_id).map_while(|name| find(headers, &name)));
+    (!pieces.is_empty()).then(|| Secret::new(pieces.concat()))
+}
+
+/// Reads what `sign_on_cookie` has stored.
+pub fn sign_on_secret(headers: &HeaderMap, cluster_id: &str) -> Option<Secret> {
+    let secret = find(headers, &sign_on_name(cluster_id))?;
+    let is_plain = secret.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_plain.then(|| Secret::new(secret))
+}
+
+fn find<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    let start = format!("{name}=");
     // Cookies of other programs on the same host need not be ASCII.
     let lines = headers.get_all(header::COOKIE).iter();
     let mut cookies = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
     let value = cookies.find_map(|cookie| cookie.trim_ascii().strip_prefix(start.as_bytes()))?;
-    str::from_utf8(value).ok().map(Secret::new)
+    str::from_utf8(value).ok()
+}
+
+fn set(headers: &mut HeaderMap, request: &Request, name: &str, value: &[u8], age: Duration) {
+    let (value, seconds) = (String::from_utf8_lossy(value), age.as_secs());
+    let secure = if is_https(request) { "; Secure" } else { "" };
+    let line =
+        format!("{name}={value}; Max-Age={seconds}; Path=/; HttpOnly; SameSite=Strict{secure}");
+    let line = HeaderValue::try_from(line).expect("tokens have no control characters");
+    headers.append(header::SET_COOKIE, line);
+}
+
+fn piece_names(cluster_id: &str) -> impl Iterator<Item = String> {
+    let first = name(cluster_id);
+    (1..=PIECES_MAX).map(move |number| match number {
+        1 => first.clone(),
+        _ => format!("{first}-{number}"),
+    })
+}
+
+fn sign_on_name(cluster_id: &str) -> String {
+    name(cluster_id) + "-sso"
 }
 
 /// Browsers share cookies between the ports of a host, so each cluster needs a name of its own.
@@ -51,8 +139,6 @@ fn name(cluster_id: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use axum::http::HeaderValue;
-
     use super::*;
 
     #[test]
@@ -65,5 +151,27 @@ mod tests {
         assert_eq!(token(&headers, "a").unwrap().expose(), "first");
         assert_eq!(token(&headers, "b").unwrap().expose(), "second");
         assert!(token(&headers, "c").is_none());
+    }
+
+    #[test]
+    fn a_long_token_takes_several_cookies_and_a_logout_removes_them_all() {
+        let (mut request, long) = (Request::default(), Secret::new("x".repeat(9000)));
+        let stored = cookies(&request, "a", Some(&long));
+        assert_eq!(stored.len(), 3);
+        for line in stored.values() {
+            assert!(line.len() < 4096);
+            let (cookie, _) = line.to_str().unwrap().split_once(';').unwrap();
+            let cookie = HeaderValue::from_str(cookie).unwrap();
+            request.headers_mut().append(header::COOKIE, cookie);
+        }
+        assert_eq!(
+            token(request.headers(), "a").unwrap().expose(),
+            long.expose()
+        );
+        let is_removal = |line: &&HeaderValue| line.to_str().unwrap().contains("=; Max-Age=0;");
+        for (next, removals) in [(Some(Secret::new("short")), 2), (None, 3)] {
+            let headers = cookies(&request, "a", next.as_ref());
+            assert_eq!(headers.values().filter(is_removal).count(), removals);
+        }
     }
 }

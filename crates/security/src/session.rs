@@ -1,4 +1,4 @@
-//! Tokens that keep a browser logged in, without any state in the cluster.
+//! Tokens that keep a browser logged in. The cluster stores only logouts.
 //!
 //! A token holds its expiry and SCRAM's ClientKey, encrypted under a key that follows from the ServerKey. Its holder
 //! lacks the ServerKey, so it can neither read nor extend it. The cluster stores only the ClientKey's hash, so a backup
@@ -10,9 +10,13 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine as _};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 use crate::credential::Credential;
+use crate::logout::Session;
+use crate::principal::Principal;
 use crate::secret::{Secret, random};
 
 pub const LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
+/// How far the clock that begins a session may be ahead. The logout of a later one could end future sessions.
+const CLOCK_AHEAD_MAX: Duration = Duration::from_secs(60 * 60);
 
 /// A token as a client has sent it. Nothing is proved yet.
 pub struct Token {
@@ -47,21 +51,31 @@ impl Token {
         })
     }
 
+    /// This does not look for a logout.
     pub fn is_valid(&self, credential: &Credential, now: SystemTime) -> bool {
+        self.session(credential)
+            .is_some_and(|session| is_current(session.began(), now))
+    }
+
+    /// `None` if it was not issued for this credential.
+    pub fn session(&self, credential: &Credential) -> Option<Session> {
         let (nonce, mut sealed) = (
             Nonce::assume_unique_for_key(self.nonce),
             self.sealed.clone(),
         );
-        let Ok(content) = key(credential).open_in_place(nonce, Aad::from(&self.user), &mut sealed)
-        else {
-            return false;
-        };
-        content
-            .split_first_chunk()
-            .is_some_and(|(expiry, client_key)| {
-                seconds(now) < u64::from_be_bytes(*expiry) && credential.is_client_key(client_key)
-            })
+        let content = key(credential).open_in_place(nonce, Aad::from(&self.user), &mut sealed);
+        let (expiry, client_key) = content.ok()?.split_first_chunk()?;
+        let began = u64::from_be_bytes(*expiry).checked_sub(LIFETIME.as_secs())?;
+        let (principal, id) = (Principal::user(&self.user), BASE64.encode(self.nonce));
+        credential
+            .is_client_key(client_key)
+            .then(|| Session::new(&principal, id, began))
     }
+}
+
+/// Whether a session that `began` so many seconds after 1970 is within its lifetime.
+pub fn is_current(began: u64, now: SystemTime) -> bool {
+    began <= seconds(now + CLOCK_AHEAD_MAX) && seconds(now) < began + LIFETIME.as_secs()
 }
 
 fn seal(user: &str, credential: &Credential, client_key: &[u8], expiry: SystemTime) -> Secret {

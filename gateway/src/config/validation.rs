@@ -100,6 +100,7 @@ impl Config {
             return Err("OAUTHBEARER needs oauth.issuer and oauth.audience".to_owned());
         }
         self.oauth.validate()?;
+        self.sso.validate(&self.oauth)?;
         self.validate_acl_mode(&addresses)
     }
 }

@@ -17,6 +17,7 @@ use chronik_client::{CallError, call_error};
 use chronik_proto::v1;
 use chronik_rest::error::{ApiError, limited_body};
 use chronik_rest::{BODY_BYTES_MAX, openapi, peer, session};
+use chronik_types::cluster_level::ClusterLevel;
 use futures::TryStreamExt as _;
 use serde_json::Value;
 use tonic::{Code, ConnectError, Status, Streaming};
@@ -50,7 +51,7 @@ impl Forwarder {
             name: name.to_string(),
             value: Bytes::copy_from_slice(value.as_bytes()),
         }));
-        let limit = if request.uri().path() == session::PATH {
+        let limit = if session::is_route(request.uri().path()) {
             session::BODY_BYTES_MAX
         } else {
             BODY_BYTES_MAX
@@ -114,17 +115,34 @@ pub async fn forward(
     request: Request,
 ) -> Result<Response, ApiError> {
     if request.method() == Method::DELETE && request.uri().path() == session::PATH {
-        // Records are served while no controller answers, so logging out must work then, too.
-        let snapshot = forwarder.services.cache.load();
-        let cookie = session::cookie(
-            &snapshot.image.cluster_id,
-            None,
-            session::is_https(&request),
-        );
-        return Ok((StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]).into_response());
+        return Ok(log_out(&forwarder, request).await);
     }
+    pass_on(&forwarder, request).await
+}
+
+/// The browser loses its cookie in any case: records are served while no controller answers.
+async fn log_out(forwarder: &Forwarder, request: Request) -> Response {
+    let image = forwarder.services.cache.load().image.clone();
+    let is_known = !image.cluster_id.is_empty();
+    let removal = session::cookies(&request, &image.cluster_id, None);
+    if is_known && session::token(request.headers(), &image.cluster_id).is_none() {
+        return (StatusCode::NO_CONTENT, removal).into_response();
+    }
+    let answer = match pass_on(forwarder, request).await {
+        Ok(response) => response,
+        // No logout is stored at these levels.
+        Err(_) if is_known && image.level() < ClusterLevel::V0_3 => {
+            StatusCode::NO_CONTENT.into_response()
+        }
+        Err(error) => session::logout_failed(error).into_response(),
+    };
+    (removal, answer).into_response()
+}
+
+async fn pass_on(forwarder: &Forwarder, request: Request) -> Result<Response, ApiError> {
     let is_read = request.method().is_safe();
-    let is_change = !is_read && request.uri().path() != session::PATH;
+    let is_login = request.method() == Method::POST && session::is_route(request.uri().path());
+    let is_change = !is_read && !is_login;
     let (head, body) = forwarder
         .send(forwarder.read(request).await?, is_change)
         .await?;

@@ -12,6 +12,7 @@ use axum::response::{IntoResponse, Response};
 use chronik_rest::audit::AuditLine;
 use chronik_rest::error::ApiError;
 use chronik_rest::login::{Login, Logins};
+use chronik_rest::sign_on::{self, SignOn};
 use chronik_rest::{Caller, Need, bearer, console, peer, session};
 use chronik_security::principal::host_text;
 use chronik_security::user::User;
@@ -30,6 +31,7 @@ pub struct Guard {
     services: Arc<Services>,
     port: HttpGuard,
     logins: Logins,
+    sign_on: Option<SignOn>,
 }
 
 impl Guard {
@@ -44,10 +46,17 @@ impl Guard {
             &config.security.rest_hosts,
             &advertised,
         );
+        let (provider, client_id) = (
+            services.authenticator.provider(),
+            config.sso.client_id.as_deref(),
+        );
+        let sign_on =
+            SignOn::new(provider, &config.oauth, client_id).map_err(anyhow::Error::msg)?;
         Ok(Self {
             services,
             port,
             logins: Logins::default(),
+            sign_on,
         })
     }
 
@@ -78,10 +87,14 @@ impl Guard {
                 "no contact to a controller for security.image-max-age-ms",
             ));
         }
+        let signed_on = sign_on::token(headers, &cache.load().image.cluster_id);
         let token = bearer::token(headers, &cache.load().image.cluster_id);
         if let Some(token) = token.filter(|_| config.requires_rest_login()) {
             let image = || cache.load().image.clone();
             bearer::authenticate(authenticator.provider(), &token, image, caller).await?;
+        } else if let Some(token) = signed_on.filter(|_| config.requires_rest_login()) {
+            let image = || cache.load().image.clone();
+            sign_on::authenticate(self.sign_on.as_ref(), &token, image, caller).await?;
         } else if config.requires_rest_login() {
             let login = Login::of(headers, &cache.load().image.cluster_id)?;
             if cache
@@ -94,7 +107,8 @@ impl Guard {
                 return Err(ApiError::unavailable(NO_USERS));
             }
             let find = |name: &str| User::find(&cache.load().image.resource_configs, name);
-            self.logins.authenticate(&login, &find, caller).await?;
+            let credential = self.logins.authenticate(&login, &find, caller).await?;
+            login.check_logout(&credential, &cache.load().image.resource_configs)?;
         }
         if config.security.denies(&caller.principal) {
             return Err(ApiError::forbidden(
@@ -107,8 +121,9 @@ impl Guard {
 
 pub async fn admit(State(guard): State<Arc<Guard>>, mut request: Request, next: Next) -> Response {
     let path = request.uri().path();
-    // A controller checks the password of a new session.
-    let is_open = console::is_file(path) || PROBES.contains(&path) || path == session::PATH;
+    // A controller checks the password or code of a new session.
+    let is_login = path == session::PATH || guard.sign_on.is_some() && session::is_route(path);
+    let is_open = console::is_file(path) || PROBES.contains(&path) || is_login;
     let need = if is_open { Need::Nothing } else { Need::Login };
     let route = request.extensions().get().map(MatchedPath::as_str);
     let caller = Caller::anonymous(

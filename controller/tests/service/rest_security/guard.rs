@@ -19,7 +19,7 @@ fn routes() -> Vec<(String, String)> {
             routes.push((format!("{} {path}", method.to_uppercase()), role.to_owned()));
         }
     }
-    routes.retain(|(route, _)| !route.ends_with(" /v1/session"));
+    routes.retain(|(route, _)| !route.ends_with(" /v1/session") && !route.contains(" /v1/sso"));
     routes
 }
 

@@ -1,0 +1,211 @@
+//! Sessions of single sign-on. The cookie holds the provider's ID token, and the secret that its nonce follows from.
+//!
+//! Invariant: each request has the token checked, so the session ends with the token's expiry and with the key that
+//! signed it. No key of the cluster can make a session, and an ID token alone is none.
+
+mod flow;
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use axum::http::HeaderMap;
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine as _};
+use chronik_oauth::{OauthConfig, Provider, TokenError};
+use chronik_security::credential::ScramMechanism;
+use chronik_security::logout::Session;
+use chronik_security::principal::Principal;
+use chronik_security::secret::Secret;
+use chronik_security::session::is_current;
+use chronik_security::user::{Role, check_source};
+use chronik_telemetry::http_guard::basic_login;
+use chronik_types::cluster_image::ClusterImage;
+use openidconnect::core::{CoreIdToken, CoreIdTokenVerifier, CoreJsonWebKeySet};
+use openidconnect::{ClientId, IssuerUrl, Nonce};
+use serde_json::Value;
+
+use crate::{Caller, session};
+pub use flow::{Flow, SsoConfig};
+
+/// The routes of single sign-on. They need no login.
+pub const PATHS: [&str; 3] = ["/v1/sso", "/v1/sso/start", "/v1/sso/finish"];
+/// Between the secret and the ID token. The token of a password's session never has it.
+const SEPARATOR: char = '~';
+
+/// Checks sessions. One for each REST port.
+pub struct SignOn {
+    provider: Provider,
+    issuer: IssuerUrl,
+    client_id: ClientId,
+}
+
+impl SignOn {
+    /// `None` without a client id.
+    pub fn new(
+        provider: Option<&Provider>,
+        oauth: &OauthConfig,
+        client_id: Option<&str>,
+    ) -> Result<Option<Self>, String> {
+        let Some(client_id) = client_id else {
+            return Ok(None);
+        };
+        let provider = provider.ok_or("sso.client-id needs the table [oauth]")?;
+        let issuer = IssuerUrl::new(oauth.issuer.clone())
+            .map_err(|why| format!("sso.client-id needs a URL as oauth.issuer: {why}"))?;
+        Ok(Some(Self {
+            provider: provider.clone(),
+            issuer,
+            client_id: ClientId::new(client_id.to_owned()),
+        }))
+    }
+
+    /// The user and the session of a cookie. This does not look for a logout.
+    pub async fn check(&self, token: &Secret) -> Result<(Principal, Session), TokenError> {
+        let (secret, id_token) = token.expose().split_once(SEPARATOR).unwrap_or_default();
+        self.provider.signing_key(id_token).await?;
+        let nonce = derive(secret, "nonce");
+        let (claims, began) = self
+            .check_claims(id_token, &nonce)
+            .map_err(|why| TokenError::Invalid(format!("the ID token is refused: {why}")))?;
+        let principal = self.provider.identity(&claims)?;
+        let session = Session::new(&principal, nonce, began);
+        Ok((principal, session))
+    }
+
+    /// Returns all claims, and the time of issue.
+    fn check_claims(&self, text: &str, nonce: &str) -> Result<(Value, u64), String> {
+        const MALFORMED: &str = "it lacks a claim of OpenID Connect, or one has the wrong type";
+        let token: CoreIdToken = text.parse().map_err(|_| MALFORMED)?;
+        let no_keys = CoreJsonWebKeySet::new(Vec::new());
+        let (client_id, issuer) = (self.client_id.clone(), self.issuer.clone());
+        // The signature is checked already: all tokens get their keys from the same place.
+        let verifier = CoreIdTokenVerifier::new_public_client(client_id, issuer, no_keys)
+            .insecure_disable_signature_check()
+            .set_other_audience_verifier_fn(|_| true);
+        let claims = token
+            .claims(&verifier, &Nonce::new(nonce.to_owned()))
+            .map_err(|why| why.to_string())?;
+        let is_own = match claims.authorized_party() {
+            Some(party) => *party == self.client_id,
+            None => claims.audiences().len() == 1,
+        };
+        if !is_own {
+            return Err("it was issued to another client".to_owned());
+        }
+        let began = u64::try_from(claims.issue_time().timestamp()).map_err(|_| MALFORMED)?;
+        if !is_current(began, SystemTime::now()) {
+            return Err("it was issued too long ago, or in the future".to_owned());
+        }
+        let payload = BASE64.decode(text.split('.').nth(1).unwrap_or_default());
+        let all = serde_json::from_slice(&payload.map_err(|_| MALFORMED)?);
+        Ok((all.map_err(|_| MALFORMED)?, began))
+    }
+}
+
+/// The cookie, if it is of single sign-on. HTTP Basic comes first, as with any session.
+pub fn token(headers: &HeaderMap, cluster_id: &str) -> Option<Secret> {
+    let token = session::token(headers, cluster_id).filter(is_token)?;
+    basic_login(headers).is_none().then_some(token)
+}
+
+/// Whether the token of a session is of single sign-on.
+pub fn is_token(token: &Secret) -> bool {
+    token.expose().contains(SEPARATOR)
+}
+
+/// Fills in `caller` as far as it becomes known. It calls `image` after the check, which may wait for keys.
+pub async fn authenticate(
+    sign_on: Option<&SignOn>,
+    token: &Secret,
+    image: impl FnOnce() -> Arc<ClusterImage>,
+    caller: &mut Caller,
+) -> Result<(), TokenError> {
+    let invalid = |why: &str| TokenError::Invalid(why.to_owned());
+    let sign_on = sign_on.ok_or_else(|| {
+        invalid("single sign-on needs sso.client-id on all controllers and gateways")
+    })?;
+    let (principal, session) = sign_on.check(token).await?;
+    caller.principal = principal;
+    let image = image();
+    if session.has_ended(&image.resource_configs) {
+        return Err(invalid("the session has ended; log in again"));
+    }
+    check_source(&image.resource_configs, &caller.principal).map_err(TokenError::Invalid)?;
+    caller.role = Role::of_principal(&image.resource_configs, &caller.principal);
+    Ok(())
+}
+
+/// State, nonce and PKCE verifier follow from one secret of the browser, so no server has to remember them.
+fn derive(secret: &str, purpose: &str) -> String {
+    BASE64.encode(ScramMechanism::Sha256.hmac(secret.as_bytes(), purpose.as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::UNIX_EPOCH;
+
+    use chronik_fuzz::tokens::{Signer, publish};
+    use serde_json::json;
+
+    use super::*;
+
+    const ISSUER: &str = "https://issuer.invalid";
+
+    fn sign_on(signer: &Signer, folder: &tempfile::TempDir) -> SignOn {
+        let keys = folder.path().join("keys.json");
+        publish(&keys, &[signer]);
+        let config = OauthConfig {
+            jwks_file: Some(keys),
+            issuer: ISSUER.to_owned(),
+            audience: "chronik".to_owned(),
+            groups_claim: Some("groups".to_owned()),
+            ..OauthConfig::default()
+        };
+        let provider = Provider::open(&config).unwrap();
+        let sign_on = SignOn::new(provider.as_ref(), &config, Some("console"));
+        sign_on.unwrap().unwrap()
+    }
+
+    fn now() -> u64 {
+        UNIX_EPOCH.elapsed().unwrap().as_secs()
+    }
+
+    fn cookie(signer: &Signer, changes: &Value) -> Secret {
+        let nonce = derive("secret", "nonce");
+        let mut claims =
+            json!({"iss": ISSUER, "aud": "console", "iat": now(), "nonce": nonce, "groups": ["a"]});
+        for (name, value) in changes.as_object().unwrap() {
+            claims[name] = value.clone();
+        }
+        Secret::new(format!("secret~{}", signer.token(claims)))
+    }
+
+    #[tokio::test]
+    async fn only_a_current_id_token_of_this_client_and_browser_is_a_session() {
+        let (signer, folder) = (Signer::new("one", 1), tempfile::tempdir().unwrap());
+        let sign_on = sign_on(&signer, &folder);
+        for right in [
+            json!({}),
+            json!({"aud": ["console", "x"], "azp": "console"}),
+        ] {
+            let (principal, _) = sign_on.check(&cookie(&signer, &right)).await.unwrap();
+            assert_eq!(principal, Principal::token("billing", ["a"]));
+        }
+        for (wrong, cause) in [
+            (json!({"iss": "https://other.invalid"}), "Invalid issuer"),
+            (json!({"aud": "chronik"}), "Invalid audience"),
+            (json!({"aud": ["console", "x"]}), "another client"),
+            (json!({"azp": "x"}), "another client"),
+            (json!({"nonce": "other"}), "nonce mismatch"),
+            (json!({"nonce": null}), "missing nonce"),
+            (json!({"exp": now() - 1}), "expired"),
+            (json!({"iat": now() - 13 * 3600}), "too long ago"),
+            (json!({"iat": now() + 2 * 3600}), "in the future"),
+        ] {
+            let refused = sign_on.check(&cookie(&signer, &wrong)).await.unwrap_err();
+            assert!(refused.to_string().contains(cause), "{wrong}: {refused}");
+        }
+        let forged = cookie(&Signer::new("one", 2), &json!({}));
+        let refused = sign_on.check(&forged).await.unwrap_err();
+        assert!(refused.to_string().contains("signature"), "{refused}");
+    }
+}
