@@ -15,7 +15,7 @@ use futures::future::join_all;
 use prost::Message;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
+use tracing::{debug, error, warn};
 
 use crate::metrics::BrokerMetrics;
 use crate::peers::DataFolder;
@@ -50,8 +50,10 @@ impl FolderWatch {
         {
             debug!(%error, "copies of this data folder cannot be recognized");
         }
-        let saved = fs::read(dir.join(POSITIONS_FILE)).unwrap_or_default();
-        let heard = v1::FolderPositions::decode(&saved[..]).unwrap_or_default();
+        let heard = load_positions(dir).unwrap_or_else(|error| {
+error!(%error, file = POSITIONS_FILE, "file is unreadable: outdated folders of peers may go unnoticed");
+v1::FolderPositions::default()
+});
         Ok(FolderWatch {
             dir: dir.to_owned(),
             folder: Arc::new(DataFolder::new(storage.clone(), heard)),
@@ -133,11 +135,22 @@ impl FolderWatch {
     }
 }
 
-/// Whether the file is the one that `record_birth` wrote. `None`: it was never written, or the file system keeps no
-/// creation times.
+fn load_positions(dir: &Path) -> io::Result<v1::FolderPositions> {
+    let saved = match fs::read(dir.join(POSITIONS_FILE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        read => read?,
+    };
+    v1::FolderPositions::decode(&saved[..]).map_err(io::Error::other)
+}
+
+/// Whether the file is the one that `record_birth` wrote; an unreadable one is not. `None`: it was never written, or
+/// the file system keeps no creation times.
 fn is_original(path: &Path) -> Option<bool> {
-    let recorded: u128 = fs::read_to_string(path).ok()?.parse().ok()?;
-    Some(birth_ns(path).ok()? == recorded)
+    let birth = birth_ns(path).ok()?.to_string();
+    match fs::read(path) {
+        Ok(recorded) if recorded.is_empty() => None,
+        read => Some(read.is_ok_and(|recorded| recorded == birth.as_bytes())),
+    }
 }
 
 /// Writes in place, because the content is known only once the file exists. The next start replaces an empty file.
@@ -152,4 +165,23 @@ fn record_birth(dir: &Path) -> io::Result<()> {
 fn birth_ns(path: &Path) -> io::Result<u128> {
     let birth = fs::metadata(path)?.created()?.duration_since(UNIX_EPOCH);
     Ok(birth.map_err(io::Error::other)?.as_nanos())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreadable_files_do_not_count_as_missing() {
+        let folder = tempfile::tempdir().unwrap();
+        let (dir, birth_file) = (folder.path(), folder.path().join(BIRTH_FILE));
+        assert_eq!(is_original(&birth_file), None);
+        assert!(load_positions(dir).is_ok());
+        fs::write(dir.join(POSITIONS_FILE), [0xff]).unwrap();
+        assert!(load_positions(dir).is_err());
+        let has_birth_times = record_birth(dir).is_ok();
+        assert_eq!(is_original(&birth_file), has_birth_times.then_some(true));
+        fs::write(&birth_file, "1x").unwrap();
+        assert_eq!(is_original(&birth_file), has_birth_times.then_some(false));
+    }
 }

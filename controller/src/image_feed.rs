@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use crate::admin::limits::off_thread;
 use crate::census::Census;
 use crate::events::EventLog;
+use crate::state_hash::StateHasher;
 
 /// Most changes that one read returns.
 const CHANGES_PER_READ_MAX: usize = 256;
@@ -35,6 +36,7 @@ pub struct ImageFeed {
     encoded: Arc<[tokio::sync::Mutex<Option<EncodedImage>>; 2]>,
     events: EventLog,
     pub traces: ChangeTraces,
+    pub(crate) hasher: StateHasher,
     /// The level in the database. It rises before an image with that level is published.
     pub level: RecordedLevel,
 }
@@ -111,6 +113,7 @@ impl ImageFeed {
             encoded: Arc::default(),
             events: EventLog::default(),
             traces: ChangeTraces::default(),
+            hasher: StateHasher::default(),
         }
     }
 

@@ -161,6 +161,9 @@ impl TryFrom<StateDump> for State {
     type Error = Unreadable;
 
     fn try_from(dump: StateDump) -> Result<Self, Unreadable> {
+        dump.resources
+            .iter()
+            .try_for_each(chronik_security::stored::check)?;
         let groups = dump
             .topics
             .iter()

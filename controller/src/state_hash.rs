@@ -1,7 +1,7 @@
-//! A hash of the cluster image, which controllers compare to find out whether they have the same metadata.
+//! Hashes of the state, which controllers compare to find out whether they have the same metadata.
 //!
-//! Invariant: the hash depends only on the image, not on how a controller got it. It is computed when health asks, from
-//! the difference to the image of the last call. Releases that run together must compute it alike.
+//! Invariant: a hash depends only on the state, not on how a controller got it. That of the image is computed when
+//! health asks, from the difference to the image of the last call. Releases that run together must compute them alike.
 
 use std::sync::Arc;
 
@@ -10,18 +10,37 @@ use crc_fast::CrcAlgorithm;
 use parking_lot::Mutex;
 use serde::Serialize;
 
-/// The hash of the image at one revision.
+use crate::state::State;
+
+/// The hash of the image at one revision, or of the counters at one log index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateHash {
     pub revision: u64,
     pub hash: u64,
 }
 
-/// Remembers the last image, and the sum over its topics and partitions. Cheap to clone.
+/// Shared by the state machine and the Raft node. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct StateHasher(Arc<Mutex<(Arc<ClusterImage>, u64)>>);
+pub struct StateHasher {
+    /// The last image, and the sum over its topics and partitions.
+    last: Arc<Mutex<(Arc<ClusterImage>, u64)>>,
+    counters: Arc<Mutex<Option<StateHash>>>,
+}
 
 impl StateHasher {
+    /// Hashes what the image lacks: the counters of ids, and the brokers' data folders. A counter can rise without a
+    /// new revision, so these are compared by log index.
+    pub fn note_counters(&self, log_index: Option<u64>, state: &State) {
+        let folders = Vec::from_iter(&state.storage_ids);
+        let hash = crc(&(state.next_raft_group_id, state.next_producer_id, folders));
+        *self.counters.lock() = log_index.map(|revision| StateHash { revision, hash });
+    }
+
+    /// `None` if no log entry was applied yet.
+    pub fn counters(&self) -> Option<StateHash> {
+        *self.counters.lock()
+    }
+
     /// `None` if the process is stopping.
     pub async fn hash(&self, image: Arc<ClusterImage>) -> Option<StateHash> {
         let hasher = self.clone();
@@ -30,7 +49,7 @@ impl StateHasher {
     }
 
     fn follow(&self, image: Arc<ClusterImage>) -> StateHash {
-        let mut last = self.0.lock();
+        let mut last = self.last.lock();
         let mut sum = last.1;
         for (before, now) in image.changed_topics(&last.0) {
             let [before, now] = [before, now]
@@ -79,6 +98,7 @@ fn crc(value: &impl Serialize) -> u64 {
 #[cfg(test)]
 mod tests {
     use chronik_types::facts::Fact;
+    use chronik_types::id::BrokerId;
 
     use super::*;
     use crate::testing::{broker_mut, configs, image, partition_mut, topic_id, topic_mut};
@@ -102,6 +122,23 @@ mod tests {
             assert_eq!(hash, fresh);
             assert!(!seen.contains(&hash));
             seen.push(hash);
+        }
+    }
+
+    #[test]
+    fn the_hash_of_the_counters_shows_each_of_them() {
+        let changes: [fn(&mut State); 4] = [
+            |_| {},
+            |state| state.next_producer_id += 1,
+            |state| state.next_raft_group_id += 1,
+            |state| state.storage_ids.extend([(BrokerId(1), uuid::Uuid::nil())]),
+        ];
+        let (hasher, mut state, mut seen) = (StateHasher::default(), State::default(), Vec::new());
+        for change in changes {
+            change(&mut state);
+            hasher.note_counters(Some(5), &state);
+            assert!(!seen.contains(&hasher.counters()));
+            seen.push(hasher.counters());
         }
     }
 

@@ -81,14 +81,14 @@ pub async fn write(file: &Path, dump: &StateDump, label: &BackupLabel) -> Result
 
 /// If `from` is the database of a controller, copies the files that belong to it beside `copy`.
 pub fn copy_companions(from: &Path, copy: &Path) -> io::Result<()> {
+    let mut is_whole = false;
     if from.ends_with(FILE_NAME)
         && let Ok(lock) = File::open(from.with_file_name(LOCK_NAME))
     {
         if matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)) {
             return Err(io::Error::other("its controller still runs: stop it first"));
         }
-        // Shows `read` that the whole folder was there, also below level 3, where no end is recorded.
-        private::open(&beside(copy, end::SUFFIX))?;
+        is_whole = true;
     }
     for suffix in COMPANIONS {
         let mut file = match File::open(beside(from, suffix)) {
@@ -96,6 +96,11 @@ pub fn copy_companions(from: &Path, copy: &Path) -> io::Result<()> {
             opened => opened?,
         };
         io::copy(&mut file, &mut private::open(&beside(copy, suffix))?)?;
+    }
+    // Shows `read` that the whole folder was there, also below level 3, where no end is recorded.
+    let end_file = beside(copy, end::SUFFIX);
+    if is_whole && !end_file.exists() {
+        end::create(&end_file, 0)?;
     }
     Ok(())
 }
@@ -148,7 +153,7 @@ pub async fn read(copy: &Path) -> Result<(StateDump, BackupLabel), BackupError> 
 
 /// Checks the database of a controller as its own start would.
 async fn check_survivor(connection: &mut SqliteConnection, copy: &Path) -> Result<(), BackupError> {
-    let recorded = end::recorded(copy).map_err(|error| BackupError::Damaged(error.to_string()))?;
+    let recorded = end::recorded(copy)?;
     Ok(damage::check(connection, recorded).await?)
 }
 

@@ -26,7 +26,7 @@ const DAMAGE_CODES: [i32; 3] = [1, 11, 26];
 pub(super) async fn check_folder(folder: &Path) -> Result<(), DbError> {
     let file = folder.join(FILE_NAME);
     let failed = |error: io::Error| unusable(folder, error);
-    let recorded = end::recorded(&file).map_err(failed)?;
+    let recorded = end::recorded(&file)?;
     let is_empty = fs::metadata(&file).map_err(failed)?.len() == 0;
     // The first start was cut off while it turned on the write-ahead log. Only a writer can roll that back.
     let is_unfinished = beside(&file, "-journal").exists();
@@ -88,7 +88,9 @@ fn classify(error: sqlx::Error) -> DbError {
             let code = error.code().and_then(|code| code.parse::<i32>().ok());
             code.is_some_and(|code| DAMAGE_CODES.contains(&(code & 0xff)))
         }
-        sqlx::Error::ColumnDecode { .. } | sqlx::Error::RowNotFound => true,
+        sqlx::Error::ColumnDecode { .. } | sqlx::Error::Decode(_) | sqlx::Error::RowNotFound => {
+            true
+        }
         _ => false,
     };
     match is_damage {

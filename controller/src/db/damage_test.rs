@@ -158,14 +158,58 @@ async fn a_missing_file_is_damage() {
 }
 
 #[tokio::test]
-async fn a_kill_a_torn_write_and_a_damaged_end_are_no_damage() {
+async fn a_kill_and_a_torn_write_are_no_damage() {
     let folder = killed().await;
     let mut log = fs::read(file(&folder, "-wal")).unwrap();
     log.extend([7; 5000]);
     fs::write(file(&folder, "-wal"), log).unwrap();
     assert_starts(&folder).await;
-    flip(&file(&folder, end::SUFFIX), |_| 1);
+}
+
+#[tokio::test]
+async fn an_unreadable_end_is_damage_until_an_operator_removes_it() {
+    let folder = stopped(ClusterLevel::TOP).await;
+    let path = file(&folder, end::SUFFIX);
+    for bytes in [flip(&path, |_| 1), vec![0; 16], Vec::new()] {
+        fs::write(&path, bytes).unwrap();
+        let why = damage_of(&folder).await;
+        assert!(why.contains("controller.db-end is unreadable"), "{why}");
+    }
+    fs::remove_file(path).unwrap();
     assert_starts(&folder).await;
+}
+
+#[tokio::test]
+async fn an_unreadable_level_is_damage() {
+    let folder = stopped(ClusterLevel::V0_2).await;
+    change(
+        &folder,
+        "UPDATE resource_configs SET configs = '{\"value\":\"r\"}'",
+    )
+    .await;
+    let why = damage_of(&folder).await;
+    assert!(
+        why.contains("unreadable metadata: Cluster \"level\""),
+        "{why}"
+    );
+}
+
+#[tokio::test]
+async fn a_log_entry_that_is_damaged_after_the_start_is_not_returned() {
+    let folder = stopped(ClusterLevel::V0_2).await;
+    let (db, _, _) = Db::open(folder.path()).await.unwrap();
+    assert_eq!(db.read_log(0..=9).await.unwrap().len(), 3);
+    change(
+        &folder,
+        "UPDATE raft_log SET payload = 'other' WHERE log_index = 2",
+    )
+    .await;
+    change(&folder, "DELETE FROM raft_log WHERE log_index = 4").await;
+    assert_eq!(db.read_log(3..=3).await.unwrap().len(), 1);
+    for range in [2..=3, 3..=4] {
+        let read = db.read_log(range).await;
+        assert!(matches!(read, Err(DbError::Damaged(_))), "{read:?}");
+    }
 }
 
 #[tokio::test]

@@ -2,7 +2,8 @@
 //! write-ahead log for the end of that log, and silently drops the commits from there on.
 //!
 //! Invariant: the number is written after its commit is synced and before that is confirmed, so it is never too high.
-//! It reaches the disk about a second later, as for a broker's WAL (docs/decisions/0032).
+//! It reaches the disk about a second later, as for a broker's WAL (docs/decisions/0032). The file appears
+//! whole and is then changed within one sector, so a crash never leaves it unreadable.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,7 +16,7 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 
 use super::journal::beside;
-use super::private;
+use super::{DbError, FILE_NAME, private, unusable};
 
 pub const SUFFIX: &str = "-end";
 const SYNC_DELAY: Duration = Duration::from_secs(1);
@@ -37,27 +38,22 @@ impl End {
         }
     }
 
-    pub fn record(&mut self, commit_count: i64) -> io::Result<()> {
-        let file = match &self.file {
-            Some(file) => file.clone(),
-            None => Arc::new(private::open(&self.path)?),
+    pub async fn record(&mut self, commit_count: i64) -> io::Result<()> {
+        let Some(file) = self.file.clone() else {
+            let path = self.path.clone();
+            let created = spawn_blocking(move || create(&path, commit_count)).await?;
+            self.file = Some(Arc::new(created?));
+            return Ok(());
         };
-        let is_first = self.file.replace(file.clone()).is_none();
-        // The complement shows whether the number itself is damaged.
-        let words = [commit_count, !commit_count].map(i64::to_be_bytes);
-        file.write_all_at(words.as_flattened(), 0)?;
+        file.write_all_at(encode(commit_count).as_flattened(), 0)?;
         if self.is_sync_planned.swap(true, Ordering::SeqCst) {
             return Ok(());
         }
-        let folder = self.path.parent().filter(|_| is_first).map(Path::to_owned);
         let is_planned = self.is_sync_planned.clone();
         tokio::spawn(async move {
             tokio::time::sleep(SYNC_DELAY).await;
             is_planned.store(false, Ordering::SeqCst);
-            let synced = spawn_blocking(move || {
-                file.sync_data()?;
-                folder.map_or(Ok(()), |folder| File::open(folder)?.sync_all())
-            });
+            let synced = spawn_blocking(move || file.sync_data());
             // An older number on the disk only finds less damage.
             if let Ok(Err(error)) = synced.await {
                 tracing::debug!(%error, "cannot sync the recorded end of the database");
@@ -67,15 +63,40 @@ impl End {
     }
 }
 
-/// The number of commits that `database` must have. `None` if none is recorded, or if the record is not intact.
-pub fn recorded(database: &Path) -> io::Result<Option<i64>> {
+/// Replaces the file at `path` durably. Blocks.
+pub fn create(path: &Path, commit_count: i64) -> io::Result<File> {
+    let temporary = beside(path, ".new");
+    let file = private::open(&temporary)?;
+    file.write_all_at(encode(commit_count).as_flattened(), 0)?;
+    file.sync_data()?;
+    fs::rename(&temporary, path)?;
+    File::open(folder_of(path))?.sync_all()?;
+    Ok(file)
+}
+
+/// The number of commits that `database` must have. `None` if there is no file.
+pub fn recorded(database: &Path) -> Result<Option<i64>, DbError> {
     let bytes = match fs::read(beside(database, SUFFIX)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        read => read?,
+        read => read.map_err(|error| unusable(folder_of(database), error))?,
     };
-    let words = bytes.first_chunk::<8>().zip(bytes.last_chunk::<8>());
-    Ok(words.and_then(|(count, complement)| {
-        let count = i64::from_be_bytes(*count);
-        (i64::from_be_bytes(*complement) == !count).then_some(count)
-    }))
+    match bytes
+        .first_chunk::<8>()
+        .map(|count| i64::from_be_bytes(*count))
+    {
+        Some(count) if encode(count).as_flattened() == bytes.as_slice() => Ok(Some(count)),
+        _ => Err(DbError::Damaged(format!(
+            "{FILE_NAME}{SUFFIX} is unreadable, so lost changes could go unnoticed"
+        ))),
+    }
+}
+
+/// The complement shows whether the number itself is damaged.
+fn encode(commit_count: i64) -> [[u8; 8]; 2] {
+    [commit_count, !commit_count].map(i64::to_be_bytes)
+}
+
+fn folder_of(file: &Path) -> &Path {
+    let folder = file.parent().filter(|path| !path.as_os_str().is_empty());
+    folder.unwrap_or(Path::new("."))
 }

@@ -6,6 +6,7 @@
 use std::sync::{Arc, LazyLock};
 
 use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::resource_configs::Resource;
 use sqlx::migrate::{Migration, MigrationType, Migrator};
 use sqlx::{SqlSafeStr, SqliteConnection};
 
@@ -116,13 +117,20 @@ pub async fn stored_level(connection: &mut SqliteConnection) -> Result<ClusterLe
     if !has_table(connection, "resource_configs").await? {
         return Ok(ClusterLevel::V0_1);
     }
-    let level = sqlx::query_scalar(
-        "SELECT CAST(configs->>'value' AS INTEGER) FROM resource_configs
-         WHERE kind = 'cluster' AND name = 'level'",
+    let row: Option<String> = sqlx::query_scalar(
+        "SELECT json_object('kind', kind, 'name', name, 'configs', json(configs))
+         FROM resource_configs WHERE kind = 'cluster' AND name = 'level'",
     )
     .fetch_optional(connection)
     .await?;
-    Ok(level.map_or(ClusterLevel::V0_1, ClusterLevel))
+    let Some(row) = row else {
+        return Ok(ClusterLevel::V0_1);
+    };
+    let resource: Resource =
+        serde_json::from_str(&row).map_err(|error| sqlx::Error::Decode(error.into()))?;
+    let level =
+        ClusterLevel::set_by(&[resource]).map_err(|error| sqlx::Error::Decode(error.into()))?;
+    Ok(level.unwrap_or(ClusterLevel::V0_1))
 }
 
 /// Whether this version of the program has the migration.

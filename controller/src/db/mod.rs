@@ -11,6 +11,7 @@ mod end;
 mod events;
 mod identity;
 mod journal;
+mod log_checksums;
 mod migrations;
 pub mod private;
 mod raft_tables;
@@ -35,6 +36,7 @@ use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 use end::End;
+use log_checksums::LogChecksums;
 use migrations::{migrate, stored_level};
 pub use raft_tables::{KIND_BLANK, KIND_COMMAND, KIND_MEMBERSHIP, LogPosition, LogRow, VoteRow};
 use seal::Sealer;
@@ -192,11 +194,14 @@ impl Db {
         let level = stored_level(&mut connection).await?;
         migrate(&mut connection, level).await?;
         let contents = load(&mut connection).await?;
+        let mut checksums = LogChecksums::default();
+        checksums.add(&contents.log);
         let (jobs, queue) = mpsc::channel(JOBS_MAX);
         let mut worker = Worker {
             connection,
             sealer,
             end: End::of(&file),
+            checksums,
             queue,
             metrics: metrics.clone(),
             _lock: lock,
@@ -293,6 +298,7 @@ struct Worker {
     connection: SqliteConnection,
     sealer: Sealer,
     end: End,
+    checksums: LogChecksums,
     queue: mpsc::Receiver<Job>,
     metrics: Arc<RaftMetrics>,
     _lock: File,
@@ -331,7 +337,7 @@ impl Worker {
                 job.fail(&DbError::Closed);
                 continue;
             }
-            let (outcome, done) = run_job(&mut self.connection, job).await;
+            let (outcome, done) = run_job(&mut self.connection, &mut self.checksums, job).await;
             unfinished.extend(done);
             result = outcome;
         }
@@ -357,17 +363,22 @@ impl Worker {
             .fsync_seconds
             .observe(began.elapsed().as_secs_f64());
         committed?;
-        let recorded = commit_count.map_or(Ok(()), |count| self.end.record(count));
+        let Some(count) = commit_count else {
+            return Ok(());
+        };
+        let recorded = self.end.record(count).await;
         recorded.map_err(|error| DbError::End(Arc::new(error)))
     }
 }
 
 async fn run_job(
     connection: &mut SqliteConnection,
+    checksums: &mut LogChecksums,
     job: Job,
 ) -> (Result<(), DbError>, Option<Done>) {
     match job {
         Job::Append { rows, done } => {
+            checksums.add(&rows);
             (raft_tables::insert_log(connection, &rows).await, Some(done))
         }
         Job::SaveVote { vote, done } => {
@@ -376,13 +387,20 @@ async fn run_job(
         Job::SaveIdentity { identity, done } => {
             (identity::save(connection, &identity).await, Some(done))
         }
-        Job::TruncateAfter { index, done } => (
-            raft_tables::truncate_after(connection, index).await,
-            Some(done),
-        ),
-        Job::Purge { upto, done } => (raft_tables::purge(connection, upto).await, Some(done)),
+        Job::TruncateAfter { index, done } => {
+            checksums.retain(|at| Some(at) <= index);
+            (
+                raft_tables::truncate_after(connection, index).await,
+                Some(done),
+            )
+        }
+        Job::Purge { upto, done } => {
+            checksums.retain(|at| at > upto.index);
+            (raft_tables::purge(connection, upto).await, Some(done))
+        }
         Job::ReadLog { range, reply } => {
-            let _ = reply.send(raft_tables::read_log(connection, range).await);
+            let read = raft_tables::read_log(connection, range.clone()).await;
+            let _ = reply.send(read.and_then(|rows| checksums.check(&range, &rows).map(|()| rows)));
             (Ok(()), None)
         }
         Job::SaveState { rows, done } => (state_tables::save(connection, &rows).await, Some(done)),

@@ -175,15 +175,19 @@ impl RaftNode {
             reaches_caller = call.await.ok().map(|answer| answer.is_ok());
         }
         let hashed = match request.with_state_hash {
-            true => self.state_hash().await,
-            false => None,
+            true => self.state_hashes().await,
+            false => [None; 2],
         };
-        v1::ControllerDescription {
-            reaches_caller,
-            state_hash: hashed.map(|own| v1::ControllerStateHash {
+        let [state_hash, counters_hash] = hashed.map(|own| {
+            own.map(|own| v1::ControllerStateHash {
                 revision: own.revision,
                 hash: own.hash,
-            }),
+            })
+        });
+        v1::ControllerDescription {
+            reaches_caller,
+            state_hash,
+            counters_hash,
             ..introduction::to_wire(self)
         }
     }

@@ -51,8 +51,8 @@ pub async fn describe(channel: Channel, from: u64, to: u64) -> Result<Introduced
     ask(channel, request).await
 }
 
-/// Asks controller `to` for the hash of its image. `None`: it does not answer, or is of a release before 0.3.
-pub async fn state_hash(channel: Channel, from: u64, to: u64) -> Option<StateHash> {
+/// Asks controller `to` for the hashes of its image and its counters. A release before 0.3 has none.
+pub async fn state_hashes(channel: Channel, from: u64, to: u64) -> [Option<StateHash>; 2] {
     let request = v1::ControllerDescribeRequest {
         to_controller: to,
         from_controller: from,
@@ -61,9 +61,14 @@ pub async fn state_hash(channel: Channel, from: u64, to: u64) -> Option<StateHas
     };
     let mut client = rpc::controller_raft(channel);
     let answer = within(ANSWER_TIMEOUT, client.describe(request)).await;
-    answer.ok()?.state_hash.map(|wire| StateHash {
-        revision: wire.revision,
-        hash: wire.hash,
+    let Ok(answer) = answer else {
+        return [None; 2];
+    };
+    [answer.state_hash, answer.counters_hash].map(|wire| {
+        wire.map(|wire| StateHash {
+            revision: wire.revision,
+            hash: wire.hash,
+        })
     })
 }
 
@@ -149,6 +154,7 @@ pub fn to_wire(node: &RaftNode) -> v1::ControllerDescription {
         revision: image.revision,
         reaches_caller: None,
         state_hash: None,
+        counters_hash: None,
     }
 }
 

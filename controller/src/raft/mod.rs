@@ -27,7 +27,7 @@ mod tests;
 pub use codec::restored_start;
 pub use greeting::check_addresses;
 pub use introduction::describe;
-pub(crate) use introduction::state_hash;
+pub(crate) use introduction::state_hashes;
 pub use membership::RemovalError;
 pub use network::RaftRpc;
 pub use node::{Leadership, ProposeError, RaftNode, RaftStartError, RaftStatus, Unstarted};

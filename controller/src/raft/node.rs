@@ -199,7 +199,7 @@ impl RaftNode {
             metrics,
             growth: log_store.growth(),
             log_ends: Mutex::default(),
-            hasher: StateHasher::default(),
+            hasher: feed.hasher.clone(),
         };
         let unstarted = Unstarted {
             node: RaftNode {
@@ -385,9 +385,11 @@ impl RaftNode {
         Ok(snapshot.map(|snapshot| snapshot.snapshot))
     }
 
-    /// The hash of the published image; `None` if the process is stopping.
-    pub(crate) async fn state_hash(&self) -> Option<StateHash> {
-        self.inner.hasher.hash(self.inner.peers.image()).await
+    /// The hashes of the published image and of the counters.
+    pub(crate) async fn state_hashes(&self) -> [Option<StateHash>; 2] {
+        let hasher = &self.inner.hasher;
+        let counters = hasher.counters();
+        [hasher.hash(self.inner.peers.image()).await, counters]
     }
 
     /// The gRPC service for the other controllers.

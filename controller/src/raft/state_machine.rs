@@ -63,12 +63,14 @@ impl StateMachine {
     ) -> Result<(Self, ImageFeed), DbError> {
         let stored = contents.state.take().map(State::try_from);
         let mut state = stored.transpose()?.unwrap_or_default();
-        let (applied, membership) = match &contents.applied {
+        let (applied, membership): (Option<LogId>, StoredMembership) = match &contents.applied {
             Some(row) => codec::applied_from_row(row)?,
             None => Default::default(),
         };
         let feed = ImageFeed::new(state.image.clone(), watch_history_max);
         feed.set_census(state.census());
+        feed.hasher
+            .note_counters(applied.map(|id| id.index), &state);
         feed.events().append(std::mem::take(&mut contents.events));
         if state.pending_restore.is_some() {
             feed.hold_back();
@@ -183,6 +185,8 @@ impl StateMachine {
         self.feed.level.raise(self.state.image.level());
         self.feed.events().append(batch.events);
         self.feed.set_census(self.state.census());
+        let log_index = self.applied.map(|id| id.index);
+        self.feed.hasher.note_counters(log_index, &self.state);
         if batch.resets_image {
             self.feed.reset(self.state.image.clone());
         } else if !batch.changes.is_empty() {

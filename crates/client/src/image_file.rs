@@ -107,6 +107,13 @@ fn load_id(path: &Path) -> io::Result<Option<String>> {
 fn read_id_file(path: &Path) -> io::Result<(String, ClusterLevel)> {
     let bytes = match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        // The file is replaced as a whole, and always has a line.
+        Ok(bytes) if bytes.is_empty() => {
+            return Err(io::Error::other(format!(
+                "{} is damaged: it is empty",
+                path.display()
+            )));
+        }
         read => read?,
     };
     let text = |bytes| {
@@ -234,6 +241,8 @@ mod tests {
         save(folder.path(), &image()).unwrap();
         assert_eq!(load(folder.path()).unwrap(), Some(image()));
         assert_eq!(load_cluster_id(folder.path()).unwrap(), None);
+        fs::write(folder.path().join(CLUSTER_ID_FILE), "").unwrap();
+        assert!(load_cluster_id(folder.path()).is_err());
         save_ids(folder.path(), "c", "f").unwrap();
         assert_eq!(load_founding_id(folder.path()).unwrap().unwrap(), "f");
         assert_eq!(

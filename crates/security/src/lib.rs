@@ -17,6 +17,7 @@ pub mod quota_index;
 
 pub mod audit;
 pub mod change;
+pub mod stored;
 
 #[cfg(test)]
 mod access_test;

@@ -69,13 +69,23 @@ pub async fn problems(api: &Api) -> Vec<HealthProblem> {
 async fn dissenters(controller: &Controller) -> Vec<u64> {
     let own_id = controller.config().controller_id;
     let hashes = join_all(members::ids(controller).into_iter().map(async |id| {
-        let hash = match id == own_id {
-            true => controller.node().state_hash().await,
-            false => raft::state_hash(controller.peers().channel(id)?, own_id, id).await,
+        let hashes = match id == own_id {
+            true => controller.node().state_hashes().await,
+            false => raft::state_hashes(controller.peers().channel(id)?, own_id, id).await,
         };
-        Some((id, hash?))
+        Some((id, hashes))
     }));
-    state_hash::dissenters(&Vec::from_iter(hashes.await.into_iter().flatten()))
+    let answers = Vec::from_iter(hashes.await.into_iter().flatten());
+    let mut found = Vec::new();
+    for part in [0_usize, 1] {
+        let known = answers
+            .iter()
+            .filter_map(|(id, own)| Some((*id, own[part]?)));
+        found.extend(state_hash::dissenters(&Vec::from_iter(known)));
+    }
+    found.sort_unstable();
+    found.dedup();
+    found
 }
 
 /// The other controllers that do not answer, or do not take part in Raft.
