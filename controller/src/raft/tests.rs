@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use chronik_types::cluster_image::Controller;
 use chronik_types::id::{BrokerId, ControllerId};
+use chronik_types::resource_configs::{Resource, ResourceKind};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -170,6 +171,41 @@ async fn a_restart_recovers_log_vote_and_state() {
     let state = log_store.get_log_state().await.unwrap();
     assert_eq!(state.last_purged_log_id.map(|id| id.index), Some(1));
     assert_eq!(state.last_log_id.map(|id| id.index), Some(7));
+}
+
+#[tokio::test]
+async fn an_unreadable_fact_is_refused_in_a_snapshot_a_log_entry_and_the_database() {
+    let folder = tempfile::tempdir().unwrap();
+    let (log_store, mut machine, feed) = open(&folder).await;
+    apply_all(&mut machine, entries()).await;
+    let (before, image) = (dump(&mut machine).await, feed.image());
+    let pause = Resource::with_value(ResourceKind::Cluster, "deletions-paused", "9x");
+    let assert_named = |why: String| assert!(why.contains("deletions-paused"), "{why}");
+
+    let mut damaged = machine.get_current_snapshot().await.unwrap().unwrap();
+    damaged.snapshot.resources.push(pause.clone());
+    let installed = machine
+        .install_snapshot(&damaged.meta, damaged.snapshot.clone())
+        .await;
+    assert_named(installed.unwrap_err().to_string());
+
+    let next = entry(8, &Command::SetResourceConfigs(pause));
+    let applied = machine
+        .apply(futures::stream::iter([Ok((next, None))]))
+        .await;
+    assert_named(applied.unwrap_err().to_string());
+    assert_eq!(feed.image(), image);
+    let (_log, mut machine, _feed) = reopen(&folder, (log_store, machine)).await;
+    assert_eq!(dump(&mut machine).await, before);
+
+    let other = tempfile::tempdir().unwrap();
+    let (db, mut contents, _worker) = Db::open(other.path()).await.unwrap();
+    contents.state = Some(damaged.snapshot);
+    assert_named(
+        StateMachine::new(db, &mut contents, 100)
+            .unwrap_err()
+            .to_string(),
+    );
 }
 
 #[tokio::test]

@@ -20,6 +20,7 @@ pub fn check(resource: &Resource) -> Result<(), Unreadable> {
     };
     let is_readable = match resource.kind {
         ResourceKind::Role => Role::of(&alone(), name).is_some(),
+        ResourceKind::GroupRole => Role::of_group(&alone(), name).is_some(),
         ResourceKind::Credentials => {
             let mechanisms = ScramMechanism::ALL.into_iter();
             let count = mechanisms
@@ -58,6 +59,7 @@ mod tests {
         };
         for (kind, name, config, value) in [
             (ResourceKind::Role, "billing", "value", "read"),
+            (ResourceKind::GroupRole, "billing", "value", "read"),
             (
                 ResourceKind::Credentials,
                 "billing",
