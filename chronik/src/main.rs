@@ -24,6 +24,7 @@ mod rest;
 mod screen;
 mod target;
 mod text_file;
+mod token;
 mod units;
 mod watch;
 

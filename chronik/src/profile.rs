@@ -1,6 +1,6 @@
 //! Profiles: files that say where a cluster is and how to log in, and the folder that keeps them by name.
 //!
-//! Invariant: a profile has the path of a password, never the password. Only their owner can read the folder's files.
+//! Invariant: a profile has only the path of a password or token. Only their owner can read the folder's files.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Read as _};
@@ -27,6 +27,8 @@ pub struct Profile {
     pub ca_file: Option<PathBuf>,
     pub user: Option<String>,
     pub password_file: Option<PathBuf>,
+    /// In place of a user and its password.
+    pub token_file: Option<PathBuf>,
 }
 
 /// The folder of named profiles. It is created with the first one.
@@ -40,9 +42,13 @@ impl Profile {
             .and_then(Self::parse);
         let mut profile =
             read.with_context(|| format!("cannot read the profile {}", path.display()))?;
-        for file in [&mut profile.ca_file, &mut profile.password_file]
-            .into_iter()
-            .flatten()
+        for file in [
+            &mut profile.ca_file,
+            &mut profile.password_file,
+            &mut profile.token_file,
+        ]
+        .into_iter()
+        .flatten()
         {
             *file = path.with_file_name("").join(&*file);
         }
@@ -76,6 +82,10 @@ impl Profile {
         ensure!(
             !profile.rest.concat().contains('@'),
             "a URL has a login: use user and password-file"
+        );
+        ensure!(
+            profile.user.is_none() || profile.token_file.is_none(),
+            "it has both user and token-file: a token names its own user"
         );
         Ok(profile)
     }
@@ -229,6 +239,7 @@ mod tests {
             ),
             ("rest = ['https://u:s3cret@a']", "has a login"),
             ("rest = 'a'", "a list"),
+            ("rest = ['a']\nuser = 'u'\ntoken-file = 't'", "both"),
             ("rest = []", "no URL"),
             ("r\0e\0", "UTF-8"),
             (&"#".repeat(70_000), "larger"),

@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::discovery::Discovery;
+use crate::token::Token;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -34,9 +35,9 @@ pub struct RestClient {
 }
 
 #[derive(Clone)]
-pub struct Login {
-    pub user: String,
-    pub password: Secret,
+pub enum Login {
+    Password { user: String, password: Secret },
+    Token(Token),
 }
 
 /// A controller's answer. It dereferences to its typed body.
@@ -167,7 +168,9 @@ fn advice(path: &str, status: StatusCode) -> &'static str {
     .iter()
     .any(|start| path.starts_with(start));
     match status {
-        StatusCode::UNAUTHORIZED => "; the login comes from --profile, --login or CHRONIK_USER",
+        StatusCode::UNAUTHORIZED => {
+            "; the login comes from --profile, --login, CHRONIK_USER or a token"
+        }
         StatusCode::NOT_FOUND if !path.contains("/records/") => {
             "; the list command shows what exists"
         }
@@ -331,9 +334,13 @@ impl RestClient {
         for (place, base) in in_turn.take(urls.len()) {
             let url = format!("{base}{path}");
             let mut request = self.http.request(method.clone(), &url);
-            if let Some(Login { user, password }) = &self.login {
-                request = request.basic_auth(user, Some(password.expose()));
-            }
+            request = match &self.login {
+                Some(Login::Password { user, password }) => {
+                    request.basic_auth(user, Some(password.expose()))
+                }
+                Some(Login::Token(token)) => request.bearer_auth(token.latest().expose()),
+                None => request,
+            };
             if let Some(body) = body {
                 request = request.json(body);
             }

@@ -113,7 +113,7 @@ async fn no_password_follows_a_redirect() {
     );
     let urls = [server(moved.leak()).await];
     assert!(client(&urls).get::<Value>("/x").await.is_ok());
-    let login = Login {
+    let login = Login::Password {
         user: "reader".to_owned(),
         password: Secret::generate(),
     };

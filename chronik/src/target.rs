@@ -1,7 +1,7 @@
 //! Where a command sends its requests, and as which user. A flag comes first, then the environment, then the profile.
 //!
-//! Invariant: without `--trust-address`, no password leaves this machine unencrypted, and a profile's login goes only
-//! to the cluster of that profile.
+//! Invariant: without `--trust-address`, no password or token leaves this machine unencrypted, and a profile's login
+//! goes only to the cluster of that profile.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -16,6 +16,7 @@ use crate::arguments::{DEFAULT_REST_URL, UsageError, variable};
 use crate::password;
 use crate::profile::{Profile, Profiles};
 use crate::rest::{Login, base_url, without_login};
+use crate::token::Token;
 
 /// The flags for a secured cluster.
 #[derive(Args, Default)]
@@ -30,15 +31,23 @@ pub struct LoginFlags {
     /// profile's file, or a prompt.
     #[arg(long, value_name = "FILE", help_heading = "Login")]
     login_password_file: Option<PathBuf>,
+    /// File with an access token to log in with, or - for standard input. Default: CHRONIK_TOKEN_FILE, CHRONIK_TOKEN,
+    /// or the profile's file.
+    #[arg(long, value_name = "FILE", help_heading = "Login")]
+    #[arg(conflicts_with_all = ["login", "login_password_file"])]
+    login_token_file: Option<PathBuf>,
     /// PEM file with the CAs to trust. Default: CHRONIK_CA_FILE, the profile's, or those of the system.
     #[arg(long, value_name = "FILE", help_heading = "Login")]
     ca_file: Option<PathBuf>,
-    /// Send passwords even without TLS, or to an address that the profile does not name.
+    /// Send passwords and tokens even without TLS, or to an address that the profile does not name.
     #[arg(long, help_heading = "Login")]
     trust_address: bool,
     /// Kept, so that a command with several requests asks only once.
     #[arg(skip)]
     password: OnceLock<Secret>,
+    /// Kept, because standard input can be read only once.
+    #[arg(skip)]
+    token: OnceLock<Token>,
 }
 
 pub struct Target {
@@ -86,7 +95,10 @@ impl LoginFlags {
                     "a profile with a password",
                 )?,
             };
-            login = Some(Login { user, password });
+            login = Some(Login::Password { user, password });
+        } else if let Some(file) = &profile.token_file {
+            self.check_private(&urls)?;
+            login = Some(Login::Token(Token::from_file(file)?));
         }
         Ok(Target {
             urls,
@@ -95,12 +107,12 @@ impl LoginFlags {
         })
     }
 
-    /// Fails if a password would cross the network unencrypted.
+    /// Fails if a password or token would cross the network unencrypted.
     pub fn check_private(&self, urls: &[String]) -> anyhow::Result<()> {
         let is_private = |url: &&String| self.trust_address || is_https(url) || is_loopback(url);
         if let Some(url) = urls.iter().find(|url| !is_private(url)) {
             bail!(UsageError(format!(
-                "a password would go to {} unencrypted; use https://, or allow it with --trust-address",
+                "a password or token would go to {} unencrypted; use https://, or allow it with --trust-address",
                 without_login(url)
             )));
         }
@@ -133,6 +145,10 @@ impl LoginFlags {
     }
 
     fn find_login(&self, profile: &Profile, urls: &[String]) -> anyhow::Result<Option<Login>> {
+        if let Some(token) = self.find_token(profile, urls)? {
+            self.check_private(urls)?;
+            return Ok(Some(Login::Token(token)));
+        }
         let chosen = self.login.clone().or(text_variable("CHRONIK_USER")?);
         let Some(user) = chosen.or(profile.user.clone()) else {
             ensure!(
@@ -161,7 +177,31 @@ impl LoginFlags {
             )?,
         };
         self.password.get_or_init(|| password.clone());
-        Ok(Some(Login { user, password }))
+        Ok(Some(Login::Password { user, password }))
+    }
+
+    /// Of the variables, those of a token come before CHRONIK_USER.
+    fn find_token(&self, profile: &Profile, urls: &[String]) -> anyhow::Result<Option<Token>> {
+        if self.login.is_some() || self.login_password_file.is_some() {
+            return Ok(None);
+        }
+        if let Some(file) = flag_or_variable(&self.login_token_file, "CHRONIK_TOKEN_FILE") {
+            let token = match self.token.get() {
+                Some(token) => token.clone(),
+                None => Token::from_file(&file)?,
+            };
+            return Ok(Some(self.token.get_or_init(|| token).clone()));
+        }
+        if let Some(text) = text_variable("CHRONIK_TOKEN")? {
+            return Token::from_text(&text).context("CHRONIK_TOKEN").map(Some);
+        }
+        let (Some(file), None) = (&profile.token_file, variable("CHRONIK_USER")) else {
+            return Ok(None);
+        };
+        if !self.trust_address {
+            check_named(profile, urls)?;
+        }
+        Token::from_file(file).map(Some)
     }
 
     fn read_password(&self, user: &str, stored: Option<&Path>) -> anyhow::Result<Secret> {
@@ -270,6 +310,28 @@ mod tests {
                 "{url}"
             );
             assert!(trusting.check_private(&urls).is_ok());
+        }
+    }
+
+    #[test]
+    fn the_token_of_a_profile_goes_only_to_its_cluster_and_only_encrypted() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "a.b.c").unwrap();
+        let profile = Profile {
+            rest: vec!["https://a.test".to_owned(), "http://a.test".to_owned()],
+            token_file: Some(file.path().to_owned()),
+            ..Default::default()
+        };
+        let find = |url: &str| LoginFlags::default().find_login(&profile, &[url.to_owned()]);
+        assert!(matches!(find("https://a.test"), Ok(Some(Login::Token(_)))));
+        for (url, cause) in [
+            ("http://a.test", "unencrypted"),
+            ("https://b.test", "does not name"),
+        ] {
+            assert!(
+                find(url).is_err_and(|error| error.to_string().contains(cause)),
+                "{url}"
+            );
         }
     }
 

@@ -12,6 +12,7 @@ use super::{Column, cell, table};
 use crate::arguments::{OutputFormat, UsageError};
 use crate::profile::{self, Profile, Profiles};
 use crate::rest::{base_url, http_client, to_json};
+use crate::token::Token;
 use crate::{output, password};
 
 #[derive(Subcommand)]
@@ -66,6 +67,9 @@ pub struct NewProfile {
     /// Read the password from standard input, and save it in a file that only you can read.
     #[arg(long, requires = "user", conflicts_with = "password_file")]
     password_stdin: bool,
+    /// File from which each command reads an access token, in place of a user and its password.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["user", "password_file", "password_stdin"])]
+    token_file: Option<PathBuf>,
 }
 
 #[derive(Serialize)]
@@ -112,9 +116,15 @@ fn create(profiles: &Profiles, new: NewProfile) -> anyhow::Result<String> {
         rest.iter().all(is_valid),
         UsageError("--rest-url must be like https://host:port, without a login".to_owned())
     );
-    // Both files are read now, so that a mistake shows at once.
+    // The files are read now, so that a mistake shows at once.
     if let Some(file) = &new.ca_file {
         http_client(Some(file), Duration::ZERO)?;
+    }
+    if let Some(file) = &new.token_file {
+        ensure!(
+            Token::from_file(file)?.is_in_file(),
+            UsageError("--token-file must be a file that can be read again".to_owned())
+        );
     }
     let stdin = Path::new(password::STDIN);
     let source = new
@@ -130,6 +140,7 @@ fn create(profiles: &Profiles, new: NewProfile) -> anyhow::Result<String> {
         ca_file: new.ca_file.map(absolute).transpose()?,
         user: new.user,
         password_file: lasting.map(absolute).transpose()?,
+        token_file: new.token_file.map(absolute).transpose()?,
     };
     let file = profiles.create(&new.name, profile, password.filter(|_| lasting.is_none()))?;
     Ok(format!(

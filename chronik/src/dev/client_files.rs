@@ -35,6 +35,7 @@ pub fn write(data_dir: &Path, services: &[Service], secrets: &Secrets) -> anyhow
         ca_file: Some(ca_file),
         user: Some(ADMIN.to_owned()),
         password_file: Some(data_dir.join(ADMIN_PASSWORD)),
+        token_file: None,
     };
     for (name, text) in [
         (PROPERTIES, format!("{common}{java}")),

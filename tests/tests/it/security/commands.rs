@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use chronik_fuzz::tokens::{AUDIENCE, ISSUER, Signer, publish};
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::process::OwnChild;
 use chronik_tests::program;
@@ -114,6 +115,48 @@ fn an_administrator_manages_access_and_gets_back_in_after_a_lock_out() {
     });
     shell.assert_prints("user list", "admin administer");
     assert!(!cluster.log("controller-1").contains("s3cret"));
+    log_in_with_a_token(&mut cluster, &shell);
+}
+
+/// At the controller, and through the gateway, which forwards the token.
+fn log_in_with_a_token(cluster: &mut Cluster, shell: &Shell) {
+    let (signer, keys) = (Signer::new("one", 1), shell.0.join("keys.json"));
+    publish(&keys, &[&signer]);
+    let table = format!(
+        "[oauth]\njwks-file = '{}'\nissuer = '{ISSUER}'\naudience = '{AUDIENCE}'\ngroups-claim = 'groups'\n",
+        keys.display()
+    );
+    for name in ["controller-1", "gateway-1"] {
+        cluster.restart_with_config(name, |text| format!("{text}\n{table}"));
+    }
+    shell.assert_prints("user set-group-role staff read", "staff");
+    let token = signer.token(serde_json::json!({"groups": ["staff"]}));
+    std::fs::write(shell.0.join("token"), &token).expect("the folder is writable");
+    let place = format!(
+        "--rest-url {} --ca-file certs/ca.crt",
+        cluster.console_url()
+    );
+    shell.assert_prints(
+        &format!("profile create tokens {place} --token-file token"),
+        "created",
+    );
+    for line in [
+        "user whoami --login-token-file token".to_owned(),
+        "user whoami --profile tokens".to_owned(),
+        format!("CHRONIK_TOKEN_FILE=token user whoami {place}"),
+        format!("CHRONIK_TOKEN={token} user whoami {place}"),
+    ] {
+        shell.assert_prints(&line, "role read");
+    }
+    shell.assert_fails(
+        "topic create orders --profile tokens",
+        "user 'billing' has read",
+    );
+    let expired = signer.token(serde_json::json!({"exp": 1000}));
+    shell.assert_fails(
+        &format!("CHRONIK_TOKEN={expired} topic list {place}"),
+        "the token has expired",
+    );
 }
 
 fn log_in_without_a_profile(shell: &Shell, address: &str) {
