@@ -157,6 +157,30 @@ class Chart(unittest.TestCase):
         said = refusal(lambda: run(PROGRAM, *arguments, "--data-dir", root, env=environment(restore)))
         self.assertIn("is not empty", said)
 
+    def test_an_identity_provider_reaches_controllers_and_gateways(self) -> None:
+        table = {"issuer": "https://login.example.test", "audience": "chronik", "groups-claim": "a.b"}
+        keys = {"jwks-url": "https://login.example.test/keys"}
+        with_ca = {"config": table | keys, "caSecret": "chronik-gateway-tls"}
+        by_certificate = OUTSIDE | PORTS | {"listener": {"protocol": "SSL"}}
+        objects = render(EVERYTHING | {"security": ON | {"certManager": ON, "oauth": with_ca}})
+        self.assertEqual(restarted(FULL, objects), ["controller", "gateway"])
+        self.assertEqual(config(objects, "gateway").count('"OAUTHBEARER"'), 2)
+        contents = make_secrets(objects, self.folder())
+        contents |= {one["metadata"]["name"]: one["data"] for one in of_kind(objects, "ConfigMap")}
+        for role in ["controller", "gateway"]:
+            root, container = self.folder(), pod(objects, role)["containers"][0]
+            mount(pod(objects, role), contents, root)
+            arguments = [word.replace("/etc/", f"{root}/etc/") for word in container["args"]]
+            self.assertIn("good", run(PROGRAM, *arguments, "--check-config", env=environment(container, "1")))
+
+        own = {"config": table, "keysFromKubernetes": True}
+        objects = render({"security": ON | {"oauth": own}, "external": by_certificate})
+        self.assertEqual(config(objects, "gateway").count('"OAUTHBEARER"'), 1)
+        self.assertIn('oauth.jwks-token-file = "/etc/chronik/oauth/token"', config(objects, "controller"))
+        [volume] = [one for one in pod(objects, "gateway")["volumes"] if one["name"] == "oauth"]
+        self.assertIn({"serviceAccountToken": {"path": "token"}}, volume["projected"]["sources"])
+        self.assertIn("security.enabled", refusal(lambda: render({"security": {"oauth": own}})))
+
     def test_nothing_is_generated(self) -> None:
         self.assertEqual(render(EVERYTHING), FULL)
         self.assertEqual(of_kind(FULL, "Secret"), [])

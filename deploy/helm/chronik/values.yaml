@@ -177,6 +177,14 @@ security:
     enabled: false
     # An issuer that allows URI names and provides ca.crt. Empty: a CA for this release alone.
     issuerRef: {}
+  # Logins with the tokens of an identity provider; see docs/tokens.md.
+  oauth:
+    # The table [oauth] of controllers and gateways, such as issuer, audience and jwks-url. Empty: no tokens.
+    config: {}
+    # An existing Secret with the provider's CAs in ca.crt. Empty: those of the system.
+    caSecret: ""
+    # For tokens of service accounts: read the keys from the API server, with a token of the pod's own account.
+    keysFromKubernetes: false
 
 # Admits only this release's pods, the peers below, and anyone on the ports of `external`. An empty list admits no one.
 networkPolicy:

@@ -172,6 +172,7 @@ volumeMounts:
   {{- if and (eq $role "gateway") $.Values.external.tlsSecret }}
   - { name: external-tls, mountPath: /etc/chronik/external-tls, readOnly: true }
   {{- end }}
+  {{- with include "chronik.oauth.mount" . }}{{ trim . | nindent 2 }}{{ end }}
   {{- range (get $.Values $role).volumeMounts }}
   - {{ toJson . }}
   {{- end }}
@@ -201,6 +202,7 @@ volumes:
     secret: { secretName: {{ quote . }} }
   {{- end }}
   {{- end }}
+  {{- with include "chronik.oauth.volume" . }}{{ trim . | nindent 2 }}{{ end }}
   {{- range (get $.Values $role).volumes }}
   - {{ toJson . }}
   {{- end }}

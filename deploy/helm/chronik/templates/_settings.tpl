@@ -23,6 +23,7 @@
 {{- define "chronik.settings.shared" -}}
 {{- $ := first . }}{{ $role := last . -}}
 data-dir: /data
+{{- include "chronik.oauth.settings" . }}
 # The first seed has an address that never changes, so no DNS cache delays it. The second lists every controller.
 {{ eq $role "controller" | ternary "discovery" "controllers" }}:
   - {{ include "chronik.host" (list $ "seed") }}:7001
@@ -75,6 +76,7 @@ rack: {{ .Values.rack.name | default nil | toJson }}
 {{- define "chronik.settings.gateway" -}}
 {{- $secure := .Values.security.enabled }}
 {{- $external := .Values.external }}
+{{- $hasTokens := not (empty (.Values.security.oauth).config) }}
 {{- $suffix := $secure | ternary "-tls" "" }}
 {{- $host := include "chronik.host" (list . "gateway") -}}
 http-listen: "{{ .Values.listenHost }}:9644"
@@ -94,10 +96,13 @@ advertised-listeners:
 broker-addresses: {{ include "chronik.addresses.setting" . }}
 listener:
   inside{{ $suffix }}:
-    {{- include "chronik.settings.listener" (list $secure "tls") | nindent 4 }}
+    {{- include "chronik.settings.listener" (list $secure $hasTokens "tls") | nindent 4 }}
   {{- if $external.enabled }}
   {{- $folder := empty $external.tlsSecret | ternary "tls" "external-tls" }}
-  {{- $listener := include "chronik.settings.listener" (list $secure $folder) | fromYaml }}
+  {{- $listener := include "chronik.settings.listener" (list $secure $hasTokens $folder) | fromYaml }}
+  {{- if not (hasPrefix "SASL" (dig "protocol" "SASL" ($external.listener | default dict))) }}
+  {{- $_ := unset $listener "sasl-mechanisms" }}
+  {{- end }}
   outside{{ $suffix }}: {{ mergeOverwrite $listener $external.listener | toJson }}
   {{- end }}
 {{- if $secure }}
@@ -106,10 +111,13 @@ security:
 {{- end }}
 {{- end }}
 
-{{/* Takes `list SECURE FOLDER`. */}}
+{{/* Takes `list SECURE HAS_TOKENS FOLDER`. */}}
 {{- define "chronik.settings.listener" -}}
 {{- if first . -}}
 protocol: SASL_SSL
+{{- if index . 1 }}
+sasl-mechanisms: [PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER]
+{{- end }}
 {{ include "chronik.settings.certificate" (last .) }}
 {{- else -}}
 protocol: PLAINTEXT

@@ -24,6 +24,18 @@
   {{- end }}
 {{- end }}
 
+{{- with .Values.security.oauth }}
+  {{- if and .config (not $.Values.security.enabled) }}
+    {{- fail "security.oauth has no effect without security.enabled" }}
+  {{- end }}
+  {{- if and (or .config .caSecret .keysFromKubernetes) (not (and (.config).issuer (.config).audience)) }}
+    {{- fail "security.oauth.config needs issuer and audience" }}
+  {{- end }}
+  {{- if and .caSecret .keysFromKubernetes }}
+    {{- fail "security.oauth.keysFromKubernetes uses the CA of Kubernetes: remove security.oauth.caSecret" }}
+  {{- end }}
+{{- end }}
+
 {{- $taken := list 8090 9092 9094 9644 }}
 {{- range $side := include "chronik.sides" . | splitList " " }}
   {{- $own := include "chronik.addresses" (list $ $side) | fromYaml }}
