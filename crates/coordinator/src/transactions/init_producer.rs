@@ -79,7 +79,9 @@ impl TransactionTable {
         // A producer that comes from a mirror's source without a restart may have the same id.
         let can_renew = request.current.is_none() && request.new_producer_id.is_unique();
         if can_renew && !next.producer.id.is_unique() {
-            next.replace_producer_id(request.new_producer_id);
+            // The epoch goes on. Flink takes epoch 0 for an unused transactional id, and then leaves the transactions
+            // of its later ids open.
+            next.producer.id = request.new_producer_id;
         }
         write(id, &next, next.producer)
     }

@@ -432,10 +432,11 @@ fn a_restarted_producer_gives_up_an_id_that_other_clusters_use_too() {
         upgrade -> ok
         A producer that continues keeps its id.
         init a 1/0 -> 1/1
-        init a -> 4503599627370497/0
+        Epoch 0 would say that the transactional id is unused.
+        init a -> 4503599627370497/2
         init a 1/1 -> Fenced
         commit2 a 1/1 -> InvalidProducerId
-        init a -> 4503599627370497/1
+        init a -> 4503599627370497/3
         ",
     );
 }

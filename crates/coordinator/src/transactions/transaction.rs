@@ -74,7 +74,7 @@ pub struct Transaction {
     /// The epoch that the same producer had before, so that a repeated request is recognized. `NO_EPOCH` if another
     /// producer had the transactional id.
     pub last_epoch: ProducerEpoch,
-    /// The producer id before the present one, whose epochs are used up or which was not unique.
+    /// The producer id before the present one, whose epochs are used up.
     pub previous_producer_id: ProducerId,
     /// Replaces the producer id when the transaction is complete.
     pub next_producer_id: ProducerId,
@@ -143,7 +143,7 @@ impl Transaction {
         next
     }
 
-    pub(super) fn replace_producer_id(&mut self, new_id: ProducerId) {
+    fn replace_producer_id(&mut self, new_id: ProducerId) {
         self.previous_producer_id = self.producer.id;
         self.producer = Producer {
             id: new_id,
