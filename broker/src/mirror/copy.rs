@@ -82,8 +82,9 @@ impl Answer {
         }
         let epoch = self.entry.source_epochs.last(self.end);
         let parsed = BatchHeader::parse(&bytes);
+        let is_compacted = bytes.is_empty() && self.may_lack_last_batch();
         let is_back = match parsed.and_then(|first| first.verify_crc(&bytes).map(|()| first)) {
-            _ if self.records.high_watermark < self.end => Ok(false),
+            _ if is_compacted || self.records.high_watermark < self.end => Ok(false),
             Ok(first) => is_identical(&led.replica, self.end, epoch, &first)
                 .await
                 .map_err(|error| error.to_string()),
@@ -105,12 +106,17 @@ impl Answer {
         Ok(())
     }
 
+    /// Whether compaction may have left the source without any batch from the last copied offset on.
+    fn may_lack_last_batch(&self) -> bool {
+        self.led.replica.log_config().compacts && self.records.high_watermark == self.end
+    }
+
     /// Removes the batch that the log has already. Returns whether the rest continues the log.
     async fn take_overlap(&mut self) -> bool {
         let (led, bytes) = (self.led.clone(), self.records.batches.clone());
         if bytes.is_empty() {
             // Other partitions have filled the answer, or compaction has removed the source's last batch.
-            return led.replica.log_config().compacts && self.records.high_watermark == self.end;
+            return self.may_lack_last_batch();
         }
         let parsed = BatchHeader::parse(&bytes);
         let first = match parsed.and_then(|first| first.verify_crc(&bytes).map(|()| first)) {

@@ -188,6 +188,22 @@ async fn a_divergence_that_the_sources_epochs_hide_fails_the_copy_through_every_
 }
 
 #[tokio::test]
+async fn a_retry_fails_again_if_compaction_has_left_no_batch_to_compare() {
+    let test = Test::start(1, &[1]).await;
+    test.set_config("cleanup.policy", "compact");
+    copy_two(&test, 1).await;
+    test.log(0, |log| {
+        log.batches.pop();
+        log.end = 1;
+    });
+    test.fails(0, "truncated").await;
+    test.log(0, |log| log.end = 2);
+    test.set_state(MirrorState::Copying);
+    test.fails(0, "truncated").await;
+    test.cluster.end();
+}
+
+#[tokio::test]
 async fn a_retry_goes_on_if_the_source_was_only_shorter_for_a_while() {
     let test = Test::start(2, &[1]).await;
     let copied = copy_two(&test, 2).await;
