@@ -10,7 +10,7 @@ use chronik_security::acl::{
 };
 use chronik_security::change::{Trust, security_revision};
 use chronik_security::principal::Principal;
-use chronik_security::user::{Role, User, logins};
+use chronik_security::user::{Role, User, has_one_password, logins};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
 
@@ -70,6 +70,8 @@ kinds! {
     UndecidedLogins "undecided-logins"
         "a token or certificate with the name of one of these users has its ACLs, but since 0.3 not its role"
         "run `chronik user set NAME --logs-in-with password`, adding token or certificate; needs cluster level 3";
+    TwoPasswords "two-passwords" "these users may have a different password for each SCRAM mechanism, and both log in"
+        "run `chronik user set NAME`, which sets one for both; the same password will do; needs cluster level 3";
     Lag "gateway-lag" "the last change of users, ACLs or quotas had not arrived at the last heartbeat"
         "if this lasts, check the connections to the controllers, and between them";
     BroadAcl "broad-acl" "broad rights for every user"
@@ -83,7 +85,7 @@ kinds! {
     Collector "plaintext-collector" "telemetry goes to the collector without TLS"
         "use https in telemetry.otlp-endpoint, unless the collector is on the same machine";
     Bucket "plaintext-bucket" "records and backups travel to the bucket without TLS"
-        "use https in bucket.endpoint";
+        "use https in bucket.endpoint, or in AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL";
     Mirror "plaintext-mirror" "mirrors read their sources without TLS"
         "give each mirror credentials whose protocol is SASL_SSL or SSL";
 }
@@ -193,6 +195,11 @@ impl Findings {
             self.add_if(
                 Trust::of_user(resources, name).is_anonymous(),
                 Kind::UnconfirmedUser,
+                name,
+            );
+            self.add_if(
+                credentials.len() > 1 && !has_one_password(resources, name),
+                Kind::TwoPasswords,
                 name,
             );
             let undecided = if credentials.is_empty() {

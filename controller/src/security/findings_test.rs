@@ -161,6 +161,40 @@ fn an_upgraded_cluster_must_say_how_its_users_with_roles_log_in() {
 }
 
 #[test]
+fn credentials_that_may_be_of_two_passwords_are_found() {
+    let admin = || Actor::new(&Principal::user("admin"), "", Via::Rest);
+    let strong =
+        |salted: &[u8]| Credential::from_salted(ScramMechanism::Sha512, 4096, b"salt", salted);
+    let finds =
+        |image: &ClusterImage| kinds(image, Some(secured_report())).contains("two-passwords");
+    let create = UserChange::Create {
+        role: None,
+        credentials: vec![key(), strong(b"old")],
+        logins: None,
+    };
+    let mut image = with_user(secured_at(ClusterLevel::V0_2), admin(), "tool", create);
+    image.set_level(ClusterLevel::TOP);
+    assert!(finds(&image));
+    let set_again = UserChange::Update {
+        role: RoleChange::Keep,
+        credentials: Some(vec![key(), strong(b"new")]),
+        logins: None,
+    };
+    image = with_user(image, admin(), "tool", set_again);
+    assert!(!finds(&image));
+    for credential in [key(), strong(b"new")] {
+        let client = Actor::new(&Principal::user("admin"), "", Via::Kafka(String::new()));
+        image = with_user(
+            image,
+            client,
+            "other",
+            UserChange::SetCredential(credential),
+        );
+    }
+    assert!(finds(&image));
+}
+
+#[test]
 fn a_cluster_with_old_members_is_open() {
     assert_eq!(
         kinds(&ClusterImage::default(), None),

@@ -2,12 +2,15 @@
 //!
 //! Invariant: a member without a report is listed as such, never taken for secured.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_client::{SecurityReporter, rpc};
+use chronik_kafka_client::Credentials;
 use chronik_proto::v1;
 use chronik_proto::v1::security_admin_server::SecurityAdmin;
 use chronik_rest::bearer;
+use chronik_types::mirror::Mirror;
 use futures::future::join_all;
 use tonic::{Code, Request, Status};
 
@@ -45,27 +48,30 @@ pub async fn members_here(controller: &Controller) -> Vec<v1::MemberSecurity> {
 pub fn own_report(controller: &Controller) -> v1::SecurityReport {
     let config = controller.config();
     let reporter = SecurityReporter::new(controller.peers().cluster().tls(), &config.telemetry);
-    let has_tls = |credentials: &String| {
-        let known = config.mirror_credentials.get(credentials);
-        known
-            .and_then(|one| one.protocol)
-            .is_some_and(|protocol| protocol.has_tls())
-    };
     let image = controller.image();
-    let plaintext_mirrors = image
-        .mirrors()
-        .filter(|mirror| !mirror.is_stopped && !mirror.credentials.as_ref().is_some_and(has_tls))
-        .map(|mirror| mirror.name.clone())
-        .collect();
     v1::SecurityReport {
         has_plaintext_bucket: config.bucket.is_plaintext(),
-        plaintext_mirrors,
+        plaintext_mirrors: plaintext_mirrors(image.mirrors(), &config.mirror_credentials),
         http_login: config.security.rest_login,
         audit_log: Some(controller.audit().is_on()),
         reset_admin: config.security.reset_admin,
         oauth_keys: controller.provider().map(bearer::key_report),
         ..reporter.report(image.revision)
     }
+}
+
+fn plaintext_mirrors(
+    mirrors: impl Iterator<Item = Mirror>,
+    known: &BTreeMap<String, Credentials>,
+) -> Vec<String> {
+    let has_tls = |name: &String| {
+        let protocol = known.get(name).and_then(|one| one.protocol);
+        protocol.is_some_and(|protocol| protocol.has_tls())
+    };
+    mirrors
+        .filter(|mirror| !mirror.is_stopped && !mirror.credentials.as_ref().is_some_and(has_tls))
+        .map(|mirror| mirror.name)
+        .collect()
 }
 
 async fn report_of(controller: &Controller, id: u64) -> Option<v1::SecurityReport> {
@@ -79,4 +85,42 @@ async fn report_of(controller: &Controller, id: u64) -> Option<v1::SecurityRepor
     )
     .await;
     Some(answer.ok()?.ok()?.into_inner())
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::listener::SecurityProtocol;
+
+    use super::*;
+
+    #[test]
+    fn only_running_mirrors_without_tls_are_reported() {
+        let known = [
+            ("plain", SecurityProtocol::SaslPlaintext),
+            ("tls", SecurityProtocol::SaslSsl),
+        ]
+        .map(|(name, protocol)| {
+            let credentials = Credentials {
+                protocol: Some(protocol),
+                ..Credentials::default()
+            };
+            (name.to_owned(), credentials)
+        });
+        let mirrors = [
+            ("a", None, false),
+            ("b", Some("plain"), false),
+            ("c", Some("tls"), false),
+            ("d", None, true),
+        ]
+        .map(|(name, credentials, is_stopped)| Mirror {
+            name: name.to_owned(),
+            credentials: credentials.map(str::to_owned),
+            is_stopped,
+            ..Mirror::default()
+        });
+        assert_eq!(
+            plaintext_mirrors(mirrors.into_iter(), &known.into()),
+            ["a", "b"]
+        );
+    }
 }

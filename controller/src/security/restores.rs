@@ -1,21 +1,27 @@
 //! What restores report about users and their rights.
 
-use chronik_security::user::User;
+use chronik_security::user::{Role, User};
 use chronik_types::resource_configs::{ResourceConfigs, ResourceKind};
 
 const NAMES_MAX: usize = 100;
 
-/// For a restore of the controllers, which brings back everything. `None` if there are no users and no ACLs.
+/// For a restore of the controllers, which brings back everything. `None` if it has no rights at all.
 pub fn revived_rights(resources: &ResourceConfigs) -> Option<String> {
     let users: Vec<_> = User::all(resources)
         .into_iter()
         .map(|user| user.name)
         .collect();
     let acl_count = resources.of(ResourceKind::Acl).len();
-    (acl_count > 0 || !users.is_empty()).then(|| {
+    let groups = Vec::from_iter(Role::of_all_groups(resources).map(|(name, _)| name.to_owned()));
+    let of_groups = if groups.is_empty() {
+        String::new()
+    } else {
+        format!(", and the roles of the groups ({})", listed(&groups))
+    };
+    (acl_count > 0 || !users.is_empty() || !groups.is_empty()).then(|| {
         format!(
             "passwords, roles and ACLs are those of the backup: what was revoked since is valid again, and later \
-             users are gone. Review the ACLs ({acl_count}) and the users ({})",
+             users are gone. Review the ACLs ({acl_count}) and the users ({}){of_groups}",
             listed(&users)
         )
     })
@@ -32,5 +38,20 @@ pub fn listed(names: &[String]) -> String {
         0 => "none".to_owned(),
         1..=NAMES_MAX => shown.join(", "),
         count => format!("{} and {} more", shown.join(", "), count - NAMES_MAX),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::resource_configs::Resource;
+
+    use super::*;
+
+    #[test]
+    fn a_restore_names_the_groups_that_have_a_role_again() {
+        let mut resources = ResourceConfigs::default();
+        assert_eq!(revived_rights(&resources), None);
+        resources.set(Resource::with_value(ResourceKind::GroupRole, "ops", "read"));
+        assert!(revived_rights(&resources).unwrap().contains("\"ops\""));
     }
 }

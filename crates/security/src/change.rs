@@ -107,6 +107,7 @@ pub enum UserChange {
     Delete,
     /// If it replaces a credential, the password has changed, and the other mechanism's credential is removed.
     SetCredential(Credential),
+    /// Also removes the other mechanism's credential, if that is known to be of the same password.
     RemoveCredential(ScramMechanism),
     /// Makes the user an administrator with these credentials. Unless it `resets`, it does nothing if an administrator
     /// with `Trust::Confirmed` has a password.

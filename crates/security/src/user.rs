@@ -12,6 +12,8 @@ use crate::principal::{Principal, Source};
 
 /// The config of both resources of a user that lists how it may log in, separated by commas.
 pub(crate) const LOGINS: &str = "logins";
+/// A config of a user's credentials, present if they were derived together from one password.
+pub(crate) const ONE_PASSWORD: &str = "one-password";
 
 /// What a user may do through REST. Each role includes those before it. An administrator is also a super user of
 /// Kafka's protocol.
@@ -157,6 +159,13 @@ pub fn logins(resources: &ResourceConfigs, name: &str) -> Option<BTreeSet<Source
 /// Such as `password,token`.
 pub fn logins_text(logins: &BTreeSet<Source>) -> String {
     Vec::from_iter(logins.iter().map(|one| one.name())).join(",")
+}
+
+/// Whether the user has several credentials that are known to be of one password. The keys themselves do not show it.
+pub fn has_one_password(resources: &ResourceConfigs, name: &str) -> bool {
+    resources
+        .get(ResourceKind::Credentials, name)
+        .contains_key(ONE_PASSWORD)
 }
 
 pub(crate) fn has_password(resources: &ResourceConfigs, name: &str) -> bool {

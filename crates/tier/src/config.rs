@@ -41,15 +41,21 @@ pub enum Location {
 }
 
 impl BucketConfig {
-    /// Whether records travel to the bucket without TLS.
+    /// Whether records travel to the bucket without TLS. Does not see an endpoint in an AWS profile.
     pub fn is_plaintext(&self) -> bool {
-        self.url
-            .as_deref()
-            .is_some_and(|url| url.starts_with("s3:"))
-            && self
-                .endpoint
-                .as_deref()
-                .is_some_and(|url| url.starts_with("http:"))
+        self.is_plaintext_with(|name| std::env::var(name).ok())
+    }
+
+    /// Takes the endpoint in the SDK's order.
+    fn is_plaintext_with(&self, variable: impl Fn(&str) -> Option<String>) -> bool {
+        let is_ignored = variable("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS")
+            .is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        let inherited = variable("AWS_ENDPOINT_URL_S3")
+            .or_else(|| variable("AWS_ENDPOINT_URL"))
+            .filter(|_| !is_ignored);
+        let endpoint = self.endpoint.clone().or(inherited);
+        matches!(self.location(), Ok(Some(Location::S3 { .. })))
+            && endpoint.is_some_and(|url| url.to_ascii_lowercase().starts_with("http:"))
     }
 
     /// Checks the settings. None: there is no tier.
@@ -97,6 +103,34 @@ fn parse(url: &str) -> Option<Location> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_endpoint_without_tls_is_found_in_the_settings_and_the_environment() {
+        let (plain, secure) = ("http://host", "https://host");
+        let (any, of_s3) = ("AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3");
+        let ignore = ("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS", "true");
+        for (url, endpoint, variables, expected) in [
+            ("s3://b", None, vec![], false),
+            (" S3://b", Some(plain), vec![], true),
+            ("file:///b", Some(plain), vec![], false),
+            ("s3://b", None, vec![(any, plain)], true),
+            ("s3://b", None, vec![(any, secure), (of_s3, plain)], true),
+            ("s3://b", None, vec![(any, plain), (of_s3, secure)], false),
+            ("s3://b", None, vec![(any, plain), ignore], false),
+            ("s3://b", Some(secure), vec![(of_s3, plain)], false),
+        ] {
+            let config = BucketConfig {
+                url: Some(url.to_owned()),
+                endpoint: endpoint.map(str::to_owned),
+                ..BucketConfig::default()
+            };
+            let found = config.is_plaintext_with(|name| {
+                let variable = variables.iter().find(|one| one.0 == name)?;
+                Some(variable.1.to_owned())
+            });
+            assert_eq!(found, expected, "{url} {endpoint:?} {variables:?}");
+        }
+    }
 
     #[test]
     fn urls_are_read_as_people_write_them() {

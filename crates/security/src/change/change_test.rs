@@ -552,3 +552,34 @@ fn a_new_password_ends_the_old_one_for_both_mechanisms() {
         Err(Cause::Conflict)
     );
 }
+
+#[test]
+fn a_deleted_password_ends_for_both_mechanisms_if_it_was_set_for_both() {
+    let mut cluster = Cluster::finalized();
+    let strong = Credential::from_salted(ScramMechanism::Sha512, 4096, b"salt", b"salted");
+    let both = UserChange::Create {
+        role: None,
+        credentials: vec![key(), strong.clone()],
+        logins: None,
+    };
+    cluster.user(rest("admin"), "tool", both).unwrap();
+    // A change that keeps the password does not forget how it was set.
+    cluster
+        .user(rest("admin"), "tool", list(&[Source::Password]))
+        .unwrap();
+    let remove = || UserChange::RemoveCredential(ScramMechanism::Sha512);
+    cluster.user(kafka("admin"), "tool", remove()).unwrap();
+    assert_eq!(User::find(&cluster.0.resource_configs, "tool"), None);
+
+    // Credentials that were set one by one stay apart, as in Apache Kafka.
+    let weak = key();
+    for change in [
+        UserChange::SetCredential(weak.clone()),
+        UserChange::SetCredential(strong),
+        remove(),
+    ] {
+        cluster.user(kafka("admin"), "tool", change).unwrap();
+    }
+    let left = User::find(&cluster.0.resource_configs, "tool").unwrap();
+    assert_eq!(left.credentials, [weak]);
+}

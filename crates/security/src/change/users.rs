@@ -12,7 +12,9 @@ use chronik_types::resource_configs::{Resource, ResourceConfigs, ResourceKind};
 use super::{Actor, Cause, Done, Draft, Refusal, RoleChange, UserChange, Via};
 use crate::acl::WILDCARD;
 use crate::principal::{ANONYMOUS, GROUP_BYTES_MAX, Principal, Source};
-use crate::user::{LOGINS, Role, User, has_password, is_user, logins, logins_text};
+use crate::user::{
+    LOGINS, ONE_PASSWORD, Role, User, has_one_password, has_password, is_user, logins, logins_text,
+};
 
 const NAME_BYTES_MAX: usize = 512;
 const SALT_BYTES_MAX: usize = 1024;
@@ -195,7 +197,16 @@ pub fn change(
     {
         return Ok(Done::default());
     }
-    let new = changed(old.clone(), change)?;
+    let had_one_password = has_one_password(resources, name);
+    let new = changed(old.clone(), had_one_password, change)?;
+    let is_one_password = if new.credentials == old.credentials {
+        had_one_password
+    } else {
+        // Only Kafka's protocol sets one credential at a time.
+        new.credentials.len() > 1
+            && !matches!(change, UserChange::SetCredential(_))
+            && image.level() >= ClusterLevel::V0_3
+    };
     let listed = new_logins(logins(resources, name), &new, change)?
         .filter(|_| image.level() >= ClusterLevel::V0_3)
         .map(|listed| (LOGINS.to_owned(), logins_text(&listed)));
@@ -223,6 +234,11 @@ pub fn change(
     {
         resource.configs.extend(new_trust.config());
         resource.configs.extend(listed.clone());
+        if is_one_password && resource.kind == ResourceKind::Credentials {
+            resource
+                .configs
+                .insert(ONE_PASSWORD.to_owned(), "true".to_owned());
+        }
     }
     draft.store("users", stored)
 }
@@ -264,7 +280,7 @@ fn new_logins(
     }
 }
 
-fn changed(mut user: User, change: &UserChange) -> Result<User, Refusal> {
+fn changed(mut user: User, is_one_password: bool, change: &UserChange) -> Result<User, Refusal> {
     let name = user.name.clone();
     match change.clone() {
         UserChange::Create { .. } if exists(&user) => {
@@ -303,6 +319,7 @@ fn changed(mut user: User, change: &UserChange) -> Result<User, Refusal> {
             }
             user.credentials.push(credential);
         }
+        UserChange::RemoveCredential(_) if is_one_password => user.credentials.clear(),
         UserChange::RemoveCredential(mechanism) => {
             user.credentials.retain(|one| one.mechanism != mechanism)
         }

@@ -98,3 +98,30 @@ fn the_latest_heartbeat_names_the_caller() {
     c.check(from("127.0.0.2", beat("a", 2)), "3: t0");
     c.check(beat("a", 3), "4: t0 u0");
 }
+
+#[test]
+fn a_member_has_the_rights_of_its_groups_but_not_the_role_of_a_namesake() {
+    let in_groups = |groups: &[&str], mut request: Heartbeat| {
+        let caller = request.caller.as_mut().unwrap();
+        caller.groups = groups.iter().map(|&group| group.to_owned()).collect();
+        caller.is_namesake = true;
+        request
+    };
+    let of_staff = Acl {
+        resource_type: ResourceType::Topic,
+        pattern_type: PatternType::Literal,
+        resource_name: "t".to_owned(),
+        principal: "Group:staff".to_owned(),
+        host: "*".to_owned(),
+        operation: Operation::Read,
+        permission: Permission::Allow,
+    };
+    let administer = |kind, name| Resource::with_value(kind, name, Role::Administer.name());
+    let mut rights = vec![of_staff.resource(), administer(ResourceKind::Role, "a")];
+    let mut c = Coordinator::with_rights(&rights);
+    c.check(in_groups(&[], wants_all("a")), "2:");
+    c.check(in_groups(&["staff"], local(beat("a", 2))), "3: t0");
+    rights.push(administer(ResourceKind::GroupRole, "staff"));
+    c.set_rights(&rights);
+    c.check(in_groups(&["staff"], local(beat("a", 3))), "4: t0 u0");
+}

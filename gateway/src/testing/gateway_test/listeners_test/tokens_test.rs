@@ -15,6 +15,7 @@ fn oauth(keys: &std::path::Path) -> OauthConfig {
         jwks_file: Some(keys.to_owned()),
         issuer: ISSUER.to_owned(),
         audience: AUDIENCE.to_owned(),
+        groups_claim: Some("groups".to_owned()),
         ..OauthConfig::default()
     }
 }
@@ -125,6 +126,34 @@ async fn requests_that_were_sent_ahead_end_with_the_token() {
     }
     assert!(cluster.brokers[0].state.produced.lock().is_empty());
     cluster.gateway.until_cut("expired").await;
+}
+
+#[tokio::test]
+async fn a_re_authentication_with_other_groups_closes_the_connection_without_an_error() {
+    let signer = Signer::new("one", 1);
+    let (cluster, _keys) = Cluster::with_tokens(&[&signer]).await;
+    let token = |groups: &[&str]| signer.token(json!({"groups": groups}));
+    let mut client = cluster.with_token("", &token(&["a", "b"]), 0).await;
+    let handshake = message!(k::SaslHandshakeRequest {
+        mechanism: "OAUTHBEARER".into()
+    });
+    let renewal = |groups: &[&str]| {
+        message!(k::SaslAuthenticateRequest {
+            auth_bytes: sasl_message("", &token(groups)).into()
+        })
+    };
+    assert_eq!(client.call(&handshake, 1).await.error_code, 0);
+    assert_eq!(client.call(&renewal(&["b", "a"]), 2).await.error_code, 0);
+    assert!(is_served(&mut client).await);
+
+    // Clients take an error for final, but connect again after a close.
+    let mut client = cluster.with_token("", &token(&["a", "b"]), 0).await;
+    assert_eq!(client.call(&handshake, 1).await.error_code, 0);
+    let request = client.encode(&renewal(&["a"]), 2);
+    client.send_raw(&request).await;
+    assert_eq!(client.frame().await, None);
+    let mut client = cluster.with_token("", &token(&["a"]), 0).await;
+    assert!(is_served(&mut client).await);
 }
 
 #[test]
