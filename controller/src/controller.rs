@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use chronik_client::image_at;
-use chronik_client::rpc::{Channel, Channels};
+use chronik_client::rpc::{self, Channel, Channels, REVISION_HEADER};
 use chronik_oauth::Provider;
 use chronik_security::audit::AuditLog;
 use chronik_tier::Bucket;
@@ -40,8 +40,6 @@ use crate::upgrade::MemberLevels;
 
 /// Metadata key of a forwarded request, which is not forwarded again.
 const FORWARDED: &str = "chronik-forwarded";
-/// Metadata key of an answer: the leader's revision after the write.
-const REVISION: &str = "chronik-revision";
 /// How long a request waits for this controller to apply its change, before it asks the leader for the result.
 const APPLY_WAIT: Duration = Duration::from_secs(1);
 
@@ -317,7 +315,7 @@ impl Controller {
     pub fn respond<T>(&self, message: T) -> Response<T> {
         let mut response = Response::new(message);
         let revision = MetadataValue::from(self.image().revision);
-        response.metadata_mut().insert(REVISION, revision);
+        response.metadata_mut().insert(REVISION_HEADER, revision);
         response
     }
 
@@ -362,9 +360,7 @@ impl Controller {
 
 /// The revision that an answer is based on; 0 if it names none.
 pub(crate) fn revision_of<T>(response: &Response<T>) -> u64 {
-    let revision = response.metadata().get(REVISION);
-    let revision = revision.and_then(|value| value.to_str().ok());
-    revision.and_then(|text| text.parse().ok()).unwrap_or(0)
+    rpc::revision_of(response).unwrap_or(0)
 }
 
 impl Remote {

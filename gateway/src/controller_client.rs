@@ -48,8 +48,7 @@ impl GatewayMember {
 
     /// The error sends all calls of this gateway on to the next controller.
     fn check_history<T>(&self, answer: &tonic::Response<T>) -> Result<(), Status> {
-        let revision = answer.metadata().get("chronik-revision");
-        let revision = revision.and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+        let revision = chronik_client::rpc::revision_of(answer);
         if revision.is_some_and(|revision| revision < self.cache.load().image.restored_at()) {
             return Err(Status::unavailable(
                 "the controller is from before the last restore",

@@ -8,6 +8,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail};
+use chronik_client::rpc::REVISION_HEADER;
 use serde::Serialize;
 
 use super::{cell, client, show};
@@ -108,7 +109,7 @@ async fn download(access: &Access, file: &mut impl Write) -> anyhow::Result<Labe
             .and_then(|value| value.to_str().ok());
         value.map(str::to_owned)
     };
-    let (revision, backup_id) = (header("chronik-revision"), header("chronik-backup-id"));
+    let (revision, backup_id) = (header(REVISION_HEADER), header("chronik-backup-id"));
     let revision = revision.and_then(|text| text.parse().ok());
     let (Some(revision), Some(backup_id)) = (revision, backup_id) else {
         bail!("the answer is not a backup; is this a Chronik controller?");

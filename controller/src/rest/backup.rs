@@ -6,6 +6,7 @@ use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use chronik_client::rpc::REVISION_HEADER;
 use chronik_rest_types::Problem;
 use tokio::io::AsyncReadExt;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
@@ -16,8 +17,6 @@ use super::error::ApiError;
 use crate::backup;
 use crate::controller::Role;
 
-/// Header: the revision of the metadata in the backup.
-const REVISION: &str = "chronik-revision";
 const BACKUP_ID: &str = "chronik-backup-id";
 const CHUNK_BYTES: usize = 64 * 1024;
 /// Most backups at a time; each has a file on the controller's disk.
@@ -71,7 +70,7 @@ pub async fn backup_cluster(State(api): State<Api>) -> Result<Response, ApiError
             outgoing.size_bytes.to_string(),
         ),
         (header::CONTENT_DISPOSITION.as_str(), disposition),
-        (REVISION, revision.to_string()),
+        (REVISION_HEADER, revision.to_string()),
         (BACKUP_ID, backup_id.to_string()),
     ];
     let file = tokio::fs::File::from_std(outgoing.file);

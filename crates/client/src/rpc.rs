@@ -66,6 +66,9 @@ pub use incoming::incoming;
 pub use sharded::serve_on_shards;
 pub use target::Target;
 
+/// Header of a controller's answer, in gRPC and REST: the revision that the answer is based on.
+pub const REVISION_HEADER: &str = "chronik-revision";
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -82,6 +85,12 @@ type ServerLayers = Stack<Guard, Stack<MapResponseLayer<OnResponse>, Identity>>;
 /// To save copies, outgoing bodies pass through `splice`, and incoming ones through `gather`.
 type OnRequest = fn(Request<Body>) -> Request<Body>;
 type OnResponse = fn(Response<Body>) -> Response<Body>;
+
+/// The revision that a controller's answer is based on, if it names one.
+pub fn revision_of<T>(answer: &tonic::Response<T>) -> Option<u64> {
+    let value = answer.metadata().get(REVISION_HEADER)?;
+    value.to_str().ok()?.parse().ok()
+}
 
 /// An address that is not valid.
 #[derive(Debug, thiserror::Error)]

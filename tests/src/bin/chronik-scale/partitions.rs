@@ -156,13 +156,7 @@ pub async fn send(
                 .await
         })
         .await;
-    let revision: u64 = answer
-        .metadata()
-        .get("chronik-revision")?
-        .to_str()
-        .ok()?
-        .parse()
-        .ok()?;
+    let revision = rpc::revision_of(&answer)?;
     world
         .image
         .subscribe()
