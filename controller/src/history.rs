@@ -19,11 +19,18 @@ use crate::rpc::error;
 /// A follower may apply a change, and send it to a broker, a moment before the leader applies it.
 const APPLY_WAIT: Duration = Duration::from_millis(100);
 
-/// Returns when the leader has applied all that was committed before the call. It takes no revision.
+/// Returns when the leader has applied all that was committed before the call. It writes nothing.
 pub async fn barrier(controller: &Controller) -> Result<(), Status> {
-    let nothing = Command::RaiseProducerIds { floor: 0 };
-    let outcome = controller.propose(nothing).await;
-    outcome.map(drop).map_err(error::proposal)
+    let behind = controller.behind().clone();
+    if let Some(why) = behind {
+        return Err(Status::unavailable(why));
+    }
+    match controller.node().confirm_leadership().await {
+        true => Ok(()),
+        false => Err(Status::unavailable(
+            "no majority has confirmed that this controller leads",
+        )),
+    }
 }
 
 /// For the leader. Refuses a broker that has seen a revision which these controllers have never had.

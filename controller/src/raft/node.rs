@@ -14,7 +14,7 @@ use chronik_types::clock::now_ms;
 use chronik_types::cluster_level::LevelTooLow;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::type_config::async_runtime::WatchReceiver;
-use openraft::{Raft, ServerState, SnapshotPolicy};
+use openraft::{Raft, ReadPolicy, ServerState, SnapshotPolicy};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
@@ -352,6 +352,17 @@ impl RaftNode {
             Err(_) => Err(ProposeError::UnknownOutcome),
         };
         result.inspect_err(|error| step.fail(error))
+    }
+
+    /// A linearizable read: true once a majority has confirmed this leader, and all that was committed before the call
+    /// is applied here. It uses no lease, and so no clock.
+    pub async fn confirm_leadership(&self) -> bool {
+        let Some((_, raft)) = self.member() else {
+            return false;
+        };
+        let read = raft.ensure_linearizable(ReadPolicy::ReadIndex);
+        let confirmed = tokio::time::timeout(self.inner.write_timeout, read).await;
+        matches!(confirmed, Ok(Ok(_)))
     }
 
     pub fn leadership(&self) -> watch::Receiver<Leadership> {

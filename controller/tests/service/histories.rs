@@ -88,6 +88,25 @@ async fn controllers_that_are_behind_a_broker_change_nothing() {
 }
 
 #[tokio::test]
+async fn a_controller_confirms_that_it_is_current_without_a_write() {
+    let group = Group::start(3).await;
+    let leader = group.leader().await;
+    let follower = group.follower_of(leader);
+    let log_end = || group.controller(leader).node().status().last_log_index;
+    let before = log_end();
+    // A new leader may still record a few addresses.
+    for _ in 0..20 {
+        let request = v1::DescribeQuorumRequest { confirm: true };
+        group
+            .admin(follower)
+            .describe_quorum(request)
+            .await
+            .unwrap();
+    }
+    assert!(log_end() < before + 10, "{before} {}", log_end());
+}
+
+#[tokio::test]
 async fn a_restore_starts_above_a_broker_whatever_the_clock_says() {
     let mut group = Group::start(1).await;
     group.leader().await;
