@@ -3,10 +3,13 @@
 //! Invariant: a broker opens no log of another one. It would vote with that broker's log under its own replica id.
 
 use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
 use chronik_types::id::BrokerId;
+use chronik_types::incarnation::under_lock;
+use uuid::Uuid;
 
 const FILE: &str = "broker-id";
 
@@ -38,4 +41,28 @@ pub fn claim(folder: &Path, broker_id: BrokerId, has_logs: bool) -> anyhow::Resu
         tracing::warn!(%error, "cannot record the owner of the data folder");
     }
     Ok(())
+}
+
+/// The id of this process, which holds the folder's lock. One kernel has one lock for each device and inode. Where the
+/// kernel has no boot id, the id names no lock.
+pub fn new_incarnation(data_dir: &Path) -> Uuid {
+    let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
+    match (boot_id, std::fs::metadata(data_dir)) {
+        (Ok(boot_id), Ok(folder)) => {
+            under_lock(&format!("{boot_id} {} {}", folder.dev(), folder.ino()))
+        }
+        _ => Uuid::new_v4(),
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn only_a_process_on_the_same_folder_names_the_same_lock() {
+        use chronik_types::incarnation::have_same_lock;
+
+        let (folder, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let [first, restarted, clone] =
+            [&folder, &folder, &copy].map(|one| new_incarnation(one.path()));
+        assert_eq!(have_same_lock(first, restarted), Some(true));
+        assert_eq!(have_same_lock(first, clone), Some(false));
+    }
 }

@@ -178,6 +178,11 @@ impl Link {
         self.publish(|status| status.state = state);
     }
 
+    /// A clone has the Raft ids of the peer, and could vote a second time.
+    pub(super) fn is_clone(&self, process: Uuid) -> bool {
+        self.table.borrow().status(self.peer).is_clone(process)
+    }
+
     /// The peer's own stream delivers messages, and the peer gets answers on it.
     pub(super) fn inbound_up(&self, incarnation: Uuid) {
         self.publish(|status| status.inbound = Some(incarnation));

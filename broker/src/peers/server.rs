@@ -108,6 +108,8 @@ async fn serve(peers: Peers, mut inbound: Frames, queue: Arc<FrameQueue>) {
                             Some(peer) => inbound_peer = Some(peer),
                             None => return,
                         },
+                        // The registered process may have been silent at the hello.
+                        Some(peer) if matches!(message, Message::Ping(_)) && peer.is_clone() => return,
                         Some(peer) => if let Err(error) = peer.receive(message, &mut requests) {
                             warn!(peer = peer.broker.0, %error, "peer stream closed: invalid message");
                             return;
@@ -147,6 +149,15 @@ fn hello(peers: &Peers, message: Message, queue: &Arc<FrameQueue>) -> Option<Inb
         return None;
     }
     let incarnation = chronik_proto::uuid("incarnation_id", &hello.incarnation_id).ok()?;
+    let broker = BrokerId(hello.broker_id);
+    let link = peers.known_link(broker)?;
+    if link.is_clone(incarnation) {
+        debug!(
+            peer = broker.0,
+            "peer stream closed: another process has that broker id"
+        );
+        return None;
+    }
     if !peers.folder().check(&hello, peers.incarnation()) {
         return None;
     }
@@ -159,8 +170,6 @@ fn hello(peers: &Peers, message: Message, queue: &Arc<FrameQueue>) -> Option<Inb
         connection: hello.connection,
     };
     queue.push_control(Message::Hello(answer)).ok()?;
-    let broker = BrokerId(hello.broker_id);
-    let link = peers.known_link(broker)?;
     Some(InboundPeer {
         peers: peers.clone(),
         link,
@@ -194,6 +203,10 @@ impl Drop for InboundPeer {
 }
 
 impl InboundPeer {
+    fn is_clone(&self) -> bool {
+        self.link.is_clone(self.incarnation)
+    }
+
     fn set_alive(&self, is_alive: bool) {
         if !self.is_first {
             return;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_types::id::{BrokerId, ReplicaId};
+use chronik_types::incarnation::have_same_lock;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -59,6 +60,12 @@ impl LinkStatus {
         self.state == LinkState::Up
     }
 
+    /// Whether `process` is a clone: the one that answers at the peer's registered address has another folder's lock.
+    pub fn is_clone(&self, process: Uuid) -> bool {
+        let registered = self.incarnation.filter(|_| self.is_answered());
+        registered.and_then(|id| have_same_lock(id, process)) == Some(false)
+    }
+
     /// Whether the peer answers this broker.
     pub fn is_answered(&self) -> bool {
         matches!(self.state, LinkState::Up | LinkState::OneWay)
@@ -112,6 +119,21 @@ mod tests {
         let voters = (1..=followers.len() as i32 + 1).map(replica_on).collect();
         let (_, table) = watch::channel(LinkTable(links.collect()));
         table.prevent_majority(BrokerId(1), &voters)
+    }
+
+    #[test]
+    fn a_process_is_a_clone_while_another_one_answers_at_the_registered_address() {
+        let [registered, restarted, clone] =
+            ["a", "a", "b"].map(chronik_types::incarnation::under_lock);
+        let status = |state| LinkStatus {
+            state,
+            incarnation: Some(registered),
+            ..LinkStatus::UNKNOWN
+        };
+        assert!(status(LinkState::Up).is_clone(clone));
+        assert!(!status(LinkState::Up).is_clone(registered));
+        assert!(!status(LinkState::Up).is_clone(restarted));
+        assert!(!status(LinkState::Refused).is_clone(clone));
     }
 
     #[test]

@@ -119,7 +119,7 @@ impl Parts {
         let stop = CancellationToken::new();
         let broker_id = BrokerId(config.broker_id);
         crate::folder_owner::claim(&config.data_dir, broker_id, !storage.group_ids().is_empty())?;
-        let incarnation = Uuid::new_v4();
+        let incarnation = crate::folder_owner::new_incarnation(&config.data_dir);
         let replicas = Replicas::with_instances(memory.instances.clone());
         let held = {
             let (storage, replicas) = (storage.clone(), replicas.clone());

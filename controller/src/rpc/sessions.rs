@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use chronik_client::rpc;
 use chronik_proto::v1::sessions_server::Sessions;
-use chronik_proto::{uuid, uuid_bytes, v1};
-use chronik_types::cluster_image::Broker;
+use chronik_proto::{uuid, v1};
 use chronik_types::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
 use chronik_types::id::{BrokerId, RaftGroupId};
+use chronik_types::incarnation::have_same_lock;
 use chronik_types::topic_name::TRANSACTION_STATE;
 use tonic::{Request, Response, Status};
 
@@ -31,8 +31,6 @@ const NAME_LENGTH_MAX: usize = 255;
 const MEMBERS_MAX: usize = 10_000;
 /// Most reports in one command.
 const REPORTS_PER_COMMAND: usize = 5000;
-/// Longest wait for the process that holds a broker id, when another one asks for that id.
-const HOLDER_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub struct SessionsRpc {
     controller: Controller,
@@ -46,19 +44,6 @@ impl SessionsRpc {
     async fn propose(&self, command: Command) -> Result<Outcome, Status> {
         let outcome = self.controller.propose(command).await;
         outcome.map_err(error::proposal)
-    }
-
-    /// Whether the registered process answers. A killed one refuses the connection at once.
-    async fn still_runs(&self, broker: &Broker) -> bool {
-        let Some(channel) = self.controller.brokers().get(&broker.rpc_address) else {
-            return false;
-        };
-        let mut client = rpc::broker_health(channel);
-        let ask = client.describe_health(v1::DescribeHealthRequest { version_only: true });
-        let Ok(Ok(answer)) = tokio::time::timeout(HOLDER_TIMEOUT, ask).await else {
-            return false;
-        };
-        answer.into_inner().incarnation_id == uuid_bytes(broker.incarnation_id)
     }
 
     async fn register_broker_here(
@@ -89,16 +74,16 @@ impl SessionsRpc {
         check_length("rack", request.rack.as_deref().unwrap_or("none"))?;
         let incarnation_id =
             uuid("incarnation_id", &request.incarnation_id).map_err(error::invalid)?;
-        // At the same address, the new process has the port, so the registered one has ended.
+        // Only a proof that the registered process has ended cuts its session short. Before 0.3, that is its port.
         if let Some(holder) = image.brokers.get(&broker_id)
             && !holder.fenced
             && holder.incarnation_id != incarnation_id
-            && holder.rpc_address != request.rpc_address
-            && self.still_runs(holder).await
+            && !have_same_lock(holder.incarnation_id, incarnation_id)
+                .unwrap_or(holder.rpc_address == request.rpc_address)
         {
             return Err(Status::already_exists(format!(
                 "broker id {broker_id} is in use by another process with another data folder, or with a copy of \
-                 this one: it runs at {}",
+                 this one: it is registered at {}",
                 holder.rpc_address
             )));
         }

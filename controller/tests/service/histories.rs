@@ -4,17 +4,16 @@ use axum::http::Method;
 use chronik_controller::backup::restore;
 use chronik_controller::config::Config;
 use chronik_controller::controller::Role;
-use chronik_proto::v1::broker_health_server::{BrokerHealth, BrokerHealthServer};
-use chronik_proto::{uuid_bytes, v1};
+use chronik_proto::v1;
 use chronik_types::id::ControllerId;
-use tokio::net::TcpListener;
-use tonic::transport::Server;
-use tonic::{Code, Request, Response, Status};
+use chronik_types::incarnation::under_lock;
+use tonic::Code;
 use uuid::Uuid;
 
 use crate::backup::{back_up, restore_at};
 use crate::common::{
-    FakeBroker, Group, heartbeat, new_topic, registration, registration_with, until,
+    FakeBroker, Group, heartbeat, new_topic, refusing_address, registration, registration_with,
+    until,
 };
 use crate::rest::{call, router};
 
@@ -177,46 +176,35 @@ async fn controllers_with_discovery_are_restored_although_their_ids_have_a_gap()
     assert_eq!(ids, [1, 3].map(ControllerId));
 }
 
-/// A broker process with this incarnation id.
-struct Process(Uuid);
-
-#[tonic::async_trait]
-impl BrokerHealth for Process {
-    async fn describe_health(
-        &self,
-        _: Request<v1::DescribeHealthRequest>,
-    ) -> Result<Response<v1::DescribeHealthResponse>, Status> {
-        Ok(Response::new(v1::DescribeHealthResponse {
-            incarnation_id: uuid_bytes(self.0),
-            ..Default::default()
-        }))
-    }
-}
-
+/// The registered broker answers nothing here, like one that is slow or paused.
 #[tokio::test]
-async fn a_clone_is_refused_while_the_registered_broker_runs() {
+async fn a_clone_is_refused_until_the_session_of_the_registered_broker_has_ended() {
     let group = Group::start(1).await;
     group.leader().await;
-    let [running, other, folder] = [1, 2, 3].map(Uuid::from_u128);
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let first = v1::RegisterBrokerRequest {
-        rpc_address: listener.local_addr().unwrap().to_string(),
-        ..registration(1, running, folder)
+    let at = |address: &str, process: Uuid| v1::RegisterBrokerRequest {
+        rpc_address: address.to_owned(),
+        ..registration(1, process, Uuid::from_u128(3))
     };
-    let server = Server::builder().add_service(BrokerHealthServer::new(Process(running)));
-    let incoming = chronik_client::rpc::incoming(listener, &Default::default());
-    tokio::spawn(server.serve_with_incoming(incoming));
+    let (here, there) = (refusing_address(), "127.0.0.1:1");
     let mut sessions = group.sessions(0);
-    sessions.register_broker(first.clone()).await.unwrap();
-    let clone = registration(1, other, folder);
-    let refused = sessions.register_broker(clone.clone()).await;
-    assert_eq!(refused.unwrap_err().code(), Code::AlreadyExists);
+    let first = at(&here, under_lock("original"));
+    sessions.register_broker(first).await.unwrap();
+    for clone in [
+        at(there, under_lock("copy")),
+        at(&here, under_lock("copy")),
+        at(there, Uuid::new_v4()),
+    ] {
+        let refused = sessions.register_broker(clone).await;
+        assert_eq!(refused.unwrap_err().code(), Code::AlreadyExists);
+    }
 
-    // Once another process has that address, the registered one has ended.
-    let restarted = v1::RegisterBrokerRequest {
-        incarnation_id: uuid_bytes(Uuid::from_u128(4)),
-        ..first
+    let restarted = at(&here, under_lock("original"));
+    let session = sessions.register_broker(restarted).await.unwrap();
+    let leaving = v1::BrokerHeartbeatRequest {
+        shutting_down: true,
+        ..heartbeat(1, session.into_inner().broker_epoch, 0)
     };
-    sessions.register_broker(restarted).await.unwrap();
-    sessions.register_broker(clone).await.unwrap();
+    sessions.broker_heartbeat(leaving).await.unwrap();
+    let moved = at(&here, under_lock("copy"));
+    sessions.register_broker(moved).await.unwrap();
 }
