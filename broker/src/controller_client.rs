@@ -89,7 +89,7 @@ struct Broker {
     security: SecurityReporter,
     /// Incarnations of this broker's replicas in the image that was saved before it started.
     saved_incarnations: Arc<HashMap<RaftGroupId, u64>>,
-    saved_revision: u64,
+    view: watch::Receiver<ClusterView>,
     /// The last revision that `reconcile` has fully applied.
     acted_revision: Arc<AtomicU64>,
 }
@@ -118,13 +118,12 @@ impl ControllerClient {
             &client.view().borrow().image,
             options.registration.broker_id,
         );
-        let saved_revision = client.view().borrow().image.revision;
         let broker = Broker {
             registration: Arc::new(options.registration),
             held: options.held,
             security: options.security,
             saved_incarnations: Arc::new(saved),
-            saved_revision,
+            view: client.view(),
             acted_revision: Arc::default(),
         };
         Ok(Self {
@@ -233,6 +232,7 @@ impl Member for Broker {
         cluster_id: String,
     ) -> Result<Registered<BrokerEpoch>, Status> {
         let broker = &self.registration;
+        let image = self.view.borrow().image.clone();
         let request = v1::RegisterBrokerRequest {
             rpc_ip: broker.rpc_ip.map(|ip| ip.to_string()).unwrap_or_default(),
             broker_id: broker.broker_id.0,
@@ -243,9 +243,8 @@ impl Member for Broker {
             cluster_id,
             held_replicas: self.held_replicas(),
             names_held_replicas: true,
-            revision: self
-                .saved_revision
-                .max(self.acted_revision.load(Ordering::Relaxed)),
+            revision: image.revision,
+            leadership: Some(image.leadership_at(image.revision).to_owned()),
             transaction_version: TRANSACTION_VERSION,
             level_max: ClusterLevel::TOP.0,
             build: Some(chronik_client::own_build()),
@@ -267,10 +266,12 @@ impl Member for Broker {
         leaves: bool,
     ) -> Result<bool, Status> {
         let revision = self.acted_revision.load(Ordering::Relaxed);
+        let leadership = self.view.borrow().image.leadership_at(revision).to_owned();
         let request = v1::BrokerHeartbeatRequest {
             broker_id: self.registration.broker_id.0,
             broker_epoch: session.0,
             revision,
+            leadership: Some(leadership),
             shutting_down: leaves,
             security: Some(self.security.report(revision)),
             transaction_version: TRANSACTION_VERSION,

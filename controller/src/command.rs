@@ -120,6 +120,9 @@ pub struct BecomeLeader {
     /// Counts only if the cluster has no id yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub founding: Option<Founding>,
+    /// A random name for the revisions that this leader gives out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leadership: Option<Uuid>,
 }
 
 /// How a new cluster starts.

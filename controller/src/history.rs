@@ -33,15 +33,36 @@ pub async fn barrier(controller: &Controller) -> Result<(), Status> {
     }
 }
 
-/// For the leader. Refuses a broker that has seen a revision which these controllers have never had.
+/// For the leader. Refuses a broker that has seen a revision which these controllers have never had: a higher one than
+/// theirs, or one of another `leadership`.
 pub async fn check_broker(
     controller: &Controller,
     broker_id: BrokerId,
     revision: u64,
+    leadership: Option<&str>,
 ) -> Result<(), Status> {
-    if revision <= controller.image().revision || controller.reaches(revision, APPLY_WAIT).await {
-        return Ok(());
+    if revision > controller.image().revision && !controller.reaches(revision, APPLY_WAIT).await {
+        catch_up(controller, revision).await?;
     }
+    let image = controller.image();
+    let theirs = if revision > image.revision {
+        format!("they have {}", image.revision)
+    } else if leadership.is_some_and(|id| image.has_diverged_from(revision, id)) {
+        "which they have lost and given out again".to_owned()
+    } else {
+        return Ok(());
+    };
+    let why = format!(
+        "the controllers are behind their brokers and change nothing: broker {broker_id} has revision {revision}, \
+         {theirs}"
+    );
+    tracing::error!(why, "the controllers have lost metadata: restore them");
+    *controller.behind() = Some(why.clone());
+    Err(Status::unavailable(why))
+}
+
+/// Applies all that is committed. A restore that no broker has joined yet begins again, above `revision`.
+async fn catch_up(controller: &Controller, revision: u64) -> Result<(), Status> {
     barrier(controller).await?;
     let image = controller.image();
     if revision > image.revision && image.can_raise_restore() {
@@ -51,17 +72,7 @@ pub async fn check_broker(
             .await;
         raised.map_err(error::proposal)?;
     }
-    let ours = controller.image().revision;
-    if revision <= ours {
-        return Ok(());
-    }
-    let why = format!(
-        "the controllers are behind their brokers and change nothing: broker {broker_id} has revision {revision}, \
-         they have {ours}"
-    );
-    tracing::error!(why, "the controllers have lost metadata: restore them");
-    *controller.behind() = Some(why.clone());
-    Err(Status::unavailable(why))
+    Ok(())
 }
 
 /// Returns when this controller has all changes that were complete before the call.

@@ -5,6 +5,7 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use chronik_telemetry::step::Step;
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::ControllerId;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -64,6 +65,7 @@ async fn lead(controller: &Controller, term: Option<u64>) {
         cluster_id,
         controllers: members::at_take_over(controller),
         founding: crate::upgrade::founding(controller).await,
+        leadership: (controller.image().level() >= ClusterLevel::V0_3).then(Uuid::new_v4),
     });
     let step = Step::event("controller.take_over");
     step.number("controller_id", config.controller_id)

@@ -134,6 +134,10 @@ fn become_leader(state: &mut State, command: BecomeLeader, change: &mut ImageCha
             ];
         }
     }
+    if let Some(id) = command.leadership {
+        let named = image.leadership_resource(id, change.revision);
+        change.resources.push(named);
+    }
     change.controller_leader = Some(Some(command.controller_id));
     change.controllers = command
         .controllers

@@ -12,6 +12,7 @@ use crate::mirror::command::Action;
 impl Gated for Command {
     fn needed_level(&self) -> ClusterLevel {
         match self {
+            Self::BecomeLeader(command) if command.leadership.is_some() => ClusterLevel::V0_3,
             // A founding brings its own level, which all controllers have reported.
             Self::BecomeLeader(_)
             | Self::RegisterBroker(_)

@@ -67,6 +67,7 @@ fn commands() -> Vec<Command> {
             controller_id: ControllerId(1),
             cluster_id: "cluster".to_owned(),
             founding: None,
+            leadership: None,
             controllers: vec![Controller {
                 controller_id: ControllerId(1),
                 rpc_address: "a:1".to_owned(),

@@ -62,7 +62,8 @@ impl SessionsRpc {
         if broker_id.0 < 0 {
             return Err(error::invalid(format!("broker id {broker_id} is below 0")));
         }
-        history::check_broker(&self.controller, broker_id, request.revision).await?;
+        let leadership = request.leadership.as_deref();
+        history::check_broker(&self.controller, broker_id, request.revision, leadership).await?;
         let image = self.controller.image();
         if !image.brokers.contains_key(&broker_id) && image.brokers.len() >= MEMBERS_MAX {
             return Err(Status::resource_exhausted("too many brokers"));
@@ -159,7 +160,8 @@ impl SessionsRpc {
             broker_id: BrokerId(request.broker_id),
             broker_epoch: BrokerEpoch(request.broker_epoch),
         };
-        history::check_broker(&self.controller, session.broker_id, request.revision).await?;
+        let (revision, leadership) = (request.revision, request.leadership.as_deref());
+        history::check_broker(&self.controller, session.broker_id, revision, leadership).await?;
         let image = self.controller.image();
         let broker = image.brokers.get(&session.broker_id);
         let live = broker.is_some_and(|b| !b.fenced && b.broker_epoch == session.broker_epoch);

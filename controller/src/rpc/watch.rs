@@ -121,8 +121,13 @@ async fn first_revision(
         return 0;
     }
     let reached = images.wait_for(|image| image.revision >= request.from_revision);
-    match tokio::time::timeout(CATCH_UP_TIMEOUT, reached).await {
-        Ok(_) => request.from_revision,
-        Err(_) => 0,
+    let Ok(Ok(image)) = tokio::time::timeout(CATCH_UP_TIMEOUT, reached).await else {
+        return 0;
+    };
+    // Changes would mix two histories in the watcher's image. It refuses the whole one.
+    let leadership = request.leadership.as_deref();
+    match leadership.is_some_and(|id| image.has_diverged_from(request.from_revision, id)) {
+        true => 0,
+        false => request.from_revision,
     }
 }

@@ -467,6 +467,7 @@ impl Watcher {
             from_revision: image.revision,
             cluster_id: image.cluster_id.clone(),
             with_credentials: false,
+            leadership: Some(image.leadership_at(image.revision).to_owned()),
         };
         let stream = within("watch", WatchClient::new(channel).watch_image(request)).await;
         Self {

@@ -4,10 +4,13 @@ use axum::http::Method;
 use chronik_controller::backup::restore;
 use chronik_controller::config::Config;
 use chronik_controller::controller::Role;
+use chronik_controller::rpc::watch::WatchRpc;
 use chronik_proto::v1;
+use chronik_proto::v1::watch_server::Watch as _;
 use chronik_types::id::ControllerId;
 use chronik_types::incarnation::under_lock;
-use tonic::Code;
+use futures::StreamExt as _;
+use tonic::{Code, Request};
 use uuid::Uuid;
 
 use crate::backup::{back_up, restore_at};
@@ -83,6 +86,59 @@ async fn controllers_that_are_behind_a_broker_change_nothing() {
             .message()
             .contains("behind their brokers")
     );
+    assert!(health(&group, 0).await.contains("controllers-behind"));
+}
+
+#[tokio::test]
+async fn controllers_on_an_old_copy_are_noticed_after_they_have_passed_the_broker() {
+    let mut group = Group::start(1).await;
+    group.leader().await;
+    FakeBroker::register(&group, 0, 1).await;
+    group.kill(0).await;
+    let folder = group.config(0).data_dir;
+    let copy = folder.with_file_name("snapshot");
+    std::fs::create_dir(&copy).unwrap();
+    for file in std::fs::read_dir(&folder).unwrap().map(Result::unwrap) {
+        std::fs::copy(file.path(), copy.join(file.file_name())).unwrap();
+    }
+    group.restart(0).await;
+    group.leader().await;
+    group
+        .create_leaderless(0, new_topic("payments", 1, 1))
+        .await;
+    let seen = group.controller(0).image();
+    group.kill(0).await;
+    std::fs::remove_dir_all(&folder).unwrap();
+    std::fs::rename(&copy, &folder).unwrap();
+    group.restart(0).await;
+    group.leader().await;
+    for name in ["scratch", "more", "still-more"] {
+        group.create_leaderless(0, new_topic(name, 1, 1)).await;
+    }
+    assert!(group.controller(0).image().revision > seen.revision);
+
+    let leadership = Some(seen.leadership_at(seen.revision).to_owned());
+    let request = v1::WatchRequest {
+        from_revision: seen.revision,
+        cluster_id: seen.cluster_id.clone(),
+        with_credentials: false,
+        leadership: leadership.clone(),
+    };
+    let service = WatchRpc::new(group.controller(0).clone(), Default::default());
+    let events = service.watch_image(Request::new(request)).await.unwrap();
+    let first = events.into_inner().next().await.unwrap().unwrap();
+    assert!(
+        first.decode_delta().unwrap().is_none(),
+        "no change may apply to the broker's image"
+    );
+
+    let request = v1::RegisterBrokerRequest {
+        revision: seen.revision,
+        leadership,
+        ..registration(1, Uuid::new_v4(), Uuid::from_u128(9))
+    };
+    let refused = group.sessions(0).register_broker(request).await;
+    assert!(refused.unwrap_err().message().contains("given out again"));
     assert!(health(&group, 0).await.contains("controllers-behind"));
 }
 

@@ -1,6 +1,6 @@
 //! Follows the cluster image: receives a full image, or the changes since the last revision it has.
 //!
-//! Invariant: the image never goes back to an older revision, and never changes to that of another cluster.
+//! Invariant: the image never goes back to an older revision, and never changes to another cluster or history.
 
 use std::sync::Arc;
 
@@ -41,6 +41,8 @@ pub enum WatchError {
     Save(std::io::Error),
     #[error("the controller is at revision {theirs}, behind {ours}")]
     Behind { theirs: u64, ours: u64 },
+    #[error("the controller has lost revision {0}, and has given it out again")]
+    Diverged(u64),
 }
 
 impl From<Status> for WatchError {
@@ -59,6 +61,7 @@ pub async fn image_at(
         from_revision: known.revision,
         cluster_id: known.cluster_id.clone(),
         with_credentials: true,
+        leadership: None,
     };
     let response = rpc::watch(channel).watch_image(request).await?;
     let (mut image, mut stream) = (known, response.into_inner());
@@ -135,6 +138,7 @@ fn request(
         from_revision: if continues { ours.revision } else { 0 },
         cluster_id: ours.cluster_id.clone(),
         with_credentials,
+        leadership: continues.then(|| ours.leadership_at(ours.revision).to_owned()),
     }
 }
 
@@ -190,13 +194,8 @@ async fn take(
             let ours = client.view_sender().borrow().image.clone();
             let image = successor(ClusterImage::clone(&ours), whole).await?;
             client.admit(&image).await?;
-            if ClusterIdentity::of(&image) == ClusterIdentity::of(&ours)
-                && image.revision < ours.revision
-            {
-                return Err(WatchError::Behind {
-                    theirs: image.revision,
-                    ours: ours.revision,
-                });
+            if ClusterIdentity::of(&image) == ClusterIdentity::of(&ours) {
+                check_continues(&ours, &image)?;
             }
             image
         }
@@ -227,6 +226,19 @@ async fn take(
         connected: true,
     });
     Ok(next)
+}
+
+fn check_continues(ours: &ClusterImage, next: &ClusterImage) -> Result<(), WatchError> {
+    if next.revision < ours.revision {
+        return Err(WatchError::Behind {
+            theirs: next.revision,
+            ours: ours.revision,
+        });
+    }
+    match next.has_diverged_from(ours.revision, ours.leadership_at(ours.revision)) {
+        true => Err(WatchError::Diverged(ours.revision)),
+        false => Ok(()),
+    }
 }
 
 /// Applies a delta to `image`. An empty one confirms the revision that we have.
@@ -376,5 +388,21 @@ mod tests {
         };
         assert_eq!(after(4, confirmed).unwrap(), 4);
         assert_eq!(after(4, delta(4, 4)).unwrap(), 4);
+    }
+
+    #[test]
+    fn an_image_of_another_history_is_refused_although_its_revision_is_higher() {
+        let image = |leadership: u128, revision: u64| {
+            let mut image = ClusterImage {
+                revision,
+                ..ClusterImage::default()
+            };
+            let named = image.leadership_resource(uuid::Uuid::from_u128(leadership), 5);
+            image.resource_configs.set(named);
+            image
+        };
+        assert!(check_continues(&image(1, 7), &image(1, 9)).is_ok());
+        let refused = check_continues(&image(1, 7), &image(2, 9));
+        assert!(matches!(refused, Err(WatchError::Diverged(7))));
     }
 }

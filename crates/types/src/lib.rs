@@ -24,6 +24,7 @@ pub mod forgotten;
 pub mod group_config;
 pub mod group_index;
 mod image_difference;
+pub mod lineage;
 pub mod listener;
 pub mod members;
 pub mod mirror;
