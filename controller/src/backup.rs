@@ -73,6 +73,14 @@ pub async fn write(folder: &Path, dump: &StateDump) -> Result<Outgoing, Outgoing
     })
 }
 
+/// Makes a backup from a controller's data folder, for when the controllers have no leader.
+pub async fn of_folder(folder: &Path) -> anyhow::Result<Outgoing> {
+    let dump = backup::read_folder(folder)
+        .await
+        .with_context(|| format!("cannot read the database in {}", folder.display()))?;
+    Ok(write(folder, &dump).await?)
+}
+
 /// Removes outgoing backups that a killed process left behind.
 pub fn remove_leftovers(folder: &Path) {
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {

@@ -267,13 +267,21 @@ pub enum Task {
         #[arg(long, value_name = "FILE")]
         from: PathBuf,
     },
+    /// Write a backup from this controller's data folder to standard output, when the others are lost.
+    ///
+    /// The controller may be running. Unlike `chronik cluster backup`, this needs no leader, so the backup may lack the
+    /// latest changes. Keep it only if the exit code is 0. It has the users' credentials.
+    Backup {
+        #[command(flatten)]
+        basics: Basics,
+    },
 }
 
 impl Args {
     /// Reads the settings from all sources and validates them.
     pub fn load(self) -> Result<Config, String> {
         let basics = match self.task {
-            Some(Task::Restore { basics, .. }) => basics.or(self.basics),
+            Some(Task::Restore { basics, .. } | Task::Backup { basics }) => basics.or(self.basics),
             None => self.basics,
         };
         let mut config: Config =

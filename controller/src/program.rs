@@ -1,6 +1,6 @@
 //! A controller as a process: configuration, runtime, exit code.
 
-use std::io::Write;
+use std::io::{IsTerminal as _, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -21,8 +21,10 @@ pub fn run(args: Args, console: Console) -> ExitCode {
         Ok(config) => config,
         Err(exit_code) => return exit_code,
     };
-    if let Some(Task::Restore { from, .. }) = task {
-        return restore(&config, &from);
+    match task {
+        Some(Task::Restore { from, .. }) => return run_task(restore(&config, &from)),
+        Some(Task::Backup { .. }) => return run_task(back_up(&config)),
+        None => {}
     }
     program.run(config, |config, stop| async move {
         let running = crate::start(config, console)
@@ -32,36 +34,56 @@ pub fn run(args: Args, console: Console) -> ExitCode {
     })
 }
 
-/// Makes the data folder from a backup. Prints the result instead of logging it, because an operator waits for it.
-fn restore(config: &Config, from: &Path) -> ExitCode {
+/// Tasks print their result instead of logging it, because an operator waits for it.
+fn run_task(task: impl Future<Output = anyhow::Result<()>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
-    let restored = runtime
+    let done = runtime
         .context("cannot start the async runtime")
-        .and_then(|runtime| runtime.block_on(backup::restore(config, from)));
-    match restored {
-        Ok(restored) => {
-            let text = format!(
-                "controller {} has cluster {} at revision {} in {}: {} topics, from backup {}.\n\
-                 Restore the other controllers from the same file, then start all of them.\n",
-                config.controller_id,
-                restored.cluster_id,
-                restored.revision,
-                config.data_dir.display(),
-                restored.topic_count,
-                restored.backup_id,
-            );
-            // The restore has succeeded, even if its result cannot be printed.
-            let _ = std::io::stdout().write_all(text.as_bytes());
-            if let Some(warning) = restored.warning {
-                let _ = writeln!(std::io::stderr(), "warning: {warning}");
-            }
-            ExitCode::SUCCESS
-        }
+        .and_then(|runtime| runtime.block_on(task));
+    match done {
+        Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let _ = writeln!(std::io::stderr(), "chronik-controller: {error:#}");
             ExitCode::FAILURE
         }
     }
+}
+
+async fn restore(config: &Config, from: &Path) -> anyhow::Result<()> {
+    let restored = backup::restore(config, from).await?;
+    let text = format!(
+        "controller {} has cluster {} at revision {} in {}: {} topics, from backup {}.\n\
+         Restore the other controllers from the same file, then start all of them.\n",
+        config.controller_id,
+        restored.cluster_id,
+        restored.revision,
+        config.data_dir.display(),
+        restored.topic_count,
+        restored.backup_id,
+    );
+    // The restore has succeeded, even if its result cannot be printed.
+    let _ = std::io::stdout().write_all(text.as_bytes());
+    if let Some(warning) = restored.warning {
+        let _ = writeln!(std::io::stderr(), "warning: {warning}");
+    }
+    Ok(())
+}
+
+async fn back_up(config: &Config) -> anyhow::Result<()> {
+    let mut out = std::io::stdout();
+    anyhow::ensure!(
+        !out.is_terminal(),
+        "a backup is binary: redirect standard output to a file"
+    );
+    let mut outgoing = backup::of_folder(&config.data_dir).await?;
+    let written = std::io::copy(&mut outgoing.file, &mut out).and_then(|_| out.flush());
+    written.context("cannot write the backup")?;
+    let (backup_id, revision) = (outgoing.backup_id, outgoing.revision);
+    let _ = writeln!(
+        std::io::stderr(),
+        "backup {backup_id} has revision {revision}"
+    );
+    Ok(())
 }

@@ -151,6 +151,26 @@ pub async fn read(copy: &Path) -> Result<(StateDump, BackupLabel), BackupError> 
     Ok((dump, label))
 }
 
+/// Reads what the controller with this data folder has applied. It may be running, and needs no leader.
+pub async fn read_folder(folder: &Path) -> Result<StateDump, BackupError> {
+    let file = folder.join(FILE_NAME);
+    // Read first, because the number is written after its commit.
+    let recorded = end::recorded(&file).map_err(|error| BackupError::Damaged(error.to_string()))?;
+    let options = SqliteConnectOptions::new()
+        .filename(&file)
+        .read_only(true)
+        .disable_statement_logging();
+    let mut connection = options.connect().await.map_err(DbError::from)?;
+    execute(&mut connection, "BEGIN")
+        .await
+        .map_err(DbError::from)?;
+    damage::check(&mut connection, recorded).await?;
+    let (_, dump) = state_tables::load(&mut connection).await?;
+    close(connection).await?;
+    let dump = dump.filter(|dump| !dump.cluster_id.is_empty());
+    dump.ok_or(BackupError::NoBackup(NO_STATE))
+}
+
 /// Checks the database of a controller as its own start would.
 async fn check_survivor(connection: &mut SqliteConnection, copy: &Path) -> Result<(), BackupError> {
     let recorded = end::recorded(copy)?;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::backup::restore_at;
 use crate::common::{FakeBroker, Group, free_listeners, new_topic, until, within};
+use chronik_controller::backup::of_folder;
 use chronik_controller::db::damage::{kept_folder, set_aside};
 use chronik_controller::start_on;
 use chronik_types::cluster_image::ClusterImage;
@@ -124,6 +125,30 @@ async fn all_controllers_are_restored_from_the_database_of_one_survivor() {
     let database = moved.join("controller.db");
     for index in 0..3 {
         restore_at(&group, index, &database).await.unwrap();
+    }
+    group.restart_all().await;
+    until_it_has_the_topic(&group, group.leader().await).await;
+}
+
+#[tokio::test]
+async fn a_survivor_without_a_leader_gives_a_backup_while_it_runs_and_after_a_kill() {
+    let mut group = with_topic(3).await;
+    for lost in [1, 2] {
+        group.kill(lost).await;
+        group.lose_disk(lost);
+    }
+    let folder = group.config(0).data_dir;
+    let mut running = of_folder(&folder).await.unwrap();
+    group.kill(0).await;
+    assert!(of_folder(&folder).await.unwrap().revision >= running.revision);
+
+    let path = folder.with_file_name("survivor.backup");
+    let mut file = std::fs::File::create(&path).unwrap();
+    std::io::copy(&mut running.file, &mut file).unwrap();
+    group.lose_disk(0);
+    assert!(of_folder(&folder).await.is_err());
+    for index in 0..3 {
+        restore_at(&group, index, &path).await.unwrap();
     }
     group.restart_all().await;
     until_it_has_the_topic(&group, group.leader().await).await;

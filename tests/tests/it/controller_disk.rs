@@ -153,6 +153,19 @@ fn a_backup_brings_the_metadata_back_and_nothing_newer_is_deleted() {
     let cluster_id = rest.get("/v1/cluster").expect("an answer")["cluster_id"].clone();
     let (done, told) = restore(&cluster, "controller-1", &backup);
     assert!(!done && told.contains("is not empty"), "{told}");
+    // As for a survivor, from the folder of a running controller.
+    let (mut saving, of_folder) = (
+        std::process::Command::new("sh"),
+        cluster.file("folder.backup"),
+    );
+    saving
+        .args(["-c", r#""$1" controller backup --config "$2" > "$3""#, "sh"])
+        .arg(program("chronik").get_program())
+        .arg(&cluster.service("controller-1").config)
+        .arg(&of_folder);
+    run(&mut saving, "", DEADLINE).output_of_success("a backup from a data folder");
+    let saved = std::fs::read(&of_folder).expect("the backup");
+    assert!(saved.starts_with(b"SQLite format 3"));
     cluster.stop();
 
     let before = segments_of_brokers(&cluster);
