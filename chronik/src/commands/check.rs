@@ -160,7 +160,62 @@ fn render(yes: &str, problems: &[HealthProblem], warnings: &[HealthProblem]) -> 
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+    use serde_json::json;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
     use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        stop: StopCheck,
+    }
+
+    /// Asks a controller that says no six times, and then yes. With a pause after each answer, at most five questions
+    /// fit into the wait of 2 s, however fast the machine is.
+    async fn gets_a_yes(flags: &str) -> bool {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let server = tokio::spawn(async move {
+            let mut refusals = 0..6;
+            loop {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                let problem =
+                    json!({"kind": "partitions-under-replicated", "count": 1, "detail": "t-0"});
+                let problems = Vec::from_iter(refusals.next().map(|_| problem));
+                let body =
+                    json!({"may_stop": problems.is_empty(), "problems": problems, "warnings": []});
+                let body = body.to_string();
+                let answer = format!(
+                    "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+                    body.len()
+                );
+                let mut request = [0; 4096];
+                let _ = stream.read(&mut request).await;
+                let _ = stream.write_all(answer.as_bytes()).await;
+            }
+        });
+        let line = format!("may-stop --rest-url http://{address} --wait 2s {flags}");
+        let stop = Line::try_parse_from(line.split_whitespace()).unwrap().stop;
+        let outcome = stop.may_stop("broker", 3).await;
+        server.abort();
+        if let Err(error) = &outcome {
+            assert_eq!(error.to_string(), "broker 3 may not stop now");
+        }
+        outcome.is_ok()
+    }
+
+    #[tokio::test]
+    async fn refusals_outlast_the_wait_only_during_a_hold() {
+        let answers = tokio::join!(
+            gets_a_yes(""),
+            gets_a_yes("--hold 2s"),
+            gets_a_yes("--hold 1h --hold-while 127.0.0.1")
+        );
+        assert_eq!(answers, (false, false, true));
+    }
 
     #[test]
     fn only_the_answer_of_a_leader_holds_a_stop() {

@@ -44,14 +44,6 @@ fn the_next_member_may_stop_only_when_the_last_one_is_back() {
         )
     });
     says("broker may-stop 3", false, "not in sync: orders-0\n");
-    wait_for("a refusal to outlast --wait", DEADLINE, || {
-        let began = std::time::Instant::now();
-        let run = operator.run("broker may-stop 3 --wait 2s --hold 3s");
-        holds(
-            !run.success && began.elapsed().as_secs() >= 3,
-            format!("{run:?}"),
-        )
-    });
     says("broker may-stop 2", true, "broker 2 may stop\n");
     cluster.stop_service("controller-3");
     says(
