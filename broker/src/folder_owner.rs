@@ -53,12 +53,16 @@ pub fn new_incarnation(data_dir: &Path) -> Uuid {
         }
         _ => Uuid::new_v4(),
     }
+}
 
-    #[cfg(target_os = "linux")]
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use chronik_types::incarnation::have_same_lock;
+
+    use super::*;
+
     #[test]
     fn only_a_process_on_the_same_folder_names_the_same_lock() {
-        use chronik_types::incarnation::have_same_lock;
-
         let (folder, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let [first, restarted, clone] =
             [&folder, &folder, &copy].map(|one| new_incarnation(one.path()));

@@ -161,9 +161,7 @@ pub async fn read_folder(folder: &Path) -> Result<StateDump, BackupError> {
         .read_only(true)
         .disable_statement_logging();
     let mut connection = options.connect().await.map_err(DbError::from)?;
-    execute(&mut connection, "BEGIN")
-        .await
-        .map_err(DbError::from)?;
+    execute(&mut connection, "BEGIN").await?;
     damage::check(&mut connection, recorded).await?;
     let (_, dump) = state_tables::load(&mut connection).await?;
     close(connection).await?;

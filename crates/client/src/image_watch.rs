@@ -397,7 +397,7 @@ mod tests {
                 revision,
                 ..ClusterImage::default()
             };
-            let named = image.leadership_resource(uuid::Uuid::from_u128(leadership), 5);
+            let named = image.leadership_resource(format!("{leadership:032x}").parse().unwrap(), 5);
             image.resource_configs.set(named);
             image
         };
