@@ -188,8 +188,10 @@ def restore() -> None:
     """The procedure of docs/kubernetes.md, with a backup that lacks a topic."""
     backup, later = WORK / f"{secrets.token_hex(4)}.backup", f"later-{secrets.token_hex(2)}"
     with clients("before the restore", release.bootstrap, PLANNED):
-        save = "exec chronik-controller-1 -- chronik cluster backup --to -"
-        run("sh", "-c", f'kubectl --namespace {release.namespace} {save} > "$0"', backup)
+        # The second one, as from a survivor, is restored.
+        for command in ["cluster backup --to -", "controller backup --config /etc/chronik/config/chronik.toml"]:
+            save = f"exec chronik-controller-1 -- chronik {command}"
+            run("sh", "-c", f'kubectl --namespace {release.namespace} {save} > "$0"', backup)
         release.chronik(f"topic create {later} --partitions 1")
     release.kubectl("delete", "service/chronik-rest", "statefulset/chronik-controller", "--cascade=foreground")
     for number in [1, 2, 3]:

@@ -230,8 +230,6 @@ class Chart(unittest.TestCase):
             for spec in (pod(objects, role) for role in ["controller", "broker"]):
                 [container] = spec["containers"]
                 self.assertEqual(environment(container)["CHRONIK_STOP_HOLD"], "604800s")
-                self.assertRegex(environment(container)["CHRONIK_STOP_HOLD_WHILE"], r"^chronik-ready\.")
-                self.assertEqual(objects["Service/chronik-ready"]["spec"]["clusterIP"], "None")
                 self.assertEqual(spec["terminationGracePeriodSeconds"], 604860)
                 command = container["lifecycle"]["preStop"]["exec"]["command"]
                 self.assertEqual(command[2:], ["may-stop", "--wait", "60s"])
@@ -239,6 +237,25 @@ class Chart(unittest.TestCase):
                     self.assertEqual(container[f"{kind}Probe"].get("terminationGracePeriodSeconds"), seconds)
         short = render({"broker": {"stopHoldSeconds": 0}, "controller": {"stopCheckSeconds": 0}})
         self.assertEqual([pod(short, role)["terminationGracePeriodSeconds"] for role in ROLES], [60, 120, 65])
+
+    def test_pods_do_not_hold_each_other_once_all_of_their_role_terminate(self) -> None:
+        for role in ["controller", "broker"]:
+            host = environment(pod(DEFAULT, role)["containers"][0])["CHRONIK_STOP_HOLD_WHILE"]
+            service = DEFAULT[f"Service/{host.split('.')[0]}"]["spec"]
+            self.assertEqual(service["selector"], workload(DEFAULT, role)["selector"]["matchLabels"])
+            self.assertEqual(service["clusterIP"], "None")
+            self.assertNotIn("publishNotReadyAddresses", service)
+
+    def test_argo_cd_empties_brokers_without_hooks_before_their_pods_go(self) -> None:
+        objects = render({"scaling": {"argoCd": True}})
+        for name, wave in {"Job/chronik-scale-prepare": "-1", "Job/chronik-scale-finish": "1"}.items():
+            expected = {"sync-wave": wave, "sync-options": "Force=true,Replace=true"}
+            annotations = {f"argocd.argoproj.io/{key}": value for key, value in expected.items()}
+            self.assertEqual(objects[name]["metadata"]["annotations"], annotations)
+            self.assertEqual(objects[name]["spec"]["template"], DEFAULT[name]["spec"]["template"])
+            # Argo CD would report a Job that Kubernetes has removed as out of sync.
+            self.assertNotIn("ttlSecondsAfterFinished", objects[name]["spec"])
+        self.assertEqual(of_kind(objects, "StatefulSet"), of_kind(DEFAULT, "StatefulSet"))
 
     def test_only_a_rollback_ends_a_decommission(self) -> None:
         for job in of_kind(DEFAULT, "Job"):

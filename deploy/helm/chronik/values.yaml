@@ -138,6 +138,8 @@ probes:
 scaling:
   # Switch them off if the cluster has members outside of this release: they would be removed.
   enabled: true
+  # Set this under Argo CD, and only there. They then run as Jobs in sync waves, because its rollback skips hooks.
+  argoCd: false
 
 # The pods of hooks and of `helm test`. They run on the same nodes as controllers may.
 jobs:

@@ -1,16 +1,26 @@
-{{/* A hook that runs one `chronik` command. Takes a dict with root, name, events, retries, args and perhaps env. */}}
+{{/*
+A hook that runs one `chronik` command. Takes a dict with root, name, events, retries, args and perhaps env. With a
+wave, it is an ordinary object instead, which Argo CD creates again in that wave of each sync.
+*/}}
 {{- define "chronik.job" -}}
 apiVersion: batch/v1
 kind: Job
 metadata:
   {{- include "chronik.metadata" (list .root .name "job") | nindent 2 }}
   annotations:
+    {{- if .wave }}
+    argocd.argoproj.io/sync-wave: {{ quote .wave }}
+    argocd.argoproj.io/sync-options: Force=true,Replace=true
+    {{- else }}
     helm.sh/hook: {{ .events }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
+    {{- end }}
 spec:
   backoffLimit: {{ .retries }}
+  {{- if not .wave }}
   ttlSecondsAfterFinished: 86400
+  {{- end }}
   template:
     {{- include "chronik.merged" (list (include "chronik.job.pod" .) .root.Values.jobs.podTemplate) | nindent 4 }}
 {{- end }}

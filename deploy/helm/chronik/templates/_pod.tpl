@@ -92,7 +92,7 @@ env:
     valueFrom: { fieldRef: { fieldPath: status.podIP } }
   # For the stop check. It is no flag, because the program of 0.2 would refuse that and stop at once.
   - { name: CHRONIK_STOP_HOLD, value: {{ include "chronik.pod.hold" . }}s }
-  - { name: CHRONIK_STOP_HOLD_WHILE, value: {{ include "chronik.host" (list $ "ready") }} }
+  - { name: CHRONIK_STOP_HOLD_WHILE, value: {{ include "chronik.host" (list $ (print $role "-ready")) }} }
   {{- include "chronik.commandEnv" (list $ (eq $role "broker" | ternary "stop-check" "admin")) | nindent 2 }}
   {{- end }}
   {{- if eq $role "controller" }}

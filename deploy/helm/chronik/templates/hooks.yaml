@@ -1,6 +1,8 @@
 {{- if .Values.scaling.enabled }}
 {{- $brokers := print "--brokers=" .Values.broker.replicas }}
 {{- $host := printf "%s-controller-{id}.%s" (include "chronik.name" .) (include "chronik.host" (list . "controller")) }}
+{{- /* Argo CD's rollback runs no hooks, but it keeps the order of waves. */}}
+{{- $waves := .Values.scaling.argoCd | default false | ternary (dict "prepare" "-1" "finish" "1") dict }}
 {{- $counts := include "chronik.previousCounts" . }}
 {{- $prepare := list "cluster" "scale" "prepare" "--if-reachable" $brokers
   (print "--controllers=" .Values.controller.replicas)
@@ -8,7 +10,8 @@
   (print "--rest-address=" $host ":8080") }}
 ---
 {{ include "chronik.job" (dict
-  "root" . "name" "scale-prepare" "events" "pre-upgrade" "retries" 0 "env" $counts "args" $prepare) }}
+  "root" . "name" "scale-prepare" "events" "pre-upgrade" "wave" $waves.prepare
+  "retries" 0 "env" $counts "args" $prepare) }}
 {{- /* The program of 0.2 would refuse the flag. */}}
 ---
 {{ include "chronik.job" (dict
@@ -16,7 +19,7 @@
   "env" (print $counts "\n- { name: CHRONIK_SCALE_ROLLBACK, value: 'true' }") "args" $prepare) }}
 ---
 {{ include "chronik.job" (dict
-  "root" . "name" "scale-finish" "events" "post-upgrade,post-rollback" "retries" 2
+  "root" . "name" "scale-finish" "events" "post-upgrade,post-rollback" "wave" $waves.finish "retries" 2
   "args" (list "cluster" "scale" "finish" "--if-reachable" $brokers)) }}
 {{- end }}
 

@@ -25,19 +25,21 @@ spec:
     {{- include "chronik.selector" (list . "controller") | nindent 4 }}
   ports:
     - { name: rest, port: 8080, targetPort: http }
+{{- range $role := list "controller" "broker" }}
 ---
-# Its name has no address once all controllers are terminating, which ends the hold of the stop checks. The Service
-# above still leads to such pods, and the deletion of a namespace removes it only after them.
+# Its name has no address once all pods of the role are terminating, which ends the hold of their stop checks. Other
+# Services still lead to such pods, and the deletion of a namespace removes them only afterwards.
 apiVersion: v1
 kind: Service
 metadata:
-  {{- include "chronik.metadata" (list . "ready" "controller") | nindent 2 }}
+  {{- include "chronik.metadata" (list $ (print $role "-ready") $role) | nindent 2 }}
 spec:
   clusterIP: None
   selector:
-    {{- include "chronik.selector" (list . "controller") | nindent 4 }}
+    {{- include "chronik.selector" (list $ $role) | nindent 4 }}
   ports:
-    - { name: rest, port: 8080, targetPort: http }
+    - { name: rpc, port: {{ eq $role "broker" | ternary 7101 7001 }}, targetPort: rpc }
+{{- end }}
 ---
 apiVersion: v1
 kind: Service
