@@ -244,7 +244,7 @@ impl Member for Broker {
             held_replicas: self.held_replicas(),
             names_held_replicas: true,
             revision: image.revision,
-            leadership: Some(image.leadership_at(image.revision).to_owned()),
+            leadership: chronik_proto::uuid_bytes(image.leadership_at(image.revision)),
             transaction_version: TRANSACTION_VERSION,
             level_max: ClusterLevel::TOP.0,
             build: Some(chronik_client::own_build()),
@@ -266,12 +266,12 @@ impl Member for Broker {
         leaves: bool,
     ) -> Result<bool, Status> {
         let revision = self.acted_revision.load(Ordering::Relaxed);
-        let leadership = self.view.borrow().image.leadership_at(revision).to_owned();
+        let leadership = self.view.borrow().image.leadership_at(revision);
         let request = v1::BrokerHeartbeatRequest {
             broker_id: self.registration.broker_id.0,
             broker_epoch: session.0,
             revision,
-            leadership: Some(leadership),
+            leadership: chronik_proto::uuid_bytes(leadership),
             shutting_down: leaves,
             security: Some(self.security.report(revision)),
             transaction_version: TRANSACTION_VERSION,

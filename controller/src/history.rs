@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin as _;
+use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::BrokerId;
 use tonic::{Request, Status};
+use uuid::Uuid;
 
 use crate::apply::RESTORE_STEP;
 use crate::command::Command;
@@ -39,7 +41,7 @@ pub async fn check_broker(
     controller: &Controller,
     broker_id: BrokerId,
     revision: u64,
-    leadership: Option<&str>,
+    leadership: &[u8],
 ) -> Result<(), Status> {
     if revision > controller.image().revision && !controller.reaches(revision, APPLY_WAIT).await {
         catch_up(controller, revision).await?;
@@ -47,7 +49,7 @@ pub async fn check_broker(
     let image = controller.image();
     let theirs = if revision > image.revision {
         format!("they have {}", image.revision)
-    } else if leadership.is_some_and(|id| image.has_diverged_from(revision, id)) {
+    } else if has_diverged(&image, revision, leadership) {
         "which they have lost and given out again".to_owned()
     } else {
         return Ok(());
@@ -59,6 +61,11 @@ pub async fn check_broker(
     tracing::error!(why, "the controllers have lost metadata: restore them");
     *controller.behind() = Some(why.clone());
     Err(Status::unavailable(why))
+}
+
+/// `leadership` is as in requests: releases before 0.3 send none, and are not checked.
+pub fn has_diverged(image: &ClusterImage, revision: u64, leadership: &[u8]) -> bool {
+    Uuid::from_slice(leadership).is_ok_and(|id| image.has_diverged_from(revision, id))
 }
 
 /// Applies all that is committed. A restore that no broker has joined yet begins again, above `revision`.

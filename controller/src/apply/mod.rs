@@ -135,8 +135,8 @@ fn become_leader(state: &mut State, command: BecomeLeader, change: &mut ImageCha
         }
     }
     if let Some(id) = command.leadership {
-        let named = image.leadership_resource(id, change.revision);
-        change.resources.push(named);
+        let facts = image.record_leadership(id, change.revision);
+        change.facts.extend(facts);
     }
     change.controller_leader = Some(Some(command.controller_id));
     change.controllers = command

@@ -62,7 +62,7 @@ impl SessionsRpc {
         if broker_id.0 < 0 {
             return Err(error::invalid(format!("broker id {broker_id} is below 0")));
         }
-        let leadership = request.leadership.as_deref();
+        let leadership = &request.leadership[..];
         history::check_broker(&self.controller, broker_id, request.revision, leadership).await?;
         let image = self.controller.image();
         if !image.brokers.contains_key(&broker_id) && image.brokers.len() >= MEMBERS_MAX {
@@ -160,7 +160,7 @@ impl SessionsRpc {
             broker_id: BrokerId(request.broker_id),
             broker_epoch: BrokerEpoch(request.broker_epoch),
         };
-        let (revision, leadership) = (request.revision, request.leadership.as_deref());
+        let (revision, leadership) = (request.revision, &request.leadership[..]);
         history::check_broker(&self.controller, session.broker_id, revision, leadership).await?;
         let image = self.controller.image();
         let broker = image.brokers.get(&session.broker_id);

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use crate::controller::Controller;
+use crate::history::has_diverged;
 use crate::image_feed::Missing;
 
 /// Most events that wait for one watcher.
@@ -125,8 +126,7 @@ async fn first_revision(
         return 0;
     };
     // Changes would mix two histories in the watcher's image. It refuses the whole one.
-    let leadership = request.leadership.as_deref();
-    match leadership.is_some_and(|id| image.has_diverged_from(request.from_revision, id)) {
+    match has_diverged(&image, request.from_revision, &request.leadership) {
         true => 0,
         false => request.from_revision,
     }

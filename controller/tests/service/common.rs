@@ -467,7 +467,7 @@ impl Watcher {
             from_revision: image.revision,
             cluster_id: image.cluster_id.clone(),
             with_credentials: false,
-            leadership: Some(image.leadership_at(image.revision).to_owned()),
+            leadership: uuid_bytes(image.leadership_at(image.revision)),
         };
         let stream = within("watch", WatchClient::new(channel).watch_image(request)).await;
         Self {

@@ -117,7 +117,7 @@ async fn controllers_on_an_old_copy_are_noticed_after_they_have_passed_the_broke
     }
     assert!(group.controller(0).image().revision > seen.revision);
 
-    let leadership = Some(seen.leadership_at(seen.revision).to_owned());
+    let leadership = chronik_proto::uuid_bytes(seen.leadership_at(seen.revision));
     let request = v1::WatchRequest {
         from_revision: seen.revision,
         cluster_id: seen.cluster_id.clone(),

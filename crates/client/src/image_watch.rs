@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use chronik_proto::{InvalidMessage, decode_image, v1};
+use chronik_proto::{InvalidMessage, decode_image, uuid_bytes, v1};
 use chronik_types::backoff::Backoff;
 use chronik_types::cluster_image::{ClusterImage, ImageChange};
 use futures::FutureExt;
@@ -61,7 +61,7 @@ pub async fn image_at(
         from_revision: known.revision,
         cluster_id: known.cluster_id.clone(),
         with_credentials: true,
-        leadership: None,
+        ..Default::default()
     };
     let response = rpc::watch(channel).watch_image(request).await?;
     let (mut image, mut stream) = (known, response.into_inner());
@@ -138,7 +138,7 @@ fn request(
         from_revision: if continues { ours.revision } else { 0 },
         cluster_id: ours.cluster_id.clone(),
         with_credentials,
-        leadership: continues.then(|| ours.leadership_at(ours.revision).to_owned()),
+        leadership: uuid_bytes(ours.leadership_at(ours.revision)),
     }
 }
 
@@ -397,8 +397,8 @@ mod tests {
                 revision,
                 ..ClusterImage::default()
             };
-            let named = image.leadership_resource(format!("{leadership:032x}").parse().unwrap(), 5);
-            image.resource_configs.set(named);
+            let id = format!("{leadership:032x}").parse().unwrap();
+            image.set_fact(chronik_types::facts::Fact::Leadership(5, Some(id)));
             image
         };
         assert!(check_continues(&image(1, 7), &image(1, 9)).is_ok());

@@ -26,6 +26,8 @@ pub struct Facts {
     /// `None` below level 2; see `ClusterImage::level`.
     pub level: Option<ClusterLevel>,
     pub founding_id: Option<Uuid>,
+    /// The id of each recent leadership of the controllers, by its first revision; see `lineage`.
+    pub leaderships: Map<u64, Uuid>,
     /// The revision of the last change of a user, an ACL or a quota.
     pub security_revision: Option<u64>,
     /// The controllers that an operator has added or removed.
@@ -56,6 +58,7 @@ pub struct Facts {
 pub enum Fact {
     Level(ClusterLevel),
     Founding(Uuid),
+    Leadership(u64, Option<Uuid>),
     SecurityRevision(u64),
     ChangedControllers(BTreeSet<ControllerId>),
     AnnouncedIp(MemberId, Option<IpAddr>),
@@ -96,6 +99,7 @@ impl Facts {
         match fact {
             Fact::Level(level) => self.level = Some(level),
             Fact::Founding(id) => self.founding_id = Some(id),
+            Fact::Leadership(revision, id) => put(&mut self.leaderships, revision, id),
             Fact::SecurityRevision(revision) => self.security_revision = Some(revision),
             Fact::ChangedControllers(ids) => self.changed_controllers = ids,
             Fact::AnnouncedIp(member, ip) => put(&mut self.announced_ips, member, ip),
@@ -131,6 +135,7 @@ impl Facts {
         let Self {
             level,
             founding_id,
+            leaderships,
             security_revision,
             changed_controllers,
             announced_ips,
@@ -148,6 +153,7 @@ impl Facts {
         let mut all = Vec::new();
         all.extend(level.map(Fact::Level));
         all.extend(founding_id.map(Fact::Founding));
+        all.extend(items(leaderships).map(|(at, id)| Fact::Leadership(at, Some(id))));
         all.extend(security_revision.map(Fact::SecurityRevision));
         if !changed_controllers.is_empty() {
             all.push(Fact::ChangedControllers(changed_controllers.clone()));

@@ -17,13 +17,14 @@ use crate::mirror::{Mirror, MirrorState, OwnedMirrorTopic};
 use crate::recovery::{PartitionPast, Recovery, RecoverySource};
 use crate::resource_configs::{Configs, Resource, ResourceKind, VALUE};
 
-// Names of resources of the cluster. The last four are followed by '/' and what they are about.
+// Names of resources of the cluster. The last five are followed by '/' and what they are about.
 const LEVEL: &str = "level";
 const FOUNDING: &str = "founding";
 const SECURITY_REVISION: &str = "security-revision";
 const CHANGED_CONTROLLERS: &str = "changed-controllers";
 const BALANCER: &str = "balancer";
 const PAUSE: &str = "deletions-paused";
+const LEADERSHIP: &str = "leadership";
 const IP: &str = "ip";
 const EXCLUDED: &str = "balancer-excludes";
 const DECIDED: &str = "decided";
@@ -149,6 +150,7 @@ impl Fact {
         let (kind, name, configs) = match self {
             Self::Level(level) => cluster(LEVEL, single(Some(level))),
             Self::Founding(id) => cluster(FOUNDING, single(Some(id))),
+            Self::Leadership(at, id) => cluster(&format!("{LEADERSHIP}/{at}"), single(*id)),
             Self::SecurityRevision(at) => cluster(SECURITY_REVISION, single(Some(at))),
             Self::ChangedControllers(ids) => {
                 let configs = ids.iter().map(|id| (id.to_string(), String::new()));
@@ -274,6 +276,7 @@ fn guess_of_cluster(name: &str, configs: &Configs) -> Option<Fact> {
     Some(match name {
         LEVEL => Fact::Level(ClusterLevel(value(configs)?)),
         FOUNDING => Fact::Founding(value(configs)?),
+        LEADERSHIP => Fact::Leadership(parse(about)?, value(configs)),
         SECURITY_REVISION => Fact::SecurityRevision(value(configs)?),
         CHANGED_CONTROLLERS => {
             let ids = configs.keys().filter_map(|id| parse(id).map(ControllerId));

@@ -48,6 +48,7 @@ fn stored() -> Vec<Resource> {
         cluster("founding", "ID"),
         cluster("ip/broker 1", "192.0.2.1"),
         cluster("ip/controller 1", "2001:db8::1"),
+        cluster("leadership/7", "ID"),
         cluster("level", "2"),
         cluster("security-revision", "33"),
         resource(

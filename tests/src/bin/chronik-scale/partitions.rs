@@ -28,7 +28,7 @@ async fn watch(world: &World, channel: Channel) -> anyhow::Result<()> {
         from_revision: image.revision,
         cluster_id: image.cluster_id.clone(),
         with_credentials: false,
-        leadership: None,
+        ..Default::default()
     };
     let mut events = rpc::watch(channel).watch_image(request).await?.into_inner();
     while let Some(event) = events.message().await? {

@@ -26,7 +26,7 @@ pub async fn skim(world: Arc<World>, member: Arc<Member>, with_credentials: bool
                 from_revision: member.revision.load(Relaxed),
                 cluster_id: world.image().cluster_id.clone(),
                 with_credentials,
-                leadership: None,
+                ..Default::default()
             };
             receive(channel, request, &member)
         });
