@@ -60,6 +60,10 @@ pub struct TopicRecovery {
     /// What was recorded for these partitions.
     #[serde(rename = "resources")]
     pub facts: Vec<Fact>,
+    /// Set if a broker did not answer: the revision of the image that the plan is from. The decision then covers no
+    /// newer image, and the topic's deletions stay paused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub newest_seen: Option<u64>,
 }
 
 /// Settles the configs of a group after a restore: on the forgotten ones, or on the restored ones.

@@ -211,9 +211,10 @@ fn recover_topics(
             );
         }
         change.facts.extend(plan.facts);
+        let decided_at = plan.newest_seen.map_or(change.revision, |seen| seen + 1);
         change
             .facts
-            .push(Fact::DecidedTopic(topic.topic_id, change.revision));
+            .push(Fact::DecidedTopic(topic.topic_id, decided_at));
         change.topics.push(Arc::new(topic));
     }
     Ok(())

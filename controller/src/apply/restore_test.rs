@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chronik_types::cluster_image::{Restore, Topic};
+use chronik_types::cluster_image::{ClusterImage, ImageChange, Restore, Topic};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use uuid::Uuid;
@@ -11,8 +11,10 @@ use crate::apply::apply;
 use crate::apply::tests::{accepted, create, partition, report};
 use crate::command::{Command, HeldReplica, Outcome, RegisterBroker};
 use crate::decision::Decision;
+use crate::recovery::Holdings;
+use crate::recovery::topics::find;
 use crate::state::{PendingRestore, State, StateDump};
-use crate::testing::{gateway, registration, topic_id};
+use crate::testing::{configs, gateway, registration, topic_id};
 
 const FLOOR: u64 = 1_000_000_000_000;
 
@@ -191,6 +193,45 @@ fn a_restore_pauses_deletions_until_an_operator_decides() {
     ] {
         apply(&mut state, Command::Decide { decision });
         assert_eq!(state.image.paused_topics().len(), left);
+    }
+}
+
+#[test]
+fn a_topic_that_is_recovered_without_a_broker_stays_paused_and_open_to_its_newer_configs() {
+    let mut backup = cluster();
+    Arc::make_mut(&mut backup.image).set_level(ClusterLevel::V0_3);
+    let held_by = |broker_id: i32, later: u64, retention: &str| {
+        let mut topic = Topic::clone(&backup.image.topics[&topic_id(1)]);
+        topic.configs = configs(&[("retention.ms", retention)]);
+        let mut image = ClusterImage::clone(&backup.image);
+        image.apply(ImageChange {
+            revision: backup.image.revision + later,
+            topics: vec![Arc::new(topic)],
+            ..ImageChange::default()
+        });
+        Holdings {
+            images: vec![(BrokerId(broker_id), image)],
+            ..Holdings::default()
+        }
+    };
+    let mut state = restored(&backup, FLOOR);
+    for (holdings, is_partial, retention) in [
+        (held_by(1, 1, "7200000"), true, "7200000"),
+        (held_by(2, 2, "-1"), false, "-1"),
+    ] {
+        let image = state.image.clone();
+        let found = find(&image, &holdings);
+        assert_eq!(found.len(), 1);
+        let plan = found[0].recovery(&image, &holdings, &found[0].topic.name, is_partial);
+        let decision = Decision::RecoverTopics(vec![plan]);
+        apply(&mut state, Command::Decide { decision });
+        let topic = &state.image.topics[&topic_id(1)];
+        assert_eq!(topic.configs["retention.ms"], retention);
+        assert!(find(&state.image, &holdings).is_empty());
+        assert_eq!(
+            state.image.paused_topics().contains(&topic_id(1)),
+            is_partial
+        );
     }
 }
 

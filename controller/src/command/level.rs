@@ -76,7 +76,10 @@ impl Gated for Decision {
             Self::ResumeDeletions(_) => ClusterLevel::V0_3,
             Self::RecoverTopics(topics) => topics
                 .iter()
-                .map(|topic| topic.facts.needed_level())
+                .map(|topic| match topic.newest_seen {
+                    Some(_) => ClusterLevel::V0_3,
+                    None => topic.facts.needed_level(),
+                })
                 .fold(ClusterLevel::V0_2, Ord::max),
         }
     }

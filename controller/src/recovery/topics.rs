@@ -73,8 +73,14 @@ impl ForgottenTopic<'_> {
             .collect()
     }
 
-    /// `holdings` must have been asked for the logs of `partitions`.
-    pub fn recovery(&self, image: &ClusterImage, holdings: &Holdings, name: &str) -> TopicRecovery {
+    /// `holdings` must have been asked for the logs of `partitions`. `is_partial`: a broker has not sent its images.
+    pub fn recovery(
+        &self,
+        image: &ClusterImage,
+        holdings: &Holdings,
+        name: &str,
+        is_partial: bool,
+    ) -> TopicRecovery {
         let mut partitions: Vec<Partition> = self.partitions().cloned().collect();
         let mut facts = Vec::new();
         for partition in &mut partitions {
@@ -104,6 +110,8 @@ impl ForgottenTopic<'_> {
             configs,
             partitions,
             facts,
+            newest_seen: (is_partial && image.deletions_paused_at().is_some())
+                .then_some(self.before.revision),
         }
     }
 }

@@ -46,12 +46,8 @@ pub async fn recover_topics(
     let image = api.controller.image();
     let holdings = Holdings::ask(&api.controller, &image, Vec::new(), PLAN_TIMEOUT).await;
     let paused_at = image.deletions_paused_at();
-    // Nothing is recovered either, since a recovered topic resumes its own deletions.
-    if paused_at.is_some()
-        && asked.resume_deletions
-        && !asked.keep_restored
-        && !holdings.unreachable.is_empty()
-    {
+    let is_partial = !holdings.unreachable.is_empty();
+    if paused_at.is_some() && asked.resume_deletions && !asked.keep_restored && is_partial {
         return Err(conflict(format!(
             "retention and compaction stay paused: brokers {:?} did not answer, and may have the only newer configs",
             numbers(&holdings.unreachable)
@@ -86,7 +82,7 @@ pub async fn recover_topics(
         }
         let name = name.as_deref().unwrap_or(&one.topic.name);
         topics.push(describe(&image, &one, name));
-        recoveries.push(one.recovery(&image, &with_logs, name));
+        recoveries.push(one.recovery(&image, &with_logs, name, is_partial));
     }
     let decision = if asked.keep_restored {
         Decision::KeepRestored(recoveries.iter().map(|one| one.topic_id).collect())
