@@ -7,6 +7,7 @@ import { plural } from "../format";
 import { link } from "../router";
 import { Store, useStore } from "../store";
 import { Badge, Notice, type Tone } from "../ui/parts";
+import { AfterRestore } from "./restore";
 
 const health = new Store<Polled<Api["ClusterHealth"]>>({});
 
@@ -62,6 +63,7 @@ export function Health() {
       <Notice tone="good">{data.healthy && "The cluster is healthy."}</Notice>
       <Problems of={data.problems} tone="bad" />
       <Problems of={data.warnings} tone="warn" />
+      {data.warnings?.some(({ kind }) => kind === "deletions-paused") && <AfterRestore />}
     </>
   );
 }
