@@ -142,6 +142,23 @@ async fn controllers_on_an_old_copy_are_noticed_after_they_have_passed_the_broke
     assert!(health(&group, 0).await.contains("controllers-behind"));
 }
 
+/// Its image may have users that were deleted while it was down.
+#[tokio::test]
+async fn a_controller_that_has_not_caught_up_sends_no_first_image() {
+    let mut group = Group::start(3).await;
+    let follower = group.follower_of(group.leader().await);
+    group
+        .image(follower, "a cluster", |image| !image.cluster_id.is_empty())
+        .await;
+    group.kill_all().await;
+    group.restart(follower).await;
+    let service = WatchRpc::new(group.controller(follower).clone(), Default::default());
+    let events = service
+        .watch_image(Request::new(v1::WatchRequest::default()))
+        .await;
+    assert!(events.unwrap().into_inner().next().await.is_none());
+}
+
 #[tokio::test]
 async fn a_controller_confirms_that_it_is_current_without_a_write() {
     let group = Group::start(3).await;
