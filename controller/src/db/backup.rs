@@ -155,7 +155,7 @@ pub async fn read(copy: &Path) -> Result<(StateDump, BackupLabel), BackupError> 
 pub async fn read_folder(folder: &Path) -> Result<StateDump, BackupError> {
     let file = folder.join(FILE_NAME);
     // Read first, because the number is written after its commit.
-    let recorded = end::recorded(&file).map_err(|error| BackupError::Damaged(error.to_string()))?;
+    let recorded = end::recorded(&file)?;
     let options = SqliteConnectOptions::new()
         .filename(&file)
         .read_only(true)
