@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::members::MemberId;
-use chronik_types::resource_configs::ResourceKind::{Acl, Credentials, Role};
+use chronik_types::resource_configs::ResourceKind::{Acl, Credentials, GroupRole, Logouts, Role};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::warn;
 
@@ -72,7 +72,9 @@ fn is_urgent(saved: &ClusterImage, now: &ClusterImage) -> bool {
             .keys()
             .map(|id| MemberId::Controller(*id))
             .any(|id| now.announced_ip(id) != saved.announced_ip(id))
-        || [Acl, Credentials, Role].into_iter().any(has_changed)
+        || [Acl, Credentials, Role, GroupRole, Logouts]
+            .into_iter()
+            .any(has_changed)
 }
 
 #[cfg(test)]
@@ -101,12 +103,15 @@ mod tests {
                 ..saved.clone()
             }
         ));
-        let (mut raised, mut granted) = (saved.clone(), saved.clone());
+        let mut raised = saved.clone();
         raised.set_level(ClusterLevel::V0_2);
-        granted
-            .resource_configs
-            .set(Resource::with_value(Role, "reader", "read"));
         assert!(is_urgent(&saved, &raised));
-        assert!(is_urgent(&saved, &granted));
+        for kind in [Role, GroupRole, Logouts] {
+            let mut changed = saved.clone();
+            changed
+                .resource_configs
+                .set(Resource::with_value(kind, "reader", "read"));
+            assert!(is_urgent(&saved, &changed), "{kind:?}");
+        }
     }
 }
