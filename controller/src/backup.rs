@@ -217,7 +217,7 @@ fn remove_unfinished(folder: &Path) -> anyhow::Result<()> {
 }
 
 fn remove_database(folder: &Path, name: &str) -> anyhow::Result<()> {
-    for suffix in ["", "-journal", "-shm"]
+    for suffix in ["", "-journal", "-shm", "-end.new"]
         .into_iter()
         .chain(backup::COMPANIONS)
     {
@@ -230,4 +230,19 @@ fn remove_database(folder: &Path, name: &str) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_files_of_a_restore_that_was_cut_off_do_not_block_the_next() {
+        let folder = tempfile::tempdir().unwrap();
+        for suffix in ["", "-wal", "-end", "-end.new"] {
+            fs::write(folder.path().join(format!("{COPY_NAME}{suffix}")), "").unwrap();
+        }
+        remove_unfinished(folder.path()).unwrap();
+        assert_eq!(any_entry(folder.path()).unwrap(), None);
+    }
 }
