@@ -42,6 +42,10 @@ impl GatewayMember {
     fn security_report(&self) -> v1::SecurityReport {
         v1::SecurityReport {
             oauth_keys: self.provider.as_ref().map(bearer::key_report),
+            took_possible_id_token: self
+                .provider
+                .as_ref()
+                .is_some_and(Provider::took_possible_id_token),
             ..self.security.report(self.cache.load().image.revision)
         }
     }

@@ -165,6 +165,7 @@ class Chart(unittest.TestCase):
         objects = render(EVERYTHING | {"security": ON | {"certManager": ON, "oauth": with_ca}})
         self.assertEqual(restarted(FULL, objects), ["controller", "gateway"])
         self.assertEqual(config(objects, "gateway").count('"OAUTHBEARER"'), 2)
+        self.assertIn("security.rest-tokens = true", config(objects, "gateway"))
         contents = make_secrets(objects, self.folder())
         contents |= {one["metadata"]["name"]: one["data"] for one in of_kind(objects, "ConfigMap")}
         for role in ["controller", "gateway"]:

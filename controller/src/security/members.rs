@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use chronik_client::{SecurityReporter, rpc};
 use chronik_kafka_client::Credentials;
+use chronik_oauth::Provider;
 use chronik_proto::v1;
 use chronik_proto::v1::security_admin_server::SecurityAdmin;
 use chronik_rest::bearer;
@@ -56,6 +57,9 @@ pub fn own_report(controller: &Controller) -> v1::SecurityReport {
         audit_log: Some(controller.audit().is_on()),
         reset_admin: config.security.reset_admin,
         oauth_keys: controller.provider().map(bearer::key_report),
+        took_possible_id_token: controller
+            .provider()
+            .is_some_and(Provider::took_possible_id_token),
         ..reporter.report(image.revision)
     }
 }

@@ -5,23 +5,24 @@
 use chronik_security::principal::{ANONYMOUS, GROUP_BYTES_MAX, GROUPS_MAX, Principal};
 use serde_json::Value;
 
-use crate::OauthConfig;
+use crate::{OauthConfig, SESSION_NONCE};
 
 /// Types are in lower case. The names without `+jwt` are those of Keycloak and Amazon Cognito.
 const ACCESS_TYPES: &[&str] = &["at+jwt", "bearer", "access"];
 const ID_TYPES: &[&str] = &["id_token+jwt", "id"];
 const OTHER_TYPES: &[&str] = &["logout+jwt", "secevent+jwt", "logout", "refresh", "offline"];
-/// OpenID Connect defines these for ID tokens. Some providers copy `nonce` into access tokens.
-const ID_CLAIMS: [&str; 3] = ["nonce", "at_hash", "c_hash"];
+/// OpenID Connect defines these for ID tokens, but the access tokens of Dex and others have them too.
+const DOUBTFUL_CLAIMS: [&str; 2] = ["nonce", "at_hash"];
 const SCOPE_CLAIMS: [&str; 2] = ["scope", "scp"];
 const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 
-/// Refuses a token that was issued for something other than access to this cluster.
+/// Refuses a token that was issued for something other than access to this cluster. Returns whether it may still be
+/// an ID token.
 pub fn check_purpose(
     config: &OauthConfig,
     header_type: Option<&str>,
     claims: &Value,
-) -> Result<(), String> {
+) -> Result<bool, String> {
     let stated = [
         header_type,
         claims["typ"].as_str(),
@@ -36,12 +37,14 @@ pub fn check_purpose(
         );
     }
     let is_for_access = is_any(ACCESS_TYPES) || SCOPE_CLAIMS.iter().any(has);
-    let is_id_token = is_any(ID_TYPES) || !is_for_access && ID_CLAIMS.iter().any(has);
-    if is_id_token && !config.accept_id_tokens {
-        return Err(
-            "the token is an ID token; send an access token, or see oauth.accept-id-tokens"
-                .to_owned(),
-        );
+    let nonce = claims["nonce"].as_str().unwrap_or_default();
+    let is_id_token = is_any(ID_TYPES) || !is_for_access && has(&"c_hash");
+    let wants_id_tokens = config
+        .required_type
+        .as_deref()
+        .is_some_and(|required| ID_TYPES.contains(&plain_type(required).as_str()));
+    if is_id_token && !wants_id_tokens || nonce.starts_with(SESSION_NONCE) {
+        return Err("the token is an ID token; send an access token".to_owned());
     }
     if let Some(required) = &config.required_type
         && !types.contains(&plain_type(required))
@@ -57,7 +60,7 @@ pub fn check_purpose(
             return Err(format!("the token lacks the scope '{required}'"));
         }
     }
-    Ok(())
+    Ok(!is_for_access && config.required_type.is_none() && DOUBTFUL_CLAIMS.iter().any(has))
 }
 
 pub fn principal(config: &OauthConfig, claims: &Value) -> Result<Principal, String> {

@@ -31,8 +31,6 @@ settings! {
         required_type: Option<String> = None;
         /// A scope that the claim `scope` or `scp` must include.
         required_scope: Option<String> = None;
-        /// Let ID tokens log in, for a provider whose access tokens look the same.
-        accept_id_tokens: bool = false;
     }
 }
 

@@ -10,6 +10,7 @@ mod signature;
 
 use std::io::Read;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, ensure};
 use chronik_security::principal::Principal;
@@ -25,6 +26,9 @@ pub use config::OauthConfig;
 use keys::{Key, Keys};
 pub use keys::{KeyPrint, KeyStatus, http_client};
 
+/// Begins the nonce of single sign-on. Such a token is no bearer token, or it would outlast its session's logout.
+pub const SESSION_NONCE: &str = "chronik-session-";
+
 /// The same as in Apache Kafka.
 const CLOCK_SKEW_SECONDS: u64 = 30;
 /// Signatures that are checked at the same time, each on a thread that serves no requests.
@@ -37,6 +41,7 @@ pub struct Provider {
     config: Arc<OauthConfig>,
     keys: Arc<Keys>,
     checks: Arc<Semaphore>,
+    took_possible_id_token: Arc<AtomicBool>,
 }
 
 /// An access token that logs in.
@@ -71,6 +76,7 @@ impl Provider {
             config: Arc::new(config.clone()),
             keys: Arc::new(Keys::new(config)?),
             checks: Arc::new(Semaphore::new(CHECKS_MAX)),
+            took_possible_id_token: Arc::default(),
         }))
     }
 
@@ -85,13 +91,23 @@ impl Provider {
         rules.set_audience(&[&self.config.audience]);
         rules.set_required_spec_claims(&["exp", "iss", "aud"]);
         let (token, key) = self.verify(token, rules).await?;
-        claims::check_purpose(&self.config, token.header.typ.as_deref(), &token.claims)
+        let header_type = token.header.typ.as_deref();
+        let may_be_id_token = claims::check_purpose(&self.config, header_type, &token.claims)
             .map_err(TokenError::Invalid)?;
+        let identity = self.identity(&token.claims)?;
+        if may_be_id_token {
+            self.took_possible_id_token.store(true, Ordering::Relaxed);
+        }
         Ok(Checked {
-            identity: self.identity(&token.claims)?,
+            identity,
             expires_ms: (token.claims["exp"].as_f64().unwrap_or_default() * 1000.0) as i64,
             key,
         })
+    }
+
+    /// Whether `check` has accepted a token that may be an ID token.
+    pub fn took_possible_id_token(&self) -> bool {
+        self.took_possible_id_token.load(Ordering::Relaxed)
     }
 
     /// The user and groups of claims that the caller has verified.

@@ -120,8 +120,9 @@ async fn only_access_tokens_log_in() {
         ("at+jwt", json!({"nonce": "n"}), USER),
         ("JWT", json!({"typ": "Bearer", "nonce": "n"}), USER),
         ("JWT", json!({"scp": "read", "nonce": "n"}), USER),
-        ("JWT", json!({"nonce": "n"}), "is an ID token"),
-        ("JWT", json!({"at_hash": "h"}), "is an ID token"),
+        ("JWT", json!({"nonce": "n", "at_hash": "h"}), USER),
+        ("JWT", json!({"c_hash": "h"}), "is an ID token"),
+        ("JWT", json!({"nonce": SESSION_NONCE}), "is an ID token"),
         (
             "JWT",
             json!({"typ": "ID", "scope": "openid"}),
@@ -134,14 +135,28 @@ async fn only_access_tokens_log_in() {
     ];
     expect_all(config(), &cases).await;
     let lenient = OauthConfig {
-        accept_id_tokens: true,
+        required_type: Some("id".to_owned()),
         ..config()
     };
     let cases = [
-        ("JWT", json!({"at_hash": "h"}), USER),
+        ("JWT", json!({"token_use": "id"}), USER),
         ("logout+jwt", Value::Null, "a logout"),
     ];
     expect_all(lenient, &cases).await;
+}
+
+#[tokio::test]
+async fn a_token_that_may_be_an_id_token_is_reported() {
+    let (signer, file) = (Signer::new("one", 1), NamedTempFile::new().unwrap());
+    let provider = with_file(file.path(), key_set(&[&signer]), config()).unwrap();
+    for (changes, is_reported) in [
+        (Value::Null, false),
+        (json!({"nonce": "n", "scope": "kafka"}), false),
+        (json!({"at_hash": "h"}), true),
+    ] {
+        expect(&provider, &signer.token(changes), USER).await;
+        assert_eq!(provider.took_possible_id_token(), is_reported);
+    }
 }
 
 #[tokio::test]

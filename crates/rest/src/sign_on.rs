@@ -10,7 +10,7 @@ use std::time::SystemTime;
 
 use axum::http::HeaderMap;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine as _};
-use chronik_oauth::{OauthConfig, Provider, TokenError};
+use chronik_oauth::{OauthConfig, Provider, SESSION_NONCE, TokenError};
 use chronik_security::credential::ScramMechanism;
 use chronik_security::logout::Session;
 use chronik_security::principal::Principal;
@@ -62,7 +62,7 @@ impl SignOn {
     pub async fn check(&self, token: &Secret) -> Result<(Principal, Session), TokenError> {
         let (secret, id_token) = token.expose().split_once(SEPARATOR).unwrap_or_default();
         self.provider.signing_key(id_token).await?;
-        let nonce = derive(secret, "nonce");
+        let nonce = nonce_of(secret);
         let (claims, began) = self
             .check_claims(id_token, &nonce)
             .map_err(|why| TokenError::Invalid(format!("the ID token is refused: {why}")))?;
@@ -139,6 +139,10 @@ fn derive(secret: &str, purpose: &str) -> String {
     BASE64.encode(ScramMechanism::Sha256.hmac(secret.as_bytes(), purpose.as_bytes()))
 }
 
+fn nonce_of(secret: &str) -> String {
+    format!("{SESSION_NONCE}{}", derive(secret, "nonce"))
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::UNIX_EPOCH;
@@ -170,13 +174,23 @@ mod tests {
     }
 
     fn cookie(signer: &Signer, changes: &Value) -> Secret {
-        let nonce = derive("secret", "nonce");
+        let nonce = nonce_of("secret");
         let mut claims =
             json!({"iss": ISSUER, "aud": "console", "iat": now(), "nonce": nonce, "groups": ["a"]});
         for (name, value) in changes.as_object().unwrap() {
             claims[name] = value.clone();
         }
         Secret::new(format!("secret~{}", signer.token(claims)))
+    }
+
+    #[tokio::test]
+    async fn the_id_token_of_a_session_is_no_bearer_token() {
+        let (signer, folder) = (Signer::new("one", 1), tempfile::tempdir().unwrap());
+        let cookie = cookie(&signer, &json!({"aud": "chronik"}));
+        let (_, id_token) = cookie.expose().split_once(SEPARATOR).unwrap();
+        let provider = sign_on(&signer, &folder).provider;
+        let refused = provider.check(id_token).await.unwrap_err();
+        assert!(refused.to_string().contains("is an ID token"), "{refused}");
     }
 
     #[tokio::test]

@@ -28,6 +28,8 @@ settings! {
         connections_max_reauth_ms: u64 = 0;
         /// Demand a login on `rest-listen`. It is always demanded if a listener authenticates, or `acls` is not off.
         rest_login: bool = false;
+        /// Accept the tokens of `[oauth]` on `rest-listen` too, not only at listeners that offer OAUTHBEARER.
+        rest_tokens: bool = false;
         /// Further host names under which `rest-listen` may be called, such as that of a proxy. Empty: any name, unless
         /// the port is on loopback. A browser can log in only under a listed or advertised name, or an IP address.
         rest_hosts: Vec<String> = Vec::new();

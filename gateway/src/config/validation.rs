@@ -99,6 +99,9 @@ impl Config {
         if Policies::load(self)?.offer(Mechanism::OauthBearer) && !self.oauth.is_set() {
             return Err("OAUTHBEARER needs oauth.issuer and oauth.audience".to_owned());
         }
+        if self.security.rest_tokens && !self.oauth.is_set() {
+            return Err("security.rest-tokens needs the table [oauth]".to_owned());
+        }
         self.oauth.validate()?;
         self.sso.validate(&self.oauth)?;
         self.validate_acl_mode(&addresses)

@@ -90,6 +90,12 @@ impl Guard {
         let signed_on = sign_on::token(headers, &cache.load().image.cluster_id);
         let token = bearer::token(headers, &cache.load().image.cluster_id);
         if let Some(token) = token.filter(|_| config.requires_rest_login()) {
+            // `[oauth]` alone may be meant for one listener, which can be on another network or demand certificates.
+            if !config.security.rest_tokens {
+                return Err(ApiError::unauthenticated(
+                    "this gateway takes bearer tokens only with security.rest-tokens",
+                ));
+            }
             let image = || cache.load().image.clone();
             bearer::authenticate(authenticator.provider(), &token, image, caller).await?;
         } else if let Some(token) = signed_on.filter(|_| config.requires_rest_login()) {

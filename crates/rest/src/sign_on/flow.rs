@@ -24,7 +24,7 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::{SEPARATOR, SignOn, derive};
+use super::{SEPARATOR, SignOn, derive, nonce_of};
 use crate::error::ApiError;
 use crate::session::TOKEN_BYTES_MAX;
 
@@ -138,8 +138,9 @@ impl Flow {
         let client = self.client(console_url, None).await?;
         let secret =
             Secret::new([Secret::generate().expose(), Secret::generate().expose()].concat());
-        let [state, nonce, verifier] =
-            ["state", "nonce", "verifier"].map(|purpose| derive(secret.expose(), purpose));
+        let nonce = nonce_of(secret.expose());
+        let [state, verifier] =
+            ["state", "verifier"].map(|purpose| derive(secret.expose(), purpose));
         let verifier = PkceCodeVerifier::new(verifier);
         let (url, _, _) = client
             .authorize_url(

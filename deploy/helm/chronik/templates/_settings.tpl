@@ -108,6 +108,9 @@ listener:
 {{- if $secure }}
 security:
   audit-log: "-"
+  {{- if $hasTokens }}
+  rest-tokens: true
+  {{- end }}
 {{- end }}
 {{- end }}
 

@@ -126,6 +126,9 @@ fn log_in_with_a_token(cluster: &mut Cluster, shell: &Shell) {
         "[oauth]\njwks-file = '{}'\nissuer = '{ISSUER}'\naudience = '{AUDIENCE}'\ngroups-claim = 'groups'\n",
         keys.display()
     );
+    cluster.edit_config("gateway-1", |text| {
+        text.replace("[security]\n", "[security]\nrest-tokens = true\n")
+    });
     for name in ["controller-1", "gateway-1"] {
         cluster.restart_with_config(name, |text| format!("{text}\n{table}"));
     }

@@ -27,6 +27,10 @@ fn sasl_message(id: &str, token: &str) -> String {
 impl Cluster {
     /// Returns the file of the keys, too.
     async fn with_tokens(signers: &[&Signer]) -> (Self, tempfile::NamedTempFile) {
+        Self::with_keys(signers, true).await
+    }
+
+    async fn with_keys(signers: &[&Signer], over_rest: bool) -> (Self, tempfile::NamedTempFile) {
         let keys = tempfile::NamedTempFile::new().unwrap();
         publish(keys.path(), signers);
         let mut listener = with_protocol(SecurityProtocol::SaslPlaintext);
@@ -35,6 +39,7 @@ impl Cluster {
             config.oauth = oauth(keys.path());
             config.rest_listen = Some("127.0.0.1:0".to_owned());
             config.security.rest_login = true;
+            config.security.rest_tokens = over_rest;
             config.security.denied_users = vec!["denied".to_owned()];
         });
         (cluster.await, keys)
@@ -100,6 +105,15 @@ async fn a_withdrawn_key_ends_its_connections_and_rest_logins() {
     cluster.gateway.until_cut("revoked").await;
     assert_eq!(cluster.rest_status(&token).await, 401);
     assert!(is_served(&mut other).await);
+}
+
+#[tokio::test]
+async fn the_settings_for_a_listener_do_not_open_the_rest_port_to_tokens() {
+    let signer = Signer::new("one", 1);
+    let (cluster, _keys) = Cluster::with_keys(&[&signer], false).await;
+    let token = signer.token(Value::Null);
+    cluster.with_token("", &token, 0).await;
+    assert_eq!(cluster.rest_status(&token).await, 401);
 }
 
 #[tokio::test]
