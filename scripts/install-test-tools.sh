@@ -12,6 +12,7 @@
 #   scripts/install-test-tools.sh jaeger      Jaeger, built from its Go module (minutes, once)
 #   scripts/install-test-tools.sh kubernetes  Kubernetes, etcd, CoreDNS, containerd (1 GB; needs Debian)
 #   scripts/install-test-tools.sh linters     what scripts/lint.sh runs, cargo-deny, and Grafana's SDK
+#   scripts/install-test-tools.sh msk         AWS's signer of tokens for Amazon MSK
 #   scripts/install-test-tools.sh prometheus  only Prometheus and promtool
 #   scripts/install-test-tools.sh schemas     Apicurio Registry, and Confluent's serializers
 #   scripts/install-test-tools.sh suites      test suites of librdkafka and franz-go, built from source (minutes, once)
@@ -495,6 +496,7 @@ helm) install_helm ;;
 jaeger) install_jaeger ;;
 kubernetes) install_kubernetes ;;
 linters) install_linters ;;
+msk) install_venv msk-signer "$clients/python/requirements-msk.txt" ;;
 prometheus) install_prometheus ;;
 schemas) install_schemas ;;
 suites)

@@ -35,6 +35,7 @@ stage "make test" make_test
 stage "more seeds of the simulation" cargo_tests env CHRONIK_SIMULATION_SEEDS=6..100 \
     cargo test --release --locked --workspace --test simulation seeds_keep
 stage "Kafka Streams and Kafka Connect" check scripts/install-test-tools.sh apps
+stage "signer for MSK" check scripts/install-test-tools.sh msk
 stage "further clients" check scripts/install-test-tools.sh addresses
 stage "CoreDNS" check scripts/install-test-tools.sh coredns
 stage "Jaeger" check scripts/install-test-tools.sh jaeger

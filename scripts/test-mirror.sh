@@ -10,6 +10,7 @@ set -uo pipefail
 
 stage "test tools" check scripts/install-test-tools.sh
 stage "MirrorMaker 2" check scripts/install-test-tools.sh apps
+stage "signer for MSK" check scripts/install-test-tools.sh msk
 stage "build of the tests" check linted 3600 build --test it --test long
 stage "optimised build" check use_optimised_build
 stage "mirrors" cargo_tests linted 1800 test --no-fail-fast --test it --test long -- mirror \

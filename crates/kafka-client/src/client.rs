@@ -10,7 +10,8 @@ use kafka_wire::RequestResponsePair;
 use parking_lot::Mutex;
 
 use crate::connection::Connection;
-use crate::credentials::Loaded;
+use crate::credentials::Account;
+use crate::token::Tokens;
 use crate::{Credentials, Error};
 
 const IDLE_CONNECTIONS_MAX: usize = 64;
@@ -20,7 +21,7 @@ const LEARNED_TRIES_MAX: usize = 2;
 /// Clones share their connections, which close with the last of them.
 #[derive(Clone)]
 pub struct Client {
-    credentials: Option<Arc<(String, Credentials)>>,
+    credentials: Option<Arc<Account>>,
     state: Arc<Mutex<State>>,
 }
 
@@ -50,7 +51,11 @@ impl Client {
                 |address: &&String| !found.sources.is_empty() && !found.sources.contains(address);
             match bootstrap.iter().find(is_barred) {
                 Some(address) => Err(format!("{address:?} is not in {table}.sources")),
-                None => Ok(Arc::new((name.to_owned(), found.clone()))),
+                None => Ok(Arc::new(Account {
+                    name: name.to_owned(),
+                    settings: found.clone(),
+                    tokens: Tokens::default(),
+                })),
             }
         };
         Ok(Client {
@@ -80,8 +85,8 @@ impl Client {
                 None => self.connect(address).await?,
             };
             match connection.call(versions.clone(), request).await {
-                // Brokers close connections that are idle, or whose login has expired.
-                Err(Error::Connection { .. }) if was_idle => {}
+                // Brokers close connections that are idle, and refuse a second login as another principal.
+                Err(Error::Connection { .. } | Error::Login { .. }) if was_idle => {}
                 answer => return answer.inspect(|_| self.keep(connection)),
             }
         }
@@ -126,14 +131,7 @@ impl Client {
     }
 
     pub(crate) async fn connect(&self, address: &str) -> Result<Connection, Error> {
-        let loaded = match self.credentials.clone() {
-            Some(named) => tokio::task::spawn_blocking(move || named.1.load(&named.0))
-                .await
-                .unwrap_or_else(|error| Err(error.to_string()))
-                .map_err(Error::Credentials)?,
-            None => Loaded::default(),
-        };
-        Box::pin(Connection::open(address, loaded)).await
+        Box::pin(Connection::open(address, self.credentials.clone())).await
     }
 
     pub(crate) fn learn(&self, brokers: &BTreeMap<i32, String>) {

@@ -7,7 +7,8 @@ use std::collections::HashMap;
 use std::fmt::Display;
 use std::io;
 use std::ops::RangeInclusive;
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use chronik_telemetry::memory::{Held, Pool};
@@ -21,7 +22,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::credentials::Loaded;
+use crate::credentials::{Account, Loaded, Login};
 use crate::{Error, ErrorCode, sasl};
 
 /// Operators of the source can set a quota for it.
@@ -33,6 +34,9 @@ const STEP_BYTES: usize = 64 * 1024;
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest batch that a log accepts.
 const FRAME_BYTES_MAX: usize = 100 << 20;
+/// Brokers allow one re-authentication a second. The upper end bounds what a source claims.
+const RENEWAL_AFTER: RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(24 * 3600);
 const PROTOCOL_HINT: &str = "check the port, and whether it needs TLS or a login";
 
 pub(crate) struct Connection {
@@ -42,6 +46,8 @@ pub(crate) struct Connection {
     stream: Stream,
     versions: HashMap<i16, RangeInclusive<i16>>,
     correlation_id: i32,
+    /// When to log in again (KIP-368), if the source limits the session.
+    renewal: Option<(Instant, Arc<Account>)>,
 }
 
 struct Frame {
@@ -56,12 +62,16 @@ impl AsRef<[u8]> for Frame {
 }
 
 impl Connection {
-    pub async fn open(address: &str, credentials: Loaded) -> Result<Connection, Error> {
+    pub async fn open(address: &str, account: Option<Arc<Account>>) -> Result<Connection, Error> {
+        let Loaded { tls, login } = match &account {
+            Some(account) => account.load().await?,
+            None => Loaded::default(),
+        };
         let connect = async {
             let socket = TcpStream::connect(address).await?;
             socket.set_nodelay(true)?;
             let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-            match credentials.tls {
+            match tls {
                 Some(tls) => chronik_tls::connect(tls, host, socket)
                     .await
                     .map_err(io::Error::other),
@@ -76,6 +86,7 @@ impl Connection {
                 .map_err(|error| broken(address, &error))?,
             versions: HashMap::new(),
             correlation_id: 0,
+            renewal: None,
         };
         let answer = connection
             .call_in(0, &ApiVersionsRequest::default())
@@ -86,10 +97,26 @@ impl Connection {
                 .versions
                 .insert(api.api_key, api.min_version..=api.max_version);
         }
-        if let Some(login) = credentials.login {
-            sasl::log_in(&mut connection, login).await?;
+        if let (Some(login), Some(account)) = (login, account) {
+            connection.log_in(login, account).await?;
         }
         Ok(connection)
+    }
+
+    async fn log_in(&mut self, login: Login, account: Arc<Account>) -> Result<(), Error> {
+        let lifetime = sasl::log_in(self, login, &account.tokens).await?;
+        self.renewal = lifetime.map(|lifetime| {
+            let after = (lifetime / 4 * 3).clamp(*RENEWAL_AFTER.start(), *RENEWAL_AFTER.end());
+            (Instant::now() + after, account)
+        });
+        Ok(())
+    }
+
+    async fn renew(&mut self, account: Arc<Account>) -> Result<(), Error> {
+        match account.load().await?.login {
+            Some(login) => self.log_in(login, account).await,
+            None => Ok(()),
+        }
     }
 
     /// The highest of `wanted` that the broker supports.
@@ -105,7 +132,20 @@ impl Connection {
             })
     }
 
+    /// Logs in again first, if the session is near its end.
     pub async fn call<R: RequestResponsePair>(
+        &mut self,
+        versions: RangeInclusive<i16>,
+        request: &R,
+    ) -> Result<R::Response, Error> {
+        if let Some((_, account)) = self.renewal.take_if(|(at, _)| *at <= Instant::now()) {
+            Box::pin(self.renew(account)).await?;
+        }
+        self.call_now(versions, request).await
+    }
+
+    /// For the requests of a login.
+    pub async fn call_now<R: RequestResponsePair>(
         &mut self,
         versions: RangeInclusive<i16>,
         request: &R,

@@ -1,6 +1,6 @@
 //! Named credentials in the configuration files of brokers and controllers. The cluster's metadata has only the name.
 //!
-//! Invariant: the files are read for each new connection, so a new password or certificate needs no restart.
+//! Invariant: the files are read for each login, so a new password or certificate needs no restart.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,25 +14,48 @@ use chronik_tls::{ClientConfig, client_config};
 use chronik_types::listener::SecurityProtocol;
 use serde::{Deserialize, Serialize};
 
+use crate::token::{Issuer, Tokens};
+use crate::{Error, aws, oauth, properties};
+
 settings! {
     /// How mirrors connect to a source cluster. All brokers and controllers need the same tables.
     pub struct Credentials {
-        /// `PLAINTEXT`, `SSL`, `SASL_PLAINTEXT` or `SASL_SSL`: that of the source's listener.
-        protocol: Option<SecurityProtocol> = None, required;
+        /// `PLAINTEXT`, `SSL`, `SASL_PLAINTEXT` or `SASL_SSL`: that of the source's listener. Required, unless
+        /// `properties-file` has it.
+        protocol: Option<SecurityProtocol> = None;
         /// PEM file with the CAs that sign the source's certificates. Not set: those of the system.
         ca_file: Option<PathBuf> = None;
         /// PEM file with a client certificate, followed by its chain.
         cert_file: Option<PathBuf> = None;
         /// PEM file with the certificate's private key.
         key_file: Option<PathBuf> = None;
-        /// `PLAIN`, `SCRAM-SHA-256` or `SCRAM-SHA-512`.
+        /// `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512`, `OAUTHBEARER` or `AWS_MSK_IAM`.
         sasl_mechanism: Mechanism = Mechanism::ScramSha512;
-        /// The user at the source.
+        /// The user at the source. With `OAUTHBEARER`, the client id.
         username: Option<String> = None, name;
-        /// File with the user's password. Like the other files, it is read again for each connection.
+        /// File with the user's password, or the client secret. Like the other files, it is read again for each login.
         password_file: Option<PathBuf> = None;
         /// The only addresses (`host:port`) that a mirror with these credentials may name as its source. Empty: any.
+        /// `AWS_MSK_IAM` needs them.
         sources: Vec<String> = Vec::new();
+        /// Where `OAUTHBEARER` gets its tokens. It must be https, except on loopback.
+        oauth_token_url: Option<String> = None;
+        /// PEM file with the CAs of `oauth-token-url`. Not set: those of the system.
+        oauth_ca_file: Option<PathBuf> = None;
+        /// The scopes to ask for, separated by spaces.
+        oauth_scope: Option<String> = None;
+        /// The audience to ask for, if the provider takes one.
+        oauth_audience: Option<String> = None;
+        /// SASL extensions as `name=value`, such as `logicalCluster=lkc-1` for Confluent Cloud.
+        oauth_extensions: Vec<String> = Vec::new();
+        /// The region for `AWS_MSK_IAM`. Not set: the one in the host names of `sources`.
+        aws_region: Option<String> = None;
+        /// A role to assume for `AWS_MSK_IAM`. Not set: the AWS identity of the process itself.
+        aws_role_arn: Option<String> = None;
+        /// The profile in AWS's configuration files. Not set: that of `AWS_PROFILE`, or the default one.
+        aws_profile: Option<String> = None;
+        /// The `client.properties` of a Kafka client. Its protocol and login take the place of those above.
+        properties_file: Option<PathBuf> = None;
     }
 }
 
@@ -44,6 +67,18 @@ pub enum Mechanism {
     ScramSha256,
     #[serde(rename = "SCRAM-SHA-512")]
     ScramSha512,
+    #[serde(rename = "OAUTHBEARER")]
+    OauthBearer,
+    /// OAUTHBEARER with a token that the process signs itself.
+    #[serde(rename = "AWS_MSK_IAM")]
+    AwsMskIam,
+}
+
+/// The credentials of one client, which its connections share.
+pub(crate) struct Account {
+    pub name: String,
+    pub settings: Credentials,
+    pub tokens: Tokens,
 }
 
 /// What the files of some credentials contain. The default is plaintext without a login.
@@ -53,8 +88,13 @@ pub(crate) struct Loaded {
     pub login: Option<Login>,
 }
 
-#[derive(Clone)]
-pub(crate) struct Login {
+pub(crate) enum Login {
+    Password(Password),
+    /// With the SASL extensions.
+    Token(Issuer, Vec<String>),
+}
+
+pub(crate) struct Password {
     /// None: PLAIN.
     pub scram: Option<ScramMechanism>,
     pub username: String,
@@ -67,22 +107,68 @@ pub fn check_credentials(all: &BTreeMap<String, Credentials>) -> Result<(), Stri
         .try_for_each(|(name, credentials)| credentials.load(name).map(drop))
 }
 
+impl Account {
+    pub async fn load(&self) -> Result<Loaded, Error> {
+        let (name, settings) = (self.name.clone(), self.settings.clone());
+        tokio::task::spawn_blocking(move || settings.load(&name))
+            .await
+            .unwrap_or_else(|error| Err(error.to_string()))
+            .map_err(Error::Credentials)
+    }
+}
+
 impl Credentials {
     /// Blocks while it reads the files.
-    pub(crate) fn load(&self, name: &str) -> Result<Loaded, String> {
+    fn load(&self, name: &str) -> Result<Loaded, String> {
         let load = || {
-            let protocol = self
+            let (settings, password) = self.with_properties()?;
+            let protocol = settings
                 .protocol
                 .ok_or("protocol is missing; set PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")?;
-            for source in &self.sources {
+            for source in &settings.sources {
                 Address::to_connect("sources", source)?;
             }
+            settings.check_mechanism()?;
             Ok(Loaded {
-                tls: self.tls(protocol)?,
-                login: self.login(protocol)?,
+                tls: settings.tls(protocol)?,
+                login: settings.login(protocol, password)?,
             })
         };
         load().map_err(|cause: String| format!("mirror-credentials.{name}: {cause}"))
+    }
+
+    /// Also returns the password of `properties-file`.
+    fn with_properties(&self) -> Result<(Self, Option<Secret>), String> {
+        let mut settings = self.clone();
+        let Some(file) = &self.properties_file else {
+            return Ok((settings, None));
+        };
+        let password = std::fs::read_to_string(file)
+            .map_err(|error| error.to_string())
+            .and_then(|text| properties::apply(&text, &mut settings))
+            .map_err(|cause| format!("properties-file {}: {cause}", file.display()))?;
+        Ok((settings, password))
+    }
+
+    /// Refuses settings of another mechanism.
+    fn check_mechanism(&self) -> Result<(), String> {
+        let has_oauth = self.oauth_token_url.is_some()
+            || self.oauth_ca_file.is_some()
+            || self.oauth_scope.is_some()
+            || self.oauth_audience.is_some()
+            || !self.oauth_extensions.is_empty();
+        if has_oauth && self.sasl_mechanism != Mechanism::OauthBearer {
+            return Err("the oauth settings need the sasl-mechanism OAUTHBEARER".to_owned());
+        }
+        let has_aws =
+            self.aws_region.is_some() || self.aws_role_arn.is_some() || self.aws_profile.is_some();
+        if has_aws && self.sasl_mechanism != Mechanism::AwsMskIam {
+            return Err("the aws settings need the sasl-mechanism AWS_MSK_IAM".to_owned());
+        }
+        if !self.oauth_extensions.iter().all(|one| is_extension(one)) {
+            return Err("oauth-extensions must be name=value, with letters as the name".to_owned());
+        }
+        Ok(())
     }
 
     fn tls(&self, protocol: SecurityProtocol) -> Result<Option<Arc<ClientConfig>>, String> {
@@ -103,31 +189,61 @@ impl Credentials {
         }
     }
 
-    fn login(&self, protocol: SecurityProtocol) -> Result<Option<Login>, String> {
+    fn login(
+        &self,
+        protocol: SecurityProtocol,
+        password: Option<Secret>,
+    ) -> Result<Option<Login>, String> {
+        let has_user = self.username.is_some() || self.password_file.is_some();
+        if self.sasl_mechanism == Mechanism::AwsMskIam {
+            if has_user {
+                return Err("AWS_MSK_IAM uses no username or password-file".to_owned());
+            }
+            let issuer = Issuer::Aws(aws::Signer::new(self)?);
+            return Ok(Some(Login::Token(issuer, Vec::new())));
+        }
         if !protocol.has_sasl() {
-            if self.username.is_some() || self.password_file.is_some() {
+            if has_user || self.sasl_mechanism == Mechanism::OauthBearer {
                 return Err(format!(
                     "{protocol} has no login; set protocol to SASL_SSL or SASL_PLAINTEXT"
                 ));
             }
             return Ok(None);
         }
-        let (Some(username), Some(file)) = (&self.username, &self.password_file) else {
-            return Err(format!("{protocol} needs username and password-file"));
+        let (username, password) = match (self.username.clone(), password, &self.password_file) {
+            (Some(username), Some(password), _) => (username, password),
+            (Some(username), None, Some(file)) => {
+                let password = Secret::from_file(file)
+                    .map_err(|error| format!("password-file {}: {error}", file.display()))?;
+                (username, password)
+            }
+            _ => return Err(format!("{protocol} needs username and password-file")),
         };
-        let password = Secret::from_file(file)
-            .map_err(|error| format!("password-file {}: {error}", file.display()))?;
         let scram = match self.sasl_mechanism {
-            Mechanism::Plain => None,
             Mechanism::ScramSha256 => Some(ScramMechanism::Sha256),
             Mechanism::ScramSha512 => Some(ScramMechanism::Sha512),
+            Mechanism::OauthBearer => {
+                let provider = oauth::Provider::new(self, username, password)?;
+                let issuer = Issuer::Oauth(Box::new(provider));
+                return Ok(Some(Login::Token(issuer, self.oauth_extensions.clone())));
+            }
+            Mechanism::Plain | Mechanism::AwsMskIam => None,
         };
-        Ok(Some(Login {
+        Ok(Some(Login::Password(Password {
             scram,
-            username: username.clone(),
+            username,
             password,
-        }))
+        })))
     }
+}
+
+/// As in RFC 7628, section 3.1.
+fn is_extension(pair: &str) -> bool {
+    pair.split_once('=').is_some_and(|(name, value)| {
+        !["", "auth"].contains(&name)
+            && name.chars().all(|c| c.is_ascii_alphabetic())
+            && value.chars().all(|c| c == ' ' || c.is_ascii_graphic())
+    })
 }
 
 #[cfg(test)]
@@ -149,7 +265,11 @@ mod tests {
 
     #[test]
     fn settings_that_do_not_fit_the_protocol_are_named() {
-        use SecurityProtocol::{Plaintext, SaslPlaintext, Ssl};
+        use SecurityProtocol::{Plaintext, SaslPlaintext, SaslSsl, Ssl};
+        let aws: fn(&mut Credentials) = |c| {
+            c.sasl_mechanism = Mechanism::AwsMskIam;
+            c.sources = vec!["127.0.0.1:1".into()];
+        };
         for (tables, cause) in [
             (tables(Ssl, |c| c.protocol = None), "protocol is missing"),
             (
@@ -169,6 +289,27 @@ mod tests {
                 "no login",
             ),
             (tables(SaslPlaintext, |_| {}), "needs username"),
+            (
+                tables(SaslSsl, |c| c.sasl_mechanism = Mechanism::AwsMskIam),
+                "any host could get a token",
+            ),
+            (tables(SaslPlaintext, aws), "any host could get a token"),
+            (tables(SaslSsl, aws), "aws-region is missing"),
+            (
+                tables(SaslSsl, |c| c.oauth_scope = Some("kafka".into())),
+                "sasl-mechanism OAUTHBEARER",
+            ),
+            (
+                tables(SaslSsl, |c| {
+                    c.sasl_mechanism = Mechanism::OauthBearer;
+                    c.oauth_extensions = vec!["auth=other".into()];
+                }),
+                "name=value",
+            ),
+            (
+                tables(SaslSsl, |c| c.properties_file = Some("missing".into())),
+                "properties-file missing",
+            ),
         ] {
             let error = check_credentials(&tables).unwrap_err();
             assert!(
@@ -176,6 +317,27 @@ mod tests {
                 "{error}"
             );
         }
+    }
+
+    #[test]
+    fn a_client_secret_leaves_the_machine_only_with_tls() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let credentials = Credentials {
+            properties_file: Some(file.path().to_owned()),
+            ..Credentials::default()
+        };
+        let error = |url: &str| {
+            let text = format!(
+                "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n\
+                 sasl.jaas.config=Module required clientId=a clientSecret=b;\n\
+                 sasl.oauthbearer.token.endpoint.url={url}"
+            );
+            std::fs::write(file.path(), text).unwrap();
+            credentials.load("old").err()
+        };
+        assert_eq!(error("https://login.test/token"), None);
+        assert!(error("http://login.test/token").unwrap().contains("https"));
+        assert!(error("https://a:b@login.test").unwrap().contains("a login"));
     }
 
     #[test]

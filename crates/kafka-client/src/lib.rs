@@ -12,8 +12,12 @@ macro_rules! message {
     }};
 }
 
+mod aws;
 mod credentials;
 mod error;
+mod oauth;
+mod properties;
+mod token;
 
 mod connection;
 mod sasl;
@@ -31,6 +35,7 @@ mod connection_test;
 mod fuzz_test;
 
 pub use admin::SourceConfigs;
+pub use aws::aws_token;
 pub use client::Client;
 pub use credentials::{Credentials, Mechanism, check_credentials};
 pub use error::{Error, ErrorCode};

@@ -1,6 +1,8 @@
-//! Logs in with PLAIN (RFC 4616) or SCRAM (RFC 5802).
+//! Logs in with PLAIN (RFC 4616), SCRAM (RFC 5802) or OAUTHBEARER (RFC 7628).
 //!
 //! Invariant: a SCRAM login succeeds only if the source proves that it has the user's credential.
+
+use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use chronik_security::credential::{ITERATIONS, ScramMechanism};
@@ -8,9 +10,13 @@ use chronik_security::secret::Secret;
 use kafka_wire::{SaslAuthenticateRequest, SaslHandshakeRequest};
 
 use crate::connection::Connection;
-use crate::credentials::Login;
+use crate::credentials::{Login, Password};
 use crate::error::quote;
+use crate::token::Tokens;
 use crate::{Error, ErrorCode};
+
+const PASSWORD_HINT: &str = "check username, password-file and sasl-mechanism";
+const TOKEN_HINT: &str = "check the token's audience, scope and extensions, or the IAM policy";
 
 /// The server's first message of SCRAM.
 pub(crate) struct Challenge {
@@ -20,7 +26,59 @@ pub(crate) struct Challenge {
     iterations: u32,
 }
 
-pub(crate) async fn log_in(connection: &mut Connection, login: Login) -> Result<(), Error> {
+/// The source's answer to a step of a login.
+struct Answer {
+    text: String,
+    /// How long the login lasts. None: as long as the connection.
+    lifetime: Option<Duration>,
+}
+
+/// Returns how long the login lasts, if the source limits that.
+pub(crate) async fn log_in(
+    connection: &mut Connection,
+    login: Login,
+    tokens: &Tokens,
+) -> Result<Option<Duration>, Error> {
+    let last = match login {
+        Login::Password(login) => with_password(connection, login).await?,
+        Login::Token(issuer, extensions) => {
+            let token = tokens.get(issuer.issue()).await;
+            let token = token.map_err(|cause| failed(connection, &cause))?;
+            let answer = with_token(connection, &token, &extensions).await;
+            if matches!(answer, Err(Error::Login { .. })) {
+                tokens.renew_soon().await;
+            }
+            answer?
+        }
+    };
+    Ok(last.lifetime)
+}
+
+async fn with_token(
+    connection: &mut Connection,
+    token: &Secret,
+    extensions: &[String],
+) -> Result<Answer, Error> {
+    handshake(connection, "OAUTHBEARER").await?;
+    let answer = authenticate(connection, bearer_message(token, extensions), TOKEN_HINT).await?;
+    // Apache Kafka refuses a token with a message, and without an error code.
+    if !answer.text.is_empty() {
+        let cause = format!("the source refused the token; {TOKEN_HINT}");
+        return Err(failed(connection, &cause));
+    }
+    Ok(answer)
+}
+
+fn bearer_message(token: &Secret, extensions: &[String]) -> String {
+    let mut message = format!("n,,\x01auth=Bearer {}\x01", token.expose());
+    for extension in extensions {
+        message += extension;
+        message.push('\x01');
+    }
+    message + "\x01"
+}
+
+async fn with_password(connection: &mut Connection, login: Password) -> Result<Answer, Error> {
     handshake(
         connection,
         login.scram.map_or("PLAIN", ScramMechanism::name),
@@ -28,32 +86,33 @@ pub(crate) async fn log_in(connection: &mut Connection, login: Login) -> Result<
     .await?;
     let Some(mechanism) = login.scram else {
         let message = format!("\0{}\0{}", login.username, login.password.expose());
-        return authenticate(connection, message).await.map(drop);
+        return authenticate(connection, message, PASSWORD_HINT).await;
     };
     let nonce = Secret::generate();
     let user = login.username.replace('=', "=3D").replace(',', "=2C");
     let first = format!("n={user},r={}", nonce.expose());
-    let challenge = authenticate(connection, format!("n,,{first}")).await?;
-    let challenge = Challenge::parse(&challenge, nonce.expose())
+    let challenge = authenticate(connection, format!("n,,{first}"), PASSWORD_HINT).await?;
+    let challenge = Challenge::parse(&challenge.text, nonce.expose())
         .ok_or_else(|| failed(connection, "the source's SCRAM challenge is invalid"))?;
     let answer =
         tokio::task::spawn_blocking(move || challenge.answer(mechanism, &login.password, &first));
     let (last, expected) = answer
         .await
         .map_err(|_| failed(connection, "the process stops"))?;
-    if authenticate(connection, last).await?.split(',').next() != Some(&expected) {
+    let answer = authenticate(connection, last, PASSWORD_HINT).await?;
+    if answer.text.split(',').next() != Some(&expected) {
         return Err(failed(
             connection,
             "the source does not prove that it has the user's credential",
         ));
     }
-    Ok(())
+    Ok(answer)
 }
 
 async fn handshake(connection: &mut Connection, mechanism: &str) -> Result<(), Error> {
     let mut request = SaslHandshakeRequest::default();
     request.mechanism = mechanism.into();
-    let answer = connection.call(1..=1, &request).await?;
+    let answer = connection.call_now(1..=1, &request).await?;
     let offered: Vec<&str> = answer.mechanisms.iter().map(|name| name.as_str()).collect();
     let cause = match ErrorCode::of(answer.error_code) {
         None => return Ok(()),
@@ -66,18 +125,23 @@ async fn handshake(connection: &mut Connection, mechanism: &str) -> Result<(), E
     Err(failed(connection, &cause))
 }
 
-async fn authenticate(connection: &mut Connection, message: String) -> Result<String, Error> {
+async fn authenticate(
+    connection: &mut Connection,
+    message: String,
+    hint: &str,
+) -> Result<Answer, Error> {
     let mut request = SaslAuthenticateRequest::default();
     request.auth_bytes = message.into();
-    let answer = connection.call(0..=2, &request).await?;
+    let answer = connection.call_now(0..=2, &request).await?;
     // The source's own message could repeat what it was sent.
     if let Some(code) = ErrorCode::of(answer.error_code) {
-        return Err(failed(
-            connection,
-            &format!("{code}; check username, password-file and sasl-mechanism"),
-        ));
+        return Err(failed(connection, &format!("{code}; {hint}")));
     }
-    Ok(String::from_utf8_lossy(&answer.auth_bytes).into_owned())
+    let lifetime_ms = answer.session_lifetime_ms;
+    Ok(Answer {
+        text: String::from_utf8_lossy(&answer.auth_bytes).into_owned(),
+        lifetime: (lifetime_ms > 0).then(|| Duration::from_millis(lifetime_ms.unsigned_abs())),
+    })
 }
 
 fn failed(connection: &Connection, cause: &str) -> Error {
@@ -150,6 +214,16 @@ mod tests {
                 format!("v={}", BASE64_STANDARD.encode(signature.unwrap()))
             );
         }
+    }
+
+    #[test]
+    fn extensions_follow_the_token() {
+        let message = |extensions: &[String]| bearer_message(&Secret::new("t"), extensions);
+        assert_eq!(message(&[]), "n,,\x01auth=Bearer t\x01\x01");
+        assert_eq!(
+            message(&["a=1".into(), "b=2".into()]),
+            "n,,\x01auth=Bearer t\x01a=1\x01b=2\x01\x01"
+        );
     }
 
     #[test]

@@ -5,6 +5,7 @@ mod copying;
 mod failback;
 mod faults;
 mod kafka;
+mod logins;
 mod mistakes;
 mod moves;
 mod producers;

@@ -1,0 +1,207 @@
+//! Gets a token from an identity provider with client credentials (RFC 6749, section 4.4).
+//!
+//! Invariants: the secret goes only to the configured URL, and without TLS only over loopback. Of the provider's
+//! answer, an error repeats only the error code.
+
+use std::io;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use chronik_security::secret::Secret;
+use chronik_tls::{ClientConfig, client_config, client_config_without_roots};
+use futures::future::BoxFuture;
+use oauth2::basic::BasicClient;
+use oauth2::{
+    AsyncHttpClient, ClientId, ClientSecret, HttpRequest, HttpResponse, RequestTokenError, Scope,
+    TokenResponse as _, TokenUrl,
+};
+
+use crate::Credentials;
+use crate::token::{Issued, with_causes};
+
+const ANSWER_BYTES_MAX: usize = 256 * 1024;
+/// For a provider that does not say how long its token is valid.
+const ASSUMED_LIFE: Duration = Duration::from_secs(120);
+
+pub(crate) struct Provider {
+    url: TokenUrl,
+    tls: ClientConfig,
+    is_loopback: bool,
+    client_id: String,
+    secret: Secret,
+    scope: Option<String>,
+    audience: Option<String>,
+}
+
+struct Http(reqwest::Client);
+
+impl Provider {
+    /// Blocks while it reads the CAs.
+    pub fn new(settings: &Credentials, client_id: String, secret: Secret) -> Result<Self, String> {
+        let text = settings.oauth_token_url.clone();
+        let url = TokenUrl::new(text.ok_or("OAUTHBEARER needs oauth-token-url")?)
+            .map_err(|error| format!("oauth-token-url: {error}"))?;
+        let parts = url.url();
+        if !parts.username().is_empty() || parts.password().is_some() {
+            return Err("oauth-token-url has a login; use username and password-file".to_owned());
+        }
+        let host = parts.host_str().unwrap_or_default();
+        let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+        let is_loopback = host == "localhost" || address.is_ok_and(|ip| ip.is_loopback());
+        let tls = match parts.scheme() {
+            "https" => client_config(settings.oauth_ca_file.as_deref(), None)
+                .map_err(|error| error.to_string())?,
+            "http" if is_loopback => client_config_without_roots(),
+            _ => return Err("oauth-token-url must be https, except on loopback".to_owned()),
+        };
+        Ok(Self {
+            url,
+            tls,
+            is_loopback,
+            client_id,
+            secret,
+            scope: settings.oauth_scope.clone(),
+            audience: settings.oauth_audience.clone(),
+        })
+    }
+
+    pub async fn token(&self) -> Result<Issued, String> {
+        let http = self.http()?;
+        let client = BasicClient::new(ClientId::new(self.client_id.clone()))
+            .set_client_secret(ClientSecret::new(self.secret.expose().to_owned()))
+            .set_token_uri(self.url.clone());
+        let mut request = client.exchange_client_credentials();
+        if let Some(scope) = self.scope.clone() {
+            request = request.add_scope(Scope::new(scope));
+        }
+        if let Some(audience) = self.audience.clone() {
+            request = request.add_extra_param("audience", audience);
+        }
+        let answer = match request.request_async(&http).await {
+            Ok(answer) => answer,
+            Err(RequestTokenError::ServerResponse(refusal)) => {
+                return Err(format!(
+                    "the identity provider answered {}; check username, password-file and oauth-scope",
+                    refusal.error()
+                ));
+            }
+            Err(RequestTokenError::Request(error)) => {
+                return Err(format!("the identity provider failed: {error}"));
+            }
+            Err(_) => {
+                return Err(
+                    "the identity provider's answer has no token; check oauth-token-url".to_owned(),
+                );
+            }
+        };
+        let token = answer.access_token().secret();
+        if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err("the identity provider's token is not a bearer token".to_owned());
+        }
+        let life = answer.expires_in().unwrap_or(ASSUMED_LIFE);
+        Ok((Secret::new(token.as_str()), life))
+    }
+
+    fn http(&self) -> Result<Http, String> {
+        let mut builder = reqwest::Client::builder()
+            .use_preconfigured_tls(self.tls.clone())
+            .redirect(reqwest::redirect::Policy::none());
+        if self.is_loopback {
+            builder = builder.no_proxy();
+        }
+        let built = builder.build();
+        built.map(Http).map_err(|error| with_causes(&error))
+    }
+}
+
+impl<'c> AsyncHttpClient<'c> for Http {
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<HttpResponse>>;
+
+    fn call(&'c self, request: HttpRequest) -> Self::Future {
+        Box::pin(exchange(self.0.clone(), request))
+    }
+}
+
+async fn exchange(client: reqwest::Client, request: HttpRequest) -> io::Result<HttpResponse> {
+    let failed = |error: reqwest::Error| {
+        let error = error.without_url();
+        io::Error::other(chronik_tls::explain(&error).unwrap_or_else(|| with_causes(&error)))
+    };
+    let request = reqwest::Request::try_from(request).map_err(failed)?;
+    let mut response = client.execute(request).await.map_err(failed)?;
+    let status = response.status();
+    // Only these have a body that RFC 6749 describes.
+    if !matches!(status.as_u16(), 200 | 400 | 401) {
+        return Err(io::Error::other(format!("it answered {status}")));
+    }
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(failed)? {
+        body.extend_from_slice(&chunk);
+        if body.len() > ANSWER_BYTES_MAX {
+            return Err(io::Error::other("its answer is too large"));
+        }
+    }
+    let mut answer = HttpResponse::new(body);
+    *answer.status_mut() = status;
+    Ok(answer)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// The outcome with a provider that sends this answer, and the request that the provider got.
+    async fn ask(status: &str, body: &str) -> (Result<Issued, String>, String) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let settings = Credentials {
+            oauth_token_url: Some(format!("http://{}/token", listener.local_addr().unwrap())),
+            oauth_scope: Some("kafka".to_owned()),
+            oauth_audience: Some("east".to_owned()),
+            ..Credentials::default()
+        };
+        let provider = Provider::new(&settings, "id".to_owned(), Secret::new("hidden")).unwrap();
+        let serve = async {
+            let (mut socket, mut request) = (listener.accept().await.unwrap().0, Vec::new());
+            while !request.ends_with(b"audience=east") {
+                assert!(socket.read_buf(&mut request).await.unwrap() > 0);
+            }
+            let size = body.len();
+            let answer = format!("HTTP/1.1 {status}\r\ncontent-length: {size}\r\n\r\n{body}");
+            socket.write_all(answer.as_bytes()).await.unwrap();
+            String::from_utf8(request).unwrap()
+        };
+        tokio::join!(provider.token(), serve)
+    }
+
+    #[tokio::test]
+    async fn client_credentials_are_exchanged_for_a_token() {
+        let body = r#"{"access_token": "a.b.c", "token_type": "Bearer", "expires_in": 300}"#;
+        let (issued, request) = ask("200 OK", body).await;
+        let (token, life) = issued.unwrap();
+        assert_eq!((token.expose(), life.as_secs()), ("a.b.c", 300));
+        assert!(request.contains("Basic aWQ6aGlkZGVu"), "{request}");
+        assert!(request.contains("grant_type=client_credentials&scope=kafka"));
+    }
+
+    #[tokio::test]
+    async fn an_error_names_the_cause_and_repeats_no_secret() {
+        let refusal = r#"{"error": "invalid_client", "error_description": "hidden is wrong"}"#;
+        let with_separator = r#"{"access_token": "hidden\u0001a=b", "token_type": "Bearer"}"#;
+        for (status, body, cause) in [
+            ("401 Unauthorized", refusal, "invalid_client"),
+            ("307 Temporary Redirect\r\nlocation: /other", "", "307"),
+            ("200 OK", r#"{"expires_in": "hidden"}"#, "has no token"),
+            ("200 OK", with_separator, "not a bearer token"),
+        ] {
+            let error = ask(status, body).await.0.unwrap_err();
+            assert!(
+                error.contains(cause) && !error.contains("hidden"),
+                "{error}"
+            );
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Reads the login from the `client.properties` of a Java client, or from the same file of librdkafka.
+//!
+//! Invariant: no error repeats a value, because the file has secrets.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use chronik_security::secret::Secret;
+use serde::Deserialize;
+use serde::de::value::{Error, StrDeserializer};
+
+use crate::{Credentials, Mechanism};
+
+/// Fills in the settings that `text` has, and returns its password. Keys that say nothing about the login are ignored.
+pub(crate) fn apply(text: &str, settings: &mut Credentials) -> Result<Option<Secret>, String> {
+    let mut all = parse(text);
+    let jaas = all.remove("sasl.jaas.config").unwrap_or_default();
+    // The names of these options have no dots, so they hide no key.
+    all.extend(options(&jaas));
+    let get = |names: &[&str]| names.iter().find_map(|name| all.get(*name).cloned());
+
+    if let Some(name) = get(&["security.protocol"]) {
+        settings.protocol = Some(variant(&name).ok_or("security.protocol is not a protocol")?);
+    }
+    if let Some(name) = get(&["sasl.mechanism", "sasl.mechanisms"]) {
+        settings.sasl_mechanism = variant(&name).ok_or("sasl.mechanism is not supported")?;
+    }
+    let handler = get(&[
+        "sasl.login.callback.handler.class",
+        "sasl.client.callback.handler.class",
+    ]);
+    if handler.is_some_and(|class| class.starts_with("software.amazon.msk.")) {
+        settings.sasl_mechanism = Mechanism::AwsMskIam;
+    }
+    let set = |setting: &mut Option<String>, names: &[&str]| {
+        *setting = get(names).or(setting.take());
+    };
+    let users = [
+        "username",
+        "clientId",
+        "sasl.username",
+        "sasl.oauthbearer.client.id",
+        "sasl.oauthbearer.client.credentials.client.id",
+    ];
+    set(&mut settings.username, &users);
+    let urls = ["sasl.oauthbearer.token.endpoint.url"];
+    set(&mut settings.oauth_token_url, &urls);
+    let scopes = ["scope", "sasl.oauthbearer.scope"];
+    set(&mut settings.oauth_scope, &scopes);
+    set(&mut settings.aws_role_arn, &["awsRoleArn"]);
+    set(&mut settings.aws_profile, &["awsProfileName"]);
+    for (name, value) in &all {
+        if let Some(name) = name.strip_prefix("extension_") {
+            settings.oauth_extensions.push(format!("{name}={value}"));
+        }
+    }
+    if let Some(list) = get(&["sasl.oauthbearer.extensions"]) {
+        let pairs = list.split(',').map(|pair| pair.trim().to_owned());
+        settings.oauth_extensions.extend(pairs);
+    }
+    // The table's files come first: Java's are often key stores, which have to be converted.
+    let file = |setting: &mut Option<PathBuf>, names: [&str; 2]| {
+        *setting = setting.take().or(get(&names).map(PathBuf::from));
+    };
+    let (trusted, own) = ("ssl.truststore.location", "ssl.keystore.location");
+    file(&mut settings.ca_file, ["ssl.ca.location", trusted]);
+    file(&mut settings.cert_file, ["ssl.certificate.location", own]);
+    file(&mut settings.key_file, ["ssl.key.location", own]);
+    let password = get(&[
+        "password",
+        "clientSecret",
+        "sasl.password",
+        "sasl.oauthbearer.client.secret",
+        "sasl.oauthbearer.client.credentials.client.secret",
+    ]);
+    Ok(password.map(Secret::new))
+}
+
+fn variant<T: for<'a> Deserialize<'a>>(name: &str) -> Option<T> {
+    let name = name.to_ascii_uppercase();
+    T::deserialize(StrDeserializer::<Error>::new(&name)).ok()
+}
+
+/// Lines of `key=value`. One that ends in a backslash goes on in the next.
+fn parse(text: &str) -> BTreeMap<String, String> {
+    let (mut all, mut whole) = (BTreeMap::new(), String::new());
+    let lines = text.trim_start_matches('\u{feff}').lines().chain([""]);
+    for line in lines.map(str::trim_start) {
+        if whole.is_empty() && line.starts_with(['#', '!']) {
+            continue;
+        }
+        whole += line;
+        if (line.len() - line.trim_end_matches('\\').len()) % 2 == 1 {
+            whole.pop();
+            continue;
+        }
+        if let Some((key, value)) = whole.split_once(['=', ':']) {
+            let value = unescape(&mut value.trim().chars(), |_| false);
+            all.insert(key.trim().to_owned(), value);
+        }
+        whole.clear();
+    }
+    all
+}
+
+/// The options of `Module required name="value" name='value' name=value;`.
+fn options(jaas: &str) -> Vec<(String, String)> {
+    let (mut found, mut rest) = (Vec::new(), jaas);
+    while let Some((before, after)) = rest.split_once('=') {
+        let name = before.split_whitespace().next_back().unwrap_or_default();
+        let after = after.trim_start();
+        let mut chars = after.chars();
+        let value = if after.starts_with(['"', '\'']) {
+            let mark = chars.next();
+            unescape(&mut chars, |c| Some(c) == mark)
+        } else {
+            unescape(&mut chars, |c| c == ';' || c.is_whitespace())
+        };
+        if !name.contains('.') {
+            found.push((name.to_owned(), value));
+        }
+        rest = chars.as_str();
+    }
+    found
+}
+
+/// Takes text up to and with its end. A backslash keeps the next character as it is.
+fn unescape(chars: &mut std::str::Chars<'_>, is_end: impl Fn(char) -> bool) -> String {
+    let mut text = String::new();
+    while let Some(c) = chars.next().filter(|c| !is_end(*c)) {
+        text.extend(if c == '\\' { chars.next() } else { Some(c) });
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::listener::SecurityProtocol;
+
+    use super::*;
+
+    fn read(text: &str) -> (Credentials, Option<String>) {
+        let mut settings = Credentials::default();
+        let password = apply(text, &mut settings).unwrap();
+        (settings, password.map(|one| one.expose().to_owned()))
+    }
+
+    #[test]
+    fn java_and_librdkafka_name_the_same_oauth_client() {
+        let java = r#"
+            # A comment does not go on. \
+            security.protocol = SASL_SSL
+            sasl.mechanism=OAUTHBEARER
+            sasl.oauthbearer.token.endpoint.url=https\://login.test/token
+            sasl.jaas.config=org.example.OAuthBearerLoginModule required \
+                clientId='mirror' scope=kafka clientSecret="a= b;'c" \
+                extension_identityPoolId='pool-1' extension_logicalCluster='lkc-1';
+            session.timeout.ms=45000"#;
+        let librdkafka = "security.protocol=sasl_ssl\nsasl.mechanisms=OAUTHBEARER\n\
+            sasl.oauthbearer.token.endpoint.url=https://login.test/token\n\
+            sasl.oauthbearer.client.id=mirror\nsasl.oauthbearer.client.secret=a= b;'c\n\
+            sasl.oauthbearer.scope=kafka\n\
+            sasl.oauthbearer.extensions=identityPoolId=pool-1,logicalCluster=lkc-1";
+        let expected = Credentials {
+            protocol: Some(SecurityProtocol::SaslSsl),
+            sasl_mechanism: Mechanism::OauthBearer,
+            username: Some("mirror".into()),
+            oauth_token_url: Some("https://login.test/token".into()),
+            oauth_scope: Some("kafka".into()),
+            oauth_extensions: vec![
+                "identityPoolId=pool-1".into(),
+                "logicalCluster=lkc-1".into(),
+            ],
+            ..Credentials::default()
+        };
+        for text in [java, librdkafka] {
+            assert_eq!(read(text), (expected.clone(), Some("a= b;'c".to_owned())));
+        }
+    }
+
+    #[test]
+    fn both_forms_of_aws_iam_are_recognized() {
+        for form in [
+            "sasl.mechanism=AWS_MSK_IAM",
+            "sasl.mechanism=OAUTHBEARER\nsasl.login.callback.handler.class=software.amazon.msk.auth.Handler",
+        ] {
+            let role = "sasl.jaas.config=Module required awsRoleArn=\"arn:aws:iam::1:role/r\";";
+            let settings = read(&format!("{form}\n{role}")).0;
+            assert_eq!(settings.sasl_mechanism, Mechanism::AwsMskIam);
+            assert_eq!(settings.aws_role_arn.unwrap(), "arn:aws:iam::1:role/r");
+        }
+    }
+
+    #[test]
+    fn an_unknown_mechanism_is_refused() {
+        let error = apply("sasl.mechanism=GSSAPI", &mut Credentials::default()).unwrap_err();
+        assert_eq!(error, "sasl.mechanism is not supported");
+    }
+}

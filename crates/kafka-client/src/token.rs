@@ -1,0 +1,153 @@
+//! The bearer token that the connections to one source share, and its renewal.
+//!
+//! Invariants: a token is replaced after half of its life, and serves for the other half while its issuer fails. An
+//! issuer is asked by one caller at a time, and not again within `PAUSE` of a failure.
+
+use std::error::Error;
+use std::time::Duration;
+
+use chronik_security::secret::Secret;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
+
+use crate::error::quote;
+use crate::{aws, oauth};
+
+const ISSUE_TIMEOUT: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_secs(5);
+/// Bounds what an issuer claims.
+const LIFE_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// Where tokens come from.
+pub(crate) enum Issuer {
+    Oauth(Box<oauth::Provider>),
+    Aws(aws::Signer),
+}
+
+/// A token, and how long it is valid.
+pub(crate) type Issued = (Secret, Duration);
+
+#[derive(Default)]
+pub(crate) struct Tokens(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    token: Option<Token>,
+    failure: Option<(Instant, String)>,
+}
+
+struct Token {
+    secret: Secret,
+    issued: Instant,
+    renewal: Instant,
+    expiry: Instant,
+}
+
+impl Issuer {
+    pub async fn issue(&self) -> Result<Issued, String> {
+        let issue = async {
+            match self {
+                Self::Oauth(provider) => provider.token().await,
+                Self::Aws(signer) => signer.token().await,
+            }
+        };
+        let late = |_| Err(format!("no token within {ISSUE_TIMEOUT:?}"));
+        let issued = timeout(ISSUE_TIMEOUT, Box::pin(issue)).await;
+        issued.unwrap_or_else(late).map_err(|cause| quote(&cause))
+    }
+}
+
+impl Tokens {
+    /// Runs `issue` only if a new token is due.
+    pub async fn get(
+        &self,
+        issue: impl Future<Output = Result<Issued, String>>,
+    ) -> Result<Secret, String> {
+        let mut state = self.0.lock().await;
+        let now = Instant::now();
+        if let Some(token) = state.token.as_ref().filter(|token| now < token.renewal) {
+            return Ok(token.secret.clone());
+        }
+        let cause = match state.failure.clone() {
+            Some((at, cause)) if now < at + PAUSE => cause,
+            _ => match issue.await {
+                Ok((secret, life)) => {
+                    let life = life.min(LIFE_MAX);
+                    state.token = Some(Token {
+                        secret: secret.clone(),
+                        issued: now,
+                        renewal: now + life / 2,
+                        expiry: now + life,
+                    });
+                    return Ok(secret);
+                }
+                Err(cause) => {
+                    state.failure = Some((Instant::now(), cause.clone()));
+                    cause
+                }
+            },
+        };
+        let last = state.token.as_ref();
+        let valid = last.filter(|token| Instant::now() < token.expiry);
+        valid.map(|token| token.secret.clone()).ok_or(cause)
+    }
+
+    /// The source has refused the token. It may accept one that is issued after the settings were corrected.
+    pub async fn renew_soon(&self) {
+        if let Some(token) = &mut self.0.lock().await.token {
+            token.renewal = token.renewal.min(token.issued + PAUSE);
+        }
+    }
+}
+
+/// The libraries for HTTP and AWS have the cause of an error in its sources.
+pub(crate) fn with_causes(error: &(dyn Error + 'static)) -> String {
+    let causes = std::iter::successors(Some(error), |&cause| cause.source());
+    Vec::from_iter(causes.map(ToString::to_string)).join(": ")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use super::*;
+
+    /// Lets `seconds` pass, and asks for a token. The issuer would answer `issued`, which is valid for 100 s.
+    async fn after(tokens: &Tokens, seconds: u64, issued: Result<&str, &str>) -> String {
+        let passed = Duration::from_secs(seconds);
+        {
+            let state = &mut *tokens.0.lock().await;
+            if let Some(token) = &mut state.token {
+                token.issued -= passed;
+                token.renewal -= passed;
+                token.expiry -= passed;
+            }
+            if let Some((at, _)) = &mut state.failure {
+                *at -= passed;
+            }
+        }
+        let issued = issued.map(|text| (Secret::new(text), Duration::from_secs(100)));
+        let token = tokens.get(ready(issued.map_err(str::to_owned))).await;
+        token.map_or_else(|cause| cause, |token| token.expose().to_owned())
+    }
+
+    #[tokio::test]
+    async fn a_token_is_renewed_early_and_outlasts_a_failing_issuer() {
+        let tokens = Tokens::default();
+        for (seconds, issued, expected) in [
+            (0, Err("down"), "down"),
+            (0, Ok("too soon"), "down"),
+            (5, Ok("first"), "first"),
+            (30, Ok("too soon"), "first"),
+            (20, Ok("second"), "second"),
+            (60, Err("down"), "second"),
+            (40, Err("down again"), "down again"),
+            (5, Ok("third"), "third"),
+        ] {
+            assert_eq!(after(&tokens, seconds, issued).await, expected);
+        }
+        tokens.renew_soon().await;
+        assert_eq!(after(&tokens, 0, Ok("too soon")).await, "third");
+        assert_eq!(after(&tokens, 5, Ok("fourth")).await, "fourth");
+    }
+}
