@@ -318,6 +318,15 @@ class Chart(unittest.TestCase):
         self.assertIn('outside-tls.key-file = "/etc/chronik/external-tls/tls.key"', config(objects, "gateway"))
         self.assertEqual([one["spec"]["issuerRef"] for one in of_kind(objects, "Certificate", "Issuer")], [issuer] * 3)
 
+    def test_revocation_lists_reach_services_and_a_listener_with_certificates(self) -> None:
+        external = ON | {"host": "a.test", "listener": {"client-auth": "required"}}
+        objects = render({"security": ON | {"crlConfigMap": "revoked"}, "external": external})
+        for role in ["controller", "broker", "gateway"]:
+            self.assertIn({"name": "crl", "configMap": {"name": "revoked"}}, pod(objects, role)["volumes"])
+            self.assertIn('service-tls.crl-file = "/etc/chronik/crl/ca.crl"', config(objects, role))
+        self.assertIn('outside-tls.client-crl-file = "/etc/chronik/crl/ca.crl"', config(objects, "gateway"))
+        self.assertNotIn("inside-tls.client-crl-file", config(objects, "gateway"))
+
     def test_a_new_installation_has_a_port_for_each_broker(self) -> None:
         self.assertEqual(broker_addresses(DEFAULT), ["inside://chronik-gateway.data.svc.cluster.local:{10000+id}"])
         many = render({"broker": {"replicas": 40}})

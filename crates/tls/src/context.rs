@@ -51,6 +51,8 @@ pub struct TlsSettings {
     pub cert_file: PathBuf,
     pub key_file: PathBuf,
     pub client_auth: ClientAuth,
+    /// Revocation lists for the CAs of `client_auth`.
+    pub crl_file: Option<PathBuf>,
     pub alpn: Option<&'static str>,
     /// Advertised hosts. A certificate that lacks one causes a warning.
     pub hosts: Vec<String>,
@@ -117,7 +119,7 @@ impl TlsContext {
     /// Reads and checks the files. It logs nothing and needs no runtime, so it also serves to check a configuration.
     pub fn load(settings: TlsSettings) -> Result<Self, FileError> {
         let files = Files::read(&settings);
-        let trust = files.trust()?;
+        let trust = files.with_lists(files.trust()?.as_ref())?;
         let pair = files.pair(&settings, trust.as_ref())?;
         Ok(Self(Arc::new(Shared {
             loaded: watch::Sender::new(Arc::new(Loaded::new(&settings, pair, trust))),
@@ -254,6 +256,10 @@ impl TlsContext {
             error = Some(refused);
             old.trust.clone()
         });
+        let trust = files.with_lists(trust.as_ref()).unwrap_or_else(|refused| {
+            error.get_or_insert(refused);
+            Some(trust.as_ref()?.with_lists_of(old.trust.as_ref()?))
+        });
         let pair = files
             .pair(settings, trust.as_ref())
             .unwrap_or_else(|refused| {
@@ -320,7 +326,7 @@ impl TlsContext {
                 {
                     info!(
                         port = self.port(),
-                        "closed a connection: the peer's CA was removed"
+                        "closed a connection: the peer's CA was removed, or its certificate revoked"
                     );
                     return;
                 }

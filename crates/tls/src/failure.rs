@@ -173,6 +173,7 @@ fn defect(error: &CertificateError) -> (Reason, String) {
                 format!("is not for the host {}: {names}", expected.to_str()),
             )
         }
+        Revoked => bad("is revoked: it or one of its CAs is on a revocation list"),
         InvalidPurposeContext { required, .. } => bad(&format!(
             "is not for {required}; add that to its extendedKeyUsage"
         )),
@@ -200,6 +201,7 @@ fn refusal(alert: AlertDescription) -> String {
     let cause = match alert {
         CertificateRequired => "it requires a client certificate",
         CertificateExpired => "this side's certificate has expired",
+        CertificateRevoked => "this side's certificate is on its revocation list",
         UnknownCA | DecryptError => {
             "this side's certificate is signed by an unknown CA; check the peer's CA file"
         }

@@ -8,6 +8,7 @@ mod subject;
 
 mod pair;
 mod pem;
+mod revocation;
 mod trust;
 
 mod client;
@@ -26,6 +27,8 @@ mod fuzz_test;
 mod handshake_test;
 #[cfg(test)]
 mod reload_test;
+#[cfg(test)]
+mod revocation_test;
 #[cfg(test)]
 mod testing;
 

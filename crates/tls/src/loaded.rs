@@ -1,6 +1,6 @@
 //! From the files of a port to what its handshakes use.
 //!
-//! Invariant: pair and CAs are replaced independently, so a bad pair does not delay the removal of a CA.
+//! Invariant: pair, CAs and revocation lists are replaced independently, so a bad file delays no change of another.
 
 use std::sync::Arc;
 
@@ -12,6 +12,7 @@ use crate::certificate::{date, now};
 use crate::failure::describe;
 use crate::pair::{CA_AS_LEAF, Pair};
 use crate::pem::{FileError, PemFile};
+use crate::revocation::ListFile;
 use crate::trust::{Side, Trust};
 use crate::{ClientAuth, TlsSettings, client, provider};
 
@@ -21,6 +22,7 @@ pub(crate) struct Files {
     cert: Result<PemFile, FileError>,
     key: Result<PemFile, FileError>,
     ca: Option<Result<PemFile, FileError>>,
+    crl: Option<Result<ListFile, FileError>>,
 }
 
 impl Files {
@@ -28,6 +30,7 @@ impl Files {
         Self {
             cert: PemFile::read(&settings.cert_file),
             key: PemFile::read(&settings.key_file),
+            crl: settings.crl_file.as_deref().map(ListFile::read),
             ca: match &settings.client_auth {
                 ClientAuth::None => None,
                 ClientAuth::Requested(file) | ClientAuth::Required(file) => {
@@ -39,6 +42,13 @@ impl Files {
 
     pub(crate) fn trust(&self) -> Result<Option<Trust>, FileError> {
         self.ca.clone().map(|file| Trust::new(&file?)).transpose()
+    }
+
+    pub(crate) fn with_lists(&self, trust: Option<&Trust>) -> Result<Option<Trust>, FileError> {
+        match (trust, &self.crl) {
+            (Some(trust), Some(file)) => file.clone()?.apply_to(trust).map(Some),
+            _ => Ok(trust.cloned()),
+        }
     }
 
     /// The pair of a service must pass the checks that other services will make.
@@ -97,6 +107,11 @@ impl Loaded {
         server.send_tls13_tickets = 0;
         server.alpn_protocols.extend(settings.alpn.map(Vec::from));
         let mut client = client::config(roots, Some(&pair));
+        if let Some(trust) = trust.as_ref().filter(|trust| !trust.lists.is_empty()) {
+            client
+                .dangerous()
+                .set_certificate_verifier(trust.server_verifier());
+        }
         client.alpn_protocols.extend(settings.alpn.map(Vec::from));
         Self {
             pair,
@@ -110,7 +125,9 @@ impl Loaded {
         let mut both = self.trust.iter().zip(trust);
         self.pair.certified.cert == pair.certified.cert
             && both.all(|(own, other)| {
-                own.roots.roots == other.roots.roots && own.not_after == other.not_after
+                own.roots.roots == other.roots.roots
+                    && own.not_after == other.not_after
+                    && own.lists == other.lists
             })
     }
 

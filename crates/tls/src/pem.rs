@@ -50,9 +50,7 @@ pub(crate) struct PemFile {
 
 impl PemFile {
     pub(crate) fn read(path: &Path) -> Result<Self, FileError> {
-        let bytes = read_bounded(path)
-            .map_err(|error| FileError::new(path, format!("cannot read the file: {error}")))?;
-        Self::new(path, &bytes)
+        Self::new(path, &read_bytes(path)?)
     }
 
     pub(crate) fn new(path: &Path, bytes: &[u8]) -> Result<Self, FileError> {
@@ -148,6 +146,11 @@ impl PemFile {
     fn has(&self, label: &str) -> bool {
         self.blocks(label).next().is_some()
     }
+}
+
+pub(crate) fn read_bytes(path: &Path) -> Result<Vec<u8>, FileError> {
+    read_bounded(path)
+        .map_err(|error| FileError::new(path, format!("cannot read the file: {error}")))
 }
 
 fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {

@@ -1,6 +1,6 @@
 //! A connection with or without TLS.
 //!
-//! Invariant: once the peer's CA is found to be removed, every read fails.
+//! Invariant: once the peer's CA is found to be removed, or its certificate revoked, every read fails.
 
 use std::fmt;
 use std::io::{self, ErrorKind, IoSlice};
@@ -115,7 +115,8 @@ impl TlsStream {
         self.distrust
             .take_if(|distrust| distrust.as_mut().poll(context).is_ready());
         if self.distrust.is_none() {
-            let cause = "the CA of the peer's certificate was removed from the CA file";
+            let cause =
+                "the peer's certificate was revoked, or its CA was removed from the CA file";
             return Poll::Ready(Err(io::Error::new(ErrorKind::ConnectionAborted, cause)));
         }
         let read = ready!(Pin::new(&mut self.inner).poll_read(context, out));

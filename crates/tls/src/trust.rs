@@ -1,15 +1,20 @@
-//! The CAs that the certificates of peers must lead to.
+//! The CAs that the certificates of peers must lead to, and their revocation lists.
+//!
+//! Invariant: a list counts until it is replaced, also after its next update was due. A CA without one revokes nothing.
 
 use std::sync::Arc;
 
 use rustls::RootCertStore;
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::client::{WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::server::{ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier};
 
 use crate::pem::{FileError, PemFile};
 use crate::provider;
+use crate::revocation::List;
+
+const CHECKED: &str = "there is a CA, and the lists were parsed before";
 
 /// The end of a connection that presents a certificate.
 #[derive(Debug, Clone, Copy)]
@@ -24,41 +29,65 @@ pub(crate) struct Trust {
     pub roots: Arc<RootCertStore>,
     /// The end of the first CA to expire, in seconds since 1970.
     pub not_after: i64,
+    pub certificates: Arc<[CertificateDer<'static>]>,
+    pub lists: Arc<[List]>,
+    /// Has the parsed lists, so that checking many open connections parses them once.
+    verifier: Arc<dyn ClientCertVerifier>,
 }
 
 impl Trust {
     pub(crate) fn new(file: &PemFile) -> Result<Self, FileError> {
         let mut roots = RootCertStore::empty();
-        let mut not_after = i64::MAX;
+        let (mut not_after, mut certificates) = (i64::MAX, Vec::new());
         for (number, ca) in (1..).zip(file.certificates()?) {
             not_after = not_after.min(ca.not_after);
+            certificates.push(ca.der.clone());
             roots.add(ca.der).map_err(|error| {
                 file.error(format!("certificate {number} cannot be a CA: {error}"))
             })?;
         }
+        let roots = Arc::new(roots);
         Ok(Self {
-            roots: Arc::new(roots),
+            verifier: client_verifier(&roots, &[], true).expect(CHECKED),
+            roots,
             not_after,
+            certificates: certificates.into(),
+            lists: Vec::new().into(),
         })
     }
 
+    pub(crate) fn with_lists(&self, lists: Arc<[List]>) -> Result<Self, VerifierBuilderError> {
+        Ok(Self {
+            verifier: client_verifier(&self.roots, &lists, true)?,
+            lists,
+            ..self.clone()
+        })
+    }
+
+    /// These CAs, with the lists that `other` has in use.
+    pub(crate) fn with_lists_of(&self, other: &Self) -> Self {
+        self.with_lists(other.lists.clone()).expect(CHECKED)
+    }
+
+    /// Whether every certificate that `other` accepts is certainly accepted.
     pub(crate) fn includes(&self, other: &Self) -> bool {
-        other
-            .roots
-            .roots
-            .iter()
-            .all(|ca| self.roots.roots.contains(ca))
+        let mut roots = other.roots.roots.iter();
+        self.lists == other.lists && roots.all(|ca| self.roots.roots.contains(ca))
     }
 
     pub(crate) fn client_verifier(&self, is_required: bool) -> Arc<dyn ClientCertVerifier> {
-        let mut builder =
-            WebPkiClientVerifier::builder_with_provider(self.roots.clone(), provider());
-        if !is_required {
-            builder = builder.allow_unauthenticated();
+        if is_required {
+            return self.verifier.clone();
         }
-        builder
+        client_verifier(&self.roots, &self.lists, false).expect(CHECKED)
+    }
+
+    pub(crate) fn server_verifier(&self) -> Arc<WebPkiServerVerifier> {
+        WebPkiServerVerifier::builder_with_provider(self.roots.clone(), provider())
+            .with_crls(self.lists.iter().cloned())
+            .allow_unknown_revocation_status()
             .build()
-            .expect("there is a CA, and no revocation list")
+            .expect(CHECKED)
     }
 
     /// Checks everything but the host name.
@@ -71,18 +100,35 @@ impl Trust {
         let (leaf, issuers) = chain
             .split_first()
             .ok_or(rustls::Error::NoCertificatesPresented)?;
-        match side {
-            Side::Client => self
-                .client_verifier(true)
-                .verify_client_cert(leaf, issuers, at)
-                .map(drop),
-            Side::Server => verify_server_cert_signed_by_trust_anchor(
+        if matches!(side, Side::Server) {
+            verify_server_cert_signed_by_trust_anchor(
                 &ParsedCertificate::try_from(leaf)?,
                 &self.roots,
                 issuers,
                 at,
                 provider().signature_verification_algorithms.all,
-            ),
+            )?;
+            // That check takes no lists. The servers are services, whose certificates are those of clients too.
+            if self.lists.is_empty() {
+                return Ok(());
+            }
         }
+        self.verifier
+            .verify_client_cert(leaf, issuers, at)
+            .map(drop)
     }
+}
+
+fn client_verifier(
+    roots: &Arc<RootCertStore>,
+    lists: &[List],
+    is_required: bool,
+) -> Result<Arc<dyn ClientCertVerifier>, VerifierBuilderError> {
+    let mut builder = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider())
+        .with_crls(lists.iter().cloned())
+        .allow_unknown_revocation_status();
+    if !is_required {
+        builder = builder.allow_unauthenticated();
+    }
+    builder.build()
 }

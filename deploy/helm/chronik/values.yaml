@@ -174,6 +174,8 @@ security:
   passwordsSecret: ""
   # Secrets with tls.crt, tls.key and ca.crt. Empty: NAME-ROLE-tls.
   tlsSecrets: { controller: "", broker: "", gateway: "" }
+  # A ConfigMap with revocation lists in its key ca.crl: for services, and for an `external.listener` with client-auth.
+  crlConfigMap: ""
   certManager:
     # cert-manager writes and renews those three Secrets.
     enabled: false

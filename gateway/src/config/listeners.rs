@@ -33,6 +33,9 @@ settings! {
         client_auth: ClientAuth = ClientAuth::None;
         /// PEM file with the CAs that sign the certificates of clients.
         client_ca_file: Option<PathBuf> = None;
+        /// File with revocation lists of those CAs, in PEM or DER. Reloaded when it changes, and connections of a
+        /// revoked certificate end.
+        client_crl_file: Option<PathBuf> = None;
         /// The part of a client's certificate that names its user: `subject`, or `uri` for its only URI name, such as a
         /// SPIFFE id.
         principal_from: PrincipalFrom = PrincipalFrom::Subject;
@@ -142,6 +145,12 @@ impl ListenerConfig {
                 CLIENT_AUTH,
             ),
             (
+                "client-crl-file",
+                self.client_crl_file.is_some(),
+                asks,
+                CLIENT_AUTH,
+            ),
+            (
                 "principal-from",
                 self.principal_from != default.principal_from,
                 names_user,
@@ -163,7 +172,7 @@ impl ListenerConfig {
             if is_set && !is_used {
                 return Err(format!("{setting} has no effect without {condition}"));
             }
-            if is_used && !is_set && setting.ends_with("-file") {
+            if is_used && !is_set && setting.ends_with("-file") && setting != "client-crl-file" {
                 return Err(format!("{setting} must be set with {condition}"));
             }
         }

@@ -76,6 +76,7 @@ impl Policy {
                 ClientAuth::Requested => chronik_tls::ClientAuth::Requested(ca_file),
                 ClientAuth::Required => chronik_tls::ClientAuth::Required(ca_file),
             },
+            crl_file: settings.client_crl_file.clone(),
             hosts,
             ..TlsSettings::default()
         };

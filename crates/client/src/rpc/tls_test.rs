@@ -50,6 +50,7 @@ impl Process {
             cert_file: Some(pair.clone()),
             key_file: Some(pair),
             ca_file: Some(ca_file),
+            crl_file: None,
             mode: Some(mode),
         });
         let tls = ProcessTls::load(

@@ -36,6 +36,9 @@ crate::settings! {
         key_file: Option<PathBuf> = None;
         /// PEM file with the CAs of all services. The three files are reloaded when they change.
         ca_file: Option<PathBuf> = None;
+        /// File with revocation lists of those CAs, in PEM or DER. It is reloaded too, and connections of a revoked
+        /// certificate end.
+        crl_file: Option<PathBuf> = None;
         /// `accept` serves calls with and without TLS, and calls without it. `dial` serves both, and calls with TLS.
         /// `require` uses only TLS. Not set: `require`.
         mode: Option<ServiceTlsMode> = None;
@@ -66,6 +69,7 @@ impl ServiceTlsConfig {
             cert_file: required("service-tls.cert-file", &self.cert_file)?,
             key_file: required("service-tls.key-file", &self.key_file)?,
             client_auth: ClientAuth::Required(required("service-tls.ca-file", &self.ca_file)?),
+            crl_file: self.crl_file.clone(),
             alpn: Some("h2"),
             hosts: Vec::new(),
             role: Some(role),

@@ -169,6 +169,9 @@ volumeMounts:
   {{- if $.Values.security.enabled }}
   {{- include "chronik.secretMounts" $ | nindent 2 }}
   {{- end }}
+  {{- if $.Values.security.crlConfigMap }}
+  - { name: crl, mountPath: /etc/chronik/crl, readOnly: true }
+  {{- end }}
   {{- if and (eq $role "gateway") $.Values.external.tlsSecret }}
   - { name: external-tls, mountPath: /etc/chronik/external-tls, readOnly: true }
   {{- end }}
@@ -194,6 +197,10 @@ volumes:
         {{- with get (dict "controller" "admin" "broker" "stop-check") $role }}
         - { key: {{ . }}, path: {{ . }} }
         {{- end }}
+  {{- end }}
+  {{- with $.Values.security.crlConfigMap }}
+  - name: crl
+    configMap: { name: {{ quote . }} }
   {{- end }}
   {{- if eq $role "gateway" }}
   - { name: data, emptyDir: {} }

@@ -42,6 +42,9 @@ telemetry:
 service-tls:
   {{- include "chronik.settings.certificate" "tls" | nindent 2 }}
   ca-file: /etc/chronik/tls/ca.crt
+  {{- if $.Values.security.crlConfigMap }}
+  crl-file: /etc/chronik/crl/ca.crl
+  {{- end }}
 http-tls:
   {{- include "chronik.settings.certificate" "tls" | nindent 2 }}
 {{- end }}
@@ -102,6 +105,10 @@ listener:
   {{- $listener := include "chronik.settings.listener" (list $secure $hasTokens $folder) | fromYaml }}
   {{- if not (hasPrefix "SASL" (dig "protocol" "SASL" ($external.listener | default dict))) }}
   {{- $_ := unset $listener "sasl-mechanisms" }}
+  {{- end }}
+  {{- $clientAuth := get ($external.listener | default dict) "client-auth" }}
+  {{- if and .Values.security.crlConfigMap (has $clientAuth (list "requested" "required")) }}
+  {{- $_ := set $listener "client-crl-file" "/etc/chronik/crl/ca.crl" }}
   {{- end }}
   outside{{ $suffix }}: {{ mergeOverwrite $listener $external.listener | toJson }}
   {{- end }}

@@ -61,3 +61,6 @@
 {{- if and (or .Values.security.certManager.enabled .Values.external.tlsSecret) (not .Values.security.enabled) }}
   {{- fail "security.certManager.enabled and external.tlsSecret have no effect without security.enabled" }}
 {{- end }}
+{{- if and .Values.security.crlConfigMap (not .Values.security.enabled) }}
+  {{- fail "security.crlConfigMap has no effect without security.enabled" }}
+{{- end }}

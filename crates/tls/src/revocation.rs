@@ -1,0 +1,109 @@
+//! Reads a file of certificate revocation lists (RFC 5280), in PEM or DER. rustls applies them.
+//!
+//! Invariant: a file of which rustls would ignore a list is refused, and so is a list whose signature would fail every
+//! certificate of a trusted CA.
+
+use std::path::{Path, PathBuf};
+
+use rustls::pki_types::CertificateRevocationListDer;
+use rustls::pki_types::pem::PemObject;
+use x509_parser::oid_registry::OID_X509_EXT_ISSUER_DISTRIBUTION_POINT;
+use x509_parser::revocation_list::CertificateRevocationList;
+use x509_parser::{parse_x509_certificate, parse_x509_crl};
+
+use crate::pem::{FileError, PemFile, read_bytes};
+use crate::provider;
+use crate::trust::Trust;
+
+pub(crate) type List = CertificateRevocationListDer<'static>;
+
+/// The content of the file at one moment.
+#[derive(Clone, PartialEq)]
+pub(crate) struct ListFile {
+    path: PathBuf,
+    bytes: Vec<u8>,
+}
+
+impl ListFile {
+    pub(crate) fn read(path: &Path) -> Result<Self, FileError> {
+        Ok(Self {
+            path: path.to_owned(),
+            bytes: read_bytes(path)?,
+        })
+    }
+
+    /// The CAs of `trust` with the lists of this file.
+    pub(crate) fn apply_to(&self, trust: &Trust) -> Result<Trust, FileError> {
+        let (lists, mut scopes) = (self.lists()?, Vec::new());
+        for (number, der) in (1..).zip(&lists) {
+            let error = |cause: &str| self.error(format!("revocation list {number} {cause}"));
+            let Ok(([], list)) = parse_x509_crl(der) else {
+                return Err(error("is damaged, or is no revocation list"));
+            };
+            if !is_signed(&list, trust) {
+                return Err(error(
+                    "is not signed by the trusted CA of its issuer's name; CAs need different names",
+                ));
+            }
+            let mut extensions = list.extensions().iter();
+            let part = extensions.find(|one| one.oid == OID_X509_EXT_ISSUER_DISTRIBUTION_POINT);
+            let scope = (
+                list.issuer().as_raw().to_vec(),
+                part.map(|one| one.value.to_vec()),
+            );
+            if scopes.contains(&scope) {
+                return Err(error("has the CA of an earlier one; keep only the newest"));
+            }
+            scopes.push(scope);
+        }
+        trust.with_lists(lists.into()).map_err(|error| {
+            self.error(format!(
+                "a revocation list cannot be used ({error}); it must be complete and of version 2, \
+                 which `openssl ca` writes with a crlnumber file"
+            ))
+        })
+    }
+
+    fn lists(&self) -> Result<Vec<List>, FileError> {
+        // DER begins with a sequence, whose length is not followed by text.
+        if matches!(
+            self.bytes[..],
+            [0x30, 0x81..=0x84, ..] | [0x30, _, 0x30, ..]
+        ) {
+            return Ok(vec![self.bytes.clone().into()]);
+        }
+        let file = PemFile::new(&self.path, &self.bytes)?;
+        let blocks = file.blocks("X509 CRL");
+        let lists: Result<Vec<List>, _> = blocks
+            .map(|block| List::from_pem_slice(block.as_bytes()))
+            .collect();
+        match lists {
+            Ok(lists) if lists.is_empty() => Err(self.error("the file has no revocation list")),
+            Ok(lists) => Ok(lists),
+            Err(_) => Err(self.error("a revocation list is damaged or cut off")),
+        }
+    }
+
+    fn error(&self, cause: impl Into<String>) -> FileError {
+        FileError::new(&self.path, cause)
+    }
+}
+
+/// True also if no trusted CA has the issuer's name. An intermediate CA is only seen in handshakes.
+fn is_signed(list: &CertificateRevocationList<'_>, trust: &Trust) -> bool {
+    let algorithms = provider().signature_verification_algorithms.all;
+    let signed: &[u8] = list.tbs_cert_list.as_ref();
+    trust
+        .certificates
+        .iter()
+        .filter_map(|der| Some(parse_x509_certificate(der).ok()?.1))
+        .filter(|ca| ca.subject().as_raw() == list.issuer().as_raw())
+        .all(|ca| {
+            let key = &ca.public_key().subject_public_key.data;
+            algorithms.iter().any(|algorithm| {
+                algorithm
+                    .verify_signature(key, signed, &list.signature_value.data)
+                    .is_ok()
+            })
+        })
+}
