@@ -143,7 +143,7 @@ impl Attempt<'_> {
             self.mechanism,
             outcome == Outcome::Allowed,
         );
-        self.services.audit.record(&Event {
+        let event = Event {
             principal,
             host: &self.origin.client_host,
             listener,
@@ -151,6 +151,11 @@ impl Attempt<'_> {
             outcome,
             reason,
             ..Event::default()
-        });
+        };
+        if outcome == Outcome::Allowed {
+            self.services.audit.record(&event);
+        } else {
+            self.services.audit.record_refusal(&event);
+        }
     }
 }

@@ -150,8 +150,10 @@ impl Guard {
         caller: &mut Caller,
     ) -> Result<(), Refusal> {
         if need == Need::Code {
+            let attempt = self.logins.begin(caller).await.map_err(Refusal::Login)?;
             let token = self.exchange_code(request).await.map_err(Refusal::Code)?;
             self.sign_on(&token, caller).await.map_err(Refusal::Token)?;
+            attempt.succeed();
             request.extensions_mut().insert(NewToken(token));
             return Ok(());
         }
@@ -160,9 +162,11 @@ impl Guard {
             if !self.has_administrator() {
                 return Err(Refusal::NoUsers);
             }
+            let attempt = self.logins.begin(caller).await.map_err(Refusal::Login)?;
             return self
                 .sign_on(&token, caller)
                 .await
+                .map(|()| attempt.succeed())
                 .map_err(|error| match error {
                     TokenError::Invalid(_) => Refusal::Login(LoginError::SessionEnded),
                     TokenError::Unavailable(_) => Refusal::Token(error),
@@ -174,8 +178,9 @@ impl Guard {
                 return Err(Refusal::NoUsers);
             }
             let (provider, image) = (self.controller.provider(), || self.controller.image());
+            let attempt = self.logins.begin(caller).await.map_err(Refusal::Login)?;
             let checked = bearer::authenticate(provider, &token, image, caller).await;
-            return checked.map_err(Refusal::Token);
+            return checked.map(|()| attempt.succeed()).map_err(Refusal::Token);
         }
         let login = if need == Need::Password {
             Login::of_body(request).await.map_err(Refusal::LoginBody)?
@@ -195,6 +200,10 @@ impl Guard {
         login
             .check_logout(&credential, &self.controller.image().resource_configs)
             .map_err(Refusal::Login)?;
+        if let Login::Password(name, password) = &login {
+            let short = &self.controller.security().short_passwords;
+            short.note(name, password, &credential);
+        }
         if let (Need::Password, Login::Password(name, password)) = (need, login) {
             let token = self
                 .logins

@@ -65,6 +65,8 @@ kinds! {
         "set security.admin-password-file on the controllers";
     ResetAdmin "reset-admin" "each start resets the administrator's password"
         "remove security.reset-admin";
+    ShortPassword "short-password" "administrators that have logged in with a password of fewer than 8 characters"
+        "give each a long, random password with `chronik user set`";
     RoleByName "role-by-name" "any token or certificate with the name of one of these users has its role"
         "say how each logs in: `chronik user set NAME --logs-in-with token` or `certificate`; needs cluster level 3";
     UndecidedLogins "undecided-logins"
@@ -143,6 +145,9 @@ impl Findings {
             &member,
         );
         self.add_if(report.has_plaintext_bucket, Kind::Bucket, &member);
+        for user in &report.short_passwords {
+            self.add_if(true, Kind::ShortPassword, &format!("{user} at {member}"));
+        }
         for mirror in &report.plaintext_mirrors {
             self.add_if(true, Kind::Mirror, &format!("mirror {mirror} of {member}"));
         }

@@ -53,6 +53,10 @@ pub fn own_report(controller: &Controller) -> v1::SecurityReport {
     v1::SecurityReport {
         has_plaintext_bucket: config.bucket.is_plaintext(),
         plaintext_mirrors: plaintext_mirrors(image.mirrors(), &config.mirror_credentials),
+        short_passwords: controller
+            .security()
+            .short_passwords
+            .of_administrators(&image.resource_configs),
         http_login: config.security.rest_login,
         audit_log: Some(controller.audit().is_on()),
         reset_admin: config.security.reset_admin,
@@ -68,10 +72,7 @@ fn plaintext_mirrors(
     mirrors: impl Iterator<Item = Mirror>,
     known: &BTreeMap<String, Credentials>,
 ) -> Vec<String> {
-    let has_tls = |name: &String| {
-        let protocol = known.get(name).and_then(|one| one.protocol);
-        protocol.is_some_and(|protocol| protocol.has_tls())
-    };
+    let has_tls = |name: &String| known.get(name).is_some_and(Credentials::has_tls);
     mirrors
         .filter(|mirror| !mirror.is_stopped && !mirror.credentials.as_ref().is_some_and(has_tls))
         .map(|mirror| mirror.name)

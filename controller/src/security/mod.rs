@@ -9,6 +9,7 @@ pub mod first_admin;
 mod members;
 pub mod metrics;
 pub mod restores;
+pub mod short_passwords;
 
 use std::sync::Arc;
 
@@ -38,6 +39,7 @@ const ATTEMPTS: usize = 3;
 pub struct Security {
     pub audit: AuditLog,
     pub first_admin: FirstAdmin,
+    pub short_passwords: short_passwords::ShortPasswords,
     /// `None` without the table `[oauth]`.
     pub provider: Option<Provider>,
     /// `None` without the table `[sso]`.
@@ -62,6 +64,7 @@ impl Security {
         Ok(Self {
             audit: AuditLog::open(settings.audit_log.as_deref())?,
             first_admin: FirstAdmin::new(settings).map_err(anyhow::Error::msg)?,
+            short_passwords: Default::default(),
             provider,
             sign_on: sign_on.map_err(anyhow::Error::msg)?,
             turn: Arc::default(),

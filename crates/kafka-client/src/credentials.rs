@@ -118,6 +118,12 @@ impl Account {
 }
 
 impl Credentials {
+    /// Reads `properties-file`, if there is one. False if that fails.
+    pub fn has_tls(&self) -> bool {
+        let read = self.with_properties();
+        read.is_ok_and(|(settings, _)| settings.protocol.is_some_and(SecurityProtocol::has_tls))
+    }
+
     /// Blocks while it reads the files.
     fn load(&self, name: &str) -> Result<Loaded, String> {
         let load = || {

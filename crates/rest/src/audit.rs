@@ -7,13 +7,12 @@ use std::sync::{Arc, OnceLock};
 use axum::extract::Request;
 use axum::http::{StatusCode, Uri};
 use chronik_security::audit::{AuditLog, Event, Outcome};
+use chronik_security::user::Role;
 
 use super::error::ApiError;
 use super::{Caller, Need};
 
-const BODY_CHARS_MAX: usize = 1024;
-
-/// The start of a request's body, which names what many routes change. `JsonBody` fills it.
+/// A request's body, which names what many routes change. `JsonBody` fills it.
 #[derive(Clone, Default)]
 pub struct AuditedBody(Arc<OnceLock<String>>);
 
@@ -32,11 +31,19 @@ pub struct AuditLine<'a> {
 
 impl AuditedBody {
     pub fn set(&self, json: &str) {
-        // JSON has no line end within a string, so this only removes indentation.
-        let compact = json.lines().flat_map(|line| line.trim().chars());
-        self.0
-            .get_or_init(|| compact.take(BODY_CHARS_MAX).collect());
+        self.0.get_or_init(|| compact(json));
     }
+}
+
+/// Removes the white space outside of strings.
+fn compact(json: &str) -> String {
+    let (mut is_text, mut is_escaped) = (false, false);
+    let is_kept = |c: &char| {
+        is_text ^= *c == '"' && !is_escaped;
+        is_escaped = *c == '\\' && !is_escaped;
+        is_text || !c.is_ascii_whitespace()
+    };
+    json.chars().filter(is_kept).collect()
 }
 
 impl<'a> AuditLine<'a> {
@@ -87,7 +94,7 @@ impl Drop for AuditLine<'_> {
             resource.extend(self.uri.query().map(|query| format!("?{query}")));
             resource.extend(self.body.0.get().map(|body| format!(" {body}")));
         }
-        self.log.record(&Event {
+        let event = Event {
             principal: self.caller.principal.as_str(),
             host: &self.caller.host,
             listener: "rest",
@@ -97,6 +104,22 @@ impl Drop for AuditLine<'_> {
             outcome: self.outcome,
             reason: &self.reason,
             ..Event::default()
-        });
+        };
+        if self.outcome != Outcome::Allowed {
+            self.log.record_refusal(&event);
+        } else if self.shows_input && matches!(self.need, Need::Role(role) if role > Role::Read) {
+            self.log.record_whole(&event);
+        } else {
+            self.log.record(&event);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_strings_keep_their_spaces() {
+        let padded = format!(r#"{{ "a \" b": "c\\",{} "d": 1 }}"#, " \t\n".repeat(1100));
+        assert_eq!(super::compact(&padded), r#"{"a \" b":"c\\","d":1}"#);
     }
 }

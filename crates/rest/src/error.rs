@@ -264,7 +264,9 @@ impl<S: Send + Sync, T: RequestBody> FromRequest<S> for JsonBody<T> {
         let bytes = bounded_json(request).await?;
         let text = String::from_utf8_lossy(&bytes);
         let body = T::from_json(&text).map_err(|error| unprocessable(json::explain(&error)))?;
-        audited.unwrap_or_default().set(&text);
+        if let Some(audited) = audited {
+            audited.set(&text);
+        }
         Ok(Self(body))
     }
 }

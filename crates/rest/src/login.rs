@@ -15,6 +15,7 @@ use chronik_security::secret::{Secret, random};
 use chronik_security::session::Token;
 use chronik_security::user::User;
 use chronik_telemetry::http_guard::basic_login;
+use chronik_telemetry::login_limit::{Attempt, LoginLimit};
 use chronik_types::resource_configs::ResourceConfigs;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -24,6 +25,8 @@ use super::work_queue::WorkQueue;
 use super::{Caller, session};
 
 const REMEMBERED_MAX: usize = 1024;
+/// Logins of one address that wait or are in a check.
+const PER_ADDRESS_MAX: usize = 128;
 /// The shortest time that a failure takes. It hides the iteration count, which only existing users can have raised.
 const FAILURE_TIME: Duration = Duration::from_millis(100);
 
@@ -48,6 +51,7 @@ pub struct Logins {
     /// By the digest of a user name and password: the credential that accepted them.
     remembered: Mutex<HashMap<Vec<u8>, Credential>>,
     hashing: WorkQueue,
+    failures: LoginLimit,
 }
 
 impl From<LoginError> for ApiError {
@@ -102,11 +106,18 @@ impl Default for Logins {
             key: random(),
             remembered: Mutex::default(),
             hashing: WorkQueue::default(),
+            failures: LoginLimit::default(),
         }
     }
 }
 
 impl Logins {
+    /// Waits for the turn of the caller's address. Every check of a password, token or code comes after it.
+    pub async fn begin(&self, caller: &Caller) -> Result<Attempt, LoginError> {
+        let attempt = self.failures.begin_among(&caller.host, PER_ADDRESS_MAX);
+        attempt.await.ok_or(LoginError::Busy)
+    }
+
     /// Returns the credential that accepts the login. Fills in `caller` as far as it becomes known, also on a failure.
     pub async fn authenticate(
         &self,
@@ -122,7 +133,13 @@ impl Logins {
             stored = user.credentials;
         }
         let credential = match login {
-            Login::Password(_, password) => self.check(name, password.clone(), &stored).await?,
+            Login::Password(_, password) => {
+                // Also before a remembered login, whose quick answer would decide a guess.
+                let attempt = self.begin(caller).await?;
+                let credential = self.check(name, password.clone(), &stored).await?;
+                attempt.succeed();
+                credential
+            }
             Login::Session(token) => {
                 let found = stored
                     .into_iter()
@@ -202,6 +219,10 @@ impl Logins {
 
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
+    use std::sync::Arc;
+    use std::task::Poll;
+
     use axum::http::{HeaderValue, header};
     use chronik_fuzz::{Subject, check};
     use chronik_telemetry::http_guard::HttpGuard;
@@ -226,6 +247,39 @@ mod tests {
         logins.hashing.fill();
         assert_eq!(log_in("right").await, Ok(()));
         assert_eq!(log_in("wrong").await, Err(LoginError::Busy));
+    }
+
+    #[tokio::test]
+    async fn a_flood_from_one_address_refuses_no_other_and_decides_no_further_guess() {
+        let user = User {
+            name: "u".to_owned(),
+            role: None,
+            credentials: vec![credential("right")],
+        };
+        let logins = Arc::new(Logins::default());
+        let log_in = |host: &str, password: &str| {
+            let (logins, user) = (logins.clone(), user.clone());
+            let login = Login::Password(user.name.clone(), Secret::new(password));
+            let mut caller = Caller::anonymous(host.to_owned());
+            tokio::spawn(async move {
+                let find = |_: &str| Some(user.clone());
+                let checked = logins.authenticate(&login, &find, &mut caller).await;
+                checked.map(drop)
+            })
+        };
+        // On this one thread, tasks start in the order of their creation.
+        let flood = Vec::from_iter((0..250).map(|_| log_in("192.0.2.1", "wrong")));
+        assert_eq!(log_in("192.0.2.2", "right").await.unwrap(), Ok(()));
+        flood.iter().for_each(tokio::task::JoinHandle::abort);
+
+        let (caller, mut held) = (Caller::anonymous("192.0.2.3".to_owned()), Vec::new());
+        for _ in 0..PER_ADDRESS_MAX {
+            let mut waiting = Box::pin(logins.begin(&caller));
+            let polled = poll_fn(|context| Poll::Ready(waiting.as_mut().poll(context))).await;
+            held.push((polled, waiting));
+        }
+        let remembered = log_in("192.0.2.3", "right").await.unwrap();
+        assert_eq!(remembered, Err(LoginError::Busy));
     }
 
     #[test]

@@ -10,10 +10,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde::{Serialize, Serializer};
 use tracing::error;
+
+use crate::address::source_of_host;
+use crate::audit_limit::{LINES_MAX, LineLimit};
+use crate::principal::Principal;
 
 const QUEUED_MAX: usize = 16_384;
 /// Clients choose names, so longer text is cut.
@@ -62,6 +67,7 @@ pub enum Outcome {
 pub struct AuditLog {
     queue: Option<SyncSender<Queued>>,
     lost: Arc<AtomicU64>,
+    refusals: Arc<Mutex<LineLimit>>,
 }
 
 enum Queued {
@@ -94,7 +100,7 @@ impl AuditLog {
         let (queue, queued) = sync_channel(QUEUED_MAX);
         let log = Self {
             queue: Some(queue),
-            lost: Arc::default(),
+            ..Self::default()
         };
         let (path, lost) = (path.to_owned(), log.lost.clone());
         std::thread::Builder::new()
@@ -112,6 +118,45 @@ impl AuditLog {
             && queue.try_send(Queued::Line(line(event))).is_err()
         {
             self.lost.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// For what any client can cause. Past the limit of its address, one line says that further ones are left out.
+    pub fn record_refusal(&self, event: &Event<'_>) {
+        if !self.is_on() {
+            return;
+        }
+        let names_user = !["", Principal::anonymous().as_str()].contains(&event.principal);
+        let (source, now) = (source_of_host(event.host), Instant::now());
+        let number = self.refusals.lock().count(source, names_user, now);
+        match number {
+            0..LINES_MAX => self.record(event),
+            LINES_MAX => self.record(&Event {
+                principal: event.principal,
+                host: event.host,
+                listener: event.listener,
+                action: "lines-left-out",
+                reason: "too many refusals of this address in one minute",
+                ..Event::default()
+            }),
+            _ => {}
+        }
+    }
+
+    /// For a change: a long `resource` goes on in further lines, so that padding hides no part of it.
+    pub fn record_whole(&self, event: &Event<'_>) {
+        let (mut rest, mut reason) = (event.resource, event.reason);
+        loop {
+            let (resource, more) = rest.split_at(rest.floor_char_boundary(TEXT_SIZE_MAX));
+            self.record(&Event {
+                resource,
+                reason,
+                ..*event
+            });
+            if more.is_empty() {
+                return;
+            }
+            (rest, reason) = (more, "continued");
         }
     }
 
@@ -189,6 +234,57 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
+
+    /// The lines that `record` leaves in a new log.
+    fn lines_of(record: impl FnOnce(&AuditLog)) -> Vec<Value> {
+        let (queue, queued) = sync_channel(QUEUED_MAX);
+        record(&AuditLog {
+            queue: Some(queue),
+            ..AuditLog::default()
+        });
+        let parse = |queued: Queued| match queued {
+            Queued::Line(line) => serde_json::from_str::<Value>(&line).ok(),
+            Queued::Flush(_) => None,
+        };
+        queued.try_iter().filter_map(parse).collect()
+    }
+
+    #[test]
+    fn a_flood_of_refusals_hides_no_other_address_and_no_user() {
+        let lines = lines_of(|log| {
+            let refuse = |host: &str, principal: &str| {
+                log.record_refusal(&Event {
+                    principal,
+                    host,
+                    ..Event::default()
+                });
+            };
+            for number in 0..3 * LINES_MAX {
+                refuse(&format!("2001:db8::{number:x}"), "User:ANONYMOUS");
+            }
+            refuse("2001:db8::1", "User:admin");
+            refuse("192.0.2.1", "User:ANONYMOUS");
+        });
+        let [left_out, user, other] = &lines[LINES_MAX as usize..] else {
+            panic!("{} lines", lines.len());
+        };
+        assert_eq!(left_out["action"], "lines-left-out");
+        assert_eq!(user["principal"], "User:admin");
+        assert_eq!(other["host"], "192.0.2.1");
+    }
+
+    #[test]
+    fn a_long_change_is_written_whole() {
+        let resource = "\u{20ac}".repeat(1000) + "retention.ms";
+        let lines = lines_of(|log| {
+            log.record_whole(&Event {
+                resource: &resource,
+                ..Event::default()
+            });
+        });
+        let parts = lines.iter().filter_map(|line| line["resource"].as_str());
+        assert_eq!(String::from_iter(parts), resource);
+    }
 
     #[test]
     fn names_stay_text_and_lost_lines_are_reported() {

@@ -1,5 +1,6 @@
 //! Who may do what: users and their credentials, ACLs, quotas, and the audit log. Only the audit log does I/O.
 
+pub mod address;
 pub mod credential;
 pub mod logout;
 pub mod principal;
@@ -16,6 +17,7 @@ pub mod quota;
 pub mod quota_index;
 
 pub mod audit;
+mod audit_limit;
 pub mod change;
 pub mod stored;
 

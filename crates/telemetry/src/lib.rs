@@ -16,6 +16,7 @@ pub mod http;
 pub mod http_guard;
 pub mod lane;
 pub mod latency;
+pub mod login_limit;
 pub mod memory;
 pub mod metrics;
 pub mod rpc;

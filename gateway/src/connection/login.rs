@@ -301,6 +301,8 @@ impl Session {
 
     /// Returns the token for the client, and the session's lifetime in milliseconds, or 0.
     async fn step(&mut self, token: &[u8]) -> Result<(Vec<u8>, i64), Failure> {
+        let failures = &self.services.authenticator.failures;
+        let attempt = failures.begin(&self.origin.client_host).await;
         let image = self.services.cache.load().image.clone();
         let exchange = self
             .exchange
@@ -309,6 +311,9 @@ impl Session {
         let step = exchange
             .step(&self.services.authenticator, &image, token)
             .await;
+        if step.is_ok() {
+            attempt.succeed();
+        }
         let failure = match step {
             Ok(Step::Challenge(token)) => return Ok((token, 0)),
             Ok(Step::Done(login, _))

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use chronik_proto::v1;
 use chronik_proto::v1::config_change::Operation;
+use chronik_security::audit::{self, Event};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::group_config::{self, Ranges};
 use chronik_types::resource_configs::ResourceKind;
@@ -60,7 +61,12 @@ pub async fn alter(
         // Before the changes are validated, so that a denied client learns nothing from that.
         let allowed = authorize(context, needs, *resource_type, name);
         let allowed = allowed.map_err(|code| (code, code.denial_message()));
-        decided.push(match allowed.and_then(|()| changes(resource, level)) {
+        let asked = allowed.and_then(|()| changes(resource, level));
+        let is_sent = matches!(asked, Ok(Changes::OfTopic(_) | Changes::OfOther(..)));
+        if is_sent && !validate_only && counts[&resource.identity] == 1 {
+            record(context, resource);
+        }
+        decided.push(match asked {
             _ if counts[&resource.identity] > 1 => Some(named_twice()),
             Ok(Changes::None) => Some((ErrorCode::None, None)),
             Ok(Changes::OfTopic(changes)) => {
@@ -83,6 +89,30 @@ pub async fn alter(
             (resource.identity, outcome)
         })
         .collect()
+}
+
+/// The line of the ACL decision names no config. Values stay out, as one may be a misplaced secret.
+fn record(context: &Context, resource: &Resource) {
+    let (resource_type, name) = &resource.identity;
+    let mut names = Vec::from_iter(resource.configs.iter().map(|config| &*config.name));
+    if resource.resets_others {
+        names.push("(all others reset)");
+    }
+    context.services.audit.record_whole(&Event {
+        principal: context.principal.as_str(),
+        host: &context.origin.client_host,
+        listener: context.origin.listener_name(),
+        action: "change-configs",
+        resource_type: match *resource_type {
+            TOPIC => "TOPIC",
+            GROUP => "GROUP",
+            BROKER => "BROKER",
+            _ => "CLIENT_METRICS",
+        },
+        resource: &format!("{} {}", &**name, names.join(",")),
+        outcome: audit::Outcome::Allowed,
+        ..Event::default()
+    });
 }
 
 async fn alter_topics(

@@ -160,11 +160,28 @@ impl Throttle {
         }
     }
 
-    /// Charges bytes whose number was not known when the request began.
+    /// Charges bytes that a REST request has read.
     pub fn charge_bytes(&self, size_bytes: usize) {
         if let Some(metered) = &self.0 {
-            metered.update(metered.amount, |usage| usage.add(size_bytes as f64));
+            metered.update(metered.amount, |usage| usage.add_debt(size_bytes as f64));
         }
+    }
+
+    /// Charges bytes that a REST request is about to write. Returns false if it has to be refused instead, because
+    /// others have used the quota up since it began.
+    pub fn admits_bytes(&self, size_bytes: usize) -> bool {
+        let Some(metered) = &self.0 else { return true };
+        let admitted = metered.update(metered.amount, |usage| {
+            let has_room = usage.left() >= 0.0;
+            if has_room {
+                usage.add_debt(size_bytes as f64);
+            }
+            has_room
+        });
+        if admitted == Some(false) {
+            metered.enforce(metered.amount);
+        }
+        admitted.unwrap_or(true)
     }
 
     /// Charges time for which the request has occupied a thread.

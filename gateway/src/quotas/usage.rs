@@ -14,6 +14,8 @@ pub struct Usage {
     rate: f64,
     now: Instant,
     counted: Counted,
+    /// What clients that cannot be paused have used. It drains at the rate of the quota, however long that takes.
+    debt: f64,
 }
 
 #[derive(Debug)]
@@ -42,6 +44,7 @@ impl Usage {
             rate,
             now,
             counted,
+            debt: 0.0,
         }
     }
 
@@ -52,6 +55,7 @@ impl Usage {
     pub fn advance(&mut self, now: Instant) {
         let passed = now.saturating_duration_since(self.now);
         self.now += passed;
+        self.debt = (self.debt - self.rate * passed.as_secs_f64()).max(0.0);
         match &mut self.counted {
             Counted::Window { samples, open } => {
                 *open += passed;
@@ -75,11 +79,17 @@ impl Usage {
         *sum = (*sum + amount).max(0.0);
     }
 
+    /// Like `add`, but the amount is not forgotten at the end of the window.
+    pub fn add_debt(&mut self, amount: f64) {
+        self.add(amount);
+        self.debt += amount;
+    }
+
     pub fn used(&self) -> f64 {
-        match &self.counted {
+        self.debt.max(match &self.counted {
             Counted::Window { samples, .. } => samples.iter().sum(),
             Counted::Bucket { level } => *level,
-        }
+        })
     }
 
     /// What can be added without a delay. Negative if the quota is exceeded.
@@ -141,6 +151,23 @@ mod tests {
             (900_000, 23.0, 500),
         ];
         check(QuotaKey::ControllerMutationRate, 2.0, &steps);
+    }
+
+    #[test]
+    fn a_client_that_repeats_large_requests_after_each_refusal_gets_its_quota() {
+        let start = Instant::now();
+        let (mut usage, mut written_at) = (
+            Usage::new(QuotaKey::ProducerByteRate, 50e3, start),
+            Vec::new(),
+        );
+        for second in 0..200 {
+            usage.advance(start + Duration::from_secs(second));
+            if usage.delay().is_zero() {
+                usage.add_debt(4e6);
+                written_at.push(second);
+            }
+        }
+        assert_eq!(written_at, [0, 70, 150]);
     }
 
     #[test]

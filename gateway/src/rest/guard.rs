@@ -97,10 +97,14 @@ impl Guard {
                 ));
             }
             let image = || cache.load().image.clone();
+            let attempt = self.logins.begin(caller).await?;
             bearer::authenticate(authenticator.provider(), &token, image, caller).await?;
+            attempt.succeed();
         } else if let Some(token) = signed_on.filter(|_| config.requires_rest_login()) {
             let image = || cache.load().image.clone();
+            let attempt = self.logins.begin(caller).await?;
             sign_on::authenticate(self.sign_on.as_ref(), &token, image, caller).await?;
+            attempt.succeed();
         } else if config.requires_rest_login() {
             let login = Login::of(headers, &cache.load().image.cluster_id)?;
             if cache

@@ -234,3 +234,21 @@ async fn the_password_of_metrics_opens_nothing_else() {
         );
     }
 }
+
+#[tokio::test]
+async fn an_administrator_with_a_short_password_is_reported_until_it_changes() {
+    let secured = Secured::start(1).await;
+    let user = json!({"name": "hasty", "role": "administer", "password": "a"});
+    secured.change("POST /v1/users", user, 201).await;
+    let route = "GET /v1/cluster/security";
+    let found = secured.send(route, &login("hasty", "a"), "").await.text;
+    assert!(found.contains("short-password"), "{found}");
+    secured
+        .change("PATCH /v1/users/hasty", json!({"password": PASSWORD}), 200)
+        .await;
+    let found = secured.as_user("hasty", route).await;
+    assert!(
+        found.status == 200 && !found.text.contains("short-password"),
+        "{found:?}"
+    );
+}

@@ -28,6 +28,7 @@ use chronik_rest::Caller;
 use chronik_rest::error::ApiError;
 use chronik_rest_types::NEW_RECORDS_BYTES_MAX;
 use chronik_schemas::Registry;
+use chronik_security::principal::Principal;
 use chronik_telemetry::http::Visit;
 use chronik_types::cluster_image::{Endpoint, Partition, Topic};
 use chronik_types::listener::{NamedListener, SecurityProtocol};
@@ -124,12 +125,8 @@ impl Records {
         }
         // HTTP has no connection that could be paused, so a request above a quota is refused.
         let throttle = Gate::default().throttle(&context, need.api(), 0);
-        if let delay_ms @ 1.. = throttle.time_ms() {
-            let detail = format!(
-                "a quota of {} is used up; try again in {delay_ms} ms",
-                context.principal.as_str()
-            );
-            return Err(Status::resource_exhausted(detail).into());
+        if throttle.time_ms() > 0 {
+            return Err(over_quota(&context.principal, &throttle));
         }
         // A controller may just have created the topic.
         let find = |snapshot: &Snapshot| snapshot.image.topic_by_name(name).cloned();
@@ -236,6 +233,12 @@ async fn turn(of: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, ApiError> {
         .ok()
         .and_then(Result::ok);
     permit.ok_or_else(busy)
+}
+
+fn over_quota(principal: &Principal, throttle: &Throttle) -> ApiError {
+    let (user, delay_ms) = (principal.as_str(), throttle.time_ms());
+    let detail = format!("a quota of {user} is used up; try again in {delay_ms} ms");
+    Status::resource_exhausted(detail).into()
 }
 
 fn busy() -> ApiError {

@@ -29,7 +29,7 @@ use tokio::time::{Instant, timeout};
 use super::partitioner::partition_of;
 use super::preview::COMPRESSIONS;
 use super::writer::{Written, write};
-use super::{Admitted, Records, check_partition, turn};
+use super::{Admitted, Records, check_partition, over_quota, turn};
 use crate::authorization::needs::produce::WRITE_TOPIC;
 
 const TIMEOUT_MS: u32 = 10_000;
@@ -60,6 +60,7 @@ pub(super) async fn produce_records(
     request: Request,
 ) -> Result<Json<ProducedRecords>, ApiError> {
     let (parts, body) = request.into_parts();
+    let principal = caller.principal.clone();
     let admission = async {
         let admitted = shared.admit(caller, WRITE_TOPIC, &name).await?;
         Ok((turn(&admitted.shared.writes).await?, admitted))
@@ -93,6 +94,10 @@ pub(super) async fn produce_records(
         Batches::of(request, &topic).map_err(ApiError::invalid_request)
     };
     let batches = admitted.compute(encode).await??;
+    let sizes = batches.by_partition.iter().map(|(_, batch)| batch.len());
+    if !admitted.throttle.admits_bytes(sizes.sum()) {
+        return Err(over_quota(&principal, &admitted.throttle));
+    }
     Ok(Json(ProducedRecords {
         results: write_all(&admitted, batches).await,
     }))
@@ -114,7 +119,6 @@ async fn write_all(admitted: &Admitted, batches: Batches) -> Vec<ProducedRecord>
         .by_partition
         .into_iter()
         .map(|(partition, batch)| async move {
-            admitted.throttle.charge_bytes(batch.len());
             (partition, write(admitted, partition, batch, deadline).await)
         });
     let written = BTreeMap::from_iter(join_all(writes).await);

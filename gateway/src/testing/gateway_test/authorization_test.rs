@@ -217,6 +217,22 @@ async fn the_audit_log_has_each_denial_and_change_and_steady_access_once() {
 }
 
 #[tokio::test]
+async fn the_audit_log_names_the_configs_that_a_client_changes() {
+    let cluster = Cluster::enforcing().await;
+    cluster.allow(&[(ALTER_CONFIGS_TOPIC, "t")]).await;
+    let mut request = k::IncrementalAlterConfigsRequest::default();
+    let resource = add(&mut request.resources);
+    (resource.resource_type, resource.resource_name) = (2, "t".into());
+    let config = add(&mut resource.configs);
+    (config.name, config.value) = ("retention.ms".into(), Some("1000".into()));
+    cluster.client(0).await.call(&request, 1).await;
+    assert_eq!(
+        cluster.audited(2).await[1],
+        "allowed change-configs - t retention.ms"
+    );
+}
+
+#[tokio::test]
 async fn a_flood_of_denials_is_cut_off_and_counted() {
     let cluster = Cluster::enforcing().await;
     let request = message!(k::DescribeGroupsRequest {

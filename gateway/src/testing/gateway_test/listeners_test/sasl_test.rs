@@ -68,6 +68,18 @@ async fn log_in(client: &mut KafkaClient, name: &str, password: &str) -> i16 {
 }
 
 #[tokio::test]
+async fn guesses_from_one_address_are_paced_and_lock_no_account() {
+    let cluster = Cluster::with_sasl(|_| {}).await;
+    let guess = async || log_in(&mut cluster.client(OUTSIDE).await, "billing", "wrong").await;
+    let began = std::time::Instant::now();
+    let codes = futures::future::join_all((0..42).map(|_| guess())).await;
+    assert_eq!(codes, [FAILED; 42]);
+    // 32 pass at once, and then 10 in a second.
+    assert!(began.elapsed().as_millis() >= 1000);
+    cluster.logged_in("billing").await;
+}
+
+#[tokio::test]
 async fn a_client_logs_in_with_every_version() {
     let cluster = Cluster::with_sasl(|_| {}).await;
     for version in 0..=2 {
