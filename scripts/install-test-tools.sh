@@ -13,6 +13,7 @@
 #   scripts/install-test-tools.sh kubernetes  Kubernetes, etcd, CoreDNS, containerd (1 GB; needs Debian)
 #   scripts/install-test-tools.sh linters     what scripts/lint.sh runs, cargo-deny, and Grafana's SDK
 #   scripts/install-test-tools.sh msk         AWS's signer of tokens for Amazon MSK
+#   scripts/install-test-tools.sh oidc        the OpenID provider oidc-provider
 #   scripts/install-test-tools.sh prometheus  only Prometheus and promtool
 #   scripts/install-test-tools.sh schemas     Apicurio Registry, and Confluent's serializers
 #   scripts/install-test-tools.sh suites      test suites of librdkafka and franz-go, built from source (minutes, once)
@@ -260,6 +261,12 @@ install_node() {
     (cd "$cache/kafkajs" && node -e 'require("kafkajs")') || fail "kafkajs does not load"
 }
 
+install_oidc() {
+    install_npm oidc-provider
+    (cd "$cache/oidc-provider" && node --input-type=module -e 'import "oidc-provider"') ||
+        fail "oidc-provider does not load: it needs Node.js 20.19 or 22"
+}
+
 install_console() {
     local hash folder=$root/console
     need_command node nodejs
@@ -497,6 +504,7 @@ jaeger) install_jaeger ;;
 kubernetes) install_kubernetes ;;
 linters) install_linters ;;
 msk) install_venv msk-signer "$clients/python/requirements-msk.txt" ;;
+oidc) install_oidc ;;
 prometheus) install_prometheus ;;
 schemas) install_schemas ;;
 suites)

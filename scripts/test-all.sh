@@ -39,6 +39,7 @@ stage "signer for MSK" check scripts/install-test-tools.sh msk
 stage "further clients" check scripts/install-test-tools.sh addresses
 stage "CoreDNS" check scripts/install-test-tools.sh coredns
 stage "Jaeger" check scripts/install-test-tools.sh jaeger
+stage "OpenID provider" check scripts/install-test-tools.sh oidc
 stage "schema registry" check scripts/install-test-tools.sh schemas
 stage "container engine" check scripts/install-test-tools.sh containers
 stage "release 0.1" check scripts/build-release.sh 23a93f5

@@ -4,6 +4,7 @@ import { render } from "preact";
 import { useLayoutEffect } from "preact/hooks";
 import { refresh, usePoll } from "./api/poll";
 import { identity } from "./api/session";
+import { finishSignOn } from "./api/sign-on";
 import { Brand } from "./shell/brand";
 import { Login } from "./shell/login";
 import { Shell } from "./shell/shell";
@@ -35,4 +36,4 @@ const Console = () => (useStore(identity) === null ? <Login /> : <Session />);
 document.addEventListener("visibilitychange", () => {
   if (!document.hidden) refresh();
 });
-render(<Console />, document.getElementById("console") ?? document.body);
+void finishSignOn().then(() => render(<Console />, document.getElementById("console") ?? document.body));

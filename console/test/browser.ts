@@ -13,6 +13,10 @@ import { parse, stringify } from "../src/api/json";
 const DEADLINE_MS = 90_000;
 
 export const [gatewayUrl = "", controllerUrl = "", folder = "", program = ""] = process.argv.slice(3);
+/** The identity provider, if the test has one. */
+export const issuer = process.env.CHRONIK_TEST_ISSUER ?? "";
+/** A folder for a picture of each step's end. */
+const screenshots = process.env.CHRONIK_TEST_SCREENSHOTS;
 const adminPassword = readFileSync(`${folder}/admin.password`, "utf8").trim();
 
 const browser = await chromium.launch({
@@ -39,7 +43,8 @@ page.on("pageerror", (error) => faults.push(String(error.stack)));
 page.on("console", (message) => /Content.Security.Policy/.test(message.text()) && faults.push(message.text()));
 page.on(
   "request",
-  (request) => [gatewayUrl, controllerUrl].includes(new URL(request.url()).origin) || faults.push(request.url()),
+  (request) =>
+    [gatewayUrl, controllerUrl, issuer].includes(new URL(request.url()).origin) || faults.push(request.url()),
 );
 
 export async function step(name: string, body: () => Promise<void>) {
@@ -47,6 +52,7 @@ export async function step(name: string, body: () => Promise<void>) {
   try {
     await body();
     assert.deepEqual(faults, []);
+    if (screenshots) await page.screenshot({ path: `${screenshots}/${name.replace(/\W+/g, "-")}.png` });
     console.error(`ok: ${name} (${Date.now() - started} ms)`);
   } catch (error) {
     await page.screenshot({ path: `${folder}/failure.png` });

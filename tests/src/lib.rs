@@ -7,6 +7,7 @@ pub mod addresses;
 pub mod agreement;
 pub mod certificates;
 pub mod cluster;
+pub mod console;
 pub mod guide;
 pub mod kafka_cluster;
 pub mod kafka_tools;

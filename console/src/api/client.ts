@@ -4,7 +4,7 @@
 
 import { type Int, parse, stringify } from "./json";
 import type { components } from "./schema";
-import { identity } from "./session";
+import { identity, loginNotice } from "./session";
 
 export type Api = components["schemas"];
 export type Route = keyof Api["Routes"];
@@ -80,7 +80,10 @@ export async function send<R extends Route>(route: R, input: Input<R>, signal?: 
     throw new ApiError(`The server does not answer.${outcome}`, 0);
   }
   if (response.ok) return content;
-  if (response.status === 401) identity.set(null);
+  if (response.status === 401) {
+    if (identity.value && !loginNotice.value) loginNotice.set("The session has ended. Log in again.");
+    identity.set(null);
+  }
   throw new ApiError(detailOf(await content.text()) ?? `HTTP status ${response.status}`, response.status);
 }
 

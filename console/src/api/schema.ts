@@ -325,10 +325,12 @@ export interface components {
       time_ms: Int;
     };
     Identity: {
+      groups?: string[];
       login_required: boolean;
       name: string;
       role?: string | null;
       serves_records?: boolean;
+      source?: string | null;
     };
     MayStop: {
       may_stop: boolean;
@@ -528,6 +530,9 @@ export interface components {
     NewSession: {
       name: string;
       password: string;
+    };
+    NewSignOn: {
+      console_url: string;
     };
     NewTopic: {
       assignments?: number[][];
@@ -978,6 +983,9 @@ export interface components {
           page_token?: string;
         };
       };
+      "GET /v1/sso": {
+        answer: components["schemas"]["SignOnOffer"];
+      };
       "GET /v1/stats": {
         answer: components["schemas"]["Stats"];
       };
@@ -1178,6 +1186,14 @@ export interface components {
         answer: components["schemas"]["Identity"];
         body: components["schemas"]["NewSession"];
       };
+      "POST /v1/sso/finish": {
+        answer: components["schemas"]["Identity"];
+        body: components["schemas"]["SignOnCode"];
+      };
+      "POST /v1/sso/start": {
+        answer: components["schemas"]["SignOnRedirect"];
+        body: components["schemas"]["NewSignOn"];
+      };
       "POST /v1/topics": {
         answer: components["schemas"]["Topic"];
         body: components["schemas"]["NewTopic"];
@@ -1254,6 +1270,17 @@ export interface components {
       secured: boolean;
       security_revision: Int;
       warnings: components["schemas"]["SecurityFinding"][];
+    };
+    SignOnCode: {
+      code: string;
+      console_url: string;
+      state: string;
+    };
+    SignOnOffer: {
+      enabled: boolean;
+    };
+    SignOnRedirect: {
+      url: string;
     };
     Stats: {
       brokers: components["schemas"]["BrokerStats"][];

@@ -4,7 +4,8 @@ import { Fragment } from "preact";
 import { useErrorBoundary, useLayoutEffect, useState } from "preact/hooks";
 import { type Api, call, messageOf } from "../api/client";
 import { refresh } from "../api/poll";
-import { has, identity } from "../api/session";
+import { has, identity, loginNotice } from "../api/session";
+import { plural } from "../format";
 import { HealthBadge } from "../pages/health";
 import { WithoutRole } from "../pages/without-role";
 import { link, place } from "../router";
@@ -31,10 +32,41 @@ function onKeyDown(event: KeyboardEvent) {
   event.preventDefault();
 }
 
+/** After a failure, the browser may or may not have its cookie. The next answer shows which. */
 function logOut() {
   call("DELETE /v1/session", {}).then(
-    () => identity.set(null),
-    (error: unknown) => toast.set(`Not logged out: ${messageOf(error)}`),
+    () => {
+      loginNotice.set("");
+      identity.set(null);
+    },
+    (error: unknown) => {
+      loginNotice.set(`The logout has failed: ${messageOf(error)}`);
+      toast.set(loginNotice.value);
+      refresh();
+    },
+  );
+}
+
+function User({ user: { name, role, source, groups = [] } }: { user: Api["Identity"] }) {
+  return (
+    <>
+      <div class="user">
+        <span>
+          <b>{name}</b>
+          <small>{role ?? "no role"}</small>
+          {source === "token" && <small>single sign-on</small>}
+        </span>
+        <button onClick={logOut}>Log out</button>
+      </div>
+      {groups.length > 0 && (
+        <details>
+          <summary>{plural(groups.length, "group")}</summary>
+          {groups.map((group) => (
+            <small key={group}>{group}</small>
+          ))}
+        </details>
+      )}
+    </>
   );
 }
 
@@ -111,15 +143,7 @@ export function Shell({ user }: { user: Api["Identity"] }) {
         </header>
         {has("read") && <Menu current={path[0]} />}
         <footer>
-          {user.login_required && (
-            <div class="user">
-              <span>
-                <b>{user.name}</b>
-                <small>{user.role ?? "no role"}</small>
-              </span>
-              <button onClick={logOut}>Log out</button>
-            </div>
-          )}
+          {user.login_required && <User user={user} />}
           <ThemeChoice />
           <small>Times are in {Intl.DateTimeFormat().resolvedOptions().timeZone}</small>
         </footer>

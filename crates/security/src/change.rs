@@ -200,6 +200,7 @@ impl Change {
                 ..
             } => "listing a user's logins",
             Self::GroupRole { .. } => "a role for a group",
+            Self::Logout(_) => "ending a session",
             _ => return Ok(()),
         };
         let allowed = image.require_level(ClusterLevel::V0_3, feature);
@@ -280,9 +281,7 @@ impl Batch {
                     acl,
                     is_wanted,
                 } => acls::copy(&mut draft, image, mirror, acl, *is_wanted),
-                Change::Logout(session) => {
-                    logouts::add(&mut draft, image, &self.actor.via, session)
-                }
+                Change::Logout(session) => logouts::add(&mut draft, &self.actor.via, session),
                 Change::Quota(quota) => match quota.apply(draft.resources()) {
                     Ok(resource) => draft.store("quotas", [resource]),
                     Err(invalid) => Err(Cause::Invalid.because(invalid)),

@@ -1,27 +1,16 @@
 //! The web console in Chromium, against secured clusters. The steps and their assertions are in `console/test/`.
 
-use std::process::Command;
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
+use chronik_tests::console::{node, run_steps};
 use chronik_tests::ports::Ports;
-use chronik_tests::process::Talking;
 use chronik_tests::rest::Rest;
 use chronik_tests::wait::wait_for;
-use chronik_tests::{bin_dir, numbered, project_root, tools};
+use chronik_tests::{numbered, tools};
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(300);
-
-/// Unlike the other tools, the console's packages belong to the clone, so the shared cache does not have them.
-fn node(script: &str) -> Command {
-    let mut install = Command::new(project_root().join("scripts/install-test-tools.sh"));
-    tools::run_ok(install.arg("console"), "", DEADLINE);
-    let mut command = Command::new("node");
-    command.current_dir(project_root().join("console"));
-    command.arg(script);
-    command
-}
 
 fn assert_steps_pass(name: &str, options: Options) {
     let mut command = node("test/run.js");
@@ -34,28 +23,6 @@ fn assert_steps_pass(name: &str, options: Options) {
         );
     let mut cluster = Cluster::start_with(&format!("console-{name}"), options);
     run_steps(name, command, &mut cluster);
-}
-
-/// Runs `console/test/NAME.ts`, and carries out the orders that it prints.
-fn run_steps(name: &str, mut command: Command, cluster: &mut Cluster) {
-    let controller = format!("https://{}", cluster.rest_addresses()[0]);
-    command
-        .args([name, &cluster.console_url(), &controller])
-        .args([cluster.data_dir(), bin_dir().join("chronik")])
-        .env("NODE_EXTRA_CA_CERTS", cluster.ca_file());
-    let mut browser = Talking::spawn(name, &mut command, &cluster.file("browser.txt"));
-    loop {
-        let order = browser.wait_for_line("an order", DEADLINE, |line| Some(line.to_owned()));
-        match tools::words(&order)[..] {
-            ["kill", service] => cluster.kill_9(service),
-            ["start", service] => cluster.start_service(service),
-            ["spread"] => cluster.wait_until_spread(),
-            ["finish"] => break,
-            _ => panic!("unknown order: {order}"),
-        }
-        browser.say("done\n");
-    }
-    assert_eq!(browser.finish(DEADLINE), [""; 0]);
 }
 
 #[test]

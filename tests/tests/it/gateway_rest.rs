@@ -160,9 +160,12 @@ fn requests_reach_whichever_controller_is_left() {
         .assert(503, "no controller");
     create_topic(&gateway, &[]).assert(503, "nothing was changed");
     assert_serves_console(&gateway);
-    gateway
-        .exchange("DELETE /v1/session", &[], None)
-        .assert(204, "");
+    let removal = gateway.exchange("DELETE /v1/session", &[], None);
+    removal.assert(204, "");
+    let with_token = format!("{}token", cookie(&removal)[0].1);
+    let failed = gateway.exchange("DELETE /v1/session", &[("cookie", &with_token)], None);
+    failed.assert(503, "a copy of it may still be valid");
+    assert!(failed.header("set-cookie").contains("=; Max-Age=0;"));
 }
 
 #[test]
@@ -216,6 +219,18 @@ fn a_session_works_at_both_ports_until_the_password_changes() {
                 .header("set-cookie")
                 .contains("=; Max-Age=0;")
         );
+    }
+
+    for port in &ports {
+        let ended = log_in(port, &reader);
+        port.exchange("DELETE /v1/session", &cookie(&ended), None)
+            .assert(204, "");
+        cluster.wait_until_spread();
+        search(&ports[0], &cookie(&ended)).assert(401, "the session has ended");
+        ports[1]
+            .exchange("GET /v1/whoami", &cookie(&ended), None)
+            .assert(401, "the session has ended");
+        search(&ports[0], &cookie(&session)).assert(403, "");
     }
 
     admin

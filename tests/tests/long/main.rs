@@ -22,6 +22,7 @@ mod rolling;
 mod scale;
 mod schemas;
 mod securing;
+mod sign_on;
 mod sites;
 mod soundness;
 mod tier;

@@ -1,0 +1,34 @@
+// Single sign-on: leaves for the identity provider, and hands its answer to the server. Tokens never reach a script.
+//
+// Invariant: the place to return to stays in this tab, and becomes only the part of the address after `#`.
+
+import { call, messageOf } from "./client";
+import { identity, loginNotice } from "./session";
+
+const PLACE = "chronik-place";
+
+const consoleUrl = () => location.origin + location.pathname;
+
+export async function startSignOn() {
+  const { url } = await call("POST /v1/sso/start", { body: { console_url: consoleUrl() } });
+  sessionStorage.setItem(PLACE, location.hash);
+  location.assign(url);
+}
+
+/** Does nothing unless the provider has sent the browser here. */
+export async function finishSignOn() {
+  const query = new URLSearchParams(location.search);
+  const [code, state] = [query.get("code"), query.get("state")];
+  if (state === null) return;
+  history.replaceState(null, "", consoleUrl());
+  try {
+    location.hash = sessionStorage.getItem(PLACE) ?? "";
+    // Anyone can write this address, so no free text of it is shown.
+    const cause = /^\w{1,40}$/.exec(query.get("error") ?? "")?.[0] ?? "no code";
+    if (code === null) throw new Error(`the identity provider has refused the login (${cause})`);
+    identity.set(await call("POST /v1/sso/finish", { body: { console_url: consoleUrl(), code, state } }));
+  } catch (error) {
+    loginNotice.set(`Single sign-on has failed: ${messageOf(error)}`);
+    identity.set(null);
+  }
+}
