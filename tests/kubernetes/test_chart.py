@@ -182,6 +182,22 @@ class Chart(unittest.TestCase):
         self.assertIn({"serviceAccountToken": {"path": "token"}}, volume["projected"]["sources"])
         self.assertIn("security.enabled", refusal(lambda: render({"security": {"oauth": own}})))
 
+    def test_only_controllers_get_the_secret_of_single_sign_on(self) -> None:
+        table = {"issuer": "https://login.example.test", "audience": "a", "jwks-url": "https://login.example.test/k"}
+        sso = {"clientId": "console", "existingSecret": "sso", "consoleUrls": ["https://chronik.example.test/"]}
+        objects = render({"security": ON | {"certManager": ON, "oauth": {"config": table}, "sso": sso}})
+        contents = make_secrets(objects, self.folder()) | {"sso": {"client-secret": "of the console"}}
+        contents |= {one["metadata"]["name"]: one["data"] for one in of_kind(objects, "ConfigMap")}
+        for role in ROLES:
+            self.assertEqual('sso.client-id = "console"' in config(objects, role), role != "broker")
+            self.assertEqual("sso" in [one["name"] for one in pod(objects, role)["volumes"]], role == "controller")
+        for role in ["controller", "gateway"]:
+            root, container = self.folder(), pod(objects, role)["containers"][0]
+            mount(pod(objects, role), contents, root)
+            arguments = [word.replace("/etc/", f"{root}/etc/") for word in container["args"]]
+            self.assertIn("good", run(PROGRAM, *arguments, "--check-config", env=environment(container, "1")))
+        self.assertIn("security.oauth.config", refusal(lambda: render({"security": ON | {"sso": sso}})))
+
     def test_nothing_is_generated(self) -> None:
         self.assertEqual(render(EVERYTHING), FULL)
         self.assertEqual(of_kind(FULL, "Secret"), [])

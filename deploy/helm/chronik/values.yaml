@@ -189,6 +189,15 @@ security:
     caSecret: ""
     # For tokens of service accounts: read the keys from the API server, with a token of the pod's own account.
     keysFromKubernetes: false
+  # Single sign-on for the console, with that provider; see docs/single-sign-on.md.
+  sso:
+    # Empty: no single sign-on.
+    clientId: ""
+    # An existing Secret with the key client-secret. Empty: the client is public.
+    existingSecret: ""
+    # Where browsers open the console, each with a final slash.
+    consoleUrls: []
+    scopes: [profile, email]
 
 # Admits only this release's pods, the peers below, and anyone on the ports of `external`. An empty list admits no one.
 networkPolicy:

@@ -36,3 +36,33 @@ oauth: {{ mergeOverwrite $table $oauth.config | toJson }}
   secret: { secretName: {{ quote $oauth.caSecret }}, items: [{ key: ca.crt, path: ca.crt }] }
 {{- end }}
 {{- end }}
+
+{{/* The table `sso`. Gateways get only the client id. Takes `list $ ROLE`, as the next two do. */}}
+{{- define "chronik.sso.settings" -}}
+{{- $sso := (first .).Values.security.sso | default dict }}
+{{- if and $sso.clientId (ne (last .) "broker") }}
+sso:
+  client-id: {{ toJson $sso.clientId }}
+  {{- if eq (last .) "controller" }}
+  console-urls: {{ toJson $sso.consoleUrls }}
+  scopes: {{ toJson $sso.scopes }}
+  {{- if $sso.existingSecret }}
+  client-secret-file: /etc/chronik/sso/client-secret
+  {{- end }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "chronik.sso.mount" -}}
+{{- if include "chronik.sso.volume" . }}
+- { name: sso, mountPath: /etc/chronik/sso, readOnly: true }
+{{- end }}
+{{- end }}
+
+{{- define "chronik.sso.volume" -}}
+{{- $sso := (first .).Values.security.sso | default dict }}
+{{- if and $sso.existingSecret (eq (last .) "controller") }}
+- name: sso
+  secret: { secretName: {{ quote $sso.existingSecret }}, items: [{ key: client-secret, path: client-secret }] }
+{{- end }}
+{{- end }}

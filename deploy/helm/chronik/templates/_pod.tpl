@@ -176,6 +176,7 @@ volumeMounts:
   - { name: external-tls, mountPath: /etc/chronik/external-tls, readOnly: true }
   {{- end }}
   {{- with include "chronik.oauth.mount" . }}{{ trim . | nindent 2 }}{{ end }}
+  {{- with include "chronik.sso.mount" . }}{{ trim . | nindent 2 }}{{ end }}
   {{- range (get $.Values $role).volumeMounts }}
   - {{ toJson . }}
   {{- end }}
@@ -210,6 +211,7 @@ volumes:
   {{- end }}
   {{- end }}
   {{- with include "chronik.oauth.volume" . }}{{ trim . | nindent 2 }}{{ end }}
+  {{- with include "chronik.sso.volume" . }}{{ trim . | nindent 2 }}{{ end }}
   {{- range (get $.Values $role).volumes }}
   - {{ toJson . }}
   {{- end }}

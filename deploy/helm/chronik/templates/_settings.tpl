@@ -24,6 +24,7 @@
 {{- $ := first . }}{{ $role := last . -}}
 data-dir: /data
 {{- include "chronik.oauth.settings" . }}
+{{- include "chronik.sso.settings" . }}
 # The first seed has an address that never changes, so no DNS cache delays it. The second lists every controller.
 {{ eq $role "controller" | ternary "discovery" "controllers" }}:
   - {{ include "chronik.host" (list $ "seed") }}:7001

@@ -36,6 +36,13 @@
   {{- end }}
 {{- end }}
 
+{{- with .Values.security.sso }}
+  {{- $isComplete := and .clientId .consoleUrls ($.Values.security.oauth).config }}
+  {{- if and (or .clientId .existingSecret .consoleUrls) (not $isComplete) }}
+    {{- fail "security.sso needs clientId, consoleUrls and security.oauth.config" }}
+  {{- end }}
+{{- end }}
+
 {{- $taken := list 8090 9092 9094 9644 }}
 {{- range $side := include "chronik.sides" . | splitList " " }}
   {{- $own := include "chronik.addresses" (list $ $side) | fromYaml }}
