@@ -117,7 +117,11 @@ pub(crate) async fn follow(client: ControllerClient, with_credentials: bool) {
         } else {
             debug!(%error, "cannot watch the cluster image");
         }
-        if let WatchError::OtherCluster(_) | WatchError::Save(_) | WatchError::Invalid(_) = error {
+        if let WatchError::OtherCluster(_)
+        | WatchError::Diverged(_)
+        | WatchError::Save(_)
+        | WatchError::Invalid(_) = error
+        {
             warn!(%error, "ignored a controller's cluster image; check controllers and data-dir");
             backoff.skip_to_max();
         }
