@@ -65,7 +65,7 @@ pub fn register(state: &mut State, command: RegisterBroker, change: &mut ImageCh
         return Outcome::BrokerIdInUse;
     }
     let drain = present.map_or(Drain::None, |present| present.drain);
-    // With the same data folder the previous process has ended: the new one holds the folder's lock.
+    // A copy of the folder has the same storage id. The leader has refused that before it proposed this.
     let former_folder = known_storage_id.filter(|known| *known != command.storage_id);
     let replaced = BTreeSet::from([broker_id]);
     let revision = change.revision;

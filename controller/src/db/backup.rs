@@ -162,6 +162,10 @@ pub async fn read_folder(folder: &Path) -> Result<StateDump, BackupError> {
         .disable_statement_logging();
     let mut connection = options.connect().await.map_err(DbError::from)?;
     execute(&mut connection, "BEGIN").await?;
+    // The backup would lack what this version does not know.
+    if is_newer(&mut connection).await.map_err(DbError::from)? {
+        return Err(BackupError::Newer);
+    }
     damage::check(&mut connection, recorded).await?;
     let (_, dump) = state_tables::load(&mut connection).await?;
     close(connection).await?;
