@@ -4,11 +4,14 @@ import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import {
   button,
+  chronik,
   context,
   controllerUrl,
+  createTopic,
   dialog,
   field,
   fill,
+  folder,
   follow,
   gatewayUrl,
   harness,
@@ -21,6 +24,7 @@ import {
   sees,
   seesSoon,
   step,
+  submit,
   visit,
 } from "./browser";
 
@@ -162,6 +166,21 @@ await step("a deleted user is logged out", async () => {
   await rest("DELETE /v1/users/{name}", { path: { name: "billing" } });
   await seesSoon("Log in");
   assert.equal(await dialog.count(), 0);
+});
+
+await step("an administrator ends the pause of deletions after a restore", async () => {
+  chronik("cluster", "backup", "--to", `${folder}/metadata.backup`);
+  await createTopic("newer-topic");
+  await logIn();
+  await harness("restore metadata.backup");
+  await visit("");
+  await seesSoon("Changes after the backup");
+  await seesSoon("newer-topic", row("newer-topic"));
+  await button("Recover and resume").click();
+  await submit("Recover");
+  const { topics, deletions_paused } = await rest("GET /v1/recovery/topics", {});
+  assert.deepEqual([topics, deletions_paused], [[], false]);
+  await rest("GET /v1/topics/{name}", { path: { name: "newer-topic" } });
 });
 
 await harness("finish");

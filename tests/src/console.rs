@@ -32,6 +32,7 @@ pub fn run_steps(name: &str, mut command: Command, cluster: &mut Cluster) {
         match tools::words(&order)[..] {
             ["kill", service] => cluster.kill_9(service),
             ["start", service] => cluster.start_service(service),
+            ["restore", backup] => cluster.restore_controller(&cluster.data_dir().join(backup)),
             ["spread"] => cluster.wait_until_spread(),
             ["finish"] => break,
             _ => panic!("unknown order: {order}"),

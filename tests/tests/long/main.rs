@@ -7,6 +7,7 @@ mod balancer;
 mod benchmark;
 mod broken_build;
 mod catch_up;
+mod cloned_broker;
 mod compaction;
 mod containers;
 mod discovery;
