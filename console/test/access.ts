@@ -180,7 +180,7 @@ await step("an administrator ends the pause of deletions after a restore", async
   await submit("Recover");
   const { topics, deletions_paused } = await rest("GET /v1/recovery/topics", {});
   assert.deepEqual([topics, deletions_paused], [[], false]);
-  await rest("GET /v1/topics/{name}", { path: { name: "newer-topic" } });
+  await rest("GET /v1/topics/{name}/configs", { path: { name: "newer-topic" } });
 });
 
 await harness("finish");
