@@ -10,6 +10,7 @@ use chronik_proto::v1;
 use chronik_security::audit::AuditLog;
 use chronik_security::principal::{Principal, host_text};
 use chronik_telemetry::lane::Lane;
+use chronik_telemetry::login_limit::LoginLimit;
 use chronik_telemetry::shards::Shards;
 use chronik_telemetry::trace::Sampler;
 use chronik_types::cluster_image::Endpoint;
@@ -85,6 +86,8 @@ pub struct Services {
     pub client_metrics: Exporter,
     pub admission: Admission,
     pub authenticator: Authenticator,
+    /// For all SASL listeners.
+    pub login_limit: LoginLimit,
     pub audit: AuditLog,
     /// `Config::acl_mode`, which is asked for with every topic of a request.
     pub acl_mode: AclMode,
@@ -224,6 +227,7 @@ impl Services {
             trail: Trail::default(),
             admission: Admission::new(&config.security),
             authenticator: Authenticator::new(&config.oauth).map_err(anyhow::Error::msg)?,
+            login_limit: LoginLimit::new(metrics.listeners.limited_logins.clone()),
             audit: AuditLog::open(config.security.audit_log.as_deref())?,
             config,
             cache,

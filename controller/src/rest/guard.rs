@@ -73,10 +73,11 @@ impl Guard {
         if !config.security.rest_login {
             warn_if_open("rest-listen", config.rest_listen, "set security.rest-login");
         }
+        let logins = Logins::new(controller.metrics().security.limited_logins.clone());
         Ok(Self {
             controller,
             port,
-            logins: Logins::default(),
+            logins,
             needs,
         })
     }
@@ -162,15 +163,13 @@ impl Guard {
             if !self.has_administrator() {
                 return Err(Refusal::NoUsers);
             }
-            let attempt = self.logins.begin(caller).await.map_err(Refusal::Login)?;
-            return self
-                .sign_on(&token, caller)
-                .await
-                .map(|()| attempt.succeed())
-                .map_err(|error| match error {
-                    TokenError::Invalid(_) => Refusal::Login(LoginError::SessionEnded),
-                    TokenError::Unavailable(_) => Refusal::Token(error),
-                });
+            let mut attempt = self.logins.begin(caller).await.map_err(Refusal::Login)?;
+            let checked = self.sign_on(&token, caller).await;
+            attempt.set_failed(bearer::is_wrong(&checked));
+            return checked.map_err(|error| match error {
+                TokenError::Invalid(_) => Refusal::Login(LoginError::SessionEnded),
+                TokenError::Unavailable(_) => Refusal::Token(error),
+            });
         }
         let token = bearer::token(request.headers(), &self.controller.image().cluster_id);
         if let Some(token) = token.filter(|_| need != Need::Password) {
@@ -178,9 +177,10 @@ impl Guard {
                 return Err(Refusal::NoUsers);
             }
             let (provider, image) = (self.controller.provider(), || self.controller.image());
-            let attempt = self.logins.begin(caller).await.map_err(Refusal::Login)?;
+            let mut attempt = self.logins.begin(caller).await.map_err(Refusal::Login)?;
             let checked = bearer::authenticate(provider, &token, image, caller).await;
-            return checked.map(|()| attempt.succeed()).map_err(Refusal::Token);
+            attempt.set_failed(bearer::is_wrong(&checked));
+            return checked.map_err(Refusal::Token);
         }
         let login = if need == Need::Password {
             Login::of_body(request).await.map_err(Refusal::LoginBody)?
@@ -207,7 +207,7 @@ impl Guard {
         if let (Need::Password, Login::Password(name, password)) = (need, login) {
             let token = self
                 .logins
-                .issue(name, password, credential)
+                .issue(name, password, credential, caller)
                 .await
                 .map_err(Refusal::Login)?;
             request.extensions_mut().insert(NewToken(token));

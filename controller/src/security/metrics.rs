@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use chronik_security::audit::AuditLog;
 use chronik_security::change::security_revision;
+use chronik_telemetry::login_limit::LimitedLogins;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::resource_configs::ResourceKind;
 use prometheus_client::metrics::counter::Counter;
@@ -37,6 +38,8 @@ pub struct SecurityMetrics {
     entries: Family<Labels<1>, Gauge<u64, AtomicU64>>,
     revision: Gauge<u64, AtomicU64>,
     audit_lines_lost: Counter,
+    audit_lines_left_out: Counter,
+    pub limited_logins: LimitedLogins,
     rest_requests: Family<Labels<1>, Counter>,
 }
 
@@ -81,6 +84,13 @@ impl SecurityMetrics {
             "Requests to the REST port, by the result of checking host, login and role",
             self.rest_requests.clone(),
         );
+        registry.register(
+            "chronik_controller_audit_lines_left_out",
+            "Refusals that the audit log leaves out, because their address has caused too many",
+            self.audit_lines_left_out.clone(),
+        );
+        self.limited_logins
+            .register(registry, "chronik_controller_limited_logins");
         for result in REST_RESULTS {
             drop(self.rest_requests.get_or_create(&[("result", result)]));
         }
@@ -127,6 +137,9 @@ impl SecurityMetrics {
         self.audit_lines_lost
             .inner()
             .fetch_max(audit.lost_count(), Ordering::Relaxed);
+        self.audit_lines_left_out
+            .inner()
+            .fetch_max(audit.left_out_count(), Ordering::Relaxed);
     }
 
     fn changes(&self, kind: Kind, is_applied: bool) -> Counter {

@@ -54,6 +54,11 @@ pub async fn authenticate(
     Ok(())
 }
 
+/// Whether a check counts as a failed login. An outage of the provider does not.
+pub fn is_wrong(checked: &Result<(), TokenError>) -> bool {
+    matches!(checked, Err(TokenError::Invalid(_)))
+}
+
 /// What `cluster health` needs to know about the provider's keys in this process.
 pub fn key_report(provider: &Provider) -> OauthKeys {
     let status = provider.status();

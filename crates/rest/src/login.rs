@@ -15,7 +15,7 @@ use chronik_security::secret::{Secret, random};
 use chronik_security::session::Token;
 use chronik_security::user::User;
 use chronik_telemetry::http_guard::basic_login;
-use chronik_telemetry::login_limit::{Attempt, LoginLimit};
+use chronik_telemetry::login_limit::{Attempt, LimitedLogins, LoginLimit};
 use chronik_types::resource_configs::ResourceConfigs;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -25,7 +25,7 @@ use super::work_queue::WorkQueue;
 use super::{Caller, session};
 
 const REMEMBERED_MAX: usize = 1024;
-/// Logins of one address that wait or are in a check.
+/// Logins that wait or are in a check, of an address that keeps failing.
 const PER_ADDRESS_MAX: usize = 128;
 /// The shortest time that a failure takes. It hides the iteration count, which only existing users can have raised.
 const FAILURE_TIME: Duration = Duration::from_millis(100);
@@ -100,21 +100,19 @@ impl Login {
     }
 }
 
-impl Default for Logins {
-    fn default() -> Self {
+impl Logins {
+    pub fn new(limited: LimitedLogins) -> Self {
         Self {
             key: random(),
             remembered: Mutex::default(),
             hashing: WorkQueue::default(),
-            failures: LoginLimit::default(),
+            failures: LoginLimit::new(limited),
         }
     }
-}
 
-impl Logins {
     /// Waits for the turn of the caller's address. Every check of a password, token or code comes after it.
     pub async fn begin(&self, caller: &Caller) -> Result<Attempt, LoginError> {
-        let attempt = self.failures.begin_among(&caller.host, PER_ADDRESS_MAX);
+        let attempt = self.failures.begin(&caller.host, PER_ADDRESS_MAX);
         attempt.await.ok_or(LoginError::Busy)
     }
 
@@ -159,7 +157,11 @@ impl Logins {
         name: String,
         password: Secret,
         credential: Credential,
+        caller: &Caller,
     ) -> Result<Secret, LoginError> {
+        // This hashes too, so one address must not fill the queue with it.
+        let mut attempt = self.begin(caller).await?;
+        attempt.set_failed(false);
         let token = self
             .hashing
             .run(move || Token::issue(&name, &credential, &password, SystemTime::now()));
@@ -219,9 +221,7 @@ impl Logins {
 
 #[cfg(test)]
 mod tests {
-    use std::future::poll_fn;
     use std::sync::Arc;
-    use std::task::Poll;
 
     use axum::http::{HeaderValue, header};
     use chronik_fuzz::{Subject, check};
@@ -229,13 +229,17 @@ mod tests {
 
     use super::*;
 
+    fn logins() -> Logins {
+        Logins::new(LimitedLogins::default())
+    }
+
     fn credential(password: &str) -> Credential {
         Credential::from_password(ScramMechanism::Sha512, &Secret::new(password))
     }
 
     #[tokio::test]
     async fn a_full_queue_refuses_only_logins_that_are_not_remembered() {
-        let (logins, stored) = (Logins::default(), [credential("right")]);
+        let (logins, stored) = (logins(), [credential("right")]);
         let log_in = async |password| {
             logins
                 .check("u", Secret::new(password), &stored)
@@ -256,7 +260,7 @@ mod tests {
             role: None,
             credentials: vec![credential("right")],
         };
-        let logins = Arc::new(Logins::default());
+        let logins = Arc::new(logins());
         let log_in = |host: &str, password: &str| {
             let (logins, user) = (logins.clone(), user.clone());
             let login = Login::Password(user.name.clone(), Secret::new(password));
@@ -273,18 +277,21 @@ mod tests {
         flood.iter().for_each(tokio::task::JoinHandle::abort);
 
         let (caller, mut held) = (Caller::anonymous("192.0.2.3".to_owned()), Vec::new());
-        for _ in 0..PER_ADDRESS_MAX {
-            let mut waiting = Box::pin(logins.begin(&caller));
-            let polled = poll_fn(|context| Poll::Ready(waiting.as_mut().poll(context))).await;
-            held.push((polled, waiting));
+        for _ in 0..32 {
+            held.push(logins.begin(&caller).await.unwrap());
         }
-        let remembered = log_in("192.0.2.3", "right").await.unwrap();
-        assert_eq!(remembered, Err(LoginError::Busy));
+        let remembered = Vec::from_iter((0..500).map(|_| log_in("192.0.2.3", "right")));
+        assert_eq!(log_in("192.0.2.2", "right").await.unwrap(), Ok(()));
+        assert!(!remembered.iter().any(tokio::task::JoinHandle::is_finished));
+        held.into_iter().for_each(Attempt::succeed);
+        for login in remembered {
+            assert_eq!(login.await.unwrap(), Ok(()));
+        }
     }
 
     #[test]
     fn remembered_logins_are_bounded() {
-        let (logins, credential) = (Logins::default(), credential("right"));
+        let (logins, credential) = (logins(), credential("right"));
         for number in 0..=REMEMBERED_MAX {
             logins.remember(number.to_le_bytes().to_vec(), credential.clone());
         }

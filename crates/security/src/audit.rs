@@ -68,6 +68,7 @@ pub struct AuditLog {
     queue: Option<SyncSender<Queued>>,
     lost: Arc<AtomicU64>,
     refusals: Arc<Mutex<LineLimit>>,
+    left_out: Arc<AtomicU64>,
 }
 
 enum Queued {
@@ -129,6 +130,8 @@ impl AuditLog {
         let names_user = !["", Principal::anonymous().as_str()].contains(&event.principal);
         let (source, now) = (source_of_host(event.host), Instant::now());
         let number = self.refusals.lock().count(source, names_user, now);
+        self.left_out
+            .fetch_add(u64::from(number >= LINES_MAX), Relaxed);
         match number {
             0..LINES_MAX => self.record(event),
             LINES_MAX => self.record(&Event {
@@ -158,6 +161,11 @@ impl AuditLog {
             }
             (rest, reason) = (more, "continued");
         }
+    }
+
+    /// The number of refusals past the limit of their address.
+    pub fn left_out_count(&self) -> u64 {
+        self.left_out.load(Relaxed)
     }
 
     /// The number of lines that could not be written.

@@ -1,8 +1,8 @@
 //! Paces the failed logins of each address, on the REST ports and for SASL.
 //!
-//! Invariants: a login counts as failed from its start until it has succeeded, so neither parallel guesses nor hanging
-//! up gets around the limit. A login waits only for those of its own address. No account is locked, and memory is
-//! bounded.
+//! Invariants: a login in a check takes the room of a failure, so parallel guesses do not get around the limit. One
+//! that succeeds frees it at once. A login waits only for those of its own address, and is refused only if that keeps
+//! failing. No account is locked, and memory is bounded.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -11,7 +11,11 @@ use std::time::Duration;
 
 use chronik_security::address::source_of_host;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep_until};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::registry::Registry;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
 
 /// One failure in this time, once the burst is used up.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -21,9 +25,18 @@ const BURST: u32 = 32;
 const ADDRESSES_MAX: usize = 10_000;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
+const DELAYED: [(&str, &str); 1] = [("outcome", "delayed")];
+const REFUSED: [(&str, &str); 1] = [("outcome", "refused")];
+
 /// One for each REST port, and one for all SASL listeners of a gateway.
-#[derive(Default)]
-pub struct LoginLimit(Mutex<Table>);
+pub struct LoginLimit {
+    table: Mutex<Table>,
+    limited: LimitedLogins,
+}
+
+/// The metric that the limits of one process share.
+#[derive(Debug, Clone, Default)]
+pub struct LimitedLogins(Family<[(&'static str, &'static str); 1], Counter>);
 
 #[derive(Default)]
 struct Table {
@@ -34,43 +47,90 @@ struct Table {
 struct Source {
     /// Held by the login that is next.
     turn: tokio::sync::Mutex<()>,
-    /// When the rate has covered all failures so far.
-    covered_at: Mutex<Instant>,
+    /// Wakes that login when a check ends.
+    ended: Notify,
+    state: Mutex<State>,
 }
 
-/// A login that may be checked now. It has failed if it is only dropped.
+struct State {
+    /// When the rate has covered all failures so far.
+    covered_at: Instant,
+    checking: u32,
+}
+
+/// A login that may be checked now. It has failed if it is only dropped, so that hanging up saves no time.
 #[must_use]
-pub struct Attempt(Arc<Source>);
+pub struct Attempt {
+    source: Arc<Source>,
+    has_failed: bool,
+}
+
+impl LimitedLogins {
+    pub fn register(&self, registry: &mut Registry, name: &str) {
+        let help =
+            "Logins that were delayed or refused because others from their address have failed";
+        registry.register(name, help, self.0.clone());
+        for labels in [DELAYED, REFUSED] {
+            drop(self.0.get_or_create(&labels));
+        }
+    }
+}
 
 impl LoginLimit {
-    /// Waits until the client at `host` may have a login checked. The caller bounds how many wait.
-    pub async fn begin(&self, host: &str) -> Attempt {
-        Attempt::begin(self.source(host, Instant::now())).await
+    pub fn new(limited: LimitedLogins) -> Self {
+        Self {
+            table: Mutex::default(),
+            limited,
+        }
     }
 
-    /// Like `begin`. `None` if the address has `count_max` logins that wait or are in a check.
-    pub async fn begin_among(&self, host: &str, count_max: usize) -> Option<Attempt> {
+    /// Waits until the client at `host` may have a login checked. The caller bounds how many wait. `None` if the
+    /// address keeps failing and has more than `count_max` logins that wait or are in a check.
+    pub async fn begin(&self, host: &str, count_max: usize) -> Option<Attempt> {
         let source = self.source(host, Instant::now());
-        // The table and this call have one reference each.
-        if Arc::strong_count(&source) >= count_max + 2 {
-            return None;
+        let turn = source.turn.lock().await;
+        let mut is_delayed = false;
+        loop {
+            let now = Instant::now();
+            let Err((room_at, owed)) = source.state.lock().enter(now) else {
+                break;
+            };
+            // The table has one reference.
+            if owed > INTERVAL * BURST / 2 && Arc::strong_count(&source) - 1 > count_max {
+                self.limited.0.get_or_create(&REFUSED).inc();
+                return None;
+            }
+            is_delayed |= !owed.is_zero();
+            let _ = timeout_at(room_at, source.ended.notified()).await;
         }
-        Some(Attempt::begin(source).await)
+        drop(turn);
+        if is_delayed {
+            self.limited.0.get_or_create(&DELAYED).inc();
+        }
+        Some(Attempt {
+            source,
+            has_failed: true,
+        })
     }
 
     fn source(&self, host: &str, now: Instant) -> Arc<Source> {
         let own = Some(source_of_host(host));
-        let mut table = self.0.lock();
+        let mut table = self.table.lock();
         let Table { by_source, swept } = &mut *table;
         if swept.is_none_or(|swept| now >= swept + SWEEP_INTERVAL) {
             *swept = Some(now);
-            by_source.retain(|_, one| Arc::strong_count(one) > 1 || *one.covered_at.lock() > now);
+            by_source
+                .retain(|_, one| Arc::strong_count(one) > 1 || one.state.lock().covered_at > now);
         }
         let has_room = by_source.len() < ADDRESSES_MAX || by_source.contains_key(&own);
         let new = || {
             Arc::new(Source {
                 turn: tokio::sync::Mutex::default(),
-                covered_at: Mutex::new(now),
+                ended: Notify::new(),
+                state: Mutex::new(State {
+                    covered_at: now,
+                    checking: 0,
+                }),
             })
         };
         let key = own.filter(|_| has_room);
@@ -78,74 +138,120 @@ impl LoginLimit {
     }
 }
 
-impl Source {
-    /// Counts a failure, or says when there is room for it.
-    fn charge(&self, now: Instant) -> Result<(), Instant> {
-        let mut covered_at = self.covered_at.lock();
-        let next = (*covered_at).max(now) + INTERVAL;
-        if next > now + INTERVAL * BURST {
-            return Err(next - INTERVAL * BURST);
+impl State {
+    /// Begins a check. Or says when to try again, and how long the rate takes to cover the failures so far.
+    fn enter(&mut self, now: Instant) -> Result<(), (Instant, Duration)> {
+        let owed = self.covered_at.saturating_duration_since(now);
+        let excess = (owed + INTERVAL * (self.checking + 1)).saturating_sub(INTERVAL * BURST);
+        if !excess.is_zero() {
+            return Err((now + excess, owed));
         }
-        *covered_at = next;
+        self.checking += 1;
         Ok(())
+    }
+
+    fn leave(&mut self, has_failed: bool, now: Instant) {
+        self.checking -= 1;
+        if has_failed {
+            self.covered_at = self.covered_at.max(now) + INTERVAL;
+        }
     }
 }
 
 impl Attempt {
-    async fn begin(source: Arc<Source>) -> Self {
-        let turn = source.turn.lock().await;
-        while let Err(room_at) = source.charge(Instant::now()) {
-            sleep_until(room_at).await;
-        }
-        drop(turn);
-        Self(source)
+    pub fn succeed(mut self) {
+        self.set_failed(false);
     }
 
-    pub fn succeed(self) {
-        *self.0.covered_at.lock() -= INTERVAL;
+    /// Decides how the attempt counts when it is dropped.
+    pub fn set_failed(&mut self, has_failed: bool) {
+        self.has_failed = has_failed;
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        self.source
+            .state
+            .lock()
+            .leave(self.has_failed, Instant::now());
+        self.source.ended.notify_one();
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::task::{JoinSet, yield_now};
+
     use super::*;
 
     const HOST: &str = "2001:db8::1";
 
+    fn limit() -> LoginLimit {
+        LoginLimit::new(LimitedLogins::default())
+    }
+
+    /// Whether the login is checked at once.
+    fn passes(limit: &LoginLimit, host: &str, has_failed: bool, at: Instant) -> bool {
+        let source = limit.source(host, at);
+        let mut state = source.state.lock();
+        let has_entered = state.enter(at).is_ok();
+        if has_entered {
+            state.leave(has_failed, at);
+        }
+        has_entered
+    }
+
     #[test]
     fn failures_are_paced_for_their_address_alone() {
-        let (limit, now) = (LoginLimit::default(), Instant::now());
-        let charge = |host: &str, at| limit.source(host, at).charge(at);
-        for _ in 0..10 * BURST {
-            assert_eq!(charge(HOST, now), Ok(()));
-            Attempt(limit.source(HOST, now)).succeed();
-        }
-        assert!((0..BURST).all(|_| charge(HOST, now).is_ok()));
-        assert_eq!(charge("2001:db8::2", now), Err(now + INTERVAL));
-        assert_eq!(charge("192.0.2.1", now), Ok(()));
+        let (limit, now) = (limit(), Instant::now());
+        assert!((0..10 * BURST).all(|_| passes(&limit, HOST, false, now)));
+        assert!((0..BURST).all(|_| passes(&limit, HOST, true, now)));
+        assert!(!passes(&limit, "2001:db8::2", true, now));
+        assert!(passes(&limit, "192.0.2.1", true, now));
         let later = now + 2 * SWEEP_INTERVAL;
-        let passed = (0..100).filter(|_| charge(HOST, later).is_ok());
+        let passed = (0..100).filter(|_| passes(&limit, HOST, true, later));
         assert_eq!(passed.count(), 20);
     }
 
     #[test]
     fn the_table_is_bounded_and_forgets_quiet_addresses() {
-        let (limit, now) = (LoginLimit::default(), Instant::now());
+        let (limit, now) = (limit(), Instant::now());
         for number in 0..2 * ADDRESSES_MAX as u32 {
             let host = IpAddr::from(number.to_be_bytes()).to_string();
-            let _ = limit.source(&host, now).charge(now);
+            passes(&limit, &host, true, now);
         }
-        assert_eq!(limit.0.lock().by_source.len(), ADDRESSES_MAX + 1);
+        assert_eq!(limit.table.lock().by_source.len(), ADDRESSES_MAX + 1);
         limit.source(HOST, now + INTERVAL * BURST);
-        assert_eq!(limit.0.lock().by_source.len(), 1);
+        assert_eq!(limit.table.lock().by_source.len(), 1);
     }
 
     #[tokio::test]
-    async fn an_address_has_a_bounded_number_of_logins() {
-        let limit = LoginLimit::default();
-        let first = limit.begin_among(HOST, 1).await;
-        assert!(first.is_some() && limit.begin_among(HOST, 1).await.is_none());
-        drop(first);
-        assert!(limit.begin_among(HOST, 1).await.is_some());
+    async fn right_logins_of_one_address_are_neither_refused_nor_paced() {
+        let (limit, began, mut storm) = (Arc::new(limit()), Instant::now(), JoinSet::new());
+        for _ in 0..10_000 {
+            let limit = limit.clone();
+            storm.spawn(async move {
+                let attempt = limit.begin(HOST, 128).await.unwrap();
+                // Long enough for the next logins to fill the burst.
+                for _ in 0..2 * BURST {
+                    yield_now().await;
+                }
+                attempt.succeed();
+            });
+        }
+        storm.join_all().await;
+        // One burst in each interval would take 31 s.
+        assert!(began.elapsed() < Duration::from_secs(20));
+        assert_eq!(limit.limited.0.get_or_create(&DELAYED).get(), 0);
+    }
+
+    #[tokio::test]
+    async fn an_address_that_keeps_failing_has_a_bounded_number_of_logins() {
+        let (limit, later) = (limit(), Instant::now() + Duration::from_secs(3600));
+        let waiting = limit.source(HOST, later);
+        waiting.state.lock().covered_at = later;
+        assert!(limit.begin(HOST, 1).await.is_none());
+        assert_eq!(limit.limited.0.get_or_create(&REFUSED).get(), 1);
     }
 }

@@ -301,8 +301,14 @@ impl Session {
 
     /// Returns the token for the client, and the session's lifetime in milliseconds, or 0.
     async fn step(&mut self, token: &[u8]) -> Result<(Vec<u8>, i64), Failure> {
-        let failures = &self.services.authenticator.failures;
-        let attempt = failures.begin(&self.origin.client_host).await;
+        // The limits on connections bound how many wait.
+        let attempt = self
+            .services
+            .login_limit
+            .begin(&self.origin.client_host, usize::MAX);
+        let mut attempt = attempt.await.expect("no count is above the limit");
+        // A connection that is evicted during the check learns nothing. In a storm, that happens to right logins.
+        attempt.set_failed(false);
         let image = self.services.cache.load().image.clone();
         let exchange = self
             .exchange
@@ -311,9 +317,11 @@ impl Session {
         let step = exchange
             .step(&self.services.authenticator, &image, token)
             .await;
-        if step.is_ok() {
-            attempt.succeed();
-        }
+        attempt.set_failed(
+            step.as_ref()
+                .is_err_and(|failure| failure.message.is_some()),
+        );
+        drop(attempt);
         let failure = match step {
             Ok(Step::Challenge(token)) => return Ok((token, 0)),
             Ok(Step::Done(login, _))

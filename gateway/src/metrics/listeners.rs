@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::atomic::AtomicU64;
 
 use chronik_security::audit::AuditLog;
+use chronik_telemetry::login_limit::LimitedLogins;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
@@ -16,6 +17,7 @@ type Labels<const N: usize> = [(&'static str, String); N];
 #[derive(Debug, Default)]
 pub struct ListenerMetrics {
     pub pending_logins: Gauge,
+    pub limited_logins: LimitedLogins,
     pub image_age: Gauge<f64, AtomicU64>,
     connections: Family<Labels<1>, Gauge>,
     without_port: Family<Labels<1>, Gauge>,
@@ -24,7 +26,7 @@ pub struct ListenerMetrics {
 }
 
 #[derive(Debug)]
-struct LostLines(AuditLog);
+struct LineCount(AuditLog, fn(&AuditLog) -> u64);
 
 impl ListenerMetrics {
     pub fn new(registry: &mut Registry) -> Self {
@@ -49,6 +51,9 @@ impl ListenerMetrics {
             "Logins, allowed or denied, by listener and by SASL mechanism, certificate or none",
             metrics.logins.clone(),
         );
+        metrics
+            .limited_logins
+            .register(registry, "chronik_gateway_limited_logins");
         registry.register(
             "chronik_gateway_connections_cut",
             "Connections that the gateway closed, by listener and reason: login_timeout, evicted, proxy, expired, \
@@ -103,13 +108,18 @@ pub fn register_audit_log(registry: &mut Registry, log: AuditLog) {
     registry.register(
         "chronik_gateway_audit_lines_lost",
         "Lines of the audit log that could not be written",
-        LostLines(log),
+        LineCount(log.clone(), AuditLog::lost_count),
+    );
+    registry.register(
+        "chronik_gateway_audit_lines_left_out",
+        "Refusals that the audit log leaves out, because their address has caused too many",
+        LineCount(log, AuditLog::left_out_count),
     );
 }
 
-impl EncodeMetric for LostLines {
+impl EncodeMetric for LineCount {
     fn encode(&self, encoder: MetricEncoder) -> fmt::Result {
-        ConstCounter::new(self.0.lost_count()).encode(encoder)
+        ConstCounter::new((self.1)(&self.0)).encode(encoder)
     }
 
     fn metric_type(&self) -> MetricType {

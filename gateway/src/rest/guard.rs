@@ -52,10 +52,11 @@ impl Guard {
         );
         let sign_on =
             SignOn::new(provider, &config.oauth, client_id).map_err(anyhow::Error::msg)?;
+        let logins = Logins::new(services.metrics.listeners.limited_logins.clone());
         Ok(Self {
             services,
             port,
-            logins: Logins::default(),
+            logins,
             sign_on,
         })
     }
@@ -97,14 +98,17 @@ impl Guard {
                 ));
             }
             let image = || cache.load().image.clone();
-            let attempt = self.logins.begin(caller).await?;
-            bearer::authenticate(authenticator.provider(), &token, image, caller).await?;
-            attempt.succeed();
+            let mut attempt = self.logins.begin(caller).await?;
+            let checked =
+                bearer::authenticate(authenticator.provider(), &token, image, caller).await;
+            attempt.set_failed(bearer::is_wrong(&checked));
+            checked?;
         } else if let Some(token) = signed_on.filter(|_| config.requires_rest_login()) {
             let image = || cache.load().image.clone();
-            let attempt = self.logins.begin(caller).await?;
-            sign_on::authenticate(self.sign_on.as_ref(), &token, image, caller).await?;
-            attempt.succeed();
+            let mut attempt = self.logins.begin(caller).await?;
+            let checked = sign_on::authenticate(self.sign_on.as_ref(), &token, image, caller).await;
+            attempt.set_failed(bearer::is_wrong(&checked));
+            checked?;
         } else if config.requires_rest_login() {
             let login = Login::of(headers, &cache.load().image.cluster_id)?;
             if cache

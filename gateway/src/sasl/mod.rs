@@ -13,7 +13,6 @@ use chronik_security::credential::{Credential, ScramMechanism};
 use chronik_security::principal::Principal;
 use chronik_security::secret::random;
 use chronik_security::user::User;
-use chronik_telemetry::login_limit::LoginLimit;
 use chronik_types::cluster_image::ClusterImage;
 use tokio::sync::Semaphore;
 
@@ -32,7 +31,6 @@ pub enum Mechanism {
 /// What the logins of all connections share.
 pub struct Authenticator {
     provider: Option<Provider>,
-    pub failures: LoginLimit,
     checks: Arc<Semaphore>,
     decoy_seed: [u8; 16],
 }
@@ -100,7 +98,6 @@ impl Authenticator {
     pub fn new(oauth: &OauthConfig) -> Result<Self, String> {
         Ok(Self {
             provider: Provider::open(oauth)?,
-            failures: LoginLimit::default(),
             checks: Arc::new(Semaphore::new(CHECKS_MAX)),
             decoy_seed: random(),
         })

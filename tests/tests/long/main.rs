@@ -15,6 +15,7 @@ mod failover;
 mod figures;
 mod kafka;
 mod kept_logs;
+mod login_flood;
 mod memory;
 mod mirror;
 mod packages;

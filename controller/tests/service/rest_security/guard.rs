@@ -4,6 +4,7 @@ use chronik_controller::config::Config;
 use serde_json::json;
 
 use super::{PASSWORD, Secured, login};
+use crate::common::until;
 
 const ROLES: [&str; 4] = ["none", "read", "operate", "administer"];
 
@@ -250,5 +251,36 @@ async fn an_administrator_with_a_short_password_is_reported_until_it_changes() {
     assert!(
         found.status == 200 && !found.text.contains("short-password"),
         "{found:?}"
+    );
+}
+
+#[tokio::test]
+async fn wrong_tokens_and_failed_sign_ons_slow_their_address() {
+    let answer = r#"{"code": "a", "state": "b"}"#;
+    for (route, headers, body) in [
+        ("GET /v1/topics", "Authorization: Bearer wrong\r\n", ""),
+        ("POST /v1/sso/finish", "", answer),
+    ] {
+        let secured = Secured::start(1).await;
+        let is_slowed = async || {
+            futures::future::join_all((0..36).map(|_| secured.send(route, headers, body))).await;
+            let metrics = secured.as_user("admin", "GET /metrics").await.text;
+            let (_, count) = metrics.split_once("limited_logins_total{outcome=\"delayed\"} ")?;
+            (!count.starts_with('0')).then_some(())
+        };
+        until(route, is_slowed).await;
+    }
+}
+
+#[tokio::test]
+async fn refusals_past_the_limit_of_the_audit_log_are_counted() {
+    let secured = Secured::start(1).await;
+    for _ in 0..1005 {
+        assert_eq!(secured.send("GET /v1/topics", "", "").await.status, 401);
+    }
+    let metrics = secured.as_user("admin", "GET /metrics").await.text;
+    assert!(
+        metrics.contains("audit_lines_left_out_total 5\n"),
+        "{metrics}"
     );
 }

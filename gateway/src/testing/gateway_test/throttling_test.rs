@@ -318,3 +318,55 @@ async fn a_request_whose_client_gave_up_in_a_pause_ends_no_transaction() {
     );
     assert!(cluster.coordinator().ended.iter().all(|ended| ended.commit));
 }
+
+#[tokio::test]
+async fn of_parallel_rest_writers_only_one_exceeds_the_quota() {
+    let cluster = Cluster::start_with(1, |config| {
+        config.rest_listen = Some("127.0.0.1:0".to_owned())
+    })
+    .await;
+    cluster.set_quota("client-id", PRODUCE, Some(100.0)).await;
+    let url = format!(
+        "http://{}/v1/topics/t/records",
+        cluster.gateway.rest_address.unwrap()
+    );
+    let record = serde_json::json!({"partition": 0, "value": "x".repeat(400_000)});
+    let (http, body) = (
+        super::rest_records_test::http(),
+        serde_json::json!({"records": [record]}),
+    );
+    let mut statuses = Vec::new();
+    for _ in 0..3 {
+        let writers = (0..4).map(|_| http.post(&url).json(&body).send());
+        let answers = futures::future::join_all(writers).await;
+        // A refusal before the body is read can end the connection instead.
+        statuses.extend(
+            answers
+                .into_iter()
+                .flatten()
+                .map(|one| one.status().as_u16()),
+        );
+    }
+    statuses.retain(|status| *status != 429);
+    assert_eq!(statuses, [200]);
+    assert_eq!(cluster.brokers[0].state.produced.lock().len(), 1);
+}
+
+#[tokio::test]
+async fn refusals_past_the_limit_of_the_audit_log_are_counted() {
+    let folder = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start_with(1, |config| {
+        config.rest_listen = Some("127.0.0.1:0".to_owned());
+        config.security.audit_log = Some(folder.path().join("audit"));
+    })
+    .await;
+    let url = format!("http://{}/v1/topics", cluster.gateway.rest_address.unwrap());
+    let http = super::rest_records_test::http();
+    for _ in 0..1005 {
+        let answer = http.get(&url).header("host", "page.test").send().await;
+        assert_eq!(answer.unwrap().status(), 403);
+    }
+    cluster
+        .until_at_least("audit_lines_left_out_total", 5.0)
+        .await;
+}

@@ -77,6 +77,8 @@ async fn guesses_from_one_address_are_paced_and_lock_no_account() {
     // 32 pass at once, and then 10 in a second.
     assert!(began.elapsed().as_millis() >= 1000);
     cluster.logged_in("billing").await;
+    let delayed = "limited_logins_total{outcome=\"delayed\"}";
+    cluster.until_at_least(delayed, 1.0).await;
 }
 
 #[tokio::test]
