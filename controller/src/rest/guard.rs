@@ -36,7 +36,8 @@ pub struct NewToken(pub Secret);
 pub struct Guard {
     controller: Controller,
     port: HttpGuard,
-    logins: Logins,
+    /// Shared with the route for logouts, which checks its token itself.
+    pub logins: Arc<Logins>,
     needs: Needs,
 }
 
@@ -77,7 +78,7 @@ impl Guard {
         Ok(Self {
             controller,
             port,
-            logins,
+            logins: Arc::new(logins),
             needs,
         })
     }

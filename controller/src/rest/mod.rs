@@ -45,6 +45,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::get;
+use chronik_rest::login::Logins;
 use chronik_rest::{BODY_BYTES_MAX, console, error, openapi, work_queue};
 use chronik_rest_types as dto;
 use chronik_security::change::{Actor, Batch, Change, Done, Via};
@@ -70,6 +71,7 @@ pub struct Api {
     /// One permit for each backup that may run at the same time.
     backups: Arc<Semaphore>,
     slow_work: WorkQueue,
+    logins: Arc<Logins>,
 }
 
 impl Api {
@@ -136,6 +138,7 @@ pub fn router(
         admin: AdminRpc::new(controller.clone()),
         backups: Arc::new(Semaphore::new(backup::BACKUPS_MAX)),
         slow_work: WorkQueue::default(),
+        logins: guard.logins.clone(),
     };
     let parameters = QueryParameters::of(&document);
     let checked = middleware::from_fn(move |request, next| {

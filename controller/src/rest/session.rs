@@ -107,21 +107,12 @@ pub fn flow(controller: &Controller) -> Result<&Flow, ApiError> {
 
 /// Succeeds only if the token is no longer valid.
 async fn end(api: &Api, mut caller: Caller, token: Secret) -> Result<(), ApiError> {
-    let found = if sign_on::is_token(&token) {
-        match flow(&api.controller)?.sessions.check(&token).await {
-            Ok(found) => Some(found),
-            Err(TokenError::Invalid(_)) => None,
-            Err(error) => return Err(error.into()),
-        }
-    } else if let Some(token) = Token::parse(token.expose()) {
-        if of_password(&api.controller, &token).is_none() {
-            // This controller may lack the user's latest password.
-            history::confirm_current(&api.controller).await?;
-        }
-        of_password(&api.controller, &token)
-    } else {
-        None
-    };
+    // The route needs no login, but its check costs as much as one.
+    let mut attempt = api.logins.begin(&caller).await?;
+    let found = find_session(&api.controller, &token).await;
+    attempt.set_failed(matches!(found, Ok(None)));
+    drop(attempt);
+    let found = found?;
     let image = api.controller.image();
     let live = found.filter(|(_, session)| !session.has_ended(&image.resource_configs));
     let Some((principal, session)) = live else {
@@ -130,6 +121,28 @@ async fn end(api: &Api, mut caller: Caller, token: Secret) -> Result<(), ApiErro
     caller.principal = principal;
     let changes = vec![Change::Logout(session)];
     api.change_security(&caller, changes).await.map(drop)
+}
+
+/// `None` if the token is not valid. This does not look for a logout.
+async fn find_session(
+    controller: &Controller,
+    token: &Secret,
+) -> Result<Option<(Principal, Session)>, ApiError> {
+    if sign_on::is_token(token) {
+        return match flow(controller)?.sessions.check(token).await {
+            Ok(found) => Ok(Some(found)),
+            Err(TokenError::Invalid(_)) => Ok(None),
+            Err(error) => Err(error.into()),
+        };
+    }
+    let Some(token) = Token::parse(token.expose()) else {
+        return Ok(None);
+    };
+    if of_password(controller, &token).is_none() {
+        // This controller may lack the user's latest password.
+        history::confirm_current(controller).await?;
+    }
+    Ok(of_password(controller, &token))
 }
 
 fn of_password(controller: &Controller, token: &Token) -> Option<(Principal, Session)> {

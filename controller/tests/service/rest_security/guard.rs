@@ -284,3 +284,22 @@ async fn refusals_past_the_limit_of_the_audit_log_are_counted() {
         "{metrics}"
     );
 }
+
+#[tokio::test]
+async fn logouts_with_a_wrong_cookie_count_as_failed_logins() {
+    let secured = Secured::start(1).await;
+    let route = "DELETE /v1/session";
+    let removal = secured.send(route, "", "").await.text;
+    let (_, line) = removal.split_once("set-cookie: ").unwrap();
+    let cookie = format!("Cookie: {}=wrong\r\n", line.split_once('=').unwrap().0);
+    let is_delayed = async || {
+        let logouts = (0..40).map(|_| secured.send(route, &cookie, ""));
+        for reply in futures::future::join_all(logouts).await {
+            assert_eq!(reply.status, 204, "{reply:?}");
+        }
+        let metrics = secured.as_user("admin", "GET /metrics").await.text;
+        let (_, count) = metrics.split_once("limited_logins_total{outcome=\"delayed\"} ")?;
+        (!count.starts_with('0')).then_some(())
+    };
+    crate::common::until("a delayed logout", is_delayed).await;
+}

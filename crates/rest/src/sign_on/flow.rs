@@ -30,7 +30,8 @@ use crate::session::TOKEN_BYTES_MAX;
 
 /// Logins share the outcome of a discovery for this long, because anyone can start one.
 const DISCOVERY_PAUSE: Duration = Duration::from_secs(5);
-const EXCHANGES_MAX: usize = 32;
+/// Several times the logins that one address can have in a check, so that it cannot take all turns.
+const EXCHANGES_MAX: usize = 128;
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
 settings! {
