@@ -44,7 +44,7 @@ pub struct Profile {
     /// Never empty.
     pub regex: Option<String>,
     /// The client whose ACLs limit what `regex` matches. None without a regex, or if its gateway enforces no ACLs.
-    pub caller: Option<v1::MemberCaller>,
+    pub caller: Option<Box<v1::MemberCaller>>,
     pub rebalance_timeout_ms: i32,
     pub assignor: Option<String>,
     /// Set if the member uses the classic protocol.

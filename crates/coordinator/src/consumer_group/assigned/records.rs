@@ -272,7 +272,7 @@ fn get_profile(bytes: &mut Bytes, kind: Kind) -> Option<Profile> {
             caller = Some(v1::MemberCaller::decode(value));
         }
     })?;
-    profile.caller = caller.transpose().ok()?;
+    profile.caller = caller.transpose().ok()?.map(Box::new);
     if let Some(mut tag) = get_tag(bytes)?
         && tag.try_get_u8().ok()? == 1
     {

@@ -88,12 +88,12 @@ pub fn all_types() -> Vec<Record> {
         .map(|(kind, change, ..)| change.record(kind, "g"));
     let limited = Profile {
         regex: Some(".*".to_owned()),
-        caller: Some(v1::MemberCaller {
+        caller: Some(Box::new(v1::MemberCaller {
             user: "billing".to_owned(),
             host: "127.0.0.1".to_owned(),
             allow_if_no_acl: true,
             ..Default::default()
-        }),
+        })),
         ..Profile::default()
     };
     let limited = Change::Profile("m".to_owned(), Some(limited)).record(Kind::Consumer, "g");

@@ -37,7 +37,7 @@ struct Pattern {
     /// The names that were looked at last, and the topics among them that it matches.
     names: SharedMap<Arc<str>, TopicId>,
     matches: Vec<TopicId>,
-    by_caller: HashMap<Option<v1::MemberCaller>, Subscribers>,
+    by_caller: HashMap<Option<Box<v1::MemberCaller>>, Subscribers>,
 }
 
 /// Members with the same regular expression and the same rights.
@@ -195,7 +195,7 @@ impl Pattern {
         let mut sum = 0u64;
         for (caller, subscribers) in &mut self.by_caller {
             if subscribers.topics.is_none() {
-                let topics = describable(&self.matches, caller.as_ref(), view);
+                let topics = describable(&self.matches, caller.as_deref(), view);
                 subscribers.topics_hash = hash_topics(topics.iter().copied(), view);
                 subscribers.topics = Some(topics);
             }

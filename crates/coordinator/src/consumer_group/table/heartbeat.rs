@@ -426,7 +426,7 @@ impl Heartbeat {
             client_id: self.client_id.clone(),
             client_host: self.client_host.clone(),
             topics: self.topics.clone().unwrap_or(before.topics),
-            caller: self.caller.clone().filter(|_| regex.is_some()),
+            caller: regex.as_ref().and(self.caller.clone()).map(Box::new),
             regex,
             rebalance_timeout_ms: self
                 .rebalance_timeout_ms
