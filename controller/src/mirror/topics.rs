@@ -32,6 +32,7 @@ const RECREATED: &str =
     "the source has another topic of this name now; to copy that, delete the one here";
 const EXISTS: &str =
     "this cluster has another topic of this name: delete it, or exclude it from the mirror";
+const UNDECIDED: &str = "the controllers were restored, and brokers may have this copy: run `chronik topic recover --all`";
 const WITHOUT_ID: &str = "the topic has no id: the source needs Kafka's protocol 2.8 or later";
 /// Each has a dozen configs, so this keeps a command below 1 MB.
 const TOPICS_PER_COMMAND: usize = 500;
@@ -178,6 +179,7 @@ impl Plan {
             }
             Some((present, _)) => {
                 if present.partitions.len() < topic.partitions.len() {
+                    check_decided(image)?;
                     let wanted = v1::NewPartitions {
                         name: topic.name.clone(),
                         total_count: count,
@@ -197,6 +199,7 @@ impl Plan {
             }
             None if topic.topic_id.0.is_nil() => Err(("topic-without-id", WITHOUT_ID.to_owned())),
             None => {
+                check_decided(image)?;
                 let mut configs = copied(&mirror.topic_configs, &topic.name, described)?;
                 fit_tier(&mut configs);
                 let planned = planner.topic(&v1::NewTopic {
@@ -231,6 +234,14 @@ impl Plan {
             });
         }
         Ok(())
+    }
+}
+
+/// A new topic or partition would take the place of a forgotten one, which may have been switched and written to.
+fn check_decided(image: &ClusterImage) -> Result<(), Obstacle> {
+    match image.deletions_paused_at() {
+        Some(_) => Err(("restore-undecided", UNDECIDED.to_owned())),
+        None => Ok(()),
     }
 }
 

@@ -180,6 +180,21 @@ fn controllers_that_are_restored_from_before_a_switch_learn_it_from_the_brokers(
 }
 
 #[test]
+fn a_restored_standby_leaves_the_name_of_a_forgotten_copy_free() {
+    let (source, mut here) = pair("sync-forgotten");
+    let backup = back_up(&here);
+    source.rest().create_topic("later", 1, 1, json!({}));
+    write(&source, "later", 3);
+    shows(&here, TOPICS, r#""end_offset":3"#);
+    here.restore_controller(&backup);
+    shows(&here, MIRROR, "restore-undecided");
+    shows(&here, "/v1/recovery/topics", r#""name":"later""#);
+    Operator::of(&here).chronik("topic recover --all --yes");
+    write(&source, "later", 1);
+    shows(&here, TOPICS, r#""end_offset":4"#);
+}
+
+#[test]
 fn two_thousand_topics_are_switched_by_one_request() {
     let source = Cluster::start_with("sync-many-source", Options::smallest());
     let here = source.start_another(
