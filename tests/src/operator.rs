@@ -1,5 +1,6 @@
 //! The program `chronik` as operators use it against a cluster.
 
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use crate::tools::{Finished, run};
 const DEADLINE: Duration = Duration::from_secs(120);
 
 pub struct Operator {
+    program: PathBuf,
     addresses: Vec<String>,
     /// Holds the profile and the password of a user.
     profile: Option<TempDir>,
@@ -33,6 +35,7 @@ impl Operator {
     /// The same for the controllers at these REST addresses.
     pub fn at(addresses: &[String], deadline: Duration) -> Self {
         Self {
+            program: bin_dir().join("chronik"),
             addresses: addresses.to_vec(),
             profile: None,
             deadline,
@@ -59,6 +62,18 @@ impl Operator {
         self
     }
 
+    /// Runs the `chronik` of another release.
+    #[must_use]
+    pub fn with_program(mut self, program: &Path) -> Self {
+        program.clone_into(&mut self.program);
+        self
+    }
+
+    /// The file of the profile, if there is a login.
+    pub fn profile(&self) -> Option<PathBuf> {
+        Some(self.profile.as_ref()?.path().join("profile.toml"))
+    }
+
     fn urls(&self, scheme: &str) -> Vec<String> {
         let url = |address| format!("{scheme}://{address}");
         self.addresses.iter().map(url).collect()
@@ -76,12 +91,10 @@ impl Operator {
 
     /// For a test that runs the command in its own way.
     pub fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(bin_dir().join("chronik"));
+        let mut command = Command::new(&self.program);
         command.args(line.split(' '));
-        match &self.profile {
-            Some(folder) => command
-                .arg("--profile")
-                .arg(folder.path().join("profile.toml")),
+        match self.profile() {
+            Some(file) => command.arg("--profile").arg(file),
             None => command.env("CHRONIK_REST_URL", self.urls("http").join(",")),
         };
         command

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
+use chronik_tests::checker::combined::{self, ALL_STEPS, Step};
 use chronik_tests::checker::judge::judge;
 use chronik_tests::checker::mistakes::{ALL_MISTAKES, Mistake};
 use chronik_tests::checker::run::{Options, new_seed, run};
@@ -60,6 +61,16 @@ struct Arguments {
     /// Run the balancer, so eagerly that it replaces a broker that is down for a second, and fills it again later.
     #[arg(long)]
     balancer: bool,
+    /// Use two clusters with a mirror and all features on, and mix faults with restores, recoveries and switches. Each
+    /// seed is an episode of a few steps.
+    #[arg(long, conflicts_with_all = ["run_minutes", "faults", "producers", "workloads", "rate", "brokers",
+        "least_memory", "secure", "balancer", "sabotage", "judge"])]
+    combined: bool,
+    /// With --combined, the steps of every episode, comma-separated; the seed chooses by default. They are faults,
+    /// outage, reverse, drill, promote, failover, staged, rights, restore, returning, snapshots, damage, behind, clone,
+    /// stale and recovery.
+    #[arg(long, value_delimiter = ',', value_parser = step, requires = "combined")]
+    steps: Vec<Step>,
     /// Seconds within which all clients must make progress after the faults end, and the cluster must get quiet.
     #[arg(long, default_value_t = 60)]
     bound_seconds: u64,
@@ -84,6 +95,41 @@ fn fault(name: &str) -> Result<String, &'static str> {
     is_known
         .then(|| name.to_owned())
         .ok_or("expected one of the faults that --help lists")
+}
+
+fn step(name: &str) -> Result<Step, &'static str> {
+    Step::named(name).ok_or("expected one of the steps that --help lists")
+}
+
+/// Runs episodes with two clusters until the time is over.
+fn run_combined(arguments: &Arguments, first_seed: u64, length: Duration) -> ExitCode {
+    let started = Instant::now();
+    let (mut clean, mut failed, mut counts) = (Vec::new(), Vec::new(), BTreeMap::new());
+    counts.extend(ALL_STEPS.map(|step| (step, 0)));
+    for seed in first_seed.. {
+        let mut options = combined::Options::new(seed);
+        if !arguments.steps.is_empty() {
+            options.steps.clone_from(&arguments.steps);
+        }
+        options.bound = Duration::from_secs(arguments.bound_seconds);
+        options.keep = arguments.keep;
+        let outcome = combined::run(&options, &|line| {
+            println!("[{:>6.0} s] {line}", started.elapsed().as_secs_f64());
+        });
+        println!("{outcome}");
+        for step in &outcome.steps {
+            *counts.entry(*step).or_default() += 1;
+        }
+        match outcome.finding {
+            None => clean.push(seed),
+            Some(_) => failed.push(seed),
+        }
+        if started.elapsed() >= length || !(failed.is_empty() || arguments.go_on) {
+            break;
+        }
+    }
+    println!("steps: {counts:?}\nclean seeds: {clean:?}\nfailed seeds: {failed:?}");
+    ExitCode::from(u8::from(!failed.is_empty()))
 }
 
 fn choose_faults(options: &mut Options, names: &[String]) {
@@ -138,6 +184,9 @@ fn main() -> anyhow::Result<ExitCode> {
     let started = Instant::now();
     let length = Duration::from_secs_f64(arguments.minutes * 60.0);
     let mut seed = arguments.seed.unwrap_or_else(new_seed);
+    if arguments.combined {
+        return Ok(run_combined(&arguments, seed, length));
+    }
     let (mut runs, mut failed, mut copies) = (0, Vec::new(), 0);
     let mut faults: BTreeMap<String, usize> = BTreeMap::new();
     while runs == 0 || started.elapsed() < length {

@@ -25,6 +25,7 @@ use crate::rest::Rest;
 use crate::s3::{self, S3Server};
 use crate::wait::{holds, wait_for, within};
 use layout::Layout;
+pub use secured::MIRROR_CREDENTIALS;
 use secured::Secrets;
 
 const READY_DEADLINE: Duration = Duration::from_secs(120);
@@ -47,6 +48,8 @@ pub struct Shape {
     pub has_sites: bool,
     /// Each service has the least memory budget that it accepts.
     pub has_least_memory: bool,
+    /// Gateways have their REST port, which commands need for records.
+    pub has_gateway_rest: bool,
     /// The `chronik` that the services start with.
     pub binary: PathBuf,
     /// Replaces `binary` for brokers.
@@ -75,6 +78,7 @@ impl Default for Shape {
             secure: false,
             has_sites: false,
             has_least_memory: false,
+            has_gateway_rest: false,
             binary: bin_dir().join("chronik"),
             broker_binary: None,
             broker_environment: Vec::new(),
@@ -110,7 +114,7 @@ pub struct Fleet {
     /// `None` in a second cluster.
     pub(super) s3: Option<S3Server>,
     // Keeps the ports reserved while their services are down.
-    _ports: Ports,
+    ports: Ports,
 }
 
 impl Fleet {
@@ -134,7 +138,7 @@ impl Fleet {
             crashes: Vec::new(),
             environment,
             s3,
-            _ports: layout.ports,
+            ports: layout.ports,
         };
         fleet.settle();
         for name in fleet.names("") {
@@ -389,11 +393,18 @@ impl Fleet {
 
     /// Starts a service that is down. If a fault keeps it down, `settle` does not start it again.
     pub fn start_service(&mut self, name: &str) {
-        let service = self.services.get_mut(name).expect("a name of this fleet");
+        let child = self.spawn(name, name, &[]);
+        self.service(name).child = Some(child);
+    }
+
+    /// Starts a process with the configuration of a service and these further variables. The relays and its log file
+    /// call it `alias`.
+    fn spawn(&self, name: &str, alias: &str, variables: &[(&str, String)]) -> OwnChild {
+        let service = &self.services[name];
         let log = File::options()
             .create(true)
             .append(true)
-            .open(&service.log)
+            .open(service.log.with_file_name(format!("{alias}.log")))
             .expect("the log file is writable");
         let mut command = Command::new(&service.binary);
         command
@@ -403,14 +414,15 @@ impl Fleet {
             .envs([SMALL_RESERVE])
             .envs(self.environment.iter().cloned())
             .envs(service.environment.iter().cloned())
+            .envs(variables.iter().cloned())
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a file can be shared"))
             .stderr(log);
         let child = OwnChild::spawn(&mut command);
         let mut owners = self.network.owners().lock();
-        owners.retain(|_, owner| owner != name);
-        owners.insert(child.0.id(), name.to_owned());
-        service.child = Some(child);
+        owners.retain(|_, owner| owner != alias);
+        owners.insert(child.0.id(), alias.to_owned());
+        child
     }
 }
 

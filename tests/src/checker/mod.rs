@@ -3,8 +3,9 @@
 //!
 //! `run` ties the parts together: `schedule` plans the faults from a seed, `nemesis` applies them to the `fleet`, and
 //! `workload` runs the clients, which write the `history`. `judge` sees nothing but that history, to
-//! which `liveness` adds a cluster that does not get quiet.
+//! which `liveness` adds a cluster that does not get quiet. `combined` uses the same parts with two clusters.
 
+pub mod combined;
 pub mod run;
 
 pub mod history;
@@ -21,4 +22,5 @@ mod liveness;
 pub mod network;
 mod socket_table;
 pub mod stall;
+mod strike;
 mod tier;

@@ -5,15 +5,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use chronik_fuzz::Random;
-use reqwest::Method;
-use serde_json::json;
 
 use super::balancer;
 use super::fleet::Fleet;
 use super::mistakes::{Aftermath, Incident, Mistake};
 use super::network::{Effect, Rule};
-use super::schedule::{Direction, Fault, Scope, Step, Target};
-use super::workload::{BURST_TOPIC, TOPICS, Workload};
+use super::schedule::{Fault, Step};
+use super::workload::{BURST_TOPIC, Workload};
 use crate::wait::{measure_over, within};
 
 /// Time between two checks of the schedule, the processes and the workload.
@@ -23,17 +21,6 @@ const TURN_DEADLINE: Duration = Duration::from_secs(10);
 const READY_DEADLINE: Duration = Duration::from_secs(60);
 /// Time limit for all replicas, refilled ones included, to be in sync after healing.
 pub(super) const WHOLE_DEADLINE: Duration = Duration::from_secs(90);
-
-/// Converts a partition's number across all topics to its topic and partition.
-fn place(mut number: usize) -> Result<(&'static str, usize), String> {
-    for (topic, partitions) in TOPICS {
-        if number < *partitions {
-            return Ok((topic, number));
-        }
-        number -= partitions;
-    }
-    Err("there is no such partition".to_owned())
-}
 
 pub struct Nemesis<'a> {
     pub fleet: &'a mut Fleet,
@@ -215,16 +202,6 @@ impl<'a> Nemesis<'a> {
     /// Starts a fault, and returns what it hit.
     fn start(&mut self, number: usize, fault: &Fault, lasts: Duration) -> Result<String, String> {
         match fault {
-            Fault::Kill(target) => {
-                let name = self.standing(target)?;
-                self.fleet.kill(number, std::slice::from_ref(&name));
-                Ok(name)
-            }
-            Fault::KillAll(role) => {
-                let names = self.fleet.names(role);
-                self.fleet.kill(number, &names);
-                Ok(names.join(", "))
-            }
             Fault::KillInTurn => Ok(self.take_turns(number, lasts, |fleet, name| {
                 fleet.kill(number, &[name.to_owned()]);
             })),
@@ -235,19 +212,8 @@ impl<'a> Nemesis<'a> {
                 fleet.terminate(number, name);
                 fleet.wait_for_end(name);
             })),
-            Fault::Pause(target) => {
-                let name = self.standing(target)?;
-                self.fleet.pause(number, &name);
-                Ok(name)
-            }
-            Fault::StallDisk(target) => {
-                let name = self.standing(target)?;
-                self.fleet.stall(number, &name)?;
-                Ok(name)
-            }
-            Fault::Move { partition, shift } => self.move_replica(*partition, *shift),
             Fault::Wipe(target) => {
-                let name = self.standing(target)?;
+                let name = self.fleet.standing(target)?;
                 self.fleet.is_surely_whole(self.wiped.as_ref())?;
                 let epoch = self.fleet.epoch_of(&name)?;
                 self.fleet.wipe(number, &name);
@@ -272,11 +238,7 @@ impl<'a> Nemesis<'a> {
                 self.workload.read_slowly(number, *count, *bytes_per_second);
                 Ok("the gateways".to_owned())
             }
-            network => {
-                let (rules, hit) = self.rules(network)?;
-                self.fleet.network().impose(number, rules);
-                Ok(hit)
-            }
+            other => self.fleet.strike(number, other, self.balances),
         }
     }
 
@@ -315,121 +277,5 @@ impl<'a> Nemesis<'a> {
         }
         self.in_turn += began.elapsed();
         names.join(", ")
-    }
-
-    /// Requests a reassignment that replaces one replica of a partition by a replica on another broker.
-    fn move_replica(&self, partition: usize, shift: usize) -> Result<String, String> {
-        let (topic, number) = place(partition)?;
-        let rest = self.fleet.quick_rest();
-        let mut replicas = rest.partition(topic, number)?.replicas;
-        let brokers = i64::try_from(self.fleet.names("broker").len()).unwrap_or(i64::MAX);
-        let others = (1..=brokers).filter(|id| !replicas.contains(id));
-        let others: Vec<i64> = others.collect();
-        if replicas.is_empty() || others.is_empty() {
-            return Err(format!("no other broker: {replicas:?}"));
-        }
-        let leaves = shift % replicas.len();
-        replicas[leaves] = others[shift / replicas.len() % others.len()];
-        let body = json!({
-            "partitions": [{"topic": topic, "partition": number, "replicas": replicas}]
-        });
-        let answer = rest.ask(Method::POST, "/v1/reassignments", Some(&body));
-        if self.balances {
-            balancer::include(
-                self.fleet,
-                &Vec::from_iter(TOPICS.iter().map(|(name, _)| *name)),
-            );
-        }
-        match answer {
-            Some(answer) if answer.status < 300 => Ok(format!("{topic}-{number} to {replicas:?}")),
-            Some(answer) => Err(format!("{} {}", answer.status, answer.body)),
-            None => Err("no controller answered".to_owned()),
-        }
-    }
-
-    fn rules(&self, fault: &Fault) -> Result<(Vec<Rule>, String), String> {
-        let rule = |from: &str, to: &str, effect| Rule {
-            from: from.to_owned(),
-            to: to.to_owned(),
-            effect,
-        };
-        let between = |one: &str, other: &str, direction, effect| match direction {
-            Direction::Both => vec![rule(one, other, effect), rule(other, one, effect)],
-            Direction::Out => vec![rule(one, other, effect)],
-            Direction::In => vec![rule(other, one, effect)],
-        };
-        let around = |name: &str, from, direction, effect| -> Vec<Rule> {
-            let others = match from {
-                Scope::Everybody => vec!["*".to_owned()],
-                Scope::Brokers => self.fleet.names("broker"),
-                Scope::Controllers => self.fleet.names("controller"),
-                Scope::Gateways => self.fleet.names("gateway"),
-            };
-            let others = others.iter();
-            others
-                .flat_map(|other| between(name, other, direction, effect))
-                .collect()
-        };
-        let (target, from, direction, effect) = match fault {
-            Fault::Cut {
-                target,
-                from,
-                direction,
-            } => (target, *from, *direction, Effect::Cut),
-            Fault::Reset { target, from } => (target, *from, Direction::Both, Effect::Reset),
-            Fault::Slow(target, delay) => (
-                target,
-                Scope::Everybody,
-                Direction::Both,
-                Effect::Delay(*delay),
-            ),
-            Fault::Narrow(target, rate) => (
-                target,
-                Scope::Everybody,
-                Direction::Both,
-                Effect::Narrow(*rate),
-            ),
-            Fault::CutPair {
-                one,
-                other,
-                direction,
-            } => {
-                let rules = between(one, other, *direction, Effect::Cut);
-                return Ok((rules, format!("{one} and {other}")));
-            }
-            other => return Err(format!("{other:?} is not a network fault")),
-        };
-        let name = self.resolve(target)?;
-        Ok((around(&name, from, direction, effect), name))
-    }
-
-    /// Name of the target, if it is up.
-    fn standing(&self, target: &Target) -> Result<String, String> {
-        let name = self.resolve(target)?;
-        if self.fleet.is_up(&name) {
-            Ok(name)
-        } else {
-            Err(format!("{name} is already down"))
-        }
-    }
-
-    fn resolve(&self, target: &Target) -> Result<String, String> {
-        match target {
-            Target::Named(name) => Ok(name.clone()),
-            Target::LeaderOf(number) => {
-                let (topic, number) = place(*number)?;
-                let partition = self.fleet.quick_rest().partition(topic, number)?;
-                let leader = partition.leader.ok_or("the partition has no leader")?;
-                Ok(format!("broker-{leader}"))
-            }
-            Target::LeadingController => {
-                let cluster = self.fleet.quick_rest().get("/v1/cluster")?;
-                let leader = cluster["controller_leader"].as_u64();
-                Ok(format!(
-                    "controller-{}",
-                    leader.ok_or("no controller leads")?
-                ))
-            }
-        }
     }
 }

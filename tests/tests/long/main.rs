@@ -8,6 +8,7 @@ mod benchmark;
 mod broken_build;
 mod catch_up;
 mod cloned_broker;
+mod combined;
 mod compaction;
 mod containers;
 mod discovery;

@@ -5,10 +5,11 @@ use std::process::Command;
 
 use super::{Fleet, Layout, READY_DEADLINE, Shape};
 use crate::operator::Operator;
+use crate::process::OwnChild;
 use crate::rest::Rest;
-use crate::tools::{Finished, run};
+use crate::s3;
+use crate::tools::{Finished, run, run_ok};
 use crate::wait::{holds, quietly_within};
-use crate::{bin_dir, s3};
 
 impl Fleet {
     /// Starts another cluster in `folder`, on this one's bucket or without any.
@@ -24,6 +25,41 @@ impl Fleet {
 
     pub fn data_dir(&self, name: &str) -> PathBuf {
         self.folder.join("data").join(name)
+    }
+
+    /// Moves the data folder of a service away, so that it starts empty.
+    pub fn set_aside(&self, name: &str, to: &Path) -> Result<(), String> {
+        rename(&self.data_dir(name), to)
+    }
+
+    /// Gives a folder to a service that has none.
+    pub fn put_back(&self, name: &str, from: &Path) -> Result<(), String> {
+        rename(from, &self.data_dir(name))
+    }
+
+    /// Copies the data folder of a service that is down, as a snapshot of its volume does.
+    pub fn copy_folder(&self, name: &str, to: &Path) {
+        let mut copy = Command::new("cp");
+        run_ok(
+            copy.arg("-a").arg(self.data_dir(name)).arg(to),
+            "",
+            READY_DEADLINE,
+        );
+    }
+
+    /// Starts a second process of a broker on this folder, and returns it with its own address. It may exit.
+    pub fn start_clone(&mut self, broker: &str, folder: &Path) -> (OwnChild, String) {
+        let address = self.ports.pick();
+        let variables = [
+            ("CHRONIK_BROKER_DATA_DIR", folder.display().to_string()),
+            ("CHRONIK_BROKER_RPC_LISTEN", address.clone()),
+            ("CHRONIK_BROKER_RPC_ADVERTISED", address.clone()),
+            ("CHRONIK_BROKER_HTTP_LISTEN", self.ports.pick()),
+        ];
+        (
+            self.spawn(broker, &format!("clone-of-{broker}"), &variables),
+            address,
+        )
     }
 
     /// The log of a service so far, of all its starts.
@@ -81,11 +117,15 @@ impl Fleet {
 
     /// Makes the data folder of a controller from a backup.
     pub fn restore_controller(&self, name: &str, backup: &Path) -> Finished {
-        let mut command = Command::new(bin_dir().join("chronik"));
+        let mut command = Command::new(&self.services[name].binary);
         command
             .args(["controller", "restore", "--from"])
             .arg(backup);
         command.arg("--config").arg(&self.services[name].config);
         run(&mut command, "", READY_DEADLINE)
     }
+}
+
+fn rename(from: &Path, to: &Path) -> Result<(), String> {
+    std::fs::rename(from, to).map_err(|error| format!("cannot move {}: {error}", from.display()))
 }

@@ -105,8 +105,12 @@ impl Layout {
             let name = self.secrets.as_ref().map_or("", |_| "clients://");
             let named: Vec<String> = listeners.iter().map(|one| format!("{name}{one}")).collect();
             let http = self.ports.pick();
+            let rest = match self.shape.has_gateway_rest {
+                true => format!("rest-listen = \"{}\"\n", self.ports.pick()),
+                false => String::new(),
+            };
             let config = format!(
-                "gateway-id = \"gateway-{id}\"\nlisteners = {named:?}\n\
+                "gateway-id = \"gateway-{id}\"\n{rest}listeners = {named:?}\n\
                  http-listen = \"{http}\"\nworker-threads = {id}\n{known}[offsets-topic]\npartitions = 3\n"
             );
             self.kafka.extend(listeners);

@@ -1,6 +1,7 @@
 //! Security for a fleet: TLS on every port, logins, and ACLs that allow the workloads no more than they need.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use super::{Fleet, READY_DEADLINE};
 use crate::agreement::wait_until_spread;
@@ -16,6 +17,9 @@ const RIGHTS: [(&str, &[&str]); 3] = [
     ("group", &["read", "alter-configs"]),
     ("transactional-id", &["write"]),
 ];
+
+/// With these credentials, a mirror logs in at a second cluster.
+pub const MIRROR_CREDENTIALS: &str = "peer";
 
 /// A second cluster shares these, so that the services of the two differ only in their cluster id.
 #[derive(Clone)]
@@ -51,7 +55,15 @@ impl Secrets {
             _ => String::new(),
         };
         let ca_file = self.admin.ca_file.display();
-        format!("[service-tls]\n{pair}ca-file = '{ca_file}'\n[http-tls]\n{pair}{own}")
+        let mirror = match role {
+            "gateway" => String::new(),
+            _ => format!(
+                "[mirror-credentials.{MIRROR_CREDENTIALS}]\nprotocol = 'SASL_SSL'\nca-file = '{ca_file}'\n\
+                 username = 'admin'\npassword-file = '{}'\n",
+                self.password_file.display()
+            ),
+        };
+        format!("[service-tls]\n{pair}ca-file = '{ca_file}'\n[http-tls]\n{pair}{own}{mirror}")
     }
 }
 
@@ -83,9 +95,14 @@ impl Fleet {
                 "acl add --user {USER} --operation {operations} --{resource} {USER} --prefix"
             ));
         }
+        self.wait_until_spread(READY_DEADLINE);
+    }
+
+    /// Waits until all controllers and gateways have the newest image.
+    pub fn wait_until_spread(&self, deadline: Duration) {
         let gateways = self.names("gateway");
         let gateways = gateways.iter().map(|name| self.http_address(name));
         let gateways = Rest::new(gateways.collect()).as_user(self.admin());
-        wait_until_spread(&self.rest(), &gateways, READY_DEADLINE);
+        wait_until_spread(&self.rest(), &gateways, deadline);
     }
 }

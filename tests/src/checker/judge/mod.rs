@@ -59,6 +59,12 @@ pub enum Kind {
     Refused,
     /// No progress within the time limit after all faults ended.
     Stuck,
+    /// "Healthy", "caught up" or the exit code 0 was not true.
+    FalseWord,
+    /// A user may do what was denied to it.
+    Widened,
+    /// A clone took the place of a broker that was running.
+    Displaced,
     /// The history does not show enough to be judged.
     Incomplete,
 }

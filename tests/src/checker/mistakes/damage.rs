@@ -14,11 +14,11 @@ const BLOCK_SIZE: usize = 4096;
 /// Changes the bytes of a file at a position.
 type Harm = fn(&mut [u8], usize);
 
-pub(super) fn flip_bit(bytes: &mut [u8], position: usize) {
+pub fn flip_bit(bytes: &mut [u8], position: usize) {
     bytes[position] ^= 1 << (position % 8);
 }
 
-pub(super) fn zero_block(bytes: &mut [u8], position: usize) {
+pub fn zero_block(bytes: &mut [u8], position: usize) {
     let block = bytes.chunks_mut(BLOCK_SIZE).nth(position / BLOCK_SIZE);
     block.expect("the position is in the file").fill(0);
 }
@@ -75,7 +75,7 @@ fn damage_a_file(storage: &Path, harm: Harm, random: &mut Random) -> io::Result<
 }
 
 /// An index below `count`; half of the time one of the `last` ones.
-fn often_among_last(last: usize, count: usize, random: &mut Random) -> usize {
+pub fn often_among_last(last: usize, count: usize, random: &mut Random) -> usize {
     let among = [last.min(count), count][random.index(2)];
     count - 1 - random.index(among)
 }

@@ -1,15 +1,13 @@
 //! Brokers that start on the wrong data folder: an empty one, an outdated one, or that of another broker.
 
-use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
-use super::{Incident, WHOLE_DEADLINE};
-use crate::tools::run_ok;
+use super::Incident;
+use crate::checker::fleet::Fleet;
 use crate::wait::{holds, measure_over};
 
 /// How long no client writes before two disks are lost, so that the third replica gets all records.
-const QUIET: Duration = Duration::from_secs(4);
+pub(in crate::checker) const QUIET: Duration = Duration::from_secs(4);
 
 impl Incident<'_> {
     /// The volumes of one, two or all brokers are not mounted. The operator mounts them and restarts the brokers.
@@ -36,13 +34,8 @@ impl Incident<'_> {
         let brokers = self.choose("broker", 1);
         let broker = &brokers[0];
         self.while_down(&brokers, |this| {
-            let mut copy = Command::new("cp");
-            copy.arg("-a").arg(this.fleet.data_dir(broker));
-            run_ok(
-                copy.arg(this.aside(&format!("{broker}-stale"))),
-                "",
-                WHOLE_DEADLINE,
-            );
+            this.fleet
+                .copy_folder(broker, &this.aside(&format!("{broker}-stale")));
             Ok(())
         })?;
         self.until_whole()?;
@@ -57,15 +50,14 @@ impl Incident<'_> {
     pub(super) fn swapped_folders(&mut self) -> Result<(), String> {
         let brokers = self.choose("broker", 2);
         self.note(&format!("{brokers:?} start on each other's folder"));
-        let [one, other] = [0, 1].map(|index| self.fleet.data_dir(&brokers[index]));
         let between = self.aside("swapped");
-        let swap = || {
-            rename(&one, &between)?;
-            rename(&other, &one)?;
-            rename(&between, &other)
+        let swap = |fleet: &Fleet| {
+            fleet.set_aside(&brokers[0], &between)?;
+            fleet.put_back(&brokers[0], &fleet.data_dir(&brokers[1]))?;
+            fleet.put_back(&brokers[1], &between)
         };
         self.while_down(&brokers, |this| {
-            swap()?;
+            swap(this.fleet)?;
             for broker in &brokers {
                 let log = this.fleet.refusal_to_start(broker)?.unwrap_or_default();
                 holds(
@@ -73,7 +65,7 @@ impl Incident<'_> {
                     format!("{broker} did not refuse the folder: {log}"),
                 )?;
             }
-            swap()
+            swap(this.fleet)
         })
     }
 
@@ -102,21 +94,13 @@ impl Incident<'_> {
 
     /// Moves the data folder of a service away, so that it starts empty.
     pub(super) fn set_aside(&self, name: &str, label: &str) -> Result<(), String> {
-        rename(
-            &self.fleet.data_dir(name),
-            &self.aside(&format!("{name}-{label}")),
-        )
+        self.fleet
+            .set_aside(name, &self.aside(&format!("{name}-{label}")))
     }
 
     fn put_back(&self, name: &str, label: &str) -> Result<(), String> {
         self.set_aside(name, "replaced")?;
-        rename(
-            &self.aside(&format!("{name}-{label}")),
-            &self.fleet.data_dir(name),
-        )
+        self.fleet
+            .put_back(name, &self.aside(&format!("{name}-{label}")))
     }
-}
-
-fn rename(from: &Path, to: &Path) -> Result<(), String> {
-    std::fs::rename(from, to).map_err(|error| format!("cannot move {}: {error}", from.display()))
 }

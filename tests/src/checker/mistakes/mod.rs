@@ -5,8 +5,8 @@
 
 mod backup;
 mod clock;
-mod damage;
-mod folders;
+pub(super) mod damage;
+pub(super) mod folders;
 mod second_cluster;
 
 use std::path::PathBuf;

@@ -7,7 +7,7 @@ mod level;
 mod mixed;
 mod old_gateway;
 mod phase;
-mod release;
+pub mod release;
 mod wal_folder;
 
 use std::collections::BTreeMap;

@@ -1,0 +1,171 @@
+//! The application of an episode (`tests/clients/python/combined.py`). Each round of writes and each read has a new
+//! process, as the manual demands after a switch or a recovery.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::Finding;
+use super::book::{Entry, Fate, Logs, Place, Topic, value_of};
+use super::site::Site;
+use crate::checker::history::{Keeps, WrittenValue};
+use crate::checker::judge::Kind;
+use crate::process::Talking;
+use crate::tools::python;
+
+/// The user of the application. It gets its rights at the first source, and the mirror has to copy them.
+pub const APPLICATION: &str = "app";
+/// Time for a process to start and to exit.
+const MARGIN: Duration = Duration::from_secs(120);
+
+/// A running producer or reader.
+pub struct Client {
+    process: Talking,
+    limit: Duration,
+    errors: PathBuf,
+}
+
+impl Client {
+    /// Writes until `finish_writing`. The producers of the topics get the numbers from `first_client` on.
+    pub fn write(site: &Site, topics: &[Topic], first_client: usize, limit: Duration) -> Self {
+        Self::start("write", site, topics, first_client, limit)
+    }
+
+    pub fn read(site: &Site, topics: &[Topic], limit: Duration) -> Result<Logs, Finding> {
+        let mut logs = Logs::new();
+        for line in Self::start("read", site, topics, 0, limit).finish()? {
+            let record = (
+                number(&line["offset"]),
+                value_of(line["value"].as_str().unwrap_or_default()),
+            );
+            logs.entry(place(&line)).or_default().push(record);
+        }
+        Ok(logs)
+    }
+
+    pub fn finish_writing(self) -> Result<Vec<Entry>, Finding> {
+        entries(&self.finish()?)
+    }
+
+    fn start(
+        verb: &str,
+        site: &Site,
+        topics: &[Topic],
+        first_client: usize,
+        limit: Duration,
+    ) -> Self {
+        let topics = (first_client..).zip(topics).map(|(client, topic)| {
+            json!({
+                "name": topic.name, "partitions": topic.partitions, "client": client, "age_ms": topic.age_ms,
+                "transactional": topic.keeps == Keeps::Committed,
+            })
+        });
+        let (topics, seconds) = (
+            Value::from_iter(topics).to_string(),
+            limit.as_secs().to_string(),
+        );
+        let mut command = python(
+            "combined.py",
+            &[verb, &site.fleet.bootstrap(), &seconds, &topics],
+        );
+        command.envs(site.login(APPLICATION).environment());
+        let errors = site.fleet.folder().join(format!("{verb}.log"));
+        let _ = std::fs::remove_file(&errors);
+        Self {
+            process: Talking::spawn(verb, &mut command, &errors),
+            limit,
+            errors,
+        }
+    }
+
+    fn finish(self) -> Result<Vec<Value>, Finding> {
+        let lines = self.process.finish(self.limit + MARGIN);
+        let parse = |line: &String| serde_json::from_str(line).expect("the client prints JSON");
+        let lines: Vec<Value> = lines.iter().map(parse).collect();
+        let Some(stuck) = lines.iter().find_map(|line| line["stuck"].as_str()) else {
+            return Ok(lines);
+        };
+        let errors = std::fs::read_to_string(&self.errors).unwrap_or_default();
+        let last = errors.lines().last().unwrap_or_default();
+        Err(format!("{stuck} was not served within {:?}: {last}", self.limit).into())
+    }
+}
+
+fn number<T: TryFrom<u64>>(value: &Value) -> T {
+    let number = value.as_u64().and_then(|number| number.try_into().ok());
+    number.unwrap_or_else(|| panic!("not a number in range: {value}"))
+}
+
+fn place(line: &Value) -> Place {
+    let topic = line["topic"].as_str().unwrap_or_default();
+    (topic.to_owned(), number(&line["partition"]))
+}
+
+/// The idempotent producer retries without limit, so it must get no error. A value in a transaction has its outcome.
+fn entries(lines: &[Value]) -> Result<Vec<Entry>, Finding> {
+    let mut entries = Vec::new();
+    for send in lines.iter().filter(|line| line["event"] == "send") {
+        let find = |event: &str, fields: &[&str]| {
+            let is_about = |line: &Value| fields.iter().all(|field| line[field] == send[field]);
+            lines
+                .iter()
+                .find(|line| line["event"] == event && is_about(line))
+        };
+        let of_value = |event| find(event, &["client", "partition", "sequence"]);
+        let of_transaction =
+            |event| find(event, &["client", "transaction"]).map(|line| line["commits"] == true);
+        let (ok, transaction) = (of_value("ok"), send["transaction"].as_u64());
+        let acked = Fate::Acked(ok.and_then(|line| line["offset"].as_u64()));
+        let fate = match transaction {
+            None if ok.is_none() => {
+                let what = format!(
+                    "a producer got an error: {}",
+                    of_value("error").unwrap_or(send)
+                );
+                return Err(Finding {
+                    kind: Kind::Refused,
+                    what,
+                });
+            }
+            None => acked,
+            Some(_) if of_transaction("ended") == Some(true) => acked,
+            Some(_) if of_transaction("ending") == Some(true) => Fate::Unknown,
+            Some(_) => Fate::Aborted,
+        };
+        let (client, sequence) = (number(&send["client"]), number(&send["sequence"]));
+        entries.push(Entry {
+            place: place(send),
+            value: WrittenValue { client, sequence },
+            transaction: transaction.map(|number| (u64::from(client) << 32) + number),
+            fate,
+        });
+    }
+    Ok(entries)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fate(transaction: Option<u64>, events: &[&str]) -> Result<Fate, Kind> {
+        let line = |event| {
+            json!({
+                "event": event, "topic": "t", "partition": 0, "client": 1, "sequence": 0, "offset": 7,
+                "transaction": transaction, "commits": true,
+            })
+        };
+        let entries = entries(&Vec::from_iter(events.iter().map(line)));
+        entries.map(|all| all[0].fate).map_err(|found| found.kind)
+    }
+
+    #[test]
+    fn a_value_in_a_transaction_is_acknowledged_only_by_the_commit() {
+        assert_eq!(fate(None, &["send", "ok"]), Ok(Fate::Acked(Some(7))));
+        assert_eq!(fate(None, &["send", "error"]), Err(Kind::Refused));
+        let events = ["send", "ok", "ending", "ended"];
+        assert_eq!(fate(Some(0), &events), Ok(Fate::Acked(Some(7))));
+        assert_eq!(fate(Some(0), &events[..3]), Ok(Fate::Unknown));
+        assert_eq!(fate(Some(0), &events[..2]), Ok(Fate::Aborted));
+    }
+}

@@ -1,0 +1,169 @@
+//! The steps that switch clusters, as docs/mirrors.md describes them.
+
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::Finding;
+use super::book::{Entry, Logs, judge_saved, value_of};
+use super::clients::Client;
+use super::episode::{Episode, MIRROR};
+use super::words::despite;
+use crate::checker::fleet::MIRROR_CREDENTIALS;
+use crate::checker::history::Keeps;
+
+impl Episode<'_> {
+    pub fn reverse(&mut self) -> Result<(), Finding> {
+        self.switch(&self.between_sites("reverse", self.standby_index()))
+    }
+
+    /// One topic goes to the standby and back. The mirror must go on as before, also with a later topic.
+    pub fn drill(&mut self) -> Result<(), Finding> {
+        let topic = self.book.topics[self.random.index(self.book.topics.len())]
+            .name
+            .clone();
+        for at in [self.standby_index(), self.source] {
+            let line = format!("{} --topics {topic}", self.between_sites("reverse", at));
+            self.jolt();
+            self.sites[at].succeed(&line)?;
+        }
+        self.source().until_healthy()?;
+        self.add_plain_topic().map(drop)
+    }
+
+    pub fn promote(&mut self) -> Result<(), Finding> {
+        self.switch(&format!("mirror promote {MIRROR} --yes"))?;
+        self.fail_back(&[])
+    }
+
+    /// The source is lost with records that the standby lacks, and returns later.
+    pub fn failover(&mut self) -> Result<(), Finding> {
+        let (old, new) = (self.source, self.standby_index());
+        if self.random.below(4) > 0 {
+            let brokers = self.sites[new].fleet.names("broker");
+            self.sites[new].kill(&brokers);
+        }
+        self.write()?;
+        let all = self.sites[old].fleet.names("");
+        self.sites[old].kill(&all);
+        self.sites[new].start();
+        self.sites[new].succeed(&format!("mirror failover {MIRROR} --yes"))?;
+        self.source = new;
+        self.source().until_healthy()?;
+        let logs = Client::read(self.source(), &self.book.topics, self.source().patience)?;
+        let tail = self.book.fail_over(&logs);
+        self.book.judge(&logs)?;
+        (self.say)(&format!("  only the old source has {} records", tail.len()));
+        self.sites[old].start();
+        self.fail_back(&tail)
+    }
+
+    /// Runs a planned switch at the standby, often while a topic is not copied. It may refuse, but not lose records.
+    fn switch(&mut self, line: &str) -> Result<(), Finding> {
+        let word = format!(
+            "`{}` exits with 0",
+            line.split(" --").next().unwrap_or(line)
+        );
+        let mut is_done = false;
+        match self.random.below(3) {
+            0 => self.write()?,
+            1 => drop(self.add_plain_topic()?),
+            _ => is_done = self.switch_with_taken_name(line)?,
+        }
+        if !is_done {
+            self.jolt();
+            self.standby().succeed(line)?;
+        }
+        self.expect_copied(&word)?;
+        self.source = self.standby_index();
+        Ok(())
+    }
+
+    /// Returns whether the switch has succeeded all the same. If not, the operator deletes the topic in the way.
+    fn switch_with_taken_name(&mut self, line: &str) -> Result<bool, Finding> {
+        let name = self.new_name("checker-taken");
+        (self.say)(&format!("  both clusters have a topic {name}"));
+        self.standby().create_topic(&name, "--partitions 1")?;
+        self.add_topic(&name, 1, Keeps::All, "")?;
+        self.write()?;
+        if self.standby().run(&format!("mirror wait {MIRROR}")).success {
+            self.expect_copied("`mirror wait` says \"caught up\"")?;
+        }
+        if self.standby().run(line).success {
+            return Ok(true);
+        }
+        self.write().map_err(despite("the switch was refused"))?;
+        self.sites[self.standby_index()].delete_topic(&name)?;
+        Ok(false)
+    }
+
+    /// The new source takes records. Then the old one becomes its standby, and `tail` must be saved first.
+    fn fail_back(&mut self, tail: &[Entry]) -> Result<(), Finding> {
+        self.source().until_healthy()?;
+        self.write()?;
+        let old = self.standby_index();
+        self.sites[old].until_healthy()?;
+        self.sites[old].backups.clear();
+        let folder = self.sites[old].new_path("saved");
+        if self.source().run("mirror failback --help").success {
+            let line = self.between_sites("failback", self.source);
+            self.jolt();
+            self.source()
+                .succeed(&format!("{line} --save-to {}", folder.display()))?;
+        } else {
+            self.fail_back_by_hand(&folder)?;
+        }
+        let mut saved = Logs::new();
+        for topic in &self.book.topics {
+            let file = std::fs::read_to_string(folder.join(format!("{}.jsonl", topic.name)));
+            for line in file.unwrap_or_default().lines() {
+                let record: Value =
+                    serde_json::from_str(line).map_err(|error| format!("{error}: {line}"))?;
+                let [partition, offset] =
+                    ["partition", "offset"].map(|it| record[it].as_u64().unwrap_or(u64::MAX));
+                let place = (
+                    topic.name.clone(),
+                    usize::try_from(partition).unwrap_or(usize::MAX),
+                );
+                let value = value_of(record["value"]["text"].as_str().unwrap_or_default());
+                saved.entry(place).or_default().push((offset, value));
+            }
+        }
+        judge_saved(tail, &saved).map_err(despite("each command of the fail back exits with 0"))
+    }
+
+    /// The manual's steps in a release without the command `failback`.
+    fn fail_back_by_hand(&mut self, folder: &Path) -> Result<(), String> {
+        let old = self.standby_index();
+        std::fs::create_dir(folder).expect("the folder is writable");
+        for name in self.book.topics.iter().map(|topic| &topic.name) {
+            let records = self.sites[old]
+                .succeed(&format!("topic consume {name} --since 1d --output json"))?;
+            std::fs::write(folder.join(format!("{name}.jsonl")), records)
+                .expect("the folder is writable");
+            self.sites[old].delete_topic(name)?;
+        }
+        for site in &self.sites {
+            site.change(
+                &format!("mirror delete {MIRROR}"),
+                "",
+                &format!("/v1/mirrors/{MIRROR}"),
+                false,
+            )?;
+        }
+        self.create_mirror(old)
+    }
+
+    /// A command for the site `at`, after which the other site mirrors it.
+    fn between_sites(&self, verb: &str, at: usize) -> String {
+        let profile = self.sites[1 - at]
+            .operator
+            .profile()
+            .expect("the cluster is secured");
+        format!(
+            "mirror {verb} {MIRROR} --yes --source-profile {} --new-source {} --new-credentials {MIRROR_CREDENTIALS}",
+            profile.display(),
+            self.sites[at].fleet.bootstrap()
+        )
+    }
+}
