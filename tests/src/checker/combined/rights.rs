@@ -72,9 +72,7 @@ impl Episode<'_> {
     /// A user gets a broad ALLOW, and DENYs that limit it.
     pub fn rights(&mut self) -> Result<(), Finding> {
         let user = self.new_name("guest");
-        let spared = self.random.index(DENIES.len());
-        let denies = DENIES.iter().filter(|deny| **deny != DENIES[spared]);
-        let mut rules = Vec::from_iter(denies.map(|deny| format!("--deny {deny}")));
+        let mut rules = Vec::from_iter(DENIES.map(|deny| format!("--deny {deny}")));
         rules.push(ALLOWS[self.random.index(ALLOWS.len())].to_owned());
         for rule in rules {
             self.source()

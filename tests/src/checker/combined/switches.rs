@@ -125,7 +125,7 @@ impl Episode<'_> {
                     topic.name.clone(),
                     usize::try_from(partition).unwrap_or(usize::MAX),
                 );
-                let value = value_of(record["value"]["text"].as_str().unwrap_or_default());
+                let value = value_of(record["value"].as_str().unwrap_or_default());
                 saved.entry(place).or_default().push((offset, value));
             }
         }
