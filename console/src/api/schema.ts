@@ -20,6 +20,7 @@ export interface components {
     AclExplanation: {
       acl?: components["schemas"]["Acl"] | null;
       allowed: boolean;
+      groups?: components["schemas"]["GroupRole"][];
       notes: string[];
       reason: string;
     };
@@ -93,6 +94,10 @@ export interface components {
       process?: components["schemas"]["ProcessUsage"] | null;
       wal_disk?: components["schemas"]["Disk"] | null;
       wal_file_system?: string | null;
+    };
+    ChosenTopic: {
+      name?: string | null;
+      topic_id: string;
     };
     Cluster: {
       broker_count: number;
@@ -208,6 +213,21 @@ export interface components {
       next_page_token?: string | null;
       revision: Int;
     };
+    ForgottenTopic: {
+      configs: {
+        [key: string]: string;
+      };
+      missing_count: number;
+      moved_count: number;
+      name: string;
+      obstacle?: string | null;
+      topic_id: string;
+    };
+    ForgottenTopics: {
+      deletions_paused?: boolean;
+      topics: components["schemas"]["ForgottenTopic"][];
+      unreachable_brokers: number[];
+    };
     FoundRecord: {
       compression: string;
       header_count: number;
@@ -278,6 +298,14 @@ export interface components {
       partition: number;
       start_offset?: Int | null;
       topic: string;
+    };
+    GroupRole: {
+      name: string;
+      role?: string | null;
+    };
+    GroupRoles: {
+      groups: components["schemas"]["GroupRole"][];
+      next_page_token?: string | null;
     };
     Groups: {
       complete: boolean;
@@ -449,6 +477,9 @@ export interface components {
       partition: number;
       topic: string;
     };
+    NewGroupRole: {
+      role: string;
+    };
     NewHangingAbort: {
       partition: number;
       start_offset: Int;
@@ -545,7 +576,13 @@ export interface components {
       timeout_ms?: number | null;
       validate_only?: boolean;
     };
+    NewTopicRecoveries: {
+      keep_restored?: boolean;
+      resume_deletions?: boolean;
+      topics: components["schemas"]["ChosenTopic"][];
+    };
     NewUser: {
+      logins?: string[] | null;
       name: string;
       password?: string | null;
       role?: string | null;
@@ -645,7 +682,9 @@ export interface components {
       | "upgrade-not-finalized"
       | "memory-pools-stalled"
       | "memory-over-budget"
-      | "broker-ports-unbound";
+      | "broker-ports-unbound"
+      | "oauth-keys-missing"
+      | "oauth-keys-outdated";
     ProcessUsage: {
       certificate_expiry_ms?: Int | null;
       clock_offset_ms?: Int | null;
@@ -785,6 +824,12 @@ export interface components {
           broker_id: number;
         };
       };
+      "DELETE /v1/group-roles/{name}": {
+        answer: null;
+        path: {
+          name: string;
+        };
+      };
       "DELETE /v1/groups/{group_id}": {
         answer: null;
         path: {
@@ -815,6 +860,9 @@ export interface components {
         path: {
           name: string;
         };
+        query?: {
+          topic_id?: string;
+        };
       };
       "DELETE /v1/users/{name}": {
         answer: null;
@@ -835,11 +883,13 @@ export interface components {
       "GET /v1/acls/explain": {
         answer: components["schemas"]["AclExplanation"];
         query: {
+          groups?: string;
           host?: string;
           operation: string;
           principal: string;
           resource_name: string;
           resource_type: string;
+          source?: string;
         };
       };
       "GET /v1/balancer": {
@@ -904,6 +954,13 @@ export interface components {
       };
       "GET /v1/gateways": {
         answer: components["schemas"]["Gateways"];
+        query?: {
+          page_size?: number;
+          page_token?: string;
+        };
+      };
+      "GET /v1/group-roles": {
+        answer: components["schemas"]["GroupRoles"];
         query?: {
           page_size?: number;
           page_token?: string;
@@ -982,6 +1039,9 @@ export interface components {
           page_size?: number;
           page_token?: string;
         };
+      };
+      "GET /v1/recovery/topics": {
+        answer: components["schemas"]["ForgottenTopics"];
       };
       "GET /v1/sso": {
         answer: components["schemas"]["SignOnOffer"];
@@ -1182,6 +1242,10 @@ export interface components {
         answer: components["schemas"]["Rebalance"];
         body: components["schemas"]["NewRebalance"];
       };
+      "POST /v1/recovery/topics": {
+        answer: components["schemas"]["ForgottenTopics"];
+        body: components["schemas"]["NewTopicRecoveries"];
+      };
       "POST /v1/session": {
         answer: components["schemas"]["Identity"];
         body: components["schemas"]["NewSession"];
@@ -1232,6 +1296,13 @@ export interface components {
       "POST /v1/users": {
         answer: components["schemas"]["User"];
         body: components["schemas"]["NewUser"];
+      };
+      "PUT /v1/group-roles/{name}": {
+        answer: components["schemas"]["GroupRole"];
+        body: components["schemas"]["NewGroupRole"];
+        path: {
+          name: string;
+        };
       };
     };
     SearchProblem: {
@@ -1392,11 +1463,13 @@ export interface components {
       transactions: components["schemas"]["Transaction"][];
     };
     User: {
+      logins?: string[] | null;
       mechanisms: string[];
       name: string;
       role?: string | null;
     };
     UserChange: {
+      logins?: string[] | null;
       password?: string | null;
       remove_password?: boolean;
       role?: string | null;
