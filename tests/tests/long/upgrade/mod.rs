@@ -232,7 +232,9 @@ impl Upgrade {
             verdict.is_clean() && crashes.is_empty(),
             "{verdict}{crashes:#?}"
         );
-        phases.iter().for_each(Phase::assert_unnoticed);
+        phases.iter().for_each(Phase::assert_no_errors);
+        // Last, so that a slow machine hides no other failure.
+        phases.iter().for_each(Phase::hold_pause_to_its_goal);
         if std::env::var_os("CHRONIK_TEST_KEEP").is_none() {
             std::fs::remove_dir_all(folder).expect("the test's own folder");
         }

@@ -101,9 +101,12 @@ impl Phase {
         }
     }
 
-    pub fn assert_unnoticed(&self) {
+    pub fn assert_no_errors(&self) {
         assert!(self.acked > 0, "{}: nothing was written", self.name);
         assert!(self.errors.is_empty(), "{}: {:#?}", self.name, self.errors);
+    }
+
+    pub fn hold_pause_to_its_goal(&self) {
         let what = format!("upgrade, {}: longest pause in seconds", self.name);
         let pause = self.write_pause_seconds.max(self.read_pause_seconds);
         Allowance::of_this_run().hold(&what, pause, PAUSE_GOAL_SECONDS);
