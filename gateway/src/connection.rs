@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use chronik_security::address::source_of_host;
 use chronik_security::principal::{Principal, Source};
 use chronik_tls::Stream;
 use futures::future::{BoxFuture, OptionFuture, lazy, poll_immediate};
@@ -102,7 +103,10 @@ impl Connection {
         let frames = Frames::before_login(
             read,
             services.config.limits.sasl_max_receive_bytes,
-            services.memory.logging_in.clone(),
+            services
+                .memory
+                .logging_in
+                .of(source_of_host(&origin.client_host)),
             evicted.clone(),
         );
         Self {

@@ -1,15 +1,17 @@
 //! Accepts connections for the gRPC and HTTP ports, and bounds the memory of those that have not logged in or are idle.
 //!
-//! Invariant: a connection always gets the memory that it needs, and others are closed for it. Of the connections of
-//! the size that takes most in total, the oldest goes first. So a flood closes its own kind, whether its connections
-//! are many or large.
+//! Invariant: a connection always gets the memory that it needs, and others are closed for it. Connections are grouped
+//! by address and size, and the oldest of the group that takes most goes first. So a flood closes its own connections,
+//! whether they are many or large.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_security::address::source_of;
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
@@ -28,21 +30,31 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(500);
 
 /// Connections that may be closed to make room. Clones share them.
 #[derive(Clone)]
-pub struct Silent(Arc<Mutex<Places>>);
+pub struct Silent {
+    places: Arc<Mutex<Places>>,
+    /// Of the connections that are added through this clone.
+    source: IpAddr,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Group {
+    source: IpAddr,
+    size_bytes: usize,
+}
 
 struct Places {
     next: u64,
-    /// By size, and then from the oldest.
-    taken: BTreeMap<usize, BTreeMap<u64, CancellationToken>>,
+    /// Each group from its oldest.
+    taken: BTreeMap<Group, BTreeMap<u64, CancellationToken>>,
     /// The sum of the sizes.
     memory: Held,
 }
 
 /// Dropped when the connection must no longer be closed, or has ended.
 pub struct Place {
-    silent: Silent,
+    places: Arc<Mutex<Places>>,
     number: u64,
-    size_bytes: usize,
+    group: Group,
 }
 
 impl Default for Silent {
@@ -54,53 +66,66 @@ impl Default for Silent {
 impl Silent {
     /// `pool` must have no other use.
     pub fn within(pool: &Pool) -> Self {
-        Self(Arc::new(Mutex::new(Places {
+        let places = Places {
             next: 0,
             taken: BTreeMap::new(),
             memory: pool.count(0),
-        })))
+        };
+        Self {
+            places: Arc::new(Mutex::new(places)),
+            source: Ipv6Addr::UNSPECIFIED.into(),
+        }
+    }
+
+    /// A clone that adds the connections of this client.
+    pub fn of(&self, client: IpAddr) -> Self {
+        Self {
+            places: self.places.clone(),
+            source: source_of(client),
+        }
     }
 
     /// `close` is cancelled if the connection has to make room.
     pub fn add(&self, close: &CancellationToken) -> Place {
-        let mut places = self.0.lock();
+        let mut places = self.places.lock();
         let number = places.next;
         places.next += 1;
-        let place = Place {
-            silent: self.clone(),
-            number,
+        let group = Group {
+            source: self.source,
             size_bytes: PLACE_BYTES,
         };
-        places.insert(place.size_bytes, number, close.clone());
-        place
+        places.insert(group, number, close.clone());
+        Place {
+            places: self.places.clone(),
+            number,
+            group,
+        }
     }
 }
 
 impl Places {
-    fn insert(&mut self, size_bytes: usize, number: u64, close: CancellationToken) {
-        let of_size = self.taken.entry(size_bytes).or_default();
-        of_size.insert(number, close);
-        self.memory.resize(self.memory.bytes() + size_bytes);
+    fn insert(&mut self, group: Group, number: u64, close: CancellationToken) {
+        self.taken.entry(group).or_default().insert(number, close);
+        self.memory.resize(self.memory.bytes() + group.size_bytes);
         while self.memory.bytes() > self.memory.pool().size_bytes()
-            && let Some((size, all)) = self
-                .taken
-                .iter()
-                .max_by_key(|(size, all)| *size * all.len())
+            && let Some((largest, all)) = self.taken.iter().max_by_key(|&(group, all)| {
+                (group.size_bytes * all.len(), Reverse(all.keys().next()))
+            })
             && let Some(oldest) = all.keys().next()
-            && let Some(close) = self.remove(*size, *oldest)
+            && let Some(close) = self.remove(*largest, *oldest)
         {
             close.cancel();
         }
     }
 
     /// `None` if the connection has lost its place.
-    fn remove(&mut self, size_bytes: usize, number: u64) -> Option<CancellationToken> {
-        let of_size = self.taken.get_mut(&size_bytes)?;
-        let close = of_size.remove(&number)?;
-        if of_size.is_empty() {
-            self.taken.remove(&size_bytes);
+    fn remove(&mut self, group: Group, number: u64) -> Option<CancellationToken> {
+        let all = self.taken.get_mut(&group)?;
+        let close = all.remove(&number)?;
+        if all.is_empty() {
+            self.taken.remove(&group);
         }
-        self.memory.resize(self.memory.bytes() - size_bytes);
+        self.memory.resize(self.memory.bytes() - group.size_bytes);
         Some(close)
     }
 }
@@ -108,21 +133,21 @@ impl Places {
 impl Place {
     /// Counts `bytes` on top of the least size from now on. Returns whether the size has changed.
     pub fn weigh(&mut self, bytes: usize) -> bool {
-        let size_bytes = (1 + bytes / PLACE_BYTES) * PLACE_BYTES;
-        let before = std::mem::replace(&mut self.size_bytes, size_bytes);
-        if size_bytes != before {
-            let mut places = self.silent.0.lock();
+        let before = self.group;
+        self.group.size_bytes = (1 + bytes / PLACE_BYTES) * PLACE_BYTES;
+        if self.group != before {
+            let mut places = self.places.lock();
             if let Some(close) = places.remove(before, self.number) {
-                places.insert(size_bytes, self.number, close);
+                places.insert(self.group, self.number, close);
             }
         }
-        size_bytes != before
+        self.group != before
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        self.silent.0.lock().remove(self.size_bytes, self.number);
+        self.places.lock().remove(self.group, self.number);
     }
 }
 
@@ -173,5 +198,16 @@ mod tests {
         assert_eq!(kept(&[1, 4, 4, 4, 4, 4]), [0, 4, 5]);
         assert_eq!(kept(&[4, 1, 1, 1, 1, 1, 1, 1, 1]), [0, 3, 4, 5, 6, 7, 8]);
         assert_eq!(kept(&[1, 11]), [0]);
+    }
+
+    #[test]
+    fn a_flood_closes_no_connection_of_another_address() {
+        let silent = Silent::within(&Pool::new(4 * PLACE_BYTES));
+        let all = [1, 2, 2, 2, 2, 2, 3].map(|host| {
+            let close = CancellationToken::new();
+            (silent.of([192, 0, 2, host].into()).add(&close), close)
+        });
+        let kept = Vec::from_iter((0..all.len()).filter(|at| !all[*at].1.is_cancelled()));
+        assert_eq!(kept, [0, 4, 5, 6]);
     }
 }

@@ -56,8 +56,10 @@ fn a_flood_of_wrong_passwords_keeps_no_other_address_out() {
             let count = answered.load(Relaxed);
             holds(count >= 64, count)
         });
+        // Its own threads, so that it does not wait for the flood's client.
+        let other = Runtime::new().expect("threads can be started");
         for _ in 0..12 {
-            let answer = runtime.block_on(async { log_in(&url, &admin, 2).send().await });
+            let answer = other.block_on(async { log_in(&url, &admin, 2).send().await });
             let status = answer.expect("the port answers").status();
             assert!(status.is_success(), "{url}: {status}");
         }

@@ -61,7 +61,7 @@ pub fn incoming(
             socket,
             address,
             tls.clone(),
-            silent.clone(),
+            silent.of(address.ip()),
         )))
     })
     // `silent` bounds their number.

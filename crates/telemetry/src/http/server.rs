@@ -97,7 +97,7 @@ pub(super) async fn serve_within(
         let connection = Arc::new(Connection {
             server: server.clone(),
             peer,
-            activity: Activity::new(&new, &server.used),
+            activity: Activity::new(&new.of(peer.ip()), &server.used.of(peer.ip())),
             asked: CancellationToken::new(),
         });
         tasks.spawn(async move {
