@@ -152,6 +152,11 @@ impl ControllerClient {
         self.client.cluster().clone()
     }
 
+    /// This process, as it registers.
+    pub fn registration(&self) -> Arc<Registration> {
+        self.broker.registration.clone()
+    }
+
     /// The broker epoch of the current session, if there is one.
     pub fn epoch(&self) -> watch::Receiver<Option<BrokerEpoch>> {
         self.session.current()

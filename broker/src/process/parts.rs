@@ -204,7 +204,7 @@ impl Parts {
             &memory,
             replicas.clone(),
             image.clone(),
-            client.cluster(),
+            &client,
             tier_metrics,
             storage.level().clone(),
         )

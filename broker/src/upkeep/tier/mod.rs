@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use chronik_client::rpc::{Channels, OwnCluster};
+use chronik_client::rpc::Channels;
 use chronik_proto::v1;
 use chronik_telemetry::settings;
 use chronik_tier::Bucket;
@@ -46,6 +46,7 @@ use self::arrivals::Arrivals;
 use self::pass::{Pass, PassError, Work};
 use crate::blocking::Background;
 use crate::config::Config;
+use crate::controller_client::{ControllerClient, Registration};
 use crate::memory::Memory;
 use crate::replica::{Replica, TierReads};
 use crate::replicas::Replicas;
@@ -91,6 +92,7 @@ pub struct Tier {
     retention_interval: Duration,
     replicas: Replicas,
     image: Arc<ArcSwap<ClusterImage>>,
+    registration: Arc<Registration>,
     brokers: Channels,
     uploads: Semaphore,
     /// Reads the logs for uploads.
@@ -128,7 +130,7 @@ impl Tier {
         memory: &Memory,
         replicas: Replicas,
         image: Arc<ArcSwap<ClusterImage>>,
-        cluster: OwnCluster,
+        client: &ControllerClient,
         metrics: TierMetrics,
         level: RecordedLevel,
     ) -> std::io::Result<Option<Arc<Tier>>> {
@@ -143,7 +145,8 @@ impl Tier {
             retention_interval: Duration::from_millis(config.log.retention_check_interval_ms),
             replicas,
             image,
-            brokers: Channels::new(cluster),
+            registration: client.registration(),
+            brokers: Channels::new(client.cluster()),
             uploads: Semaphore::new(memory.uploads_max.min(PARALLEL_MAX)),
             reading: Background::new("upload", memory.uploads_max.min(PARALLEL_MAX))?,
             throttle: Throttle::of(NonZeroU64::new(settings.upload_bytes_per_second)),
@@ -354,6 +357,8 @@ impl Tier {
             PassError::NotLeading(_) => {
                 debug!(%partition, %error, "partition's tier postponed")
             }
+            // The session logs why the broker is not registered.
+            PassError::NotRegistered => led.failure = Some(error.to_string()),
             _ if led.failure.replace(error.to_string()).is_none() => {
                 warn!(%partition, %error, "partition's tier fails, will retry")
             }

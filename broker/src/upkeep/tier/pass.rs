@@ -21,11 +21,13 @@ use chronik_tier::manifest::{Manifest, Owner};
 use chronik_tier::writer::Writer;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::incarnation::have_same_lock;
 use chronik_types::leadership::Leadership;
 use chronik_types::offset::Offset;
 use chronik_types::topic_config::tier::TierConfig;
 use tokio::time::Instant;
 use tracing::info;
+use uuid::Uuid;
 
 use super::{Tier, backup, mount, repair, rules, switch, upload};
 use crate::replica::{AppendError, LogStartError, Replica, TierState};
@@ -63,6 +65,8 @@ pub enum PassError {
         "the leader's metadata is older than the topic's configs: it cannot reach the controllers"
     )]
     OldImage,
+    #[error("the only replica waits until its broker is registered with the controllers")]
+    NotRegistered,
     #[error(
         "the bucket has records, but remote.storage.enable is off, as after a restore of the controllers: all records \
          are kept and served; check the topic's retention, then set remote.storage.enable=true"
@@ -159,6 +163,15 @@ impl Pass {
         let topic = image
             .topic(config.place.topic_id)
             .ok_or(AppendError::NotLeader { leader: None })?;
+        let own = &tier.registration;
+        let holder = image
+            .brokers
+            .get(&own.broker_id)
+            .map(|broker| broker.incarnation_id);
+        let voter_count = replica.applied_voters().len();
+        if !config.tier.is_read_only() && may_be_clone(voter_count, holder, own.incarnation_id) {
+            return Err(PassError::NotRegistered);
+        }
         if config.tier.is_read_only() || replica.is_mounting() {
             return mount::follow(self, tier, &image, topic)
                 .await
@@ -290,6 +303,13 @@ impl Pass {
     }
 }
 
+/// Whether a leader may run on a copy of its broker's folder. An only voter elects itself there too, and would take the
+/// manifest from the original. `holder` is the process that is registered under the broker's id.
+fn may_be_clone(voter_count: usize, holder: Option<Uuid>, own: Uuid) -> bool {
+    let has_this_folder = |holder: Uuid| holder == own || have_same_lock(holder, own) == Some(true);
+    voter_count <= 1 && !holder.is_some_and(has_this_folder)
+}
+
 /// The state that says what the manifest has.
 pub fn with_manifest(state: TierState, manifest: &Manifest) -> TierState {
     TierState {
@@ -303,5 +323,25 @@ pub fn with_manifest(state: TierState, manifest: &Manifest) -> TierState {
             .filter(|_| manifest.pages.is_empty())
             .map_or(0, |first| first.newest_ms),
         ..state
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::incarnation::under_lock;
+
+    use super::*;
+
+    #[test]
+    fn an_only_replica_writes_to_the_bucket_only_from_the_registered_folder() {
+        let [original, restarted, clone] = ["a", "a", "b"].map(under_lock);
+        assert!(!may_be_clone(1, Some(original), original));
+        assert!(!may_be_clone(1, Some(original), restarted));
+        assert!(may_be_clone(1, Some(original), clone));
+        assert!(may_be_clone(1, None, clone));
+        assert!(
+            !may_be_clone(3, Some(original), clone),
+            "a majority has elected it"
+        );
     }
 }
