@@ -96,12 +96,12 @@ pub struct Reconciler {
 }
 
 impl Reconciler {
-    pub fn new(options: ReconcileOptions) -> Self {
+    pub fn new(options: ReconcileOptions) -> anyhow::Result<Self> {
         let groups = options.storage.group_ids().into_iter();
-        Self {
+        Ok(Self {
             assignment: Assignment::new(options.broker_id),
             deletions: Deletions::new(options.storage.clone()),
-            before_restores: BeforeRestores::load(&options.data_dir, options.broker_id),
+            before_restores: BeforeRestores::load(&options.data_dir, options.broker_id)?,
             options,
             running: HashMap::new(),
             logs: groups.map(|group| (group, None)).collect(),
@@ -109,7 +109,7 @@ impl Reconciler {
             done: None,
             kept: BTreeSet::new(),
             lost: BTreeSet::new(),
-        }
+        })
     }
 
     pub fn earlier_images(&self) -> EarlierImages {

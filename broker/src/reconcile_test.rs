@@ -350,11 +350,25 @@ async fn a_broker_with_an_empty_disk_pauses_deletions_after_a_restore() {
     let mut restored = image(&[(7, &[replica(1, 5), replica(2, 5)])]);
     restored.set_fact(Fact::DeletionsPausedAt(Some(1)));
     let (folder, restored) = (tempfile::tempdir().unwrap(), Arc::new(restored));
-    let mut before = BeforeRestores::load(folder.path(), BrokerId(1));
+    let mut before = BeforeRestores::load(folder.path(), BrokerId(1)).unwrap();
     let mut assignment = Assignment::new(BrokerId(1));
     assignment.apply(&restored, before.follow(&restored).await);
     assert_eq!(
         assignment.wanted[&RaftGroupId(7)].state.log.retention_ms,
         -1
     );
+}
+
+#[test]
+fn an_unreadable_image_from_before_a_restore_is_an_error() {
+    let folder = tempfile::tempdir().unwrap();
+    let load = || BeforeRestores::load(folder.path(), BrokerId(1)).map(|all| all.images().len());
+    let own = folder.path().join("before-restores/9");
+    std::fs::create_dir_all(&own).unwrap();
+    assert_eq!(load().unwrap(), 0);
+    chronik_client::save_image(&own, &image(&[(7, &[replica(1, 5)])])).unwrap();
+    assert_eq!(load().unwrap(), 1);
+    std::fs::write(own.join("cluster-image"), "torn").unwrap();
+    let why = format!("{:#}", load().unwrap_err());
+    assert!(why.contains("9/cluster-image is damaged"), "{why}");
 }

@@ -241,7 +241,7 @@ impl Parts {
             forced_recoveries: metrics.forced_recoveries.clone(),
             missing: missing.clone(),
             stop: stop.clone(),
-        });
+        })?;
         let groups = Arc::new(ConsumerGroups::new(
             config.consumer_groups.clone(),
             stop.child_token(),

@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use chronik_client::{load_image, save_image};
 use chronik_types::cluster_image::{ClusterImage, Topic};
@@ -50,24 +51,24 @@ pub(super) struct BeforeRestores {
 }
 
 impl BeforeRestores {
-    pub(super) fn load(data_dir: &Path, broker_id: BrokerId) -> Self {
+    /// Fails if an image is unreadable: without it, retention would resume with the configs of the backup.
+    pub(super) fn load(data_dir: &Path, broker_id: BrokerId) -> anyhow::Result<Self> {
         let folder = data_dir.join(FOLDER);
-        let load = |entry: std::fs::DirEntry| {
-            let loaded = load_image(&entry.path());
-            loaded
-                .inspect_err(|error| warn!(%error, "ignored an image from before a restore"))
-                .ok()?
-        };
-        let entries = std::fs::read_dir(&folder).into_iter().flatten().flatten();
-        let images = entries.filter_map(load).map(Arc::new).collect();
-        Self {
+        let images = load_all(&folder).with_context(|| {
+            format!(
+                "cannot read the metadata from before a restore in {}; check the retention of all topics, then move \
+                 the unreadable part out of that folder",
+                folder.display()
+            )
+        })?;
+        Ok(Self {
             broker_id,
             folder,
             last: Arc::default(),
             images,
             earlier: EarlierImages::default(),
             is_saved: true,
-        }
+        })
     }
 
     /// Reduced to the topics with forgotten changes.
@@ -135,6 +136,19 @@ impl BeforeRestores {
             Err(error) => warn!(%error, "cannot save the image from before a restore, will retry"),
         }
     }
+}
+
+fn load_all(folder: &Path) -> anyhow::Result<Vec<Arc<ClusterImage>>> {
+    let entries = match std::fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let mut images = Vec::new();
+    for entry in entries {
+        // A crash during its first save or its removal leaves a folder without an image.
+        images.extend(load_image(&entry?.path())?.map(Arc::new));
+    }
+    Ok(images)
 }
 
 fn is_settled(now: &ClusterImage, before: &ClusterImage) -> bool {
