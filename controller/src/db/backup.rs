@@ -28,6 +28,8 @@ use crate::state::StateDump;
 pub const COMPANIONS: [&str; 2] = ["-wal", end::SUFFIX];
 
 const NO_STATE: &str = "it holds no state of a cluster";
+const ONLY_A_PART: &str = "it is only a part of a controller's database, and may lack the latest changes: copy the \
+                           whole data folder";
 
 /// Identifies a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -156,6 +158,10 @@ pub async fn read_folder(folder: &Path) -> Result<StateDump, BackupError> {
     let file = folder.join(FILE_NAME);
     // Read first, because the number is written after its commit.
     let recorded = end::recorded(&file)?;
+    // As in `copy_companions`, the lock shows that the folder is whole where no end is recorded.
+    if file.exists() && recorded.is_none() && !folder.join(LOCK_NAME).exists() {
+        return Err(BackupError::NoBackup(ONLY_A_PART));
+    }
     let options = SqliteConnectOptions::new()
         .filename(&file)
         .read_only(true)
@@ -196,10 +202,7 @@ async fn label_of_survivor(
         return Err(BackupError::NoBackup(NO_STATE));
     }
     if !beside(copy, end::SUFFIX).exists() {
-        return Err(BackupError::NoBackup(
-            "it is only a part of a controller's database, and may lack the latest changes: copy \
-             the whole data folder",
-        ));
+        return Err(BackupError::NoBackup(ONLY_A_PART));
     }
     Ok(BackupLabel {
         backup_id: Uuid::from_u128(identity.disk_id.as_u128() ^ u128::from(position.index)),

@@ -250,6 +250,10 @@ async fn a_survivor_is_only_read_from_its_folder_at_every_level() {
         for copy in [&piped, &whole] {
             fs::copy(file(&folder, ""), file(copy, "")).unwrap();
         }
+        let why = backup::read_folder(piped.path()).await.unwrap_err();
+        assert!(why.to_string().contains("the whole data folder"), "{why}");
+        let state = backup::read_folder(folder.path()).await.unwrap();
+        assert_eq!(state, dump(level));
         let why = backup::read(&file(&piped, "")).await.unwrap_err();
         assert!(why.to_string().contains("the whole data folder"), "{why}");
         backup::copy_companions(&file(&folder, ""), &file(&whole, "")).unwrap();
