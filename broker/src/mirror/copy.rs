@@ -43,10 +43,11 @@ pub struct Answer {
 impl Answer {
     /// Notes the source's end. Returns whether the log has to change; if not, the replica may go on resting.
     pub fn note(&self) -> bool {
-        let mut progress = self.led.progress.lock();
-        progress.heard(self.records.high_watermark, self.asked_ms);
-        progress.source_stable_end = self.records.last_stable_offset;
-        drop(progress);
+        let (end, stable_end) = (self.records.high_watermark, self.records.last_stable_offset);
+        self.led
+            .progress
+            .lock()
+            .heard(end, stable_end, self.asked_ms);
         let has_news = self.is_save_due()
             || !self.records.batches.is_empty()
             || self.entry.phase == MirrorPhase::Starting

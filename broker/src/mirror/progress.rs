@@ -23,8 +23,8 @@ const SIGHTINGS_MIN: u32 = 3;
 pub struct Progress {
     /// The source's high watermark and the time of the last answer.
     contact: Option<(Offset, i64)>,
-    /// Ends of the source that the log has yet to reach, with their times. Oldest first.
-    samples: VecDeque<(Offset, i64)>,
+    /// Ends of the source that the log has yet to reach, with their times and last stable offsets. Oldest first.
+    samples: VecDeque<(Offset, i64, Offset)>,
     synced_ms: i64,
     /// The source's log start, while it is above this log's end.
     pub skip_to: Option<Offset>,
@@ -32,7 +32,8 @@ pub struct Progress {
     pub verified_in: Option<LeaderEpoch>,
     /// The source's high watermark is below this log's end, so there is no batch to compare yet.
     pub is_source_short: bool,
-    /// The source's last stable offset at the last contact.
+    /// The source's last stable offset at the newest end that the log has reached. The markers of all transactions
+    /// that began below it were before that end.
     pub source_stable_end: Offset,
     /// Why the last attempt has failed.
     pub problem: Option<String>,
@@ -64,16 +65,16 @@ impl Default for Progress {
 
 impl Progress {
     /// Notes the source's end, from an answer to a request at `asked_ms`.
-    pub fn heard(&mut self, source_end: Offset, asked_ms: i64) {
+    pub fn heard(&mut self, source_end: Offset, stable_end: Offset, asked_ms: i64) {
         self.contact = Some((source_end, asked_ms));
         while self
             .samples
             .back()
-            .is_some_and(|(end, _)| *end >= source_end)
+            .is_some_and(|(end, ..)| *end >= source_end)
         {
             self.samples.pop_back();
         }
-        self.samples.push_back((source_end, asked_ms));
+        self.samples.push_back((source_end, asked_ms, stable_end));
         if self.samples.len() > SAMPLES_MAX {
             let span = |at: &usize| self.samples[at + 1].1.abs_diff(self.samples[at - 1].1);
             let densest = (1..SAMPLES_MAX).min_by_key(span).unwrap_or(1);
@@ -83,8 +84,10 @@ impl Progress {
 
     /// The entry with what was seen since it was committed, for a log that ends at `end`.
     pub fn update(&mut self, mut entry: MirrorEntry, end: Offset) -> MirrorEntry {
-        while let Some((_, time_ms)) = self.samples.pop_front_if(|(sample, _)| *sample <= end) {
-            self.synced_ms = time_ms;
+        while let Some((_, time_ms, stable_end)) =
+            self.samples.pop_front_if(|(sample, ..)| *sample <= end)
+        {
+            (self.synced_ms, self.source_stable_end) = (time_ms, stable_end);
         }
         entry.synced_ms = entry.synced_ms.max(self.synced_ms);
         if let Some(contact) = self.contact {
@@ -149,7 +152,7 @@ mod tests {
     fn lag_is_the_age_of_the_newest_end_that_is_copied() {
         let mut progress = Progress::default();
         for second in 1..=1000 {
-            progress.heard(Offset(second), second * 1000);
+            progress.heard(Offset(second), Offset(second), second * 1000);
         }
         assert_eq!(progress.samples.len(), SAMPLES_MAX);
         let mut lag = |end, second: i64| {
@@ -163,6 +166,19 @@ mod tests {
         assert!((400..450).contains(&lag(600, 1000)));
         assert_eq!(lag(1000, 1001), 0);
         assert_eq!(lag(1000, 1060), 60, "a silent source may have more");
+    }
+
+    #[test]
+    fn a_stable_end_counts_once_its_end_is_copied_although_the_source_stays_ahead() {
+        let mut progress = Progress::default();
+        for end in [10, 20, 30] {
+            progress.heard(Offset(end), Offset(end - 2), end);
+        }
+        let stable_ends = [9, 10, 29].map(|end| {
+            progress.update(MirrorEntry::default(), Offset(end));
+            progress.source_stable_end.0
+        });
+        assert_eq!(stable_ends, [0, 8, 18]);
     }
 
     #[test]

@@ -84,7 +84,6 @@ pub(super) fn describe(replica: &Replica, led: Option<&Led>) -> Option<v1::Mirro
         source_stable_end = Some(progress.source_stable_end);
     }
     let lacks_marker = open_count > 0
-        && end == entry.source_end_offset
         && source_stable_end.is_some_and(|stable_end| is_open_below(replica, stable_end.min(end)));
     if lacks_marker && reason.is_empty() {
         reason = LACKS_MARKER.to_owned();

@@ -272,6 +272,12 @@ async fn a_transaction_that_the_source_has_ended_without_a_marker_is_reported() 
     let stuck = test.reports(0, "no marker", &|one| one.lacks_marker).await;
     assert!(stuck.reason.contains("without a marker"), "{stuck:?}");
     assert_eq!(stuck.lag_ms, chronik_types::mirror::LAG_UNKNOWN);
+    // The source stays ahead, as under a steady backlog.
+    test.log(0, |log| log.end = 3);
+    let behind = test
+        .reports(0, "a backlog", &|one| one.source_end_offset == Some(3))
+        .await;
+    assert!(behind.lacks_marker, "{behind:?}");
     // A read-only mount gets the marker with a later upload.
     test.log(0, |log| {
         log.append(2, marker(false));
