@@ -277,8 +277,8 @@ mod tests {
     use super::*;
     use crate::{ClientOptions, Joins};
 
-    /// Sends these images to each watcher: cluster id and revision. After the last one, the stream stays open.
-    struct Images(parking_lot::Mutex<Vec<Vec<(&'static str, u64)>>>);
+    /// Sends these images to each watcher. After the last one, the stream stays open.
+    struct Images(parking_lot::Mutex<Vec<Vec<ClusterImage>>>);
 
     #[tonic::async_trait]
     impl Watch for Images {
@@ -289,24 +289,33 @@ mod tests {
             _: Request<v1::WatchRequest>,
         ) -> Result<Response<Self::WatchImageStream>, Status> {
             let images = self.0.lock().pop().unwrap_or_default();
-            let events = images.into_iter().map(|(cluster_id, revision)| {
-                let image = ClusterImage {
-                    cluster_id: cluster_id.to_owned(),
-                    revision,
-                    ..Default::default()
-                };
-                Ok(v1::WatchEvent::of_image(&image))
-            });
+            let events = images
+                .into_iter()
+                .map(|image| Ok(v1::WatchEvent::of_image(&image)));
             let events = futures::stream::iter(events).chain(futures::stream::pending());
             Ok(Response::new(events.boxed()))
         }
     }
 
-    #[tokio::test]
-    async fn the_image_of_another_cluster_is_rejected() {
+    fn image_of(cluster_id: &str, revision: u64) -> ClusterImage {
+        ClusterImage {
+            cluster_id: cluster_id.to_owned(),
+            revision,
+            ..Default::default()
+        }
+    }
+
+    fn led_by(leadership: u128, revision: u64) -> ClusterImage {
+        let mut image = image_of("ours", revision);
+        let id = format!("{leadership:032x}").parse().unwrap();
+        image.set_fact(chronik_types::facts::Fact::Leadership(5, Some(id)));
+        image
+    }
+
+    /// The first image above `revision` that a client takes. Its first watch gets the last list.
+    async fn first_above(revision: u64, images: Vec<Vec<ClusterImage>>) -> Arc<ClusterImage> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let images = vec![vec![("ours", 3)], vec![("ours", 2), ("another", 9)]];
         // Like a controller before 0.2, it does not check its callers.
         let server = tonic::transport::Server::builder()
             .add_service(WatchServer::new(Images(images.into())));
@@ -323,10 +332,34 @@ mod tests {
         .unwrap();
         tokio::spawn(follow(client.clone(), false));
         let mut view = client.view();
-        let next = view.wait_for(|view| view.image.revision > 2);
+        let next = view.wait_for(|view| view.image.revision > revision);
         let next = timeout(Duration::from_secs(20), next).await;
-        let next = next.unwrap().unwrap().image.clone();
+        next.unwrap().unwrap().image.clone()
+    }
+
+    #[tokio::test]
+    async fn the_image_of_another_cluster_is_rejected() {
+        let first = vec![image_of("ours", 2), image_of("another", 9)];
+        let next = first_above(2, vec![vec![image_of("ours", 3)], first]).await;
         assert_eq!((next.cluster_id.as_str(), next.revision), ("ours", 3));
+    }
+
+    #[tokio::test]
+    async fn the_image_of_a_diverged_controller_causes_a_warning_and_the_longest_pause() {
+        // With only one subscriber, the thread of another test could turn the warning off for all.
+        let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let subscriber = tracing_subscriber::fmt()
+            .with_writer(log.reopen().unwrap())
+            .with_max_level(tracing::Level::WARN)
+            .finish();
+        let _logging = tracing::subscriber::set_default(subscriber);
+        let began = std::time::Instant::now();
+        let images = vec![vec![led_by(1, 8)], vec![led_by(1, 7), led_by(2, 9)]];
+        assert_eq!(first_above(7, images).await.revision, 8);
+        assert!(began.elapsed() >= RETRY_MAX.mul_f64(0.75));
+        let log = std::fs::read_to_string(log.path()).unwrap();
+        assert!(log.contains("has lost revision 7"), "{log}");
     }
 
     #[tokio::test]
@@ -396,17 +429,8 @@ mod tests {
 
     #[test]
     fn an_image_of_another_history_is_refused_although_its_revision_is_higher() {
-        let image = |leadership: u128, revision: u64| {
-            let mut image = ClusterImage {
-                revision,
-                ..ClusterImage::default()
-            };
-            let id = format!("{leadership:032x}").parse().unwrap();
-            image.set_fact(chronik_types::facts::Fact::Leadership(5, Some(id)));
-            image
-        };
-        assert!(check_continues(&image(1, 7), &image(1, 9)).is_ok());
-        let refused = check_continues(&image(1, 7), &image(2, 9));
+        assert!(check_continues(&led_by(1, 7), &led_by(1, 9)).is_ok());
+        let refused = check_continues(&led_by(1, 7), &led_by(2, 9));
         assert!(matches!(refused, Err(WatchError::Diverged(7))));
     }
 }
