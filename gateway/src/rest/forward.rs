@@ -16,7 +16,8 @@ use chronik_client::rpc::{self, Channel};
 use chronik_client::{CallError, call_error};
 use chronik_proto::v1;
 use chronik_rest::error::{ApiError, limited_body};
-use chronik_rest::{BODY_BYTES_MAX, openapi, peer, session};
+use chronik_rest::{BODY_BYTES_MAX, openapi, peer, session, sign_on};
+use chronik_rest_types::SignOnOffer;
 use chronik_types::cluster_level::ClusterLevel;
 use futures::TryStreamExt as _;
 use serde_json::Value;
@@ -116,6 +117,12 @@ pub async fn forward(
 ) -> Result<Response, ApiError> {
     if request.method() == Method::DELETE && request.uri().path() == session::PATH {
         return Ok(log_out(&forwarder, request).await);
+    }
+    let config = &forwarder.services.config;
+    let is_offer = request.method() == Method::GET && request.uri().path() == sign_on::OFFER_PATH;
+    // This gateway would refuse the session, whatever the controllers offer.
+    if is_offer && config.requires_rest_login() && config.sso.client_id.is_none() {
+        return Ok(Json(SignOnOffer { enabled: false }).into_response());
     }
     pass_on(&forwarder, request).await
 }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use axum::extract::{MatchedPath, Request, State};
-use axum::http::{HeaderMap, Uri};
+use axum::http::{HeaderMap, Method, Uri};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use chronik_rest::audit::AuditLine;
@@ -137,7 +137,9 @@ pub async fn admit(State(guard): State<Arc<Guard>>, mut request: Request, next: 
     let path = request.uri().path();
     // A controller checks the password or code of a new session.
     let is_login = path == session::PATH || guard.sign_on.is_some() && session::is_route(path);
-    let is_open = console::is_file(path) || PROBES.contains(&path) || is_login;
+    // Every login page asks for this.
+    let is_offer = request.method() == Method::GET && path == sign_on::OFFER_PATH;
+    let is_open = console::is_file(path) || PROBES.contains(&path) || is_login || is_offer;
     let need = if is_open { Need::Nothing } else { Need::Login };
     let route = request.extensions().get().map(MatchedPath::as_str);
     let caller = Caller::anonymous(

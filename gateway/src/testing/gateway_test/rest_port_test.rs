@@ -120,6 +120,15 @@ async fn a_login_is_required_even_without_users_and_a_denied_user_stays_out() {
 }
 
 #[tokio::test]
+async fn the_login_page_learns_without_a_login_that_there_is_no_single_sign_on() {
+    let cluster = start(|config| config.security.rest_login = true).await;
+    let offer = request(&cluster.gateway, Method::GET, "/v1/sso");
+    check(offer, 200, r#"{"enabled":false}"#).await;
+    let begin = request(&cluster.gateway, Method::POST, "/v1/sso/start");
+    check(begin, 401, "are required").await;
+}
+
+#[tokio::test]
 async fn an_outdated_image_serves_no_records() {
     let Cluster {
         gateway,
