@@ -152,10 +152,14 @@ impl Guard {
         caller: &mut Caller,
     ) -> Result<(), Refusal> {
         if need == Need::Code {
-            let attempt = self.logins.begin(caller).await.map_err(Refusal::Login)?;
-            let token = self.exchange_code(request).await.map_err(Refusal::Code)?;
-            self.sign_on(&token, caller).await.map_err(Refusal::Token)?;
-            attempt.succeed();
+            let mut attempt = self.logins.begin(caller).await.map_err(Refusal::Login)?;
+            // An outage of the provider is no failed login.
+            let exchanged = self.exchange_code(request).await;
+            attempt.set_failed(!exchanged.as_ref().is_err_and(|error| error.0.status >= 500));
+            let token = exchanged.map_err(Refusal::Code)?;
+            let checked = self.sign_on(&token, caller).await;
+            attempt.set_failed(bearer::is_wrong(&checked));
+            checked.map_err(Refusal::Token)?;
             request.extensions_mut().insert(NewToken(token));
             return Ok(());
         }

@@ -1,6 +1,8 @@
 //! Bearer tokens on the REST port of controllers, and a failing identity provider in the cluster's health.
 
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use chronik_fuzz::tokens::{AUDIENCE, ISSUER, Signer, publish};
+use chronik_security::credential::ScramMechanism;
 
 use super::*;
 
@@ -81,4 +83,32 @@ async fn a_token_logs_in_until_its_key_is_withdrawn_and_health_shows_the_provide
         .audited(&["User:billing", "/v1/cluster/backup"])
         .await;
     assert!(!log.contains(&token));
+}
+
+#[tokio::test]
+async fn an_outage_of_the_provider_is_no_failed_sign_on() {
+    const CONSOLE: &str = "https://console.test/";
+    let adjust: fn(&mut Config) = |config| {
+        with_keys(config);
+        // This port has no discovery document.
+        config.oauth.issuer = format!("http://{}", config.controllers[0].rest_address);
+        config.sso.client_id = Some("console".to_owned());
+        config.sso.console_urls = vec![CONSOLE.to_owned()];
+    };
+    let secured = Secured::launch(1, 1, adjust).await.ready().await;
+    let removal = secured.send("DELETE /v1/session", "", "").await.text;
+    let (_, line) = removal.split_once("set-cookie: ").unwrap();
+    let cookie = format!("Cookie: {}-sso=ab\r\n", line.split_once('=').unwrap().0);
+    let state = BASE64_URL_SAFE_NO_PAD.encode(ScramMechanism::Sha256.hmac(b"ab", b"state"));
+    let answer = json!({"console_url": CONSOLE, "code": "a", "state": state}).to_string();
+    for _ in 0..100 {
+        let reply = secured.send("POST /v1/sso/finish", &cookie, &answer).await;
+        assert!(
+            reply.status == 503 && reply.text.contains("cannot be used now"),
+            "{reply:?}"
+        );
+    }
+    let metrics = secured.as_user("admin", "GET /metrics").await.text;
+    let none_delayed = "limited_logins_total{outcome=\"delayed\"} 0\n";
+    assert!(metrics.contains(none_delayed), "{metrics}");
 }

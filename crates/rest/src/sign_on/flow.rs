@@ -258,6 +258,10 @@ async fn send(request: HttpRequest, ca_file: Option<PathBuf>) -> io::Result<Http
     let request = client.request(head.method, url).headers(head.headers);
     let sent = request.body(body).send().await;
     let mut answer = sent.map_err(|error| io::Error::other(causes(&error)))?;
+    // The library would take an error in the body for a refusal of the code.
+    if answer.status().is_server_error() {
+        return Err(io::Error::other(format!("it answers {}", answer.status())));
+    }
     let mut response = HttpResponse::new(Vec::new());
     *response.status_mut() = answer.status();
     response.headers_mut().clone_from(answer.headers());
@@ -328,6 +332,10 @@ mod tests {
         let address = socket.local_addr().unwrap();
         let routes = Router::new()
             .route("/moved", get(|| async { Redirect::temporary("/large") }))
+            .route(
+                "/down",
+                get(|| async { axum::http::StatusCode::BAD_GATEWAY }),
+            )
             .route("/large", get(|| async { "x".repeat(ANSWER_BYTES_MAX + 1) }));
         let server = tokio::spawn(async move { axum::serve(socket, routes).await });
         let ask = |path: &str| {
@@ -337,6 +345,8 @@ mod tests {
         assert_eq!(ask("/moved").await.unwrap().status(), 307);
         let refused = ask("/large").await.map(drop).unwrap_err();
         assert!(refused.to_string().contains("more than"), "{refused}");
+        let outage = ask("/down").await.map(drop).unwrap_err();
+        assert_eq!(outage.to_string(), "it answers 502 Bad Gateway");
         server.abort();
     }
 }
