@@ -223,7 +223,11 @@ impl Credentials {
                     .map_err(|error| format!("password-file {}: {error}", file.display()))?;
                 (username, password)
             }
-            _ => return Err(format!("{protocol} needs username and password-file")),
+            _ => {
+                return Err(format!(
+                    "{protocol} needs username and password-file, or a login in properties-file"
+                ));
+            }
         };
         let scram = match self.sasl_mechanism {
             Mechanism::ScramSha256 => Some(ScramMechanism::Sha256),

@@ -11,6 +11,14 @@ use serde::de::value::{Error, StrDeserializer};
 
 use crate::{Credentials, Mechanism};
 
+/// Only librdkafka has these keys, and its files have no escapes.
+const UNESCAPED: [&str; 4] = [
+    "sasl.username",
+    "sasl.password",
+    "sasl.oauthbearer.client.id",
+    "sasl.oauthbearer.client.secret",
+];
+
 /// Fills in the settings that `text` has, and returns its password. Keys that say nothing about the login are ignored.
 pub(crate) fn apply(text: &str, settings: &mut Credentials) -> Result<Option<Secret>, String> {
     let mut all = parse(text);
@@ -81,10 +89,11 @@ fn variant<T: for<'a> Deserialize<'a>>(name: &str) -> Option<T> {
     T::deserialize(StrDeserializer::<Error>::new(&name)).ok()
 }
 
-/// Lines of `key=value`. One that ends in a backslash goes on in the next.
+/// Lines of `key=value`, `key:value` or `key value`. One that ends in a backslash goes on in the next.
 fn parse(text: &str) -> BTreeMap<String, String> {
     let (mut all, mut whole) = (BTreeMap::new(), String::new());
-    let lines = text.trim_start_matches('\u{feff}').lines().chain([""]);
+    let lines = text.trim_start_matches('\u{feff}').lines();
+    let lines = lines.flat_map(|line| line.split('\r')).chain([""]);
     for line in lines.map(str::trim_start) {
         if whole.is_empty() && line.starts_with(['#', '!']) {
             continue;
@@ -94,13 +103,38 @@ fn parse(text: &str) -> BTreeMap<String, String> {
             whole.pop();
             continue;
         }
-        if let Some((key, value)) = whole.split_once(['=', ':']) {
-            let value = unescape(&mut value.trim().chars(), |_| false);
-            all.insert(key.trim().to_owned(), value);
+        if let Some(end) = whole.find(['=', ':', ' ', '\t']) {
+            let (key, rest) = (&whole[..end], whole[end..].trim());
+            let value = rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start();
+            let decoded = decode(value).filter(|_| !UNESCAPED.contains(&key));
+            all.insert(key.to_owned(), decoded.unwrap_or_else(|| value.to_owned()));
         }
         whole.clear();
     }
     all
+}
+
+/// Resolves the escapes of a Java property. `None` if Java would refuse them, so that they are plain text.
+fn decode(value: &str) -> Option<String> {
+    let (mut units, mut chars) = (Vec::new(), value.chars());
+    while let Some(first) = chars.next() {
+        let is_escape = first == '\\';
+        let next = if is_escape { chars.next()? } else { first };
+        let plain = match (is_escape, next) {
+            (true, 'u') => {
+                let digits = String::from_iter(chars.by_ref().take(4));
+                units.push(u16::from_str_radix(&digits, 16).ok()?);
+                continue;
+            }
+            (true, 't') => '\t',
+            (true, 'n') => '\n',
+            (true, 'r') => '\r',
+            (true, 'f') => '\u{c}',
+            _ => next,
+        };
+        units.extend_from_slice(plain.encode_utf16(&mut [0; 2]));
+    }
+    String::from_utf16(&units).ok()
 }
 
 /// The options of `Module required name="value" name='value' name=value;`.
@@ -188,6 +222,21 @@ mod tests {
             let settings = read(&format!("{form}\n{role}")).0;
             assert_eq!(settings.sasl_mechanism, Mechanism::AwsMskIam);
             assert_eq!(settings.aws_role_arn.unwrap(), "arn:aws:iam::1:role/r");
+        }
+    }
+
+    #[test]
+    fn a_password_is_read_as_its_own_client_reads_it() {
+        for (text, password) in [
+            (
+                r#"sasl.jaas.config=M required\npassword\="gr\u00FCn\uD83D\uDE00";"#,
+                "grün😀",
+            ),
+            (r#"sasl.jaas.config M required password="a\\\\b";"#, r"a\b"),
+            (r"sasl.password=a\b\n", r"a\b\n"),
+            ("# old\rsasl.password = =a\rother=b", "=a"),
+        ] {
+            assert_eq!(read(text).1.as_deref(), Some(password), "{text}");
         }
     }
 
