@@ -6,7 +6,7 @@ use std::time::Duration;
 use chronik_fuzz::Random;
 
 use super::Finding;
-use super::episode::{Episode, LARGE, RETENTION_MS};
+use super::episode::{Episode, LARGE, MIRROR, RETENTION_MS};
 use super::site::{HELD, Site};
 use crate::checker::mistakes::damage::{flip_bit, often_among_last, zero_block};
 use crate::wait::{holds, measure_over, quietly_within};
@@ -151,6 +151,17 @@ impl Episode<'_> {
         self.jolt();
         recover(&self.sites[at])?;
         self.sites[1 - at].until_healthy()?;
+        if at == self.source {
+            // The copies of topics that were out of service may have failed meanwhile.
+            let standby = self.standby();
+            standby.insist(|| {
+                let waited = standby.run(&format!("mirror wait {MIRROR}"));
+                if !waited.success {
+                    standby.run(&format!("mirror alter {MIRROR} --retry"));
+                }
+                holds(waited.success, waited.stderr)
+            })?;
+        }
         Ok(lost)
     }
 }

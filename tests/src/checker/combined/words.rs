@@ -58,7 +58,12 @@ impl Episode<'_> {
             self.bound,
             || site.health().is_ok(),
             |limit| {
-                controllers_agree(&site.fleet.rest(), limit)?;
+                let rest = site.fleet.rest();
+                controllers_agree(&rest, limit)?;
+                // Brokers and gateways go on serving a topic that the controllers have forgotten.
+                for topic in &self.book.topics {
+                    rest.partitions(&topic.name)?;
+                }
                 self.audit_within(at, limit)
             },
         )
