@@ -9,6 +9,9 @@ use chronik_tests::figures::report;
 
 use crate::upgrade::release::Release;
 
+/// It chooses the details of the steps, such as a failover that leaves records behind.
+const SEED: u64 = 2;
+
 #[test]
 fn an_episode_with_two_clusters_is_clean() {
     let outcome = run(&Options::new(seed_from_environment()), &|line| {
@@ -20,17 +23,17 @@ fn an_episode_with_two_clusters_is_clean() {
 #[test]
 fn faults_of_release_0_2_are_found() {
     let known = [
-        (1, Step::Rights, Kind::Widened, "the standby allows"),
-        (1, Step::Staged, Kind::Refused, "has lost rights"),
-        (1, Step::Clone, Kind::Displaced, "a clone has registered"),
-        (1, Step::Failover, Kind::FalseWord, "are not saved"),
+        (Step::Rights, Kind::Widened, "the standby allows"),
+        (Step::Staged, Kind::Refused, "has lost rights"),
+        (Step::Clone, Kind::Displaced, "a clone has registered"),
+        (Step::Failover, Kind::FalseWord, "are not saved"),
     ];
-    for (seed, step, kind, text) in known {
+    for (step, kind, text) in known {
         let options = Options {
             steps: vec![step],
             binary: Release::V0_2.binary(),
             bound: Duration::from_secs(30),
-            ..Options::new(seed)
+            ..Options::new(SEED)
         };
         let outcome = run(&options, &|line| println!("{line}"));
         let finding = outcome.finding.as_ref();

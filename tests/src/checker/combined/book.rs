@@ -61,7 +61,7 @@ impl Book {
     pub fn judge(&self, logs: &Logs) -> Result<(), Finding> {
         let verdict = judge(&self.history(logs));
         let Some(kind) = verdict.counts.keys().next().copied() else {
-            return Ok(());
+            return self.judge_offsets(logs);
         };
         let example = verdict.anomalies.iter().find(|one| one.kind == kind);
         let example = example.map_or("", |one| &one.what);
@@ -107,6 +107,23 @@ impl Book {
             |it: &Entry| is_there(it) || it.transaction.is_some_and(|it| whole.contains(&it));
         self.entries.extend(later.into_iter().filter(stays));
         tail
+    }
+
+    /// The judge notices a value that has moved only if another one has taken its offset.
+    fn judge_offsets(&self, logs: &Logs) -> Result<(), Finding> {
+        for entry in &self.entries {
+            let mut log = logs.get(&entry.place).into_iter().flatten();
+            if let Fate::Acked(Some(acked)) = entry.fate
+                && let Some((offset, _)) =
+                    log.find(|(offset, value)| *value == entry.value && *offset != acked)
+            {
+                return Err(Finding {
+                    kind: Kind::InconsistentOffset,
+                    what: format!("{entry:?} is at offset {offset}"),
+                });
+            }
+        }
+        Ok(())
     }
 
     fn history(&self, logs: &Logs) -> History {
@@ -256,7 +273,7 @@ mod tests {
         let mut book = book(Keeps::All, 2, 0);
         assert_eq!(kind(&book, "1:0 1:1"), None);
         assert_eq!(kind(&book, "- 1:1"), Some(Kind::Lost));
-        assert!(kind(&book, "- - 1:0 1:1").is_some());
+        assert_eq!(kind(&book, "- - 1:0 1:1"), Some(Kind::InconsistentOffset));
         assert_eq!(kind(&book, "1:0 1:1 2:0"), Some(Kind::Phantom));
         book.entries[1].fate = Fate::Aborted;
         assert_eq!(kind(&book, "1:0 1:1"), Some(Kind::FailedRead));

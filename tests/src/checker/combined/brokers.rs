@@ -35,7 +35,13 @@ impl Episode<'_> {
                 gateways: count("gateway"),
                 partitions: self.book.topics[0].partitions,
             };
-            covering_plan(self.random.any(), FAULTS_FOR, extent, &FAMILIES)
+            // Only the large cluster has a relay to the bucket, and brokers to move to.
+            let families = if at == LARGE {
+                &FAMILIES[..]
+            } else {
+                &FAMILIES[..4]
+            };
+            covering_plan(self.random.any(), FAULTS_FOR, extent, families)
         });
         self.write_during(|this| {
             for (index, step) in large.iter().enumerate() {
