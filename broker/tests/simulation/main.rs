@@ -32,10 +32,11 @@ mod trace;
 mod transactions;
 mod transit;
 
+use std::collections::HashMap;
 use std::ops::Range;
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc;
+use std::sync::{Arc, LazyLock, Mutex, OnceLock, mpsc};
 use std::thread;
 use std::time::Duration;
 
@@ -107,12 +108,20 @@ fn one_seed_keeps_every_promise() {
     }
 }
 
-/// Runs a seed in a process of its own. Returns how the run ended, and everything that it wrote.
-fn run_alone(
-    seed: u64,
-    sabotage: Sabotage,
-    settings: &[(&str, &str)],
-) -> (Result<String, String>, String) {
+/// How a run ended, and everything that it wrote.
+type Outcome = (Result<String, String>, String);
+
+/// A seed always gives the same run, so the tests that look at it share one.
+fn run_once(seed: u64, sabotage: Sabotage) -> Outcome {
+    type Runs = HashMap<(u64, String), Arc<OnceLock<Outcome>>>;
+    static RUNS: LazyLock<Mutex<Runs>> = LazyLock::new(Mutex::default);
+    let key = (seed, sabotage.name());
+    let run = RUNS.lock().unwrap().entry(key).or_default().clone();
+    run.get_or_init(|| run_alone(seed, sabotage, &[])).clone()
+}
+
+/// Runs a seed in a process of its own.
+fn run_alone(seed: u64, sabotage: Sabotage, settings: &[(&str, &str)]) -> Outcome {
     let output = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "one_seed_keeps_every_promise", "--nocapture"])
         .env_remove(RANGE)
@@ -156,7 +165,7 @@ fn seeds_keep_every_promise() {
             if !seeds.contains(&seed) {
                 return failed;
             }
-            let (result, text) = run_alone(seed, Sabotage::None, &[]);
+            let (result, text) = run_once(seed, Sabotage::None);
             match result {
                 Ok(what) => println!("{PASSED}{what}"),
                 Err(why) => {
@@ -209,7 +218,7 @@ fn a_seed_gives_the_same_run_twice() {
 /// Runs seeds until one ends as wanted.
 fn search(sabotage: Sabotage, mut is_wanted: impl FnMut(&Result<String, String>) -> bool) {
     let found = SEARCHED_SEEDS.into_iter().any(|seed| {
-        let (result, _) = run_alone(seed, sabotage, &[]);
+        let (result, _) = run_once(seed, sabotage);
         println!("{sabotage:?}: {result:?}");
         is_wanted(&result)
     });
