@@ -17,6 +17,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::{Channel, Endpoint, Error};
 use tower::service_fn;
 
@@ -119,9 +120,15 @@ impl Dialler {
         reached.is_some()
     }
 
+    /// Each attempt is a task, because tonic stops polling it while no call waits, but does not drop it. It would keep
+    /// its turn on the threads for handshakes, and so block the other channels of the process.
     fn connector(self: &Arc<Self>) -> impl Fn(Uri) -> Dialled + use<> {
         let this = self.clone();
-        move |_| Box::pin(this.clone().dial())
+        move |_| Box::pin(this.clone().dial_in_task())
+    }
+
+    async fn dial_in_task(self: Arc<Self>) -> io::Result<TokioIo<Stream>> {
+        AbortOnDropHandle::new(tokio::spawn(self.dial())).await?
     }
 
     async fn dial(self: Arc<Self>) -> io::Result<TokioIo<Stream>> {

@@ -335,3 +335,19 @@ async fn silent_connections_make_room_for_a_service() {
             .is_err()
     );
 }
+
+/// A handshake that stands still can keep its turn on the threads that all channels share.
+#[tokio::test]
+async fn a_handshake_goes_on_when_its_caller_gives_up() {
+    let ca = authority();
+    let server = Process::new(&ca, Controller, Require);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let channel = Process::new(&ca, Gateway, Require).channel(port);
+    let (socket, _) = tokio::select! {
+        accepted = listener.accept() => accepted.unwrap(),
+        _ = call(&channel, WATCH) => panic!("the call ended before its connection was accepted"),
+    };
+    let handshake = timeout(DEADLINE, server.context().accept(socket)).await;
+    assert!(handshake.unwrap().is_ok());
+}
