@@ -230,6 +230,7 @@ fn files_are_written_durably() {
         ("chronik/src/private_file.rs", ".persist"),
         ("controller/src/backup.rs", "fs::rename("),
         ("controller/src/db/damage.rs", "fs::rename("),
+        ("controller/src/db/end.rs", "fs::rename("),
         ("controller/src/db/journal.rs", "fs::rename("),
         ("crates/client/src/image_file.rs", "fs::rename("),
         ("crates/tier/src/bucket/folder.rs", "fs::rename("),
