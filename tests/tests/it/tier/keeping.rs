@@ -186,6 +186,10 @@ fn records_go_on_waiting_through_a_restart_of_all_brokers() {
     tiered.restart_brokers(&[]);
     let after = tiered.wait_until("slow", "a new leader", |state| waited(state) > Some(0));
     assert!(waited(&after) >= waited(&before), "{before}, then {after}");
+    // Two brokers are enough for a leader, and the third may not handle signals yet.
+    for broker in BROKERS {
+        tiered.cluster.wait_until_ready(broker, DEADLINE);
+    }
     tiered.stop();
 }
 
