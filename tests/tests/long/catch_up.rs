@@ -84,7 +84,7 @@ fn catch_up(cluster: &mut Cluster, topic: &str) -> Round {
     });
     let took = began.elapsed();
     let ended_at = now();
-    // Not earlier: the broker is ready only once it has caught up, and frequent probes would raise the p99.
+    // Not earlier: the broker is ready only once it has caught up.
     cluster.wait_until_ready("broker-3", DEADLINE);
     let lines = probe.finish(DEADLINE);
     let before = p99(&latencies(&lines, quiet..began_at));
