@@ -96,7 +96,7 @@ pub async fn until_source_refused(services: &Services, principal: &Principal) {
 }
 
 impl Attempt<'_> {
-    /// For a client that has proved its name. The error tells it why it is not let in.
+    /// For a client that has proved its name. The error is the reason for the refusal, which the client may see.
     pub fn admit(&self, principal: &Principal, is_renewal: bool) -> Result<(), String> {
         if self.services.config.security.denies(principal) {
             self.refuse(Some(principal), "the user is in security.denied-users");
