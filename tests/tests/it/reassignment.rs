@@ -126,10 +126,11 @@ fn a_move_continues_after_kill_9_of_leader_target_and_controller() {
     cluster.kill_9("broker-4");
     cluster.kill_9("controller-1");
     cluster.kill_9("broker-1");
-    let left = wait_for("the controllers to answer", DEADLINE, || {
-        rest.count_in_state("moved", "reassigning")
+    // The other controllers may apply the moves only after they have elected a leader.
+    wait_for("a move that the kills have interrupted", DEADLINE, || {
+        let left = rest.count_in_state("moved", "reassigning")?;
+        holds(left > 0, "no partition is being moved")
     });
-    assert!(left > 0, "all moves were over before anything was killed");
     cluster.start_service("broker-4");
     cluster.start_service("controller-1");
     cluster.start_service("broker-1");
