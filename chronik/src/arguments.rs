@@ -156,8 +156,8 @@ pub struct Access {
     /// Output format: a table, or the JSON of the REST API.
     #[arg(long, value_name = "FORMAT", default_value = "table")]
     pub output: OutputFormat,
-    /// How long to wait for a response, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 30_000)]
+    /// How long to wait for a response: milliseconds, or a duration such as 2m.
+    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = crate::units::parse_millis)]
     pub timeout_ms: u64,
     #[command(flatten)]
     pub login: Box<LoginFlags>,

@@ -5,6 +5,22 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
+
+use crate::output;
+
+/// The names of each unit, and its milliseconds.
+const UNITS: [(&[&str], f64); 6] = [
+    (&["ms"], 1.0),
+    (&["s", "sec", "secs", "second", "seconds"], 1e3),
+    (&["m", "min", "mins", "minute", "minutes"], 60e3),
+    (&["h", "hr", "hrs", "hour", "hours"], 3_600e3),
+    (&["d", "day", "days"], 86_400e3),
+    (&["w", "week", "weeks"], 604_800e3),
+];
+/// More than ten million years. A clock can still add that.
+const PART_MAX_MS: f64 = 4e17;
 
 pub fn bytes(bytes: u64) -> String {
     match (bytes.checked_ilog(1024).unwrap_or(0) as usize).min(5) {
@@ -33,32 +49,99 @@ pub fn now_ms() -> i64 {
     Timestamp::now().as_millisecond()
 }
 
-/// Reads RFC 3339, milliseconds since 1970, or an age such as `-15m`. Returns milliseconds since 1970.
+/// Like `time`, with the milliseconds if there are any.
+pub fn exact_time(millis: i64) -> String {
+    Timestamp::from_millisecond(millis).map_or("-".to_owned(), |time| time.to_string())
+}
+
+/// Reads a flag's date, Unix time or age, and returns milliseconds since 1970. If the text leaves its zone or unit
+/// open, a note says how it was understood.
 pub fn parse_time(text: &str) -> Result<i64, String> {
-    time_at(text, now_ms()).filter(|millis| *millis >= 0).ok_or_else(|| {
-        "expected a time with its zone (2026-01-31T12:00:00Z), milliseconds since 1970, or an age (30s, 15m, 2h, 7d)"
-            .to_owned()
-    })
-}
-
-/// Reads a number with its unit, such as `15m`.
-pub fn parse_duration(text: &str) -> Result<Duration, &'static str> {
-    let units = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)];
-    let read = |(unit, seconds)| {
-        Some(Duration::from_secs(seconds) * text.strip_suffix(unit)?.parse::<u32>().ok()?)
-    };
-    units
-        .into_iter()
-        .find_map(read)
-        .ok_or("expected a number with its unit, such as 30s, 15m or 2h")
-}
-
-fn time_at(text: &str, now_ms: i64) -> Option<i64> {
-    if let Ok(age) = parse_duration(text.strip_prefix('-').unwrap_or(text)) {
-        return Some((now_ms - i64::try_from(age.as_millis()).ok()?).max(0));
+    let (millis, assumed) = time_at(text.trim(), now_ms())?;
+    if let Some(assumed) = assumed {
+        output::note(&format!(
+            "{text} is read as {assumed}: {}",
+            exact_time(millis)
+        ));
     }
-    let dated = text.parse().map(Timestamp::as_millisecond);
-    dated.ok().or(text.parse().ok())
+    Ok(millis)
+}
+
+/// Reads numbers with their units, such as `15m`, `1.5h`, `1h30m` or `2 days`.
+pub fn parse_duration(text: &str) -> Result<Duration, &'static str> {
+    sum_of_parts(text.trim())
+        .ok_or("expected a number with its unit, such as 30s, 15m, 1h30m or 7d")
+}
+
+/// For flags in milliseconds: a number, or a duration with its unit.
+pub fn parse_millis(text: &str) -> Result<u64, &'static str> {
+    let with_unit = || u64::try_from(parse_duration(text).ok()?.as_millis()).ok();
+    let millis = text.parse().ok().or_else(with_unit);
+    millis.ok_or("expected milliseconds, or a number with its unit, such as 30s or 1h30m")
+}
+
+fn sum_of_parts(mut rest: &str) -> Option<Duration> {
+    let mut sum = Duration::ZERO;
+    loop {
+        let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
+        let after = after.trim_start();
+        let (unit, after) = after.split_at(
+            after
+                .find(|c: char| !c.is_ascii_alphabetic())
+                .unwrap_or(after.len()),
+        );
+        let (_, unit_ms) = UNITS.iter().find(|(names, _)| names.contains(&unit))?;
+        let millis = (number.parse::<f64>().ok()? * unit_ms).round();
+        sum += Duration::from_millis((millis <= PART_MAX_MS).then_some(millis as u64)?);
+        rest = after.trim_start();
+        if rest.is_empty() {
+            return Some(sum);
+        }
+    }
+}
+
+/// The time, and what had to be assumed.
+fn time_at(text: &str, now_ms: i64) -> Result<(i64, Option<&'static str>), &'static str> {
+    let age = text
+        .strip_prefix('-')
+        .or(text.strip_suffix(" ago"))
+        .unwrap_or(text);
+    if let Some(age) = sum_of_parts(if text == "now" { "0s" } else { age }) {
+        let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
+        return Ok(((now_ms - age_ms).max(0), None));
+    }
+    // Eight digits are a date. Since 2001 and until 2286, each unit of Unix time has a length of its own.
+    if text.len() != 8
+        && let Ok(number) = text.parse::<i64>()
+    {
+        return match number.checked_ilog10().map(|power| power + 1) {
+            _ if number == 0 => Ok((0, None)),
+            Some(10) => Ok((number * 1_000, Some("seconds since 1970"))),
+            Some(13) => Ok((number, None)),
+            Some(16) => Ok((number / 1_000, Some("microseconds since 1970"))),
+            Some(19) => Ok((number / 1_000_000, Some("nanoseconds since 1970"))),
+            _ => Err(
+                "this number is no time since 2001 in seconds or milliseconds; \
+                write a date (2026-01-31T12:00:00Z), or an age with its unit (15m)",
+            ),
+        };
+    }
+    // The parser of a time without an offset would ignore the name of a zone in brackets.
+    let civil = text
+        .parse::<DateTime>()
+        .ok()
+        .filter(|_| !text.contains('['));
+    let (time, assumed) = match (text.parse::<Timestamp>(), civil) {
+        (Ok(time), _) => (Some(time), None),
+        (_, Some(civil)) => (Offset::UTC.to_timestamp(civil).ok(), Some("UTC")),
+        _ => (None, None),
+    };
+    let millis = time
+        .map(Timestamp::as_millisecond)
+        .filter(|millis| *millis >= 0);
+    millis.map(|millis| (millis, assumed)).ok_or(
+        "expected a date since 1970 (2026-01-31, 2026-01-31T12:00:00+01:00), Unix time, or an age (15m, 1h30m, 7d)",
+    )
 }
 
 #[cfg(test)]
@@ -77,21 +160,61 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_a_date_a_number_or_an_age() {
-        for text in ["1970-01-01T01:01:00+01:00", "60000", "-2m", "120s"] {
-            assert_eq!(time_at(text, 180_000), Some(60_000), "{text}");
+    fn a_time_is_understood_as_people_type_it() {
+        const MIDNIGHT: i64 = 1_798_588_800_000;
+        assert_eq!(exact_time(MIDNIGHT + 5), "2026-12-30T00:00:00.005Z");
+        for (text, assumed) in [
+            ("2026-12-30T01:00:00+01:00", None),
+            ("1798588800000", None),
+            ("-90m", None),
+            ("1h30m", None),
+            ("1.5 hours ago", None),
+            ("1798588800", Some("seconds since 1970")),
+            ("1798588800000000", Some("microseconds since 1970")),
+            ("1798588800000000000", Some("nanoseconds since 1970")),
+            ("20261230", Some("UTC")),
+            ("2026-12-30", Some("UTC")),
+            ("2026-12-30 00:00", Some("UTC")),
+            ("2026-12-30T00:00:00.000", Some("UTC")),
+        ] {
+            assert_eq!(
+                time_at(text, MIDNIGHT + 5_400_000),
+                Ok((MIDNIGHT, assumed)),
+                "{text}"
+            );
         }
-        assert_eq!(parse_time("4294967295d"), Ok(0));
+        assert_eq!(time_at("now", 7), Ok((7, None)));
+        assert_eq!(["0", "4294967295d"].map(parse_time), [Ok(0), Ok(0)]);
+    }
+
+    #[test]
+    fn an_unclear_time_is_refused() {
         for text in [
             "",
             "m",
             "-1",
-            "1.5h",
-            "2026-01-31",
-            "2026-01-31T12:00:00",
+            "900",
+            "20261340",
+            "202612300600",
+            "1h30",
+            "1M",
+            "1969-12-31",
+            "12/30/2026",
+            "2026-12-30T00:00[Europe/Berlin]",
             "99999999999d",
         ] {
             assert!(parse_time(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_duration_is_the_sum_of_its_parts() {
+        for text in ["90s", "1m30s", "1 min 30 sec", "1.5m", "90000ms"] {
+            assert_eq!(parse_duration(text), Ok(Duration::from_secs(90)), "{text}");
+        }
+        assert_eq!(["90", "1.5s"].map(parse_millis), [Ok(90), Ok(1_500)]);
+        for text in ["", "90", "-1s", "1..5s", "1ü"] {
+            assert!(parse_duration(text).is_err(), "{text}");
         }
     }
 }

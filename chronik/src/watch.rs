@@ -168,11 +168,17 @@ impl Frame {
 }
 
 pub fn interval(text: &str) -> Result<Duration, &'static str> {
-    let seconds = text.strip_suffix('s').unwrap_or(text).parse().ok();
+    let with_unit = || {
+        units::parse_duration(text)
+            .ok()
+            .as_ref()
+            .map(Duration::as_secs_f64)
+    };
+    let seconds = text.parse::<f64>().ok().or_else(with_unit);
     let seconds = seconds.filter(|seconds| (0.1..=86_400.0).contains(seconds));
     seconds
         .map(Duration::from_secs_f64)
-        .ok_or("expected seconds, from 0.1 to 86400")
+        .ok_or("expected seconds from 0.1 to 86400, or a duration such as 500ms or 1m")
 }
 
 #[cfg(test)]

@@ -113,12 +113,12 @@ fn a_copy_equals_its_original(cluster: &Cluster, operator: &Operator) {
 fn filters_and_starts_select_records(operator: &Operator) {
     produce(
         operator,
-        "live -p 0 --key-separator = --time 1000",
+        "live -p 0 --key-separator = --time 1970-01-01T00:00:01Z",
         "a=one\nb=two\n",
     );
     produce(
         operator,
-        "live -p 0 -k a -H to=eu --time 2000",
+        "live -p 0 -k a -H to=eu --time 1970-01-01T00:00:02Z",
         "three\nfour",
     );
     for (flags, values) in [
