@@ -166,5 +166,6 @@ fn identity(api: &Api, caller: &Caller, request: &Request) -> Json<dto::Identity
         role: caller.role.map(|role| role.name().to_owned()),
         login_required: requires_login(&api.controller, request),
         serves_records: request.extensions().get::<Forwarded>().is_some(),
+        without_controller: false,
     })
 }

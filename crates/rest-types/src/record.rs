@@ -20,7 +20,17 @@ pub struct RecordSearch {
     pub offset: Option<i64>,
     /// Start at the first record with this timestamp or a later one, in milliseconds since 1970.
     pub time_ms: Option<i64>,
-    /// Continues a search. It takes the place of `from`, `offset`, `time_ms`, `partitions` and `read_uncommitted`.
+    /// Start at this consumer group's offsets, or at the oldest record where it has none. Needs the ACL READ on the
+    /// group, which must have no members.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
+    /// End before this offset in each partition.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub end_offset: Option<i64>,
+    /// End before each partition's first record with this timestamp or a later one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub end_time_ms: Option<i64>,
+    /// Continues a search. It takes the place of the start, the end, `partitions` and `read_uncommitted`.
     pub cursor: Option<String>,
     /// Default all.
     pub partitions: Vec<i32>,
@@ -28,9 +38,13 @@ pub struct RecordSearch {
     pub follow: bool,
     /// Most records in the answer, up to 10,000. Default 50.
     pub limit: Option<u32>,
+    /// For exports: a step reads only what fits its answer, so each byte is read about once. Each partition keeps its
+    /// order, but a later answer may have older records of other partitions.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unmerged: bool,
     /// Also read open and aborted transactions.
     pub read_uncommitted: bool,
-    /// The whole key.
+    /// The whole key, written in `key_format`.
     pub key: Option<String>,
     /// The name of a header.
     pub header: Option<String>,
@@ -40,6 +54,16 @@ pub struct RecordSearch {
     pub text: Option<String>,
     /// A regular expression that matches within the key, the value or a header.
     pub regex: Option<String>,
+    /// Conditions on JSON, also on decoded records: a path, such as `value.items.*.id` or `key.region`, then one of
+    /// `=`, `!=`, `<`, `<=`, `>`, `>=` and `~` (contains), then a value. A path alone asks whether the field exists.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub fields: Vec<String>,
+    /// How keys are shown and matched. Default: with the schema registry if they begin with a schema id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_format: Option<RecordFormat>,
+    /// The same for values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value_format: Option<RecordFormat>,
     /// Keys, values and the values of headers are cut to this size. Default 16,384.
     pub preview_bytes: Option<u32>,
     /// Cut nothing.
@@ -58,6 +82,32 @@ pub enum SearchStart {
     Time,
     /// Only records that are written from now on.
     End,
+}
+
+/// How the bytes of a key or value are read. Numbers are big-endian, as Kafka's serializers write them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RecordFormat {
+    Text,
+    Hex,
+    Base64,
+    Json,
+    /// Confluent's wire format, with the schema registry.
+    Registry,
+    Msgpack,
+    Cbor,
+    /// 16 bytes.
+    Uuid,
+    Int8,
+    Int16,
+    Int32,
+    Int64,
+    Uint8,
+    Uint16,
+    Uint32,
+    Uint64,
+    Float32,
+    Float64,
 }
 
 /// What one step has found. It may be empty before the search is done.
@@ -79,6 +129,50 @@ pub struct FoundRecords {
     pub remaining_offsets: u64,
     /// What this step could not read.
     pub problems: Vec<SearchProblem>,
+    /// Partitions that end early, at an open transaction. Each is named by the step that finds the partition's end, and
+    /// again by each step that has waited for new records in vain.
+    #[serde(default)]
+    pub open_transactions: Vec<OpenTransaction>,
+    /// Records that this step has left out although a filter could not decode them. They may be matches.
+    #[serde(default)]
+    pub undecoded_records: u64,
+    /// Why one of them was not decoded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undecoded_cause: Option<String>,
+}
+
+/// The oldest open transaction of a partition. Only `read_uncommitted` reads from its first offset on.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct OpenTransaction {
+    pub partition: i32,
+    /// The offset of its first record.
+    pub start_offset: i64,
+    /// The offsets from there to the end, also those of other producers.
+    pub waiting_offsets: u64,
+    /// Null if the transaction has just ended, or the leader has not answered.
+    pub producer_id: Option<i64>,
+    /// Null without the ACL DESCRIBE on it, or if no coordinator has named it.
+    pub transactional_id: Option<String>,
+}
+
+/// Commits a search's position for a group without members.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewRecordCommit {
+    /// The `cursor` of a search with `group`, once the records of that answer are processed.
+    pub cursor: String,
+}
+
+/// The topics that the caller may read, by name.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct ReadableTopics {
+    pub topics: Vec<ReadableTopic>,
+}
+
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct ReadableTopic {
+    pub name: String,
+    pub partition_count: usize,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -123,9 +217,23 @@ pub struct RecordBytes {
     /// The size before any cut.
     pub size_bytes: usize,
     pub truncated: bool,
-    /// Present if the bytes begin like Confluent's wire format, unless the search is `raw`.
+    /// Present if the bytes begin like Confluent's wire format, unless the search is `raw` or has another format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema: Option<RecordSchema>,
+    /// Present if the search has a format for this part, unless `schema` has the result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub formatted: Option<FormattedBytes>,
+}
+
+/// A key or value in the chosen format: either `text` or `error`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct FormattedBytes {
+    pub text: Option<String>,
+    /// Whether `text` is JSON. Numbers are.
+    pub is_json: bool,
+    /// Whether `text` is only the beginning.
+    pub truncated: bool,
+    pub error: Option<String>,
 }
 
 /// The result of decoding: either `json` or `error`.
@@ -153,6 +261,9 @@ pub struct RecordDownload {
     pub header_index: usize,
     /// As JSON, decoded with the schema registry.
     pub decoded: bool,
+    /// As text in this format.
+    #[param(inline)]
+    pub format: Option<RecordFormat>,
     /// Also find a record of an open or aborted transaction.
     pub read_uncommitted: bool,
 }

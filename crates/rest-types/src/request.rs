@@ -54,6 +54,7 @@ request_bodies! {
     NewPartitions,
     NewReassignments,
     NewRebalance,
+    NewRecordCommit,
     NewRecords,
     NewRestore,
     NewSession,

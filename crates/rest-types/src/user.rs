@@ -100,6 +100,9 @@ pub struct Identity {
     /// Whether this is a gateway's port, which has the routes for records.
     #[serde(default)]
     pub serves_records: bool,
+    /// Whether a gateway has answered by itself, because no controller has. Then only the routes for records work.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub without_controller: bool,
 }
 
 #[derive(Serialize, Deserialize, ToSchema)]
