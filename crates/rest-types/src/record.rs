@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use crate::Extensible;
+use crate::{Extensible, SchemaChoice};
 
 /// Most records in one request or answer.
 pub const RECORDS_MAX: usize = 10_000;
@@ -288,6 +288,20 @@ pub struct NewRecords {
     pub compression: Option<String>,
     /// Milliseconds to wait for the acknowledgements, up to 60,000. Default 10,000.
     pub timeout_ms: Option<u32>,
+    /// How the text in `key` becomes bytes. Default `text`, or `registry` with `key_schema`. `key_base64` stays exact.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_format: Option<RecordFormat>,
+    /// The same for `value`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value_format: Option<RecordFormat>,
+    /// The schema for keys in the format `registry`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::request::optional_object")]
+    pub key_schema: Option<SchemaChoice>,
+    /// The same for values.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::request::optional_object")]
+    pub value_schema: Option<SchemaChoice>,
 }
 
 /// A key or value is given as text or as base64. With neither, it is null.

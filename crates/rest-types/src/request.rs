@@ -64,6 +64,7 @@ request_bodies! {
     NewUser,
     OffsetDeletion,
     QuotaChange,
+    RecordDeletion,
     RecordSearch,
     SetAsideDeletion,
     SignOnCode,
@@ -81,6 +82,12 @@ pub(crate) fn object<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     field: D,
 ) -> Result<T, D::Error> {
     Object::deserialize(field).map(|Object(item)| item)
+}
+
+pub(crate) fn optional_object<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    field: D,
+) -> Result<Option<T>, D::Error> {
+    Ok(Option::<Object<T>>::deserialize(field)?.map(|Object(item)| item))
 }
 
 /// Reads a list of structs in a request.

@@ -319,6 +319,7 @@ impl Writer<'_> {
             records: records.iter().map(|(_, record)| record.clone()).collect(),
             compression: self.flags.compression.clone(),
             timeout_ms: Some(self.flags.access.timeout_ms.min(TIMEOUT_MAX_MS) as u32),
+            ..NewRecords::default()
         };
         let began = Instant::now();
         loop {
