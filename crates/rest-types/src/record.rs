@@ -21,7 +21,7 @@ pub struct RecordSearch {
     /// Start at the first record with this timestamp or a later one, in milliseconds since 1970.
     pub time_ms: Option<i64>,
     /// Start at this consumer group's offsets, or at the oldest record where it has none. Needs the ACL READ on the
-    /// group, which must have no members.
+    /// group. The first answer has no records: commit its cursor to find out whether the group has members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
     /// End before this offset in each partition.

@@ -125,7 +125,8 @@ pub async fn handle(
     })
 }
 
-async fn list(
+/// The transactional ids that one broker coordinates.
+pub async fn list(
     services: &Services,
     broker_id: BrokerId,
 ) -> Result<v1::ListTransactionsResponse, ErrorCode> {

@@ -16,8 +16,9 @@ use chronik_client::rpc::{self, Channel};
 use chronik_client::{CallError, call_error};
 use chronik_proto::v1;
 use chronik_rest::error::{ApiError, limited_body};
-use chronik_rest::{BODY_BYTES_MAX, openapi, peer, session, sign_on};
-use chronik_rest_types::SignOnOffer;
+use chronik_rest::{BODY_BYTES_MAX, Caller, openapi, peer, session, sign_on};
+use chronik_rest_types::{Identity, SignOnOffer};
+use chronik_security::principal::Source;
 use chronik_types::cluster_level::ClusterLevel;
 use futures::TryStreamExt as _;
 use serde_json::Value;
@@ -27,6 +28,9 @@ use crate::services::Services;
 
 /// Longest wait until this gateway's image has a change, so that the client's next request sees it.
 const IMAGE_WAIT: Duration = Duration::from_secs(2);
+/// Longest wait until a controller says who the caller is. A paused one would hold the request much longer.
+const IDENTITY_WAIT: Duration = Duration::from_secs(3);
+const IDENTITY_PATH: &str = "/v1/whoami";
 
 pub struct Forwarder {
     services: Arc<Services>,
@@ -118,6 +122,12 @@ pub async fn forward(
     if request.method() == Method::DELETE && request.uri().path() == session::PATH {
         return Ok(log_out(&forwarder, request).await);
     }
+    if request.method() == Method::GET
+        && request.uri().path() == IDENTITY_PATH
+        && let Some(caller) = request.extensions().get::<Caller>().cloned()
+    {
+        return Ok(identify(&forwarder, request, caller).await);
+    }
     let config = &forwarder.services.config;
     let is_offer = request.method() == Method::GET && request.uri().path() == sign_on::OFFER_PATH;
     // This gateway would refuse the session, whatever the controllers offer.
@@ -125,6 +135,28 @@ pub async fn forward(
         return Ok(Json(SignOnOffer { enabled: false }).into_response());
     }
     pass_on(&forwarder, request).await
+}
+
+/// The console and the commands ask this before they read records, which need no controller. So if none answers, the
+/// gateway says what its own guard has found.
+async fn identify(forwarder: &Forwarder, request: Request, caller: Caller) -> Response {
+    let forwarded = tokio::time::timeout(IDENTITY_WAIT, pass_on(forwarder, request)).await;
+    if let Ok(Ok(response)) = forwarded
+        && !response.status().is_server_error()
+    {
+        return response;
+    }
+    let source = caller.principal.source();
+    Json(Identity {
+        name: caller.principal.name().to_owned(),
+        role: caller.role.map(|role| role.name().to_owned()),
+        source: (source != Source::None).then(|| source.name().to_owned()),
+        groups: caller.principal.groups().map(str::to_owned).collect(),
+        login_required: forwarder.services.config.requires_rest_login(),
+        serves_records: true,
+        without_controller: true,
+    })
+    .into_response()
 }
 
 /// The browser loses its cookie in any case: records are served while no controller answers.

@@ -271,7 +271,11 @@ fn roles_apply_at_a_secured_gateway_even_if_the_controller_is_open() {
     cluster.rest().anonymous().get("/v1/users").unwrap();
     let gateway = Rest::at_url(&cluster.console_url()).as_user(&billing);
     wait_for("the gateway to reach the controller", DEADLINE, || {
-        gateway.get("/v1/whoami")
+        let identity = gateway.get("/v1/whoami")?;
+        holds(
+            identity["without_controller"].is_null(),
+            identity.to_string(),
+        )
     });
     gateway
         .exchange("GET /v1/users", &[], None)

@@ -19,6 +19,11 @@ pub struct Cursor {
     /// Whether a search that follows also reads partitions that are added later.
     has_all: bool,
     pub start: Start,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub end: Option<End>,
+    /// Where this group has an offset, it takes the place of `start`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
     pub read_committed: bool,
     /// The offsets to read, by partition. `None` until its leader has answered.
     pub left: BTreeMap<i32, Option<Range<i64>>>,
@@ -31,6 +36,13 @@ pub enum Start {
     Offset(i64),
     Time(i64),
     End,
+}
+
+/// What a partition ends before, unless its log ends earlier.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub enum End {
+    Offset(i64),
+    Time(i64),
 }
 
 impl Cursor {
@@ -52,6 +64,8 @@ impl Cursor {
                     topic_id: topic.topic_id.0,
                     has_all,
                     start: Start::of(request)?,
+                    end: End::of(request)?,
+                    group: request.group.clone(),
                     read_committed: !request.read_uncommitted,
                     left: partitions.iter().map(|index| (*index, None)).collect(),
                 }
@@ -72,6 +86,9 @@ impl Cursor {
                 "a search from newest cannot follow; start from end, or use its follow_cursor"
                     .to_owned(),
             );
+        }
+        if request.follow && cursor.end.is_some() {
+            return Err("a search with an end cannot follow".to_owned());
         }
         if request.follow && cursor.has_all {
             for index in all {
@@ -120,6 +137,7 @@ impl Cursor {
     pub fn after_end(&self, now_ms: i64) -> Self {
         let mut after = Self {
             start: Start::Time(now_ms),
+            end: None,
             ..self.clone()
         };
         after
@@ -131,10 +149,26 @@ impl Cursor {
     }
 }
 
+impl End {
+    fn of(request: &RecordSearch) -> Result<Option<Self>, &'static str> {
+        match (request.end_offset, request.end_time_ms) {
+            (Some(_), Some(_)) => Err("give either end_offset or end_time_ms"),
+            (Some(..0), None) => Err("end_offset must not be negative"),
+            (offset, time_ms) => Ok(offset.map(Self::Offset).or(time_ms.map(Self::Time))),
+        }
+    }
+}
+
 impl Start {
     fn of(request: &RecordSearch) -> Result<Self, &'static str> {
         use SearchStart as From;
         match (request.from, request.offset, request.time_ms) {
+            (None | Some(From::Oldest), None, None) if request.group.is_some() => {
+                Ok(Self::Offset(0))
+            }
+            _ if request.group.is_some() => {
+                Err("a search with a group starts at the group's offsets; give no other start")
+            }
             (None | Some(From::Newest), None, None) => Ok(Self::Newest),
             (Some(From::Oldest), None, None) => Ok(Self::Offset(0)),
             (Some(From::End), None, None) => Ok(Self::End),

@@ -13,9 +13,10 @@ use axum::response::{IntoResponse, Response};
 use chronik_records::edit::{self, Record};
 use chronik_rest::Caller;
 use chronik_rest::error::{ApiError, PathOf, QueryOf};
-use chronik_rest_types::{Problem, RecordDownload, RecordPart};
+use chronik_rest_types::{Problem, RecordDownload, RecordFormat, RecordPart};
 use chronik_telemetry::http::Visit;
 
+use super::formats::{self, NO_SCHEMA_ID};
 use super::preview::{Decoder, NO_REGISTRY};
 use super::reader::{Chunk, LATEST, Reader, Unread};
 use super::{Records, check_partition, turn};
@@ -71,7 +72,11 @@ pub(super) async fn download_record(
     };
     let (part, extension) = (
         format!("{:?}", query.part).to_lowercase(),
-        if query.decoded { "json" } else { "bin" },
+        match format(query) {
+            Some(format) if formats::is_json(format) => "json",
+            Some(_) => "txt",
+            None => "bin",
+        },
     );
     // Topic names have no character that needs an escape.
     let attachment =
@@ -101,18 +106,24 @@ fn find(
         for _ in 0..header.record_count {
             let record = edit::take_record(header, &mut rest).map_err(unreadable)?;
             if record.offset(header) == offset {
-                let convert = |bytes: &[u8]| {
-                    if query.decoded {
-                        decode(decoder, bytes)
-                    } else {
-                        Ok(bytes.to_vec())
-                    }
+                let convert = |bytes: &[u8]| match format(query) {
+                    None => Ok(bytes.to_vec()),
+                    Some(RecordFormat::Registry) => decode(decoder, bytes),
+                    Some(format) => formats::show(format, bytes)
+                        .map(String::into_bytes)
+                        .map_err(undecodable),
                 };
                 return part(record, query)?.map(convert).transpose();
             }
         }
     }
     Err(no_record(offset))
+}
+
+fn format(query: RecordDownload) -> Option<RecordFormat> {
+    query
+        .format
+        .or(query.decoded.then_some(RecordFormat::Registry))
 }
 
 fn part(record: Record<'_>, query: RecordDownload) -> Result<Option<&[u8]>, ApiError> {
@@ -138,9 +149,7 @@ fn decode(decoder: &Decoder, bytes: &[u8]) -> Result<Vec<u8>, ApiError> {
             .map(String::into_bytes)
             .map_err(|error| undecodable(error.to_string())),
         None if decoder.registry.is_none() => Err(undecodable(NO_REGISTRY.to_owned())),
-        None => Err(undecodable(
-            "the bytes do not begin with a schema id".to_owned(),
-        )),
+        None => Err(undecodable(NO_SCHEMA_ID.to_owned())),
     }
 }
 

@@ -4,11 +4,17 @@
 //! blocking threads, never on those that serve Kafka's clients. Nothing is kept between requests but schemas.
 
 mod download;
+mod group;
 mod produce;
 mod search;
+mod topics;
 
+mod condition;
 mod cursor;
 mod filter;
+mod formats;
+mod locate;
+mod packed;
 mod partitioner;
 mod preview;
 mod reader;
@@ -98,6 +104,8 @@ pub fn router(services: &Arc<Services>) -> anyhow::Result<OpenApiRouter> {
         .routes(routes!(produce::produce_records))
         .layer(DefaultBodyLimit::max(NEW_RECORDS_BYTES_MAX))
         .routes(routes!(search::search_records))
+        .routes(routes!(group::commit_records))
+        .routes(routes!(topics::list_readable_topics))
         .routes(routes!(download::download_record))
         .with_state(Arc::new(Records {
             services: services.clone(),

@@ -1,4 +1,4 @@
-//! Presents a record in an answer: as text or base64, decoded if it has a schema, and cut if it is large.
+//! Presents a record in an answer: as text or base64, decoded if it has a schema or a format, and cut if it is large.
 //!
 //! Invariant: a record is never left out for its size or content. Keys and values that are cut say so.
 
@@ -7,10 +7,14 @@ use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use chronik_records::edit::{Header, Record};
-use chronik_rest_types::{FoundRecord, RecordBytes, RecordHeader, RecordSchema};
+use chronik_rest_types::{
+    FormattedBytes, FoundRecord, RecordBytes, RecordFormat, RecordHeader, RecordSchema,
+    RecordSearch,
+};
 use chronik_schemas::{DecodeError, Registry};
 use chronik_types::record_batch::{BatchHeader, Compression};
 
+use super::formats;
 use crate::metrics::Metrics;
 
 pub const COMPRESSIONS: [(&str, Compression); 5] = [
@@ -31,6 +35,14 @@ pub struct Decoder {
     pub metrics: Arc<Metrics>,
 }
 
+/// How a search reads keys and values.
+pub struct Decoding {
+    decoder: Decoder,
+    is_raw: bool,
+    key_format: Option<RecordFormat>,
+    value_format: Option<RecordFormat>,
+}
+
 pub struct Decoded {
     format: Option<&'static str>,
     pub json: Result<String, DecodeError>,
@@ -46,8 +58,12 @@ pub struct Candidate<'a> {
 /// A key or value. It is decoded at most once, when a filter or the answer needs it.
 pub struct Part<'a> {
     pub bytes: Option<&'a [u8]>,
+    /// `None` if the registry is not to be asked.
     decoder: Option<&'a Decoder>,
     decoded: OnceCell<Option<Decoded>>,
+    /// `None` if the caller has chosen none, or the registry decides.
+    format: Option<RecordFormat>,
+    formatted: OnceCell<Result<String, String>>,
 }
 
 impl Decoder {
@@ -68,17 +84,36 @@ impl Decoder {
     }
 }
 
-impl<'a> Candidate<'a> {
-    pub fn new(record: Record<'a>, decoder: Option<&'a Decoder>) -> Self {
-        let part = |bytes| Part {
-            bytes,
+impl Decoding {
+    pub fn of(request: &RecordSearch, decoder: Decoder) -> Self {
+        Self {
             decoder,
+            is_raw: request.raw,
+            key_format: request.key_format,
+            value_format: request.value_format,
+        }
+    }
+
+    fn part<'a>(&'a self, bytes: Option<&'a [u8]>, format: Option<RecordFormat>) -> Part<'a> {
+        let has_id = bytes.and_then(chronik_schemas::split).is_some();
+        let uses_registry =
+            has_id && format.map_or(!self.is_raw, |one| one == RecordFormat::Registry);
+        Part {
+            bytes,
+            decoder: uses_registry.then_some(&self.decoder),
             decoded: OnceCell::new(),
-        };
+            format: format.filter(|_| !uses_registry),
+            formatted: OnceCell::new(),
+        }
+    }
+}
+
+impl<'a> Candidate<'a> {
+    pub fn new(record: Record<'a>, decoding: &'a Decoding) -> Self {
         Self {
             record,
-            key: part(record.key),
-            value: part(record.value),
+            key: decoding.part(record.key, decoding.key_format),
+            value: decoding.part(record.value, decoding.value_format),
         }
     }
 
@@ -123,8 +158,29 @@ impl<'a> Candidate<'a> {
 }
 
 impl Part<'_> {
-    pub fn json(&self) -> Option<&str> {
+    /// The decoded text, or why there is none. `None` if the bytes are null, or are to be taken as they are.
+    pub fn text(&self) -> Option<Result<&str, String>> {
+        if let Some(formatted) = self.formatted() {
+            return Some(formatted.as_deref().map_err(String::clone));
+        }
+        self.decoder.map(|_| match self.decoded() {
+            Some(decoded) => decoded.json.as_deref().map_err(ToString::to_string),
+            None => Err(NO_REGISTRY.to_owned()),
+        })
+    }
+
+    /// Whether `text` is JSON.
+    pub fn is_json(&self) -> bool {
+        self.format.is_none_or(formats::is_json)
+    }
+
+    fn json(&self) -> Option<&str> {
         self.decoded()?.json.as_deref().ok()
+    }
+
+    fn formatted(&self) -> Option<&Result<String, String>> {
+        let (format, bytes) = (self.format?, self.bytes?);
+        Some(self.formatted.get_or_init(|| formats::show(format, bytes)))
     }
 
     fn decoded(&self) -> Option<&Decoded> {
@@ -146,13 +202,17 @@ impl Part<'_> {
                     .map(str::to_owned),
                 json: self.json().map(|json| beginning(json, bytes_max)),
                 truncated: self.json().is_some_and(|json| json.len() > bytes_max),
-                error: match self.decoded() {
-                    Some(decoded) => decoded.json.as_ref().err().map(ToString::to_string),
-                    None => Some(NO_REGISTRY.to_owned()),
-                },
+                error: self.text().and_then(Result::err),
             });
+        let formatted = self.formatted().map(|result| FormattedBytes {
+            text: result.as_ref().ok().map(|text| beginning(text, bytes_max)),
+            is_json: self.is_json(),
+            truncated: result.as_ref().is_ok_and(|text| text.len() > bytes_max),
+            error: result.as_ref().err().cloned(),
+        });
         Some(RecordBytes {
             schema,
+            formatted,
             ..preview(bytes, bytes_max)
         })
     }
@@ -166,6 +226,11 @@ pub fn size_bytes(record: &FoundRecord) -> usize {
             .iter()
             .flat_map(|schema| [&schema.json, &schema.error]);
         decoded
+            .chain(
+                part.formatted
+                    .iter()
+                    .flat_map(|one| [&one.text, &one.error]),
+            )
             .chain([&part.text, &part.base64])
             .flatten()
             .map(String::len)
@@ -197,6 +262,7 @@ fn preview(bytes: &[u8], bytes_max: usize) -> RecordBytes {
         size_bytes: bytes.len(),
         truncated: bytes.len() > bytes_max,
         schema: None,
+        formatted: None,
     }
 }
 

@@ -10,13 +10,15 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use chronik_records::edit::{self, Record};
-use chronik_rest_types::{FoundRecord, FoundRecords, RECORDS_MAX, RecordSearch, SearchProblem};
+use chronik_rest_types::{
+    FoundRecord, FoundRecords, OpenTransaction, RECORDS_MAX, RecordSearch, SearchProblem,
+};
 use chronik_types::cluster_image::Topic;
 use chronik_types::record_batch::BatchHeader;
 
 use super::cursor::Cursor;
 use super::filter::Filter;
-use super::preview::{self, Candidate, Decoder};
+use super::preview::{self, Candidate, Decoder, Decoding};
 use super::reader::{CHUNK_BYTES, Chunk, Unread};
 
 const LIMIT: u32 = 50;
@@ -31,12 +33,19 @@ pub struct Scan {
     pub cursor: Cursor,
     pub filter: Filter,
     pub problems: Vec<SearchProblem>,
+    /// By partition.
+    pub open_transactions: BTreeMap<i32, OpenTransaction>,
     pub answer_bytes_max: usize,
     pub scanned_bytes: u64,
     scanned_records: u64,
     limit: usize,
     cut: Option<usize>,
-    decoder: Option<Decoder>,
+    decoding: Decoding,
+    /// Offsets that a filter could not decide on, by partition.
+    undecoded: HashMap<i32, Vec<i64>>,
+    undecoded_cause: Option<String>,
+    is_unmerged: bool,
+    fetched: Fetched,
     has_reported_outage: bool,
     lanes: HashMap<i32, Lane>,
     found: BTreeMap<Rank, FoundRecord>,
@@ -63,6 +72,14 @@ struct Lane {
     next_offsets: i64,
 }
 
+/// What the reads of this step have returned.
+#[derive(Default)]
+struct Fetched {
+    count: usize,
+    bytes: usize,
+    batch_bytes_max: usize,
+}
+
 /// What to read next of one partition.
 pub struct Read {
     pub partition: i32,
@@ -78,8 +95,12 @@ impl Scan {
                 "limit must be from 1 to {RECORDS_MAX}, not {limit}"
             ));
         }
+        let cursor = Cursor::of(request, topic)?;
         Ok(Self {
-            cursor: Cursor::of(request, topic)?,
+            is_unmerged: request.unmerged && !cursor.is_backwards(),
+            fetched: Fetched::default(),
+            cursor,
+            open_transactions: BTreeMap::new(),
             filter: Filter::of(request)?,
             problems: Vec::new(),
             answer_bytes_max: ANSWER_BYTES_MAX,
@@ -88,7 +109,9 @@ impl Scan {
             limit,
             cut: (!request.whole)
                 .then_some(request.preview_bytes.unwrap_or(PREVIEW_BYTES) as usize),
-            decoder: (!request.raw).then_some(decoder),
+            decoding: Decoding::of(request, decoder),
+            undecoded: HashMap::new(),
+            undecoded_cause: None,
             has_reported_outage: false,
             lanes: HashMap::new(),
             found: BTreeMap::new(),
@@ -122,6 +145,40 @@ impl Scan {
         self.cursor.left.iter().filter_map(read).collect()
     }
 
+    /// Takes the next reads from `round`, at most `count_max`. None if the answer is full.
+    ///
+    /// A merge needs the next records of every partition, and drops what does not fit. An unmerged step reads only as
+    /// much as fits, judging by its reads so far. So it begins with a single one, and at most doubles their number.
+    pub fn wave(&self, round: &mut Vec<Read>, count_max: usize) -> Vec<Read> {
+        if !self.is_unmerged {
+            return round.split_off(round.len().saturating_sub(count_max));
+        }
+        let (mut wave, mut room) = (Vec::new(), self.room_bytes());
+        // A broker sends at least one batch.
+        let least = self.fetched.batch_bytes_max.max(1);
+        while wave.len() < count_max.min(self.fetched.count.max(1))
+            && room >= least
+            && let Some(mut read) = round.pop()
+        {
+            read.max_bytes = read.max_bytes.min(room);
+            room -= read.max_bytes.max(least);
+            wave.push(read);
+        }
+        wave
+    }
+
+    /// About how many more bytes of batches would fill the answer.
+    fn room_bytes(&self) -> usize {
+        if self.bar.is_some() {
+            return 0;
+        } else if self.found.is_empty() {
+            return usize::MAX;
+        }
+        let by_count = self.limit as f64 / self.found.len() as f64;
+        let by_size = self.answer_bytes_max as f64 / self.found_bytes as f64;
+        (self.fetched.bytes as f64 * (by_count.min(by_size) - 1.0)) as usize
+    }
+
     /// Takes the result of a read. At `deadline` it stops, and leaves the rest to the cursor.
     pub fn take(&mut self, read: &Read, result: Result<Chunk, Unread>, deadline: Instant) {
         let partition = read.partition;
@@ -134,6 +191,11 @@ impl Scan {
             Err(Unread::OutOfRange(existing)) => return self.narrow(partition, existing),
             Err(Unread::Unavailable(detail)) => return self.fail(partition, detail, true),
         };
+        self.fetched.count += 1;
+        self.fetched.bytes += chunk.size_bytes;
+        for (_, batch) in &chunk.batches {
+            self.fetched.batch_bytes_max = self.fetched.batch_bytes_max.max(batch.len());
+        }
         let lane = self.lanes.entry(partition).or_default();
         let growth = (CHUNK_BYTES / chunk.size_bytes.max(1)).clamp(1, GROWTH);
         lane.next_offsets = (chunk.offsets.end - chunk.offsets.start).saturating_mul(growth as i64);
@@ -178,7 +240,16 @@ impl Scan {
     }
 
     pub fn finish(self, follows: bool, follow_cursor: Option<Cursor>) -> FoundRecords {
+        // Those that have gone back to the cursor are counted by a later step.
+        let mut undecoded_records = 0;
+        for (partition, offsets) in &self.undecoded {
+            let left = self.cursor.left[partition].clone().unwrap_or_default();
+            undecoded_records += offsets.iter().filter(|one| !left.contains(*one)).count() as u64;
+        }
         FoundRecords {
+            undecoded_records,
+            undecoded_cause: self.undecoded_cause.filter(|_| undecoded_records > 0),
+            open_transactions: self.open_transactions.into_values().collect(),
             records: self.found.into_values().collect(),
             cursor: self.cursor.encode(),
             follow_cursor: follow_cursor.as_ref().map(Cursor::encode),
@@ -245,11 +316,18 @@ impl Scan {
     fn check(&mut self, rank: Rank, header: &BatchHeader, record: Record<'_>) {
         let (partition, offset) = (rank.partition, record.offset(header));
         self.pass(partition, offset..offset + 1);
-        let candidate = Candidate::new(record, self.decoder.as_ref());
-        if self.filter.matches(&candidate) {
-            let found = candidate.found(partition, header, self.cut);
-            self.keep(rank, found);
-        } else if let Some(outage) = candidate.outage().filter(|_| !self.has_reported_outage) {
+        let candidate = Candidate::new(record, &self.decoding);
+        let cause = match self.filter.matches(&candidate) {
+            Ok(true) => {
+                let found = candidate.found(partition, header, self.cut);
+                return self.keep(rank, found);
+            }
+            Ok(false) => return,
+            Err(cause) => cause,
+        };
+        self.undecoded.entry(partition).or_default().push(offset);
+        self.undecoded_cause.get_or_insert(cause);
+        if let Some(outage) = candidate.outage().filter(|_| !self.has_reported_outage) {
             self.has_reported_outage = true;
             let detail =
                 format!("matches may be missing, because records were not decoded: {outage}");

@@ -9,7 +9,7 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use bytes::Bytes;
 use chronik_fuzz::{Random, damaged, each};
 use chronik_records::NewBatch;
-use chronik_rest_types::{FoundRecord, RecordSearch, SearchStart};
+use chronik_rest_types::{FoundRecord, FoundRecords, RecordFormat, RecordSearch, SearchStart};
 use chronik_types::cluster_image::{Partition, Topic};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::TopicId;
@@ -228,4 +228,157 @@ fn fuzzed_cursors_are_refused_or_harmless() {
             }
         }
     });
+}
+
+/// One whole step over these values, from the oldest.
+fn search_values(values: &[&[u8]], request: RecordSearch) -> FoundRecords {
+    let mut logs = [Log::default()];
+    for value in values {
+        logs[0].append(0, &[1], value);
+    }
+    let request = RecordSearch {
+        offset: Some(0),
+        ..request
+    };
+    let mut scan = Scan::new(&request, &topic(1), decoder()).unwrap();
+    step(&mut scan, &logs, false);
+    scan.finish(false, None)
+}
+
+fn offsets(found: &FoundRecords) -> Vec<i64> {
+    found.records.iter().map(|record| record.offset).collect()
+}
+
+#[test]
+fn text_is_also_found_in_json_escapes() {
+    let values = [
+        r#""Köln 😀""#,
+        r#""K\u00F6ln \ud83d\ude00""#,
+        r#""K\\u00f6ln \ud83d"#,
+    ]
+    .map(str::as_bytes);
+    let request = RecordSearch {
+        text: Some("KÖLN 😀".to_owned()),
+        ..Default::default()
+    };
+    assert_eq!(offsets(&search_values(&values, request)), [0, 1]);
+}
+
+#[test]
+fn records_that_a_filter_cannot_decode_are_counted() {
+    let values: [&[u8]; 4] = [
+        br#"{"id":4711}"#,
+        br#"{"id":1}"#,
+        b"\0\0\0\0\x07\xce\x49",
+        b"plain",
+    ];
+    let by_text = RecordSearch {
+        text: Some("4711".to_owned()),
+        ..Default::default()
+    };
+    let found = search_values(&values, by_text);
+    assert_eq!((offsets(&found), found.undecoded_records), (vec![0], 1));
+    assert!(
+        found
+            .undecoded_cause
+            .unwrap()
+            .contains("schema-registry.url")
+    );
+    let by_field = RecordSearch {
+        fields: vec!["value.id>1".to_owned()],
+        ..Default::default()
+    };
+    let found = search_values(&values, by_field);
+    assert_eq!((offsets(&found), found.undecoded_records), (vec![0], 2));
+}
+
+#[test]
+fn a_number_in_a_chosen_format_is_not_taken_for_a_schema_id() {
+    let number = 123_456_789_012_345_i64.to_be_bytes();
+    let request = RecordSearch {
+        value_format: Some(RecordFormat::Int64),
+        fields: vec!["value>=123456789012345".to_owned()],
+        ..Default::default()
+    };
+    let mut found = search_values(&[&number, &[0; 8], b"short"], request);
+    assert_eq!((offsets(&found), found.undecoded_records), (vec![0], 1));
+    let value = found.records.remove(0).value.unwrap();
+    assert!(value.schema.is_none());
+    assert_eq!(value.formatted.unwrap().text.unwrap(), "123456789012345");
+}
+
+/// Returns the bytes that an export has fetched, in percent of the topic's size. It must find each record once.
+fn export_percent(logs: &[Log], unmerged: bool) -> usize {
+    let (topic, decoder) = (topic(logs.len()), decoder());
+    let (mut fetched_bytes, mut next) = (0, vec![0; logs.len()]);
+    let mut request = RecordSearch {
+        offset: Some(0),
+        limit: Some(250),
+        unmerged,
+        ..Default::default()
+    };
+    let deadline = Instant::now() + Duration::from_secs(3600);
+    loop {
+        let mut scan = Scan::new(&request, &topic, decoder.clone()).unwrap();
+        for (index, left) in &mut scan.cursor.left {
+            left.get_or_insert(0..logs[*index as usize].end);
+        }
+        let mut round = Vec::new();
+        loop {
+            if round.is_empty() {
+                round = scan.reads();
+            }
+            let wave = scan.wave(&mut round, 16);
+            if wave.is_empty() {
+                break;
+            }
+            for read in wave {
+                // Like a broker: whole batches, and at least one. All have the same size.
+                let batches = &logs[read.partition as usize].batches;
+                let is_before = |batch: &Bytes| {
+                    BatchHeader::parse(batch).unwrap().last_offset().0 < read.offsets.start
+                };
+                let rest = &batches[batches.partition_point(is_before)..];
+                let count = (read.max_bytes / rest[0].len()).clamp(1, rest.len());
+                fetched_bytes += count * rest[0].len();
+                scan.take(
+                    &read,
+                    Chunk::of(&rest[..count], read.offsets.clone()),
+                    deadline,
+                );
+            }
+        }
+        let answer = scan.finish(false, None);
+        for record in &answer.records {
+            assert_eq!(record.offset, next[record.partition as usize]);
+            next[record.partition as usize] += 1;
+        }
+        if answer.done {
+            assert!(logs.iter().map(|log| log.end).eq(next));
+            let size_bytes: usize = logs
+                .iter()
+                .flat_map(|log| &log.batches)
+                .map(Bytes::len)
+                .sum();
+            return 100 * fetched_bytes / size_bytes;
+        }
+        request.cursor = Some(answer.cursor);
+    }
+}
+
+#[test]
+fn an_export_reads_each_byte_about_once() {
+    for batch_size in [4, 40] {
+        let mut logs = Vec::from_iter((0..30).map(|_| Log::default()));
+        for log in &mut logs {
+            for time in 0..120 / batch_size {
+                log.append(0, &vec![time as i64; batch_size], &[b'x'; 1000]);
+            }
+        }
+        let [merged, unmerged] = [false, true].map(|unmerged| export_percent(&logs, unmerged));
+        assert!(
+            merged > 200 && unmerged <= 110,
+            "{batch_size}: {merged} {unmerged}"
+        );
+    }
 }

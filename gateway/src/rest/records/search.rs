@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::Extension;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use chronik_rest::Caller;
 use chronik_rest::error::{ApiError, JsonBody, PathOf};
 use chronik_rest_types::{FoundRecords, Problem, RecordSearch};
@@ -17,9 +17,10 @@ use rand::seq::SliceRandom;
 use tokio::time::sleep_until;
 
 use super::cursor::Start;
-use super::reader::{Chunk, EARLIEST, LATEST, Reader, Unread, backwards};
+use super::locate::{Ends, locate, name_transactions};
+use super::reader::{Chunk, Reader, Unread, backwards};
 use super::scan::{ANSWER_BYTES_MAX, Read, Scan};
-use super::{Records, turn};
+use super::{Records, context, turn};
 use crate::authorization::needs::fetch::READ_TOPIC;
 
 /// After this time or size, a step with filters returns what it has.
@@ -50,6 +51,7 @@ pub(super) async fn search_records(
     JsonBody(request): JsonBody<RecordSearch>,
 ) -> Result<Response, ApiError> {
     let (began, began_ms) = (Instant::now(), now_ms());
+    let context = context(&shared.services, caller.clone());
     let admitted = shared.admit(caller, READ_TOPIC, &name).await?;
     let (follows, is_first) = (request.follow, request.cursor.is_none());
     let (topic, decoder) = (admitted.topic.clone(), admitted.shared.decoder.clone());
@@ -62,7 +64,13 @@ pub(super) async fn search_records(
         read_committed: scan.cursor.read_committed,
     };
 
-    locate(&reader, &mut scan, follows).await;
+    let which = if follows { Ends::All } else { Ends::New };
+    let has_located = locate(&reader, &context, &mut scan, which).await?;
+    if has_located && scan.cursor.group.is_some() {
+        // The client commits this cursor, and so finds out whether the group has members before it gets any record.
+        name_transactions(&reader, &context, &mut scan).await;
+        return Ok(Json(scan.finish(follows, None)).into_response());
+    }
     if scan.cursor.start == Start::End {
         scan.cursor = scan.cursor.after_end(began_ms);
     }
@@ -78,8 +86,9 @@ pub(super) async fn search_records(
             .filter_map(|(index, left)| Some((*index, left.as_ref()?.end)));
         let ends = Vec::from_iter(ends.filter(|(index, _)| scan.is_open(*index)));
         reader.wait(&ends).await;
-        locate(&reader, &mut scan, follows).await;
+        locate(&reader, &context, &mut scan, Ends::Awaited).await?;
     }
+    name_transactions(&reader, &context, &mut scan).await;
 
     let turn = turn(&admitted.shared.reads).await?;
     let read_bytes = admitted.read_bytes_max();
@@ -108,44 +117,6 @@ pub(super) async fn search_records(
     Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
 }
 
-/// Finds the offsets of partitions that have none yet. For a search that follows, it also moves the ends of the others.
-async fn locate(reader: &Reader<'_>, scan: &mut Scan, follows: bool) {
-    let (mut new, mut all) = (Vec::new(), Vec::new());
-    for (index, left) in scan
-        .cursor
-        .left
-        .iter()
-        .filter(|(index, _)| scan.is_open(**index))
-    {
-        new.extend(left.is_none().then_some(*index));
-        all.push(*index);
-    }
-    let start = scan.cursor.start;
-    // Ends first. If no record has the time after that, none below the end has.
-    let ends = reader
-        .offsets(if follows { &all } else { &new }, LATEST)
-        .await;
-    new.retain(|index| ends.get(index).is_some_and(Result::is_ok));
-    let mut firsts = reader
-        .offsets(
-            &new,
-            if let Start::Time(time_ms) = start {
-                time_ms
-            } else {
-                EARLIEST
-            },
-        )
-        .await;
-    for (index, end) in ends {
-        let left = scan.cursor.left.entry(index).or_default();
-        match (firsts.remove(&index), end) {
-            (Some(Err(detail)), _) | (_, Err(detail)) => scan.fail(index, detail, true),
-            (Some(Ok(first)), Ok(end)) => *left = Some(start.range(first, end)),
-            (None, Ok(end)) => left.iter_mut().for_each(|left| left.end = end),
-        }
-    }
-}
-
 /// Reads in rounds over all partitions, until none can change the answer or the step has used up its budget.
 async fn read_all(reader: &Reader<'_>, mut scan: Scan, wave_size: usize) -> Result<Scan, ApiError> {
     let admitted = reader.admitted;
@@ -162,7 +133,7 @@ async fn read_all(reader: &Reader<'_>, mut scan: Scan, wave_size: usize) -> Resu
             // Otherwise steps that end early would always leave out the same partitions.
             round.shuffle(&mut rand::rng());
         }
-        let wave = round.split_off(round.len() - wave_size.min(round.len()));
+        let wave = scan.wave(&mut round, wave_size);
         if wave.is_empty() {
             return Ok(scan);
         }

@@ -169,3 +169,18 @@ async fn a_folder_replaces_the_three_files_and_no_other() {
     check(get("/console.js").header("if-none-match", &tag), 200, "two").await;
     check(get("/notes.txt"), 404, "").await;
 }
+
+#[tokio::test]
+async fn without_a_controller_the_gateway_names_the_caller_and_its_topics() {
+    let cluster = start(|_| {}).await;
+    let get = |path| request(&cluster.gateway, Method::GET, path);
+    let identity = r#""login_required":false,"serves_records":true,"without_controller":true"#;
+    check(get("/v1/whoami"), 200, identity).await;
+    check(
+        get("/v1/readable-topics"),
+        200,
+        r#"{"name":"t","partition_count":3}"#,
+    )
+    .await;
+    check(get("/v1/topics"), 503, "no controller took the request").await;
+}
