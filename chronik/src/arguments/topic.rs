@@ -57,11 +57,12 @@ pub enum TopicCommand {
     Produce(Box<Produce>),
     /// Read, search or follow records. By default from the oldest to the present end.
     ///
-    /// Joins no group, and commits no offset. --output json prints one line for each record, which `produce --input
-    /// json` reads back exactly.
+    /// Joins no group, and commits offsets only with --group. --output json prints one line for each record, which
+    /// `produce --input json` reads back exactly.
     #[command(after_help = "Examples:
   chronik topic consume orders --last 10 --follow
   chronik topic consume orders --since 2h --text refund
+  chronik topic consume orders --field value.customer.id=7 --key-format int64
   chronik topic consume orders --output json > orders.jsonl")]
     Consume(Box<Consume>),
     /// Write the exact bytes of one record's value to standard output.

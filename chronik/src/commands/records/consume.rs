@@ -1,29 +1,21 @@
-//! `chronik topic consume`: reads, searches and follows a topic, without a consumer group.
+//! `chronik topic consume`: reads, searches and follows a topic. It joins no group, but can use a group's offsets.
 //!
-//! Invariant: exit code 0 means that nothing that was asked for was skipped. A step that is repeated after a failure
-//! has the same cursor, so no record is printed twice.
+//! Invariants: exit code 0 means that no offset was skipped, and standard error names all else that was left out. A
+//! group's offsets are committed only after their records are printed.
 
-use std::io::IsTerminal as _;
-use std::time::{Duration, Instant};
-
-use anyhow::{bail, ensure};
-use chronik_rest_types::{FoundRecord, FoundRecords, RECORDS_MAX, RecordSearch, SearchStart};
+use chronik_rest_types::{RecordFormat, RecordSearch, SearchStart};
 use clap::{ArgGroup, Args, value_parser};
-use indicatif::ProgressBar;
-use reqwest::{Method, StatusCode};
 
-use super::printer::{Format, Printer, parts};
-use super::{PAUSE, gateways, header};
+use super::printer::{Format, Printer};
+use super::search::Search;
+use super::template::Template;
+use super::{gateways, header, record_format};
 use crate::arguments::{Access, OutputFormat};
 use crate::commands::topic::topic_path;
-use crate::output::{self, counted};
-use crate::rest::{RestClient, RestError};
-use crate::{progress, units};
+use crate::units;
 
 /// What the table shows of a key or value.
 const PREVIEW_BYTES: u32 = 4_096;
-/// `--last` finds records backwards, and holds them until it has the oldest.
-const HELD_BYTES_MAX: usize = 512 << 20;
 
 #[derive(Args)]
 #[command(group = ArgGroup::new("start"))]
@@ -39,6 +31,20 @@ pub struct Consume {
     /// Print only the values, each with a line end.
     #[arg(long, conflicts_with = "output")]
     values: bool,
+    /// Print each record like this: %t topic, %p partition, %o offset, %d time, %T time in milliseconds, %k key,
+    /// %v value, %K and %V their sizes, %h headers, \n line end.
+    #[arg(long, value_name = "TEXT", value_parser = Template::parse, conflicts_with_all = ["output", "values"])]
+    format: Option<Template>,
+    /// Read keys, and --key, as text, hex, base64, json, registry, msgpack, cbor, uuid, int8 to int64, uint8 to uint64,
+    /// float32 or float64.
+    #[arg(long, value_name = "FORMAT", value_parser = record_format)]
+    key_format: Option<RecordFormat>,
+    /// The same for values.
+    #[arg(long, value_name = "FORMAT", value_parser = record_format)]
+    value_format: Option<RecordFormat>,
+    /// Merge the partitions by time, however large the topic is. This reads it several times. Implied by --count.
+    #[arg(long)]
+    by_time: bool,
     /// Do not decode with the schema registry.
     #[arg(long)]
     raw: bool,
@@ -64,6 +70,18 @@ pub struct Consume {
     /// With the next record that is written. Implies --follow.
     #[arg(long, group = "start", help_heading = "Start")]
     new: bool,
+    /// At this group's offsets, and commit what is printed. The group must have no members.
+    #[arg(long, group = "start", help_heading = "Start", value_name = "NAME")]
+    #[arg(conflicts_with_all = ["key", "header", "text", "regex", "field"])]
+    group: Option<String>,
+    /// Before this offset of each partition.
+    #[arg(long, help_heading = "End", value_name = "OFFSET", value_parser = value_parser!(i64).range(0..))]
+    #[arg(conflicts_with_all = ["follow", "new", "until"])]
+    end_offset: Option<i64>,
+    /// Before each partition's first record of this time or later. Written like --since.
+    #[arg(long, help_heading = "End", value_name = "TIME", conflicts_with_all = ["follow", "new"])]
+    #[arg(value_parser = units::parse_time, allow_hyphen_values = true)]
+    until: Option<i64>,
     /// Only these partitions. Can be repeated or comma-separated.
     #[arg(
         long,
@@ -90,21 +108,12 @@ pub struct Consume {
     /// The same with a regular expression, for which case matters.
     #[arg(long, help_heading = "Filters")]
     regex: Option<String>,
+    /// Only records whose JSON passes this, such as value.customer.id=7 or 'value.items.*.price>=10'. Operators are
+    /// =, !=, <, <=, >, >= and ~ (contains). Can be repeated.
+    #[arg(long, help_heading = "Filters", value_name = "CONDITION")]
+    field: Vec<String>,
     #[command(flatten)]
     access: Access,
-}
-
-pub(super) struct Search<'a> {
-    client: &'a RestClient,
-    path: String,
-    request: RecordSearch,
-    /// How long failures may last, unless the search follows.
-    patience: Duration,
-    failing_since: Option<Instant>,
-    pub(super) has_skipped: bool,
-    scanned_count: u64,
-    found_count: usize,
-    pub(super) bar: ProgressBar,
 }
 
 impl Consume {
@@ -112,7 +121,7 @@ impl Consume {
         let topic = topic_path(&self.name)?;
         let client = gateways(&self.access).await?;
         let mut search = Search::new(&client, &topic, self.request(), &self.access);
-        let mut printer = Printer::new(self.format());
+        let mut printer = Printer::new(self.format(), &self.name);
         let mut left = self.count.unwrap_or(u64::MAX);
         let mut goes_on = true;
         if let Some(count) = self.last {
@@ -124,25 +133,22 @@ impl Consume {
         while goes_on && left > 0 {
             let found = search.step(left).await?;
             left = left.saturating_sub(found.records.len() as u64);
-            goes_on = search.bar.suspend(|| printer.print(&found.records))? && !found.done;
+            let is_printed = search.bar.suspend(|| printer.print(&found.records))?;
+            if is_printed {
+                search.commit().await?;
+            }
+            goes_on = is_printed && !found.done;
         }
-        search.bar.finish_and_clear();
-        ensure!(
-            !search.has_skipped,
-            "the output is incomplete: some offsets could not be read"
-        );
-        if search.found_count == 0 && std::io::stderr().is_terminal() {
-            output::note(&format!(
-                "found none in {}",
-                counted(search.scanned_count as usize, "record")
-            ));
-        }
-        Ok(())
+        search.bar.suspend(|| printer.finish());
+        search.finish()
     }
 
     fn format(&self) -> Format {
+        if let Some(template) = &self.format {
+            return Format::Template(template.clone());
+        }
         match self.access.output {
-            _ if self.values => Format::Values,
+            _ if self.values => Format::Template(Template::values()),
             OutputFormat::Json => Format::Json,
             OutputFormat::Table => Format::Table,
         }
@@ -162,6 +168,13 @@ impl Consume {
             from: starts.into_iter().flatten().next(),
             offset: self.offset,
             time_ms: self.since,
+            group: self.group.clone(),
+            end_offset: self.end_offset,
+            end_time_ms: self.until,
+            unmerged: !self.by_time && self.count.is_none() && self.last.is_none(),
+            fields: self.field.clone(),
+            key_format: self.key_format,
+            value_format: self.value_format,
             partitions: self.partition.clone(),
             follow: self.new || (self.follow && self.last.is_none()),
             read_uncommitted: self.read_uncommitted,
@@ -175,150 +188,5 @@ impl Consume {
             raw: self.raw,
             ..RecordSearch::default()
         }
-    }
-}
-
-impl<'a> Search<'a> {
-    /// `topic` is the topic's REST path.
-    pub(super) fn new(
-        client: &'a RestClient,
-        topic: &str,
-        request: RecordSearch,
-        access: &Access,
-    ) -> Self {
-        Self {
-            client,
-            path: format!("{topic}/records/search"),
-            request,
-            patience: Duration::from_millis(access.timeout_ms),
-            failing_since: None,
-            has_skipped: false,
-            scanned_count: 0,
-            found_count: 0,
-            bar: ProgressBar::hidden(),
-        }
-    }
-
-    /// Returns the newest records, oldest first. The next step follows the topic from there.
-    pub(super) async fn last(&mut self, count: u64) -> anyhow::Result<Vec<FoundRecord>> {
-        let (mut records, mut held_bytes, mut after) = (Vec::new(), 0, None);
-        loop {
-            let found = self.step(count - records.len() as u64).await?;
-            let texts = found
-                .records
-                .iter()
-                .flat_map(parts)
-                .flat_map(|bytes| [&bytes.text, &bytes.base64]);
-            held_bytes += texts.flatten().map(String::len).sum::<usize>();
-            ensure!(
-                held_bytes <= HELD_BYTES_MAX,
-                "too many bytes for --last; use --since or a negative --offset"
-            );
-            records.extend(found.records);
-            after = after.or(found.follow_cursor);
-            if found.done || records.len() as u64 >= count {
-                break;
-            }
-        }
-        self.bar = ProgressBar::hidden();
-        (self.request.from, self.request.cursor, self.request.follow) = (None, after, true);
-        records.reverse();
-        Ok(records)
-    }
-
-    pub(super) async fn step(&mut self, wanted: u64) -> anyhow::Result<FoundRecords> {
-        self.request.limit = Some(wanted.min(RECORDS_MAX as u64) as u32);
-        let found: FoundRecords = loop {
-            match self
-                .client
-                .send(Method::POST, &self.path, &self.request)
-                .await
-            {
-                Ok(answer) => break answer.body,
-                Err(RestError::Refused {
-                    status: StatusCode::TOO_MANY_REQUESTS,
-                    ..
-                }) => tokio::time::sleep(PAUSE).await,
-                Err(error)
-                    if error.is_busy() || (error.may_pass() && self.request.cursor.is_some()) =>
-                {
-                    self.endure(error.to_string()).await?;
-                }
-                Err(error) => bail!(error),
-            }
-        };
-        self.request.cursor = Some(found.cursor.clone());
-        let mut obstacle = None;
-        for problem in &found.problems {
-            let text = format!("partition {}: {}", problem.partition, problem.detail);
-            if problem.retried {
-                obstacle = Some(text);
-            } else {
-                self.has_skipped = true;
-                self.bar
-                    .suspend(|| output::note(&format!("warning: {text}")));
-            }
-        }
-        match obstacle {
-            None => self.failing_since = None,
-            Some(text) if found.scanned_records == 0 && found.records.is_empty() => {
-                self.endure(text).await?
-            }
-            // Other partitions make progress.
-            Some(text) => {
-                self.warn_once(&text);
-                self.failing_since = Some(Instant::now());
-            }
-        }
-        self.show_progress(&found);
-        Ok(found)
-    }
-
-    /// Pauses, or fails if the failures have lasted too long.
-    async fn endure(&mut self, failure: String) -> anyhow::Result<()> {
-        self.warn_once(&failure);
-        let lasted = self
-            .failing_since
-            .get_or_insert_with(Instant::now)
-            .elapsed();
-        ensure!(
-            self.request.follow || lasted < self.patience,
-            "the output is incomplete: {failure}"
-        );
-        tokio::time::sleep(PAUSE).await;
-        Ok(())
-    }
-
-    fn warn_once(&self, failure: &str) {
-        if self.failing_since.is_none() {
-            self.bar
-                .suspend(|| output::note(&format!("warning: {failure} (still trying)")));
-        }
-    }
-
-    fn show_progress(&mut self, found: &FoundRecords) {
-        self.scanned_count += found.scanned_records;
-        self.found_count += found.records.len();
-        // The program at the other end of a pipe may write to the same terminal.
-        if found.done || self.request.follow || output::is_piped() {
-            return;
-        }
-        if self.bar.length().is_none() {
-            self.bar = progress::bar(Some(
-                found
-                    .scanned_records
-                    .saturating_add(found.remaining_offsets),
-            ));
-        }
-        self.bar.set_position(
-            self.bar
-                .length()
-                .unwrap_or(0)
-                .saturating_sub(found.remaining_offsets),
-        );
-        self.bar.set_message(format!(
-            "found {} in {} records",
-            self.found_count, self.scanned_count
-        ));
     }
 }

@@ -3,6 +3,7 @@
 use std::io::IsTerminal as _;
 
 use anyhow::{Context as _, ensure};
+use chronik_rest_types::RecordFormat;
 use clap::Args;
 use reqwest::StatusCode;
 use serde_json::json;
@@ -29,6 +30,9 @@ pub struct Download {
     /// JSON that is decoded with the schema registry.
     #[arg(long)]
     decoded: bool,
+    /// Text in this format, as for --value-format of `topic consume`.
+    #[arg(long, value_parser = super::record_format, conflicts_with = "decoded")]
+    format: Option<RecordFormat>,
     /// Also if its transaction is open or aborted.
     #[arg(long)]
     read_uncommitted: bool,
@@ -51,7 +55,7 @@ impl Download {
         );
         let query = json!({
             "part": part, "header_index": self.header_index,
-            "decoded": self.decoded, "read_uncommitted": self.read_uncommitted,
+            "decoded": self.decoded, "format": self.format, "read_uncommitted": self.read_uncommitted,
         });
         let answer = super::gateways(&self.access)
             .await?

@@ -56,21 +56,28 @@ pub fn write(record: &FoundRecord) -> String {
         Vec::from_iter(headers).join(",")
     );
     for (name, bytes) in [("key", &record.key), ("value", &record.value)] {
-        if let Some(json) = bytes.as_ref().and_then(decoded) {
+        if let Some(text) = bytes.as_ref().and_then(decoded) {
+            let formatted = bytes.as_ref().and_then(|bytes| bytes.formatted.as_ref());
+            let json = if formatted.is_none_or(|formatted| formatted.is_json) {
+                text
+            } else {
+                json!(text).to_string()
+            };
             line += &format!(",\"{name}_decoded\":{json}");
         }
     }
     line + "}"
 }
 
-/// The JSON from the schema registry on one line, if it is complete.
+/// The text in the chosen format or from the schema registry, if it is complete. JSON is on one line.
 pub fn decoded(bytes: &RecordBytes) -> Option<String> {
-    let json = bytes
-        .schema
-        .as_ref()
-        .filter(|schema| !schema.truncated)?
-        .json
-        .as_ref()?;
+    let json = match (&bytes.formatted, &bytes.schema) {
+        (Some(formatted), _) if formatted.truncated => return None,
+        (Some(formatted), _) if !formatted.is_json => return formatted.text.clone(),
+        (Some(formatted), _) => formatted.text.as_ref()?,
+        (None, Some(schema)) if !schema.truncated => schema.json.as_ref()?,
+        (None, _) => return None,
+    };
     serde_json::from_str::<IgnoredAny>(json).ok()?;
     Some(json.replace(['\n', '\r'], ""))
 }

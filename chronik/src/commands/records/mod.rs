@@ -10,11 +10,13 @@ pub mod tail;
 mod input;
 mod json_line;
 mod printer;
+mod search;
+mod template;
 
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use chronik_rest_types::{Gateways, Identity};
+use chronik_rest_types::{Gateways, Identity, RecordFormat};
 use reqwest::StatusCode;
 
 use crate::arguments::Access;
@@ -98,6 +100,11 @@ fn usable(mut urls: Vec<String>, is_local: bool) -> anyhow::Result<Vec<String>> 
         "the gateways advertise only loopback addresses; set advertised-rest, or give an address with --rest-url"
     );
     Ok(urls)
+}
+
+/// Reads the name of a format for keys or values.
+fn record_format(text: &str) -> Result<RecordFormat, serde_json::Error> {
+    serde_json::from_value(text.into())
 }
 
 /// Reads NAME or NAME=VALUE.

@@ -1,4 +1,4 @@
-//! Prints records as they arrive: as a table, as JSON lines, or only their values.
+//! Prints records as they arrive: as a table, as JSON lines, or by a format string.
 //!
 //! Invariant: only the table cuts a record, and it says so. A terminal gets no control characters from a record.
 
@@ -10,33 +10,36 @@ use chronik_rest_types::{FoundRecord, RecordBytes};
 use console::measure_text_width;
 
 use super::json_line;
-use crate::output::{self, escaped};
+use super::template::{Piece, Template};
+use crate::output::{self, counted, escaped};
 use crate::units;
 
 const TITLES: [&str; 6] = ["PARTITION", "OFFSET", "TIME", "KEY", "HEADERS", "VALUE"];
 /// A wider cell does not widen its column.
 const COLUMN_WIDTH_MAX: usize = 40;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 pub enum Format {
     Table,
     Json,
-    Values,
+    Template(Template),
 }
 
 pub struct Printer {
     format: Format,
+    topic: String,
     /// Zero until the titles are printed. Columns only grow.
     widths: [usize; TITLES.len()],
-    has_reported_decoding: bool,
+    undecoded_count: usize,
 }
 
 impl Printer {
-    pub fn new(format: Format) -> Self {
+    pub fn new(format: Format, topic: &str) -> Self {
         Self {
             format,
             widths: Default::default(),
-            has_reported_decoding: false,
+            topic: topic.to_owned(),
+            undecoded_count: 0,
         }
     }
 
@@ -56,29 +59,62 @@ impl Printer {
                 record.offset,
                 record.partition
             );
-            text.extend(match &record.value {
-                _ if self.format == Format::Json => json_line::write(record).into_bytes(),
-                None => Vec::new(),
-                Some(_) if is_terminal => shown(&record.value)?.into_bytes(),
-                Some(value) => json_line::decoded(value)
-                    .map_or_else(|| exact(value), |json| Ok(json.into_bytes()))?,
-            });
-            text.push(b'\n');
+            if let Format::Template(Template(pieces)) = &self.format {
+                for piece in pieces {
+                    text.extend(self.piece(*piece, record, is_terminal)?);
+                }
+            } else {
+                text.extend(json_line::write(record).into_bytes());
+                text.push(b'\n');
+            }
         }
         output::stream(&text)
     }
 
-    fn report_decoding(&mut self, records: &[FoundRecord]) {
-        let mut schemas = records
-            .iter()
-            .flat_map(parts)
-            .filter_map(|bytes| bytes.schema.as_ref());
-        let failure = schemas.find_map(|schema| Some((schema.id, schema.error.as_ref()?)));
-        if let Some((id, error)) = failure.filter(|_| !self.has_reported_decoding) {
+    /// The first record that was not decoded has its own warning. This adds their number.
+    pub fn finish(&self) {
+        if self.undecoded_count > 1 {
             output::note(&format!(
-                "warning: bytes that seem to have schema {id} are not decoded: {error}"
+                "warning: printed {} without decoding; see --key-format and --value-format",
+                counted(self.undecoded_count, "record")
             ));
-            self.has_reported_decoding = true;
+        }
+    }
+
+    fn piece(
+        &self,
+        piece: Piece,
+        record: &FoundRecord,
+        is_terminal: bool,
+    ) -> anyhow::Result<Vec<u8>> {
+        let size = |bytes: &Option<RecordBytes>| {
+            bytes.as_ref().map_or(-1, |bytes| bytes.size_bytes as i64)
+        };
+        let text = match piece {
+            Piece::Character(character) => character.to_string(),
+            Piece::Topic => self.topic.clone(),
+            Piece::Partition => record.partition.to_string(),
+            Piece::Offset => record.offset.to_string(),
+            Piece::Millis => record.timestamp_ms.unwrap_or(-1).to_string(),
+            Piece::Time => time(record),
+            Piece::KeySize => size(&record.key).to_string(),
+            Piece::ValueSize => size(&record.value).to_string(),
+            Piece::Headers => headers(record)?.join(","),
+            Piece::Key => return content(&record.key, is_terminal),
+            Piece::Value => return content(&record.value, is_terminal),
+        };
+        Ok(text.into_bytes())
+    }
+
+    fn report_decoding(&mut self, records: &[FoundRecord]) {
+        for warning in records
+            .iter()
+            .filter_map(|record| parts(record).find_map(undecoded))
+        {
+            if self.undecoded_count == 0 {
+                output::note(&warning);
+            }
+            self.undecoded_count += 1;
         }
     }
 
@@ -117,7 +153,33 @@ pub fn parts(record: &FoundRecord) -> impl Iterator<Item = &RecordBytes> {
         .flatten()
 }
 
-fn cells(record: &FoundRecord) -> anyhow::Result<[String; TITLES.len()]> {
+fn undecoded(bytes: &RecordBytes) -> Option<String> {
+    if let Some(formatted) = &bytes.formatted {
+        return Some(format!(
+            "warning: not decoded: {}",
+            formatted.error.as_ref()?
+        ));
+    }
+    let schema = bytes.schema.as_ref()?;
+    Some(format!(
+        "warning: bytes that seem to have schema {} are not decoded: {}",
+        schema.id,
+        schema.error.as_ref()?
+    ))
+}
+
+/// A key or value for a format string: decoded, or else its exact bytes.
+fn content(part: &Option<RecordBytes>, is_terminal: bool) -> anyhow::Result<Vec<u8>> {
+    match part {
+        None => Ok(Vec::new()),
+        Some(_) if is_terminal => Ok(shown(part)?.into_bytes()),
+        Some(bytes) => {
+            json_line::decoded(bytes).map_or_else(|| exact(bytes), |text| Ok(text.into_bytes()))
+        }
+    }
+}
+
+fn headers(record: &FoundRecord) -> anyhow::Result<Vec<String>> {
     let mut headers = Vec::new();
     for header in &record.headers {
         headers.push(format!(
@@ -129,16 +191,25 @@ fn cells(record: &FoundRecord) -> anyhow::Result<[String; TITLES.len()]> {
     if record.header_count > headers.len() {
         headers.push(format!("… ({} in all)", record.header_count));
     }
+    Ok(headers)
+}
+
+fn time(record: &FoundRecord) -> String {
     let time = record
         .timestamp_ms
         .map(|millis| match jiff::Timestamp::from_millisecond(millis) {
             Ok(time) => format!("{time:.3}"),
             Err(_) => millis.to_string(),
         });
+    time.unwrap_or("-".to_owned())
+}
+
+fn cells(record: &FoundRecord) -> anyhow::Result<[String; TITLES.len()]> {
+    let headers = headers(record)?;
     Ok([
         record.partition.to_string(),
         record.offset.to_string(),
-        time.unwrap_or("-".to_owned()),
+        time(record),
         shown(&record.key)?,
         if headers.is_empty() {
             "-".to_owned()
@@ -158,7 +229,11 @@ fn shown(bytes: &Option<RecordBytes>) -> anyhow::Result<String> {
         .schema
         .as_ref()
         .and_then(|schema| Some((schema.json.as_ref()?, schema.truncated)));
-    let (mut text, is_cut) = match (decoded, bytes.text.as_deref()) {
+    let formatted = bytes
+        .formatted
+        .as_ref()
+        .and_then(|formatted| Some((formatted.text.as_ref()?, formatted.truncated)));
+    let (mut text, is_cut) = match (formatted.or(decoded), bytes.text.as_deref()) {
         (Some((json, is_cut)), _) => (escaped(json), is_cut),
         (None, Some(text @ ("" | "-"))) => (format!("\"{text}\""), bytes.truncated),
         (None, Some(text)) => (escaped(text), bytes.truncated),

@@ -8,9 +8,9 @@ use std::path::Path;
 use anyhow::ensure;
 use chronik_rest_types::{RecordSearch, SearchStart};
 
-use super::consume::Search;
 use super::json_line;
 use super::printer::parts;
+use super::search::Search;
 use crate::arguments::Access;
 use crate::commands::topic::topic_path;
 use crate::private_file::Draft;

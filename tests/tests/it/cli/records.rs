@@ -7,6 +7,7 @@ use chronik_tests::kcat::Kcat;
 use chronik_tests::operator::Operator;
 use chronik_tests::process::{OwnChild, Talking};
 use chronik_tests::terminal::Terminal;
+use chronik_tests::tools::{kcat, words};
 use serde_json::json;
 
 use super::{DEADLINE, create, start, text};
@@ -38,7 +39,9 @@ fn records_are_written_searched_followed_exported_and_imported() {
     a_copy_equals_its_original(&cluster, &operator);
     filters_and_starts_select_records(&operator);
     a_failure_says_how_far_the_input_was_written(&cluster, &operator);
+    a_group_with_members_is_refused(&cluster, &operator);
     following_outlasts_a_restart_of_the_gateway(&mut cluster, &operator);
+    records_need_no_controller(&mut cluster);
     cluster.assert_no_panic();
     cluster.stop();
 }
@@ -132,10 +135,27 @@ fn filters_and_starts_select_records(operator: &Operator) {
         ("--header to=us", ""),
         ("--regex ^tw|ne$", "one two"),
         ("--partition 1", ""),
+        ("--offset 1 --end-offset 3", "two three"),
+        ("--until 1970-01-01T00:00:02Z", "one two"),
+        ("--last 1 --end-offset 2", "two"),
+        ("--key-format hex --key 62", "two"),
+        ("--count 1 --value-format hex", "6f6e65"),
+        ("--value-format text --field value>three", "two"),
+        ("--group export --count 1", "one"),
+        ("--group export --end-offset 3", "two three"),
+        ("--group export", "four"),
+        ("--group export", ""),
     ] {
         let found = text(operator, &format!("topic consume live --values {flags}"));
         assert_eq!(Vec::from_iter(found.lines()).join(" "), values, "{flags}");
     }
+    assert_eq!(
+        text(
+            operator,
+            r"topic consume live --last 1 --format %t:%p:%o:%T:%k:%h:%V:%v\n"
+        ),
+        "live:0:3:2000:a:to=eu:4:four\n"
+    );
     operator.assert_fails("topic consume absent", "absent");
 }
 
@@ -206,6 +226,35 @@ fn following_outlasts_a_restart_of_the_gateway(cluster: &mut Cluster, operator: 
     assert_eq!(reader.finish(DEADLINE), ["six"]);
 }
 
+fn a_group_with_members_is_refused(cluster: &Cluster, operator: &Operator) {
+    let line = format!(
+        "-b {} -u -X auto.offset.reset=earliest -G busy live",
+        cluster.bootstrap()
+    );
+    let member = Talking::spawn(
+        "member",
+        &mut kcat(&words(&line)),
+        &cluster.file("member.log"),
+    );
+    member.wait_for_line("a value", DEADLINE, |line| Some(line.to_owned()));
+    let refused = operator.run("topic consume live --group busy");
+    assert!(
+        !refused.success && refused.stdout.is_empty() && refused.stderr.contains("has members"),
+        "{refused:?}"
+    );
+}
+
+fn records_need_no_controller(cluster: &mut Cluster) {
+    cluster.kill_9("controller-1");
+    let operator = Operator::at(&[cluster.console_url().replace("http://", "")], DEADLINE);
+    assert_eq!(
+        text(&operator, "topic consume live --key b --values"),
+        "two\n"
+    );
+    cluster.start_service("controller-1");
+    cluster.wait_until_ready("controller-1", DEADLINE);
+}
+
 /// On a secured cluster.
 pub fn acls_decide_with_the_users_own_login(cluster: &Cluster) {
     create(cluster, &json!({"name": "payments", "assignments": [[1]]}));
@@ -220,6 +269,10 @@ pub fn acls_decide_with_the_users_own_login(cluster: &Cluster) {
     assert_eq!(
         text(&billing, "topic consume payments --values"),
         "private-value\n"
+    );
+    billing.assert_fails(
+        "topic consume payments --group ledger",
+        "on the group 'ledger'",
     );
     billing.assert_fails("topic produce payments --value more", "(403)");
 }
