@@ -76,10 +76,10 @@ pub struct DevArguments {
     /// Fraction of client requests to trace, from 0 to 1. Default: that of the services.
     #[arg(long, value_name = "RATIO", value_parser = ratio)]
     trace_sample_ratio: Option<f64>,
-    /// Bucket of the S3 tier: s3://BUCKET/PREFIX, or file:///FOLDER for an existing folder.
+    /// Bucket of the S3 tier: s3://BUCKET, gs://BUCKET, az://CONTAINER@ACCOUNT, or file:///FOLDER if that exists.
     #[arg(long, value_name = "URL")]
     bucket: Option<String>,
-    /// The S3 server, if it is not AWS, such as http://127.0.0.1:8333.
+    /// The bucket's server, if it is not that of AWS, Google or Azure, such as http://127.0.0.1:8333.
     #[arg(long, value_name = "URL", requires = "bucket")]
     bucket_endpoint: Option<String>,
     /// Run the programs chronik-controller, chronik-broker and chronik-gateway from this folder instead of this one,

@@ -1,12 +1,14 @@
-//! A bucket, on an S3 server or in a folder. Keys are relative to the configured prefix.
+//! A bucket, on an S3 server, at Google or Azure, or in a folder. Keys are relative to the configured prefix.
 //!
 //! Invariant: every request has a time limit, and runs on the bucket's own thread, so that neither TLS nor checksums
 //! delay the caller's other tasks. Only `Missing` means that an object does not exist.
 
 mod attempts;
+mod cloud;
 mod conditions;
 mod folder;
 mod s3;
+mod transfer;
 
 use std::io;
 use std::ops::Range;
@@ -67,6 +69,7 @@ struct Shared {
 #[derive(Debug, Clone)]
 pub struct Object {
     pub bytes: Bytes,
+    /// The version that conditions compare. At Google it is the generation.
     pub etag: String,
 }
 
@@ -96,7 +99,8 @@ pub struct Multipart {
 #[derive(Debug, Clone)]
 pub struct Part {
     etag: String,
-    crc32c: u32,
+    /// S3 wants it again when the upload is completed.
+    crc32c: Option<u32>,
 }
 
 /// Some of the objects under a prefix, in the order of their keys, and the token for the next page.
@@ -150,6 +154,9 @@ impl Bucket {
             Some(Location::Folder(root)) => Arc::new(folder::Folder(root)),
             Some(Location::S3 { bucket, prefix }) => {
                 Arc::new(s3::S3::new(config.clone(), bucket, prefix))
+            }
+            Some(Location::Cloud(bucket)) => {
+                Arc::new(cloud::Cloud::new(bucket, config.endpoint.clone()))
             }
         };
         let runtime = Builder::new_multi_thread()

@@ -1,5 +1,5 @@
 //! The settings that name a bucket. Brokers and controllers have the same ones. Credentials are not among them: they
-//! come from the environment, a profile or a role, as for all AWS tools.
+//! come from the environment, a profile, or the identity of the pod or machine.
 
 use std::path::PathBuf;
 
@@ -8,16 +8,16 @@ use chronik_telemetry::settings;
 settings! {
     /// The bucket of the S3 tier.
     pub struct BucketConfig {
-        /// `s3://BUCKET`, `s3://BUCKET/PREFIX`, or `file:///FOLDER` for a folder that all services share. Without it,
-        /// there is no tier.
+        /// `s3://BUCKET`, `gs://BUCKET` or `az://CONTAINER@ACCOUNT`, each with an optional `/PREFIX`, or
+        /// `file:///FOLDER` for a folder that all services share. Without it, there is no tier.
         url: Option<String> = None;
-        /// `http://HOST:PORT` or `https://HOST` of a server other than AWS.
+        /// `http://HOST:PORT` or `https://HOST` of a server other than the public one of AWS, Google or Azure.
         endpoint: Option<String> = None;
-        /// Region of the bucket. Default: that of the environment or the profile, or `us-east-1` with an `endpoint`.
+        /// Region of an S3 bucket. Default: that of the environment or the profile, or `us-east-1` with an `endpoint`.
         region: Option<String> = None;
-        /// Whether the bucket's name is in the path instead of the host name. Default: only with an `endpoint`.
+        /// Whether an S3 bucket's name is in the path instead of the host name. Default: only with an `endpoint`.
         path_style: Option<bool> = None;
-        /// Server-side encryption of new objects: `AES256`, `aws:kms` or `aws:kms:dsse`. Default: that of the bucket.
+        /// Server-side encryption of new S3 objects: `AES256`, `aws:kms` or `aws:kms:dsse`. Default: the bucket's.
         encryption: Option<String> = None;
         /// The key for `aws:kms` and `aws:kms:dsse`.
         kms_key_id: Option<String> = None;
@@ -37,7 +37,26 @@ pub enum Location {
         bucket: String,
         prefix: String,
     },
+    Cloud(CloudBucket),
     Folder(PathBuf),
+}
+
+/// A bucket at Google, or a container at Azure.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CloudBucket {
+    pub platform: Platform,
+    pub name: String,
+    /// Empty, or ends with a slash.
+    pub prefix: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Platform {
+    Google,
+    /// Without an account, the environment names it.
+    Azure {
+        account: Option<String>,
+    },
 }
 
 impl BucketConfig {
@@ -53,9 +72,12 @@ impl BucketConfig {
         let inherited = variable("AWS_ENDPOINT_URL_S3")
             .or_else(|| variable("AWS_ENDPOINT_URL"))
             .filter(|_| !is_ignored);
-        let endpoint = self.endpoint.clone().or(inherited);
-        matches!(self.location(), Ok(Some(Location::S3 { .. })))
-            && endpoint.is_some_and(|url| url.to_ascii_lowercase().starts_with("http:"))
+        let endpoint = match self.location() {
+            Ok(Some(Location::S3 { .. })) => self.endpoint.clone().or(inherited),
+            Ok(Some(Location::Cloud(_))) => self.endpoint.clone(),
+            _ => None,
+        };
+        endpoint.is_some_and(|url| url.to_ascii_lowercase().starts_with("http:"))
     }
 
     /// Checks the settings. None: there is no tier.
@@ -71,15 +93,28 @@ impl BucketConfig {
             }
             _ => return Err("bucket.encryption must be AES256, aws:kms or aws:kms:dsse".to_owned()),
         }
-        let refused = |url| {
-            format!(
-                "bucket.url is '{url}', but must be s3://BUCKET, s3://BUCKET/PREFIX or file:///FOLDER"
-            )
+        let Some(url) = &self.url else {
+            return Ok(None);
         };
-        self.url
-            .as_deref()
-            .map(|url| parse(url).ok_or_else(|| refused(url)))
-            .transpose()
+        let location = parse(url).ok_or_else(|| {
+            format!(
+                "bucket.url is '{url}', but must be s3://BUCKET, gs://BUCKET or az://CONTAINER@ACCOUNT, \
+                 each with an optional /PREFIX, or file:///FOLDER"
+            )
+        })?;
+        let of_s3 = [
+            ("region", self.region.is_some()),
+            ("path-style", self.path_style.is_some()),
+            ("encryption", self.encryption.is_some()),
+        ];
+        if matches!(location, Location::Cloud(_))
+            && let Some((name, _)) = of_s3.into_iter().find(|(_, is_set)| *is_set)
+        {
+            return Err(format!(
+                "bucket.{name} is only for s3://, but bucket.url is '{url}'"
+            ));
+        }
+        Ok(Some(location))
     }
 }
 
@@ -89,15 +124,38 @@ fn parse(url: &str) -> Option<Location> {
         return rest.starts_with('/').then(|| Location::Folder(rest.into()));
     }
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-    let is_name = !bucket.is_empty()
-        && bucket
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+    let (name, account) = match bucket.split_once('@') {
+        Some((name, account)) => (name, Some(account)),
+        None => (bucket, None),
+    };
+    let is_name = |name: &str, signs: &str| {
+        !name.is_empty()
+            && name
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || signs.contains(c))
+    };
+    if !is_name(name, "-._") || account.is_some_and(|account| !is_name(account, "")) {
+        return None;
+    }
     let parts = prefix.split('/').filter(|part| !part.is_empty());
-    (scheme.eq_ignore_ascii_case("s3") && is_name).then(|| Location::S3 {
-        bucket: bucket.to_owned(),
-        prefix: parts.map(|part| format!("{part}/")).collect(),
-    })
+    let prefix: String = parts.map(|part| format!("{part}/")).collect();
+    let (name, account) = (name.to_owned(), account.map(str::to_owned));
+    let platform = match scheme.to_ascii_lowercase().as_str() {
+        "s3" if account.is_none() => {
+            return Some(Location::S3 {
+                bucket: name,
+                prefix,
+            });
+        }
+        "gs" if account.is_none() => Platform::Google,
+        "az" => Platform::Azure { account },
+        _ => return None,
+    };
+    Some(Location::Cloud(CloudBucket {
+        platform,
+        name,
+        prefix,
+    }))
 }
 
 #[cfg(test)]
@@ -113,6 +171,8 @@ mod tests {
             ("s3://b", None, vec![], false),
             (" S3://b", Some(plain), vec![], true),
             ("file:///b", Some(plain), vec![], false),
+            ("gs://b", Some(plain), vec![], true),
+            ("az://b", None, vec![(any, plain)], false),
             ("s3://b", None, vec![(any, plain)], true),
             ("s3://b", None, vec![(any, secure), (of_s3, plain)], true),
             ("s3://b", None, vec![(any, plain), (of_s3, secure)], false),
@@ -133,6 +193,20 @@ mod tests {
     }
 
     #[test]
+    fn a_setting_of_s3_is_refused_for_other_buckets() {
+        let config = BucketConfig {
+            url: Some("gs://b".to_owned()),
+            encryption: Some("AES256".to_owned()),
+            ..BucketConfig::default()
+        };
+        let error = config.location().unwrap_err();
+        assert!(
+            error.starts_with("bucket.encryption is only for s3://"),
+            "{error}"
+        );
+    }
+
+    #[test]
     fn urls_are_read_as_people_write_them() {
         let s3 = |prefix: &str| {
             Some(Location::S3 {
@@ -147,7 +221,22 @@ mod tests {
             parse("file:///srv/my tier"),
             Some(Location::Folder("/srv/my tier".into()))
         );
+        let cloud = |platform| {
+            Some(Location::Cloud(CloudBucket {
+                platform,
+                name: "b-1".to_owned(),
+                prefix: "eu/".to_owned(),
+            }))
+        };
+        assert_eq!(parse("GS://b-1/eu"), cloud(Platform::Google));
+        for (url, account) in [("az://b-1/eu", None), ("az://b-1@a1/eu/", Some("a1"))] {
+            let account = account.map(str::to_owned);
+            assert_eq!(parse(url), cloud(Platform::Azure { account }));
+        }
         for wrong in [
+            "gs://b@a",
+            "az://b@",
+            "az://b@a.example.org",
             "",
             "b-1",
             "s3://",

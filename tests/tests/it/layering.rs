@@ -33,7 +33,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("telemetry", &["security", "tls"]),
     ("client", &["proto", "tls", "types", "telemetry"]),
     ("kafka-client", &["security", "telemetry", "tls", "types"]),
-    ("tier", &["types", "telemetry"]),
+    ("tier", &["tls", "types", "telemetry"]),
     (
         "controller",
         &[
@@ -118,6 +118,7 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("sqlx", &["controller"]),
     ("openraft", &["broker", "controller"]),
     ("aws-sdk-s3", &["tier"]),
+    ("object_store", &["tier"]),
     ("rustls", &["tls"]),
     ("jsonwebtoken", &["oauth"]),
     ("kafka-wire", &["gateway", "kafka-client"]),

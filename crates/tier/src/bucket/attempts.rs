@@ -18,7 +18,7 @@ const ATTEMPTS: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The message of a server's error begins with its status.
 const TOO_MANY_REQUESTS: &str = "429 ";
-/// R2 takes one write to a key each second, and the trial of conditions sends several at once.
+/// R2 and Google take one write to a key each second, and the trial of conditions sends several at once.
 const THROTTLED_ATTEMPTS: u32 = 8;
 const THROTTLED_DELAY_MIN: Duration = Duration::from_secs(1);
 

@@ -154,7 +154,7 @@ impl Server for Folder {
             let position = u64::from(number.unsigned_abs() - 1) * crate::writer::PART_BYTES as u64;
             write(root, &upload, position, &bytes).map(|()| Part {
                 etag: String::new(),
-                crc32c: 0,
+                crc32c: None,
             })
         })
     }

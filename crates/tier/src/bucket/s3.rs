@@ -6,7 +6,6 @@
 use std::error::Error;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use aws_config::environment::EnvironmentVariableRegionProvider;
 use aws_config::meta::region::RegionProviderChain;
@@ -25,19 +24,13 @@ use aws_sdk_s3::types::{
 };
 use aws_smithy_http_client::proxy::ProxyConfig;
 use aws_smithy_http_client::tls::{Provider, rustls_provider::CryptoMode};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use chronik_types::record_batch::crc32c;
 use tokio::sync::{Notify, OnceCell};
 
+use super::transfer::{Download, IDLE_MAX, causes, header};
 use super::{Answer, Condition, Listed, Multipart, Object, Page, Part, Server};
 use crate::{BucketConfig, TierError};
-
-/// Servers and NATs drop idle connections, and a dead one would stall its next request.
-const IDLE_MAX: Duration = Duration::from_secs(20);
-/// No object of the tier that is read at once is nearly as large.
-const BODY_MAX_BYTES: usize = 1 << 30;
-/// The least that counts as progress of a download.
-const PROGRESS_BYTES: usize = 16 * 1024;
 
 pub struct S3 {
     config: BucketConfig,
@@ -132,21 +125,12 @@ impl Server for S3 {
                 .content_length
                 .and_then(|size| usize::try_from(size).ok())
                 .unwrap_or(0);
-            let mut bytes = BytesMut::with_capacity(size.min(BODY_MAX_BYTES));
+            let mut download = Download::new(&key, size, &progress);
             while let Some(piece) = answer.body.next().await {
-                let steps = bytes.len() / PROGRESS_BYTES;
-                bytes.extend_from_slice(
-                    &piece.map_err(|error| TierError::Unavailable(causes(&error)))?,
-                );
-                if bytes.len() / PROGRESS_BYTES > steps {
-                    progress.notify_one();
-                }
-                if size.max(bytes.len()) > BODY_MAX_BYTES {
-                    return Err(TierError::damaged(&key, "it is too large"));
-                }
+                download.add(&piece.map_err(|error| TierError::Unavailable(causes(&error)))?)?;
             }
             Ok(Object {
-                bytes: bytes.freeze(),
+                bytes: download.finish(),
                 etag: answer.e_tag.unwrap_or_default(),
             })
         })
@@ -322,7 +306,10 @@ impl Server for S3 {
                 .map_err(|error| failure(&upload.key, &error))?
                 .e_tag
                 .unwrap_or_default();
-            Ok(Part { etag, crc32c })
+            Ok(Part {
+                etag,
+                crc32c: Some(crc32c),
+            })
         })
     }
 
@@ -332,7 +319,7 @@ impl Server for S3 {
                 CompletedPart::builder()
                     .part_number(number)
                     .e_tag(part.etag)
-                    .checksum_crc32_c(header(part.crc32c))
+                    .set_checksum_crc32_c(part.crc32c.map(header))
                     .build()
             });
             let parts = CompletedMultipartUpload::builder()
@@ -399,10 +386,6 @@ impl Server for S3 {
     }
 }
 
-fn header(crc32c: u32) -> String {
-    aws_smithy_types::base64::encode(crc32c.to_be_bytes())
-}
-
 /// What has no time is never old.
 fn millis(time: Option<DateTime>) -> i64 {
     time.and_then(|time| time.to_millis().ok())
@@ -447,13 +430,4 @@ fn failure<E: ProvideErrorMetadata + Error + 'static>(key: &str, error: &SdkErro
             TierError::Refused(why)
         }
     }
-}
-
-/// The SDK's own messages say little, such as "dispatch failure".
-fn causes(error: &dyn Error) -> String {
-    let chain = std::iter::successors(Some(error), |error| (*error).source());
-    chain
-        .map(ToString::to_string)
-        .collect::<Vec<_>>()
-        .join(": ")
 }

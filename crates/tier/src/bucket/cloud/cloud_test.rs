@@ -1,0 +1,153 @@
+//! What is sent to Google and Azure, and what their answers mean. A listener on loopback gives prepared answers.
+//! `make test-buckets` runs the tier against emulators.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpListener;
+use std::sync::mpsc::{Receiver, channel};
+
+use super::*;
+
+/// Answers one request with each of these. Returns its URL, and the requests in lower case.
+fn serve(answers: Vec<String>) -> (String, Receiver<String>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let (sender, requests) = channel();
+    std::thread::spawn(move || {
+        for answer in answers {
+            let mut client = BufReader::new(listener.accept().unwrap().0);
+            let mut head = String::new();
+            while client.read_line(&mut head).unwrap() > 2 {}
+            let length = head
+                .lines()
+                .find_map(|line| line.strip_prefix("content-length: "));
+            let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
+            client.read_exact(&mut body).unwrap();
+            head.push_str(&String::from_utf8_lossy(&body));
+            sender.send(head.to_lowercase()).unwrap();
+            client.get_mut().write_all(answer.as_bytes()).unwrap();
+        }
+    });
+    (url, requests)
+}
+
+fn answer(status: u16, body: &str) -> String {
+    let headers = "connection: close\r\netag: \"e\"\r\nx-goog-generation: 8";
+    let length = body.len();
+    format!("HTTP/1.1 {status} X\r\n{headers}\r\ncontent-length: {length}\r\n\r\n{body}")
+}
+
+fn cloud(platform: Platform, url: &str, variables: &[(&str, &str)]) -> Cloud {
+    let variables = variables
+        .iter()
+        .map(|&(name, value)| (name.to_owned(), value.to_owned()));
+    Cloud {
+        bucket: CloudBucket {
+            platform,
+            name: "b".to_owned(),
+            prefix: "p/".to_owned(),
+        },
+        endpoint: Some(url.to_owned()),
+        variables: variables.collect(),
+        store: OnceCell::new(),
+    }
+}
+
+fn azure() -> Platform {
+    let account = Some("a".to_owned());
+    Platform::Azure { account }
+}
+
+async fn replace(cloud: &Cloud) -> Result<String> {
+    let (bytes, condition) = (Bytes::from("123456789"), Condition::Matches("7".to_owned()));
+    cloud.put("k".to_owned(), bytes, condition).await
+}
+
+#[tokio::test]
+async fn google_gets_a_generation_a_checksum_and_the_token_of_a_page() {
+    let page =
+        "<ListBucketResult><NextContinuationToken>two</NextContinuationToken></ListBucketResult>";
+    let (url, requests) = serve(vec![answer(200, ""), answer(200, page)]);
+    let google = cloud(Platform::Google, &url, &[("GOOGLE_BEARER_TOKEN", "t")]);
+    assert_eq!(replace(&google).await.unwrap(), "8");
+    let listed = google.list("x/".to_owned(), Some("one".to_owned())).await;
+    assert_eq!(listed.unwrap().1.as_deref(), Some("two"));
+    let sent: String = requests.iter().collect();
+    for part in [
+        "put /b/p%2fk ",
+        "authorization: bearer t\r",
+        "x-goog-if-generation-match: 7\r",
+        "x-goog-hash: crc32c=4wasgw==\r",
+        "prefix=p%2fx%2f&continuation-token=one",
+    ] {
+        assert!(sent.contains(part), "{part}: {sent}");
+    }
+}
+
+#[tokio::test]
+async fn azure_gets_the_token_of_a_workload_identity_and_an_etag() {
+    let (url, requests) = serve(vec![
+        answer(404, "no such tenant"),
+        answer(200, r#"{"access_token": "t", "expires_in": 3600}"#),
+        answer(201, ""),
+    ]);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "of-the-pod").unwrap();
+    let variables = [
+        ("AZURE_CREDENTIAL_TYPE", "workload_identity"),
+        ("AZURE_CLIENT_ID", "client"),
+        ("AZURE_TENANT_ID", "tenant"),
+        ("AZURE_AUTHORITY_HOST", url.as_str()),
+        ("AZURE_FEDERATED_TOKEN_FILE", file.path().to_str().unwrap()),
+    ];
+    let nameless = cloud(Platform::Azure { account: None }, &url, &variables);
+    let error = replace(&nameless).await.unwrap_err().to_string();
+    assert!(error.contains("no storage account"), "{error}");
+
+    let named = cloud(azure(), &url, &variables);
+    let error = replace(&named).await.unwrap_err().to_string();
+    assert!(
+        error.contains("refuses") && error.contains("no such tenant"),
+        "{error}"
+    );
+    assert_eq!(replace(&named).await.unwrap(), "\"e\"");
+    let sent: String = requests.iter().collect();
+    for part in [
+        "client_assertion=of-the-pod",
+        "put /b/p/k ",
+        "authorization: bearer t\r",
+        "if-match: 7\r",
+    ] {
+        assert!(sent.contains(part), "{part}: {sent}");
+    }
+}
+
+#[tokio::test]
+async fn errors_name_their_cause_and_no_secret() {
+    let cases = [
+        (404, "NoSuchKey", "object k is missing"),
+        (404, "BlobNotFound", "object k is missing"),
+        (404, "NoSuchBucket", "request: 404 NoSuchBucket: why"),
+        (404, "ContainerNotFound", "request: 404 ContainerNotFound"),
+        (412, "PreconditionFailed", "has replaced object k"),
+        (412, "ConditionNotMet", "has replaced object k"),
+        (409, "BlobAlreadyExists", "has replaced object k"),
+        (412, "LeaseIdMissing", "request: 412 LeaseIdMissing"),
+        (429, "SlowDown", "unavailable: 429 SlowDown"),
+        (503, "ServerBusy", "unavailable: 503 ServerBusy"),
+    ];
+    let answers = cases.map(|(status, code, _)| {
+        let body = format!("<Error><Code>{code}</Code><Message>why\nTime: 1</Message></Error>");
+        answer(status, &body)
+    });
+    let others = [answer(404, "of a proxy"), String::new()];
+    let (url, _requests) = serve(answers.into_iter().chain(others).collect());
+    let signed = cloud(azure(), &url, &[("AZURE_STORAGE_SAS_TOKEN", "sig=s3cret")]);
+    let causes = cases.map(|case| case.2).into_iter();
+    for cause in causes.chain(["request: 404", "unavailable"]) {
+        let error = replace(&signed).await.unwrap_err().to_string();
+        assert!(
+            error.contains(cause) && !error.contains("s3cret"),
+            "{cause}: {error}"
+        );
+    }
+}

@@ -1,0 +1,82 @@
+//! Makes the client of a bucket. Its identity comes from the environment, or else from the machine's identity service.
+//!
+//! Invariant: only `bucket.endpoint` changes the server, so the security check sees every endpoint without TLS.
+
+use object_store::RetryConfig;
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
+
+use super::transport::Transport;
+use super::{Cloud, Store};
+use crate::config::Platform;
+
+impl Cloud {
+    /// Sends no request.
+    pub(super) fn connect(&self) -> Result<Box<dyn Store>, String> {
+        let transport = Transport::new(self.bucket.platform == Platform::Google)?;
+        match &self.bucket.platform {
+            Platform::Google => self.google(transport),
+            Platform::Azure { account } => self.azure(transport, account.clone()),
+        }
+    }
+
+    fn google(&self, transport: Transport) -> Result<Box<dyn Store>, String> {
+        let mut builder = GoogleCloudStorageBuilder::new();
+        for (name, value) in &self.variables {
+            if name.starts_with("GOOGLE_")
+                && let Ok(key) = name.to_ascii_lowercase().parse::<GoogleConfigKey>()
+            {
+                builder = builder.with_config(key, value);
+            }
+        }
+        let store = builder
+            .with_bucket_name(&self.bucket.name)
+            .with_base_url(&self.endpoint_or("https://storage.googleapis.com"))
+            .with_retry(one_attempt())
+            .with_http_connector(transport)
+            .build()
+            .map_err(|error| error.to_string())?;
+        Ok(Box::new(store))
+    }
+
+    fn azure(
+        &self,
+        transport: Transport,
+        account: Option<String>,
+    ) -> Result<Box<dyn Store>, String> {
+        let mut builder = MicrosoftAzureBuilder::new();
+        for (name, value) in &self.variables {
+            if (name.starts_with("AZURE_") || name == "IDENTITY_ENDPOINT")
+                && let Ok(key) = name.to_ascii_lowercase().parse::<AzureConfigKey>()
+            {
+                builder = builder.with_config(key, value);
+            }
+        }
+        let account = account
+            .or_else(|| builder.get_config_value(&AzureConfigKey::AccountName))
+            .ok_or("no storage account: write az://CONTAINER@ACCOUNT, or set AZURE_STORAGE_ACCOUNT_NAME")?;
+        let store = builder
+            .with_endpoint(self.endpoint_or(&format!("https://{account}.blob.core.windows.net")))
+            .with_use_emulator(false)
+            .with_account(account)
+            .with_container_name(&self.bucket.name)
+            .with_retry(one_attempt())
+            .with_http_connector(transport)
+            .build()
+            .map_err(|error| error.to_string())?;
+        Ok(Box::new(store))
+    }
+
+    fn endpoint_or(&self, default: &str) -> String {
+        let endpoint = self.endpoint.as_deref().unwrap_or(default);
+        endpoint.trim_end_matches('/').to_owned()
+    }
+}
+
+/// `Bucket` repeats requests itself.
+fn one_attempt() -> RetryConfig {
+    RetryConfig {
+        max_retries: 0,
+        ..RetryConfig::default()
+    }
+}

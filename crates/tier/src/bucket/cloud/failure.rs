@@ -1,0 +1,59 @@
+//! Maps object_store's errors to the tier's, by the server's status and error code.
+
+use std::error::Error;
+
+use object_store::RetryError;
+
+use crate::TierError;
+
+/// A proxy may answer with a whole page.
+const MESSAGE_MAX_CHARS: usize = 600;
+
+pub fn failure(key: &str, error: &object_store::Error) -> TierError {
+    let outermost: &(dyn Error + 'static) = error;
+    let request = std::iter::successors(Some(outermost), |error| (*error).source())
+        .find_map(|error| error.downcast_ref::<RetryError>());
+    let Some(status) = request.and_then(RetryError::status) else {
+        let why = one_line(&error.to_string());
+        return match error {
+            // Parts of the answer to a deletion of several objects.
+            object_store::Error::PermissionDenied { .. }
+            | object_store::Error::Unauthenticated { .. } => TierError::Refused(why),
+            _ => TierError::Unavailable(why),
+        };
+    };
+    let status = status.as_u16();
+    let body = request.and_then(RetryError::body).unwrap_or_default();
+    let code = element(body, "Code");
+    let why = one_line(&match code {
+        Some(code) => {
+            // Azure's further lines have the id and the time of the request. Google names a permission in the details.
+            let message = element(body, "Message").and_then(|text| text.lines().next());
+            let details = element(body, "Details").unwrap_or_default();
+            format!("{status} {code}: {} {details}", message.unwrap_or_default())
+        }
+        // Such as from an identity service. The library's message names the request.
+        None => format!("{status} {error}"),
+    });
+    match (status, code.unwrap_or_default()) {
+        (404, "NoSuchKey" | "NoSuchUpload" | "BlobNotFound") => TierError::Missing(key.to_owned()),
+        (412, "PreconditionFailed" | "ConditionNotMet") | (409, "BlobAlreadyExists") => {
+            TierError::Replaced(key.to_owned())
+        }
+        (416, _) => TierError::damaged(key, "it is shorter than when it was written"),
+        (501, _) => TierError::Refused(why),
+        (408 | 429 | 500.., _) | (_, "BadDigest" | "RequestTimeout") => TierError::Unavailable(why),
+        _ => TierError::Refused(why),
+    }
+}
+
+/// The text of an element in an error's XML, which is flat.
+fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = xml.split_once(&format!("<{name}>"))?;
+    Some(rest.split_once('<')?.0)
+}
+
+fn one_line(text: &str) -> String {
+    let words: Vec<&str> = text.split_whitespace().collect();
+    words.join(" ").chars().take(MESSAGE_MAX_CHARS).collect()
+}
