@@ -324,6 +324,14 @@ class Chart(unittest.TestCase):
             self.assertEqual([item["key"] for item in passwords["items"]], ["metrics", *own])
             self.assertEqual("envFrom" in pod(FULL, role)["containers"][0], role != "gateway")
 
+    def test_buckets_at_google_and_azure_use_the_identity_of_the_pod(self) -> None:
+        for url in ["gs://records/a", "az://records@account/a"]:
+            objects = render({"bucket": {"url": url}})
+            for role in ROLES:
+                labels = workload(objects, role)["template"]["metadata"]["labels"]
+                self.assertEqual(url in config(objects, role), role != "gateway")
+                self.assertEqual("azure.workload.identity/use" in labels, role != "gateway" and url.startswith("az"))
+
     def test_existing_secrets_and_issuers_are_used(self) -> None:
         issuer = {"name": "company", "kind": "ClusterIssuer"}
         names = {"passwordsSecret": "words", "tlsSecrets": {"gateway": "private"}}

@@ -209,12 +209,14 @@ networkPolicy:
 
 # The S3 tier.
 bucket:
-  # s3://BUCKET or s3://BUCKET/PREFIX. Empty: no tier.
+  # s3://BUCKET, gs://BUCKET or az://CONTAINER@ACCOUNT, each with an optional /PREFIX. Empty: no tier.
   url: ""
-  # For a server other than AWS.
+  # For a server other than the public one of AWS, Google or Azure.
   endpoint: ""
+  # Only for S3.
   region: ""
-  # An existing Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Empty: the service account's cloud role.
+  # An existing Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, GOOGLE_SERVICE_ACCOUNT_KEY or
+  # AZURE_STORAGE_ACCOUNT_KEY. Empty: the service account's cloud role.
   credentialsSecret: ""
 
 traces:

@@ -9,6 +9,9 @@
 metadata:
   labels:
     {{- include "chronik.selector" . | nindent 4 }}
+    {{- if and (hasPrefix "az://" $.Values.bucket.url) (not $.Values.bucket.credentialsSecret) (ne $role "gateway") }}
+    azure.workload.identity/use: "true"
+    {{- end }}
   annotations:
     checksum/config: {{ include "chronik.config" . | sha256sum | quote }}
 spec:
