@@ -6,6 +6,7 @@ TOOLS := $(or $(CHRONIK_TEST_CACHE),$(HOME)/.cache/chronik-tests)
 
 .PHONY: help run test test-all figures check-consistency compare-kafka test-librdkafka test-franz-go
 .PHONY: test-kubernetes check audit bench bench-lists bench-security packages dashboards console fix
+.PHONY: test-buckets
 .PHONY: soak test-addresses test-mirror bench-mirror bench-scale bench-counts bench-goals
 
 help: ## show this list
@@ -56,6 +57,9 @@ test-kubernetes: ## the Helm chart in a real Kubernetes of three nodes, with cli
 
 test-addresses: ## nine clients with default settings behind HAProxy, in each form of broker addresses, through restarts and kills
 	scripts/test-addresses.sh
+
+test-buckets: ## the tier's tests, with restores, against emulators of Google Cloud Storage and Azure Blob Storage; ARGS=az runs one
+	scripts/test-buckets.sh $(ARGS)
 
 test-mirror: ## the migration guide against Apache Kafka, mirrors through faults and switches, one cluster over three sites
 	scripts/test-mirror.sh

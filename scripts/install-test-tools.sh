@@ -5,6 +5,7 @@
 #   scripts/install-test-tools.sh             clients: kcat, Python, Node, Java, Go; Chromium, HAProxy, S3, Prometheus
 #   scripts/install-test-tools.sh addresses   further clients: librdkafka 2.0, kafka-go, @platformatic/kafka
 #   scripts/install-test-tools.sh apps        Kafka Streams with an application, and a connector for Kafka Connect
+#   scripts/install-test-tools.sh buckets     Azurite, and fake-gcs-server built from its Go module (minutes, once)
 #   scripts/install-test-tools.sh console     the console's packages, which go into console/node_modules
 #   scripts/install-test-tools.sh containers  Docker engine and docker-compose (needs root)
 #   scripts/install-test-tools.sh coredns     only CoreDNS
@@ -25,6 +26,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cache=${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}
 clients=$root/tests/clients
 apicurio_version=2.3.1.Final
+fake_gcs_server_version=v1.56.1
 jaeger_version=v1.76.0
 franz_go_version=v1.22.2
 # Before 2.10, librdkafka merges brokers that have the same address.
@@ -173,6 +175,22 @@ install_s3_server() {
     need_command curl curl
     install_conda_forge
     "$cache/conda-forge/bin/weed" version >/dev/null || fail "SeaweedFS does not run"
+}
+
+# Emulators of Google Cloud Storage and Azure Blob Storage. Azurite gets a Node.js of its own.
+install_buckets() {
+    need_command curl curl
+    if ! stamped fake-gcs-server "$fake_gcs_server_version" || [ ! -x "$cache/bin/fake-gcs-server" ]; then
+        need_command go golang-go
+        say "fake-gcs-server $fake_gcs_server_version: fetching and building, this takes minutes"
+        GOBIN=$cache/bin CGO_ENABLED=0 retry go install -ldflags='-s -w' \
+            "github.com/fsouza/fake-gcs-server@$fake_gcs_server_version" || fail "fake-gcs-server does not build"
+        stamp fake-gcs-server "$fake_gcs_server_version"
+    fi
+    install_conda_forge buckets
+    install_npm azurite
+    "$cache/buckets/bin/node" "$cache/azurite/node_modules/.bin/azurite-blob" --version >/dev/null ||
+        fail "Azurite does not run"
 }
 
 # Links the programs on the PATH, or else unpacks Debian's package. Installing it would start a system service.
@@ -496,6 +514,7 @@ clients)
     ;;
 addresses) install_addresses ;;
 apps) install_apps ;;
+buckets) install_buckets ;;
 console) install_console ;;
 containers) install_containers ;;
 coredns) install_conda_forge coredns ;;

@@ -1,6 +1,9 @@
-//! A real S3 server (SeaweedFS) on loopback, with one bucket. Tests read and change its objects with curl.
+//! A real S3 server (SeaweedFS) on loopback, or the emulator of another `Platform` in its place, with one bucket. Tests
+//! read and change its objects with curl.
 
 mod gaps;
+mod google;
+mod platform;
 pub mod relay;
 
 use std::fs::File;
@@ -8,21 +11,21 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use serde_json::json;
 use tempfile::TempDir;
 
+use self::platform::AZURE_SIGNATURE;
+pub use self::platform::Platform;
 use crate::ports::Ports;
 use crate::process::OwnChild;
-use crate::tools::{cached, run};
+use crate::tools::{run, words};
 use crate::wait::wait_for;
 
 const DEADLINE: Duration = Duration::from_secs(120);
 pub const BUCKET: &str = "chronik";
-const ACCESS_KEY: &str = "test-access-key";
-const SECRET_KEY: &str = "test-secret-key";
 
 /// Ends with the test, and its objects are deleted.
 pub struct S3Server {
+    platform: Platform,
     process: OwnChild,
     address: String,
     folder: TempDir,
@@ -46,41 +49,19 @@ impl S3Server {
             .prefix("chronik-test-s3-")
             .tempdir_in(parent)
             .expect("a temporary folder");
-        let identities = json!({"identities": [{
-            "name": "test",
-            "credentials": [{"accessKey": ACCESS_KEY, "secretKey": SECRET_KEY}],
-            "actions": ["Admin", "Read", "Write", "List"],
-        }]});
-        std::fs::write(folder.path().join("s3.json"), identities.to_string())
-            .expect("the folder is writable");
+        let (platform, mut ports) = (Platform::chosen(), Ports::default());
         let mut command = Command::new("nice");
         command
             .arg(format!("-n{niceness}"))
-            .arg(cached("conda-forge/bin/weed"));
-        command.current_dir(folder.path()).args(
-            "server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -master.volumeSizeLimitMB=1024 \
-             -volume.max=100 -volume.minFreeSpace=0 -filer -filer.localSocket=filer.sock -s3 -s3.config=s3.json \
-             -s3.domainName=s3.localhost -s3.localSocket=s3.sock -s3.port.iceberg=0"
-                .split(' '),
-        );
-        // For server-side encryption.
-        command.env("WEED_S3_SSE_KEY", "test-encryption-key");
-        let (mut ports, mut address) = (Ports::default(), String::new());
-        for part in ["master", "volume", "filer", "s3"] {
-            for flag in ["port.grpc", "port"] {
-                address = ports.pick();
-                command.arg(format!(
-                    "-{part}.{flag}={}",
-                    address.trim_start_matches("127.0.0.1:")
-                ));
-            }
-        }
+            .current_dir(folder.path());
+        let address = platform.add_server(&mut command, folder.path(), &mut ports);
         let log = File::create(folder.path().join("log")).expect("the folder is writable");
         command
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log);
         let server = Self {
+            platform,
             process: OwnChild::spawn(&mut command),
             address,
             folder,
@@ -89,9 +70,7 @@ impl S3Server {
         wait_for("the S3 server to listen", DEADLINE, || {
             std::net::TcpStream::connect(&server.address)
         });
-        wait_for("the bucket", DEADLINE, || {
-            server.curl("", &["--request", "PUT"])
-        });
+        wait_for("the bucket", DEADLINE, || server.create_bucket());
         server.put("first", b"The first object takes a while.");
         server.delete("first");
         server
@@ -108,29 +87,33 @@ impl S3Server {
     /// The keys under a prefix, sorted.
     pub fn keys(&self, prefix: &str) -> Vec<String> {
         let (mut all, prefix) = (Vec::<String>::new(), prefix.replace('/', "%2F"));
+        if self.platform == Platform::Azure {
+            let query = format!("?restype=container&comp=list&prefix={prefix}");
+            all = elements(&self.ok(&self.url(&query), &[]), "Name");
+            assert!(all.len() < 5_000, "the keys fill more than one page");
+            return all;
+        }
         loop {
             let after = all
                 .last()
                 .map(|key| key.replace('/', "%2F"))
                 .unwrap_or_default();
-            let page = self.ok(
-                &format!("?list-type=2&prefix={prefix}&start-after={after}"),
-                &[],
-            );
-            all.extend(keys_in(&page));
+            let query = format!("?list-type=2&prefix={prefix}&start-after={after}");
+            let page = self.ok(&self.url(&query), &[]);
+            all.extend(elements(&page, "Key"));
             if !String::from_utf8_lossy(&page).contains("<IsTruncated>true") {
                 return all;
             }
         }
     }
 
-    /// The keys of the uploads in parts that were neither completed nor aborted.
+    /// The keys of the uploads in parts that were neither completed nor aborted. Only for S3.
     pub fn unfinished(&self) -> Vec<String> {
-        keys_in(&self.ok("?uploads=", &[]))
+        elements(&self.ok(&self.url("?uploads="), &[]), "Key")
     }
 
     pub fn get(&self, key: &str) -> Vec<u8> {
-        self.ok(&format!("/{key}"), &[])
+        self.ok(&self.url(&format!("/{key}")), &[])
     }
 
     /// A key with a range such as `[001-900]` stands for many.
@@ -140,12 +123,19 @@ impl S3Server {
         std::fs::write(body.path(), bytes).expect("the folder is writable");
         let data = format!("@{}", body.path().display());
         let kind = "content-type: application/octet-stream";
+        let (method, url) = match self.platform {
+            Platform::S3 | Platform::Azure => ("PUT", self.url(&format!("/{key}"))),
+            Platform::Google => {
+                let path = google::upload_path(BUCKET, key);
+                ("POST", format!("http://{}{path}", self.address))
+            }
+        };
         self.ok(
-            &format!("/{key}"),
+            &url,
             &[
                 "--parallel",
                 "--request",
-                "PUT",
+                method,
                 "--header",
                 kind,
                 "--data-binary",
@@ -155,19 +145,46 @@ impl S3Server {
     }
 
     pub fn delete(&self, key: &str) {
-        self.ok(&format!("/{key}"), &["--request", "DELETE"]);
+        self.ok(&self.url(&format!("/{key}")), &["--request", "DELETE"]);
     }
 
-    fn ok(&self, path: &str, arguments: &[&str]) -> Vec<u8> {
-        self.curl(path, arguments)
-            .unwrap_or_else(|why| panic!("{path} {arguments:?}: {why}"))
+    fn create_bucket(&self) -> Result<(), String> {
+        let put = |path: &str| self.curl(&self.url(path), &["--request", "PUT"]).map(drop);
+        match self.platform {
+            Platform::S3 => put(""),
+            Platform::Azure => put("?restype=container"),
+            Platform::Google => [BUCKET, google::PARTS].into_iter().try_for_each(|name| {
+                let url = format!("http://{}/storage/v1/b", self.address);
+                let (kind, body) = (
+                    "content-type: application/json",
+                    format!(r#"{{"name": "{name}"}}"#),
+                );
+                self.curl(&url, &["--header", kind, "--data", &body])
+                    .map(drop)
+            }),
+        }
     }
 
-    fn curl(&self, path: &str, arguments: &[&str]) -> Result<Vec<u8>, String> {
+    /// The URL of a path or a query in the bucket.
+    fn url(&self, path: &str) -> String {
+        let url = format!("{}/{BUCKET}{path}", self.platform.endpoint(&self.address));
+        match self.platform {
+            Platform::S3 | Platform::Google => url,
+            Platform::Azure if path.contains('?') => format!("{url}&{AZURE_SIGNATURE}"),
+            Platform::Azure => format!("{url}?{AZURE_SIGNATURE}"),
+        }
+    }
+
+    fn ok(&self, url: &str, arguments: &[&str]) -> Vec<u8> {
+        self.curl(url, arguments)
+            .unwrap_or_else(|why| panic!("{url} {arguments:?}: {why}"))
+    }
+
+    fn curl(&self, url: &str, arguments: &[&str]) -> Result<Vec<u8>, String> {
         let answer =
             tempfile::NamedTempFile::new_in(self.folder.path()).expect("the folder is writable");
         match run(
-            self.command(path, arguments)
+            self.command(url, arguments)
                 .arg("--output")
                 .arg(answer.path()),
             "",
@@ -180,15 +197,11 @@ impl S3Server {
         }
     }
 
-    fn command(&self, path: &str, arguments: &[&str]) -> Command {
+    fn command(&self, url: &str, arguments: &[&str]) -> Command {
         let mut curl = Command::new("curl");
-        curl.args(
-            "--silent --show-error --fail --noproxy * --aws-sigv4 aws:amz:us-east-1:s3".split(' '),
-        )
-        .args(["--user", &format!("{ACCESS_KEY}:{SECRET_KEY}")])
-        .args(["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"])
-        .args(arguments)
-        .arg(format!("http://{}/{BUCKET}{path}", self.address));
+        curl.args(words("--silent --show-error --fail --noproxy *"));
+        self.platform.prepare(&mut curl);
+        curl.args(arguments).arg(url);
         curl
     }
 }
@@ -196,17 +209,15 @@ impl S3Server {
 /// The environment of controllers and brokers whose bucket is at this address. It leaves the SDK no other source of
 /// credentials, and no proxy.
 pub fn environment(address: &str) -> Vec<(String, String)> {
-    let sdk = [
-        ("AWS_ACCESS_KEY_ID", ACCESS_KEY),
-        ("AWS_SECRET_ACCESS_KEY", SECRET_KEY),
-        ("AWS_EC2_METADATA_DISABLED", "true"),
-        ("NO_PROXY", "127.0.0.1"),
-    ];
-    let mut all: Vec<_> = sdk
-        .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .into();
-    all.extend(bucket_setting("URL", &format!("s3://{BUCKET}")));
-    all.extend(bucket_setting("ENDPOINT", &format!("http://{address}")));
+    let platform = Platform::chosen();
+    let mut all: Vec<_> = platform
+        .credentials()
+        .iter()
+        .chain(&[("NO_PROXY", "127.0.0.1")])
+        .map(|&(name, value)| (name.to_owned(), value.to_owned()))
+        .collect();
+    all.extend(bucket_setting("URL", &platform.url(BUCKET)));
+    all.extend(bucket_setting("ENDPOINT", &platform.endpoint(address)));
     all
 }
 
@@ -216,9 +227,10 @@ pub fn bucket_setting(name: &str, value: &str) -> [(String, String); 2] {
         .map(|role| (format!("CHRONIK_{role}_BUCKET__{name}"), value.to_owned()))
 }
 
-fn keys_in(xml: &[u8]) -> Vec<String> {
+/// The texts of the elements with this name.
+fn elements(xml: &[u8], name: &str) -> Vec<String> {
     let xml = String::from_utf8_lossy(xml);
-    xml.split("<Key>")
+    xml.split(format!("<{name}>").as_str())
         .skip(1)
         .filter_map(|rest| Some(rest.split_once('<')?.0.to_owned()))
         .collect()

@@ -11,6 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::gaps::{UploadTimes, checksum};
+use super::{Platform, google};
 use crate::wait::paced;
 
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -30,7 +31,7 @@ pub struct Request {
     headers: Vec<String>,
     body: Vec<u8>,
     client: TcpStream,
-    server: String,
+    pub(super) server: String,
     uploads: Arc<UploadTimes>,
 }
 
@@ -155,7 +156,17 @@ impl Request {
 
     /// Whether it has this method, and this text in its path or query.
     pub fn is(&self, method: &str, text: &str) -> bool {
-        self.line.starts_with(method) && self.line.contains(text)
+        let line = match Platform::chosen() {
+            // There, the client encodes every sign in a key.
+            Platform::Google => self
+                .line
+                .replace("%2F", "/")
+                .replace("%2E", ".")
+                .replace("%2D", "-")
+                .replace("%5F", "_"),
+            Platform::S3 | Platform::Azure => self.line.clone(),
+        };
+        line.starts_with(method) && line.contains(text)
     }
 
     /// The name is in lower case, as the SDK sends it.
@@ -172,7 +183,11 @@ impl Request {
 
     /// The answer to the request with one bit of its body changed. Only the right checksum keeps it from being stored.
     pub fn forward_damaged(&self) -> Vec<u8> {
-        if self.header("x-amz-checksum-crc32c") == Some(checksum(&self.body).as_str()) {
+        let of_google = self
+            .header("x-goog-hash")
+            .and_then(|hash| hash.strip_prefix("crc32c="));
+        if self.header("x-amz-checksum-crc32c").or(of_google) == Some(checksum(&self.body).as_str())
+        {
             return error(400, "BadDigest", "");
         }
         let mut body = self.body.clone();
@@ -208,25 +223,32 @@ impl Request {
     }
 
     fn forward_with(&self, body: &[u8]) -> Vec<u8> {
-        let exchange = || -> std::io::Result<Vec<u8>> {
-            let (mut server, mut answer) = (TcpStream::connect(&self.server)?, Vec::new());
-            let head = format!(
-                "{}\r\n{}\r\nconnection: close\r\n\r\n",
-                self.line,
-                self.headers.join("\r\n")
-            );
-            // A server that refuses a request may answer before it has all of it.
-            let _ = server.write_all(&[head.as_bytes(), body].concat());
-            let _ = server.read_to_end(&mut answer);
-            Ok(answer)
-        };
-        let answer = exchange().unwrap_or_default();
-        if self.line.contains("?uploads") {
-            self.uploads.complete(answer)
-        } else {
-            answer
+        match Platform::chosen() {
+            Platform::Google => google::forward(self, body),
+            Platform::S3 if self.line.contains("?uploads") => {
+                self.uploads.complete(self.pass(body))
+            }
+            Platform::S3 | Platform::Azure => self.pass(body),
         }
     }
+
+    /// The server's own answer, without what the relay adds.
+    pub(super) fn pass(&self, body: &[u8]) -> Vec<u8> {
+        let headers = self.headers.join("\r\n");
+        let head = format!("{}\r\n{headers}\r\nconnection: close\r\n\r\n", self.line);
+        exchange(&self.server, &head, body)
+    }
+}
+
+/// Sends one request, and returns all that arrives until the server closes the connection.
+pub(super) fn exchange(server: &str, head: &str, body: &[u8]) -> Vec<u8> {
+    let mut answer = Vec::new();
+    if let Ok(mut server) = TcpStream::connect(server) {
+        // A server that refuses a request may answer before it has all of it.
+        let _ = server.write_all(&[head.as_bytes(), body].concat());
+        let _ = server.read_to_end(&mut answer);
+    }
+    answer
 }
 
 /// An error as S3 sends it. `headers` are whole lines.

@@ -20,7 +20,9 @@ fn a_leader_is_killed_at_every_step_of_an_upload() {
     let mut tiered = Tiered::start("tier-crashes", &[]);
     tiered.create(TOPIC, json!({}));
     let mut end = 0;
-    let second_part: Step = |request| request.is("PUT", "partNumber=2");
+    // Azure's parts have no numbers, so there it is the request after them.
+    let second_part: Step =
+        |request| request.is("PUT", "partNumber=2") || request.is("PUT", "comp=blocklist");
     let index: Step = |request| request.is("PUT", ".index.json");
     let steps = [
         (BeforeServer, SEGMENT, STEP),

@@ -50,6 +50,7 @@ fn uploads_outlast_every_failure_of_the_bucket() {
     tiered.create(TOPIC, json!({}));
     let mut end = STEP;
     tiered.fill(TOPIC, 0, end);
+    let platform = Platform::chosen();
     let faults: [(&str, Fault); 5] = [
         ("503 SlowDown", |_| error(503, "SlowDown", "")),
         ("500 InternalError", |_| error(500, "InternalError", "")),
@@ -59,20 +60,36 @@ fn uploads_outlast_every_failure_of_the_bucket() {
         ("BadDigest", Request::forward_damaged),
     ];
     for (cause, fault) in faults {
+        // Uploads to Azure carry no checksum.
+        if (platform, cause) == (Platform::Azure, "BadDigest") {
+            continue;
+        }
         tiered.relay.set(fault);
         assert_tail_is_served(&tiered, &mut end, cause);
         tiered.relay.heal();
         tiered.wait_until_only_in_bucket(TOPIC, end);
     }
     answers_to_writes_are_lost(&tiered, &mut end);
-    clocks_differ(&tiered, &mut end);
-    let wrong = [
-        ("SignatureDoesNotMatch", ("AWS_SECRET_ACCESS_KEY", "wrong")),
-        (
-            "NoSuchBucket",
-            ("CHRONIK_BROKER_BUCKET__URL", "s3://absent"),
-        ),
-    ];
+    if platform == Platform::S3 {
+        clocks_differ(&tiered, &mut end);
+    }
+    let url = platform.url("absent");
+    let absent = ("CHRONIK_BROKER_BUCKET__URL", url.as_str());
+    let wrong = match platform {
+        Platform::S3 => vec![
+            ("SignatureDoesNotMatch", ("AWS_SECRET_ACCESS_KEY", "wrong")),
+            ("NoSuchBucket", absent),
+        ],
+        // Its emulator checks no credentials.
+        Platform::Google => vec![("NoSuchBucket", absent)],
+        Platform::Azure => vec![
+            (
+                "AuthorizationFailure",
+                ("AZURE_STORAGE_ACCOUNT_KEY", "d3Jvbmc="),
+            ),
+            ("ContainerNotFound", absent),
+        ],
+    };
     for (cause, setting) in wrong {
         tiered.restart_brokers(&[setting]);
         assert_tail_is_served(&tiered, &mut end, cause);
@@ -80,7 +97,10 @@ fn uploads_outlast_every_failure_of_the_bucket() {
         tiered.restart_brokers(&[]);
         tiered.wait_until_only_in_bucket(TOPIC, end);
     }
-    orphans_fill_several_pages(&tiered);
+    // The emulator of Google lists all objects at once.
+    if platform != Platform::Google {
+        orphans_fill_several_pages(&tiered);
+    }
     tiered.assert_whole(TOPIC, end);
     tiered.stop();
 }
@@ -144,7 +164,8 @@ fn orphans_fill_several_pages(tiered: &Tiered) {
     let paged = Arc::new(AtomicBool::new(false));
     let noted = paged.clone();
     tiered.relay.set(move |request| {
-        noted.fetch_or(request.is("GET", "continuation-token"), Ordering::Relaxed);
+        let is_next_page = request.is("GET", "continuation-token") || request.is("GET", "&marker=");
+        noted.fetch_or(is_next_page, Ordering::Relaxed);
         request.forward()
     });
     wait_for("a second page", DEADLINE, || {

@@ -1,4 +1,5 @@
 //! The S3 tier with a real S3 server, which the cluster reaches through a relay that injects faults.
+//! `make test-buckets` runs all but `servers` against emulators of Google Cloud Storage and Azure Blob Storage.
 
 mod crashes;
 mod faults;
@@ -17,7 +18,7 @@ use chronik_tests::kcat::Kcat;
 use chronik_tests::numbered::{read, write};
 use chronik_tests::operator::Operator;
 use chronik_tests::s3::relay::Relay;
-use chronik_tests::s3::{self, S3Server, bucket_setting};
+use chronik_tests::s3::{self, Platform, S3Server, bucket_setting};
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};
 
@@ -199,6 +200,10 @@ impl Tiered {
             )?;
             let checked: Value = check.output_of_success("tier check").parse().expect("JSON");
             holds(checked["orphan_count"] == 0, checked)?;
+            // At Google and Azure, the server drops unfinished uploads after days.
+            if Platform::chosen() != Platform::S3 {
+                return Ok(());
+            }
             let unfinished = self.s3.unfinished();
             holds(unfinished.is_empty(), unfinished.join(", "))
         });

@@ -1,4 +1,4 @@
-//! Deletion of records from the bucket, with virtual-hosted-style URLs and server-side encryption.
+//! Deletion of records from the bucket. On S3, with virtual-hosted-style URLs and server-side encryption.
 
 use chronik_tests::kafka_tools::{KafkaTools, TOPICS};
 use chronik_tests::tools::words;
@@ -8,6 +8,9 @@ use super::*;
 #[test]
 fn objects_are_deleted_by_retention_on_request_and_with_their_topic() {
     let tiered = Tiered::start_with("tier-retention", |relay| {
+        if Platform::chosen() != Platform::S3 {
+            return options(relay, &[AT_ONCE]);
+        }
         // The relay is the proxy, so no name has to be resolved.
         let proxy = format!("http://{}", relay.address());
         let mut options = options(
