@@ -1,6 +1,7 @@
 //! Remembers schemas and failures. Time is an input.
 //!
 //! Invariant: the size is bounded. Failures are evicted first, because binary records can name any number of ids.
+//! For the same reason, the number of requests that the registry refuses is bounded.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,6 +15,9 @@ const BYTES_MAX: usize = 8 << 20;
 /// An id keeps its schema, unless the registry is set up again.
 const SCHEMA_KEPT: Duration = Duration::from_secs(300);
 const FAILURE_KEPT: Duration = Duration::from_secs(15);
+/// Most refused ids of one bit length within `FAILURE_KEPT`. The ids that binary keys seem to have are rarely as long
+/// as a registry's own, so those are still looked up.
+const REFUSALS_MAX: usize = 10;
 
 #[derive(Default)]
 pub struct Cache {
@@ -21,6 +25,8 @@ pub struct Cache {
     size_bytes: usize,
     /// Until this time, the registry is not asked for any id.
     outage: Option<(Instant, DecodeError)>,
+    /// By the leading zeros of ids: until when refusals are counted, and their number.
+    refusals: HashMap<u32, (Instant, usize)>,
 }
 
 struct Entry {
@@ -35,11 +41,27 @@ impl Cache {
         let outage = self.outage.as_ref().filter(|(until, _)| now < *until);
         match self.entries.get(&id) {
             Some(entry) if now < entry.expires || outage.is_some() => Some(entry.outcome.clone()),
-            _ => outage.map(|(_, error)| Err(error.clone())),
+            Some(entry) if entry.outcome.is_ok() => None,
+            _ => outage
+                .map(|(_, error)| error.clone())
+                .or_else(|| self.refuses(id, now).then_some(DecodeError::NotAsked))
+                .map(Err),
         }
     }
 
+    fn refuses(&self, id: u32, now: Instant) -> bool {
+        let counted = self.refusals.get(&id.leading_zeros());
+        counted.is_some_and(|(until, count)| now < *until && *count >= REFUSALS_MAX)
+    }
+
     pub fn put(&mut self, id: u32, outcome: Result<Arc<Schema>>, size_bytes: usize, now: Instant) {
+        if matches!(outcome, Err(DecodeError::Refused { .. })) {
+            let counted = self.refusals.entry(id.leading_zeros()).or_insert((now, 0));
+            if counted.0 <= now {
+                *counted = (now + FAILURE_KEPT, 0);
+            }
+            counted.1 += 1;
+        }
         let (size_bytes, expires) = match outcome {
             Ok(_) => (size_bytes, now + SCHEMA_KEPT),
             Err(error @ DecodeError::Unavailable(_)) => {
@@ -98,6 +120,28 @@ mod tests {
             (ENTRIES_MAX, BYTES_MAX)
         );
         assert!((0..10).filter(|id| cache.get(*id, now).is_some()).eq(6..10));
+    }
+
+    #[test]
+    fn numeric_keys_cause_few_requests_and_hide_no_schema() {
+        let (mut cache, now) = (Cache::default(), Instant::now());
+        let mut request_count = 0;
+        for number in 0..3000_u64 {
+            let key = (100_000_000_000_000 + number * 299_999_999_977).to_be_bytes();
+            let (id, _) = crate::split(&key).unwrap();
+            if cache.get(id, now).is_none() {
+                request_count += 1;
+                let (status, path) = (String::new(), String::new());
+                cache.put(id, Err(DecodeError::Refused { status, path }), 0, now);
+            }
+        }
+        assert_eq!(request_count, 4 * REFUSALS_MAX);
+        assert!(matches!(
+            cache.get(1 << 25, now),
+            Some(Err(DecodeError::NotAsked))
+        ));
+        assert!(cache.get(7, now).is_none() && cache.get(100_001, now).is_none());
+        assert!(cache.get(1 << 25, now + FAILURE_KEPT).is_none());
     }
 
     #[test]

@@ -10,6 +10,7 @@ use std::path::Path;
 use chronik_security::secret::Secret;
 use reqwest::{StatusCode, Url};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::DecodeError::{self, Refused, Unavailable};
 use crate::schema::Source;
@@ -18,6 +19,7 @@ use crate::{Result, unusable};
 /// Most bytes of all answers for one schema.
 const SOURCE_BYTES_MAX: usize = 2 << 20;
 const REFERENCES_MAX: usize = 100;
+const FOREIGN_ANSWER: &str = "its answer is not that of a registry";
 
 /// The connection to one registry.
 pub struct Client {
@@ -26,9 +28,18 @@ pub struct Client {
     login: Option<(String, Secret)>,
 }
 
+/// One version of a subject.
+pub struct Version {
+    pub id: u32,
+    pub version: u32,
+    pub source: Source,
+}
+
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Answer {
+    id: Option<i64>,
+    version: Option<i64>,
     schema: String,
     schema_type: Option<String>,
     references: Option<Vec<Reference>>,
@@ -75,18 +86,61 @@ impl Client {
         })
     }
 
-    pub(crate) async fn source(&self, id: u32) -> Result<Source> {
+    /// JSON is decoded without its schema, so its references are left out unless the source `is_for_encoding`.
+    pub(crate) async fn source(&self, id: u32, is_for_encoding: bool) -> Result<Source> {
         let mut bytes_left = SOURCE_BYTES_MAX;
-        let root = self
-            .get(&["schemas", "ids", &id.to_string()], &mut bytes_left)
+        let mut root: Answer = self
+            .get(&["schemas", "ids", &id.to_string()], None, &mut bytes_left)
             .await?;
+        if !is_for_encoding && root.schema_type.as_deref() == Some("JSON") {
+            root.references = None;
+        }
+        self.with_references(root, bytes_left).await
+    }
+
+    /// Empty if there is no such subject.
+    pub(crate) async fn versions(&self, subject: &str) -> Result<Vec<u32>> {
+        let mut bytes_left = SOURCE_BYTES_MAX;
+        let listed = self
+            .get::<Vec<u32>>(&["subjects", subject, "versions"], None, &mut bytes_left)
+            .await;
+        let mut versions = found(listed)?.unwrap_or_default();
+        versions.sort_unstable();
+        Ok(versions)
+    }
+
+    pub(crate) async fn version(
+        &self,
+        subject: &str,
+        version: Option<u32>,
+    ) -> Result<Option<Version>> {
+        let mut bytes_left = SOURCE_BYTES_MAX;
+        let wanted = version.map_or_else(|| "latest".to_owned(), |number| number.to_string());
+        let root = self
+            .get::<Answer>(
+                &["subjects", subject, "versions", &wanted],
+                None,
+                &mut bytes_left,
+            )
+            .await;
+        let Some(root) = found(root)? else {
+            return Ok(None);
+        };
+        let unsigned = |number: Option<i64>| u32::try_from(number?).ok();
+        let (Some(id), Some(version)) = (unsigned(root.id), unsigned(root.version)) else {
+            return Err(Unavailable(FOREIGN_ANSWER.to_owned()));
+        };
+        let source = self.with_references(root, bytes_left).await?;
+        Ok(Some(Version {
+            id,
+            version,
+            source,
+        }))
+    }
+
+    async fn with_references(&self, root: Answer, mut bytes_left: usize) -> Result<Source> {
         let format = root.schema_type.unwrap_or_else(|| "AVRO".to_owned());
-        // JSON is decoded without its schema.
-        let mut wanted = VecDeque::from(
-            root.references
-                .filter(|_| format != "JSON")
-                .unwrap_or_default(),
-        );
+        let mut wanted = VecDeque::from(root.references.unwrap_or_default());
         let (mut references, mut names) = (Vec::new(), HashSet::new());
         while let Some(Reference {
             name,
@@ -102,9 +156,11 @@ impl Client {
                     "it has more than {REFERENCES_MAX} references"
                 )));
             }
-            let answer = self
+            // Records outlive the soft deletion of their schemas.
+            let answer: Answer = self
                 .get(
                     &["subjects", &subject, "versions", &version.to_string()],
+                    Some(("deleted", "true")),
                     &mut bytes_left,
                 )
                 .await?;
@@ -118,15 +174,19 @@ impl Client {
         })
     }
 
-    async fn get(&self, path: &[&str], bytes_left: &mut usize) -> Result<Answer> {
+    async fn get<T: DeserializeOwned>(
+        &self,
+        path: &[&str],
+        query: Option<(&str, &str)>,
+        bytes_left: &mut usize,
+    ) -> Result<T> {
         let mut url = self.url.clone();
         url.path_segments_mut()
             .expect("an HTTP URL has a path")
             .pop_if_empty()
             .extend(path);
-        if path[0] == "subjects" {
-            // Records outlive the soft deletion of their schemas.
-            url.query_pairs_mut().append_pair("deleted", "true");
+        if let Some((name, value)) = query {
+            url.query_pairs_mut().append_pair(name, value);
         }
         let mut request = self.http.get(url);
         if let Some((user, password)) = &self.login {
@@ -149,8 +209,14 @@ impl Client {
             *bytes_left = bytes_left.checked_sub(chunk.len()).ok_or_else(too_large)?;
             body.extend_from_slice(&chunk);
         }
-        serde_json::from_slice(&body)
-            .map_err(|_| Unavailable("its answer is not that of a registry".to_owned()))
+        serde_json::from_slice(&body).map_err(|_| Unavailable(FOREIGN_ANSWER.to_owned()))
+    }
+}
+
+fn found<T>(answer: Result<T>) -> Result<Option<T>> {
+    match answer {
+        Err(Refused { status, .. }) if status.starts_with("404") => Ok(None),
+        answer => answer.map(Some),
     }
 }
 

@@ -1,4 +1,5 @@
-//! Decodes Avro, Protobuf and JSON records in Confluent's wire format to JSON text, with the schemas of a registry.
+//! Decodes Avro, Protobuf and JSON records in Confluent's wire format to JSON text, with the schemas of a registry. It
+//! also encodes that JSON again.
 //!
 //! Invariant: any record gives JSON or an error, within bounded memory and depth. The decoders write JSON as they read.
 //! Those of the formats' libraries build a tree first, whose size a few bytes of a record can choose.
@@ -6,8 +7,13 @@
 mod avro;
 mod cache;
 mod client;
+mod decimal;
+mod encoder;
 mod input;
 mod json;
+mod json_schema;
+mod misfit;
+mod node;
 mod protobuf;
 mod registry;
 mod schema;
@@ -15,13 +21,17 @@ mod schema;
 #[cfg(test)]
 mod decode_test;
 #[cfg(test)]
+mod encode_test;
+#[cfg(test)]
 mod fuzz_test;
 #[cfg(test)]
 mod registry_test;
 
-pub use client::Client;
+pub use client::{Client, Version};
+pub use encoder::{Description, Encoder};
+pub use misfit::Misfit;
 pub use registry::Registry;
-pub use schema::{Schema, split};
+pub use schema::{Schema, Source, split};
 
 /// Why a record stays undecoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -30,6 +40,8 @@ pub enum DecodeError {
     Unavailable(String),
     #[error("the schema registry answers {status} for {path}")]
     Refused { status: String, path: String },
+    #[error("the schema registry was not asked, because it has just refused many similar ids")]
+    NotAsked,
     #[error("the schema cannot be used: {0}")]
     Schema(String),
     #[error("the bytes do not fit the schema: {0}")]

@@ -1,9 +1,8 @@
-//! Finds schemas by id: in the cache, or else at the registry.
+//! Finds schemas. Decoding takes them from the cache. All other uses ask the registry, once for each request.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use chronik_telemetry::process::contain_panic;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -13,7 +12,7 @@ use tracing::info;
 use crate::DecodeError::Unavailable;
 use crate::cache::Cache;
 use crate::schema::Source;
-use crate::{Client, Result, Schema, unusable};
+use crate::{Client, Result, Schema, Version};
 
 /// For a schema with all its references.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,19 +44,32 @@ impl Registry {
             info!(error, "the schema registry is unavailable");
         }
         let size_bytes = source.as_ref().map_or(0, Source::size_bytes);
-        // The Protobuf compiler trusts its input more than a gateway may.
-        let outcome = contain_panic(|| source.and_then(Schema::parse).map(Arc::new))
-            .unwrap_or_else(|| Err(unusable("its parser has panicked")));
+        let outcome = source.and_then(Schema::parse).map(Arc::new);
         let (mut cache, now) = (self.cache.lock(), Instant::now());
         cache.put(id, outcome.clone(), size_bytes, now);
         cache.get(id, now).unwrap_or(outcome)
+    }
+
+    /// The schema with this id, for an `Encoder`.
+    pub async fn source(&self, id: u32) -> Result<Source> {
+        in_time(self.client.source(id, true)).await
+    }
+
+    /// The versions of a subject, in ascending order. Empty if there is no such subject.
+    pub async fn versions(&self, subject: &str) -> Result<Vec<u32>> {
+        in_time(self.client.versions(subject)).await
+    }
+
+    /// The given version of a subject, or else its latest. `None` if there is none.
+    pub async fn version(&self, subject: &str, version: Option<u32>) -> Result<Option<Version>> {
+        in_time(self.client.version(subject, version)).await
     }
 
     /// Spawns the request, because a timer under `block_on` would panic when the runtime shuts down.
     fn fetch(&self, id: u32) -> Result<Source> {
         let (client, (sender, answer)) = (self.client.clone(), oneshot::channel());
         self.runtime.spawn(async move {
-            if let Ok(source) = timeout(FETCH_TIMEOUT, client.source(id)).await {
+            if let Ok(source) = timeout(FETCH_TIMEOUT, client.source(id, false)).await {
                 let _ = sender.send(source);
             }
         });
@@ -65,4 +77,10 @@ impl Registry {
             .blocking_recv()
             .map_err(|_| Unavailable(format!("no answer within {FETCH_TIMEOUT:?}")))?
     }
+}
+
+async fn in_time<T>(request: impl Future<Output = Result<T>>) -> Result<T> {
+    timeout(FETCH_TIMEOUT, request)
+        .await
+        .map_err(|_| Unavailable(format!("no answer within {FETCH_TIMEOUT:?}")))?
 }

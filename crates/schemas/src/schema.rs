@@ -1,5 +1,6 @@
 //! A parsed schema of any format, and the five bytes with which a record names it.
 
+use chronik_telemetry::process::contain_panic;
 use prost_reflect::FileDescriptor;
 use serde::de::IgnoredAny;
 
@@ -7,7 +8,7 @@ use crate::DecodeError::Mismatch;
 use crate::{Result, avro, protobuf, unusable};
 
 /// A schema as a registry returns it.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Source {
     /// The registry's `schemaType`.
     pub format: String,
@@ -18,10 +19,10 @@ pub struct Source {
 
 /// Shared by the cache and the searches that use it.
 #[derive(Debug)]
-pub struct Schema(Parsed);
+pub struct Schema(pub(crate) Parsed);
 
 #[derive(Debug)]
-enum Parsed {
+pub(crate) enum Parsed {
     Avro(avro::Types),
     Protobuf(FileDescriptor),
     Json,
@@ -47,6 +48,12 @@ impl Source {
 
 impl Schema {
     pub(crate) fn parse(source: Source) -> Result<Self> {
+        // The Protobuf compiler trusts its input more than a gateway may.
+        contain_panic(|| Self::parse_trusted(source))
+            .unwrap_or_else(|| Err(unusable("its parser has panicked")))
+    }
+
+    fn parse_trusted(source: Source) -> Result<Self> {
         Ok(Self(match &*source.format {
             "AVRO" => Parsed::Avro(avro::Types::parse(&source)?),
             "PROTOBUF" => Parsed::Protobuf(protobuf::compile(source)?),

@@ -1,16 +1,19 @@
-//! Turns Avro's binary encoding into JSON. A union shows as its value, without the name of its branch.
+//! Turns Avro's binary encoding into JSON. A union names its branch, as in Avro's own JSON encoding, unless it is only
+//! null or one other type.
 
+mod encode;
+mod time;
 mod types;
 
-use self::types::Type;
+use uuid::Uuid;
+
+pub use self::encode::encode;
 pub use self::types::Types;
+use self::types::{Type, names_branches};
 use crate::DecodeError::Mismatch;
-use crate::Result;
 use crate::input::Input;
 use crate::json::{DEPTH_MAX, Json, TOO_DEEP};
-
-/// About 150 digits. Longer decimals show as base64, because the conversion takes quadratic time.
-const DECIMAL_BYTES_MAX: usize = 64;
+use crate::{Result, decimal};
 
 struct Decoder<'a> {
     types: &'a Types,
@@ -28,7 +31,7 @@ pub fn decode(types: &Types, payload: &[u8]) -> Result<String> {
         // Confluent's serializers leave out the length if the whole schema is `bytes`.
         Type::Bytes {
             size: None,
-            scale: None,
+            digits: None,
         } => decoder.out.base64(decoder.input.take(payload.len())?)?,
         root => decoder.value(root, 0)?,
     }
@@ -49,14 +52,21 @@ impl<'a> Decoder<'a> {
                 [byte @ (0 | 1)] => self.out.raw(byte == 1),
                 _ => Err(Mismatch("a boolean is neither 0 nor 1")),
             },
-            Type::Integer => self.out.raw(self.input.zigzag()?),
+            Type::Integer { time, .. } => {
+                let number = self.input.zigzag()?;
+                match time.and_then(|time| time.text(number)) {
+                    Some(text) => self.out.quoted(text),
+                    None => self.out.raw(number),
+                }
+            }
+            Type::Uuid => self.out.quoted(Uuid::from_bytes(self.input.array()?)),
             Type::Float => self.out.float(f32::from_le_bytes(self.input.array()?)),
             Type::Double => self.out.float(f64::from_le_bytes(self.input.array()?)),
             Type::String => self.bytes(None).and_then(|text| self.out.string(text)),
-            Type::Bytes { size, scale } => {
+            Type::Bytes { size, digits } => {
                 let bytes = self.bytes(*size)?;
-                match scale.filter(|_| bytes.len() <= DECIMAL_BYTES_MAX) {
-                    Some(scale) => self.out.raw(decimal(bytes, scale.into())),
+                match digits.filter(|_| bytes.len() <= decimal::BYTES_MAX) {
+                    Some(digits) => self.out.raw(decimal::text(bytes, digits.scale.into())),
                     None => self.out.base64(bytes),
                 }
             }
@@ -70,18 +80,22 @@ impl<'a> Decoder<'a> {
             }
             Type::Union(branches) => {
                 let branch = branches.get(self.input.count()?);
-                self.value(
-                    branch.ok_or(Mismatch("a union has no such branch"))?,
-                    depth + 1,
-                )
+                let branch = branch.ok_or(Mismatch("a union has no such branch"))?;
+                if matches!(branch, Type::Null) || !names_branches(branches) {
+                    return self.value(branch, depth + 1);
+                }
+                self.out.raw("{")?;
+                self.out.member(self.types.name_of(branch).as_bytes())?;
+                self.value(branch, depth + 1)?;
+                self.out.raw("}")
             }
             Type::Array(items) => self.blocks(items, false, depth),
             Type::Map(values) => self.blocks(values, true, depth),
             Type::Record(fields) => {
                 self.out.raw("{")?;
-                for (name, of) in fields {
-                    self.out.member(name.as_bytes())?;
-                    self.value(of, depth + 1)?;
+                for field in fields {
+                    self.out.member(field.name.as_bytes())?;
+                    self.value(&field.of, depth + 1)?;
                 }
                 self.out.raw("}")
             }
@@ -114,36 +128,4 @@ impl<'a> Decoder<'a> {
             }
         }
     }
-}
-
-/// Prints a big-endian number in two's complement, with `scale` digits after the point.
-fn decimal(bytes: &[u8], scale: usize) -> String {
-    let is_negative = bytes.first().is_some_and(|first| *first >= 0x80);
-    // The lowest digit comes first.
-    let mut digits = vec![0; scale + 1];
-    let mut multiply_add = |factor: u32, mut carry: u32| {
-        for digit in &mut digits {
-            carry += *digit * factor;
-            (*digit, carry) = (carry % 10, carry / 10);
-        }
-        while carry > 0 {
-            digits.push(carry % 10);
-            carry /= 10;
-        }
-    };
-    for byte in bytes {
-        multiply_add(256, u32::from(if is_negative { !byte } else { *byte }));
-    }
-    multiply_add(1, is_negative.into());
-    let mut text = String::from(if is_negative { "-" } else { "" });
-    text.extend(
-        digits
-            .iter()
-            .rev()
-            .filter_map(|digit| char::from_digit(*digit, 10)),
-    );
-    if scale > 0 {
-        text.insert(text.len() - scale, '.');
-    }
-    text
 }

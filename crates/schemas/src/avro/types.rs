@@ -1,9 +1,11 @@
-//! Reads from an Avro schema what decoding needs. The registry has validated it, so defaults and names go unchecked.
+//! Reads from an Avro schema what decoding and encoding need. The registry has validated it, so names go unchecked.
 
 use std::collections::HashMap;
 
 use serde_json::Value;
 
+use super::time::Time;
+use crate::node::Node;
 use crate::schema::Source;
 use crate::{Result, unusable};
 
@@ -21,21 +23,39 @@ pub struct Types {
 pub enum Type {
     Null,
     Boolean,
-    Integer,
+    Integer {
+        is_long: bool,
+        time: Option<Time>,
+    },
     Float,
     Double,
     String,
-    /// With a `size`, it is Avro's `fixed`. With a `scale`, it holds a decimal.
+    /// With a `size`, it is Avro's `fixed`. With `digits`, it holds a decimal.
     Bytes {
         size: Option<usize>,
-        scale: Option<u8>,
+        digits: Option<Digits>,
     },
+    /// In a `fixed` of 16 bytes.
+    Uuid,
     Enum(Vec<String>),
     Array(Box<Type>),
     Map(Box<Type>),
     Union(Vec<Type>),
-    Record(Vec<(String, Type)>),
+    Record(Vec<Field>),
     Named(String),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Digits {
+    pub precision: usize,
+    pub scale: u8,
+}
+
+#[derive(Debug)]
+pub struct Field {
+    pub name: String,
+    pub of: Type,
+    pub default: Option<Node>,
 }
 
 #[derive(Default)]
@@ -65,6 +85,31 @@ impl Types {
             .or_else(|| self.named.get(name.rsplit_once('.')?.1));
         found.ok_or_else(|| unusable(format!("the type {name} is not defined")))
     }
+
+    /// The name of a union's branch.
+    pub fn name_of<'a>(&self, branch: &'a Type) -> &'a str {
+        match branch {
+            Type::Null => "null",
+            Type::Boolean => "boolean",
+            Type::Integer { is_long: false, .. } => "int",
+            Type::Integer { is_long: true, .. } => "long",
+            Type::Float => "float",
+            Type::Double => "double",
+            Type::String => "string",
+            Type::Bytes { .. } => "bytes",
+            Type::Array(_) => "array",
+            Type::Map(_) => "map",
+            Type::Named(name) if self.named.contains_key(name) => name,
+            Type::Named(name) => name.rsplit('.').next().unwrap_or(name),
+            // A valid union has these only by their names.
+            Type::Uuid | Type::Enum(_) | Type::Record(_) | Type::Union(_) => "",
+        }
+    }
+}
+
+/// Whether the JSON of a union's value needs the name of its branch.
+pub fn names_branches(branches: &[Type]) -> bool {
+    !matches!(branches, [_] | [Type::Null, _] | [_, Type::Null])
 }
 
 impl Parser {
@@ -77,7 +122,12 @@ impl Parser {
         Ok(match kind {
             "null" => Type::Null,
             "boolean" => Type::Boolean,
-            "int" | "long" => Type::Integer,
+            "int" | "long" => Type::Integer {
+                is_long: kind == "long",
+                time: schema["logicalType"]
+                    .as_str()
+                    .and_then(|name| Time::of(kind, name)),
+            },
             "float" => Type::Float,
             "double" => Type::Double,
             "string" => Type::String,
@@ -99,6 +149,7 @@ impl Parser {
         let lacks = |what: &str| unusable(format!("{name} has no {what}"));
         let list = |what| schema[what].as_array().ok_or_else(|| lacks(what));
         let defined = match kind {
+            "fixed" if schema["logicalType"] == "uuid" && schema["size"] == 16 => Type::Uuid,
             "fixed" => bytes(
                 schema,
                 Some(schema["size"].as_u64().ok_or_else(|| lacks("size"))? as usize),
@@ -116,10 +167,12 @@ impl Parser {
             _ => {
                 let mut fields = Vec::new();
                 for field in list("fields")? {
-                    fields.push((
-                        text(field, "name")?.to_owned(),
-                        self.parse(&field["type"], namespace)?,
-                    ));
+                    let default = field.get("default").map(Value::to_string);
+                    fields.push(Field {
+                        name: text(field, "name")?.to_owned(),
+                        of: self.parse(&field["type"], namespace)?,
+                        default: default.and_then(|text| Node::parse(&text).ok()),
+                    });
                 }
                 Type::Record(fields)
             }
@@ -137,9 +190,11 @@ fn text<'a>(schema: &'a Value, field: &str) -> Result<&'a str> {
 
 fn bytes(schema: &Value, size: Option<usize>) -> Type {
     let scale = u8::try_from(schema["scale"].as_u64().unwrap_or(0)).ok();
+    let precision = schema["precision"].as_u64().unwrap_or(u64::MAX) as usize;
+    let scale = scale.filter(|_| schema["logicalType"] == "decimal");
     Type::Bytes {
         size,
-        scale: scale.filter(|_| schema["logicalType"] == "decimal"),
+        digits: scale.map(|scale| Digits { precision, scale }),
     }
 }
 

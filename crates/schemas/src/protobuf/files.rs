@@ -12,6 +12,7 @@ use prost_reflect::prost_types::{
 use protox::file::{File, FileResolver, GoogleFileResolver};
 use protox::{Compiler, Error};
 
+use super::built_in;
 use crate::schema::Source;
 use crate::{Result, unusable};
 
@@ -19,48 +20,12 @@ const ROOT: &str = "(schema)";
 const IMPORTS_MAX: usize = 200;
 /// The compiler stores the full name of each element, so a long one would multiply the schema's size.
 const NAME_BYTES_MAX: usize = 512;
-/// Registries know these files, so that schemas import them without a reference: folder, message and fields.
-const BUILT_IN: [(&str, &str, &str); 6] = [
-    (
-        "confluent/type",
-        "Decimal",
-        "bytes value = 1; uint32 precision = 2; int32 scale = 3;",
-    ),
-    (
-        "google/type",
-        "Date",
-        "int32 year = 1; int32 month = 2; int32 day = 3;",
-    ),
-    ("google/type", "Decimal", "string value = 1;"),
-    (
-        "google/type",
-        "LatLng",
-        "double latitude = 1; double longitude = 2;",
-    ),
-    (
-        "google/type",
-        "Money",
-        "string currency_code = 1; int64 units = 2; int32 nanos = 3;",
-    ),
-    (
-        "google/type",
-        "TimeOfDay",
-        "int32 hours = 1; int32 minutes = 2; int32 seconds = 3; int32 nanos = 4;",
-    ),
-];
 
 /// The text of each file, by name.
 struct Files(HashMap<String, String>);
 
 pub fn compile(source: Source) -> Result<FileDescriptor> {
-    let mut files = HashMap::from(BUILT_IN.map(|(folder, message, fields)| {
-        let package = folder.replace('/', ".");
-        (
-            format!("{folder}/{}.proto", message.to_lowercase()),
-            format!("syntax = 'proto3'; package {package}; message {message} {{ {fields} }}"),
-        )
-    }));
-    files.extend(source.references);
+    let mut files = HashMap::<_, _>::from_iter(source.references);
     files.insert(ROOT.to_owned(), source.text);
     let mut compiler = Compiler::with_file_resolver(Files(files));
     let pool = compiler
@@ -77,7 +42,8 @@ impl FileResolver for Files {
             return Ok(file);
         }
         // A missing import does no harm if it only defines options. Otherwise the error names the missing type.
-        let text = self.0.get(name).map_or("", String::as_str);
+        let text = self.0.get(name).cloned().or_else(|| built_in::file(name));
+        let text = text.as_deref().unwrap_or_default();
         // Some clients register an encoded descriptor, and some registries return it as it is.
         let mut file = FileDescriptorProto::from(match BASE64_STANDARD.decode(text) {
             Ok(encoded) => File::decode_file_descriptor_proto(&encoded[..]).map_err(Error::new)?,
@@ -131,7 +97,7 @@ fn longest_name(messages: &[DescriptorProto], enums: &[EnumDescriptorProto]) -> 
         .fold(0, usize::max)
 }
 
-/// Removes options, which decoding does not need. Their definitions may be missing, and their depth has no limit.
+/// Removes options, which records do not need. Their definitions may be missing, and their depth has no limit.
 fn reduce(messages: &mut [DescriptorProto], enums: &mut [EnumDescriptorProto], is_text: bool) {
     let is_map_entry = |message: &DescriptorProto| {
         message

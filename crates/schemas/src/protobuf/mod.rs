@@ -1,22 +1,31 @@
 //! Turns a Protobuf message into JSON, with the schema's field names. Unlike Protobuf's JSON mapping, it shows default
 //! values, and 64-bit integers as numbers. Extensions and unknown fields are left out.
 
+mod built_in;
+mod encode;
 mod files;
+mod text;
 mod wire;
 
 use prost_reflect::prost::Message as _;
 use prost_reflect::prost_types::Timestamp;
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 
+pub use self::encode::encode;
 pub use self::files::compile;
+pub use self::text::{messages, readable};
 use self::wire::{DELIMITED, Entry, FIXED_32, FIXED_64, VARINT};
 use crate::DecodeError::{self, Mismatch, TooLarge};
 use crate::input::Input;
 use crate::json::{DEPTH_MAX, Json, TOO_DEEP};
-use crate::{Result, unusable};
+use crate::{Result, decimal, unusable};
 
 /// Each takes 24 bytes while its message is decoded.
 const ENTRIES_MAX: usize = 1_000_000;
+const DECIMAL: &str = "confluent.type.Decimal";
+const TIMESTAMP: &str = "google.protobuf.Timestamp";
+const WRAPPERS_FILE: &str = "google/protobuf/wrappers.proto";
+const STRUCT_FILE: &str = "google/protobuf/struct.proto";
 const WRONG_TYPE: DecodeError = Mismatch("a field has another type");
 /// The years 1 to 9999.
 const TIMESTAMP_SECONDS: std::ops::Range<i64> = -62_135_596_800..253_402_300_800;
@@ -96,10 +105,11 @@ impl Decoder {
         if let Some(time) = timestamp(message, parts) {
             return self.out.quoted(time);
         }
+        if let Some(number) = decimal_number(message, &entries) {
+            return self.out.raw(number);
+        }
         // These messages only wrap one value.
-        if let "google/protobuf/wrappers.proto" | "google/protobuf/struct.proto" =
-            message.parent_file().name()
-        {
+        if let WRAPPERS_FILE | STRUCT_FILE = message.parent_file().name() {
             return match shown.find(|(_, field)| field.name() != "null_value") {
                 Some((found, field)) => self.field(&field, found, depth + 1),
                 None => self.out.raw("null"),
@@ -224,8 +234,31 @@ fn wire_type(kind: &Kind) -> u8 {
     }
 }
 
+/// `None` for other messages, and for a decimal that is too long. That one shows its fields.
+fn decimal_number(message: &MessageDescriptor, entries: &[Entry<'_>]) -> Option<String> {
+    if message.full_name() != DECIMAL {
+        return None;
+    }
+    let bytes: &[u8] = match numbered(entries, 1).last() {
+        Some(last) if last.wire_type == DELIMITED && last.bytes.len() <= decimal::BYTES_MAX => {
+            last.bytes
+        }
+        Some(_) => return None,
+        None => &[],
+    };
+    let scale = match numbered(entries, 3).last() {
+        Some(last) if last.wire_type == VARINT => Input(last.bytes).unsigned().ok()? as i32,
+        Some(_) => return None,
+        None => 0,
+    };
+    Some(match u8::try_from(scale) {
+        Ok(scale) => decimal::text(bytes, scale.into()),
+        Err(_) => format!("{}e{}", decimal::text(bytes, 0), -i64::from(scale)),
+    })
+}
+
 fn timestamp(message: &MessageDescriptor, parts: &[Entry<'_>]) -> Option<Timestamp> {
-    let ("google.protobuf.Timestamp", [part]) = (message.full_name(), parts) else {
+    let (TIMESTAMP, [part]) = (message.full_name(), parts) else {
         return None;
     };
     let time = Timestamp::decode(part.bytes).ok()?;

@@ -8,8 +8,8 @@ use crate::json::{DEPTH_MAX, TOO_DEEP};
 pub const VARINT: u8 = 0;
 pub const FIXED_64: u8 = 1;
 pub const DELIMITED: u8 = 2;
-const GROUP_START: u8 = 3;
-const GROUP_END: u8 = 4;
+pub const GROUP_START: u8 = 3;
+pub const GROUP_END: u8 = 4;
 pub const FIXED_32: u8 = 5;
 
 /// One occurrence of a field. A group counts as `DELIMITED`.

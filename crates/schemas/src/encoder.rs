@@ -1,0 +1,109 @@
+//! Encodes JSON with one schema, in Confluent's wire format. Also describes a schema for people.
+//!
+//! Invariant: the JSON that a record is decoded to is encoded to a record with the same JSON.
+
+use prost_reflect::MessageDescriptor;
+
+use crate::json_schema::Validator;
+use crate::misfit::{Budget, Misfit, cut};
+use crate::node::Node;
+use crate::schema::{Parsed, Source};
+use crate::{Result, Schema, avro, protobuf, unusable};
+
+/// Made for one request.
+pub struct Encoder {
+    id: u32,
+    format: Format,
+}
+
+enum Format {
+    Avro(avro::Types),
+    /// With the message's indexes.
+    Protobuf(MessageDescriptor, Vec<usize>),
+    Json(Validator),
+}
+
+/// A schema as people read it.
+pub struct Description {
+    /// avro, protobuf or json.
+    pub format: String,
+    pub text: String,
+    /// Name and text of each schema that it refers to.
+    pub references: Vec<(String, String)>,
+    /// The full names of a Protobuf schema's messages.
+    pub messages: Vec<String>,
+    /// Why it cannot be used.
+    pub error: Option<String>,
+}
+
+impl Encoder {
+    /// `message` is the full or short name of a Protobuf message. Without it, the schema's first is used.
+    pub fn new(id: u32, source: Source, message: Option<&str>) -> Result<Self> {
+        let format = match (Schema::parse(source.clone())?.0, message) {
+            (Parsed::Protobuf(file), _) => {
+                let mut all = protobuf::messages(&file);
+                let index = message.map_or(Some(0), |name| {
+                    let full = all.iter().position(|(one, _)| one.full_name() == name);
+                    full.or_else(|| all.iter().position(|(one, _)| one.name() == name))
+                });
+                let Some(index) = index.filter(|index| *index < all.len()) else {
+                    let name = cut(message.unwrap_or_default());
+                    let names = Vec::from_iter(all.iter().map(|(one, _)| one.full_name()));
+                    return Err(unusable(format!(
+                        "it has no message '{name}', only: {}",
+                        names.join(", ")
+                    )));
+                };
+                let (message, indexes) = all.swap_remove(index);
+                Format::Protobuf(message, indexes)
+            }
+            (_, Some(_)) => return Err(unusable("only Protobuf schemas have messages")),
+            (Parsed::Avro(types), None) => Format::Avro(types),
+            (Parsed::Json, None) => Format::Json(Validator::new(source)?),
+        };
+        Ok(Self { id, format })
+    }
+
+    pub fn encode(&mut self, json: &str) -> Result<Vec<u8>, Misfit> {
+        let (node, budget) = (Node::parse(json)?, Budget::for_json(json));
+        let mut out = vec![0];
+        out.extend(self.id.to_be_bytes());
+        match &mut self.format {
+            Format::Avro(types) => avro::encode(types, &node, budget, &mut out)?,
+            Format::Protobuf(message, indexes) => {
+                protobuf::encode(message, indexes, &node, budget, &mut out)?
+            }
+            Format::Json(validator) => {
+                validator.check(&node, budget)?;
+                out.extend_from_slice(json.as_bytes());
+            }
+        }
+        Ok(out)
+    }
+}
+
+impl Description {
+    pub fn of(source: Source) -> Self {
+        let parsed = Schema::parse(source.clone());
+        let mut description = Self {
+            format: source.format.to_lowercase(),
+            text: source.text,
+            references: source.references,
+            messages: Vec::new(),
+            error: parsed.as_ref().err().map(ToString::to_string),
+        };
+        if let Ok(Schema(Parsed::Protobuf(file))) = parsed {
+            description.text = protobuf::readable(description.text, &file);
+            for (name, text) in &mut description.references {
+                if let Some(file) = file.parent_pool().get_file_by_name(name) {
+                    *text = protobuf::readable(std::mem::take(text), &file);
+                }
+            }
+            let messages = protobuf::messages(&file);
+            description
+                .messages
+                .extend(messages.iter().map(|(one, _)| one.full_name().to_owned()));
+        }
+        description
+    }
+}

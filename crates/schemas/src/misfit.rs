@@ -1,0 +1,104 @@
+//! Why a value cannot be encoded, and in which field. Also the budget that bounds an encoder's time.
+
+use std::fmt;
+
+use crate::DecodeError;
+use crate::json::DEPTH_MAX;
+
+const QUOTE_CHARS_MAX: usize = 60;
+/// A value may take this many steps, plus `STEPS_PER_BYTE` for each byte of its JSON.
+const STEPS_BASE: usize = 100_000;
+const STEPS_PER_BYTE: usize = 64;
+
+pub type Fit<T = ()> = Result<T, Misfit>;
+
+/// A value that does not fit its schema.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Misfit {
+    /// Such as `.lines[0].price`. Empty for the value itself.
+    path: String,
+    cause: String,
+    /// A limit or the schema is at fault, so trying an alternative of the schema proves nothing.
+    pub(crate) is_final: bool,
+}
+
+/// Defaults and references let a small schema ask for any amount of work.
+pub struct Budget(usize);
+
+impl Misfit {
+    pub(crate) fn new(cause: impl Into<String>) -> Self {
+        Self {
+            path: String::new(),
+            cause: cause.into(),
+            is_final: false,
+        }
+    }
+
+    pub(crate) fn too_deep() -> Self {
+        Self {
+            is_final: true,
+            ..Self::new(format!("it has more than {DEPTH_MAX} nested levels"))
+        }
+    }
+
+    pub(crate) fn in_field(mut self, name: &str) -> Self {
+        self.path.insert_str(0, &format!(".{}", cut(name)));
+        self
+    }
+
+    pub(crate) fn in_item(mut self, index: usize) -> Self {
+        self.path.insert_str(0, &format!("[{index}]"));
+        self
+    }
+
+    /// How far into the value the cause lies.
+    pub(crate) fn depth(&self) -> usize {
+        self.path.matches(['.', '[']).count()
+    }
+}
+
+impl From<DecodeError> for Misfit {
+    fn from(error: DecodeError) -> Self {
+        Self {
+            is_final: true,
+            ..Self::new(error.to_string())
+        }
+    }
+}
+
+impl fmt::Display for Misfit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.path.strip_prefix('.').unwrap_or(&self.path) {
+            "" => f.write_str(&self.cause),
+            path => write!(f, "field {path}: {}", self.cause),
+        }
+    }
+}
+
+impl std::error::Error for Misfit {}
+
+impl Budget {
+    pub fn for_json(text: &str) -> Self {
+        Self(STEPS_BASE + text.len() * STEPS_PER_BYTE)
+    }
+
+    /// Pays for `steps` at this depth of the recursion.
+    pub fn spend(&mut self, steps: usize, depth: usize) -> Fit {
+        if depth > DEPTH_MAX {
+            return Err(Misfit::too_deep());
+        }
+        self.0 = self.0.checked_sub(steps).ok_or_else(|| Misfit {
+            is_final: true,
+            ..Misfit::new("its schema asks for too much work")
+        })?;
+        Ok(())
+    }
+}
+
+/// The beginning of a text that an error quotes.
+pub fn cut(text: &str) -> String {
+    match text.char_indices().nth(QUOTE_CHARS_MAX) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
+    }
+}
