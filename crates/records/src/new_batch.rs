@@ -1,4 +1,4 @@
-//! Builds a record batch as a producer without idempotence sends it.
+//! Builds a record batch as a producer sends it.
 
 use std::io;
 
@@ -16,6 +16,8 @@ pub struct NewBatch {
     count: i32,
     base_timestamp: i64,
     max_timestamp: i64,
+    /// The producer's id and epoch.
+    producer: Option<(i64, i16)>,
 }
 
 impl NewBatch {
@@ -47,6 +49,11 @@ impl NewBatch {
         self.count - 1
     }
 
+    /// Makes this the first batch of an idempotent producer in this epoch.
+    pub fn set_producer(&mut self, id: i64, epoch: i16) {
+        self.producer = Some((id, epoch));
+    }
+
     pub fn encode(self, compression: Compression) -> io::Result<Bytes> {
         // `finish` sets the length, the checksum, the attributes and the count.
         let mut out = Vec::with_capacity(HEADER_SIZE + self.body.len());
@@ -57,7 +64,10 @@ impl NewBatch {
         out.put_i32(self.count - 1); // last offset delta
         out.put_i64(self.base_timestamp);
         out.put_i64(self.max_timestamp);
-        out.put_bytes(0xff, 14); // no producer id, epoch or sequence number
+        let (producer_id, epoch) = self.producer.unwrap_or((-1, -1));
+        out.put_i64(producer_id);
+        out.put_i16(epoch);
+        out.put_i32(if self.producer.is_some() { 0 } else { -1 }); // sequence number
         out.put_i32(0); // count
         codec::compress(compression, None, &self.body, &mut out)?;
         finish(out, compression as i16, self.count as usize)

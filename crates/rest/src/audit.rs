@@ -105,9 +105,14 @@ impl Drop for AuditLine<'_> {
             reason: &self.reason,
             ..Event::default()
         };
+        let is_change = match self.need {
+            Need::Role(role) => role > Role::Read,
+            // Gateways pass on only the bodies of changes.
+            _ => self.body.0.get().is_some(),
+        };
         if self.outcome != Outcome::Allowed {
             self.log.record_refusal(&event);
-        } else if self.shows_input && matches!(self.need, Need::Role(role) if role > Role::Read) {
+        } else if self.shows_input && is_change {
             self.log.record_whole(&event);
         } else {
             self.log.record(&event);

@@ -30,6 +30,7 @@ mod registry_test;
 pub use client::{Client, Version};
 pub use encoder::{Description, Encoder};
 pub use misfit::Misfit;
+pub use node::Node;
 pub use registry::Registry;
 pub use schema::{Schema, Source, split};
 

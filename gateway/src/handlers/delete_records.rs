@@ -19,7 +19,7 @@ use crate::protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use crate::protocol::produce::TopicKey;
-use crate::services::Context;
+use crate::services::{Context, Services};
 
 /// Least timeout. A client that does not wait for other replicas sends a timeout of 0, and
 /// expects what the leader can do alone. Here the leader needs a commit, which takes a moment.
@@ -63,21 +63,7 @@ pub async fn handle(
         }
         topics.push((topic.name.clone(), asked));
     }
-    let limit = ANSWER_TIMEOUT + Duration::from_millis(timeout_ms.into());
-    let mut answers = ask_leaders(
-        &services.router,
-        &questions,
-        limit,
-        |link, partitions| async move {
-            let request = v1::DeleteRecordsRequest {
-                timeout_ms,
-                partitions,
-            };
-            let answer = link.data().delete_records(request).await?;
-            Ok(answer.into_inner().partitions)
-        },
-    )
-    .await;
+    let mut answers = ask_all(services, &questions, timeout_ms).await;
     let topics = topics
         .into_iter()
         .map(|(name, asked)| {
@@ -94,9 +80,32 @@ pub async fn handle(
     message!(m::DeleteRecordsResponse { topics: topics })
 }
 
+/// Asks the leaders to delete. The answers are keyed by Raft group.
+pub async fn ask_all(
+    services: &Services,
+    questions: &[Question<v1::PartitionDeleteRecords>],
+    timeout_ms: u32,
+) -> HashMap<u64, Result<v1::PartitionDeleteRecordsResult, CallError>> {
+    let limit = ANSWER_TIMEOUT + Duration::from_millis(timeout_ms.into());
+    ask_leaders(
+        &services.router,
+        questions,
+        limit,
+        |link, partitions| async move {
+            let request = v1::DeleteRecordsRequest {
+                timeout_ms,
+                partitions,
+            };
+            let answer = link.data().delete_records(request).await?;
+            Ok(answer.into_inner().partitions)
+        },
+    )
+    .await
+}
+
 /// The partition, if its records may be deleted. As in Apache Kafka, that excludes internal
 /// topics and topics that are only compacted.
-fn deletable<'a>(
+pub fn deletable<'a>(
     image: &ClusterImage,
     topic: &'a Topic,
     index: i32,

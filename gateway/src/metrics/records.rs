@@ -8,6 +8,7 @@ pub struct RecordMetrics {
     pub scanned_bytes: Counter,
     pub produced: Counter,
     pub unknown_outcomes: Counter,
+    pub deleted_offsets: Counter,
     pub decoded: Counter,
     pub undecoded: Counter,
 }
@@ -31,6 +32,10 @@ impl RecordMetrics {
             unknown_outcomes: counter(
                 "chronik_gateway_record_unknown_outcomes",
                 "Records sent through REST that may or may not have been written",
+            ),
+            deleted_offsets: counter(
+                "chronik_gateway_record_deleted_offsets",
+                "Offsets whose records were deleted through REST",
             ),
             decoded: counter(
                 "chronik_gateway_schema_decodes",

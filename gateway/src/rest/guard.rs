@@ -22,6 +22,7 @@ use chronik_telemetry::tls::warn_if_open;
 use chronik_types::resource_configs::ResourceKind;
 
 use super::RestPort;
+use super::records::DELETION_ROUTE;
 use crate::services::Services;
 
 const NO_USERS: &str = "no user has a password yet: set security.admin-password-file on the controllers, \
@@ -142,6 +143,7 @@ pub async fn admit(State(guard): State<Arc<Guard>>, mut request: Request, next: 
     let is_open = console::is_file(path) || PROBES.contains(&path) || is_login || is_offer;
     let need = if is_open { Need::Nothing } else { Need::Login };
     let route = request.extensions().get().map(MatchedPath::as_str);
+    let is_deletion = route == Some(DELETION_ROUTE);
     let caller = Caller::anonymous(
         peer(&request)
             .map(|peer| host_text(peer.ip()))
@@ -157,8 +159,11 @@ pub async fn admit(State(guard): State<Arc<Guard>>, mut request: Request, next: 
     {
         visit.admit();
     }
-    // The line gets no body, which may hold records.
-    drop(line.allow());
+    // Other bodies may hold records.
+    let body = line.allow();
+    if is_deletion {
+        request.extensions_mut().insert(body);
+    }
     request.extensions_mut().insert(line.caller.clone());
     let response = next.run(request).await;
     line.finish(response.status());

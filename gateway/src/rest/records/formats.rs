@@ -96,7 +96,7 @@ pub fn float(number: impl Into<f64> + Debug + Copy) -> String {
     }
 }
 
-fn name(format: Format) -> String {
+pub fn name(format: Format) -> String {
     format!("{format:?}").to_lowercase()
 }
 

@@ -1,22 +1,27 @@
-//! The routes that search, download and produce records.
+//! The routes that search, download, produce and delete records, and show their schemas.
 //!
 //! Invariants: the caller's ACLs and quotas decide, as for Fetch and Produce. Records are parsed on at most `THREADS`
-//! blocking threads, never on those that serve Kafka's clients. Nothing is kept between requests but schemas.
+//! blocking threads, never on those that serve Kafka's clients. Nothing is kept between requests but schemas and
+//! producer ids.
 
+mod deletion;
 mod download;
 mod group;
 mod produce;
+mod schemas;
 mod search;
 mod topics;
 
 mod condition;
 mod cursor;
+mod encoding;
 mod filter;
 mod formats;
 mod locate;
 mod packed;
 mod partitioner;
 mod preview;
+mod producers;
 mod reader;
 mod scan;
 mod writer;
@@ -47,7 +52,9 @@ use tonic::Status;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+pub(super) use self::deletion::DELETION_ROUTE;
 use self::preview::Decoder;
+use self::producers::Producers;
 use self::reader::CHUNK_BYTES;
 use crate::authorization::needs::Need;
 use crate::fetch_memory::{ASKED_MIN_BYTES, FetchShare, QueuePlace};
@@ -68,6 +75,7 @@ const TURN_WAIT: Duration = Duration::from_secs(10);
 struct Records {
     services: Arc<Services>,
     decoder: Decoder,
+    producers: Producers,
     threads: Arc<Semaphore>,
     reads: Arc<Semaphore>,
     writes: Arc<Semaphore>,
@@ -107,9 +115,12 @@ pub fn router(services: &Arc<Services>) -> anyhow::Result<OpenApiRouter> {
         .routes(routes!(group::commit_records))
         .routes(routes!(topics::list_readable_topics))
         .routes(routes!(download::download_record))
+        .routes(routes!(deletion::delete_records))
+        .routes(routes!(schemas::describe_topic_schemas))
         .with_state(Arc::new(Records {
             services: services.clone(),
             decoder,
+            producers: Producers::default(),
             threads,
             reads,
             writes,

@@ -18,7 +18,7 @@ use chronik_rest::Caller;
 use chronik_rest::error::{ApiError, JsonBody, PathOf, limited_body};
 use chronik_rest_types::{
     NEW_RECORDS_BYTES_MAX, NewRecord, NewRecords, Problem, ProduceOutcome, ProducedRecord,
-    ProducedRecords, RECORDS_MAX,
+    ProducedRecords, RECORDS_MAX, RecordFormat,
 };
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::Topic;
@@ -26,6 +26,7 @@ use futures::future::join_all;
 use futures::{FutureExt, StreamExt};
 use tokio::time::{Instant, timeout};
 
+use super::encoding::{Chosen, Encoding};
 use super::partitioner::partition_of;
 use super::preview::COMPRESSIONS;
 use super::writer::{Written, write};
@@ -43,6 +44,19 @@ struct Batches {
     /// Each record's partition, and its offset within the batch.
     places: Vec<(i32, i32)>,
     timeout: Duration,
+    is_idempotent: bool,
+}
+
+/// Collects a request's records.
+struct Builder<'a> {
+    topic: &'a Topic,
+    keys: Encoding,
+    values: Encoding,
+    /// The partition for records without a key.
+    keyless: i32,
+    batches: BTreeMap<i32, NewBatch>,
+    /// Of all keys and values. A schema's defaults can make them much larger than their JSON.
+    size_bytes: usize,
 }
 
 /// Writes records. Each has its own outcome. Needs the ACL WRITE on the topic. Only on gateways.
@@ -85,15 +99,32 @@ pub(super) async fn produce_records(
         .memory
         .requests
         .count(3 * body.len());
-    let topic = admitted.topic.clone();
-    let encode = move || {
-        let parsed =
-            JsonBody::from_request(Request::from_parts(parts, body.into()), &()).now_or_never();
-        let JsonBody(request) =
-            parsed.ok_or_else(|| ApiError::internal("a body in memory was not ready"))??;
-        Batches::of(request, &topic).map_err(ApiError::invalid_request)
+    let parse = move || {
+        JsonBody::<NewRecords>::from_request(Request::from_parts(parts, body.into()), &())
+            .now_or_never()
     };
-    let batches = admitted.compute(encode).await??;
+    let parsed = admitted.compute(parse).await?;
+    let JsonBody(mut request) =
+        parsed.ok_or_else(|| ApiError::internal("a body in memory was not ready"))??;
+    let registry = admitted.shared.decoder.registry.as_deref();
+    let (key_schema, value_schema) = (request.key_schema.take(), request.value_schema.take());
+    let keys = Chosen::find(registry, &name, "key", request.key_format, key_schema).await?;
+    let values = Chosen::find(registry, &name, "value", request.value_format, value_schema).await?;
+    // It is kept until all batches have their outcomes.
+    let producer = admitted
+        .shared
+        .producers
+        .take(&admitted.shared.services)
+        .await;
+    let (topic, stamp) = (
+        admitted.topic.clone(),
+        producer.as_ref().map(|one| (one.id, one.epoch)),
+    );
+    let encode = move || Batches::of(request, &topic, keys, values, stamp);
+    let batches = admitted
+        .compute(encode)
+        .await?
+        .map_err(ApiError::invalid_request)?;
     let sizes = batches.by_partition.iter().map(|(_, batch)| batch.len());
     if !admitted.throttle.admits_bytes(sizes.sum()) {
         return Err(over_quota(&principal, &admitted.throttle));
@@ -114,12 +145,15 @@ async fn body_within(time: Duration, body: Body) -> Result<Bytes, ApiError> {
 }
 
 async fn write_all(admitted: &Admitted, batches: Batches) -> Vec<ProducedRecord> {
-    let deadline = Instant::now() + batches.timeout;
+    let (deadline, is_idempotent) = (Instant::now() + batches.timeout, batches.is_idempotent);
     let writes = batches
         .by_partition
         .into_iter()
         .map(|(partition, batch)| async move {
-            (partition, write(admitted, partition, batch, deadline).await)
+            (
+                partition,
+                write(admitted, partition, batch, is_idempotent, deadline).await,
+            )
         });
     let written = BTreeMap::from_iter(join_all(writes).await);
     let metrics = &admitted.shared.services.metrics.records;
@@ -150,7 +184,14 @@ async fn write_all(admitted: &Admitted, batches: Batches) -> Vec<ProducedRecord>
 }
 
 impl Batches {
-    fn of(request: NewRecords, topic: &Topic) -> Result<Self, String> {
+    /// `producer` is an id and its epoch.
+    fn of(
+        request: NewRecords,
+        topic: &Topic,
+        keys: Chosen,
+        values: Chosen,
+        producer: Option<(i64, i16)>,
+    ) -> Result<Self, String> {
         if topic.is_internal() {
             return Err(format!(
                 "only Chronik itself writes to the topic '{}'",
@@ -176,16 +217,27 @@ impl Batches {
                 COMPRESSIONS.map(|(name, _)| name).join(", ")
             ));
         };
-        let keyless = rand::random_range(0..topic.partitions.len() as i32);
-        let (mut batches, mut places) = (BTreeMap::new(), Vec::new());
+        let mut builder = Builder {
+            topic,
+            keys: keys.compile()?,
+            values: values.compile()?,
+            keyless: rand::random_range(0..topic.partitions.len() as i32),
+            batches: BTreeMap::new(),
+            size_bytes: 0,
+        };
+        let mut places = Vec::new();
         for (index, record) in request.records.into_iter().enumerate() {
             places.push(
-                add(&mut batches, record, topic, keyless)
+                builder
+                    .add(record)
                     .map_err(|why| format!("records[{index}]: {why}"))?,
             );
         }
         let mut by_partition = Vec::new();
-        for (partition, batch) in batches {
+        for (partition, mut batch) in builder.batches {
+            if let Some((id, epoch)) = producer {
+                batch.set_producer(id, epoch);
+            }
             by_partition.push((
                 partition,
                 batch
@@ -197,58 +249,74 @@ impl Batches {
             by_partition,
             places,
             timeout: Duration::from_millis(timeout_ms.into()),
+            is_idempotent: producer.is_some(),
         })
     }
 }
 
-/// Returns the record's place. `keyless` is the partition for records without a key.
-fn add(
-    batches: &mut BTreeMap<i32, NewBatch>,
-    record: NewRecord,
-    topic: &Topic,
-    keyless: i32,
-) -> Result<(i32, i32), String> {
-    let key = bytes_of("key", record.key, record.key_base64)?;
-    let value = bytes_of("value", record.value, record.value_base64)?;
-    let mut headers = Vec::new();
-    for header in record.headers {
-        headers.push((
-            header.name,
-            bytes_of("a header's value", header.value, header.value_base64)?,
-        ));
+impl Builder<'_> {
+    /// Returns the record's place.
+    fn add(&mut self, record: NewRecord) -> Result<(i32, i32), String> {
+        let topic = self.topic;
+        let key = bytes_of("key", record.key, record.key_base64, &mut self.keys)?;
+        let value = bytes_of("value", record.value, record.value_base64, &mut self.values)?;
+        self.size_bytes += key.iter().chain(&value).map(Vec::len).sum::<usize>();
+        if self.size_bytes > NEW_RECORDS_BYTES_MAX {
+            return Err(format!(
+                "the encoded records have more than {NEW_RECORDS_BYTES_MAX} bytes"
+            ));
+        }
+        let mut text = Encoding::Plain(RecordFormat::Text);
+        let mut headers = Vec::new();
+        for header in record.headers {
+            headers.push((
+                header.name,
+                bytes_of(
+                    "a header's value",
+                    header.value,
+                    header.value_base64,
+                    &mut text,
+                )?,
+            ));
+        }
+        let headers = headers.iter().map(|(name, value)| Header {
+            name: name.as_bytes(),
+            value: value.as_deref(),
+        });
+        let by_key = key
+            .as_deref()
+            .map(|key| partition_of(key, topic.partitions.len() as i32));
+        let partition = record.partition.or(by_key).unwrap_or(self.keyless);
+        check_partition(topic, partition)?;
+        let timestamp = record.timestamp_ms.unwrap_or_else(now_ms);
+        if timestamp < NO_TIMESTAMP {
+            return Err("timestamp_ms must be 0 or more, or -1 for none".to_owned());
+        }
+        let batch = self.batches.entry(partition).or_default();
+        Ok((
+            partition,
+            batch.push(
+                timestamp,
+                key.as_deref(),
+                value.as_deref(),
+                &Vec::from_iter(headers),
+            ),
+        ))
     }
-    let headers = headers.iter().map(|(name, value)| Header {
-        name: name.as_bytes(),
-        value: value.as_deref(),
-    });
-    let by_key = key
-        .as_deref()
-        .map(|key| partition_of(key, topic.partitions.len() as i32));
-    let partition = record.partition.or(by_key).unwrap_or(keyless);
-    check_partition(topic, partition)?;
-    let timestamp = record.timestamp_ms.unwrap_or_else(now_ms);
-    if timestamp < NO_TIMESTAMP {
-        return Err("timestamp_ms must be 0 or more, or -1 for none".to_owned());
-    }
-    let batch = batches.entry(partition).or_default();
-    Ok((
-        partition,
-        batch.push(
-            timestamp,
-            key.as_deref(),
-            value.as_deref(),
-            &Vec::from_iter(headers),
-        ),
-    ))
 }
 
 fn bytes_of(
     field: &str,
     text: Option<String>,
     base64: Option<String>,
+    encoding: &mut Encoding,
 ) -> Result<Option<Vec<u8>>, String> {
     match (text, base64) {
-        (text, None) => Ok(text.map(String::into_bytes)),
+        (None, None) => Ok(None),
+        (Some(text), None) => encoding
+            .encode(text)
+            .map(Some)
+            .map_err(|why| format!("{field}: {why}")),
         (None, Some(encoded)) => BASE64_STANDARD
             .decode(encoded)
             .map(Some)

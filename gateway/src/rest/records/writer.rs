@@ -1,12 +1,13 @@
 //! Sends one batch to its partition's leader, with acks=all.
 //!
-//! Invariant: a batch is sent again only if it was certainly not appended. Kafka's error codes do not say that, so the
-//! broker's own errors decide.
+//! Invariant: a batch that may have been appended is sent again only if it has a producer id, by which the leader finds
+//! a duplicate. Its outcome stays unknown until a leader confirms it, whatever later attempts are answered.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_proto::v1::{self, PartitionError};
+use chronik_types::id::BrokerId;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Admitted;
@@ -30,18 +31,33 @@ pub async fn write(
     admitted: &Admitted,
     partition: i32,
     batch: Bytes,
+    is_idempotent: bool,
     deadline: Instant,
 ) -> Written {
+    let mut unknown = None;
     loop {
-        match attempt(admitted, partition, batch.clone(), deadline).await {
-            // An attempt without time for its commit would turn a certain refusal into an unknown outcome.
-            Written::NotYet(_) if Instant::now() + GRACE < deadline => sleep(RETRY_PAUSE).await,
-            outcome => return outcome,
+        let outcome = attempt(admitted, partition, batch.clone(), is_idempotent, deadline).await;
+        // An attempt without time for its commit would turn a certain refusal into an unknown outcome.
+        let has_time = Instant::now() + GRACE < deadline;
+        match outcome {
+            Written::NotYet(_) if has_time => {}
+            Written::Unknown(why) if has_time && is_idempotent => unknown = Some(why),
+            Written::At(_) | Written::Unknown(_) => return outcome,
+            Written::NotYet(_) | Written::Refused(_) => {
+                return unknown.map_or(outcome, Written::Unknown);
+            }
         }
+        sleep(RETRY_PAUSE).await;
     }
 }
 
-async fn attempt(admitted: &Admitted, index: i32, records: Bytes, deadline: Instant) -> Written {
+async fn attempt(
+    admitted: &Admitted,
+    index: i32,
+    records: Bytes,
+    is_idempotent: bool,
+    deadline: Instant,
+) -> Written {
     let router = &admitted.shared.services.router;
     let Some(partition) = admitted.current(index) else {
         return Written::Refused("the topic was deleted".to_owned());
@@ -74,10 +90,12 @@ async fn attempt(admitted: &Admitted, index: i32, records: Bytes, deadline: Inst
     let Ok(Ok(mut answer)) = timeout_at(deadline, queue).await else {
         return Written::NotYet("the partition's leader is unreachable or busy".to_owned());
     };
-    let response = timeout_at(deadline + GRACE, answer.wait())
-        .await
-        .ok()
-        .and_then(Result::ok);
+    let response = tokio::select! {
+        biased;
+        response = timeout_at(deadline + GRACE, answer.wait()) => response.ok().and_then(Result::ok),
+        // A broker that hangs or has lost its power closes no connection.
+        () = until_replaced(admitted, index, link.broker_id), if is_idempotent => None,
+    };
     let Some(result) = response.and_then(|mut response| response.partitions.pop()) else {
         return Written::Unknown("the partition's leader has not answered".to_owned());
     };
@@ -85,6 +103,19 @@ async fn attempt(admitted: &Admitted, index: i32, records: Bytes, deadline: Inst
         router.note_leader(raft_group_id, leader);
     }
     outcome(result)
+}
+
+async fn until_replaced(admitted: &Admitted, index: i32, leader: BrokerId) {
+    let router = &admitted.shared.services.router;
+    loop {
+        sleep(RETRY_PAUSE).await;
+        let target = admitted
+            .current(index)
+            .and_then(|partition| router.target(&partition));
+        if target.is_some_and(|link| link.broker_id != leader) {
+            return;
+        }
+    }
 }
 
 fn outcome(result: v1::PartitionProduceResult) -> Written {

@@ -37,35 +37,64 @@ async fn post(cluster: &Cluster, path: &str, body: Value) -> Value {
         .unwrap()
 }
 
+/// The batches that the brokers have received.
+fn batches(cluster: &Cluster) -> Vec<bytes::Bytes> {
+    let mut batches = Vec::new();
+    for broker in &cluster.brokers {
+        let requests = broker.state.produced.lock();
+        batches.extend(
+            requests
+                .iter()
+                .map(|request| request.partitions[0].records.clone()),
+        );
+    }
+    batches
+}
+
+fn header_of(batch: &[u8]) -> chronik_types::record_batch::BatchHeader {
+    chronik_types::record_batch::BatchHeader::parse(batch).unwrap()
+}
+
 #[tokio::test]
-async fn a_batch_is_sent_again_only_if_it_was_certainly_not_appended() {
+async fn a_batch_is_sent_again_unchanged_and_stays_unknown_until_it_is_confirmed() {
     let refuse = |error| ProduceMode::Refuse(error, None);
-    for (mode, outcome) in [
-        (refuse(PartitionError::BatchTooLarge), "refused"),
-        (refuse(PartitionError::TimedOut), "unknown"),
+    let too_large = refuse(PartitionError::BatchTooLarge);
+    let moved = ProduceMode::Refuse(PartitionError::NotLeader, Some(hint(2, 99)));
+    // The first mode lasts until the second attempt has arrived.
+    for (first, then, outcome) in [
+        (too_large.clone(), None, "refused"),
+        (moved, None, "written"),
+        (ProduceMode::Break, Some(ProduceMode::Answer), "written"),
         (
-            refuse(PartitionError::NotEnoughReplicasAfterAppend),
-            "unknown",
-        ),
-        (refuse(PartitionError::Storage), "unknown"),
-        (ProduceMode::Break, "unknown"),
-        (
-            ProduceMode::Refuse(PartitionError::NotLeader, Some(hint(2, 99))),
+            refuse(PartitionError::TimedOut),
+            Some(ProduceMode::Answer),
             "written",
         ),
+        (
+            refuse(PartitionError::NotEnoughReplicasAfterAppend),
+            Some(too_large.clone()),
+            "unknown",
+        ),
+        (refuse(PartitionError::Storage), Some(too_large), "unknown"),
     ] {
         let cluster = start().await;
-        cluster.brokers[0].set_mode(mode);
-        let records =
-            json!({"records": [{"partition": 0}, {"partition": 2}], "timeout_ms": 60_000});
-        let results = &post(&cluster, "records", records).await["results"];
+        cluster.brokers[0].set_mode(first);
+        let records = json!({"records": [{"partition": 0}], "timeout_ms": 60_000});
+        let recovery = async {
+            if let Some(mode) = then {
+                until("a second attempt", async || batches(&cluster).len() >= 2).await;
+                cluster.brokers[0].set_mode(mode);
+            }
+        };
+        let (answer, ()) = tokio::join!(post(&cluster, "records", records), recovery);
+        assert_eq!(answer["results"][0]["outcome"], outcome, "{answer}");
         assert_eq!(
-            [&results[0]["outcome"], &results[1]["outcome"]],
-            [outcome, "written"],
-            "{results}"
+            answer["results"][0]["offset"].is_null(),
+            outcome != "written"
         );
-        assert_eq!(results[0]["offset"].is_null(), outcome != "written");
-        assert_eq!(cluster.brokers[0].state.produced.lock().len(), 1);
+        let sent = batches(&cluster);
+        assert_eq!(sent.len() == 1, outcome == "refused");
+        assert!(header_of(&sent[0]).is_idempotent() && sent.iter().all(|batch| *batch == sent[0]));
         let metrics = http()
             .get(format!("http://{}/metrics", cluster.gateway.http_address))
             .send()
@@ -78,6 +107,33 @@ async fn a_batch_is_sent_again_only_if_it_was_certainly_not_appended() {
             .contains("record_unknown_outcomes_total 1");
         assert_eq!(is_counted, outcome == "unknown");
     }
+}
+
+#[tokio::test]
+async fn each_request_is_a_new_epoch_of_the_same_producer_and_has_its_own_outcomes() {
+    let cluster = start().await;
+    cluster.brokers[0].set_mode(ProduceMode::Silent);
+    let records = json!({"records": [{"partition": 0}], "timeout_ms": 1000});
+    // A connection that comes too late leaves the batch unsent.
+    until("an unknown outcome", async || {
+        post(&cluster, "records", records.clone()).await["results"][0]["outcome"] == "unknown"
+    })
+    .await;
+    cluster.brokers[0].set_mode(ProduceMode::Refuse(PartitionError::BatchTooLarge, None));
+    let records = json!({"records": [{"partition": 0}, {"partition": 2}], "timeout_ms": 60_000});
+    let results = &post(&cluster, "records", records).await["results"];
+    assert_eq!(
+        [&results[0]["outcome"], &results[1]["outcome"]],
+        ["refused", "written"],
+        "{results}"
+    );
+    let sent = batches(&cluster);
+    let (first, last) = (header_of(&sent[0]), header_of(&sent[sent.len() - 1]));
+    assert_eq!(
+        (first.producer_id, first.base_sequence),
+        (last.producer_id, last.base_sequence)
+    );
+    assert!(first.producer_epoch.0 < last.producer_epoch.0);
 }
 
 #[tokio::test]
