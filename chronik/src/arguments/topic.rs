@@ -5,8 +5,10 @@ use clap::{Args, Subcommand};
 use super::Access;
 use crate::commands::moves::MoveFlags;
 use crate::commands::records::consume::Consume;
+use crate::commands::records::delete::DeleteRecords;
 use crate::commands::records::download::Download;
 use crate::commands::records::produce::Produce;
+use crate::commands::records::schemas::Schemas;
 use crate::commands::recovery::RecoverTopics;
 use crate::commands::stats::StatsOfTopics;
 use crate::commands::stats::offsets::Offsets;
@@ -53,6 +55,7 @@ pub enum TopicCommand {
     #[command(after_help = "Examples:
   chronik topic produce orders --key 17 --value paid --header source=shop
   chronik topic produce orders --key-separator : --file orders.txt
+  chronik topic produce orders --value-format registry --file values.jsonl
   chronik topic produce orders --input json --file orders.jsonl")]
     Produce(Box<Produce>),
     /// Read, search or follow records. By default from the oldest to the present end.
@@ -67,6 +70,13 @@ pub enum TopicCommand {
     Consume(Box<Consume>),
     /// Write the exact bytes of one record's value to standard output.
     Download(Download),
+    /// Show the schemas of a topic's keys and values, from the schema registry.
+    Schemas(Schemas),
+    /// Delete the records below an offset, or all. The topic and its consumer groups stay.
+    #[command(after_help = "Examples:
+  chronik topic delete-records orders --partition 0 --before-offset 4711
+  chronik topic delete-records orders --all")]
+    DeleteRecords(DeleteRecords),
     /// Move all replicas of a topic to the given brokers, spread evenly.
     Reassign {
         #[command(flatten)]

@@ -27,6 +27,8 @@ pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
         TopicCommand::Produce(command) => command.run().await,
         TopicCommand::Consume(command) => command.run().await,
         TopicCommand::Download(command) => command.run().await,
+        TopicCommand::Schemas(command) => command.run().await,
+        TopicCommand::DeleteRecords(command) => command.run().await,
         TopicCommand::Create {
             access,
             name,

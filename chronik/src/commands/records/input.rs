@@ -6,7 +6,7 @@ use std::io::{BufRead as _, BufReader, Read};
 
 use anyhow::{Context as _, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use chronik_rest_types::{NEW_RECORDS_BYTES_MAX, NewRecord, RECORDS_MAX};
+use chronik_rest_types::{NEW_RECORDS_BYTES_MAX, NewRecord, RECORDS_MAX, RecordFormat};
 use clap::ValueEnum;
 
 use super::json_line;
@@ -21,7 +21,7 @@ const LINE_BYTES_MAX: usize = 2 * NEW_RECORDS_BYTES_MAX;
 pub enum InputFormat {
     /// Each line is the value of a record.
     Lines,
-    /// Each line is a record as `chronik topic consume --output json` prints it.
+    /// Each line is a record as `chronik topic consume --output json` or `kcat -J` prints it.
     Json,
 }
 
@@ -31,6 +31,8 @@ pub struct Parser {
     pub template: NewRecord,
     pub key_separator: Option<String>,
     pub repartition: bool,
+    pub key_format: Option<RecordFormat>,
+    pub value_format: Option<RecordFormat>,
 }
 
 /// A record, and the number of its line.
@@ -88,7 +90,24 @@ impl Parser {
         );
         let line = if is_first { without_mark(line)? } else { line };
         let is_json = self.format == InputFormat::Json;
-        if line.is_empty() || (is_json && line.trim_ascii().is_empty()) {
+        let has_cr_ends =
+            is_first && !line.ends_with(b"\n") && line.trim_ascii_end().contains(&b'\r');
+        ensure!(
+            !has_cr_ends,
+            "the lines end with CR alone; convert them with tr '\\r' '\\n', or write one record with --value-file"
+        );
+        let takes_empty = matches!(
+            self.value_format,
+            None | Some(RecordFormat::Text | RecordFormat::Hex | RecordFormat::Base64)
+        );
+        let separated = self.key_separator.as_ref().map(|separator| {
+            let at = line
+                .windows(separator.len())
+                .position(|part| part == separator.as_bytes());
+            (separator, at)
+        });
+        let can_be_blank = !is_json && separated.map_or(takes_empty, |(_, at)| at.is_some());
+        if line.is_empty() || (!can_be_blank && line.trim_ascii().is_empty()) {
             return Ok(None);
         }
         let mut line = line
@@ -96,7 +115,7 @@ impl Parser {
             .or(line.strip_suffix(b"\n"))
             .unwrap_or(line);
         if is_json {
-            let mut record = json_line::read(line)?;
+            let mut record = json_line::read(line, self.key_format, self.value_format)?;
             record.partition = self
                 .template
                 .partition
@@ -105,21 +124,32 @@ impl Parser {
             return Ok(Some(record));
         }
         let mut record = self.template.clone();
-        if let Some(separator) = &self.key_separator {
-            let at = line
-                .windows(separator.len())
-                .position(|part| part == separator.as_bytes());
+        if let Some((separator, at)) = separated {
+            // A match within the line's end does not count.
+            let at = at.filter(|at| at + separator.len() <= line.len());
             let at = at.with_context(|| format!("the key separator '{separator}' is missing"))?;
-            (record.key, record.key_base64) = text_or_base64(&line[..at]);
+            (record.key, record.key_base64) = text_in(self.key_format, &line[..at])?;
             line = &line[at + separator.len()..];
         }
-        (record.value, record.value_base64) = text_or_base64(line);
+        (record.value, record.value_base64) = text_in(self.value_format, line)?;
         Ok(Some(record))
     }
 }
 
+/// The fields for text and for base64. The gateway applies a format only to text.
+pub fn text_in(
+    format: Option<RecordFormat>,
+    bytes: &[u8],
+) -> anyhow::Result<(Option<String>, Option<String>)> {
+    if format.is_none() {
+        return Ok(text_or_base64(bytes));
+    }
+    let text = str::from_utf8(bytes).context("a format needs text, but this is not UTF-8")?;
+    Ok((Some(text.to_owned()), None))
+}
+
 /// Control characters go as base64, because JSON takes six bytes for each.
-pub fn text_or_base64(bytes: &[u8]) -> (Option<String>, Option<String>) {
+fn text_or_base64(bytes: &[u8]) -> (Option<String>, Option<String>) {
     match str::from_utf8(bytes) {
         Ok(text) if !bytes.iter().any(u8::is_ascii_control) => (Some(text.to_owned()), None),
         _ => (None, Some(BASE64_STANDARD.encode(bytes))),
@@ -136,6 +166,8 @@ mod tests {
             template: NewRecord::default(),
             key_separator: Some("::".to_owned()),
             repartition: false,
+            key_format: None,
+            value_format: None,
         };
         let mut all = Vec::new();
         parser.run(input, |batch| {
@@ -161,6 +193,20 @@ mod tests {
             )
         });
         assert_eq!(Vec::from_iter(shown), ["1|a| 1::2 ", "2||", "3|c|/w=="]);
+    }
+
+    #[test]
+    fn blank_lines_are_no_records_where_keys_are_expected() {
+        let all = batches(&b"a::1\n\r\nb::2\n\n"[..]);
+        assert!(all.iter().all(|batch| batch.failure.is_none()));
+        let lines = all.iter().flat_map(|batch| &batch.records).map(|one| one.0);
+        assert_eq!(Vec::from_iter(lines), [1, 3]);
+    }
+
+    #[test]
+    fn a_file_with_cr_line_ends_is_refused_and_does_not_become_one_record() {
+        assert!(failure(&b"a::1\rb::2\r"[..]).contains("end with CR alone"));
+        assert!(batches(&b"a::1\rb\n"[..])[0].failure.is_none());
     }
 
     #[test]

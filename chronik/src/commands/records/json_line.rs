@@ -2,38 +2,49 @@
 //!
 //! Invariant: a line that is read back has the same partition, timestamp, key, value and headers, byte for byte.
 
-use anyhow::{anyhow, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use chronik_rest_types::{FoundRecord, NewHeader, NewRecord, RecordBytes};
+use chronik_rest_types::{FoundRecord, NewHeader, NewRecord, RecordBytes, RecordFormat};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
-use serde_json::json;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
 
 /// Kafka's timestamp of a record that has none.
 const NO_TIMESTAMP: i64 = -1;
 
+/// The other names are those of `kcat -J`.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Line {
     partition: Option<i32>,
+    #[serde(alias = "ts")]
     timestamp_ms: Option<i64>,
-    key: Option<String>,
-    key_base64: Option<String>,
-    /// Null must be explicit, because a tombstone deletes its key.
     #[serde(deserialize_with = "present")]
-    value: Option<Option<String>>,
+    key: Option<Box<RawValue>>,
+    key_base64: Option<String>,
+    #[serde(deserialize_with = "present")]
+    key_decoded: Option<Box<RawValue>>,
+    /// Null must be explicit, because a tombstone deletes its key.
+    #[serde(alias = "payload", deserialize_with = "present")]
+    value: Option<Box<RawValue>>,
     value_base64: Option<String>,
-    headers: Vec<NewHeader>,
+    #[serde(deserialize_with = "present")]
+    value_decoded: Option<Box<RawValue>>,
+    headers: Vec<Value>,
     #[serde(rename = "offset")]
     _offset: IgnoredAny,
-    #[serde(rename = "key_decoded")]
-    _key_decoded: IgnoredAny,
-    #[serde(rename = "value_decoded")]
-    _value_decoded: IgnoredAny,
+    #[serde(rename = "topic")]
+    _topic: IgnoredAny,
+    #[serde(rename = "tstype")]
+    _timestamp_type: IgnoredAny,
+    #[serde(rename = "broker")]
+    _broker: IgnoredAny,
 }
 
-fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Option<String>>, D::Error> {
-    Option::deserialize(field).map(Some)
+/// Also if it is null.
+fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Box::<RawValue>::deserialize(field).map(Some)
 }
 
 /// Built as text, so that the numbers in decoded JSON keep all their digits.
@@ -95,7 +106,12 @@ fn field(name: &str, bytes: &Option<RecordBytes>) -> String {
     }
 }
 
-pub fn read(text: &[u8]) -> anyhow::Result<NewRecord> {
+/// With a format, the decoded form of a key or value takes the place of its bytes.
+pub fn read(
+    text: &[u8],
+    key_format: Option<RecordFormat>,
+    value_format: Option<RecordFormat>,
+) -> anyhow::Result<NewRecord> {
     ensure!(
         text.trim_ascii().starts_with(b"{"),
         "expected one JSON object on each line"
@@ -106,13 +122,16 @@ pub fn read(text: &[u8]) -> anyhow::Result<NewRecord> {
         line.value.is_some() || line.value_base64.is_some(),
         "the field `value` is missing; a tombstone has \"value\":null"
     );
-    let value = line.value.flatten();
-    let parts = [
-        ("key", &line.key, &line.key_base64),
-        ("value", &value, &line.value_base64),
-    ];
-    let of_headers = line
-        .headers
+    let (key, key_base64) = part(line.key, line.key_base64, line.key_decoded, key_format)?;
+    let (value, value_base64) = part(
+        line.value,
+        line.value_base64,
+        line.value_decoded,
+        value_format,
+    )?;
+    let headers = headers(line.headers)?;
+    let parts = [("key", &key, &key_base64), ("value", &value, &value_base64)];
+    let of_headers = headers
         .iter()
         .map(|one| ("a header's value", &one.value, &one.value_base64));
     for (name, text, base64) in parts.into_iter().chain(of_headers) {
@@ -127,12 +146,56 @@ pub fn read(text: &[u8]) -> anyhow::Result<NewRecord> {
     Ok(NewRecord {
         partition: line.partition,
         timestamp_ms: line.timestamp_ms,
-        key: line.key,
-        key_base64: line.key_base64,
+        key,
+        key_base64,
         value,
-        value_base64: line.value_base64,
-        headers: line.headers,
+        value_base64,
+        headers,
     })
+}
+
+/// The text and the base64 of a key or value.
+fn part(
+    plain: Option<Box<RawValue>>,
+    base64: Option<String>,
+    decoded: Option<Box<RawValue>>,
+    format: Option<RecordFormat>,
+) -> anyhow::Result<(Option<String>, Option<String>)> {
+    use RecordFormat::{Cbor, Json, Msgpack, Registry};
+    Ok(match (decoded, format) {
+        (Some(json), Some(Json | Registry | Msgpack | Cbor)) => (Some(json.get().to_owned()), None),
+        (Some(json), Some(_)) => (text_of(&json)?, None),
+        _ => (plain.as_deref().map(text_of).transpose()?.flatten(), base64),
+    })
+}
+
+/// The content of a string. Any other JSON but null stands for its own text.
+fn text_of(json: &RawValue) -> anyhow::Result<Option<String>> {
+    let json = json.get();
+    if json.starts_with(['"', 'n']) {
+        return Ok(serde_json::from_str(json)?);
+    }
+    Ok(Some(json.to_owned()))
+}
+
+/// Objects, or names and values in turn, as kcat prints them.
+fn headers(list: Vec<Value>) -> anyhow::Result<Vec<NewHeader>> {
+    let (mut headers, mut items) = (Vec::new(), list.into_iter());
+    while let Some(item) = items.next() {
+        headers.push(match item {
+            Value::String(name) => {
+                let value = items.next().context("the last header has no value")?;
+                let value = serde_json::from_value(value).context("a header's value")?;
+                NewHeader {
+                    name,
+                    value,
+                    value_base64: None,
+                }
+            }
+            object => serde_json::from_value(object).context("a header")?,
+        });
+    }
+    Ok(headers)
 }
 
 #[cfg(test)]
@@ -155,7 +218,7 @@ mod tests {
             line.ends_with(r#""value_decoded":[123456789012345678901234567890,1e999]}"#),
             "{line}"
         );
-        let record = read(line.as_bytes()).unwrap();
+        let record = read(line.as_bytes(), None, None).unwrap();
         assert_eq!(
             (record.key.as_deref(), record.value_base64.as_deref()),
             (Some(""), Some("AAAAAAE="))
@@ -167,16 +230,59 @@ mod tests {
     }
 
     #[test]
+    fn a_value_may_be_any_json_and_keeps_its_text() {
+        let record = read(br#"{"key":7,"value":{"b": 1.10, "a":[]}}"#, None, None).unwrap();
+        assert_eq!(
+            (record.key.as_deref(), record.value.as_deref()),
+            (Some("7"), Some(r#"{"b": 1.10, "a":[]}"#))
+        );
+    }
+
+    #[test]
+    fn kcats_lines_are_read() {
+        let line = concat!(
+            r#"{"topic":"t","partition":2,"offset":0,"tstype":"create","ts":1000,"broker":1,"#,
+            r#""headers":["a","b","c",null],"key":null,"payload":"v"}"#
+        );
+        let record = read(line.as_bytes(), None, None).unwrap();
+        assert_eq!(
+            (record.partition, record.timestamp_ms),
+            (Some(2), Some(1000))
+        );
+        assert_eq!(
+            (record.key.as_deref(), record.value.as_deref()),
+            (None, Some("v"))
+        );
+        let headers = record
+            .headers
+            .iter()
+            .map(|one| (one.name.as_str(), one.value.as_deref()));
+        assert_eq!(Vec::from_iter(headers), [("a", Some("b")), ("c", None)]);
+    }
+
+    #[test]
+    fn a_format_takes_the_decoded_form() {
+        let line =
+            br#"{"key":"a","key_decoded":"61","value_base64":"AAAAAAE=","value_decoded":"text"}"#;
+        let record = read(line, Some(RecordFormat::Hex), Some(RecordFormat::Registry)).unwrap();
+        assert_eq!(
+            (record.key.as_deref(), record.value.as_deref()),
+            (Some("61"), Some(r#""text""#))
+        );
+        assert!(record.value_base64.is_none());
+    }
+
+    #[test]
     fn a_wrong_line_never_becomes_a_tombstone() {
         for (line, cause) in [
             (r#"{"key":"k"}"#, "`value` is missing"),
-            (r#"{"key":"k","payload":"v"}"#, "unknown field `payload`"),
-            (r#"{"value":{"a":1}}"#, "expected a string at column 9"),
+            (r#"{"key":"k","body":"v"}"#, "unknown field `body`"),
+            (r#"{"value":"","headers":["a"]}"#, "has no value"),
             (r#"{"value_base64":"*"}"#, "not base64"),
             (r#"{"value":"","value_base64":""}"#, "both"),
             ("[]", "one JSON object"),
         ] {
-            let error = read(line.as_bytes()).unwrap_err().to_string();
+            let error = read(line.as_bytes(), None, None).unwrap_err().to_string();
             assert!(error.contains(cause), "{line}: {error}");
         }
     }
@@ -185,7 +291,7 @@ mod tests {
     fn fuzz_a_line_that_is_accepted_is_a_valid_request() {
         let valid = exported();
         chronik_fuzz::each(2_000, |random| {
-            if let Ok(record) = read(&chronik_fuzz::damaged(random, valid.as_bytes())) {
+            if let Ok(record) = read(&chronik_fuzz::damaged(random, valid.as_bytes()), None, None) {
                 assert!(NewRecord::deserialize(json!(record)).is_ok());
             }
         });

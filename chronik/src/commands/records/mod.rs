@@ -1,10 +1,12 @@
-//! `chronik topic produce`, `consume` and `download`. They use the REST port of a gateway.
+//! The `chronik topic` commands for records and their schemas. They use the REST port of a gateway.
 //!
 //! Invariant: no record is sent to a controller. A login goes only to gateways that its cluster names.
 
 pub mod consume;
+pub mod delete;
 pub mod download;
 pub mod produce;
+pub mod schemas;
 pub mod tail;
 
 mod input;

@@ -1,7 +1,7 @@
 //! `chronik topic produce`: writes records with acks=all, one request at a time.
 //!
-//! Invariant: each partition gets its records in the order of the input. A record is sent again only if it was
-//! certainly not written, and a failure says how far the input was written.
+//! Invariant: each partition gets its records in the order of the input. The gateway repeats a write safely when a
+//! leader fails. This command repeats only what was certainly not written, and says how far the input was written.
 
 use std::io::{IsTerminal as _, Read as _};
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use chronik_rest_types::{
     Extensible, NEW_RECORDS_BYTES_MAX, NewHeader, NewRecord, NewRecords, ProduceOutcome,
-    ProducedRecord, ProducedRecords,
+    ProducedRecord, ProducedRecords, RecordFormat, SchemaChoice,
 };
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
@@ -19,8 +19,8 @@ use reqwest::{Method, StatusCode};
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use super::input::{Batch, InputFormat, Numbered, Parser, text_or_base64};
-use super::{PAUSE, gateways, header};
+use super::input::{Batch, InputFormat, Numbered, Parser, text_in};
+use super::{PAUSE, gateways, header, record_format};
 use crate::arguments::{Access, OutputFormat, UsageError};
 use crate::commands::cell;
 use crate::commands::topic::topic_path;
@@ -80,7 +80,57 @@ pub struct Produce {
     #[arg(long, group = "one", help_heading = "One record", requires = "key")]
     tombstone: bool,
     #[command(flatten)]
+    formats: Formats,
+    #[command(flatten)]
     access: Access,
+}
+
+/// How the text of keys and values becomes bytes.
+#[derive(Args)]
+struct Formats {
+    /// How keys are encoded: text, hex, base64, json, registry, msgpack, cbor, uuid, int8 to int64, uint8 to uint64,
+    /// float32 or float64. registry takes JSON for the latest schema of the subject NAME-key.
+    #[arg(long, value_name = "FORMAT", value_parser = record_format, help_heading = "Formats")]
+    key_format: Option<RecordFormat>,
+    /// The same for values, and the subject NAME-value.
+    #[arg(long, value_name = "FORMAT", value_parser = record_format, help_heading = "Formats")]
+    value_format: Option<RecordFormat>,
+    /// Encode keys with the registry's schema that has this id.
+    #[arg(long, value_name = "ID", help_heading = "Formats")]
+    key_schema: Option<u32>,
+    /// Encode values with the registry's schema that has this id.
+    #[arg(long, value_name = "ID", help_heading = "Formats")]
+    value_schema: Option<u32>,
+    /// Encode keys as this message of their Protobuf schema. Default its first.
+    #[arg(long, value_name = "MESSAGE", help_heading = "Formats")]
+    key_message: Option<String>,
+    /// Encode values as this message of their Protobuf schema. Default its first.
+    #[arg(long, value_name = "MESSAGE", help_heading = "Formats")]
+    value_message: Option<String>,
+}
+
+impl Formats {
+    fn key(&self) -> Option<RecordFormat> {
+        self.key_format
+            .or_else(|| self.key_choice().map(|_| RecordFormat::Registry))
+    }
+
+    fn value(&self) -> Option<RecordFormat> {
+        self.value_format
+            .or_else(|| self.value_choice().map(|_| RecordFormat::Registry))
+    }
+
+    fn key_choice(&self) -> Option<SchemaChoice> {
+        choice(self.key_schema, self.key_message.clone())
+    }
+
+    fn value_choice(&self) -> Option<SchemaChoice> {
+        choice(self.value_schema, self.value_message.clone())
+    }
+}
+
+fn choice(id: Option<u32>, message: Option<String>) -> Option<SchemaChoice> {
+    (id.is_some() || message.is_some()).then_some(SchemaChoice { id, message })
 }
 
 struct Writer<'a> {
@@ -192,6 +242,8 @@ impl Produce {
                 .as_ref()
                 .map(|text| text.replace("\\t", "\t")),
             repartition: self.repartition,
+            key_format: self.formats.key(),
+            value_format: self.formats.value(),
         })
     }
 
@@ -207,7 +259,7 @@ impl Produce {
                 "a value must be smaller than {} MiB",
                 VALUE_BYTES_MAX >> 20
             );
-            (record.value, record.value_base64) = text_or_base64(&bytes);
+            (record.value, record.value_base64) = text_in(self.formats.value(), &bytes)?;
         }
         Ok(record)
     }
@@ -319,7 +371,10 @@ impl Writer<'_> {
             records: records.iter().map(|(_, record)| record.clone()).collect(),
             compression: self.flags.compression.clone(),
             timeout_ms: Some(self.flags.access.timeout_ms.min(TIMEOUT_MAX_MS) as u32),
-            ..NewRecords::default()
+            key_format: self.flags.formats.key_format,
+            value_format: self.flags.formats.value_format,
+            key_schema: self.flags.formats.key_choice(),
+            value_schema: self.flags.formats.value_choice(),
         };
         let began = Instant::now();
         loop {

@@ -1,0 +1,128 @@
+//! `chronik topic delete-records`: deletes the oldest records of a topic.
+//!
+//! Invariant: it deletes exactly the offsets that it has shown, however many records are written meanwhile.
+
+use anyhow::ensure;
+use chronik_rest_types::{DeletedRange, DeletedRecords, PartitionCut, RecordDeletion};
+use clap::{ArgGroup, Args};
+use reqwest::Method;
+
+use crate::arguments::{Access, OutputFormat};
+use crate::commands::topic::topic_path;
+use crate::commands::{Column, cell, show, table};
+use crate::confirm::Consent;
+use crate::output::{self, counted};
+
+/// In place of an offset: the partition's present end.
+const END: i64 = -1;
+
+#[derive(Args)]
+#[command(group = ArgGroup::new("cut").required(true))]
+pub struct DeleteRecords {
+    /// The topic's name.
+    name: String,
+    /// Delete the records below this offset. It becomes the first one.
+    #[arg(long, value_name = "OFFSET", group = "cut", value_parser = clap::value_parser!(i64).range(0..))]
+    before_offset: Option<i64>,
+    /// Delete all records that exist now.
+    #[arg(long, group = "cut")]
+    all: bool,
+    /// Only in these partitions. Default all.
+    #[arg(long, short, value_name = "N", value_delimiter = ',')]
+    partition: Vec<i32>,
+    /// Show what would be deleted, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    consent: Consent,
+    #[command(flatten)]
+    access: Access,
+}
+
+impl DeleteRecords {
+    pub async fn run(self) -> anyhow::Result<()> {
+        let path = format!("{}/records/delete", topic_path(&self.name)?);
+        let client = super::gateways(&self.access).await?;
+        let before_offset = self.before_offset.filter(|_| !self.all).unwrap_or(END);
+        let mut partitions = Vec::from_iter(self.partition.iter().copied().map(Some));
+        if partitions.is_empty() {
+            partitions.push(None);
+        }
+        let cuts = partitions.into_iter().map(|partition| PartitionCut {
+            partition,
+            before_offset,
+        });
+        let mut request = RecordDeletion {
+            partitions: cuts.collect(),
+            validate_only: true,
+        };
+        let plan = client
+            .send::<DeletedRecords>(Method::POST, &path, &request)
+            .await?;
+        let count = offset_count(&plan.body);
+        let offsets = counted(count, "offset");
+        if self.dry_run || count == 0 {
+            return show(&self.access, &plan, |plan| {
+                format!("{}nothing was deleted\n", render(plan))
+            });
+        }
+        match self.access.output {
+            OutputFormat::Table => output::print(&render(&plan.body))?,
+            OutputFormat::Json if !self.consent.yes => {
+                render(&plan.body).lines().for_each(output::note)
+            }
+            OutputFormat::Json => {}
+        }
+        self.consent.require(&format!(
+            "Delete the records at {offsets} of topic '{}' for good?",
+            cell(&self.name)
+        ))?;
+        request.validate_only = false;
+        request.partitions = Vec::from_iter(plan.partitions.iter().map(|range| PartitionCut {
+            partition: Some(range.partition),
+            before_offset: range.start_offset,
+        }));
+        let answer = client
+            .send::<DeletedRecords>(Method::POST, &path, &request)
+            .await?;
+        show(&self.access, &answer, |deleted| {
+            format!("deleted {}\n", counted(offset_count(deleted), "offset"))
+        })?;
+        let failed = answer
+            .partitions
+            .iter()
+            .filter(|range| range.error.is_some());
+        let failures = Vec::from_iter(
+            failed.map(|range| format!("partition {}: {}", range.partition, cell(&range.error))),
+        );
+        ensure!(
+            failures.is_empty(),
+            "the deletion is not confirmed in {}",
+            failures.join("; ")
+        );
+        Ok(())
+    }
+}
+
+fn offset_count(deleted: &DeletedRecords) -> usize {
+    let confirmed = deleted
+        .partitions
+        .iter()
+        .filter(|range| range.error.is_none());
+    confirmed
+        .map(|range| (range.start_offset - range.old_start_offset).max(0) as usize)
+        .sum()
+}
+
+fn render(plan: &DeletedRecords) -> String {
+    let columns: &[Column<DeletedRange>] = &[
+        ("PARTITION", |row| cell(&row.partition)),
+        ("START", |row| cell(&row.old_start_offset)),
+        ("NEW START", |row| cell(&row.start_offset)),
+        ("END", |row| cell(&row.end_offset)),
+        ("TO DELETE", |row| {
+            cell(&(row.start_offset - row.old_start_offset))
+        }),
+    ];
+    table(columns, &plan.partitions)
+}

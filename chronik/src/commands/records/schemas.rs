@@ -1,0 +1,83 @@
+//! `chronik topic schemas`: the schemas of a topic's keys and values, from a gateway's schema registry.
+
+use anyhow::ensure;
+use chronik_rest_types::{SchemaVersions, SubjectSchema, TopicSchemas};
+use clap::Args;
+
+use crate::arguments::Access;
+use crate::commands::topic::topic_path;
+use crate::commands::{cell, show};
+use crate::output;
+use crate::rest::with_query;
+
+#[derive(Args)]
+pub struct Schemas {
+    /// The topic's name.
+    name: String,
+    /// This version of the subject NAME-key. Default the latest.
+    #[arg(long, value_name = "N")]
+    key_version: Option<u32>,
+    /// This version of the subject NAME-value. Default the latest.
+    #[arg(long, value_name = "N")]
+    value_version: Option<u32>,
+    #[command(flatten)]
+    access: Access,
+}
+
+impl Schemas {
+    pub async fn run(self) -> anyhow::Result<()> {
+        let query = SchemaVersions {
+            key_version: self.key_version,
+            value_version: self.value_version,
+        };
+        let path = with_query(&format!("{}/schemas", topic_path(&self.name)?), &query);
+        let client = super::gateways(&self.access).await?;
+        let answer = client.get::<TopicSchemas>(&path).await?;
+        ensure!(
+            answer.has_registry,
+            "the gateway has no schema registry; set its schema-registry.url"
+        );
+        show(&self.access, &answer, |schemas| {
+            let parts = [("key", &schemas.key), ("value", &schemas.value)];
+            let shown = parts.map(|(part, schema)| match schema {
+                Some(schema) => render(schema),
+                None => format!("the registry has no subject {}-{part}\n", cell(&self.name)),
+            });
+            shown.join("\n")
+        })
+    }
+}
+
+fn render(schema: &SubjectSchema) -> String {
+    let mut text = format!(
+        "subject   {}\nversion   {} of {}\nid        {}\nformat    {}\n",
+        cell(&schema.subject),
+        schema.version,
+        cell(&schema.versions),
+        schema.id,
+        cell(&schema.format)
+    );
+    if !schema.messages.is_empty() {
+        text += &format!("messages  {}\n", cell(&schema.messages));
+    }
+    if schema.error.is_some() {
+        text += &format!("error     {}\n", cell(&schema.error));
+    }
+    text += &format!("\n{}", lines(&schema.schema));
+    for reference in &schema.references {
+        text += &format!(
+            "\nreference {}\n\n{}",
+            cell(&reference.name),
+            lines(&reference.schema)
+        );
+    }
+    text
+}
+
+/// A schema is written by others, so its control characters must not reach the terminal.
+fn lines(schema: &str) -> String {
+    let escaped = schema
+        .lines()
+        .map(|line| output::escaped(&line.replace('\t', "  ")) + "\n");
+    escaped.collect()
+}
