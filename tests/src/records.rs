@@ -132,6 +132,28 @@ impl Records {
             assert_eq!(self.download(&format!("/0/{offset}?decoded=true")), text);
         }
     }
+
+    /// Writes what those records decode to, each with its schema, into this empty topic. The bytes must be the same.
+    pub fn assert_encodes(&self, serialized: &Value, decoded: &[Value]) {
+        let cases = serialized["records"].as_array().expect("a list");
+        for (case, found) in cases.iter().zip(decoded) {
+            let schema = &found["value"]["schema"];
+            let request = json!({
+                "records": [{"value": schema["json"]}], "timeout_ms": 60_000,
+                "value_schema": {"id": schema["id"], "message": case["message"]},
+            });
+            let answer = wait_for("the registry's answers", DEADLINE, || {
+                let answer = self.post("", &request);
+                holds(answer.status != 503, &answer.body).map(|()| answer.body)
+            });
+            assert_eq!(answer["results"][0]["outcome"], "written", "{answer}");
+        }
+        let written = self.all(json!({"from": "oldest", "raw": true}));
+        assert_eq!(
+            Vec::from_iter(written.iter().map(|one| &one["value"]["base64"])),
+            Vec::from_iter(cases.iter().map(|case| &case["base64"]))
+        );
+    }
 }
 
 pub fn offsets(records: &[Value]) -> Vec<u64> {

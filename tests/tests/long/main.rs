@@ -14,6 +14,7 @@ mod containers;
 mod discovery;
 mod failover;
 mod figures;
+mod import;
 mod kafka;
 mod kept_logs;
 mod login_flood;

@@ -40,6 +40,7 @@ fn records_are_written_searched_followed_exported_and_imported() {
     filters_and_starts_select_records(&operator);
     a_failure_says_how_far_the_input_was_written(&cluster, &operator);
     a_group_with_members_is_refused(&cluster, &operator);
+    kcats_export_is_imported_and_records_are_deleted(&cluster, &operator);
     following_outlasts_a_restart_of_the_gateway(&mut cluster, &operator);
     records_need_no_controller(&mut cluster);
     cluster.assert_no_panic();
@@ -191,6 +192,35 @@ fn a_failure_says_how_far_the_input_was_written(cluster: &Cluster, operator: &Op
         text(operator, "topic consume small --values"),
         fitting + "a\n"
     );
+}
+
+fn kcats_export_is_imported_and_records_are_deleted(cluster: &Cluster, operator: &Operator) {
+    create(cluster, &json!({"name": "typed", "assignments": [[1]]}));
+    let kcat = Kcat::of(cluster, "typed", DEADLINE);
+    produce(
+        operator,
+        "typed --key-separator : --key-format int16 -H a=b",
+        "16706:one\n\n",
+    );
+    produce(
+        operator,
+        "typed --input json",
+        &kcat.read("-o beginning -J"),
+    );
+    assert_eq!(
+        kcat.read("-o beginning -f %k|%h|%s;"),
+        "AB|a=b|one;".repeat(2)
+    );
+    operator.assert_fails("topic schemas typed", "no schema registry");
+
+    operator.assert_fails("topic delete-records typed --all", "confirm with --yes");
+    let mut terminal =
+        Terminal::run(operator.command("topic delete-records typed --before-offset 1"));
+    terminal.wait_for("at 1 offset of topic 'typed'");
+    assert_eq!(kcat.offset_at(-2), Ok(0));
+    terminal.press("y\n");
+    assert!(terminal.succeeds(), "{}", terminal.shown());
+    assert_eq!(kcat.offset_at(-2), Ok(1));
 }
 
 fn following_outlasts_a_restart_of_the_gateway(cluster: &mut Cluster, operator: &Operator) {

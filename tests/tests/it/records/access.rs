@@ -39,6 +39,13 @@ fn acls_quotas_and_the_audit_log_apply() {
         "ACLs",
     );
     assert_eq!(offsets(&admin.all(json!({}))), [0]);
+    let deletion = json!({"partitions": [{"before_offset": 0}]});
+    assert_problem(&billing.post("/delete", &deletion), 403, "User:billing");
+    assert_eq!(admin.post("/delete", &deletion).status, 200);
+    wait_for("the offset in the audit log", DEADLINE, || {
+        let lines = json!(cluster.audit_log("gateway-1")).to_string();
+        holds(lines.contains("before_offset"), &lines)
+    });
     decisions_are_audited_without_records(&cluster);
 
     let operator = Operator::of(&cluster);
@@ -58,6 +65,7 @@ fn decisions_are_audited_without_records(cluster: &Cluster) {
     for (user, action, outcome) in [
         ("User:billing", "Produce", "allowed"),
         ("User:billing", "Fetch", "denied"),
+        ("User:billing", "DeleteRecords", "denied"),
         ("User:reader", "Fetch", "allowed"),
         ("User:reader", "Produce", "denied"),
     ] {

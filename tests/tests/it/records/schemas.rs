@@ -1,4 +1,4 @@
-//! Decoding, with records of Confluent's serializers and a real registry's recorded answers.
+//! Decoding and encoding, with records of Confluent's serializers and a real registry's recorded answers.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -39,6 +39,8 @@ fn records_are_decoded_and_a_registry_that_is_down_only_loses_the_decoding() {
     );
     let topic = Records::create(&cluster, "orders", 1, json!({}));
     topic.assert_decodes(&recorded);
+    let decoded = topic.all(json!({"from": "oldest"}));
+    Records::create(&cluster, "copy", 1, json!({})).assert_encodes(&recorded, &decoded);
     assert_eq!(
         offsets(&topic.all(json!({"text": r#""state":"paid""#}))),
         [2, 0]

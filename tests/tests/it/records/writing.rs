@@ -36,7 +36,34 @@ fn records_are_the_same_for_rest_and_for_kafka_clients() {
     );
 
     keys_go_where_kafka_clients_send_them(&cluster);
+    records_are_deleted_up_to_an_offset(&topic, &kcat);
+    assert_eq!(
+        cluster.metric("gateway-1", "chronik_gateway_record_deleted_offsets_total"),
+        Ok(12.0)
+    );
     cluster.stop();
+}
+
+fn records_are_deleted_up_to_an_offset(topic: &Records, kcat: &Kcat) {
+    let delete = |before: i64, validate_only: bool| {
+        topic.post(
+            "/delete",
+            &json!({"partitions": [{"before_offset": before}], "validate_only": validate_only}),
+        )
+    };
+    assert_problem(&delete(13, false), 400, "beyond the end of partition 0");
+    for (before, validate_only, old, new, start) in [
+        (5, true, 0, 5, 0),
+        (5, false, 0, 5, 5),
+        (2, false, 5, 5, 5),
+        (-1, false, 5, 12, 12),
+    ] {
+        assert_eq!(
+            delete(before, validate_only).body["partitions"],
+            json!([{"partition": 0, "old_start_offset": old, "start_offset": new, "end_offset": 12, "error": null}])
+        );
+        assert_eq!(kcat.offset_at(-2), Ok(start));
+    }
 }
 
 fn null_empty_and_binary_differ(topic: &Records, kcat: &Kcat) {
