@@ -213,11 +213,15 @@ impl Scan {
                 Ok(ControlFlow::Break(())) => return,
                 Err(error) => {
                     let (first, last) = (header.base_offset.0, header.last_offset().0);
-                    self.pass(partition, first..last + 1);
+                    // A group's cursor gets committed, and its other consumers may be able to read the batch.
+                    let stays = self.cursor.group.is_some();
+                    if !stays {
+                        self.pass(partition, first..last + 1);
+                    }
                     return self.fail(
                         partition,
                         format!("offsets {first} to {last} are unreadable: {error}"),
-                        false,
+                        stays,
                     );
                 }
             }

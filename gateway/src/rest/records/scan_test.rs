@@ -307,6 +307,31 @@ fn a_number_in_a_chosen_format_is_not_taken_for_a_schema_id() {
     assert_eq!(value.formatted.unwrap().text.unwrap(), "123456789012345");
 }
 
+#[test]
+fn only_a_search_without_a_group_skips_an_unreadable_batch() {
+    let mut logs = [Log::default()];
+    for _ in 0..3 {
+        logs[0].append(0, &[1], b"x");
+    }
+    // The last byte of the record count.
+    let mut broken = logs[0].batches[1].to_vec();
+    broken[60] = 2;
+    logs[0].batches[1] = broken.into();
+    for (group, next) in [(None, 2), (Some("g"), 1)] {
+        let request = RecordSearch {
+            from: Some(SearchStart::Oldest),
+            group: group.map(str::to_owned),
+            ..Default::default()
+        };
+        let mut scan = Scan::new(&request, &topic(1), decoder()).unwrap();
+        step(&mut scan, &logs, false);
+        assert_eq!(scan.cursor.left[&0], Some(next..3));
+        let found = scan.finish(false, None);
+        assert_eq!(offsets(&found), [0]);
+        assert_eq!(found.problems[0].retried, group.is_some());
+    }
+}
+
 /// Returns the bytes that an export has fetched, in percent of the topic's size. It must find each record once.
 fn export_percent(logs: &[Log], unmerged: bool) -> usize {
     let (topic, decoder) = (topic(logs.len()), decoder());
