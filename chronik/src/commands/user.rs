@@ -243,7 +243,10 @@ fn render_identity(identity: &Identity) -> String {
             ("groups", cell(&identity.groups)),
         ],
     );
-    if !identity.login_required {
+    if identity.without_controller {
+        text +=
+            "no controller has answered, so this is the gateway's view; only records are served\n";
+    } else if !identity.login_required {
         text += "this controller asks for no login: security.rest-login is not set\n";
     }
     text

@@ -281,6 +281,7 @@ fn records_need_no_controller(cluster: &mut Cluster) {
         text(&operator, "topic consume live --key b --values"),
         "two\n"
     );
+    assert!(text(&operator, "user whoami").contains("no controller has answered"));
     cluster.start_service("controller-1");
     cluster.wait_until_ready("controller-1", DEADLINE);
 }
