@@ -11,10 +11,10 @@ use std::time::Duration;
 use chronik_coordinator::consumer_group::GroupConfig;
 use chronik_coordinator::transactions::TransactionConfig;
 use chronik_kafka_client::Credentials;
+use chronik_service::config::{TelemetryConfig, settings_help};
+use chronik_service::settings;
+use chronik_service::tls::{HttpTlsConfig, ServiceTlsConfig};
 use chronik_telemetry::build::version_and_commit;
-use chronik_telemetry::config::{TelemetryConfig, settings_help};
-use chronik_telemetry::settings;
-use chronik_telemetry::tls::{HttpTlsConfig, ServiceTlsConfig};
 use chronik_tier::BucketConfig;
 use clap::Parser;
 
@@ -248,9 +248,8 @@ pub struct Args {
 impl Args {
     /// Reads the settings from all sources and validates them.
     pub fn load(self) -> Result<Config, String> {
-        let mut config: Config =
-            chronik_telemetry::config::load(self.config.as_deref(), ENV_PREFIX)
-                .map_err(|error| error.to_string())?;
+        let mut config: Config = chronik_service::config::load(self.config.as_deref(), ENV_PREFIX)
+            .map_err(|error| error.to_string())?;
         config.broker_id = self.broker_id.unwrap_or(config.broker_id);
         config.data_dir = self.data_dir.unwrap_or(config.data_dir);
         config.rpc_listen = self.rpc_listen.unwrap_or(config.rpc_listen);
@@ -273,7 +272,7 @@ mod tests {
     #[test]
     fn the_sample_config_is_valid() {
         let file = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../deploy/config/broker.toml");
-        let config: Config = chronik_telemetry::config::load(Some(&file), "CHRONIK_NONE_").unwrap();
+        let config: Config = chronik_service::config::load(Some(&file), "CHRONIK_NONE_").unwrap();
         assert_eq!(config.validate(), Ok(()));
     }
 }

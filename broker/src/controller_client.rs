@@ -14,7 +14,7 @@ use chronik_client::{
     rpc,
 };
 use chronik_proto::v1;
-use chronik_telemetry::tls::ProcessTls;
+use chronik_service::tls::ProcessTls;
 use chronik_types::cluster_image::{ClusterImage, TRANSACTION_VERSION};
 use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
 use chronik_types::epoch::BrokerEpoch;

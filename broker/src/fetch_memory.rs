@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use chronik_proto::v1;
-use chronik_telemetry::memory::{Held, MIB, Pool};
+use chronik_service::memory::{Held, MIB, Pool};
 
 use crate::memory::take_in_task;
 

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_service::memory::{Budget, Held, MIB, Meter, Needs, Pool, Usage, Waits};
+use chronik_service::process::ServiceConfig;
 use chronik_storage::Storage;
-use chronik_telemetry::memory::{Budget, Held, MIB, Meter, Needs, Pool, Usage, Waits};
-use chronik_telemetry::process::ServiceConfig;
 use chronik_tier::reader::Reader;
 use prometheus_client::registry::Registry;
 

@@ -50,7 +50,7 @@ const CONSOLE: Console = Console {
 type Task = Pin<Box<dyn Future<Output = anyhow::Result<()>>>>;
 
 fn main() -> ExitCode {
-    chronik_telemetry::memory::heap::start();
+    chronik_service::memory::heap::start();
     if let Some(commit) = option_env!("CHRONIK_BUILT_FROM") {
         chronik_telemetry::build::set_commit(commit);
     }

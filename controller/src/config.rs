@@ -15,10 +15,10 @@ use std::time::Duration;
 use chronik_kafka_client::Credentials;
 use chronik_oauth::OauthConfig;
 use chronik_rest::sign_on::SsoConfig;
+use chronik_service::config::{TelemetryConfig, settings_help};
+use chronik_service::settings;
+use chronik_service::tls::{HttpTlsConfig, ServiceTlsConfig};
 use chronik_telemetry::build::version_and_commit;
-use chronik_telemetry::config::{TelemetryConfig, settings_help};
-use chronik_telemetry::settings;
-use chronik_telemetry::tls::{HttpTlsConfig, ServiceTlsConfig};
 use chronik_tier::BucketConfig;
 use clap::{Parser, Subcommand};
 use serde::{Deserialize, Serialize};
@@ -285,7 +285,7 @@ impl Args {
             None => self.basics,
         };
         let mut config: Config =
-            chronik_telemetry::config::load(basics.config.as_deref(), ENV_PREFIX)
+            chronik_service::config::load(basics.config.as_deref(), ENV_PREFIX)
                 .map_err(|error| error.to_string())?;
         config.controller_id = basics.controller_id.unwrap_or(config.controller_id);
         config.data_dir = basics.data_dir.unwrap_or(config.data_dir);
@@ -306,7 +306,7 @@ mod tests {
             env!("CARGO_MANIFEST_DIR"),
             "/../deploy/config/controller.toml"
         );
-        let config: Config = chronik_telemetry::config::load(
+        let config: Config = chronik_service::config::load(
             Some(std::path::Path::new(example)),
             "CHRONIK_NO_SUCH_PREFIX_",
         )

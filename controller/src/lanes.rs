@@ -2,7 +2,7 @@
 //!
 //! Invariant: work in one lane may wait for a later lane, but never for its own or an earlier one.
 
-use chronik_telemetry::lane::{Lane, Work};
+use chronik_service::lane::{Lane, Work};
 
 use crate::controller::Controller;
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use chronik_rest::observe::RestMetrics;
+use chronik_service::tls::ProcessTls;
 use chronik_telemetry::metrics::ProposalFailure;
-use chronik_telemetry::tls::ProcessTls;
 use chronik_tier::bucket::Requests;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;

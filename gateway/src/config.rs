@@ -13,10 +13,10 @@ mod validation;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use chronik_service::config::{TelemetryConfig, settings_help};
+use chronik_service::settings;
+use chronik_service::tls::{HttpTlsConfig, ServiceTlsConfig};
 use chronik_telemetry::build::version_and_commit;
-use chronik_telemetry::config::{TelemetryConfig, settings_help};
-use chronik_telemetry::settings;
-use chronik_telemetry::tls::{HttpTlsConfig, ServiceTlsConfig};
 use clap::Parser;
 
 pub use chronik_oauth::OauthConfig;
@@ -190,9 +190,8 @@ pub struct Args {
 impl Args {
     /// Reads the settings from all sources and validates them.
     pub fn load(self) -> Result<Config, String> {
-        let mut config: Config =
-            chronik_telemetry::config::load(self.config.as_deref(), ENV_PREFIX)
-                .map_err(|error| error.to_string())?;
+        let mut config: Config = chronik_service::config::load(self.config.as_deref(), ENV_PREFIX)
+            .map_err(|error| error.to_string())?;
         if let Some(gateway_id) = self.gateway_id {
             config.gateway_id = gateway_id;
         }

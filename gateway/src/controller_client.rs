@@ -8,7 +8,7 @@ use chronik_client::{ClusterView, Member, Registered, SecurityReporter, Sessions
 use chronik_oauth::Provider;
 use chronik_proto::v1;
 use chronik_rest::bearer;
-use chronik_telemetry::memory::Meter;
+use chronik_service::memory::Meter;
 use chronik_types::cluster_image::Gateway;
 use chronik_types::cluster_level::ClusterLevel;
 use tokio::sync::watch;

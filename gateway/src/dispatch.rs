@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_security::acl::CLUSTER;
-use chronik_telemetry::rpc;
-use chronik_telemetry::trace::Span;
+use chronik_telemetry::trace::{Span, within};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tracing::error;
@@ -166,7 +165,7 @@ where
     let throttle = context.throttle.clone();
     let (mut answer, memory) = match gate(&context, &request) {
         Some(denied) => (denied, None),
-        None => split(rpc::within(trace, handler(context, request)).await),
+        None => split(within(trace, handler(context, request)).await),
     };
     answer.set_throttle_time_ms(throttle.time_ms());
     let trace = span.as_ref().map(Span::context);

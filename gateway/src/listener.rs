@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow};
 use chronik_security::principal::Principal;
-use chronik_telemetry::tls::warn_if_open;
+use chronik_service::tls::warn_if_open;
 use chronik_tls::{Reason, Stream};
 use chronik_types::cluster_image::Endpoint;
 use chronik_types::connection_limits::ConnectionLimits;

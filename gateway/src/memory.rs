@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use chronik_telemetry::accepting::Silent;
-use chronik_telemetry::memory::{Budget, MIB, Meter, Needs, Pool, Usage, Waits};
-use chronik_telemetry::process::ServiceConfig;
+use chronik_service::accepting::Silent;
+use chronik_service::memory::{Budget, MIB, Meter, Needs, Pool, Usage, Waits};
+use chronik_service::process::ServiceConfig;
 use prometheus_client::registry::Registry;
 use tokio::sync::Semaphore;
 

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use chronik_rest::console::Console;
-use chronik_telemetry::process::Program;
+use chronik_service::process::Program;
 
 use crate::config::{Args, ENV_PREFIX};
 

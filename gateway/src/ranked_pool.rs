@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use chronik_telemetry::memory::{Held, Pool, Usage, Waits};
+use chronik_service::memory::{Held, Pool, Usage, Waits};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use chronik_client::ProcessSampler;
 use chronik_proto::v1::{GatewaySample, gateway_sample::RoundTrip};
-use chronik_telemetry::memory::Budget;
+use chronik_service::memory::Budget;
 use chronik_types::clock::now_ms;
 use parking_lot::Mutex;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 
-use chronik_telemetry::shards::Shards;
+use chronik_service::shards::Shards;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use chronik_client::SecurityReporter;
 use chronik_proto::v1::security_report::Listener;
-use chronik_telemetry::tls::ProcessTls;
+use chronik_service::tls::ProcessTls;
 use chronik_tls::TlsContext;
 
 use crate::config::{AclMode, Config};

@@ -20,7 +20,7 @@ mod supervisor;
 
 use std::time::Duration;
 
-use chronik_telemetry::settings;
+use chronik_service::settings;
 use chronik_types::backoff::Backoff;
 use tokio::task::JoinSet;
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use chronik_kafka_client::{Client, Error, FetchSession, Metadata, TopicMetadata};
-use chronik_telemetry::memory::Pool;
+use chronik_service::memory::Pool;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_kafka_client::{Client, Credentials};
-use chronik_telemetry::memory::Pool;
+use chronik_service::memory::Pool;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::mirror::{Mirror, MirrorState};

@@ -7,7 +7,7 @@ use std::io;
 
 use chronik_client::rpc::{self, Channel, InvalidAddress, OwnCluster, ServiceRole, Target};
 use chronik_proto::v1;
-use chronik_telemetry::shards::Shards;
+use chronik_service::shards::Shards;
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
 use tokio::runtime::Handle;

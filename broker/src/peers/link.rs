@@ -8,8 +8,8 @@ use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
 use chronik_proto::v1;
-use chronik_telemetry::memory::Pool;
-use chronik_telemetry::shards::shard_of;
+use chronik_service::memory::Pool;
+use chronik_service::shards::shard_of;
 use chronik_types::id::BrokerId;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;

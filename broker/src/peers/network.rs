@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_proto::v1;
-use chronik_telemetry::memory::Held;
+use chronik_service::memory::Held;
 use chronik_telemetry::metrics::RpcKind;
 use chronik_types::backoff::Backoff;
 use chronik_types::id::{RaftGroupId, ReplicaId};

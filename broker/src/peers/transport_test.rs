@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use chronik_client::rpc;
-use chronik_telemetry::shards::Shards;
+use chronik_service::shards::Shards;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_service::http::Health;
+use chronik_service::lane::Lane;
 use chronik_storage::Folder;
-use chronik_telemetry::http::Health;
-use chronik_telemetry::lane::Lane;
 use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::BrokerId;
 use tokio::sync::watch;

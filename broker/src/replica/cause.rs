@@ -2,9 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use chronik_telemetry::rpc;
 use chronik_telemetry::step::Step;
-use chronik_telemetry::trace::TraceContext;
+use chronik_telemetry::trace::{TraceContext, current};
 use parking_lot::Mutex;
 
 use super::Replica;
@@ -18,7 +17,7 @@ pub(super) type Cause = Mutex<Option<Box<(TraceContext, Instant)>>>;
 impl Replica {
     /// Remembers the current trace, or that there is none.
     pub fn note_cause(&self) {
-        *self.cause.lock() = rpc::current().map(|trace| Box::new((trace, Instant::now())));
+        *self.cause.lock() = current().map(|trace| Box::new((trace, Instant::now())));
     }
 
     /// Starts an event that follows from the replica's assignment.

@@ -17,8 +17,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_service::memory::Held;
 use chronik_storage::PartitionLog;
-use chronik_telemetry::memory::Held;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::{BrokerId, ReplicaId};
 use futures::future::BoxFuture;

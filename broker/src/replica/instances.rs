@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_telemetry::memory::{Held, Pool, Usage, Waits};
+use chronik_service::memory::{Held, Pool, Usage, Waits};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::sleep;
 

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use chronik_service::memory::{Held, Pool, Waits};
 use chronik_storage::{LogEntry, OnDurable, PartitionLog, Payload, StorageError};
-use chronik_telemetry::memory::{Held, Pool, Waits};
 use chronik_telemetry::{SpanKind, trace};
 use chronik_types::backoff::Backoff;
 use chronik_types::epoch::LeaderEpoch;

@@ -7,9 +7,9 @@ use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chronik_service::memory::{Pool, Waits};
 use chronik_storage::disk::FaultyDisk;
 use chronik_storage::{PartitionLog, RealDisk, Storage, StorageConfig};
-use chronik_telemetry::memory::{Pool, Waits};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;

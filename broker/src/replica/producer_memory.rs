@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_service::memory::{Held, Pool, Usage};
 use chronik_storage::producer_state::ProducerError;
-use chronik_telemetry::memory::{Held, Pool, Usage};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -9,18 +9,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use chronik_telemetry::memory::{Pool, Waits};
+use chronik_service::memory::{Pool, Waits};
+use chronik_service::shards::Shards;
 use chronik_telemetry::metrics;
-use chronik_telemetry::shards::Shards;
 use chronik_types::id::RaftGroupId;
 use openraft::RaftMetrics;
 use openraft::errors::Fatal;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 
-use super::log_store;
 use super::raft_config::{Raft, TypeConfig};
-use super::{Instances, Pace, PeerDisks, ProducerMemory, Replica, TierReads};
+use super::{Instances, Pace, PeerDisks, ProducerMemory, Replica, TierReads, log_store};
 use crate::metrics::TopicTraffic;
 
 /// Bytes between two marks.

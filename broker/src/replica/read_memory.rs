@@ -7,8 +7,8 @@ use std::cell::Cell;
 use std::io;
 
 use bytes::Bytes;
+use chronik_service::memory::{Held, Pool};
 use chronik_storage::{LogEntry, Payload};
-use chronik_telemetry::memory::{Held, Pool};
 
 use super::raft_config::REPLICATION_READ_SIZE_MAX;
 use crate::memory::take_in_task;

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use chronik_service::memory::Held;
 use chronik_storage::producer_state::ProducerTable;
 use chronik_storage::{LogEntry, PartitionLog, StorageError};
-use chronik_telemetry::memory::Held;
 use chronik_telemetry::metrics::RaftMetrics;
 use chronik_types::clock::now_ms;
 use chronik_types::id::ReplicaId;

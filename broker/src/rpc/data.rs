@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use chronik_proto::v1::data_server::Data;
 use chronik_proto::{LINK_HEADER, PRODUCE_WINDOW_HEADER, v1};
+use chronik_service::memory::Pool;
 use chronik_storage::Storage;
-use chronik_telemetry::memory::Pool;
 use chronik_telemetry::rpc::server_span;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use chronik_client::memory_health;
 use chronik_proto::{uuid_bytes, v1};
+use chronik_service::memory::Meter;
 use chronik_storage::{Folder, Storage};
-use chronik_telemetry::memory::Meter;
 use chronik_telemetry::rpc::server_step;
 use chronik_types::cluster_image::Partition;
 use chronik_types::id::{BrokerId, ReplicaId};

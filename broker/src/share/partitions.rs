@@ -281,7 +281,7 @@ impl Drop for Attachment {
 mod tests {
     use std::time::Duration;
 
-    use chronik_telemetry::memory::{MIB, Pool};
+    use chronik_service::memory::{MIB, Pool};
     use chronik_types::id::TopicId;
     use chronik_types::offset::Offset;
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use chronik_service::memory::{Pool, Waits};
 use chronik_storage::PartitionLog;
-use chronik_telemetry::memory::{Pool, Waits};
 use tokio_util::sync::CancellationToken;
 
 use crate::replica::log_store::{LogStore, purged};

@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use chronik_telemetry::shards::thread_count;
+use chronik_service::shards::thread_count;
 use serde::Serialize;
 
 use super::layout::Layout;

@@ -18,7 +18,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use chronik_proto::{uuid, uuid_bytes, v1};
-use chronik_telemetry::config::shortened;
+use chronik_service::config::shortened;
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::TopicId;

@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use chronik_telemetry::config::address::warn_unspecified;
+use chronik_service::config::address::warn_unspecified;
 use chronik_types::cluster_image::{ClusterImage, Controller, ImageChange};
 use chronik_types::id::ControllerId;
 use chronik_types::members::MemberId;

@@ -1,7 +1,7 @@
 //! The table `[balancer]` of a controller.
 
 use chronik_rest_types::BalancerMode;
-use chronik_telemetry::settings;
+use chronik_service::settings;
 
 const DAY_MS: u64 = 86_400_000;
 

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use chronik_security::change::check_user_name;
 use chronik_security::secret::Secret;
-use chronik_telemetry::http_guard::check_hosts;
-use chronik_telemetry::settings;
+use chronik_service::config::address::check_hosts;
+use chronik_service::settings;
 
 settings! {
     /// Logins to the REST API, the first administrator, and the audit log.

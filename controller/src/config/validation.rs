@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 
 use chronik_client::names;
-use chronik_telemetry::config::address::{self, Address};
-use chronik_telemetry::config::{TelemetryConfig, check_limits};
-use chronik_telemetry::memory::{Budget, MIB, Needs};
-use chronik_telemetry::process::ServiceConfig;
-use chronik_telemetry::tls::{Advertised, ProcessTls, ServiceRole};
+use chronik_service::config::address::{self, Address};
+use chronik_service::config::{TelemetryConfig, check_limits};
+use chronik_service::memory::{Budget, MIB, Needs};
+use chronik_service::process::ServiceConfig;
+use chronik_service::tls::{Advertised, ProcessTls, ServiceRole};
 
 use super::{Config, RaftSettings};
 use crate::raft::founding::CONTROLLER_ID_MAX;

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use chronik_rest_types::Event;
-use chronik_telemetry::config::shortened;
+use chronik_service::config::shortened;
 use chronik_types::cluster_image::ImageChange;
 
 use crate::command::Outcome;

@@ -9,7 +9,7 @@ use axum::Router;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use chronik_telemetry::http::{self, Health, ServedMetrics};
+use chronik_service::http::{self, Health, ServedMetrics};
 use chronik_types::members::MemberId;
 use futures::future::join_all;
 use tokio::sync::watch;

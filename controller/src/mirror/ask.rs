@@ -6,7 +6,7 @@ use chronik_client::rpc;
 use chronik_proto::v1;
 use chronik_proto::v1::mirror_admin_server::MirrorAdmin;
 use chronik_rest_types as dto;
-use chronik_telemetry::config::shortened;
+use chronik_service::config::shortened;
 use chronik_telemetry::rpc::server_step;
 use chronik_types::cluster_level::ClusterLevel;
 use serde::{Deserialize, Serialize};

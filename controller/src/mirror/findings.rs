@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use chronik_rest_types::MirrorFinding;
-use chronik_telemetry::config::shortened;
+use chronik_service::config::shortened;
 use tonic::Status;
 
 pub const BLOCKER: &str = "blocker";

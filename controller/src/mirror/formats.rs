@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chronik_kafka_client::{FetchLimits, FetchPosition, FetchSession, Fetched, Metadata, Position};
-use chronik_telemetry::memory::Pool;
+use chronik_service::memory::Pool;
 use chronik_types::epoch::LeaderEpoch;
 use futures::future::join_all;
 use tokio::time::{Instant, timeout_at};

@@ -4,7 +4,7 @@
 
 use chronik_proto::v1::MirrorPhase;
 use chronik_rest_types as dto;
-use chronik_telemetry::config::address::Address;
+use chronik_service::config::address::Address;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::mirror::{Mirror, MirrorState};
 use chronik_types::resource_configs::Configs;

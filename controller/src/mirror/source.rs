@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use chronik_kafka_client::{Client, Error, Group, Metadata, Position, TopicMetadata};
-use chronik_telemetry::config::shortened;
+use chronik_service::config::shortened;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{PartitionIndex, TopicId};
 use chronik_types::mirror::{Mirror, MirrorState};

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use chronik_telemetry::rpc::within;
+use chronik_telemetry::trace::within;
 use chronik_types::cluster_image::{ClusterImage, Drain, Partition};
 use chronik_types::epoch::BrokerEpoch;
 use chronik_types::id::{BrokerId, RaftGroupId, TopicId};

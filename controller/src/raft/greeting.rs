@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use chronik_client::names::ADDRESS_LENGTH_MAX;
 use chronik_client::rpc::{self, Channel};
 use chronik_proto::v1;
-use chronik_telemetry::config::address::Address;
+use chronik_service::config::address::Address;
 use chronik_types::cluster_image::Controller as Addresses;
 use futures::future::join_all;
 use tokio::time::timeout;

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use chronik_service::process::ServiceConfig;
 use chronik_telemetry::metrics::{LogEnds, RaftMetrics};
-use chronik_telemetry::process::ServiceConfig;
 use chronik_telemetry::step::Step;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_level::LevelTooLow;

@@ -15,9 +15,9 @@ use chronik_rest::login::{Login, LoginError, Logins};
 use chronik_rest::{Forwarded, Need, bearer, peer, session, sign_on};
 use chronik_security::secret::Secret;
 use chronik_security::user::Role;
-use chronik_telemetry::http::Visit;
-use chronik_telemetry::http_guard::HttpGuard;
-use chronik_telemetry::tls::warn_if_open;
+use chronik_service::http::Visit;
+use chronik_service::http_guard::HttpGuard;
+use chronik_service::tls::warn_if_open;
 use chronik_types::resource_configs::ResourceKind;
 
 use super::error::ApiError;

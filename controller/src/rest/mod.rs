@@ -49,7 +49,7 @@ use chronik_rest::login::Logins;
 use chronik_rest::{BODY_BYTES_MAX, console, error, openapi, work_queue};
 use chronik_rest_types as dto;
 use chronik_security::change::{Actor, Batch, Change, Done, Via};
-use chronik_telemetry::http::Health;
+use chronik_service::http::Health;
 use chronik_types::cluster_image::ClusterImage;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
@@ -144,7 +144,7 @@ pub fn router(
     let checked = middleware::from_fn(move |request, next| {
         openapi::refuse_unknown_parameters(parameters.clone(), request, next)
     });
-    let probes = chronik_telemetry::http::router(registry, health)
+    let probes = chronik_service::http::router(registry, health)
         .layer(middleware::from_fn_with_state(controller.clone(), observe));
     // As a tree of values, it would take megabytes.
     let document = Bytes::from(document.to_string());

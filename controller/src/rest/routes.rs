@@ -9,7 +9,7 @@ use axum::http::Method;
 use chronik_rest::{Need, console};
 use chronik_rest_types::PartitionState;
 use chronik_security::user::Role;
-use chronik_telemetry::http_guard::PROBES;
+use chronik_service::http_guard::PROBES;
 use serde_json::Value;
 use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use chronik_security::audit::AuditLog;
 use chronik_security::change::security_revision;
-use chronik_telemetry::login_limit::LimitedLogins;
+use chronik_service::login_limit::LimitedLogins;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::resource_configs::ResourceKind;
 use prometheus_client::metrics::counter::Counter;

@@ -9,7 +9,7 @@ use axum::http::{Method, Request, StatusCode, header};
 use chronik_controller::controller::Controller;
 use chronik_controller::metrics::Metrics;
 use chronik_controller::rest;
-use chronik_telemetry::http::Health;
+use chronik_service::http::Health;
 use serde_json::{Value, json};
 use tower::ServiceExt;
 

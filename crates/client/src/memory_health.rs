@@ -3,7 +3,7 @@
 //! Invariant: the report has the same pools and numbers as the metrics. The controllers decide what is a finding.
 
 use chronik_proto::v1;
-use chronik_telemetry::memory::{Meter, Usage};
+use chronik_service::memory::{Meter, Usage};
 
 pub fn memory_health(meter: &Meter) -> v1::MemoryHealth {
     let pool = |usage: Usage| v1::PoolHealth {

@@ -12,7 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_telemetry::config::address::Address;
+use chronik_service::config::address::Address;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::BrokerId;
 use chronik_types::members::MemberId;

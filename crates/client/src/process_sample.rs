@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chronik_proto::v1;
-use chronik_telemetry::memory::Budget;
+use chronik_service::memory::Budget;
 use chronik_telemetry::metrics::ProcessStats;
 use parking_lot::Mutex;
 

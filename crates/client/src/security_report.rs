@@ -3,8 +3,8 @@
 //! Invariant: a report shows the settings and certificates in use, not what their files hold by now.
 
 use chronik_proto::v1::{self, security_report::Certificate};
-use chronik_telemetry::config::TelemetryConfig;
-use chronik_telemetry::tls::ProcessTls;
+use chronik_service::config::TelemetryConfig;
+use chronik_service::tls::ProcessTls;
 use chronik_tls::TlsContext;
 
 #[derive(Clone)]

@@ -6,7 +6,7 @@
 use std::time::Duration;
 use std::{io, thread};
 
-use chronik_telemetry::shards::Shards;
+use chronik_service::shards::Shards;
 use tokio::runtime::{Builder, Handle};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use chronik_telemetry::memory::{Held, Pool};
+use chronik_service::memory::{Held, Pool};
 use chronik_tls::Stream;
 use kafka_wire::{
     ApiVersionsRequest, OutboundFrameLimits, RequestResponsePair, ResponseHeader, encode_request,

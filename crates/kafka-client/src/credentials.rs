@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use chronik_security::credential::ScramMechanism;
 use chronik_security::secret::Secret;
-use chronik_telemetry::config::address::Address;
-use chronik_telemetry::settings;
+use chronik_service::config::address::Address;
+use chronik_service::settings;
 use chronik_tls::{ClientConfig, client_config};
 use chronik_types::listener::SecurityProtocol;
 use serde::{Deserialize, Serialize};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_telemetry::memory::Pool;
+use chronik_service::memory::Pool;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::{PartitionIndex, TopicId};
 use chronik_types::offset::Offset;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use chronik_telemetry::settings;
+use chronik_service::settings;
 
 use crate::Provider;
 

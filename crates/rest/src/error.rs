@@ -13,8 +13,8 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use chronik_proto::v1;
 use chronik_rest_types::{Problem, RequestBody};
-use chronik_telemetry::config::{number_range, shortened};
-use chronik_telemetry::http_guard::CHALLENGE;
+use chronik_service::config::{number_range, shortened};
+use chronik_service::http_guard::CHALLENGE;
 use serde::de::DeserializeOwned;
 use tonic::Code;
 

@@ -6,7 +6,7 @@ use std::cell::Cell;
 use std::fmt;
 
 use chronik_rest_types::BodyError;
-use chronik_telemetry::config::{number_range, shortened};
+use chronik_service::config::{number_range, shortened};
 use serde::de::{self, Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
 /// Most values in a body. The largest body of moves, with three replicas each, has about 650,000.

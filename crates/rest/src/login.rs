@@ -14,8 +14,8 @@ use chronik_security::principal::Principal;
 use chronik_security::secret::{Secret, random};
 use chronik_security::session::Token;
 use chronik_security::user::User;
-use chronik_telemetry::http_guard::basic_login;
-use chronik_telemetry::login_limit::{Attempt, LimitedLogins, LoginLimit};
+use chronik_service::http_guard::basic_login;
+use chronik_service::login_limit::{Attempt, LimitedLogins, LoginLimit};
 use chronik_types::resource_configs::ResourceConfigs;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -225,7 +225,7 @@ mod tests {
 
     use axum::http::{HeaderValue, header};
     use chronik_fuzz::{Subject, check};
-    use chronik_telemetry::http_guard::HttpGuard;
+    use chronik_service::http_guard::HttpGuard;
 
     use super::*;
 

@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use chronik_rest_types::RequestBody;
 use chronik_security::secret::Secret;
 use chronik_security::session::LIFETIME;
-use chronik_telemetry::http::Transport;
+use chronik_service::http::Transport;
 
 use crate::error::{ApiError, PrivateBody, limited_body};
 use crate::{Forwarded, fingerprint, sign_on};

@@ -17,7 +17,7 @@ use chronik_security::principal::Principal;
 use chronik_security::secret::Secret;
 use chronik_security::session::is_current;
 use chronik_security::user::{Role, check_source};
-use chronik_telemetry::http_guard::basic_login;
+use chronik_service::http_guard::basic_login;
 use chronik_types::cluster_image::ClusterImage;
 use openidconnect::core::{CoreIdToken, CoreIdTokenVerifier, CoreJsonWebKeySet};
 use openidconnect::{ClientId, IssuerUrl, Nonce};

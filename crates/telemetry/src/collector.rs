@@ -2,7 +2,7 @@
 //!
 //! Invariant: nothing is sent to an `https` endpoint without TLS.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,30 +13,38 @@ use tonic::transport::{Channel, Endpoint, Error, Uri};
 use tower::{BoxError, ServiceExt, service_fn};
 use tracing::warn;
 
-use crate::config::TelemetryConfig;
-
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Connects at the first call. `None` if no collector is set.
-pub fn channel(config: &TelemetryConfig) -> Result<Option<Channel>, Error> {
-    let Some(url) = config.trace_endpoint() else {
-        return Ok(None);
-    };
-    let endpoint = Endpoint::from_shared(url.to_owned())?.connect_timeout(CONNECT_TIMEOUT);
-    if !config.collector_has_tls() {
-        return Ok(Some(endpoint.connect_lazy()));
+/// Where the collector is.
+#[derive(Debug, Clone, Copy)]
+pub struct Collector<'a> {
+    pub url: &'a str,
+    /// None: the system's CAs.
+    pub ca_file: Option<&'a Path>,
+}
+
+impl Collector<'_> {
+    pub fn has_tls(&self) -> bool {
+        let parts = self.url.split_once("://");
+        parts.is_some_and(|(scheme, _)| scheme.eq_ignore_ascii_case("https"))
     }
-    let dialler = Arc::new(Dialler {
-        ca_file: config.otlp_ca_file.clone(),
-        last_failure: Mutex::default(),
-    });
-    let connector = service_fn(move |uri| dialler.clone().dial(uri));
-    Ok(Some(
-        endpoint
+
+    /// Connects at the first call.
+    pub fn channel(&self) -> Result<Channel, Error> {
+        let endpoint = Endpoint::from_shared(self.url.to_owned())?.connect_timeout(CONNECT_TIMEOUT);
+        if !self.has_tls() {
+            return Ok(endpoint.connect_lazy());
+        }
+        let dialler = Arc::new(Dialler {
+            ca_file: self.ca_file.map(Path::to_owned),
+            last_failure: Mutex::default(),
+        });
+        let connector = service_fn(move |uri| dialler.clone().dial(uri));
+        Ok(endpoint
             .timeout(EXPORT_TIMEOUT)
-            .connect_with_connector_lazy(connector),
-    ))
+            .connect_with_connector_lazy(connector))
+    }
 }
 
 struct Dialler {

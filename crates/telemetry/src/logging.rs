@@ -3,41 +3,41 @@
 //! Invariant: a line that cannot be written is dropped. Neither a full disk behind the log file nor
 //! a closed terminal ends the process.
 
+use serde::{Deserialize, Serialize};
 use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::layer::{Layered, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, reload};
 
-use crate::config::{LogFormat, TelemetryConfig};
 use crate::step;
 
 type Outputs = Layered<Box<dyn Layer<Registry> + Send + Sync>, Registry>;
 
 /// The current filter. Cheap to clone; all clones share it.
 #[derive(Clone)]
-pub(crate) struct LogFilter(reload::Handle<EnvFilter, Outputs>);
+pub struct LogFilter(reload::Handle<EnvFilter, Outputs>);
 
 impl LogFilter {
-    pub(crate) fn set(&self, filter: EnvFilter) -> Result<(), String> {
+    pub fn set(&self, filter: EnvFilter) -> Result<(), String> {
         self.0
             .reload(with_steps(filter))
             .map_err(|error| error.to_string())
     }
 }
 
-/// Starts logging as configured.
-pub(crate) fn init(telemetry: &TelemetryConfig) -> Result<LogFilter, String> {
-    let (filter, handle) = reload::Layer::new(with_steps(telemetry.parse_log_filter()?));
+/// Starts logging. With `has_collector`, the lines of a step also become events of its span.
+pub fn init(filter: EnvFilter, format: LogFormat, has_collector: bool) -> LogFilter {
+    let (filter, handle) = reload::Layer::new(with_steps(filter));
     // To report a line that it cannot write, the library would print to standard error. That panics
     // for the same reason.
     let lines = fmt::layer()
         .with_writer(std::io::stderr)
         .log_internal_errors(false);
-    let lines = match telemetry.log_format {
+    let lines = match format {
         LogFormat::Text => lines.with_ansi(false).boxed(),
         LogFormat::Json => lines.json().boxed(),
     };
-    let outputs = if telemetry.trace_endpoint().is_some() {
+    let outputs = if has_collector {
         // A line looks the same whether its step is sampled or not.
         let lines = lines.with_filter(filter_fn(|site| site.target() != step::TARGET));
         lines.and_then(step::layer()).boxed()
@@ -50,7 +50,7 @@ pub(crate) fn init(telemetry: &TelemetryConfig) -> Result<LogFilter, String> {
         .with(outputs)
         .with(filter)
         .try_init();
-    Ok(LogFilter(handle))
+    LogFilter(handle)
 }
 
 /// Traces do not depend on the log filter.
@@ -60,4 +60,12 @@ fn with_steps(filter: EnvFilter) -> EnvFilter {
             .parse()
             .expect("a target and a level"),
     )
+}
+
+/// Format of log lines.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum LogFormat {
+    Text,
+    Json,
 }

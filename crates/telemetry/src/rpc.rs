@@ -3,35 +3,14 @@
 //!
 //! Invariant: a call outside of any trace has no such header, and a call without the header creates no span.
 
-use tokio_util::either::Either;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Status};
 
 use crate::SpanKind;
 use crate::step::Step;
-use crate::trace::{Span, TraceContext, span};
+use crate::trace::{CURRENT, Span, TraceContext, current, span, within};
 
 const TRACEPARENT: &str = "traceparent";
-
-tokio::task_local! {
-    static CURRENT: TraceContext;
-}
-
-/// Runs `future`. The calls that it makes carry `trace`, except those of tasks that it spawns.
-pub fn within<F: Future>(
-    trace: Option<TraceContext>,
-    future: F,
-) -> impl Future<Output = F::Output> {
-    match trace {
-        Some(trace) => Either::Left(CURRENT.scope(trace, future)),
-        None => Either::Right(future),
-    }
-}
-
-/// The trace that the caller runs [`within`].
-pub fn current() -> Option<TraceContext> {
-    CURRENT.try_with(TraceContext::clone).ok()
-}
 
 /// Adds the current trace to a client's calls.
 pub type Carry = fn(Request<()>) -> Result<Request<()>, Status>;

@@ -9,14 +9,15 @@ use std::time::{Duration, Instant};
 
 use opentelemetry::trace::{SpanBuilder, Status, TraceContextExt as _, Tracer};
 use opentelemetry::{Context, global};
+use opentelemetry_sdk::trace::SdkTracerProvider;
 use parking_lot::Mutex;
 use tracing::{Instrument as _, Level, Span};
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::{Layer, Registry};
 
-use crate::rpc;
-use crate::trace::{Sampler, TRACER, TraceContext};
+use crate::collector::Collector;
+use crate::trace::{Sampler, TRACER, TraceContext, current, within};
 
 pub(crate) const TARGET: &str = module_path!();
 /// Events in one second that are traced whatever the ratio. A broker's death can cause thousands of elections.
@@ -41,7 +42,7 @@ struct GlobalTracer;
 impl Step {
     /// Part of the current trace. Outside of any, it starts a trace for an event, such as an election.
     pub fn event(name: &str) -> Self {
-        let parent = rpc::current();
+        let parent = current();
         Self::start(
             parent.is_some() || is_sampled(true),
             parent.as_ref(),
@@ -67,7 +68,7 @@ impl Step {
 
     /// Part of the current trace, if there is one.
     pub fn child(name: &str) -> Self {
-        Self::below(rpc::current().as_ref(), name)
+        Self::below(current().as_ref(), name)
     }
 
     pub fn below(parent: Option<&TraceContext>, name: &str) -> Self {
@@ -101,7 +102,7 @@ impl Step {
     /// The steps, calls and log lines of `work` belong to this step, except those of tasks that it spawns.
     pub fn run<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
         let span = self.span().cloned().unwrap_or_else(Span::none);
-        rpc::within(self.context().cloned(), work.instrument(span))
+        within(self.context().cloned(), work.instrument(span))
     }
 
     /// Like `run`, but ends the step, as failed if `work` fails. The box keeps the caller's future small.
@@ -170,8 +171,15 @@ impl Tracer for GlobalTracer {
     }
 }
 
-pub(crate) fn export(ratio: f64) {
+/// Starts the export of spans of both kinds. Call it once.
+pub fn export(
+    service: &'static str,
+    collector: Collector<'_>,
+    ratio: f64,
+) -> anyhow::Result<SdkTracerProvider> {
+    let provider = crate::trace::init(service, collector)?;
     SAMPLING.get_or_init(|| Sampling::new(ratio, Instant::now()));
+    Ok(provider)
 }
 
 pub(crate) fn is_exported() -> bool {
@@ -232,7 +240,7 @@ mod tests {
         let parent = TraceContext::parse("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01");
         assert_eq!(
             Step::serve(parent.as_ref(), "call")
-                .run(async { rpc::current() })
+                .run(async { crate::trace::current() })
                 .await,
             parent
         );

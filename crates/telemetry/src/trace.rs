@@ -14,26 +14,23 @@ use opentelemetry::{Context, KeyValue, Value, global};
 use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithTonicConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{Sampler as SdkSampler, SdkTracerProvider};
+use tokio_util::either::Either;
 
-use crate::collector;
-use crate::config::TelemetryConfig;
+use crate::collector::Collector;
 
 pub(crate) const TRACER: &str = "chronik";
 
-/// Sets up OTLP export; without an endpoint, no span is ever created. Called once, by `Program::run`.
-pub fn init(
+/// Sets up OTLP export; without it, no span is ever created. Called once, by `step::export`.
+pub(crate) fn init(
     service: &'static str,
-    config: &TelemetryConfig,
-) -> anyhow::Result<Option<SdkTracerProvider>> {
-    let Some(endpoint) = config.trace_endpoint() else {
-        return Ok(None);
-    };
-    let mut exporter = SpanExporter::builder().with_tonic().with_endpoint(endpoint);
+    collector: Collector<'_>,
+) -> anyhow::Result<SdkTracerProvider> {
+    let mut exporter = SpanExporter::builder()
+        .with_tonic()
+        .with_endpoint(collector.url);
     // The exporter's own connection has no TLS.
-    if config.collector_has_tls()
-        && let Some(channel) = collector::channel(config)?
-    {
-        exporter = exporter.with_channel(channel);
+    if collector.has_tls() {
+        exporter = exporter.with_channel(collector.channel()?);
     }
     let provider = SdkTracerProvider::builder()
         // `Sampler` decides about sampling before a span is created.
@@ -42,8 +39,7 @@ pub fn init(
         .with_batch_exporter(exporter.build()?)
         .build();
     global::set_tracer_provider(provider.clone());
-    crate::step::export(config.trace_sample_ratio);
-    Ok(Some(provider))
+    Ok(provider)
 }
 
 /// Position of a sampled request in its trace. Other requests have none.
@@ -172,6 +168,26 @@ impl Sampler {
         // Without an exporter, the span does nothing and must not be passed on.
         span.0.span_context().is_sampled().then_some(span)
     }
+}
+
+tokio::task_local! {
+    pub(crate) static CURRENT: TraceContext;
+}
+
+/// Runs `future`. The calls that it makes carry `trace`, except those of tasks that it spawns.
+pub fn within<F: Future>(
+    trace: Option<TraceContext>,
+    future: F,
+) -> impl Future<Output = F::Output> {
+    match trace {
+        Some(trace) => Either::Left(CURRENT.scope(trace, future)),
+        None => Either::Right(future),
+    }
+}
+
+/// The trace that the caller runs [`within`].
+pub fn current() -> Option<TraceContext> {
+    CURRENT.try_with(TraceContext::clone).ok()
 }
 
 #[cfg(test)]

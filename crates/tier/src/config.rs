@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use chronik_telemetry::settings;
+use chronik_service::settings;
 
 settings! {
     /// The bucket of the S3 tier.

@@ -5,7 +5,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use chronik_telemetry::config::address::Address;
+use chronik_service::config::address::Address;
 use chronik_types::id::BrokerId;
 
 const ID: &str = "{id}";

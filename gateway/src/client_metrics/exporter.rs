@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use chronik_proto::otlp::ExportMetricsServiceRequest;
 use chronik_proto::otlp::metrics_service_client::MetricsServiceClient;
-use chronik_telemetry::collector;
-use chronik_telemetry::config::TelemetryConfig;
+use chronik_service::config::TelemetryConfig;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -64,9 +63,10 @@ impl Exporter {
             room: Arc::new(Semaphore::new(WAITING_UNITS_MAX)),
             metrics: metrics.clone(),
         };
-        let Some(channel) = collector::channel(config)? else {
+        let Some(collector) = config.collector() else {
             return Ok((exporter, None));
         };
+        let channel = collector.channel()?;
         let (sender, waiting) = mpsc::channel(WAITING_MAX);
         exporter.waiting = Some(sender);
         let exports = Exports {

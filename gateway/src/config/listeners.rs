@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use chronik_security::credential::ScramMechanism;
-use chronik_telemetry::config::address::Address;
-use chronik_telemetry::settings;
+use chronik_service::config::address::Address;
+use chronik_service::settings;
 use chronik_types::cluster_image::Endpoint;
 use chronik_types::listener::{DEFAULT_LISTENER, NamedListener, SecurityProtocol};
 use ipnet::IpNet;

@@ -1,8 +1,7 @@
 //! What follows from the settings of the REST port.
 
 use chronik_rest::console::check_folder;
-use chronik_telemetry::config::address::Address;
-use chronik_telemetry::http_guard::check_hosts;
+use chronik_service::config::address::{Address, check_hosts};
 use reqwest::Url;
 
 use super::{AclMode, Config, ListenerConfig};

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use chronik_schemas::Client;
 use chronik_security::secret::Secret;
-use chronik_telemetry::settings;
+use chronik_service::settings;
 
 settings! {
     /// A registry with Confluent's API, with which the console and the commands decode records.

@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 
 use chronik_security::principal::Principal;
-use chronik_telemetry::settings;
+use chronik_service::settings;
 use serde::{Deserialize, Serialize};
 
 use super::{Config, ListenerAddress, ListenerConfig};

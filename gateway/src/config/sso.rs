@@ -2,7 +2,7 @@
 
 use chronik_oauth::{OauthConfig, Provider};
 use chronik_rest::sign_on::SignOn;
-use chronik_telemetry::settings;
+use chronik_service::settings;
 
 settings! {
     /// Single sign-on for the console, through the identity provider of `[oauth]`.

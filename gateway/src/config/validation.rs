@@ -4,11 +4,11 @@
 //! are reported as warnings, not as errors.
 
 use chronik_client::names;
-use chronik_telemetry::config::address::{self, Address};
-use chronik_telemetry::config::{TelemetryConfig, check_limits};
-use chronik_telemetry::memory::Budget;
-use chronik_telemetry::process::ServiceConfig;
-use chronik_telemetry::tls::{Advertised, ProcessTls, ServiceRole};
+use chronik_service::config::address::{self, Address};
+use chronik_service::config::{TelemetryConfig, check_limits};
+use chronik_service::memory::Budget;
+use chronik_service::process::ServiceConfig;
+use chronik_service::tls::{Advertised, ProcessTls, ServiceRole};
 
 use super::listeners::split_name;
 use super::{Config, Limits};

@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
-use chronik_telemetry::accepting::{Place, Silent};
+use chronik_service::accepting::{Place, Silent};
 use futures::future::poll_immediate;
 use tokio::task::coop::unconstrained;
 use tokio::task::yield_now;

@@ -2,7 +2,7 @@
 //! Its log indexes are shown as offsets.
 
 use chronik_proto::{uuid, v1};
-use chronik_telemetry::config::address::Address;
+use chronik_service::config::address::Address;
 
 use crate::error::{ErrorCode, admin_call_error};
 use crate::metadata_cache::Snapshot;

@@ -322,7 +322,7 @@ fn requests(
         .map(|call| call.link.broker_id)
         .collect();
     let chosen = leaders.get(session.turn() % leaders.len().max(1));
-    let traceparent = chronik_telemetry::rpc::current().map(|context| context.traceparent());
+    let traceparent = chronik_telemetry::trace::current().map(|context| context.traceparent());
     let request = |call: Call| {
         let mut request = v1::ShareRequest {
             is_last,

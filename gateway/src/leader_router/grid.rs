@@ -3,7 +3,7 @@
 //! Invariant: up to `SHARD_CONNECTIONS_MAX` pairs of shards, each pair has a cell, so a request wakes no other thread.
 //! Beyond that, shards of the gateway share a row, and divide its cells among them.
 
-use chronik_telemetry::shards::{SHARD_CONNECTIONS_MAX, shard_of};
+use chronik_service::shards::{SHARD_CONNECTIONS_MAX, shard_of};
 
 #[derive(Debug, Clone, Copy)]
 pub struct Grid {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use chronik_client::rpc::{self, Channel, InvalidAddress, OwnCluster};
-use chronik_telemetry::shards::Shards;
+use chronik_service::shards::Shards;
 use chronik_types::backoff::Backoff;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};

@@ -23,7 +23,7 @@ use chronik_proto::v1::data_client::DataClient;
 use chronik_proto::v1::groups_client::GroupsClient;
 use chronik_proto::v1::transactions_client::TransactionsClient;
 use chronik_proto::{LINK_HEADER, v1};
-use chronik_telemetry::shards::Shards;
+use chronik_service::shards::Shards;
 use chronik_types::cluster_image::{Broker, ClusterImage, Partition};
 use chronik_types::group_index::GroupIndex;
 use chronik_types::id::BrokerId;

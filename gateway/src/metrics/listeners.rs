@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::atomic::AtomicU64;
 
 use chronik_security::audit::AuditLog;
-use chronik_telemetry::login_limit::LimitedLogins;
+use chronik_service::login_limit::LimitedLogins;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};

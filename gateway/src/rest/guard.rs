@@ -16,9 +16,9 @@ use chronik_rest::sign_on::{self, SignOn};
 use chronik_rest::{Caller, Need, bearer, console, peer, session};
 use chronik_security::principal::host_text;
 use chronik_security::user::User;
-use chronik_telemetry::http::Visit;
-use chronik_telemetry::http_guard::{HttpGuard, PROBES};
-use chronik_telemetry::tls::warn_if_open;
+use chronik_service::http::Visit;
+use chronik_service::http_guard::{HttpGuard, PROBES};
+use chronik_service::tls::warn_if_open;
 use chronik_types::resource_configs::ResourceKind;
 
 use super::RestPort;

@@ -17,7 +17,7 @@ use axum::{Extension, Router};
 use chronik_rest::console::{self, Console};
 use chronik_rest::openapi::{self, QueryParameters};
 use chronik_rest::{BODY_BYTES_MAX, Need, error, observe};
-use chronik_telemetry::http::{self, Health, ServedMetrics};
+use chronik_service::http::{self, Health, ServedMetrics};
 use tokio::net::TcpListener;
 
 use crate::config::Config;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use chronik_telemetry::process::raise_open_files_limit;
+use chronik_service::process::raise_open_files_limit;
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::figures::{memory_mib, report};
 use chronik_tests::kcat::Kcat;

@@ -4,7 +4,7 @@ mod coverage;
 
 use std::collections::BTreeMap;
 
-use chronik_telemetry::memory::{Budget, Pool};
+use chronik_service::memory::{Budget, Pool};
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 
@@ -108,8 +108,8 @@ fn describe(metric: &Metric) -> String {
 fn registries() -> [(&'static str, Registry); 5] {
     let mut of_tokens = Registry::default();
     chronik_oauth::register(&mut of_tokens, None);
-    let mut common = chronik_telemetry::http::common_metrics();
-    chronik_telemetry::tls::register_examples(&mut common);
+    let mut common = chronik_service::http::common_metrics();
+    chronik_service::tls::register_examples(&mut common);
     Budget::new(None, chronik_broker::memory::NEEDS)
         .register(&mut common, || vec![Pool::new(0).usage("fetch")]);
     chronik_client::names::Names::default().register(&mut common);

@@ -1,7 +1,7 @@
 //! `docs/settings.md`: each setting of the services, with its default from the code and its meaning from the comment
 //! of its field.
 
-use chronik_telemetry::config::{Rule, Setting, Settings, tables};
+use chronik_service::config::{Rule, Setting, Settings, tables};
 use serde_json::Value;
 
 use super::{check_generated, item};

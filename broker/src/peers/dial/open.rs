@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use chronik_proto::v1;
-use chronik_telemetry::shards::SHARD_CONNECTIONS_MAX;
+use chronik_service::shards::SHARD_CONNECTIONS_MAX;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use uuid::Uuid;

@@ -2,7 +2,7 @@
 
 use std::thread::{self, ThreadId};
 
-use chronik_telemetry::shards::{SHARD_CONNECTIONS_MAX, ShardThreads, shard_of};
+use chronik_service::shards::{SHARD_CONNECTIONS_MAX, ShardThreads, shard_of};
 use tokio::runtime::Handle;
 
 use super::session_test::{next, session};

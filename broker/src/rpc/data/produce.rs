@@ -12,9 +12,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use chronik_proto::v1;
+use chronik_service::memory::{Usage, Wait, Waits};
 use chronik_storage::producer_state::Confirmation;
 use chronik_telemetry::SpanKind;
-use chronik_telemetry::memory::{Usage, Wait, Waits};
 use chronik_telemetry::trace::{self, Span, TraceContext};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;

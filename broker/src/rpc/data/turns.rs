@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 
 use chronik_proto::pieces::{Cut, PIECE_BYTES};
 use chronik_proto::v1;
-use chronik_telemetry::memory::{Held, Pool};
+use chronik_service::memory::{Held, Pool};
 use futures::stream::Fuse;
 use futures::{Stream, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
@@ -125,7 +125,7 @@ impl<S: Stream<Item = Result<v1::FetchResponse, Status>> + Unpin> Stream for Tur
 mod tests {
     use bytes::Bytes;
     use chronik_proto::pieces::Joiner;
-    use chronik_telemetry::memory::MIB;
+    use chronik_service::memory::MIB;
     use futures::{FutureExt, stream};
 
     use super::*;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_proto::v1;
-use chronik_telemetry::memory::peak_max_bytes;
+use chronik_service::memory::peak_max_bytes;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 

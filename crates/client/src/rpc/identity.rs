@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use chronik_proto::{HTTP2_FRAME_SIZE, HTTP2_RECORDS_WINDOW, HTTP2_STREAM_WINDOW};
-use chronik_telemetry::memory::Budget;
-use chronik_telemetry::tls::ProcessTls;
+use chronik_service::memory::Budget;
+use chronik_service::tls::ProcessTls;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::members::MemberId;
 use http::{HeaderMap, HeaderName, HeaderValue};

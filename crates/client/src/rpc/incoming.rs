@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
-use chronik_telemetry::accepting::{GREETING_TIMEOUT, Silent, accept};
-use chronik_telemetry::tls::{PlaintextConnection, TlsPort, warn_if_open};
+use chronik_service::accepting::{GREETING_TIMEOUT, Silent, accept};
+use chronik_service::tls::{PlaintextConnection, TlsPort, warn_if_open};
 use chronik_tls::{Certificate, ServiceRole, Stream};
 use futures::stream::{self, BoxStream, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use chronik_proto::codec::Codec;
 use chronik_proto::v1;
-use chronik_telemetry::shards::Shards;
+use chronik_service::shards::Shards;
 use futures::TryStreamExt;
 use http::uri::PathAndQuery;
 use tokio::net::TcpListener;

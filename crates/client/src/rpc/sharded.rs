@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use chronik_proto::{HTTP2_CONNECTION_WINDOW, HTTP2_FRAME_SIZE, gather, splice};
-use chronik_telemetry::shards::Shards;
+use chronik_service::shards::Shards;
 use futures::{StreamExt, TryFutureExt};
 use http::{HeaderMap, HeaderName, Request};
 use hyper::body::Incoming;

@@ -5,9 +5,9 @@ use std::convert::Infallible;
 use std::path::Path;
 
 use chronik_proto::codec::Codec;
-use chronik_telemetry::accepting::SILENT_MAX;
-use chronik_telemetry::tls::ServiceTlsMode::{self, Accept, Dial, Require};
-use chronik_telemetry::tls::{Advertised, HttpTlsConfig, ProcessTls, ServiceTlsConfig};
+use chronik_service::accepting::SILENT_MAX;
+use chronik_service::tls::ServiceTlsMode::{self, Accept, Dial, Require};
+use chronik_service::tls::{Advertised, HttpTlsConfig, ProcessTls, ServiceTlsConfig};
 use chronik_tls::ServiceRole::{Broker, Controller, Gateway};
 use chronik_tls::{Authority, Order, Reason, TlsContext, Usage, Validity};
 use futures::stream;
@@ -314,7 +314,7 @@ async fn a_stream_outlasts_a_renewal_and_ends_when_either_side_removes_the_ca() 
 
 #[tokio::test]
 async fn silent_connections_make_room_for_a_service() {
-    chronik_telemetry::process::raise_open_files_limit();
+    chronik_service::process::raise_open_files_limit();
     let ca = authority();
     let (port, mut silent) = (
         Process::new(&ca, Controller, Require).serve().await,

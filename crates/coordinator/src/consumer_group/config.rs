@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use chronik_telemetry::settings;
+use chronik_service::settings;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::group_config::{self as names, OffsetReset};
 use chronik_types::resource_configs::{Configs, ResourceKind};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use chronik_telemetry::settings;
+use chronik_service::settings;
 
 settings! {
     /// The `transactions` table of the broker's configuration.

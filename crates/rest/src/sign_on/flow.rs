@@ -12,7 +12,7 @@ use std::time::Duration;
 use chronik_oauth::{OauthConfig, Provider, http_client};
 use chronik_rest_types::SignOnCode;
 use chronik_security::secret::Secret;
-use chronik_telemetry::settings;
+use chronik_service::settings;
 use openidconnect::core::{CoreAuthenticationFlow, CoreClient, CoreProviderMetadata};
 use openidconnect::url::Url;
 use openidconnect::{

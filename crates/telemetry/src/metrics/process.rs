@@ -10,7 +10,6 @@ use std::time::Duration;
 use std::{fmt, fs};
 
 use super::Scrape;
-use crate::process::open_files_limit;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProcessStats {
@@ -82,7 +81,7 @@ pub fn disk_space(folder: &Path) -> Option<DiskSpace> {
     })
 }
 
-pub(crate) fn write_process(scrape: &mut Scrape) -> fmt::Result {
+pub fn write_process(scrape: &mut Scrape) -> fmt::Result {
     let stats = ProcessStats::read();
     if let Some(cpu) = stats.cpu {
         let help = "Processor time, in user mode and in the kernel";
@@ -143,6 +142,12 @@ fn system_value(name: libc::c_int) -> Option<u64> {
     // SAFETY: the call takes and returns plain numbers.
     let value = unsafe { libc::sysconf(name) };
     u64::try_from(value).ok().filter(|value| *value > 0)
+}
+
+/// How many files and sockets this process can have open at a time.
+pub fn open_files_limit() -> u64 {
+    let limits = rustix::process::getrlimit(rustix::process::Resource::Nofile);
+    limits.current.unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

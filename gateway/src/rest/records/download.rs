@@ -14,7 +14,7 @@ use chronik_records::edit::{self, Record};
 use chronik_rest::Caller;
 use chronik_rest::error::{ApiError, PathOf, QueryOf};
 use chronik_rest_types::{Problem, RecordDownload, RecordFormat, RecordPart};
-use chronik_telemetry::http::Visit;
+use chronik_service::http::Visit;
 
 use super::formats::{self, NO_SCHEMA_ID};
 use super::preview::{Decoder, NO_REGISTRY};

@@ -40,7 +40,7 @@ use chronik_rest::error::ApiError;
 use chronik_rest_types::NEW_RECORDS_BYTES_MAX;
 use chronik_schemas::Registry;
 use chronik_security::principal::Principal;
-use chronik_telemetry::http::Visit;
+use chronik_service::http::Visit;
 use chronik_types::cluster_image::{Endpoint, Partition, Topic};
 use chronik_types::listener::{NamedListener, SecurityProtocol};
 use chronik_types::topic_config::{MAX_MESSAGE_BYTES, effective_number};

@@ -10,7 +10,7 @@ use axum::{Extension, Json};
 use chronik_rest::Caller;
 use chronik_rest::error::{ApiError, JsonBody, PathOf};
 use chronik_rest_types::{FoundRecords, Problem, RecordSearch};
-use chronik_telemetry::http::Visit;
+use chronik_service::http::Visit;
 use chronik_types::clock::now_ms;
 use futures::future::join_all;
 use rand::seq::SliceRandom;

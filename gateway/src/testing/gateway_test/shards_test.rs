@@ -1,7 +1,7 @@
 //! Shards, and the streams to a broker that has shards: what goes where, and that the order holds.
 
 use bytes::Bytes;
-use chronik_telemetry::shards::shard_of;
+use chronik_service::shards::shard_of;
 
 use super::fetch_test::fetch;
 use super::listeners_test::tls_test::Certificates;

@@ -83,7 +83,7 @@ impl Collector {
             "/opentelemetry.proto.collector.trace.v1.TraceService/Export",
             post(export),
         );
-        runtime.spawn(chronik_telemetry::http::serve(
+        runtime.spawn(chronik_service::http::serve(
             listener,
             router,
             None,

@@ -43,7 +43,7 @@ const TESTS: [(&str, &[&str]); 6] = [
         "chronik_gateway_acl_",
         &["gateway/src/testing/gateway_test/authorization_test.rs"],
     ),
-    ("chronik_tls_", &["crates/telemetry/src/tls_test.rs"]),
+    ("chronik_tls_", &["crates/service/src/tls_test.rs"]),
     (
         "",
         &[

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use chronik_telemetry::process::ServiceConfig as _;
+use chronik_service::process::ServiceConfig as _;
 use chronik_tls::{Authority, Order, Usage, Validity, client_config, connect};
 use chronik_types::resource_configs::{Resource, ResourceKind};
 

@@ -4,6 +4,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use axum::http::uri::Authority;
+
 /// `host:port`, the host without brackets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Address<'a> {
@@ -100,6 +102,25 @@ pub fn warn_unspecified(setting: &str, text: &str) -> Option<String> {
     address.is_unspecified().then(|| {
         format!("{setting}: no other machine can connect to '{text}'; write the name or address of this machine")
     })
+}
+
+/// Validates a setting that lists host names.
+pub fn check_hosts(setting: &str, hosts: &[String]) -> Result<(), String> {
+    match hosts
+        .iter()
+        .find(|host| host.contains(['*', ',']) || host_name(host).is_none())
+    {
+        Some(host) => Err(format!(
+            "{setting}: '{host}' is not one host name, such as chronik.example.com"
+        )),
+        None => Ok(()),
+    }
+}
+
+/// The host of `host` or `host:port`, in the form in which names are compared.
+pub(crate) fn host_name(address: &str) -> Option<String> {
+    let authority: Authority = address.parse().ok()?;
+    Some(authority.host().trim_end_matches('.').to_ascii_lowercase())
 }
 
 #[cfg(test)]

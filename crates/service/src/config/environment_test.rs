@@ -2,8 +2,8 @@
 
 use serde::Deserialize;
 
-use super::super::load_from;
 use super::*;
+use chronik_telemetry::load_from;
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields, default)]

@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use tokio::sync::{Notify, Semaphore};
 use tracing::Instrument;
 
-use crate::rpc;
+use chronik_telemetry::trace::{current, within};
 
 pub type Work<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -41,7 +41,7 @@ impl Lane {
     /// Polls `work` in this lane whenever `is_heavy`, and otherwise on the caller's thread. `work` must not use the
     /// same lane itself: it would be given a turn that it needs another turn to take.
     pub async fn run<T: Send + 'static>(&self, is_heavy: impl Fn() -> bool, work: Work<T>) -> T {
-        let mut work = Box::pin(rpc::within(rpc::current(), work.in_current_span()));
+        let mut work = Box::pin(within(current(), work.in_current_span()));
         let woken = Arc::new(Woken::default());
         loop {
             let waker = Waker::from(woken.clone());

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
@@ -18,6 +17,7 @@ use chronik_security::secret::Secret;
 use subtle::ConstantTimeEq as _;
 
 use crate::config::TelemetryConfig;
+use crate::config::address::host_name;
 use crate::tls::warn_if_open;
 
 /// The header `WWW-Authenticate` of every answer with status 401.
@@ -135,19 +135,6 @@ pub fn basic_login(headers: &HeaderMap) -> Option<(String, Secret)> {
     Some((user.to_owned(), Secret::new(password)))
 }
 
-/// Validates a setting that lists host names.
-pub fn check_hosts(setting: &str, hosts: &[String]) -> Result<(), String> {
-    match hosts
-        .iter()
-        .find(|host| host.contains(['*', ',']) || host_name(host).is_none())
-    {
-        Some(host) => Err(format!(
-            "{setting}: '{host}' is not one host name, such as chronik.example.com"
-        )),
-        None => Ok(()),
-    }
-}
-
 fn authorization<'a>(headers: &'a HeaderMap, scheme: &str) -> Option<&'a str> {
     let (given, value) = headers
         .get(header::AUTHORIZATION)?
@@ -160,12 +147,6 @@ fn authorization<'a>(headers: &'a HeaderMap, scheme: &str) -> Option<&'a str> {
 
 fn host_names(addresses: &[String]) -> impl Iterator<Item = String> {
     addresses.iter().filter_map(|address| host_name(address))
-}
-
-/// The host of `host` or `host:port`, in the form in which names are compared.
-fn host_name(address: &str) -> Option<String> {
-    let authority: Authority = address.parse().ok()?;
-    Some(authority.host().trim_end_matches('.').to_ascii_lowercase())
 }
 
 async fn admit(State(guard): State<Arc<HttpGuard>>, request: Request, next: Next) -> Response {

@@ -29,6 +29,8 @@ pub use table::{Rule, Setting, Settings, Table, check_limits, tables};
 pub use wording::{number_range, shortened};
 
 use address::Address;
+use chronik_telemetry::collector::Collector;
+use chronik_telemetry::logging::LogFormat;
 use environment::Variable;
 
 /// Why a configuration cannot be used. Services then exit with code 64.
@@ -110,14 +112,6 @@ fn collect_changed(old: &Value, new: &Value, setting: &str, changed: &mut Vec<St
     }
 }
 
-/// Format of log lines.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum LogFormat {
-    Text,
-    Json,
-}
-
 crate::settings! {
     /// The `telemetry` table of every service's configuration.
     pub struct TelemetryConfig {
@@ -155,9 +149,9 @@ impl TelemetryConfig {
             ));
         }
         if let Some(file) = &self.otlp_ca_file
-            && self.trace_endpoint().is_some()
+            && let Some(collector) = self.collector()
         {
-            if !self.collector_has_tls() {
+            if !collector.has_tls() {
                 return Err(
                     "telemetry.otlp-ca-file is set, but otlp-endpoint lacks https://".to_owned(),
                 );
@@ -166,7 +160,7 @@ impl TelemetryConfig {
                 .map_err(|error| format!("telemetry.otlp-ca-file: {error}"))?;
         }
         self.metrics_password()?;
-        crate::http_guard::check_hosts("telemetry.http-hosts", &self.http_hosts)?;
+        crate::config::address::check_hosts("telemetry.http-hosts", &self.http_hosts)?;
         self.parse_log_filter().map(|_| ())
     }
 
@@ -193,9 +187,12 @@ impl TelemetryConfig {
         endpoint.and_then(check_endpoint).into_iter().collect()
     }
 
-    pub(crate) fn collector_has_tls(&self) -> bool {
-        let url = self.trace_endpoint().and_then(|url| url.split_once("://"));
-        url.is_some_and(|(scheme, _)| scheme.eq_ignore_ascii_case("https"))
+    /// The collector of traces and of clients' metrics, if one is set.
+    pub fn collector(&self) -> Option<Collector<'_>> {
+        Some(Collector {
+            url: self.trace_endpoint()?,
+            ca_file: self.otlp_ca_file.as_deref(),
+        })
     }
 
     /// The endpoint for traces, if one is set.

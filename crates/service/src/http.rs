@@ -23,13 +23,13 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use crate::build;
 use crate::config::TelemetryConfig;
 use crate::exposition::{self, Format};
 use crate::http_guard::HttpGuard;
-use crate::metrics::{on_scrape, write_process};
 use crate::tls::TlsPort;
 pub use activity::Visit;
+use chronik_telemetry::build;
+use chronik_telemetry::metrics::{on_scrape, write_process};
 pub use server::{Transport, serve};
 
 /// Whether a service can do its work now. Cheap to clone; all clones share one state.

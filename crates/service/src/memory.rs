@@ -14,7 +14,7 @@ use std::time::Duration;
 use prometheus_client::registry::Registry;
 use tracing::{info, warn};
 
-use crate::metrics::on_scrape;
+use chronik_telemetry::metrics::on_scrape;
 pub use pool::{Held, Pool};
 pub use waits::{Wait, Waits};
 

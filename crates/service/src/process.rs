@@ -18,10 +18,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
 use crate::config::{self, TelemetryConfig};
-use crate::logging::{self, LogFilter};
 use crate::memory::{Budget, heap};
 use crate::shards::thread_count;
-use crate::trace;
+use chronik_telemetry::logging::{self, LogFilter};
+use chronik_telemetry::metrics::open_files_limit;
+use chronik_telemetry::step;
 
 /// Exit code for a configuration that cannot be used (`EX_USAGE` of sysexits.h).
 pub const EXIT_CONFIG: u8 = 64;
@@ -110,8 +111,10 @@ impl<C: ServiceConfig> Program<C> {
         Fut: Future<Output = anyhow::Result<()>>,
     {
         let service = self.name;
-        let log_filter = match logging::init(config.telemetry()) {
-            Ok(log_filter) => log_filter,
+        let telemetry = config.telemetry();
+        let collector = telemetry.collector();
+        let log_filter = match telemetry.parse_log_filter() {
+            Ok(filter) => logging::init(filter, telemetry.log_format, collector.is_some()),
             Err(why) => return self.refuse(&[why]),
         };
         abort_on_panic();
@@ -139,7 +142,8 @@ impl<C: ServiceConfig> Program<C> {
         let provider = {
             // The OTLP client needs a runtime when it is built.
             let _entered = runtime.enter();
-            match trace::init(service, config.telemetry()) {
+            let export = |to| step::export(service, to, telemetry.trace_sample_ratio);
+            match collector.map(export).transpose() {
                 Ok(provider) => provider,
                 Err(error) => {
                     error!(%error, "cannot set up trace export; check telemetry.otlp-endpoint");
@@ -241,12 +245,6 @@ fn limit_huge_pages() {
     if !disable(EXCEPT_ADVISED) && !disable(zero) {
         info!("cannot disable huge pages: idle partitions will take more memory");
     }
-}
-
-/// How many files and sockets this process can have open at a time.
-pub fn open_files_limit() -> u64 {
-    // If the limit is unknown, assume a low one.
-    limits().map_or(256, |limits| limits.rlim_cur)
 }
 
 /// The soft and the hard limit for open files.

@@ -17,6 +17,7 @@ const CRATES: &[&str] = &[
     "chronik_gateway",
     "chronik_proto",
     "chronik_security",
+    "chronik_service",
     "chronik_storage",
     "chronik_telemetry",
     "chronik_tier",
@@ -24,8 +25,9 @@ const CRATES: &[&str] = &[
     "chronik_types",
 ];
 
-/// Modules that were in the broker's crate before 0.2, and their names now.
+/// Modules that were in another crate in an earlier release, and their names now.
 const MOVED: &[(&str, &str)] = &[
+    ("chronik_telemetry", "chronik_service"),
     (
         "chronik_broker::consumer_group",
         "chronik_coordinator::consumer_group",
@@ -66,7 +68,7 @@ pub(super) fn parse(filter: &str) -> Result<EnvFilter, String> {
         }
         check_target(target, !rest.is_empty())?;
         writes_ours |= target.starts_with("chronik");
-        implied.extend(coordinator_target(target).map(|target| format!("{target}{rest},")));
+        implied.extend(implied_target(target).map(|target| format!("{target}{rest},")));
     }
     // Joined without spaces, which the library does not accept. Of two directives for a target, the later one wins.
     let parsed = EnvFilter::try_new(implied + &directives.join(","))
@@ -79,8 +81,8 @@ pub(super) fn parse(filter: &str) -> Result<EnvFilter, String> {
     }
 }
 
-/// The coordinators run in brokers, so a directive for the broker also applies to this target.
-fn coordinator_target(target: &str) -> Option<String> {
+/// A further target to which a directive applies: the new name of a module, or the coordinators, which run in brokers.
+fn implied_target(target: &str) -> Option<String> {
     if target == "chronik_broker" {
         return Some("chronik_coordinator".to_owned());
     }
@@ -141,6 +143,7 @@ mod tests {
     fn a_level_for_the_broker_applies_to_coordinators_without_their_own() {
         for (filter, directive) in [
             ("chronik_broker=debug", "chronik_coordinator=debug"),
+            ("chronik_telemetry::tls=debug", "chronik_service::tls=debug"),
             (
                 "chronik_broker::transactions::end=trace",
                 "chronik_coordinator::transactions::end=trace",
