@@ -2,6 +2,9 @@
 //!
 //! Invariant: a `Config` that passed `validate` can be started. Mistakes are reported before any port is bound.
 
+pub mod mirror;
+pub mod tier;
+pub mod timing;
 mod validation;
 
 use std::net::{IpAddr, SocketAddr};
@@ -12,18 +15,16 @@ use chronik_coordinator::consumer_group::GroupConfig;
 use chronik_coordinator::transactions::TransactionConfig;
 use chronik_kafka_client::Credentials;
 use chronik_service::config::{TelemetryConfig, settings_help};
+use chronik_service::memory::{MIB, Needs};
 use chronik_service::settings;
 use chronik_service::tls::{HttpTlsConfig, ServiceTlsConfig};
 use chronik_telemetry::build::version_and_commit;
 use chronik_tier::BucketConfig;
 use clap::Parser;
 
-use crate::leadership::CampaignTiming;
-use crate::mirror::MirrorSettings;
-use crate::peers::LinkTiming;
-use crate::replica::raft_config::RaftTiming;
-use crate::resting::RestTiming;
-use crate::upkeep::tier::TierSettings;
+use crate::config::mirror::MirrorSettings;
+use crate::config::tier::TierSettings;
+use crate::config::timing::{CampaignTiming, LinkTiming, RaftTiming, RestTiming};
 
 pub const ENV_PREFIX: &str = "CHRONIK_BROKER_";
 
@@ -264,6 +265,11 @@ impl Args {
         Ok(config)
     }
 }
+
+pub const NEEDS: Needs = Needs {
+    least_bytes: 192 * MIB,
+    base_bytes: 64 * MIB,
+};
 
 #[cfg(test)]
 mod tests {

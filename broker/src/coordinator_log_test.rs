@@ -23,8 +23,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::peers::{LinkTiming, Peers, PeersOptions};
-use crate::replica::raft_config::{RaftTiming, raft_config};
+use crate::config::timing::{LinkTiming, RaftTiming};
+use crate::peers::{Peers, PeersOptions};
+use crate::replica::raft::config::raft_config;
 use crate::replica::{LogConfig, PartitionState, RecordConfig, Replica, ReplicaOptions, Upkeep};
 use crate::replicas::Replicas;
 use crate::testing::wait::{until, within};

@@ -32,11 +32,9 @@ pub use hand_over::{HandOver, Successors, hand_over_all, hand_over_to, is_caught
 pub use progress::{FollowerState, Followers};
 pub use reporter::{ReporterOptions, run as run_reporter};
 
+use crate::config::timing::{CampaignTiming, ELECTION_ROUND_TRIPS};
 use crate::peers::{LeaderContact, LinkState, LinkTable};
 use crate::replica::Replica;
-
-/// The pre-vote or the request to take over, the vote, and the first entry of the term.
-const ELECTION_ROUND_TRIPS: u32 = 3;
 
 /// A group's replicas as assigned, preferred leader first.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,55 +94,6 @@ pub enum GroupEvent {
     Opened(Assigned, Arc<Replica>),
     Assigned(Assigned),
     Closed(RaftGroupId),
-}
-
-/// Delays before campaigns.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CampaignTiming {
-    /// Extra delay of each further candidate.
-    pub stagger: Duration,
-    /// Added to the stagger, because earlier candidates may have campaigns of many other groups to run.
-    pub extra: Duration,
-    /// The recorded leader is connected but has not contacted this process since it started.
-    pub unconfirmed: Duration,
-    /// The link to the leader is broken, which does not prove that the leader is dead.
-    pub lost: Duration,
-    /// The controllers fenced the leader's broker, which may already be handing over.
-    pub fenced: Duration,
-    /// Before the second attempt; doubles up to `retry_max`.
-    pub retry_min: Duration,
-    pub retry_max: Duration,
-    /// How long the messages of one election travel. Added to each wait for an election.
-    pub travel: Duration,
-}
-
-impl CampaignTiming {
-    pub fn new(stagger: Duration) -> Self {
-        Self {
-            stagger,
-            extra: Duration::ZERO,
-            unconfirmed: Duration::from_millis(400),
-            lost: Duration::from_millis(300),
-            fenced: Duration::from_millis(1_000),
-            retry_min: Duration::from_millis(40),
-            retry_max: Duration::from_secs(2),
-            travel: Duration::ZERO,
-        }
-    }
-
-    /// Allows for round trips that are this much longer.
-    #[must_use]
-    pub fn with_round_trip(self, round_trip: Duration) -> Self {
-        let travel = round_trip * ELECTION_ROUND_TRIPS;
-        Self {
-            stagger: self.stagger.saturating_add(travel),
-            unconfirmed: self.unconfirmed + travel,
-            lost: self.lost + travel,
-            retry_min: self.retry_min + round_trip,
-            travel: self.travel + travel,
-            ..self
-        }
-    }
 }
 
 /// One replica's view of its group.

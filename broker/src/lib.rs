@@ -7,26 +7,22 @@
 pub mod config;
 pub mod metrics;
 
-pub mod blocking;
-pub mod disk_readers;
-pub mod disk_watch;
-pub mod fetch_memory;
-pub mod file_system;
-mod folder_owner;
-pub mod folder_watch;
+pub mod disk;
+mod failures;
 pub mod memory;
+
 pub mod replica;
 pub mod replicas;
-pub mod resting;
-pub mod throttle;
 
 pub mod peers;
-
-pub mod upkeep;
-
-pub mod leadership;
+pub mod resting;
 
 pub mod controller_client;
+pub mod leadership;
+
+pub mod throttle;
+pub mod upkeep;
+
 pub mod reconcile;
 
 mod coordinator_log;
@@ -46,6 +42,7 @@ mod program;
 #[cfg(test)]
 mod testing;
 
+pub use process::gauges::metric_examples;
 #[cfg(test)]
 pub(crate) use process::{Host, start_with};
 pub use process::{Running, start};

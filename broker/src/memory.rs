@@ -3,24 +3,26 @@
 //! Invariant: a setting overrides its share. No share grows beyond the size from which more does not help: the page
 //! cache makes better use of the rest.
 
+pub mod fetch;
+pub mod instances;
+pub mod produce;
+pub mod producers;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_service::memory::{Budget, Held, MIB, Meter, Needs, Pool, Usage, Waits};
+use chronik_service::memory::{Budget, Held, MIB, Meter, Pool, Usage, Waits};
 use chronik_service::process::ServiceConfig;
 use chronik_storage::Storage;
 use chronik_tier::reader::Reader;
 use prometheus_client::registry::Registry;
 
 use crate::config::Config;
-use crate::disk_readers::DiskReaders;
-use crate::replica::{INSTANCE_BYTES, Instances, ProducerMemory};
-use crate::rpc::data::produce::ProduceMemory;
+use crate::disk::readers::DiskReaders;
+use crate::memory::instances::{INSTANCE_BYTES, Instances};
+use crate::memory::produce::ProduceMemory;
+use crate::memory::producers::ProducerMemory;
 
-pub const NEEDS: Needs = Needs {
-    least_bytes: 192 * MIB,
-    base_bytes: 64 * MIB,
-};
 /// The most that one upload to the bucket holds.
 const UPLOAD_BYTES: usize = 40 * MIB;
 

@@ -3,7 +3,6 @@
 //! Invariant: every metric registered here is updated by the code that holds its handle.
 
 pub(crate) mod disks;
-mod gauges;
 mod traffic;
 mod writes;
 
@@ -16,13 +15,10 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry};
 
-use crate::upkeep::tier::TierMetrics;
-
-pub use gauges::ReplicaGauges;
 pub use traffic::{TopicTraffic, Traffic, TrafficCounters};
 pub use writes::WriteMetrics;
 
-const PREFIX: &str = "chronik_broker";
+pub(crate) const PREFIX: &str = "chronik_broker";
 pub const REPLICAS: &str = "chronik_broker_replicas";
 pub const REPLICAS_OPEN: &str = "chronik_broker_replicas_open";
 pub const REPLICAS_FAILED: &str = "chronik_broker_replicas_failed";
@@ -270,17 +266,6 @@ impl Default for BrokerMetrics {
     fn default() -> Self {
         BrokerMetrics::register(&mut Registry::default())
     }
-}
-
-/// All metrics, each with its labels, for the manual.
-pub fn examples() -> Registry {
-    let mut registry = Registry::default();
-    BrokerMetrics::register(&mut registry);
-    ReplicaGauges::register_examples(&mut registry);
-    disks::register_examples(&mut registry);
-    TierMetrics::examples(&mut registry);
-    crate::mirror::metrics::register_examples(&mut registry);
-    registry
 }
 
 fn add_to<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {

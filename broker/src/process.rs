@@ -3,6 +3,7 @@
 //! Invariant: the replicas found on disk run before the first message of a peer is read. At shutdown, leadership is
 //! handed over before anything else stops, and the storage is closed last.
 
+pub(crate) mod gauges;
 mod observer;
 mod parts;
 mod readiness;
@@ -35,7 +36,7 @@ use self::parts::Parts;
 use self::serve::{Services, serve_rpc};
 use crate::config::Config;
 use crate::controller_client::ControllerClient;
-use crate::file_system::FileSystems;
+use crate::disk::file_system::FileSystems;
 use crate::leadership::{Successors, hand_over_all};
 use crate::peers::{Connector, Peers};
 use crate::replicas::Replicas;

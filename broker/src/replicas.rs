@@ -9,7 +9,8 @@ use chronik_types::id::RaftGroupId;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 
-use crate::replica::{Instances, Replica};
+use crate::memory::instances::Instances;
+use crate::replica::Replica;
 
 type ByGroup = RwLock<HashMap<RaftGroupId, Arc<Replica>>>;
 

@@ -18,10 +18,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use self::behind::LaggingFollowers;
+use crate::config::timing::RestTiming;
 use crate::metrics::BrokerMetrics;
 use crate::peers::Peers;
 use crate::replica::Replica;
-use crate::replica::engine::EngineStatus;
+use crate::replica::raft::engine::EngineStatus;
 use crate::replicas::Replicas;
 
 /// Instances closed at the same time.
@@ -33,27 +34,6 @@ const PASS_INTERVAL_MAX: Duration = Duration::from_secs(2);
 const CROWDED_IDLE: Duration = Duration::from_millis(100);
 /// A pass makes room for this fraction of the instances that may be open.
 const ROOM_PARTS: usize = 8;
-
-/// When to close a replica's Raft instance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RestTiming {
-    /// After this time without use.
-    pub idle: Duration,
-    /// Once this many instances are open, the longest idle ones close earlier.
-    pub open_max: Option<usize>,
-}
-
-impl RestTiming {
-    /// Closes no instance.
-    pub const NEVER: RestTiming = RestTiming {
-        idle: Duration::MAX,
-        open_max: None,
-    };
-
-    pub fn new(idle: Duration, open_max: Option<usize>) -> Self {
-        Self { idle, open_max }
-    }
-}
 
 /// Runs until `stop`.
 pub async fn run(

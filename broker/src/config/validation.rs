@@ -17,7 +17,7 @@ impl Config {
     pub fn validate(&self) -> Result<(), String> {
         let parts = [
             check_limits(self),
-            crate::memory::NEEDS.check(self.memory_budget_bytes),
+            crate::config::NEEDS.check(self.memory_budget_bytes),
             self.validate_broker_id(),
             self.validate_addresses(),
             self.replication.validate(),
@@ -98,7 +98,7 @@ impl ServiceConfig for Config {
     }
 
     fn memory_budget(&self) -> Budget {
-        Budget::new(self.memory_budget_bytes, crate::memory::NEEDS)
+        Budget::new(self.memory_budget_bytes, crate::config::NEEDS)
     }
 
     fn warnings(&self) -> Vec<String> {

@@ -35,14 +35,15 @@ use super::campaigns::CampaignQueue;
 use super::contention::Contention;
 use super::hand_back_limit::HandBackLimit;
 use super::hand_over::HandOver;
-use super::{Assigned, CampaignTiming, GroupEvent, LeaderStatus, Moving, Place};
+use super::{Assigned, GroupEvent, LeaderStatus, Moving, Place};
+use crate::config::timing::CampaignTiming;
 use crate::controller_client::ClusterView;
+use crate::failures::Failures;
 use crate::metrics::BrokerMetrics;
 use crate::peers::contact::contact_follower;
 use crate::peers::{LinkTable, Nudge, Peers};
 use crate::replica::Replica;
 use crate::replicas::Replicas;
-use crate::upkeep::catch_up::Failures;
 
 /// Groups whose voters change at the same time. Few, because a new replica copies the whole log.
 const CHANGES_MAX: usize = 8;

@@ -15,7 +15,7 @@ use openraft::{ChangeMembers, RaftMetrics, ServerState};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::replica::raft_config::TypeConfig;
+use crate::replica::raft::config::TypeConfig;
 use crate::replica::{FollowerProgress, Members, Replica};
 
 /// A new replica becomes a voter once it has the log as it was one to two rounds ago. This is the last round of section

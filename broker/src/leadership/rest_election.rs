@@ -20,7 +20,7 @@ use super::slowdown;
 use crate::peers::contact::{Reply, UNLIMITED, send, send_heartbeat};
 use crate::peers::{GroupNetwork, LinkTable, Peers};
 use crate::replica::Replica;
-use crate::replica::engine::Candidacy;
+use crate::replica::raft::engine::Candidacy;
 
 /// How long followers that the majority does not need may take to confirm the first entry of a term, and then its
 /// commit. `resting` contacts those that do not.

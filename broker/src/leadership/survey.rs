@@ -1,5 +1,5 @@
 //! Brings an incomplete replica back: asks all other replicas for their terms and log ends, until the leader has
-//! refilled it. `replica/engine/incomplete.rs` has the rules.
+//! refilled it. `replica/raft/engine/incomplete.rs` has the rules.
 //!
 //! Invariant: incomplete replicas answer too, and no controller is needed. So a group whose replicas are all incomplete
 //! continues from the newest log as soon as all of them run.
@@ -16,8 +16,8 @@ use tracing::{debug, info, warn};
 
 use super::campaign::pass_on;
 use crate::peers::Peers;
-use crate::replica::engine::Survey;
-use crate::replica::voting::SURVEY_TERM;
+use crate::replica::raft::engine::Survey;
+use crate::replica::raft::voting::SURVEY_TERM;
 use crate::replica::{Replica, Vote};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);

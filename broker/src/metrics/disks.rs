@@ -38,7 +38,7 @@ pub fn register(registry: &mut Registry, storage: Storage) {
     });
 }
 
-pub(super) fn register_examples(registry: &mut Registry) {
+pub(crate) fn register_examples(registry: &mut Registry) {
     let values = Values {
         stuck: vec![0],
         missing: vec![0],

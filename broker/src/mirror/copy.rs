@@ -18,7 +18,7 @@ use super::batches::{Checked, Flaw, Input, OFFSETS_MAX, broken};
 use super::continuity::{has_diverged, is_identical};
 use super::partition::Led;
 use super::source::Source;
-use crate::blocking;
+use crate::disk::blocking;
 use crate::replica::{
     AppendError, ENTRY_SIZE_MAX, MirrorEntry, MirrorFailure, MirrorPhase, MirroredBatches,
     SourceEpochs, filler, memory_to_decode,

@@ -20,7 +20,6 @@ mod supervisor;
 
 use std::time::Duration;
 
-use chronik_service::settings;
 use chronik_types::backoff::Backoff;
 use tokio::task::JoinSet;
 
@@ -28,18 +27,6 @@ pub use status::MirrorStatus;
 pub use supervisor::Supervisor;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
-
-settings! {
-    /// Copies of other clusters' topics.
-    pub struct MirrorSettings {
-        /// Largest answer to one fetch from a broker of the source. With the round trip, it limits the throughput. The
-        /// memory budget may allow less.
-        fetch_max_bytes: usize = 8 * 1024 * 1024, at_least 1024;
-        /// A partition fails once its source has shown a fault for this long, such as a missing topic or a broken
-        /// batch. An unreachable source never fails one.
-        fail_after_ms: u64 = 10_000;
-    }
-}
 
 /// Removes the tasks that were aborted, and passes a panic on.
 fn reap(tasks: &mut JoinSet<()>) {

@@ -15,11 +15,11 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
-use super::MirrorSettings;
 use super::fetcher::{self, Route};
 use super::metrics::Counters;
 use super::partition::Led;
 use super::rate::Rate;
+use crate::config::mirror::MirrorSettings;
 use crate::replica::MirrorFailure;
 
 /// Without errors, metadata is read this often.

@@ -18,10 +18,11 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::partition::{Assigned, Led};
+use super::reap;
 use super::source::Source;
 use super::status::{MirrorStatus, Running};
-use super::{MirrorSettings, reap};
 use crate::config::Config;
+use crate::config::mirror::MirrorSettings;
 use crate::controller_client::ClusterView;
 use crate::replica::MirrorPhase;
 use crate::replicas::Replicas;

@@ -14,14 +14,14 @@ use openraft::raft::{
 };
 use openraft::vote::RaftLeaderId;
 
-use crate::replica::codec::{
+use crate::replica::raft::codec::{
     decode_control, decode_membership, encode_control, encode_membership, log_id, term,
 };
-use crate::replica::raft_config::{
+use crate::replica::raft::config::{
     AppendAnswer, Batches, Entry, EntryData, EntryPayload, LeaderId, LogId, Rejection, TypeConfig,
     Vote,
 };
-use crate::replica::voting::{ignores_lease, vote_request};
+use crate::replica::raft::voting::{ignores_lease, vote_request};
 
 /// Why a peer's message is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -396,7 +396,7 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::replica::raft_config::{Control, Membership};
+    use crate::replica::raft::config::{Control, Membership};
 
     fn replica(broker: i32) -> ReplicaId {
         ReplicaId {

@@ -13,8 +13,8 @@ use futures::stream::{BoxStream, StreamExt};
 use tokio::runtime::Handle;
 use tonic::Status;
 
-use super::dial::LinkTiming;
 use super::queue::FrameStream;
+use crate::config::timing::LinkTiming;
 
 /// The frames from a peer, in order. Ends with the connection.
 pub type Frames = BoxStream<'static, Result<v1::PeerFrame, Status>>;

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::{GroupNetwork, Peers};
 use crate::replica::Replica;
-use crate::replica::raft_config::{AppendRequest, LogId};
+use crate::replica::raft::config::{AppendRequest, LogId};
 
 /// How long each step of contacting a follower may take.
 pub(crate) const CONTACT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -23,32 +23,8 @@ use uuid::Uuid;
 use super::connector::{ConnectError, Connector, Frames};
 use super::link::Link;
 use super::state::LinkState;
+use crate::config::timing::LinkTiming;
 use open::{Attempt, Dialled};
-
-/// Timing of links.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LinkTiming {
-    /// Time between two pings.
-    pub ping_interval: Duration,
-    /// Without any frame for this long, a connected peer is `Silent`.
-    pub silence: Duration,
-    pub connect_timeout: Duration,
-    /// Delay between attempts to connect; doubles up to `redial_max`.
-    pub redial_min: Duration,
-    pub redial_max: Duration,
-}
-
-impl Default for LinkTiming {
-    fn default() -> Self {
-        Self {
-            ping_interval: Duration::from_millis(250),
-            silence: Duration::from_millis(1000),
-            connect_timeout: Duration::from_millis(1000),
-            redial_min: Duration::from_millis(50),
-            redial_max: Duration::from_millis(500),
-        }
-    }
-}
 
 /// A link that cannot connect for this long is logged, and again after every `REMINDER_INTERVAL`.
 const FIRST_WARNING_AFTER: Duration = Duration::from_secs(3);

@@ -11,9 +11,10 @@ use openraft::raft::{
 
 use super::Peers;
 use crate::peers::contact::contact_follower;
-use crate::replica::raft_config::{AppendAnswer, LogId, TypeConfig, Vote};
-use crate::replica::voting::accept_transfer;
-use crate::replica::{Members, Replica, Stopped, append_session};
+use crate::replica::raft::append_session;
+use crate::replica::raft::config::{AppendAnswer, LogId, TypeConfig, Vote};
+use crate::replica::raft::voting::accept_transfer;
+use crate::replica::{Members, Replica, Stopped};
 use crate::replicas::WeakReplicas;
 
 pub type AppendRequests = BoxStream<'static, AppendEntriesRequest<TypeConfig>>;

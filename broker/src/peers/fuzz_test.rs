@@ -18,8 +18,8 @@ use super::codec::{
 };
 use super::pieces::{Joiner, Pieces};
 use super::*;
-use crate::replica::codec::{encode_control, encode_membership};
-use crate::replica::raft_config::{Control, Membership};
+use crate::replica::raft::codec::{encode_control, encode_membership};
+use crate::replica::raft::config::{Control, Membership};
 
 const TRACEPARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 

@@ -19,10 +19,10 @@ use uuid::Uuid;
 use super::budget::LinkBudget;
 use super::codec::Route;
 use super::connection::{Connection, ReplicationSession};
-use super::folder::DataFolder;
 use super::link_window::WindowShare;
 use super::session_window::SessionWindow;
 use super::state::{LinkState, LinkStatus, LinkTable};
+use crate::disk::folder::DataFolder;
 use crate::metrics::BrokerMetrics;
 
 /// Why a message got no answer.

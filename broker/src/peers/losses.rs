@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tracing::error;
 
 use super::{LinkError, Peers, Route};
-use crate::replica::raft_config::{AppendAnswer, Rejection};
+use crate::replica::raft::config::{AppendAnswer, Rejection};
 
 /// How long the follower may take to mark its logs.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);

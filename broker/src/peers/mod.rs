@@ -11,7 +11,6 @@ mod connector;
 pub mod contact;
 mod dial;
 mod endpoint;
-mod folder;
 mod leader_contacts;
 mod link;
 mod link_window;
@@ -46,16 +45,17 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
+use crate::config::timing::LinkTiming;
+use crate::disk::folder::DataFolder;
 use crate::metrics::BrokerMetrics;
-use crate::replica::raft_config::Vote;
+use crate::replica::raft::config::Vote;
 use crate::replica::{OpenError, Replica, ReplicaOptions};
 use crate::throttle::{Throttle, Ticket};
 
 pub use codec::Route;
 pub use connector::{ConnectError, Connector, Frames, GrpcConnector};
-pub use dial::LinkTiming;
 pub use endpoint::{RaftEndpoint, RaftGroups};
-pub use folder::DataFolder;
+
 pub use leader_contacts::{LeaderContact, LeaderContacts};
 pub use link::{Link, LinkError};
 pub use network::{GroupNetwork, ReplicaClient};

@@ -40,9 +40,9 @@ use super::codec::{self, Route};
 use super::connection::{ReplicationSession, SessionEvent};
 use super::link::{Link, LinkError};
 use super::notices::Notices;
-use crate::replica::raft_config::{AppendAnswer, EntryData, TypeConfig, Vote};
-use crate::replica::read_memory::poll_session;
-use crate::replica::voting::SURVEY_TERM;
+use crate::replica::raft::config::{AppendAnswer, EntryData, TypeConfig, Vote};
+use crate::replica::raft::read_memory::poll_session;
+use crate::replica::raft::voting::SURVEY_TERM;
 use crate::throttle::Ticket;
 
 /// Delay between two attempts to replicate to a replica that does not answer, and its upper limit.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use openraft::entry::EntryPayload;
 use tokio::time::Instant;
 
-use crate::replica::raft_config::{AppendRequest, Entry, EntryData};
+use crate::replica::raft::config::{AppendRequest, Entry, EntryData};
 
 const HOLD_MAX: Duration = Duration::from_millis(50);
 /// Larger entries are reported at once: a follower can free their memory only when they are committed.
@@ -77,8 +77,8 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
-    use crate::replica::codec::log_id;
-    use crate::replica::raft_config::{Batches, Vote};
+    use crate::replica::raft::codec::log_id;
+    use crate::replica::raft::config::{Batches, Vote};
     use crate::testing::values::replica_on;
 
     fn notice(commit: u64) -> AppendRequest {

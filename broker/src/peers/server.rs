@@ -33,7 +33,7 @@ use super::queue::{FrameQueue, FrameStream};
 use super::session_window::SESSION_APPENDS_MAX;
 use super::silence::Silence;
 use crate::replica::Stopped;
-use crate::replica::raft_config::AppendRequest;
+use crate::replica::raft::config::AppendRequest;
 
 /// Queued appends of one session; more than any sender's window.
 const SESSION_QUEUE_MAX: usize = 2 * SESSION_APPENDS_MAX;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::LinkTiming;
+use crate::config::timing::LinkTiming;
 
 /// Timers and pings are up to this late on any machine.
 const JITTER: Duration = Duration::from_millis(50);

@@ -35,8 +35,8 @@ use super::endpoint::{AppendRequests, AppendResults};
 use super::session_window::{SESSION_APPENDS_MAX, SESSION_BYTES_MIN};
 use super::*;
 use crate::replica::Stopped;
-use crate::replica::codec::log_id;
-use crate::replica::raft_config::{
+use crate::replica::raft::codec::log_id;
+use crate::replica::raft::config::{
     AppendAnswer, Batches, Entry, EntryData, EntryPayload, LeaderId, LogId, Rejection, TypeConfig,
     Vote,
 };

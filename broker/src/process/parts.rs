@@ -33,24 +33,26 @@ use uuid::Uuid;
 use super::named;
 use super::observer::Observer;
 use super::readiness::Readiness;
-use crate::blocking::Background;
 use crate::config::Config;
 use crate::controller_client::{ClientOptions, ControllerClient, HeldLogs, Registration};
-use crate::disk_watch::DiskWatch;
-use crate::folder_watch::FolderWatch;
+use crate::disk::blocking::Background;
+use crate::disk::folder_watch::FolderWatch;
+use crate::disk::watch::DiskWatch;
 use crate::leadership::{DriverOptions, GroupEvent, ReporterOptions, run_driver, run_reporter};
 use crate::memory::Memory;
-use crate::metrics::{BrokerMetrics, ReplicaGauges};
+use crate::metrics::BrokerMetrics;
 use crate::peers::{Behind, GrpcConnector, Nudge, Peers, PeersOptions};
 use crate::process::Host;
+use crate::process::gauges::ReplicaGauges;
 use crate::reconcile::{ReconcileOptions, Reconciler};
 use crate::replica::Upkeep;
-use crate::replica::raft_config::raft_config;
+use crate::replica::copy_progress::CopiesInProgress;
+use crate::replica::raft::config::raft_config;
 use crate::replicas::Replicas;
 use crate::rpc::health::HealthService;
 use crate::share::SharePartitions;
 use crate::throttle::Throttle;
-use crate::upkeep::catch_up::{CatchUpOptions, CopiesInProgress, run_catch_up};
+use crate::upkeep::catch_up::{CatchUpOptions, run_catch_up};
 use crate::upkeep::log_life::{CompactionLimits, LogLifeOptions, run_log_life};
 use crate::upkeep::tier::{Tier, TierMetrics};
 use crate::{mirror, resting};
@@ -118,8 +120,12 @@ impl Parts {
             .context("cannot mark the logs of a copied data folder")?;
         let stop = CancellationToken::new();
         let broker_id = BrokerId(config.broker_id);
-        crate::folder_owner::claim(&config.data_dir, broker_id, !storage.group_ids().is_empty())?;
-        let incarnation = crate::folder_owner::new_incarnation(&config.data_dir);
+        crate::disk::folder_owner::claim(
+            &config.data_dir,
+            broker_id,
+            !storage.group_ids().is_empty(),
+        )?;
+        let incarnation = crate::disk::folder_owner::new_incarnation(&config.data_dir);
         let replicas = Replicas::with_instances(memory.instances.clone());
         let held = {
             let (storage, replicas) = (storage.clone(), replicas.clone());

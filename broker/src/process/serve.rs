@@ -27,7 +27,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-use crate::file_system::FileSystems;
+use crate::disk::file_system::FileSystems;
 use crate::memory::Memory;
 use crate::metrics::BrokerMetrics;
 use crate::mirror::MirrorStatus;

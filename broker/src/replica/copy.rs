@@ -14,11 +14,11 @@ use chronik_storage::{Export, Installer, PartitionLog, StorageError};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::applied::Applied;
-use super::codec::{self};
-use super::raft_config::{LogId, PartitionSnapshot, SnapshotMeta, Vote};
-use super::{Replica, log_store};
-use crate::blocking;
+use super::Replica;
+use super::raft::applied::Applied;
+use super::raft::config::{LogId, PartitionSnapshot, SnapshotMeta, Vote};
+use super::raft::{codec, log_store};
+use crate::disk::blocking;
 
 /// A copy that was not read for this long is released, and Raft may purge past it.
 const OFFER_TTL: Duration = Duration::from_secs(60);
@@ -154,7 +154,10 @@ impl Copies {
     }
 
     /// Releases the copy once it was not read for `OFFER_TTL`. Runs as a task until then.
-    async fn expire(state: std::sync::Weak<super::state_machine::ReplicaState>, partition: String) {
+    async fn expire(
+        state: std::sync::Weak<super::raft::state_machine::ReplicaState>,
+        partition: String,
+    ) {
         loop {
             let Some(at) = state.upgrade().and_then(|state| {
                 let mut offer = state.copies.offer.lock();

@@ -11,10 +11,10 @@ use chronik_types::record_batch::BatchHeader;
 use openraft::vote::RaftLeaderId;
 
 use super::TierState;
-use super::applied::Applied;
-use super::codec::{decode_control, encode_control, encode_membership, encode_vote, log_id};
 use super::mirror_entry::{MirrorEntry, MirrorPhase, SourceEpochs};
-use super::raft_config::{Control, LeaderId, Membership, StoredMembership, Vote};
+use super::raft::applied::Applied;
+use super::raft::codec::{decode_control, encode_control, encode_membership, encode_vote, log_id};
+use super::raft::config::{Control, LeaderId, Membership, StoredMembership, Vote};
 use crate::testing::batches::{idempotent, transactional};
 
 /// Positions in an encoded control entry.

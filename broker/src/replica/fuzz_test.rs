@@ -13,15 +13,15 @@ use chronik_types::record_batch::BatchHeader;
 use openraft::vote::RaftLeaderId;
 
 use super::TierState;
-use super::admission::admit;
-use super::applied::Applied;
-use super::codec::{
+use super::raft::applied::Applied;
+use super::raft::codec::{
     decode_control, decode_membership, decode_vote, encode_control, encode_membership, encode_vote,
     log_id,
 };
-use super::raft_config::{Control, LeaderId, Membership, StoredMembership, Vote};
-use super::record_rules::RecordRules;
-use super::records::find_record;
+use super::raft::config::{Control, LeaderId, Membership, StoredMembership, Vote};
+use super::read::records::find_record;
+use super::write::admission::admit;
+use super::write::record_rules::RecordRules;
 use crate::testing::batches::{idempotent, transactional, value};
 
 /// One producer, so that the state that follows from its batches is written in one order.

@@ -8,7 +8,8 @@ use openraft::raft::AppendEntriesRequest;
 use openraft::storage::RaftLogReader;
 use tokio::time::Instant;
 
-use super::{AppendError, Isolation, LogStartError, ReadError, TypeConfig, log_store};
+use super::raft::log_store;
+use super::{AppendError, Isolation, LogStartError, ReadError, TypeConfig};
 use crate::testing::batches::{idempotent, value};
 use crate::testing::cluster::{Cluster, LIMIT, copy_log};
 use crate::testing::raft_log::{last_log_id, purge_all, store_of};

@@ -14,8 +14,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Replica;
 use super::error::{AppendError, LogStartError};
-use super::lease::stopped;
-use super::raft_config::{CommittedLeaderId, Control, EntryData, TypeConfig};
+use super::raft::config::{CommittedLeaderId, Control, EntryData, TypeConfig};
+use super::raft::lease::stopped;
 
 /// How one proposal ended.
 enum Tried {

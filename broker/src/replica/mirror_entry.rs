@@ -211,9 +211,9 @@ impl Gated for MirrorEntry {
 mod tests {
     use super::*;
     use crate::replica::TierState;
-    use crate::replica::applied::Applied;
-    use crate::replica::codec::{decode_control, encode_control};
-    use crate::replica::raft_config::Control;
+    use crate::replica::raft::applied::Applied;
+    use crate::replica::raft::codec::{decode_control, encode_control};
+    use crate::replica::raft::config::Control;
 
     #[test]
     fn each_phase_is_read_back_from_the_log_and_from_a_snapshot() {

@@ -14,11 +14,11 @@ use chronik_types::mirror::{MirrorState, MirrorTopic};
 use chronik_types::offset::Offset;
 use tokio::time::Instant;
 
-use super::admission::{Admitted, Source};
-use super::append::{COORDINATOR_TIMEOUT, internal};
-use super::contents::Contents;
-use super::queue::Outcome;
-use super::raft_config::{Control, EntryData};
+use super::raft::config::{Control, EntryData};
+use super::write::admission::{Admitted, Source};
+use super::write::append::{COORDINATOR_TIMEOUT, internal};
+use super::write::contents::Contents;
+use super::write::queue::Outcome;
 use super::{AppendError, AppendFuture, Appended, MirrorEntry, MirrorPhase, Replica};
 
 /// How long copied batches wait for replicas beyond the majority.

@@ -1,71 +1,36 @@
 //! A replica: one broker's copy of a partition. Raft (openraft) keeps the copies identical.
 //!
+//! A record comes in through `write`, is replicated and stored by `raft`, and leaves through `read`.
+//!
 //! Invariant: only this module maps Raft log indexes to offsets. The rest of the broker sees offsets, the high
 //! watermark and leader epochs.
 
-pub mod codec;
-pub mod raft_config;
+pub mod raft;
+pub mod read;
+mod write;
 
-mod aborted;
-mod absences;
-mod admission;
-mod answers;
-mod append;
-pub mod append_session;
-mod applied;
 mod cause;
-mod contents;
-pub mod engine;
 pub mod filler;
-mod members;
 mod mirror_entry;
 mod mirrored;
-mod producer_memory;
 mod producers;
-mod record_rules;
-mod records;
-mod traces;
-pub(crate) mod voting;
-pub mod watermark;
 
 pub mod copy;
+pub mod copy_progress;
 pub mod error;
 mod gauges;
 mod growth;
-mod in_flight;
-mod instances;
-mod lease;
 pub mod log_start;
-pub mod log_store;
-pub mod offsets;
-mod pace;
-mod pipeline;
-mod proposal;
-mod proposer;
-pub mod purge;
-mod queue;
-pub mod read;
-pub(crate) mod read_memory;
 mod rebuild;
 pub mod recovery;
-mod refusals;
-mod room;
-mod sequence;
-mod stand_still;
-pub mod state_machine;
 mod tier_state;
-mod tiered;
 
-#[cfg(test)]
-mod engine_test;
 #[cfg(test)]
 mod formats_test;
 #[cfg(test)]
 mod fuzz_test;
 #[cfg(test)]
 mod log_life_test;
-#[cfg(test)]
-mod log_store_test;
 #[cfg(test)]
 mod replica_test;
 
@@ -90,36 +55,37 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use crate::metrics::TrafficCounters;
-use engine::{Beginning, Engine, RaftHandle, WakeError};
-use log_store::LogStore;
-use queue::Queue;
-use state_machine::{ReplicaState, StateMachine};
-use watermark::Watermark;
+use raft::engine::{Beginning, Engine, RaftHandle, WakeError};
+use raft::log_store::LogStore;
+use raft::state_machine::{ReplicaState, StateMachine};
+use raft::{codec, engine};
+use read::watermark::Watermark;
+use write::pipeline;
+use write::queue::Queue;
 
-pub use aborted::AbortedBatches;
-pub use absences::Absences;
-pub use admission::is_corrupt;
-pub use contents::memory_to_decode;
 pub use error::{
     AppendError, InvalidRecordReason, InvalidRecords, LeaderHint, LogStartError, OpenError,
     ReadError, Stopped,
 };
-pub use instances::{INSTANCE_BYTES, Instances};
-pub use members::Members;
 pub use mirror_entry::{MirrorEntry, MirrorFailure, MirrorPhase, SourceEpochs};
 pub use mirrored::{MirrorGoal, MirroredBatches};
-pub use offsets::TimestampOffset;
-pub use pace::Pace;
-pub use producer_memory::ProducerMemory;
-pub use purge::Upkeep;
-pub use queue::{Acks, AppendFuture, Appended, ENTRY_SIZE_MAX, ProduceItem};
-pub use raft_config::{Batches, Raft, TypeConfig, Vote};
+pub use raft::absences::Absences;
+pub use raft::members::Members;
+pub use raft::pace::Pace;
+pub use read::aborted::AbortedBatches;
+pub use read::offsets::TimestampOffset;
+pub use write::admission::is_corrupt;
+pub use write::contents::memory_to_decode;
+
+pub use raft::config::{Batches, Raft, TypeConfig, Vote};
+pub use raft::purge::Upkeep;
+pub use read::tiered::TierReads;
+pub use read::watermark::{Ends, Isolation};
 pub use read::{EpochEnd, ReadRequest, ReadResult};
-pub use record_rules::RecordConfig;
-pub use room::PeerDisks;
 pub use tier_state::TierState;
-pub use tiered::TierReads;
-pub use watermark::{Ends, Isolation};
+pub use write::queue::{Acks, AppendFuture, Appended, ENTRY_SIZE_MAX, ProduceItem};
+pub use write::record_rules::RecordConfig;
+pub use write::room::PeerDisks;
 
 /// The part of the controllers' partition metadata that a replica needs. `reconcile` publishes each change.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,15 +3,21 @@
 //! Invariant: nothing at or above the high watermark is ever returned, and with `read_committed` nothing at or above
 //! the last stable offset. A leader epoch in the request is checked before anything else.
 
+pub(super) mod aborted;
+pub mod offsets;
+pub(super) mod records;
+pub(super) mod tiered;
+pub mod watermark;
+
 use bytes::Bytes;
 use chronik_storage::{AbortedTransaction, PartitionLog, StorageError, TermStart};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::leadership::Leadership;
 use chronik_types::offset::Offset;
 
-use super::watermark::{Ends, Isolation};
 use super::{ReadError, Replica, filler};
-use crate::blocking;
+use crate::disk::blocking;
+use watermark::{Ends, Isolation};
 
 /// In a request: the leader epoch is not checked.
 const NO_EPOCH: LeaderEpoch = LeaderEpoch(-1);

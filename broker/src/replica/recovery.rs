@@ -10,9 +10,10 @@ use chronik_types::id::ReplicaId;
 use chronik_types::recovery::Recovery;
 use openraft::vote::RaftLeaderId;
 
-use super::log_store::durably;
-use super::raft_config::{LeaderId, Membership, Vote};
-use super::{OpenError, Replica, codec};
+use super::raft::codec;
+use super::raft::config::{LeaderId, Membership, Vote};
+use super::raft::log_store::durably;
+use super::{OpenError, Replica};
 
 /// The highest term that the log's replica has seen.
 pub fn vote_term(log: &PartitionLog) -> u64 {

@@ -17,8 +17,8 @@ use chronik_types::offset::Offset;
 use chronik_types::record_batch::batches;
 use tokio::time::Instant;
 
-use super::queue::{Acks, ProduceItem};
 use super::read::ReadRequest;
+use super::write::queue::{Acks, ProduceItem};
 use super::{AppendError, Isolation, ReadError};
 use crate::testing::batches::{idempotent, value, with_records};
 use crate::testing::cluster::{Cluster, LIMIT, item};

@@ -124,8 +124,8 @@ impl TierState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::codec::{decode_control, encode_control};
-    use crate::replica::raft_config::Control;
+    use crate::replica::raft::codec::{decode_control, encode_control};
+    use crate::replica::raft::config::Control;
 
     #[test]
     fn each_mode_is_read_back() {

@@ -33,10 +33,10 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
 
-use self::produce::ProduceMemory;
 use super::error::{WireError, leader};
-use crate::disk_readers::DiskReaders;
+use crate::disk::readers::DiskReaders;
 use crate::memory::Memory;
+use crate::memory::produce::ProduceMemory;
 use crate::peers::LinkTable;
 use crate::replica::{Isolation, ReadError, Replica};
 use crate::replicas::Replicas;

@@ -25,9 +25,9 @@ use tonic::transport::{Channel, Server};
 
 use super::data::DataService;
 use crate::memory::Memory;
+use crate::memory::produce::ProduceMemory;
 use crate::peers::LinkTable;
 use crate::replicas::Replicas;
-use crate::rpc::data::produce::ProduceMemory;
 use crate::share::SharePartitions;
 use crate::testing::batches::{value, with_records};
 use crate::testing::cluster::{Cluster, LIMIT};

@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use crate::controller_client::ClusterView;
 use crate::peers::{LinkState, LinkTable};
-use crate::replica::engine::EngineStatus;
+use crate::replica::raft::engine::EngineStatus;
 use crate::replica::{Members, Replica};
 use crate::replicas::Replicas;
 

@@ -15,9 +15,9 @@ use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
 use super::health::disk_health;
-use crate::file_system::FileSystems;
+use crate::disk::file_system::FileSystems;
 use crate::metrics::{BrokerMetrics, Traffic};
-use crate::replica::engine::EngineStatus;
+use crate::replica::raft::engine::EngineStatus;
 use crate::replica::{Replica, recovery};
 use crate::replicas::Replicas;
 

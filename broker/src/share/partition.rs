@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 
 use super::ShareError;
 use super::window::{Acknowledgement, Acquired, Demand, Holder, LogBatch, Window};
-use crate::disk_readers::DiskReaders;
+use crate::disk::readers::DiskReaders;
 use crate::replica::{AbortedBatches, Isolation, ReadError, ReadRequest, ReadResult, Replica};
 
 /// The least that is read at a time. More if the last read suggests that the records wanted need it.

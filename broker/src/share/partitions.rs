@@ -28,8 +28,8 @@ use super::partition::SharePartition;
 use super::store::{Call, ShareKey, ShareStore};
 use super::window::Window;
 use crate::reconcile::EarlierImages;
-use crate::replica::offsets::{EARLIEST, LATEST};
-use crate::replica::watermark::Registration;
+use crate::replica::read::offsets::{EARLIEST, LATEST};
+use crate::replica::read::watermark::Registration;
 use crate::replica::{Isolation, Replica};
 use crate::replicas::Replicas;
 
@@ -286,7 +286,7 @@ mod tests {
     use chronik_types::offset::Offset;
 
     use super::*;
-    use crate::fetch_memory::FetchMemory;
+    use crate::memory::fetch::FetchMemory;
     use crate::replica::TierState;
     use crate::share::session::{Asked, Request, ShareSession};
     use crate::share::window::Demand;

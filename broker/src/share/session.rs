@@ -19,8 +19,8 @@ use super::partitions::Attachment;
 use super::store::ShareKey;
 use super::window::{Acknowledgement, Demand, Holder};
 use super::{ShareError, SharePartitions};
-use crate::disk_readers::DiskReaders;
-use crate::fetch_memory::{FetchMemory, Reserved};
+use crate::disk::readers::DiskReaders;
+use crate::memory::fetch::{FetchMemory, Reserved};
 
 /// How long an answer waits for the coordinator, as Kafka's `share.coordinator.write.timeout.ms`.
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);

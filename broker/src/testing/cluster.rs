@@ -19,7 +19,8 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use crate::replica::raft_config::{RaftTiming, raft_config};
+use crate::config::timing::RaftTiming;
+use crate::replica::raft::config::raft_config;
 use crate::replica::{
     Acks, AppendError, Appended, Isolation, LogConfig, PartitionState, ProduceItem, RecordConfig,
     Replica, ReplicaOptions, Upkeep,

@@ -6,9 +6,10 @@ use chronik_service::memory::{Pool, Waits};
 use chronik_storage::PartitionLog;
 use tokio_util::sync::CancellationToken;
 
-use crate::replica::log_store::{LogStore, purged};
-use crate::replica::raft_config::{Entry, EntryPayload, LogId};
-use crate::replica::{Replica, codec};
+use crate::replica::Replica;
+use crate::replica::raft::codec;
+use crate::replica::raft::config::{Entry, EntryPayload, LogId};
+use crate::replica::raft::log_store::{LogStore, purged};
 use crate::testing::wait::until;
 
 /// A log store that belongs to no Raft instance.

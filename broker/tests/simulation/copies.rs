@@ -11,7 +11,7 @@ use bytes::Bytes;
 use chronik_broker::peers::Behind;
 use chronik_broker::replica::Replica;
 use chronik_broker::replica::copy::{CopyError, Fetched};
-use chronik_broker::replica::raft_config::LogId;
+use chronik_broker::replica::raft::config::LogId;
 use chronik_broker::replicas::Replicas;
 use chronik_storage::{LogManifest, SegmentFile, Storage};
 use chronik_types::id::{BrokerId, RaftGroupId};

@@ -1,6 +1,6 @@
 //! A parsed schema of any format, and the five bytes with which a record names it.
 
-use chronik_telemetry::process::contain_panic;
+use chronik_service::process::contain_panic;
 use prost_reflect::FileDescriptor;
 use serde::de::IgnoredAny;
 

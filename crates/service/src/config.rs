@@ -20,8 +20,8 @@ use chronik_security::secret::Secret;
 use figment::Figment;
 use figment::providers::Serialized;
 use figment::value::Value;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use tracing_subscriber::EnvFilter;
 
 pub use help::settings_help;
@@ -218,6 +218,8 @@ fn check_endpoint(endpoint: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde::Deserialize;
+
     use super::*;
 
     #[derive(Debug, Default, Serialize, Deserialize)]

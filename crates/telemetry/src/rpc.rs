@@ -8,7 +8,7 @@ use tonic::{Request, Status};
 
 use crate::SpanKind;
 use crate::step::Step;
-use crate::trace::{CURRENT, Span, TraceContext, current, span, within};
+use crate::trace::{CURRENT, Span, TraceContext, current, span};
 
 const TRACEPARENT: &str = "traceparent";
 
@@ -52,6 +52,7 @@ fn parent<T>(request: &Request<T>) -> Option<TraceContext> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::trace::within;
 
     const SAMPLED: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 

@@ -110,7 +110,7 @@ fn registries() -> [(&'static str, Registry); 5] {
     chronik_oauth::register(&mut of_tokens, None);
     let mut common = chronik_service::http::common_metrics();
     chronik_service::tls::register_examples(&mut common);
-    Budget::new(None, chronik_broker::memory::NEEDS)
+    Budget::new(None, chronik_broker::config::NEEDS)
         .register(&mut common, || vec![Pool::new(0).usage("fetch")]);
     chronik_client::names::Names::default().register(&mut common);
     [
@@ -120,7 +120,7 @@ fn registries() -> [(&'static str, Registry); 5] {
             "Controller",
             chronik_controller::metrics::Metrics::examples(),
         ),
-        ("Broker", chronik_broker::metrics::examples()),
+        ("Broker", chronik_broker::metric_examples()),
         ("Gateway", chronik_gateway::metrics::examples()),
     ]
 }

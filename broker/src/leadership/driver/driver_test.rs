@@ -13,10 +13,11 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::*;
+use crate::config::timing::{LinkTiming, RaftTiming};
 use crate::leadership::campaign::held_vote;
 use crate::peers::LinkState::Up;
-use crate::peers::{LinkTiming, PeersOptions};
-use crate::replica::raft_config::{RaftTiming, raft_config};
+use crate::peers::PeersOptions;
+use crate::replica::raft::config::raft_config;
 use crate::replica::{LogConfig, PartitionState, RecordConfig, ReplicaOptions, Upkeep};
 use crate::testing::values::{links, replica_on};
 use crate::testing::wait::until;

@@ -16,11 +16,11 @@ use tracing::{debug, info};
 use super::hand_back::HAND_BACK_INTERVAL;
 use super::voters::electorate;
 use super::{Driver, Group, TaskEvent, has_leader};
+use crate::config::timing::CampaignTiming;
 use crate::leadership::campaign::{elect, held_vote, outbid, pass_on, take_over};
 use crate::leadership::rest_election::{Campaign, Election, elect_at_rest};
 use crate::leadership::{
-    CampaignTiming, GroupView, LeaderStatus, World, campaign_delay, leader_status,
-    reaches_majority, slowdown,
+    GroupView, LeaderStatus, World, campaign_delay, leader_status, reaches_majority, slowdown,
 };
 use crate::peers::{LinkTable, Nudge};
 use crate::replica::Members;

@@ -21,7 +21,7 @@ use super::driver::LedEvent;
 use crate::controller_client::{ClusterView, ControllerClient, ReportError};
 use crate::metrics::BrokerMetrics;
 use crate::peers::LinkTable;
-use crate::upkeep::catch_up::CopiesInProgress;
+use crate::replica::copy_progress::CopiesInProgress;
 
 /// How often partitions that are not settled are checked.
 const SCAN_INTERVAL: Duration = Duration::from_millis(250);

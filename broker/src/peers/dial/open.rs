@@ -12,7 +12,8 @@ use tokio::time::timeout;
 use uuid::Uuid;
 use v1::peer_message::Message;
 
-use super::{DialError, Ends, LinkTiming, next_frame};
+use super::{DialError, Ends, next_frame};
+use crate::config::timing::LinkTiming;
 use crate::peers::connection::Connection;
 use crate::peers::connector::{Connector, Frames};
 use crate::peers::link::Link;

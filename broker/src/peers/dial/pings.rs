@@ -10,7 +10,8 @@ use chronik_proto::v1;
 use tokio::time::{Instant, sleep_until};
 use v1::peer_message::Message;
 
-use super::{DialError, Dialled, Ends, LinkTiming, next_frame};
+use super::{DialError, Dialled, Ends, next_frame};
+use crate::config::timing::LinkTiming;
 use crate::peers::connection::Connection;
 use crate::peers::link::Link;
 use crate::peers::silence::Silence;

@@ -18,7 +18,7 @@ use crate::peers::codec::{self, InvalidPeerMessage, Route};
 use crate::peers::endpoint::RaftEndpoint;
 use crate::peers::{Behind, Nudge};
 use crate::replica::Stopped;
-use crate::replica::voting::{SURVEY_TERM, ignores_lease, vote_request};
+use crate::replica::raft::voting::{SURVEY_TERM, ignores_lease, vote_request};
 
 /// How long a replica may take to answer, as a multiple of `LinkTiming::silence`. openraft has no limit of its
 /// own, and sends no further heartbeat while one is unanswered.

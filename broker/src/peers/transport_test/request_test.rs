@@ -85,8 +85,8 @@ async fn a_replica_behind_the_start_of_the_leaders_log_requests_a_copy() {
     two.groups.add(5, FakeReplica::new(replica(TWO)));
     let mut client = one.client(5, replica(TWO)).await;
     let mut ask = async |index| {
-        let snapshot = crate::replica::raft_config::PartitionSnapshot {
-            meta: crate::replica::raft_config::SnapshotMeta {
+        let snapshot = crate::replica::raft::config::PartitionSnapshot {
+            meta: crate::replica::raft::config::SnapshotMeta {
                 last_log_id: Some(log_id(3, index)),
                 last_membership: Default::default(),
             },

@@ -4,8 +4,8 @@
 use chronik_storage::producer_state::ProducerError;
 
 use super::*;
-use crate::replica::ProducerMemory;
-use crate::replica::raft_config::RaftTiming;
+use crate::config::timing::RaftTiming;
+use crate::memory::producers::ProducerMemory;
 
 #[tokio::test]
 async fn a_retry_of_an_idempotent_batch_is_answered_with_its_first_offset() {

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 
 use super::*;
-use crate::replica::raft_config::RaftTiming;
+use crate::config::timing::RaftTiming;
 use crate::replica::{AppendFuture, MirrorGoal, Replica};
 use crate::testing::batches::{commit_marker, transactional};
 use crate::testing::wait::{stays, until, within};

@@ -6,7 +6,8 @@ use chronik_storage::producer_state::{Confirmation, Marker, NO_MARKER, ProducerE
 use chronik_types::id::ProducerId;
 
 use super::*;
-use crate::replica::{Ends, ReadResult, log_store};
+use crate::replica::raft::log_store;
+use crate::replica::{Ends, ReadResult};
 use crate::testing::batches::{commit_marker, transactional};
 use crate::testing::raft_log::purge_all;
 use crate::testing::wait::{until, wait_for};

@@ -26,10 +26,10 @@ use tokio::time::Instant;
 use self::attempt::Attempt;
 use super::StreamSession;
 use super::share::ShareSessions;
-use crate::disk_readers::DiskReaders;
-use crate::fetch_memory::FetchMemory;
+use crate::disk::readers::DiskReaders;
+use crate::memory::fetch::FetchMemory;
 use crate::peers::LinkTable;
-use crate::replica::watermark::Registration;
+use crate::replica::read::watermark::Registration;
 use crate::replica::{EpochEnd, Isolation, Replica};
 use crate::replicas::Replicas;
 

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tonic::Status;
 use uuid::Uuid;
 
-use crate::fetch_memory::FetchMemory;
+use crate::memory::fetch::FetchMemory;
 
 /// An answer without records counts as this much.
 const ANSWER_BYTES_MIN: usize = 1024;

@@ -17,11 +17,12 @@ use parking_lot::Mutex;
 use tokio::sync::{RwLock, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
+use crate::replica::Replica;
 use crate::replica::copy::Fetched;
-use crate::replica::engine::RaftHandle;
-use crate::replica::raft_config::{AppendAnswer, TypeConfig, Vote};
-use crate::replica::voting::accept_transfer;
-use crate::replica::{Replica, append_session};
+use crate::replica::raft::append_session;
+use crate::replica::raft::config::{AppendAnswer, TypeConfig, Vote};
+use crate::replica::raft::engine::RaftHandle;
+use crate::replica::raft::voting::accept_transfer;
 
 type Snapshot = openraft::alias::SnapshotOf<TypeConfig, Bytes>;
 

@@ -18,7 +18,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
-use crate::peers::{ConnectError, Connector, FrameStream, Frames, LinkTiming};
+use crate::config::timing::LinkTiming;
+use crate::peers::{ConnectError, Connector, FrameStream, Frames};
 
 /// One direction of a link: from one broker to another.
 pub type Direction = (i32, i32);

@@ -11,7 +11,7 @@ use chronik_types::offset::Offset;
 use super::harness::{
     BROKERS, Cluster, all_in_sync, all_registered, create_topic, preferred_leaders, read_log,
 };
-use crate::replica::engine::EngineStatus;
+use crate::replica::raft::engine::EngineStatus;
 use crate::testing::wait::{stays, until, wait_for};
 
 const GROUP: u64 = 1;

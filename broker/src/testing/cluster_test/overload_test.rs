@@ -15,7 +15,7 @@ use super::harness::{
     BROKERS, Cluster, all_in_sync, all_registered, create_topic, preferred_leaders,
     until_others_lead,
 };
-use crate::replica::engine::EngineStatus;
+use crate::replica::raft::engine::EngineStatus;
 use crate::testing::wait::{stays, until, wait_for};
 
 /// Longer than any fixed timeout of an election or a hand-over.

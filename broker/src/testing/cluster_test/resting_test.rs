@@ -10,7 +10,7 @@ use super::harness::{
     until_others_lead,
 };
 use crate::leadership::rest_election::{Campaign, Election, elect_at_rest};
-use crate::replica::engine::EngineStatus;
+use crate::replica::raft::engine::EngineStatus;
 use crate::testing::fake_controller::FakeController;
 use crate::testing::wait::{stays, until};
 

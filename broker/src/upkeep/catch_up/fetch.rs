@@ -14,15 +14,15 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info};
 
-use super::progress::CopiesInProgress;
 use super::source::{Source, SourceError};
 use super::unfinished::{StillBusy, Unfinished};
-use crate::blocking::Background;
 use crate::controller_client::ClusterView;
+use crate::disk::blocking::Background;
 use crate::metrics::BrokerMetrics;
 use crate::peers::Behind;
 use crate::replica::Replica;
 use crate::replica::copy::{CopyError, Fetched, parts};
+use crate::replica::copy_progress::CopiesInProgress;
 use crate::replicas::Replicas;
 use crate::throttle::Throttle;
 

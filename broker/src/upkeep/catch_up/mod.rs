@@ -5,9 +5,7 @@
 //! or this broker restarted, the next attempt resumes the copy. All copies of a broker together keep to the configured
 //! rate.
 
-mod failures;
 mod fetch;
-mod progress;
 mod rebuild;
 mod source;
 mod unfinished;
@@ -27,16 +25,16 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::blocking::Background;
 use crate::controller_client::ClusterView;
+use crate::disk::blocking::Background;
+use crate::failures::Failures;
 use crate::metrics::BrokerMetrics;
 use crate::peers::Behind;
+use crate::replica::copy_progress::CopiesInProgress;
 use crate::replicas::Replicas;
 use crate::throttle::Throttle;
 
-pub use failures::Failures;
 pub use fetch::FetchError;
-pub use progress::CopiesInProgress;
 
 /// Delay after a failed copy. The leader repeats its request meanwhile.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);

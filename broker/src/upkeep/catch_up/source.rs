@@ -14,8 +14,8 @@ use chronik_types::id::{BrokerId, RaftGroupId};
 use tokio::time::{error::Elapsed, timeout};
 use tonic::Streaming;
 
-use crate::replica::codec;
-use crate::replica::raft_config::LogId;
+use crate::replica::raft::codec;
+use crate::replica::raft::config::LogId;
 
 /// Long, because the source may first have to write data from memory to segments.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::retention::{Extent, Retention};
-use crate::blocking::Background;
+use crate::disk::blocking::Background;
 use crate::metrics::BrokerMetrics;
 use crate::replica::{LogStartError, Replica};
 use crate::replicas::Replicas;

@@ -1,6 +1,6 @@
 //! The thresholds of `chronik doctor`, each with its advice. No I/O.
 
-use chronik_broker::file_system::risk_of;
+use chronik_broker::disk::file_system::risk_of;
 use chronik_rest_types::Disk;
 
 use super::{Finding, Status};

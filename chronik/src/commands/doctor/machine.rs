@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use chronik_broker::file_system;
+use chronik_broker::disk::file_system;
 use chronik_rest_types::Disk;
 
 use super::{Finding, Status, limits};

@@ -19,7 +19,7 @@ use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 
 use super::{MAX_BYTES_MAX, Source, epoch_end};
-use crate::fetch_memory::{READ_MIN_BYTES, Reserved};
+use crate::memory::fetch::{READ_MIN_BYTES, Reserved};
 use crate::replica::{Isolation, ReadError, ReadRequest, ReadResult, Replica};
 use crate::rpc::data::aborted::without_aborted;
 use crate::rpc::error::{WireError, leader};

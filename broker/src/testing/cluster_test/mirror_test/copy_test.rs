@@ -4,7 +4,7 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::replica::AppendError;
-use crate::replica::engine::EngineStatus;
+use crate::replica::raft::engine::EngineStatus;
 
 #[tokio::test]
 async fn batches_keep_their_offsets_producers_and_checksums() {

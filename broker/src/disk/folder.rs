@@ -1,0 +1,144 @@
+//! What brokers report to each other about their data folders: whether the disk is full, and how far the WAL has got.
+//!
+//! Invariant: the WAL position of a folder never falls. Peers return the last one that they heard in their hello, so a
+//! broker that was started on an older copy of its folder marks its logs before it exchanges a vote with such a peer.
+
+use std::collections::BTreeMap;
+
+use chronik_proto::{uuid_bytes, v1};
+use chronik_storage::Storage;
+use chronik_types::id::BrokerId;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::watch;
+use tracing::error;
+use uuid::Uuid;
+
+/// This broker's data folder, and the last positions of its peers' folders. One per process. The default has no
+/// storage, and reports nothing.
+#[derive(Default)]
+pub struct DataFolder {
+    storage: Option<Storage>,
+    /// The WAL position with which this process started.
+    start_position: u64,
+    heard: Mutex<BTreeMap<BrokerId, v1::FolderPosition>>,
+    is_full: watch::Sender<bool>,
+    is_stale: watch::Sender<bool>,
+}
+
+impl DataFolder {
+    /// Call it before anything is written. `heard` is what `positions` returned in the previous process.
+    pub fn new(storage: Storage, heard: v1::FolderPositions) -> DataFolder {
+        let heard = heard.positions.into_iter();
+        let heard = heard.map(|position| (BrokerId(position.broker_id), position));
+        DataFolder {
+            start_position: storage.wal_position(),
+            heard: Mutex::new(heard.collect()),
+            is_full: watch::Sender::new(storage.is_full()),
+            is_stale: watch::Sender::new(false),
+            storage: Some(storage),
+        }
+    }
+
+    /// The last position that each peer reported.
+    pub fn positions(&self) -> v1::FolderPositions {
+        let positions = self.heard().values().cloned().collect();
+        v1::FolderPositions { positions }
+    }
+
+    pub fn is_full(&self) -> bool {
+        *self.is_full.borrow()
+    }
+
+    pub fn set_full(&self, is_full: bool) {
+        self.is_full
+            .send_if_modified(|was| std::mem::replace(was, is_full) != is_full);
+    }
+
+    pub fn watch_full(&self) -> watch::Receiver<bool> {
+        self.is_full.subscribe()
+    }
+
+    /// Becomes true when a peer has proved that the folder lost writes, and all logs are marked as incomplete.
+    pub fn watch_stale(&self) -> watch::Receiver<bool> {
+        self.is_stale.subscribe()
+    }
+
+    pub fn wal_position(&self) -> u64 {
+        self.storage.as_ref().map_or(0, Storage::wal_position)
+    }
+
+    /// The folder's part of a hello to `peer`.
+    pub(crate) fn hello(&self, peer: BrokerId) -> Option<v1::FolderHello> {
+        let storage = self.storage.as_ref()?;
+        Some(v1::FolderHello {
+            storage_id: uuid_bytes(storage.storage_id()),
+            wal_position: storage.wal_position(),
+            is_disk_full: self.is_full(),
+            last_heard: self.heard().get(&peer).cloned(),
+        })
+    }
+
+    /// Compares the folder with what the peer heard from an earlier process than this one, `incarnation`. False: the
+    /// folder is stale and could not be marked, so the connection must not be used.
+    pub(crate) fn check(&self, hello: &v1::PeerHello, incarnation: Uuid) -> bool {
+        let heard = hello
+            .folder
+            .as_ref()
+            .and_then(|folder| folder.last_heard.as_ref());
+        let (Some(storage), Some(heard)) = (&self.storage, heard) else {
+            return true;
+        };
+        let is_stale = heard.storage_id == uuid_bytes(storage.storage_id())
+            && heard.incarnation_id != uuid_bytes(incarnation)
+            && heard.wal_position > self.start_position;
+        !is_stale || self.found_stale(BrokerId(hello.broker_id))
+    }
+
+    /// Marks all logs as incomplete, and returns whether they are. Blocks for a write, but only once: a folder loses
+    /// writes only between two processes.
+    pub(crate) fn found_stale(&self, witness: BrokerId) -> bool {
+        self.is_stale.send_if_modified(|is_marked| {
+            let Some(storage) = self.storage.as_ref().filter(|_| !*is_marked) else {
+                return false;
+            };
+            if let Err(error) = storage.mark_all_incomplete() {
+                error!(%error, "stale data folder cannot be marked");
+                return false;
+            }
+            error!(
+                peer = witness.0,
+                "data folder is stale: it lacks writes that a peer has seen; its replicas are refilled from the others"
+            );
+            *is_marked = true;
+            true
+        });
+        *self.is_stale.borrow()
+    }
+
+    /// Records the answer to this broker's hello. The peer has checked the previous position by then.
+    pub(crate) fn answered(&self, hello: &v1::PeerHello) {
+        let peer = BrokerId(hello.broker_id);
+        let Some(folder) = &hello.folder else {
+            self.heard().remove(&peer);
+            return;
+        };
+        let position = v1::FolderPosition {
+            broker_id: hello.broker_id,
+            storage_id: folder.storage_id.clone(),
+            incarnation_id: hello.incarnation_id.clone(),
+            wal_position: folder.wal_position,
+        };
+        self.heard().insert(peer, position);
+    }
+
+    /// Records the position in a pong.
+    pub(crate) fn advanced(&self, peer: BrokerId, wal_position: u64) {
+        if let Some(heard) = self.heard().get_mut(&peer) {
+            heard.wal_position = wal_position;
+        }
+    }
+
+    fn heard(&self) -> MutexGuard<'_, BTreeMap<BrokerId, v1::FolderPosition>> {
+        self.heard.lock()
+    }
+}

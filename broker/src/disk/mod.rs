@@ -1,0 +1,9 @@
+//! The broker's disks: its data folder, whether the disk works and has room, and the threads that wait for it.
+
+pub mod blocking;
+pub mod file_system;
+pub mod folder;
+pub(super) mod folder_owner;
+pub mod folder_watch;
+pub mod readers;
+pub mod watch;

@@ -1,0 +1,212 @@
+//! The state that a replica derives from its log up to one index. It is saved with the log, and sent along with copies
+//! of the log.
+//!
+//! Invariant: replicas that applied the same entries have the same state, except for idle producers that one of them
+//! has already forgotten.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use chronik_storage::Format;
+use chronik_storage::producer_state::ProducerTable;
+use chronik_storage::versioned::{DecodeError, Reader, put_count};
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::offset::Offset;
+
+use super::codec::{self};
+use super::config::{LogId, StoredMembership};
+use crate::replica::mirror_entry::MirrorEntry;
+use crate::replica::read::watermark::Ends;
+use crate::replica::tier_state::TierState;
+
+/// Only for partitions that are or were part of a mirror.
+const VERSION_WITH_MIRROR: u8 = 4;
+/// Only for partitions that use the tier, so that earlier releases can read the states of all others.
+const VERSION_WITH_TIER: u8 = 3;
+/// Includes the log start offset.
+const VERSION: u8 = 2;
+/// The first version, from when the log start offset was always 0.
+const VERSION_WITHOUT_LOG_START: u8 = 1;
+
+/// The state as of one log index.
+#[derive(Debug, Clone, Default)]
+pub struct Applied {
+    pub log_id: Option<LogId>,
+    pub membership: StoredMembership,
+    pub high_watermark: Offset,
+    /// Set by committed entries. At most the high watermark.
+    pub log_start_offset: Offset,
+    pub producers: ProducerTable,
+    pub tier: Option<TierState>,
+    pub mirror: Option<MirrorEntry>,
+}
+
+impl Applied {
+    /// How far consumers may read.
+    pub fn ends(&self) -> Ends {
+        let high_watermark = self.high_watermark;
+        // Records of an open transaction may be deleted; the transaction stays open all the same.
+        let first_open = self.producers.first_open().unwrap_or(high_watermark);
+        Ends {
+            high_watermark,
+            last_stable_offset: first_open.clamp(self.log_start_offset, high_watermark),
+        }
+    }
+
+    pub fn encode(&self, level: ClusterLevel) -> Bytes {
+        let mut out = BytesMut::new();
+        let version = if self.mirror.is_some() {
+            VERSION_WITH_MIRROR
+        } else if self.tier.is_some() {
+            VERSION_WITH_TIER
+        } else {
+            VERSION
+        };
+        out.put_u8(Format::ReplicaState.checked(version, level));
+        put_log_id(&mut out, &self.log_id);
+        out.put_i64(self.high_watermark.0);
+        put_log_id(&mut out, self.membership.log_id());
+        for part in [
+            codec::encode_membership(self.membership.membership()),
+            self.producers.encode(level),
+        ] {
+            put_count(&mut out, part.len());
+            out.put(part);
+        }
+        out.put_i64(self.log_start_offset.0);
+        if let Some(mirror) = &self.mirror {
+            mirror.put(&mut out);
+            out.put_u8(self.tier.is_some().into());
+        }
+        if let Some(tier) = &self.tier {
+            tier.put(&mut out);
+        }
+        // The log keeps these bytes, so they get a buffer without spare room.
+        Bytes::copy_from_slice(&out)
+    }
+
+    pub fn decode(bytes: &[u8]) -> Result<Applied, DecodeError> {
+        let versions = VERSION_WITHOUT_LOG_START..=VERSION_WITH_MIRROR;
+        let (mut reader, version) = Reader::with_version("replica state", bytes, versions)?;
+        let log_id = read_log_id(&mut reader)?;
+        let high_watermark = Offset(reader.i64()?);
+        let membership_log_id = read_log_id(&mut reader)?;
+        let size = reader.count(bytes.len())?;
+        let membership = codec::decode_membership(reader.bytes(size)?)?;
+        let size = reader.count(bytes.len())?;
+        let producers = ProducerTable::decode(reader.bytes(size)?)?;
+        let log_start_offset = match version {
+            VERSION_WITHOUT_LOG_START => Offset::ZERO,
+            _ => Offset(reader.i64()?),
+        };
+        if high_watermark < Offset::ZERO
+            || !(Offset::ZERO..=high_watermark).contains(&log_start_offset)
+        {
+            return Err(reader.invalid());
+        }
+        let mirror = (version == VERSION_WITH_MIRROR)
+            .then(|| MirrorEntry::read(&mut reader))
+            .transpose()?;
+        let tier = (version == VERSION_WITH_TIER || mirror.is_some() && reader.u8()? != 0)
+            .then(|| TierState::read(&mut reader))
+            .transpose()?;
+        reader.end()?;
+        let membership = StoredMembership::new(membership_log_id, membership);
+        Ok(Applied {
+            log_id,
+            membership,
+            high_watermark,
+            log_start_offset,
+            producers,
+            tier,
+            mirror,
+        })
+    }
+}
+
+fn put_log_id(out: &mut impl BufMut, log_id: &Option<LogId>) {
+    out.put_u8(u8::from(log_id.is_some()));
+    if let Some(log_id) = log_id {
+        out.put_u64(codec::term(log_id));
+        out.put_u64(log_id.index);
+    }
+}
+
+fn read_log_id(reader: &mut Reader<'_>) -> Result<Option<LogId>, DecodeError> {
+    match reader.u8()? {
+        0 => Ok(None),
+        1 => {
+            let (term, index) = (reader.u64()?, reader.u64()?);
+            Ok(Some(codec::log_id(term, index)))
+        }
+        _ => Err(reader.invalid()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use chronik_types::id::{BrokerId, ReplicaId};
+
+    use super::*;
+    use crate::replica::raft::config::Membership;
+
+    fn applied() -> Applied {
+        let voter = ReplicaId {
+            broker_id: BrokerId(1),
+            incarnation: 3,
+        };
+        let membership = Membership::new_with_defaults(vec![BTreeSet::from([voter])], []);
+        Applied {
+            log_id: Some(codec::log_id(4, 77)),
+            membership: StoredMembership::new(Some(codec::log_id(1, 0)), membership),
+            high_watermark: Offset(1234),
+            log_start_offset: Offset(1000),
+            ..Applied::default()
+        }
+    }
+
+    #[test]
+    fn the_state_round_trips_and_survives_truncation() {
+        let applied = applied();
+        let bytes = applied.encode(ClusterLevel::V0_1);
+        let decoded = Applied::decode(&bytes).unwrap();
+        assert_eq!(decoded.log_id, applied.log_id);
+        assert_eq!(decoded.membership, applied.membership);
+        assert_eq!(decoded.high_watermark, applied.high_watermark);
+        assert_eq!(decoded.log_start_offset, applied.log_start_offset);
+        for end in 0..bytes.len() {
+            assert!(Applied::decode(&bytes[..end]).is_err(), "{end}");
+        }
+    }
+
+    #[test]
+    fn only_a_state_with_a_tier_has_the_version_that_earlier_releases_refuse() {
+        let tier = Some(TierState {
+            log_id: 9,
+            end_offset: Offset(1100),
+            is_closed: true,
+            ..TierState::default()
+        });
+        let bytes = Applied { tier, ..applied() }.encode(ClusterLevel::V0_1);
+        assert_eq!((applied().encode(ClusterLevel::V0_1)[0], bytes[0]), (2, 3));
+        assert_eq!(Applied::decode(&bytes).unwrap().tier, tier);
+    }
+
+    #[test]
+    fn a_state_of_the_first_version_is_read() {
+        let bytes = applied().encode(ClusterLevel::V0_1);
+        let mut old = bytes[..bytes.len() - 8].to_vec();
+        old[0] = VERSION_WITHOUT_LOG_START;
+        let decoded = Applied::decode(&old).unwrap();
+        assert_eq!(decoded.high_watermark, Offset(1234));
+        assert_eq!(decoded.log_start_offset, Offset::ZERO);
+    }
+
+    #[test]
+    fn a_log_start_above_the_high_watermark_is_refused() {
+        let mut bytes = applied().encode(ClusterLevel::V0_1).to_vec();
+        let at = bytes.len() - 8;
+        bytes[at..].copy_from_slice(&1235i64.to_be_bytes());
+        assert!(Applied::decode(&bytes).is_err());
+    }
+}

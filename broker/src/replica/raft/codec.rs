@@ -1,0 +1,227 @@
+//! Encodes Raft data other than record batches: votes, memberships and control entries. The formats are our own, so
+//! that a change of openraft's types never changes what is on disk.
+//!
+//! Invariant: decoding any bytes returns a value or an error, never panics, and reverses the encoding. Integers are big
+//! endian. The first byte of each format is its version.
+
+use std::collections::BTreeSet;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use chronik_storage::versioned::{DecodeError, Reader, put_count};
+use chronik_types::cluster_level::{ClusterLevel, Gated};
+use chronik_types::id::{BrokerId, ReplicaId};
+use chronik_types::offset::Offset;
+use openraft::vote::RaftLeaderId;
+
+use super::config::{CommittedLeaderId, Control, LeaderId, LogId, Membership, Vote};
+use crate::replica::mirror_entry::MirrorEntry;
+use crate::replica::tier_state::TierState;
+
+const VERSION: u8 = 1;
+/// A Raft group has one configuration, or two while its membership changes, and few members.
+const CONFIGS_MAX: usize = 8;
+const MEMBERS_MAX: usize = 1024;
+
+/// Starts after the version byte, which must be `VERSION`.
+fn reader_of<'a>(what: &'static str, bytes: &'a [u8]) -> Result<Reader<'a>, DecodeError> {
+    Ok(Reader::with_version(what, bytes, VERSION..=VERSION)?.0)
+}
+
+fn read_replica_id(reader: &mut Reader) -> Result<ReplicaId, DecodeError> {
+    Ok(ReplicaId {
+        broker_id: BrokerId(reader.i32()?),
+        incarnation: reader.u64()?,
+    })
+}
+
+pub(in crate::replica) fn put_version(out: &mut impl BufMut) {
+    out.put_u8(VERSION);
+}
+
+fn put_replica_id(out: &mut impl BufMut, id: ReplicaId) {
+    out.put_i32(id.broker_id.0);
+    out.put_u64(id.incarnation);
+}
+
+pub fn log_id(term: u64, index: u64) -> LogId {
+    LogId::new(CommittedLeaderId { term }, index)
+}
+
+pub fn term(log_id: &LogId) -> u64 {
+    log_id.leader_id.term
+}
+
+pub fn encode_vote(vote: &Vote) -> Bytes {
+    let mut out = BytesMut::with_capacity(22);
+    put_version(&mut out);
+    out.put_u64(vote.leader_id.term);
+    put_replica_id(&mut out, *vote.leader_id.node_id());
+    out.put_u8(u8::from(vote.committed));
+    out.freeze()
+}
+
+pub fn decode_vote(bytes: &[u8]) -> Result<Vote, DecodeError> {
+    let mut reader = reader_of("vote", bytes)?;
+    let leader_id = LeaderId::new(reader.u64()?, read_replica_id(&mut reader)?);
+    let committed = match reader.u8()? {
+        0 => false,
+        1 => true,
+        _ => return Err(reader.invalid()),
+    };
+    reader.end()?;
+    Ok(Vote {
+        leader_id,
+        committed,
+    })
+}
+
+pub fn encode_membership(membership: &Membership) -> Bytes {
+    let mut out = BytesMut::new();
+    put_version(&mut out);
+    put_count(&mut out, membership.get_joint_config().len());
+    for config in membership.get_joint_config() {
+        put_count(&mut out, config.len());
+        for id in config {
+            put_replica_id(&mut out, *id);
+        }
+    }
+    put_count(&mut out, membership.nodes().count());
+    for (id, ()) in membership.nodes() {
+        put_replica_id(&mut out, *id);
+    }
+    out.freeze()
+}
+
+pub fn decode_membership(bytes: &[u8]) -> Result<Membership, DecodeError> {
+    let mut reader = reader_of("membership", bytes)?;
+    let mut configs = Vec::new();
+    for _ in 0..reader.count(CONFIGS_MAX)? {
+        let mut config = BTreeSet::new();
+        for _ in 0..reader.count(MEMBERS_MAX)? {
+            config.insert(read_replica_id(&mut reader)?);
+        }
+        configs.push(config);
+    }
+    let mut nodes = BTreeSet::new();
+    for _ in 0..reader.count(MEMBERS_MAX)? {
+        nodes.insert(read_replica_id(&mut reader)?);
+    }
+    // Every voter is a node; openraft rejects other memberships.
+    if configs.iter().flatten().any(|voter| !nodes.contains(voter)) {
+        return Err(reader.invalid());
+    }
+    reader.end()?;
+    Ok(Membership::new_with_defaults(configs, nodes))
+}
+
+const CONTROL_LOG_START: u8 = 1;
+const CONTROL_TIER: u8 = 2;
+const CONTROL_MIRROR: u8 = 3;
+
+impl Gated for Control {
+    fn needed_level(&self) -> ClusterLevel {
+        match self {
+            Control::Tier(tier) if tier.is_backup => ClusterLevel::V0_2,
+            Control::LogStart(_) | Control::Tier(_) => ClusterLevel::V0_1,
+            Control::Mirror(entry) => entry.needed_level(),
+        }
+    }
+}
+
+pub fn encode_control(control: Control) -> Bytes {
+    let mut out = BytesMut::with_capacity(10);
+    put_version(&mut out);
+    match control {
+        Control::LogStart(offset) => {
+            out.put_u8(CONTROL_LOG_START);
+            out.put_i64(offset.0);
+        }
+        Control::Tier(tier) => {
+            out.put_u8(CONTROL_TIER);
+            tier.put(&mut out);
+        }
+        Control::Mirror(entry) => {
+            out.put_u8(CONTROL_MIRROR);
+            entry.put(&mut out);
+        }
+    }
+    out.freeze()
+}
+
+pub fn decode_control(bytes: &[u8]) -> Result<Control, DecodeError> {
+    let mut reader = reader_of("control entry", bytes)?;
+    let control = match reader.u8()? {
+        CONTROL_LOG_START => {
+            let offset = Offset(reader.i64()?);
+            if offset < Offset::ZERO {
+                return Err(reader.invalid());
+            }
+            Control::LogStart(offset)
+        }
+        CONTROL_TIER => Control::Tier(TierState::read(&mut reader)?),
+        CONTROL_MIRROR => Control::Mirror(MirrorEntry::read(&mut reader)?),
+        _ => return Err(reader.invalid()),
+    };
+    reader.end()?;
+    Ok(control)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn replica(broker: i32, incarnation: u64) -> ReplicaId {
+        ReplicaId {
+            broker_id: BrokerId(broker),
+            incarnation,
+        }
+    }
+
+    #[test]
+    fn votes_round_trip() {
+        for committed in [false, true] {
+            let vote = Vote {
+                leader_id: LeaderId::new(7, replica(3, 99)),
+                committed,
+            };
+            assert_eq!(decode_vote(&encode_vote(&vote)), Ok(vote));
+        }
+    }
+
+    #[test]
+    fn memberships_round_trip() {
+        let a = BTreeSet::from([replica(1, 1), replica(2, 1), replica(3, 5)]);
+        let b = BTreeSet::from([replica(1, 1), replica(4, 8)]);
+        for configs in [vec![], vec![a.clone()], vec![a, b]] {
+            let learner = BTreeSet::from([replica(9, 9)]);
+            let membership = Membership::new_with_defaults(configs, learner);
+            assert_eq!(
+                decode_membership(&encode_membership(&membership)),
+                Ok(membership)
+            );
+        }
+    }
+
+    #[test]
+    fn controls_round_trip() {
+        let control = Control::LogStart(Offset(77));
+        assert_eq!(decode_control(&encode_control(control)), Ok(control));
+        let negative = encode_control(Control::LogStart(Offset(-1)));
+        assert!(decode_control(&negative).is_err());
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes_decode_or_fail(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
+            let _ = decode_vote(&bytes);
+            let _ = decode_membership(&bytes);
+            let _ = decode_control(&bytes);
+            let versioned = [&[VERSION], &bytes[..]].concat();
+            let _ = decode_vote(&versioned);
+            let _ = decode_membership(&versioned);
+            let _ = decode_control(&versioned);
+        }
+    }
+}

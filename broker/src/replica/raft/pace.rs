@@ -1,0 +1,79 @@
+//! How fast the Raft groups of a broker get answers, and how many of them may ask at once. All its replicas share this.
+//!
+//! Invariant: timeouts follow the delays that were observed. A timeout that is shorter than the answer takes would
+//! repeat work that was about to succeed, and so keep an overload alive after its cause has gone.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::Instant;
+
+/// The fixed timeouts allow for round trips up to this.
+const ROUND_TRIP_USUAL: Duration = Duration::from_millis(250);
+/// Limits how long candidates wait for each other.
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(3);
+const REMEMBERED: Duration = Duration::from_secs(30);
+/// Leaders that wait for the answer to a heartbeat at the same time, to renew their leases.
+const RENEWALS_MAX: usize = 256;
+
+/// One per broker.
+#[derive(Debug)]
+pub struct Pace {
+    /// The last round trips and when they ended, oldest first. Their median counts, so one slow election changes nothing.
+    round_trips: Mutex<[Option<(Duration, Instant)>; 3]>,
+    renewals: Semaphore,
+}
+
+impl Default for Pace {
+    fn default() -> Self {
+        Self {
+            round_trips: Mutex::default(),
+            renewals: Semaphore::new(RENEWALS_MAX),
+        }
+    }
+}
+
+impl Pace {
+    /// Records a round trip of an election, with the queues and disk writes on its way.
+    pub fn observe(&self, began: Instant, now: Instant) {
+        let mut round_trips = self.round_trips.lock();
+        round_trips.rotate_left(1);
+        round_trips[2] = Some((now.saturating_duration_since(began), now));
+    }
+
+    /// The round trip that timeouts have to allow for in addition. Zero unless the latest ones were slow.
+    pub fn round_trip(&self, now: Instant) -> Duration {
+        let mut recent = self.round_trips.lock().map(|observed| match observed {
+            Some((took, at)) if took > ROUND_TRIP_USUAL && now < at + REMEMBERED => took,
+            _ => Duration::ZERO,
+        });
+        recent.sort_unstable();
+        recent[1].min(ROUND_TRIP_MAX)
+    }
+
+    /// Waits for the turn to renew a lease.
+    pub(in crate::replica) async fn renewal(&self) -> SemaphorePermit<'_> {
+        let turn = self.renewals.acquire().await;
+        turn.expect("the semaphore is never closed")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_repeated_and_recent_delays_count() {
+        let (pace, mut now) = (Pace::default(), Instant::now());
+        let observed_ms = [10, 900, 200, 10, 900, 800, 9_000, 9_000];
+        let expected_ms = [0, 0, 0, 0, 0, 800, 900, 3_000];
+        for (took_ms, expected_ms) in observed_ms.into_iter().zip(expected_ms) {
+            let began = now;
+            now += Duration::from_millis(took_ms);
+            pace.observe(began, now);
+            assert_eq!(pace.round_trip(now).as_millis(), expected_ms, "{took_ms}");
+        }
+        assert_eq!(pace.round_trip(now + REMEMBERED), Duration::ZERO);
+    }
+}

@@ -1,0 +1,134 @@
+//! Answers that need more than the leader's state: further replicas for acks=all, or a majority for a final refusal.
+//!
+//! Invariant: they wait in tasks of their own, so the proposer goes on meanwhile.
+
+use std::sync::Arc;
+
+use chronik_types::leadership::Leadership;
+use chronik_types::offset::Offset;
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::{Instant, timeout_at};
+
+use super::in_flight::InFlight;
+use super::queue::{Acks, Appended, Queued};
+use crate::replica::Replica;
+use crate::replica::error::AppendError;
+
+/// Rejects batches that do not continue their producer's sequence or transaction, if a majority confirms this leader.
+/// Without that check:
+///
+/// 1. Another replica is elected and appends the producer's next batch. This replica has not noticed and lacks that
+///    batch.
+/// 2. The producer sends the batch after it to this replica.
+/// 3. This replica reports a gap, which ends a producer that did nothing wrong.
+pub async fn refuse(
+    replica: Arc<Replica>,
+    judged_under: Leadership,
+    refused: Vec<(Queued, AppendError)>,
+) {
+    let leads = replica.leads_still(judged_under.leader_epoch).await;
+    for (mut queued, error) in refused {
+        queued.answer(Err(if leads {
+            error
+        } else {
+            AppendError::NotLeader { leader: None }
+        }));
+    }
+}
+
+/// Answers a retry of a committed batch. With acks=all it waits until enough replicas have the batch, like the first
+/// attempt, which may have failed with `NotEnoughReplicasAfterAppend`.
+pub fn answer_duplicate(replica: &Arc<Replica>, mut queued: Queued, base_offset: Offset) {
+    let appended = Appended {
+        base_offset,
+        log_append_time_ms: None,
+    };
+    let (_, required) = replica.in_sync();
+    if queued.item.acks != Acks::All || required <= replica.committed_count() {
+        return queued.answer(Ok(appended));
+    }
+    let index = replica.state.applied_index();
+    let (replica, deadline) = (replica.clone(), queued.item.deadline);
+    queued.drop_records();
+    tokio::spawn(async move {
+        let outcome = match wait_until_replicated(&replica, index, deadline).await {
+            Ok(()) => is_in_sync(&replica).map(|()| appended),
+            Err(error) => Err(error),
+        };
+        queued.answer(outcome);
+    });
+}
+
+/// Answers acks=all once enough replicas have the entry. A majority already has it.
+pub fn answer_committed(replica: &Arc<Replica>, in_flight: Arc<InFlight>) {
+    let (_, required) = replica.in_sync();
+    if required <= replica.committed_count() {
+        finish(replica, &in_flight);
+        return;
+    }
+    // More replicas are required than Raft needs. A task waits for them while the sequencer continues.
+    let replica = replica.clone();
+    tokio::spawn(async move {
+        let deadline = in_flight.last_deadline();
+        match wait_until_replicated(&replica, in_flight.index(), deadline).await {
+            Ok(()) => finish(&replica, &in_flight),
+            Err(error) => in_flight.answer_error(&error),
+        }
+    });
+}
+
+/// Waits until as many voters as acks=all requires have the entry, or the ISR becomes too small for that.
+async fn wait_until_replicated(
+    replica: &Replica,
+    index: Option<u64>,
+    deadline: Instant,
+) -> Result<(), AppendError> {
+    let is_over = || {
+        let (in_sync, required) = replica.in_sync();
+        let replicated = index.is_some_and(|index| replica.replicated_count(index) >= required);
+        replicated || in_sync < required
+    };
+    if is_over() {
+        return Ok(());
+    }
+    // The handle keeps the instance open, so that it continues to replicate.
+    let Some(raft) = replica.leading_raft().await else {
+        return Err(AppendError::TimedOut);
+    };
+    let mut metrics = raft.data_metrics();
+    let mut partition = replica.partition.clone();
+    loop {
+        if is_over() {
+            return Ok(());
+        }
+        let changed = async {
+            tokio::select! {
+                changed = metrics.changed() => changed.is_ok(),
+                changed = partition.changed() => changed.is_ok(),
+            }
+        };
+        // After the deadline, the client no longer waits.
+        if !timeout_at(deadline, changed).await.unwrap_or(false) {
+            return Err(AppendError::TimedOut);
+        }
+    }
+}
+
+fn is_in_sync(replica: &Replica) -> Result<(), AppendError> {
+    let (in_sync, required) = replica.in_sync();
+    if in_sync < required {
+        Err(AppendError::NotEnoughReplicasAfterAppend { in_sync, required })
+    } else {
+        Ok(())
+    }
+}
+
+fn finish(replica: &Replica, in_flight: &InFlight) {
+    match is_in_sync(replica) {
+        Ok(()) => in_flight.answer_appended(|_| true),
+        Err(error) => {
+            in_flight.answer_appended(|acks| acks != Acks::All);
+            in_flight.answer_error(&error);
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! One entry of records, from its submission to Raft until its outcome, with its metrics and spans.
+//!
+//! Invariant: a proposal is appended in the leader epoch in which it was checked, or not at all.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use chronik_telemetry::{SpanKind, trace};
+use chronik_types::leadership::Leadership;
+use futures::FutureExt;
+use openraft::alias::OneshotReceiverOf;
+use openraft::errors::{ClientWriteError, ForwardReason};
+use openraft::impls::OneshotResponder;
+use openraft::raft::ClientWriteResult;
+use tokio::time::Instant;
+
+use super::admission::Source;
+use super::answers;
+use super::in_flight::{InFlight, Pending};
+use super::queue::Queued;
+use crate::replica::Replica;
+use crate::replica::raft::config::{Batches, CommittedLeaderId, EntryData, TypeConfig};
+use crate::replica::raft::engine::RaftHandle;
+use crate::replica::raft::lease::stopped;
+
+/// Memory that an item in flight takes besides its records.
+const ITEM_OVERHEAD_BYTES: usize = 512;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ended {
+    Applied,
+    /// Not appended.
+    LeaseExpired,
+    /// Not appended.
+    NotLeader,
+    /// Truncated here under another leader, which may still have the entry; or the replica has stopped.
+    Unknown,
+}
+
+pub struct Proposal<'a> {
+    pub in_flight: Arc<InFlight>,
+    pub size_bytes: usize,
+    pub began: Instant,
+    outcome: OneshotReceiverOf<TypeConfig, ClientWriteResult<TypeConfig>>,
+    ended: Option<Ended>,
+    item_count: usize,
+    /// Bytes and records, without markers.
+    produced: (u64, u64),
+    spans: Vec<trace::Span>,
+    /// Counts the items in the gauge of proposals in flight.
+    _counted: Box<dyn Send + Sync + 'a>,
+    /// Keeps the replica from resting.
+    _raft: RaftHandle,
+}
+
+impl<'a> Proposal<'a> {
+    /// Passes the items to Raft. None: the replica has stopped leading, and the items are answered.
+    pub async fn submit(
+        replica: &'a Replica,
+        leadership: &Leadership,
+        mut items: Vec<Queued>,
+    ) -> Option<Proposal<'a>> {
+        let (item_count, began) = (items.len(), Instant::now());
+        let (mut size_bytes, mut bytes, mut records) = (0, 0, 0);
+        for queued in &mut items {
+            queued.span = None;
+            size_bytes += queued.item.records.len() + ITEM_OVERHEAD_BYTES;
+            records += match queued.admitted.source {
+                Source::Coordinator(_) => continue,
+                Source::Mirror { record_count, .. } => record_count,
+                Source::Unknown | Source::Producer(..) => {
+                    queued.admitted.record_count.unsigned_abs()
+                }
+            };
+            bytes += queued.item.records.len() as u64;
+        }
+        let spans = replicate_spans(&items);
+
+        let in_flight = Arc::new(InFlight::new(items));
+        let term = u64::try_from(leadership.leader_epoch.0).ok();
+        let Some((term, raft)) = term.zip(replica.leading_raft().await) else {
+            in_flight.answer_error(&replica.not_leader());
+            return None;
+        };
+        let batches = Batches {
+            bytes: Bytes::new(),
+            pending: Some(Pending(in_flight.clone())),
+            trace: spans.first().map(trace::Span::context),
+        };
+        let (responder, outcome) = OneshotResponder::<TypeConfig, _>::new_pair();
+        let proposed = raft
+            .write(EntryData::Batches(batches))
+            .with_leader(CommittedLeaderId { term })
+            .responder(responder)
+            .await;
+        if let Err(fatal) = proposed {
+            in_flight.answer_error(&stopped(&fatal));
+            return None;
+        }
+        Some(Proposal {
+            in_flight,
+            size_bytes,
+            began,
+            outcome,
+            ended: None,
+            item_count,
+            produced: (bytes, records),
+            spans,
+            _counted: Box::new(replica.metrics().proposing(item_count)),
+            _raft: raft,
+        })
+    }
+
+    /// Pending for as long as there is no majority. May be polled again after it has ended.
+    pub fn poll_end(&mut self, context: &mut Context<'_>) -> Poll<Ended> {
+        if let Some(ended) = self.ended {
+            return Poll::Ready(ended);
+        }
+        let ended = match ready!(self.outcome.poll_unpin(context)) {
+            Ok(Ok(_)) => Ended::Applied,
+            Ok(Err(ClientWriteError::ForwardToLeader(forward)))
+                if self.in_flight.index().is_none() =>
+            {
+                match forward.reason {
+                    ForwardReason::LeaseExpired => Ended::LeaseExpired,
+                    ForwardReason::NotLeader | ForwardReason::LeadershipTransfer => {
+                        Ended::NotLeader
+                    }
+                }
+            }
+            Ok(Err(_)) | Err(_) => Ended::Unknown,
+        };
+        Poll::Ready(*self.ended.insert(ended))
+    }
+
+    pub fn answer_applied(self, replica: &Arc<Replica>) {
+        let (metrics, (bytes, records)) = (replica.metrics(), self.produced);
+        let trace = self.spans.first().map(trace::Span::context);
+        metrics
+            .commit_seconds
+            .observe_traced(self.began.elapsed().as_secs_f64(), trace.as_ref());
+        metrics.committed(self.item_count);
+        replica.topic_traffic().produced(bytes, records);
+        answers::answer_committed(replica, self.in_flight);
+    }
+}
+
+/// One span for each sampled item. The entry's path through other processes is in the trace of the first item; the
+/// other spans link to it.
+fn replicate_spans(items: &[Queued]) -> Vec<trace::Span> {
+    let mut spans: Vec<trace::Span> = Vec::new();
+    for queued in items {
+        let trace = queued.item.trace.as_ref();
+        if let Some(mut span) = trace::span(trace, "broker.replicate", SpanKind::Internal) {
+            if let Some(first) = spans.first() {
+                span.link(&first.context());
+            }
+            spans.push(span);
+        }
+    }
+    spans
+}

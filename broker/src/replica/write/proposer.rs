@@ -1,0 +1,61 @@
+//! The partition's sequencer: turns queued produce items into Raft entries, of which several may be in flight.
+//!
+//! Invariant: items enter the log in the order in which they were queued, however long that takes. If the leadership
+//! ends, an item fails together with all items that wait behind it.
+
+use std::sync::Arc;
+
+use chronik_types::leadership::Leadership;
+use tokio::time::Instant;
+
+use super::contents;
+use super::pipeline::Pipeline;
+use super::queue::{ENTRY_SIZE_MAX, Queued};
+use super::stand_still::progress;
+use crate::replica::Replica;
+
+/// The sequencer's task. Ends when no item waits or is in flight.
+pub(in crate::replica) async fn run(replica: Arc<Replica>) {
+    let (log, queue) = (&replica.log, &replica.queue);
+    let mut pipeline = Pipeline::new(&replica);
+    loop {
+        pipeline.wait_for_turn().await;
+        if std::mem::take(&mut pipeline.needs_lease) {
+            let renewal = replica.renew_lease_for_records();
+            progress(&replica, Instant::now(), renewal, || {}).await;
+        }
+        if pipeline.is_empty() && queue.stop_if_empty() {
+            return;
+        }
+        let _room = replica.room_to_open().await;
+        let items = queue.take(ENTRY_SIZE_MAX);
+        let mut items = pipeline.beside(contents::settled(log, queue, items)).await;
+        if pipeline.is_empty() {
+            let Some(leadership) = wait_until_ready(&replica, &mut items).await else {
+                continue;
+            };
+            pipeline.begin(leadership);
+        }
+        pipeline.propose(items).await;
+    }
+}
+
+/// Waits until this replica leads with complete producer state. Answers the items with an error if it does not lead.
+async fn wait_until_ready(replica: &Arc<Replica>, items: &mut Vec<Queued>) -> Option<Leadership> {
+    let mut receiver = replica.state.leadership.subscribe();
+    let settled = async {
+        let settled = receiver.wait_for(|l| !l.is_leader || l.ready).await;
+        settled.map(|leadership| *leadership).unwrap_or_default()
+    };
+    let put_back = || replica.queue.put_back(std::mem::take(items));
+    let leadership = progress(replica, Instant::now(), settled, put_back).await;
+    if leadership.ready {
+        return Some(leadership);
+    }
+    let error = replica.not_leader();
+    for queued in items {
+        queued.answer(Err(error.clone()));
+    }
+    replica.queue.fail_all(&error);
+    None
+}
