@@ -368,3 +368,27 @@ fn a_schema_that_cannot_be_followed_refuses_the_value() {
         )],
     );
 }
+
+#[test]
+fn defaults_and_padding_cannot_make_an_avro_value_of_any_size() {
+    let text = "x".repeat(1 << 20);
+    let defaults = format!(
+        r#"{{"type": "array", "items": {{"type": "record", "name": "R",
+            "fields": [{{"name": "s", "type": "string", "default": "{text}"}}]}}}}"#
+    );
+    // White space buys steps, but no memory.
+    let json = format!("[{}{{}}]{}", "{},".repeat(40), " ".repeat(1 << 20));
+    let cause = "more than 33554432 bytes";
+    assert_refused(&source("AVRO", &defaults), &[(json.as_str(), cause)]);
+    let padded = r#"{"type": "fixed", "name": "D", "size": 1000000000, "logicalType": "decimal"}"#;
+    assert_refused(&source("AVRO", padded), &[("1", cause)]);
+}
+
+#[test]
+fn each_pass_over_a_long_value_is_paid_for() {
+    let json = format!(r#"["{}"]"#, "x".repeat(10_000));
+    for rule in [r#"{"items": {"minLength": 1}}"#, r#"{"uniqueItems": true}"#] {
+        let rules = format!(r#"{{"allOf": [{}]}}"#, vec![rule; 6_000].join(","));
+        assert_refused(&source("JSON", &rules), &[(json.as_str(), "too much work")]);
+    }
+}

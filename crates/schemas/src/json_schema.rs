@@ -3,28 +3,25 @@
 //! Invariant: a rule that cannot be checked refuses the value. Depth and time are bounded, and no `$ref` is fetched.
 
 use std::cmp::Ordering;
-use std::collections::{HashMap, HashSet};
-
-use regex::Regex;
+use std::collections::HashSet;
 
 use crate::decimal::Decimal;
 use crate::misfit::{Budget, Fit, Misfit, cut};
 use crate::node::Node;
+use crate::patterns::Patterns;
 use crate::schema::Source;
 use crate::{Result, unusable};
-
-const PATTERNS_MAX: usize = 200;
 
 /// A schema with its references, and the patterns that were compiled so far.
 pub struct Validator {
     /// By name. The first is the schema itself.
     documents: Vec<(String, Node)>,
-    patterns: HashMap<String, Regex>,
+    patterns: Patterns,
 }
 
 struct Check<'a> {
     documents: &'a [(String, Node)],
-    patterns: &'a mut HashMap<String, Regex>,
+    patterns: &'a mut Patterns,
     budget: Budget,
 }
 
@@ -45,7 +42,7 @@ impl Validator {
         }
         Ok(Self {
             documents,
-            patterns: HashMap::new(),
+            patterns: Patterns::default(),
         })
     }
 
@@ -89,6 +86,7 @@ impl<'a> Check<'a> {
             Node::Bool(false) => return Err(Misfit::new("the schema does not allow it")),
             node => node.members().map_err(broken)?,
         };
+        self.budget.scan(keywords.len())?;
         if let Some(reference) = rules.node.get("$ref") {
             let target = self.resolve(rules, reference.text().map_err(broken)?)?;
             self.value(target, value)?;
@@ -100,6 +98,9 @@ impl<'a> Check<'a> {
         }
         for (keyword, argument) in keywords {
             self.budget.spend(1, 0)?;
+            if let Node::Number(text) | Node::String(text) = value {
+                self.budget.scan(text.len())?;
+            }
             self.combination(rules, keyword, argument, value)?;
             match value {
                 Node::Number(_) => number(rules.node, keyword, argument, value)?,
@@ -133,7 +134,12 @@ impl<'a> Check<'a> {
         value: &Node,
     ) -> Fit {
         match keyword {
-            "type" => has_type(argument, value),
+            "type" => {
+                if let Node::Array(names) = argument {
+                    self.budget.spend(names.len(), 0)?;
+                }
+                has_type(argument, value)
+            }
             "enum" | "const" => {
                 let allowed = match keyword {
                     "enum" => argument.items().map_err(broken)?,
@@ -142,8 +148,11 @@ impl<'a> Check<'a> {
                 let wanted = canonical(value);
                 self.budget
                     .spend(allowed.len() / 16 + wanted.len() / 16, 0)?;
-                if allowed.iter().any(|one| canonical(one) == wanted) {
-                    return Ok(());
+                for one in allowed.iter().map(canonical) {
+                    self.budget.scan(one.len())?;
+                    if one == wanted {
+                        return Ok(());
+                    }
                 }
                 Err(value.is_not(format!("a value that `{keyword}` allows")))
             }
@@ -190,9 +199,15 @@ impl<'a> Check<'a> {
     fn string(&mut self, keyword: &str, argument: &Node, text: &str) -> Fit {
         match keyword {
             "minLength" | "maxLength" => count(keyword, argument, text.chars().count()),
-            "pattern" if !self.is_match(argument.text().map_err(broken)?, text)? => Err(
-                Misfit::new(format!("it does not match the pattern {argument}")),
-            ),
+            "pattern" => {
+                let pattern = argument.text().map_err(broken)?;
+                if self.patterns.is_match(pattern, text)? {
+                    return Ok(());
+                }
+                Err(Misfit::new(format!(
+                    "it does not match the pattern {argument}"
+                )))
+            }
             _ => Ok(()),
         }
     }
@@ -207,8 +222,11 @@ impl<'a> Check<'a> {
         match keyword {
             "minItems" | "maxItems" => count(keyword, argument, items.len()),
             "uniqueItems" if matches!(argument, Node::Bool(true)) => {
-                self.budget.spend(items.len(), 0)?;
-                let distinct: HashSet<String> = items.iter().map(canonical).collect();
+                let mut distinct = HashSet::new();
+                for item in items.iter().map(canonical) {
+                    self.budget.spend(1 + item.len() / 16, 0)?;
+                    distinct.insert(item);
+                }
                 holds(distinct.len() == items.len(), keyword)
             }
             "contains" => {
@@ -290,9 +308,10 @@ impl<'a> Check<'a> {
         for (name, value) in members {
             self.budget
                 .spend(1 + named.len() / 16 + patterns.len(), 0)?;
+            self.budget.scan(name.len() * (1 + patterns.len()))?;
             let mut all = Vec::from_iter(named.iter().find(|one| one.0 == *name).map(|one| &one.1));
             for (pattern, node) in patterns {
-                if self.is_match(pattern, name)? {
+                if self.patterns.is_match(pattern, name)? {
                     all.push(node);
                 }
             }
@@ -307,22 +326,8 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
-    fn is_match(&mut self, pattern: &str, text: &str) -> Fit<bool> {
-        if let Some(regex) = self.patterns.get(pattern) {
-            return Ok(regex.is_match(text));
-        }
-        if self.patterns.len() >= PATTERNS_MAX {
-            return Err(broken(format!("it has more than {PATTERNS_MAX} patterns")));
-        }
-        let unsupported = |_| broken(format!("the pattern {:?} is not supported", cut(pattern)));
-        let regex = Regex::new(pattern).map_err(unsupported)?;
-        let is_match = regex.is_match(text);
-        self.patterns.insert(pattern.to_owned(), regex);
-        Ok(is_match)
-    }
-
     /// A reference has the name or `$id` of a document, a JSON pointer, or both.
-    fn resolve(&self, from: Rules<'a>, reference: &str) -> Fit<Rules<'a>> {
+    fn resolve(&mut self, from: Rules<'a>, reference: &str) -> Fit<Rules<'a>> {
         let missing = || broken(format!("the reference {:?} is not found", cut(reference)));
         let (wanted, pointer) = reference.split_once('#').unwrap_or((reference, ""));
         let documents = self.documents;
@@ -339,6 +344,9 @@ impl<'a> Check<'a> {
             return Err(missing());
         }
         for step in steps {
+            if let Node::Object(members) = node {
+                self.budget.scan(members.len() + step.len())?;
+            }
             let next = match node {
                 Node::Array(items) => step
                     .parse::<usize>()

@@ -14,6 +14,7 @@ mod json;
 mod json_schema;
 mod misfit;
 mod node;
+mod patterns;
 mod protobuf;
 mod registry;
 mod schema;

@@ -9,6 +9,7 @@ const QUOTE_CHARS_MAX: usize = 60;
 /// A value may take this many steps, plus `STEPS_PER_BYTE` for each byte of its JSON.
 const STEPS_BASE: usize = 100_000;
 const STEPS_PER_BYTE: usize = 64;
+const SCANNED_PER_STEP: usize = 64;
 
 pub type Fit<T = ()> = Result<T, Misfit>;
 
@@ -92,6 +93,11 @@ impl Budget {
             ..Misfit::new("its schema asks for too much work")
         })?;
         Ok(())
+    }
+
+    /// Pays for one pass over this many bytes or names.
+    pub fn scan(&mut self, count: usize) -> Fit {
+        self.spend(count / SCANNED_PER_STEP, 0)
     }
 }
 

@@ -15,6 +15,8 @@ use crate::node::Node;
 
 /// Errors list no more symbols or branches.
 const LISTED_MAX: usize = 20;
+/// As much as a request may hold. Defaults and padding can make a value far larger than its JSON.
+const BYTES_MAX: usize = 32 << 20;
 
 struct Encoder<'a> {
     types: &'a Types,
@@ -46,6 +48,7 @@ pub fn encode(types: &Types, node: &Node, budget: Budget, out: &mut Vec<u8>) -> 
 impl Encoder<'_> {
     fn value(&mut self, of: &Type, node: &Node, depth: usize) -> Fit {
         self.budget.spend(1 + node.text_len(), depth)?;
+        self.check_room(0)?;
         match of {
             Type::Null if matches!(node, Node::Null) => {}
             Type::Null => return Err(node.is_not("null")),
@@ -61,6 +64,7 @@ impl Encoder<'_> {
                 self.out.extend_from_slice(uuid.as_bytes());
             }
             Type::Enum(symbols) => {
+                self.budget.scan(symbols.len())?;
                 let text = node.text()?;
                 let index = symbols.iter().position(|symbol| symbol == text);
                 let refusal = || node.is_not(one_of(symbols.iter().map(String::as_str)));
@@ -120,6 +124,7 @@ impl Encoder<'_> {
     }
 
     fn branch(&mut self, branches: &[Type], node: &Node, depth: usize) -> Fit {
+        self.budget.scan(branches.len())?;
         let types = self.types;
         let names = || branches.iter().map(move |branch| types.name_of(branch));
         let (index, value) = match node {
@@ -160,6 +165,7 @@ impl Encoder<'_> {
             let bytes: Result<Vec<u8>, _> = node.text()?.chars().map(u8::try_from).collect();
             bytes.map_err(|_| node.is_not("bytes"))?
         } else if let Some(digits) = digits {
+            self.check_room(size.unwrap_or(0))?;
             self.budget.spend(size.unwrap_or(0), 0)?;
             decimal_bytes(node, digits, size.unwrap_or(0))?
         } else {
@@ -176,6 +182,15 @@ impl Encoder<'_> {
             }
         }
         Ok(())
+    }
+
+    fn check_room(&self, size: usize) -> Fit {
+        if self.out.len().saturating_add(size) <= BYTES_MAX {
+            return Ok(());
+        }
+        let mut misfit = Misfit::new(format!("the encoded value has more than {BYTES_MAX} bytes"));
+        misfit.is_final = true;
+        Err(misfit)
     }
 
     fn begin_block(&mut self, count: usize) {

@@ -98,6 +98,7 @@ impl Encoder {
         depth: usize,
         out: &mut Vec<u8>,
     ) -> Fit {
+        self.0.scan(of.fields().len())?;
         let (mut given, mut oneofs) = (BTreeMap::new(), HashMap::new());
         for (name, node) in members {
             let refusal = |cause: String| Err(Misfit::new(cause).in_field(name));
