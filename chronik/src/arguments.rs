@@ -292,6 +292,12 @@ pub enum PartitionCommand {
         /// Only partitions in this state.
         #[arg(long)]
         state: Option<PartitionState>,
+        /// Only partitions with a replica on this broker.
+        #[arg(long, value_name = "ID")]
+        broker: Option<i32>,
+        /// Leave out internal topics, such as __consumer_offsets. Otherwise they come last.
+        #[arg(long)]
+        no_internal: bool,
     },
     /// Move replicas to the given brokers, preferred leader first. Continues in the background; see `reassignments`.
     Reassign {
@@ -363,6 +369,8 @@ pub enum ControllerCommand {
         access: Access,
         /// The controller's id.
         controller_id: u64,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// List the controllers and show which are up and which one leads.
     List {
@@ -438,6 +446,8 @@ pub enum BrokerCommand {
         access: Access,
         /// The broker's id.
         broker_id: i32,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// List logs that brokers keep although no partition uses them.
     KeptLogs {

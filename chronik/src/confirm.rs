@@ -36,10 +36,15 @@ impl Consent {
 
     /// Like `require`, but scripts continue without `--yes`. For commands that earlier releases ran without a question.
     pub fn ask_on_terminal(self, question: &str) -> anyhow::Result<()> {
-        if is_on_terminal() {
+        if self.will_ask() {
             self.require(question)?;
         }
         Ok(())
+    }
+
+    /// Whether the question is shown, so that it is worth looking up what would be lost.
+    pub fn will_ask(self) -> bool {
+        !self.yes && is_on_terminal()
     }
 }
 

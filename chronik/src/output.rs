@@ -68,6 +68,19 @@ pub fn escaped(text: &str) -> String {
     shown
 }
 
+/// A path as one word of a printed command.
+pub fn shell_word(path: &std::path::Path) -> String {
+    let text = path.to_string_lossy();
+    if text
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c))
+    {
+        text.into_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
 /// "1 partition", "2 partitions".
 pub fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
@@ -143,5 +156,12 @@ mod tests {
         let mut table = Table::new(&["RACK"]);
         table.row(vec!["r".repeat(70_000)]);
         assert_eq!(table.render().len(), 70_006);
+    }
+
+    #[test]
+    fn a_path_in_a_command_is_one_word_for_the_shell() {
+        let words = ["a/undo.json", "undo it.json", "it's $x"]
+            .map(|path| shell_word(std::path::Path::new(path)));
+        assert_eq!(words, ["a/undo.json", "'undo it.json'", r"'it'\''s $x'"]);
     }
 }

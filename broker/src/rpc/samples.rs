@@ -20,6 +20,7 @@ use crate::metrics::{BrokerMetrics, Traffic};
 use crate::replica::raft::engine::EngineStatus;
 use crate::replica::{Replica, recovery};
 use crate::replicas::Replicas;
+use crate::upkeep::tier::total_bytes;
 
 #[derive(Clone)]
 pub struct SamplesService {
@@ -133,6 +134,7 @@ fn sampled(replica: &Replica) -> v1::SampledLog {
         log.leader_epoch = Some(leadership.leader_epoch.0);
         log.start_offset = replica.log_start_offset().0;
         log.high_watermark = replica.high_watermark().0;
+        log.total_bytes = Some(total_bytes(replica));
     }
     log
 }

@@ -47,7 +47,7 @@ pub enum TopicCommand {
     Describe(DescribeTopic),
     /// Show all configs of a topic that are in force, and where each comes from.
     Configs(ShowConfigs),
-    /// List topics with their traffic, their size on one disk, and the highest lag of a group.
+    /// List topics with their traffic, the size of one copy, and the highest lag of a group.
     Stats(StatsOfTopics),
     /// Show each partition's start and end offsets, size and replica lag.
     Offsets(Offsets),
@@ -118,6 +118,8 @@ pub enum TopicCommand {
         /// Remove items from a config that is a list. Can be repeated.
         #[arg(long, value_name = "KEY=WORDS", value_parser = key_value, group = "changes")]
         subtract: Vec<(String, String)>,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Add partitions to a topic. Existing records stay where they are; new ones may map to other partitions by key.
     AddPartitions {
@@ -135,6 +137,8 @@ pub enum TopicCommand {
         access: Access,
         /// The topic's name.
         name: String,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Bring back topics, partitions and configs that a restored backup of the controllers lacks.
     Recover(RecoverTopics),

@@ -11,6 +11,7 @@ use reqwest::Method;
 
 use super::{Column, cell, client, read, show, table};
 use crate::arguments::{Access, UsageError};
+use crate::confirm::Consent;
 use crate::output::counted;
 use crate::rest::{Answer, with_query};
 use crate::watch::Reading;
@@ -53,6 +54,8 @@ pub enum AclCommand {
         rules: Rules,
         #[command(flatten)]
         access: Access,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Show whether a user may do something, and which ACL decides. The exit code is 0 either way.
     Explain {
@@ -134,7 +137,12 @@ pub async fn run(command: AclCommand) -> anyhow::Result<()> {
                 .context("cannot add the ACLs")?;
             show(&access, &answer, |added| render_change("added", added))
         }
-        AclCommand::Remove { rules, access } => {
+        AclCommand::Remove {
+            rules,
+            access,
+            consent,
+        } => {
+            consent.ask_on_terminal("Remove these ACLs?")?;
             let answer = change(&access, "/v1/acls/delete", &rules)
                 .await
                 .context("cannot remove the ACLs")?;

@@ -40,7 +40,12 @@ pub async fn run(command: BrokerCommand) -> anyhow::Result<()> {
         BrokerCommand::Undrain { access, broker_id } => {
             drain(&access, Method::DELETE, broker_id, None, false).await
         }
-        BrokerCommand::Unregister { access, broker_id } => {
+        BrokerCommand::Unregister {
+            access,
+            broker_id,
+            consent,
+        } => {
+            consent.ask_on_terminal(&format!("Remove broker {broker_id} from the cluster?"))?;
             let answer = client(&access)?
                 .request(Method::DELETE, &format!("/v1/brokers/{broker_id}"))
                 .await

@@ -36,7 +36,9 @@ pub async fn run(command: ControllerCommand) -> anyhow::Result<()> {
         ControllerCommand::Remove {
             access,
             controller_id: id,
+            consent,
         } => {
+            consent.ask_on_terminal(&format!("Remove controller {id} from the cluster?"))?;
             let answer = client(&access)?
                 .request(Method::DELETE, &format!("/v1/controllers/{id}"))
                 .await;

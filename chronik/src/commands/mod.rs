@@ -117,6 +117,15 @@ fn json_cell(value: &Value) -> String {
     }
 }
 
+/// A lag, with a question mark if it is incomplete.
+fn lag_cell(lag: Option<u64>, is_incomplete: bool) -> String {
+    match (lag, is_incomplete) {
+        (Some(lag), true) => format!("{lag}?"),
+        (None, true) => "?".to_owned(),
+        (lag, false) => cell(&lag),
+    }
+}
+
 /// One line for each label and its value, which starts in column `width`.
 fn labelled(width: usize, lines: &[(&str, String)]) -> String {
     lines

@@ -24,12 +24,16 @@ pub async fn run(command: PartitionCommand) -> anyhow::Result<()> {
             reading,
             topic,
             state,
+            broker,
+            no_internal,
         } => {
             list(
                 &reading,
                 &PartitionQuery {
                     topic,
                     state: state.map(Into::into),
+                    broker,
+                    internal: no_internal.then_some(false),
                 },
             )
             .await
@@ -153,6 +157,7 @@ async fn elect_leaders(access: &Access, named: Named) -> anyhow::Result<()> {
                     let query = PartitionQuery {
                         topic: Some(topic),
                         state: Some(PartitionState::NotPreferredLeader),
+                        ..Default::default()
                     };
                     for one in find(&client, &query).await?.body.partitions {
                         partitions.push(PartitionRef {

@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::{Column, cell, table};
 use crate::arguments::{OutputFormat, UsageError};
+use crate::confirm::Consent;
 use crate::profile::{self, Profile, Profiles};
 use crate::rest::{base_url, http_client, to_json};
 use crate::token::Token;
@@ -39,6 +40,8 @@ pub enum ProfileCommand {
         /// The profile's name.
         #[arg(value_parser = profile::name)]
         name: String,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -98,7 +101,9 @@ pub async fn run(command: ProfileCommand) -> anyhow::Result<()> {
             profiles.set_current(None)?;
             "no profile is in use".to_owned()
         }
-        ProfileCommand::Delete { name } => {
+        ProfileCommand::Delete { name, consent } => {
+            consent
+                .ask_on_terminal(&format!("Delete profile '{name}', and its saved password?"))?;
             profiles.delete(&name)?;
             format!("deleted profile '{name}'")
         }

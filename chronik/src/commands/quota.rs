@@ -8,6 +8,7 @@ use reqwest::Method;
 
 use super::{Column, cell, client, read, show, table};
 use crate::arguments::{Access, UsageError};
+use crate::confirm::Consent;
 use crate::rest::Answer;
 use crate::watch::Reading;
 
@@ -52,6 +53,8 @@ pub enum QuotaCommand {
         keys: Vec<QuotaKey>,
         #[command(flatten)]
         access: Access,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -126,7 +129,9 @@ pub async fn run(command: QuotaCommand) -> anyhow::Result<()> {
             entity,
             keys,
             access,
+            consent,
         } => {
+            consent.ask_on_terminal("Delete these quotas?")?;
             let deleted = QuotaKey::ALL
                 .into_iter()
                 .filter(|key| keys.is_empty() || keys.contains(key));

@@ -13,9 +13,18 @@ use serde::de::IgnoredAny;
 use super::moves::{self, Source};
 use super::{Column, cell, client, partition, read, show, table};
 use crate::arguments::{Access, DescribeTopic, OutputFormat, TopicCommand, UsageError};
+use crate::confirm::Consent;
 use crate::output::{self, counted};
 use crate::rest::{Answer, path_segment};
 use crate::watch::Reading;
+
+/// Configs whose change can delete existing records.
+const DELETING_CONFIGS: [&str; 4] = [
+    "cleanup.policy",
+    "remote.log.delete.on.disable",
+    "retention.bytes",
+    "retention.ms",
+];
 
 pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
     match command {
@@ -64,8 +73,15 @@ pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
             delete,
             append,
             subtract,
+            consent,
         } => {
             let changes = config_changes(set, delete, append, subtract)?;
+            if let Some(key) = deleting_config(&changes) {
+                consent.ask_on_terminal(&format!(
+                    "A change of {key} can delete records of topic '{}'. Continue?",
+                    cell(&name)
+                ))?;
+            }
             alter_config(&access, &name, &changes).await
         }
         TopicCommand::AddPartitions {
@@ -73,7 +89,11 @@ pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
             name,
             total,
         } => add_partitions(&access, &name, total).await,
-        TopicCommand::Delete { access, name } => delete_topic(&access, &name).await,
+        TopicCommand::Delete {
+            access,
+            name,
+            consent,
+        } => delete_topic(&access, &name, consent).await,
     }
 }
 
@@ -84,11 +104,23 @@ async fn list(reading: &Reading, internal: bool) -> anyhow::Result<()> {
             ("PARTITIONS", |row| cell(&row.partition_count)),
             ("REPLICATION FACTOR", |row| cell(&row.replication_factor)),
             ("ID", |row| cell(&row.topic_id)),
+            ("KIND", |row| {
+                cell(&marks(row.tiered, row.mirror.as_deref()))
+            }),
         ];
         let is_listed = |topic: &&TopicSummary| internal || !topic.internal;
         table(columns, answer.topics.iter().filter(is_listed))
     })
     .await
+}
+
+/// Such as `tiered` and `mirror:east`.
+pub(super) fn marks(is_tiered: bool, mirror: Option<&str>) -> Vec<String> {
+    let tiered = is_tiered.then(|| "tiered".to_owned());
+    tiered
+        .into_iter()
+        .chain(mirror.map(|name| format!("mirror:{name}")))
+        .collect()
 }
 
 async fn create(access: &Access, topic: &NewTopic) -> anyhow::Result<()> {
@@ -133,7 +165,17 @@ async fn describe(command: DescribeTopic) -> anyhow::Result<()> {
                 .run(async |access| describe_one(access, &name).await)
                 .await
         }
-        (state, topic) => partition::list(&reading, &PartitionQuery { topic, state }).await,
+        (state, topic) => {
+            partition::list(
+                &reading,
+                &PartitionQuery {
+                    topic,
+                    state,
+                    ..Default::default()
+                },
+            )
+            .await
+        }
     }
 }
 
@@ -186,12 +228,21 @@ fn render_topic(topic: &Topic) -> String {
         ("ISR", |row| cell(&row.isr)),
     ];
     format!(
-        "topic    {}\nid       {}\nconfigs  {}\n\n{}",
+        "topic    {}\nid       {}\nkind     {}\nconfigs  {}\n\n{}",
         cell(&topic.name),
         cell(&topic.topic_id),
+        cell(&marks(topic.tiered, topic.mirror.as_deref())),
         cell(&topic.configs),
         table(columns, &topic.partitions)
     )
+}
+
+fn deleting_config(changes: &ConfigChanges) -> Option<&'static str> {
+    DELETING_CONFIGS.into_iter().find(|key| {
+        changes.configs.contains_key(*key)
+            || changes.append.contains_key(*key)
+            || changes.subtract.contains_key(*key)
+    })
 }
 
 async fn alter_config(access: &Access, name: &str, changes: &ConfigChanges) -> anyhow::Result<()> {
@@ -244,11 +295,23 @@ async fn add_partitions(access: &Access, name: &str, total: i32) -> anyhow::Resu
     )
 }
 
-async fn delete_topic(access: &Access, name: &str) -> anyhow::Result<()> {
-    let answer = client(access)?
-        .request::<IgnoredAny>(Method::DELETE, &topic_path(name)?)
+async fn delete_topic(access: &Access, name: &str, consent: Consent) -> anyhow::Result<()> {
+    let (client, mut path) = (client(access)?, topic_path(name)?);
+    let failed = || format!("cannot delete topic '{name}'");
+    if consent.will_ask() {
+        let topic = client.get::<Topic>(&path).await.with_context(failed)?;
+        consent.require(&format!(
+            "Delete topic '{}' with all records in its {}?",
+            cell(&topic.name),
+            counted(topic.partition_count, "partition")
+        ))?;
+        // The answer is about this topic, not about a later one with its name.
+        path += &format!("?topic_id={}", path_segment(&topic.topic_id));
+    }
+    let answer = client
+        .request::<IgnoredAny>(Method::DELETE, &path)
         .await
-        .with_context(|| format!("cannot delete topic '{name}'"))?;
+        .with_context(failed)?;
     done(access, &answer, &format!("deleted topic '{name}'"))
 }
 
@@ -341,7 +404,7 @@ mod tests {
     fn a_topic_is_shown_with_its_partitions() {
         let topic = json!({
             "name": "t", "topic_id": "id", "configs": {"retention.ms": "1"},
-            "partition_count": 2, "replication_factor": 2, "internal": false,
+            "partition_count": 2, "replication_factor": 2, "internal": false, "tiered": true, "mirror": "east",
             "partitions": [
                 {"partition": 0, "leader": 2, "leader_epoch": 4, "replicas": [2, 3], "isr": [2],
                     "partition_epoch": 0, "adding": [], "removing": []},
@@ -350,6 +413,7 @@ mod tests {
             ],
         });
         let shown = render_topic(&read(topic));
+        assert!(shown.contains("kind     tiered,mirror:east\n"), "{shown}");
         assert!(shown.contains("configs  retention.ms=1\n"), "{shown}");
         assert!(
             shown.contains("0          2       4             2,3       2\n"),

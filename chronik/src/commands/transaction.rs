@@ -79,7 +79,7 @@ pub enum TransactionCommand {
         #[arg(long)]
         topic: Option<String>,
         /// Only transactions without a new record for this many milliseconds. Default: 60000.
-        #[arg(long, value_name = "MS")]
+        #[arg(long, value_name = "MS", value_parser = units::parse_millis)]
         idle_ms_min: Option<u64>,
         #[command(flatten)]
         access: Access,
@@ -111,7 +111,7 @@ pub struct Filter {
     #[arg(long, value_parser = STATES, ignore_case = true)]
     state: Option<String>,
     /// Only transactions that have been open for this many milliseconds.
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = units::parse_millis)]
     open_ms_min: Option<u64>,
 }
 

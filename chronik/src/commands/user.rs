@@ -15,6 +15,7 @@ use reqwest::Method;
 
 use super::{Column, cell, client, labelled, read, show, table};
 use crate::arguments::{Access, OutputFormat};
+use crate::confirm::Consent;
 use crate::rest::path_segment;
 use crate::watch::Reading;
 use crate::{output, password};
@@ -56,6 +57,8 @@ pub enum UserCommand {
         /// The user's name.
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         name: String,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// List the groups that have a role. Tokens name the groups of their users.
     GroupRoles {
@@ -172,7 +175,15 @@ pub async fn run(command: UserCommand) -> anyhow::Result<()> {
                 render,
             )
         }
-        UserCommand::Delete { access, name } => {
+        UserCommand::Delete {
+            access,
+            name,
+            consent,
+        } => {
+            consent.ask_on_terminal(&format!(
+                "Delete user '{}', and end its connections?",
+                cell(&name)
+            ))?;
             let answer = client(&access)?
                 .request::<()>(Method::DELETE, &path(&name))
                 .await;

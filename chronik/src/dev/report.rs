@@ -182,7 +182,7 @@ fn summary(services: &[Service], data_dir: &Path, secure: bool, took: Duration) 
 /// The lines of the summary that say how to use a secured cluster.
 fn secured_usage(data_dir: &Path) -> String {
     let [kcat, profile, properties] =
-        [KCAT, PROFILE, PROPERTIES].map(|name| shell_word(&data_dir.join(name)));
+        [KCAT, PROFILE, PROPERTIES].map(|name| crate::output::shell_word(&data_dir.join(name)));
     format!(
         "  login  {ADMIN}, with the password in {ADMIN_PASSWORD}; TLS and ACLs are on\n\
          \x20 Java   --command-config {properties}\n\
@@ -197,18 +197,6 @@ fn open_usage(bootstrap: &str) -> String {
         "  try    echo hello | kcat -b {bootstrap} -t hello -P\n\
          \x20        kcat -b {bootstrap} -t hello -C -e\n"
     )
-}
-
-fn shell_word(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    if text
-        .chars()
-        .all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c))
-    {
-        text.into_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
 }
 
 #[cfg(test)]

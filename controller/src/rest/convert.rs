@@ -4,21 +4,29 @@ use chronik_proto::v1;
 use chronik_types::cluster_image as image;
 use chronik_types::connection_limits::ConnectionLimits;
 use chronik_types::topic_config;
+use chronik_types::topic_config::tier::TierConfig;
 
 use super::dto;
 use crate::tier::contents::{Contents, Report};
 
-pub fn topic_summary(topic: &image::Topic) -> dto::TopicSummary {
+pub fn is_tiered(image: &image::ClusterImage, topic: &image::Topic) -> bool {
+    let tier = TierConfig::new(&image.configs_of(topic, None));
+    tier.is_enabled || tier.mount.is_some()
+}
+
+pub fn topic_summary(image: &image::ClusterImage, topic: &image::Topic) -> dto::TopicSummary {
     dto::TopicSummary {
         name: topic.name.to_string(),
         topic_id: topic.topic_id.to_string(),
         partition_count: topic.partitions.len(),
         replication_factor: replication_factor(topic),
         internal: topic.is_internal(),
+        tiered: is_tiered(image, topic),
+        mirror: image.mirrored_by(topic.topic_id).map(str::to_owned),
     }
 }
 
-pub fn topic(topic: &image::Topic) -> dto::Topic {
+pub fn topic(image: &image::ClusterImage, topic: &image::Topic) -> dto::Topic {
     let has_no_effect = |name: &&String| topic_config::key(name).is_some_and(|key| !key.has_effect);
     dto::Topic {
         name: topic.name.to_string(),
@@ -26,6 +34,8 @@ pub fn topic(topic: &image::Topic) -> dto::Topic {
         partition_count: topic.partitions.len(),
         replication_factor: replication_factor(topic),
         internal: topic.is_internal(),
+        tiered: is_tiered(image, topic),
+        mirror: image.mirrored_by(topic.topic_id).map(str::to_owned),
         configs: topic.configs.clone(),
         configs_without_effect: topic
             .configs

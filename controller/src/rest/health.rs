@@ -182,10 +182,20 @@ fn partition_names(
             .partitions
             .iter()
             .filter(|partition| is_wanted(topic, partition));
-        names.extend(wanted.map(|partition| format!("{}-{}", topic.name, partition.partition)));
+        names.extend(wanted.map(|partition| {
+            (
+                topic.is_internal(),
+                format!("{}-{}", topic.name, partition.partition),
+            )
+        }));
     }
+    internal_last(names)
+}
+
+/// Sorts names, each with whether its topic is internal. A problem shows only the first few.
+fn internal_last(mut names: Vec<(bool, String)>) -> Vec<String> {
     names.sort_unstable();
-    names
+    names.into_iter().map(|(_, name)| name).collect()
 }
 
 /// One line for all that have a problem. `None` if nothing has it.

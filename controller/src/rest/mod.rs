@@ -32,6 +32,7 @@ mod topics;
 mod transactions;
 mod upgrade;
 mod users;
+pub(crate) mod visible;
 
 pub use dto::PartitionState;
 pub use partition_state::is_in as is_partition_in;

@@ -23,7 +23,7 @@ use crate::placement::run::conditions;
 
 const TIMEOUT_MS: u32 = 10_000;
 
-/// Partitions of all topics, or only those of one topic or in one state that needs attention.
+/// Partitions of all topics, or only those of one topic, on one broker or in one state that needs attention.
 #[utoipa::path(get, path = "/v1/partitions", tag = "placement",
     params(PartitionQuery, PageQuery),
     responses((status = 200, body = dto::Partitions),
@@ -53,9 +53,20 @@ pub async fn list_partitions(
     let wanted = partitions.filter(|(topic, partition)| {
         let is_in = |state| survey.is_in(topic, partition, state);
         query.state.is_none_or(is_in)
+            && query
+                .internal
+                .is_none_or(|internal| internal == topic.is_internal())
+            && query
+                .broker
+                .is_none_or(|id| partition.replica_on(BrokerId(id)).is_some())
     });
     let page = page_of(&page, wanted.collect(), |(topic, partition)| {
-        (topic.name.to_string(), partition.partition.0.into())
+        // A tilde sorts after every character of a topic's name.
+        let last = if topic.is_internal() { "~" } else { "" };
+        (
+            format!("{last}{}", topic.name),
+            partition.partition.0.into(),
+        )
     })?;
     let shown = page.items.into_iter();
     let shown = shown.map(|(topic, partition)| dto::PartitionOfTopic {

@@ -88,10 +88,7 @@ pub fn all() -> (Router<Api>, Needs, Value) {
             Need::Password,
             OpenApiRouter::default().routes(routes!(session::create_session)),
         ),
-        (
-            Need::Login,
-            OpenApiRouter::default().routes(routes!(session::describe_identity)),
-        ),
+        (Need::Login, any_user()),
         (Need::Role(Role::Read), read()),
         (Need::Role(Role::Operate), operate()),
         (Need::Role(Role::Administer), administer()),
@@ -108,6 +105,15 @@ pub fn all() -> (Router<Api>, Needs, Value) {
     (router, Needs(needs), document)
 }
 
+/// Without a role, the lists show only what is `Visible` to the user.
+fn any_user() -> OpenApiRouter<Api> {
+    OpenApiRouter::default()
+        .routes(routes!(session::describe_identity))
+        .routes(routes!(topics::list_topics))
+        .routes(routes!(stats::list_groups))
+        .routes(routes!(groups::describe_group))
+}
+
 /// The state of this cluster, without its users and ACLs.
 fn read() -> OpenApiRouter<Api> {
     OpenApiRouter::default()
@@ -122,17 +128,14 @@ fn read() -> OpenApiRouter<Api> {
         .routes(routes!(operations::describe_settings))
         .routes(routes!(operations::describe_drain))
         .routes(routes!(events::list_events))
-        .routes(routes!(groups::describe_group))
         .routes(routes!(transactions::list_transactions))
         .routes(routes!(transactions::describe_transaction))
-        .routes(routes!(topics::list_topics))
         .routes(routes!(topics::describe_topic))
         .routes(routes!(topics::describe_configs))
         .routes(routes!(offsets::list_offsets))
         .routes(routes!(stats::describe_stats))
         .routes(routes!(stats::list_topic_stats))
         .routes(routes!(stats::describe_history))
-        .routes(routes!(stats::list_groups))
         .routes(routes!(placement::list_partitions))
         .routes(routes!(placement::list_reassignments))
         .routes(routes!(balancer::describe_balancer))

@@ -1,5 +1,6 @@
 //! Routes that answer from the leading controller's sample.
 
+use axum::Extension;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
@@ -7,6 +8,8 @@ use chronik_rest_types::{GroupQuery, HistoryQuery, PageQuery, Problem, TopicStat
 use chronik_types::id::{BrokerId, TopicId};
 
 use super::error::{ApiError, QueryOf};
+use super::guard::Caller;
+use super::visible::{Visible, hidden};
 use super::{Api, dto};
 use crate::sample::{self, Query, Subject};
 
@@ -32,20 +35,30 @@ pub async fn list_topic_stats(
     ask(&api, Query::Topics(query, page)).await
 }
 
-/// Groups of all types, with their lag.
+/// Groups of all types, with their lag. Without a role: the groups and topics that ACLs let the user describe.
 #[utoipa::path(get, path = "/v1/groups", tag = "groups", params(GroupQuery, PageQuery),
     responses((status = 200, body = dto::Groups),
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json")))]
 pub async fn list_groups(
     State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
     QueryOf(query): QueryOf<GroupQuery>,
     QueryOf(page): QueryOf<PageQuery>,
 ) -> Result<Response, ApiError> {
+    let visible = Visible::to(&api, caller).await?;
     if let Some(name) = &query.topic {
+        if !visible.topic(name) {
+            return Err(hidden("topic", name));
+        }
         topic_id(&api, name)?;
     }
-    ask(&api, Query::Groups(query, page)).await
+    if visible.is_everything() {
+        return ask(&api, Query::Groups(query, page)).await;
+    }
+    Ok(answer(
+        sample::visible_groups(&api.controller, &query, &page, &visible).await?,
+    ))
 }
 
 /// The last hour of the cluster, or of one broker, topic or group.
@@ -87,6 +100,9 @@ fn topic_id(api: &Api, name: &str) -> Result<TopicId, ApiError> {
 }
 
 async fn ask(api: &Api, query: Query) -> Result<Response, ApiError> {
-    let json = sample::ask(&api.controller, query).await?;
-    Ok(([(CONTENT_TYPE, "application/json")], json).into_response())
+    Ok(answer(sample::ask(&api.controller, query).await?))
+}
+
+fn answer(json: String) -> Response {
+    ([(CONTENT_TYPE, "application/json")], json).into_response()
 }

@@ -1,9 +1,9 @@
 //! Routes for topics. They make the same requests as gRPC clients.
 
-use axum::Json;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use chronik_proto::v1::admin_server::Admin;
 use chronik_proto::{uuid_bytes, v1};
 use chronik_rest_types::{PageQuery, Problem, TopicIdQuery};
@@ -15,27 +15,33 @@ use super::Api;
 use super::convert;
 use super::dto;
 use super::error::{ApiError, JsonBody, PathOf, QueryOf};
+use super::guard::Caller;
 use super::page::page_of;
+use super::visible::Visible;
 
 const TIMEOUT_MS: u32 = 10_000;
 
-/// All topics, by name.
+/// All topics, by name. Without a role: those that ACLs let the user describe.
 #[utoipa::path(get, path = "/v1/topics", tag = "topics", params(PageQuery),
     responses((status = 200, body = dto::Topics),
         (status = 400, body = Problem, content_type = "application/problem+json")))]
 pub async fn list_topics(
     State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
     QueryOf(query): QueryOf<PageQuery>,
 ) -> Result<Json<dto::Topics>, ApiError> {
+    let visible = Visible::to(&api, caller).await?;
     let image = api.controller.image();
-    let page = page_of(&query, image.topics.values().collect(), |one| {
-        (one.name.to_string(), 0)
-    })?;
+    let topics = image
+        .topics
+        .values()
+        .filter(|topic| visible.topic(&topic.name));
+    let page = page_of(&query, topics.collect(), |one| (one.name.to_string(), 0))?;
     Ok(Json(dto::Topics {
         topics: page
             .items
             .into_iter()
-            .map(|topic| convert::topic_summary(topic))
+            .map(|topic| convert::topic_summary(&image, topic))
             .collect(),
         next_page_token: page.next_page_token,
     }))
@@ -260,7 +266,7 @@ fn topic_in(image: &ClusterImage, name: &str) -> Result<Json<dto::Topic>, ApiErr
     let topic = image
         .topic_by_name(name)
         .ok_or_else(|| ApiError::unknown_topic(name))?;
-    Ok(Json(convert::topic(topic)))
+    Ok(Json(convert::topic(image, topic)))
 }
 
 fn no_result() -> ApiError {

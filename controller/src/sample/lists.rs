@@ -11,6 +11,8 @@ use tonic::Status;
 use super::View;
 use super::ranking::{of_rate, page_of};
 use super::summary::{GROUP_STATES, GROUP_TYPES};
+use crate::rest::convert::is_tiered;
+use crate::rest::visible::Visible;
 
 pub(super) fn topics(
     view: &View,
@@ -33,11 +35,14 @@ pub(super) fn topics(
             && is_found(&topic.name)
     });
     let ranks = wanted.map(|topic| {
-        let usage = || usage(view, topic.topic_id);
+        let usage = || usage(view, image, topic);
         let number = match sort {
             TopicSort::Name => None,
             TopicSort::Partitions => Some(topic.partitions.len() as u64),
-            TopicSort::Size => usage().size_bytes,
+            TopicSort::Size => {
+                let usage = usage();
+                usage.total_bytes.or(usage.size_bytes)
+            }
             TopicSort::RecordsIn => of_rate(usage().rates.records_in_per_second),
             TopicSort::BytesIn => of_rate(usage().rates.bytes_in_per_second),
             TopicSort::BytesOut => of_rate(usage().rates.bytes_out_per_second),
@@ -63,6 +68,7 @@ pub(super) fn groups(
     image: &ClusterImage,
     query: &dto::GroupQuery,
     page: &PageQuery,
+    visible: &Visible,
 ) -> Result<dto::Groups, Status> {
     let View { sample, rates } = view;
     let group_type = one_of("group_type", query.group_type.as_deref(), &GROUP_TYPES)?;
@@ -71,7 +77,7 @@ pub(super) fn groups(
         query.sort.unwrap_or(GroupSort::Name),
         search(query.search.as_deref()),
     );
-    let counts = |id| {
+    let is_asked = |id: TopicId| {
         image.topic(id).is_some_and(|topic| {
             query
                 .topic
@@ -79,18 +85,26 @@ pub(super) fn groups(
                 .is_none_or(|name| name == &*topic.name)
         })
     };
+    let is_hidden = |id: TopicId| {
+        image
+            .topic(id)
+            .is_some_and(|topic| !visible.topic(&topic.name))
+    };
+    let counts = |id: TopicId| is_asked(id) && !is_hidden(id);
+    let consumed = |id: &str| rates.of_group(id).filter(|_| visible.is_everything());
     let wanted = sample.groups.iter().filter(|(id, group)| {
         group_type.is_none_or(|wanted| wanted == group.group_type)
             && state.is_none_or(|wanted| wanted == group.state)
             && (query.topic.is_none() || group.topics.keys().copied().any(counts))
             && is_found(id)
+            && visible.group(id)
     });
     let ranks = wanted.map(|(id, group)| {
         let number = match sort {
             GroupSort::Name => None,
             GroupSort::Members => group.member_count,
             GroupSort::Lag => group.lag(counts),
-            GroupSort::Consumed => of_rate(rates.of_group(id)),
+            GroupSort::Consumed => of_rate(consumed(id)),
         };
         (number, &**id)
     });
@@ -98,6 +112,7 @@ pub(super) fn groups(
     let shown = page.names.into_iter().map(|id| {
         let group = &sample.groups[id];
         let topics = group.topics.keys().filter_map(|id| image.topic(*id));
+        let topics = topics.filter(|topic| visible.topic(&topic.name));
         let mut topics: Vec<String> = topics.map(|topic| topic.name.to_string()).collect();
         topics.sort_unstable();
         dto::GroupSummary {
@@ -108,7 +123,12 @@ pub(super) fn groups(
             coordinator: group.coordinator.map(|broker| broker.0),
             topics,
             lag: group.lag(counts),
-            consumed_per_second: rates.of_group(id),
+            lag_incomplete: group.is_lag_incomplete(counts)
+                || group
+                    .topics
+                    .keys()
+                    .any(|id| is_asked(*id) && is_hidden(*id)),
+            consumed_per_second: consumed(id),
         }
     });
     Ok(dto::Groups {
@@ -151,6 +171,8 @@ fn topic_stats(view: &View, image: &ClusterImage, topic: &Topic) -> dto::TopicSt
         name: topic.name.to_string(),
         topic_id: topic.topic_id.to_string(),
         internal: topic.is_internal(),
+        tiered: is_tiered(image, topic),
+        mirror: image.mirrored_by(topic.topic_id).map(str::to_owned),
         partition_count: topic.partitions.len(),
         replication_factor: topic
             .partitions
@@ -160,18 +182,25 @@ fn topic_stats(view: &View, image: &ClusterImage, topic: &Topic) -> dto::TopicSt
         leaderless_count: partitions()
             .filter(|one| !one.leader.is_some_and(|leader| image.is_live(leader)))
             .count(),
-        usage: usage(view, topic.topic_id),
+        usage: usage(view, image, topic),
     }
 }
 
-fn usage(View { sample, rates }: &View, id: TopicId) -> dto::TopicUsage {
+fn usage(View { sample, rates }: &View, image: &ClusterImage, topic: &Topic) -> dto::TopicUsage {
+    let id = topic.topic_id;
     let usage = sample.topics.get(&id).map(|sums| dto::TopicUsage {
         rates: rates.of_topic(id),
         size_bytes: sums.size_bytes,
+        total_bytes: if is_tiered(image, topic) {
+            sums.total_bytes
+        } else {
+            sums.size_bytes
+        },
         disk_bytes: sums.disk_bytes,
         offset_count: sums.offset_count,
         group_count: sample.has_all_groups.then_some(sums.group_count),
         lag: sums.lag,
+        lag_incomplete: sums.is_lag_incomplete || !sample.has_all_groups,
     });
     usage.unwrap_or_default()
 }

@@ -23,12 +23,18 @@ use super::summary::{GROUP_STATES, GROUP_TYPES};
 const LABEL_MAX_BYTES: usize = 1024;
 
 /// Name, type, labels and help, in the order of `Series::families`.
-const FAMILIES: [(&str, MetricType, &[&str], &str); 6] = [
+const FAMILIES: [(&str, MetricType, &[&str], &str); 7] = [
     (
         "chronik_group_lag_offsets",
         MetricType::Gauge,
         &["group", "topic"],
         "Offsets that a group has yet to read in a topic, with transaction markers; on the leader.",
+    ),
+    (
+        "chronik_group_lag_incomplete",
+        MetricType::Gauge,
+        &["group", "topic"],
+        "1 while the lag is unknown or an offset is beyond the end, otherwise absent; on the leader.",
     ),
     (
         "chronik_group_consumed_offsets",
@@ -72,7 +78,7 @@ pub struct SampleMetrics {
 
 #[derive(Debug, Default)]
 pub(super) struct Series {
-    families: [Vec<Row<String>>; 6],
+    families: [Vec<Row<String>>; 7],
     missing_brokers: usize,
 }
 
@@ -151,7 +157,7 @@ impl Collector for SampleMetrics {
 impl Series {
     pub(super) fn of(View { sample, rates }: &View, max: usize) -> Self {
         let image = &sample.image;
-        let (mut lags, mut members) = (Vec::new(), Vec::new());
+        let (mut lags, mut incomplete, mut members) = (Vec::new(), Vec::new(), Vec::new());
         let mut states: Vec<Row<&str>> = GROUP_TYPES
             .into_iter()
             .flat_map(|kind| GROUP_STATES.map(|state| (0, [kind, state])))
@@ -162,6 +168,13 @@ impl Series {
                 topics.filter_map(|(topic, one)| {
                     Some((one.lag?, [&**id, &*image.topic(*topic)?.name]))
                 }),
+            );
+            let doubtful = group
+                .topics
+                .iter()
+                .filter(|(_, one)| group.is_incomplete(one));
+            incomplete.extend(
+                doubtful.filter_map(|(topic, _)| Some((1, [&**id, &*image.topic(*topic)?.name]))),
             );
             members.extend(
                 group
@@ -181,6 +194,7 @@ impl Series {
             .collect();
         let omitted = vec![
             (keep_highest(&mut lags, max), ["lag", ""]),
+            (keep_highest(&mut incomplete, max), ["incomplete", ""]),
             (keep_highest(&mut members, max), ["members", ""]),
             (keep_highest(&mut sizes, max), ["size", ""]),
         ];
@@ -198,7 +212,7 @@ impl Series {
             .collect();
         let active = image.brokers.values().filter(|broker| !broker.fenced);
         Self {
-            families: [lags, consumed, members, states, sizes, omitted].map(owned),
+            families: [lags, incomplete, consumed, members, states, sizes, omitted].map(owned),
             missing_brokers: active
                 .filter(|broker| !sample.brokers.contains_key(&broker.broker_id))
                 .count(),

@@ -32,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use brokers::describe_replicas;
 pub use history::Subject;
-pub use query::{Query, SamplesRpc, ask, outdate};
+pub use query::{Query, SamplesRpc, ask, outdate, visible_groups};
 pub(crate) use summary::distance;
 pub use usage::Usage;
 

@@ -36,6 +36,7 @@ pub(super) fn stats(controller: &Controller, view: &View) -> dto::Stats {
             available_bytes: available.reduce(u64::saturating_add),
             group_count: sample.has_all_groups.then_some(sample.groups.len() as u64),
             lag: sample.lag(),
+            lag_incomplete: sample.is_lag_incomplete(),
         },
         brokers: image
             .brokers

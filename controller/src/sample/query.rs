@@ -15,6 +15,7 @@ use super::brokers::ANSWER_TIMEOUT;
 use super::{Subject, View, lists, overview};
 use crate::controller::{Controller, Role};
 use crate::lanes::{self, Kind};
+use crate::rest::visible::Visible;
 
 /// Longer than the sample in progress and the next one take together.
 const SAMPLE_WAIT: Duration = ANSWER_TIMEOUT.saturating_mul(5);
@@ -55,6 +56,24 @@ pub async fn ask(controller: &Controller, query: Query) -> Result<String, Status
         }
     }
     answer(controller, query).await
+}
+
+/// The groups that a user without a role may see, as JSON. This controller has checked the login, so it answers from a
+/// sample of its own.
+pub async fn visible_groups(
+    controller: &Controller,
+    query: &dto::GroupQuery,
+    page: &PageQuery,
+    visible: &Visible,
+) -> Result<String, Status> {
+    let view = view(controller).await?;
+    json(&lists::groups(
+        &view,
+        &controller.image(),
+        query,
+        page,
+        visible,
+    )?)
 }
 
 /// Makes the next list show a change of a group that is complete now.
@@ -100,6 +119,7 @@ async fn evaluate(controller: &Controller, query: Query) -> Result<String, Statu
             &controller.image(),
             &query,
             &page,
+            &Visible::default(),
         )?),
         Query::History { subject, after_ms } => json(&dto::History {
             interval_ms: controller.config().sample_interval_ms,

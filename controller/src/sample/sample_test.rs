@@ -3,7 +3,7 @@
 
 use chronik_proto::{uuid_bytes, v1};
 use chronik_rest_types as dto;
-use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::topic_name::CONSUMER_OFFSETS;
 use futures::FutureExt;
@@ -12,7 +12,7 @@ use prometheus_client::registry::Registry;
 use super::brokers::Answer;
 use super::history::{POINTS_MAX, SERIES_MAX};
 use super::*;
-use crate::testing::{gateway, image, topic_id, topic_mut};
+use crate::testing::{configs, gateway, image, topic_id, topic_mut};
 
 const COORDINATOR: u64 = 9;
 
@@ -35,6 +35,7 @@ fn answers(end: u32, groups: &[(&str, &[i64])]) -> Vec<Answer> {
             leader_epoch: (leader == broker).then_some(1),
             start_offset: 0,
             high_watermark: end.into(),
+            total_bytes: Some(u64::from(end) * 80),
         };
         let traffic = v1::TrafficSample {
             topic_id: uuid_bytes(topic_id(1).0),
@@ -58,10 +59,12 @@ fn answers(end: u32, groups: &[(&str, &[i64])]) -> Vec<Answer> {
         group_type: "classic".to_owned(),
         state: "Stable".to_owned(),
         member_count: 1,
+        reports_uncommitted: true,
         topics: vec![v1::GroupPositions {
             topic_id: uuid_bytes(topic_id(1).0),
             partitions: (0..).take(positions.len()).collect(),
             positions: positions.to_vec(),
+            uncommitted: Vec::new(),
         }],
     });
     let mut answers = vec![answer(1), answer(2)];
@@ -100,7 +103,14 @@ fn next(before: &View, answers: Vec<Answer>) -> View {
 }
 
 fn groups(view: &View, image: &ClusterImage) -> dto::Groups {
-    lists::groups(view, image, &Default::default(), &Default::default()).unwrap()
+    lists::groups(
+        view,
+        image,
+        &Default::default(),
+        &Default::default(),
+        &Default::default(),
+    )
+    .unwrap()
 }
 
 fn lags(view: &View) -> Vec<Option<u64>> {
@@ -173,8 +183,71 @@ fn lag_is_never_negative_and_unknown_without_a_leader() {
     );
     let text = scraped(&view, 10);
     assert!(
-        text.contains("chronik_sample_missing_brokers 1\n") && !text.contains("{group=\"a\",topic"),
+        text.contains("chronik_sample_missing_brokers 1\n")
+            && text.matches("{group=\"a\",topic").count() == 1
+            && text.contains("chronik_group_lag_incomplete{group=\"a\",topic=\"t\"} 1\n"),
         "{text}"
+    );
+}
+
+#[test]
+fn an_owned_partition_without_a_commit_lags_by_its_whole_log() {
+    let mut all = answers(10, &[("a", &[10]), ("b", &[])]);
+    all[1].sample.logs[1].start_offset = 3;
+    for group in &mut all[0].sample.coordinators[0].groups {
+        group.topics[0].uncommitted = vec![1];
+    }
+    let view = first(all);
+    assert_eq!(lags(&view), [Some(7); 2]);
+    assert!(!view.sample.is_lag_incomplete());
+    let text = scraped(&view, 10);
+    assert!(
+        text.contains("chronik_group_lag_offsets{group=\"b\",topic=\"t\"} 7\n"),
+        "{text}"
+    );
+}
+
+#[test]
+fn an_incomplete_lag_is_marked() {
+    let marks = |view: &View| {
+        Vec::from_iter(
+            groups(view, &cluster())
+                .groups
+                .iter()
+                .map(|one| one.lag_incomplete),
+        )
+    };
+    // Group `a` is only ahead because its offsets are read after the log's end.
+    let view = first(answers(10, &[("a", &[12]), ("b", &[900]), ("c", &[0, 0])]));
+    let later = || answers(20, &[("a", &[22]), ("b", &[900]), ("c", &[0, 0])]);
+    let beyond = next(&view, later());
+    assert_eq!(marks(&beyond), [false, true, false]);
+    assert!(beyond.sample.is_lag_incomplete() && usage(&beyond, &cluster()).lag_incomplete);
+    let text = scraped(&beyond, 10);
+    assert_eq!(text.matches("chronik_group_lag_incomplete{").count(), 1);
+    assert!(
+        text.contains("chronik_group_lag_incomplete{group=\"b\",topic=\"t\"} 1\n"),
+        "{text}"
+    );
+    assert_eq!(marks(&first(without(2, later()))), [false, false, true]);
+    let mut older = later();
+    older[0].sample.coordinators[0].groups[0].reports_uncommitted = false;
+    assert_eq!(marks(&first(older)), [true, false, false]);
+}
+
+#[test]
+fn a_tiered_topic_is_marked_and_has_the_size_of_the_bucket_too() {
+    let (view, mut image) = (first(answers(10, &[])), cluster());
+    assert_eq!(usage(&view, &image).total_bytes, Some(200));
+    let mut topic = Topic::clone(image.topic_by_name("t").unwrap());
+    topic.configs = configs(&[("remote.storage.enable", "true")]);
+    image.put_topic(topic.into());
+    let list = lists::topics(&view, &image, &Default::default(), &Default::default()).unwrap();
+    let tiered = &list.topics[1];
+    assert!(tiered.tiered && !list.topics[0].tiered);
+    assert_eq!(
+        (tiered.usage.size_bytes, tiered.usage.total_bytes),
+        (Some(200), Some(1_600))
     );
 }
 

@@ -1,7 +1,8 @@
 //! Sums up the brokers' answers by broker, topic and group. Pure.
 //!
 //! Invariants: of two brokers that claim a partition, the one with the higher leader epoch counts. Lag is never
-//! negative, although positions and log ends are read at different times.
+//! negative, although positions and log ends are read at different times. For the same reason, a position is beyond the
+//! end only if the next sample still finds the end below it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem::take;
@@ -55,10 +56,13 @@ pub struct BrokerSums {
 #[derive(Default)]
 pub struct TopicSums {
     pub size_bytes: Option<u64>,
+    /// With what is only in the bucket, as the leaders report it.
+    pub total_bytes: Option<u64>,
     pub disk_bytes: Option<u64>,
     pub offset_count: Option<u64>,
     pub group_count: u64,
     pub lag: Option<u64>,
+    pub is_lag_incomplete: bool,
 }
 
 pub struct GroupSums {
@@ -69,12 +73,20 @@ pub struct GroupSums {
     pub state: String,
     pub member_count: Option<u64>,
     pub topics: BTreeMap<TopicId, Progress>,
+    /// Its coordinator did not answer, or is too old to report the partitions without a commit.
+    may_lack_partitions: bool,
+    ahead: Ahead,
 }
+
+/// Positions that were above the high watermark, by Raft group id.
+type Ahead = BTreeMap<u64, i64>;
 
 /// A group's progress in one topic.
 #[derive(Clone, Copy, Default)]
 pub struct Progress {
     pub lag: Option<u64>,
+    /// A position is beyond the end of its log.
+    is_beyond_end: bool,
     /// Partitions with a position; 0 if the coordinator did not answer.
     pub partition_count: usize,
     /// Clients may commit any number, so 64 bits are too few.
@@ -138,14 +150,19 @@ impl Sample {
                 && silent.remove(&id)
             {
                 for group in coordinator.groups {
+                    let before = last.and_then(|last| last.groups.get(&*group.group_id));
+                    let mut ahead = Ahead::new();
                     let topics = group
                         .topics
                         .iter()
-                        .filter_map(|one| progress(&image, &logs, one));
+                        .filter_map(|one| progress(&image, &logs, one, before, &mut ahead))
+                        .collect();
                     let sums = GroupSums {
                         raft_group_id: id,
                         coordinator: Some(broker_id),
-                        topics: topics.collect(),
+                        topics,
+                        may_lack_partitions: group.member_count > 0 && !group.reports_uncommitted,
+                        ahead,
                         group_type: group.group_type,
                         state: group.state,
                         member_count: Some(group.member_count),
@@ -185,6 +202,14 @@ impl Sample {
         all.map(|progress| progress.lag)
             .fold(self.has_all_groups.then_some(0), add)
     }
+
+    pub fn is_lag_incomplete(&self) -> bool {
+        !self.has_all_groups
+            || self
+                .groups
+                .values()
+                .any(|group| group.is_lag_incomplete(|_| true))
+    }
 }
 
 fn judge(
@@ -212,6 +237,19 @@ impl GroupSums {
             .flatten()
     }
 
+    pub fn is_lag_incomplete(&self, is_wanted: impl Fn(TopicId) -> bool) -> bool {
+        self.may_lack_partitions
+            || self
+                .topics
+                .iter()
+                .any(|(id, one)| is_wanted(*id) && self.is_incomplete(one))
+    }
+
+    /// For one of its `topics`.
+    pub fn is_incomplete(&self, progress: &Progress) -> bool {
+        self.may_lack_partitions || progress.lag.is_none() || progress.is_beyond_end
+    }
+
     fn without_numbers(&self) -> Self {
         Self {
             raft_group_id: self.raft_group_id,
@@ -219,6 +257,8 @@ impl GroupSums {
             group_type: self.group_type.clone(),
             state: UNKNOWN.to_owned(),
             member_count: None,
+            may_lack_partitions: true,
+            ahead: Ahead::new(),
             topics: self
                 .topics
                 .keys()
@@ -272,24 +312,39 @@ fn progress(
     image: &ClusterImage,
     logs: &Logs,
     group: &v1::GroupPositions,
+    before: Option<&GroupSums>,
+    ahead: &mut Ahead,
 ) -> Option<(TopicId, Progress)> {
     let topic = image.topic(topic_id(&group.topic_id)?)?;
     let mut progress = Progress {
         lag: Some(0),
         ..Progress::default()
     };
-    for (index, position) in group.partitions.iter().zip(&group.positions) {
-        if let Some(partition) = topic.partition(PartitionIndex(*index)) {
-            let leader = leader(logs, partition.raft_group_id.0);
-            progress.lag = add(
-                progress.lag,
-                leader.map(|(_, log)| distance(*position, log.high_watermark)),
-            );
-            progress.partition_count += 1;
-            progress.position_sum += i128::from(*position);
+    let committed = group
+        .partitions
+        .iter()
+        .zip(group.positions.iter().copied().map(Some));
+    let uncommitted = group.uncommitted.iter().map(|index| (index, None));
+    let mut has_partitions = false;
+    for (index, position) in committed.chain(uncommitted) {
+        let Some(partition) = topic.partition(PartitionIndex(*index)) else {
+            continue;
+        };
+        has_partitions = true;
+        let id = partition.raft_group_id.0;
+        let log = leader(logs, id).map(|(_, log)| log);
+        let lag = log.map(|log| distance(position.unwrap_or(log.start_offset), log.high_watermark));
+        progress.lag = add(progress.lag, lag);
+        let Some(position) = position else { continue };
+        progress.partition_count += 1;
+        progress.position_sum += i128::from(position);
+        if let Some(log) = log.filter(|log| position > log.high_watermark) {
+            let earlier = before.and_then(|before| before.ahead.get(&id));
+            progress.is_beyond_end |= earlier.is_some_and(|earlier| *earlier > log.high_watermark);
+            ahead.insert(id, position);
         }
     }
-    (progress.partition_count > 0).then_some((topic.topic_id, progress))
+    has_partitions.then_some((topic.topic_id, progress))
 }
 
 fn topics(
@@ -302,8 +357,12 @@ fn topics(
         .iter()
         .map(|(id, topic)| (*id, sizes(topic, logs)))
         .collect();
-    for (id, progress) in groups.values().flat_map(|group| &group.topics) {
+    let all = groups
+        .values()
+        .flat_map(|group| group.topics.iter().map(move |one| (group, one)));
+    for (group, (id, progress)) in all {
         if let Some(topic) = topics.get_mut(id) {
+            topic.is_lag_incomplete |= group.is_incomplete(progress);
             let highest = if topic.group_count == 0 {
                 Some(0)
             } else {
@@ -327,6 +386,7 @@ fn sizes(topic: &Topic, logs: &Logs) -> TopicSums {
     };
     TopicSums {
         size_bytes: sum(|one| Some(one.size_bytes())),
+        total_bytes: sum(|one| one.leader?.1.total_bytes),
         disk_bytes: sum(|one| Some(one.disk_bytes)),
         offset_count: sum(|one| {
             one.leader

@@ -246,7 +246,14 @@ async fn every_route_rejects_unknown_query_parameters() {
     let (_, document) = call(&router, Method::GET, "/openapi.json", "").await;
     let mut count = 0;
     for (path, item) in document["paths"].as_object().unwrap() {
-        for method in item.as_object().unwrap().keys() {
+        for (method, operation) in item.as_object().unwrap() {
+            let listed = &operation["responses"];
+            assert!(listed["400"].is_object(), "{method} {path}");
+            assert_eq!(
+                listed["422"].is_object(),
+                operation["requestBody"].is_object(),
+                "{method} {path}"
+            );
             let method: Method = method.to_uppercase().parse().unwrap();
             let path = path.replace("{broker_id}", "1").replace("{name}", "t");
             let uri = format!("{path}?sate=offline");

@@ -33,8 +33,11 @@ pub struct GroupDetails {
     pub coordinator: i32,
     /// Null for a classic group.
     pub group_epoch: Option<i32>,
-    /// Sum over the partitions that have an offset. Null if there is none, or if the lag of one is unknown.
+    /// Sum over the partitions. Null if there is none, or if the lag of one is unknown.
     pub lag: Option<u64>,
+    /// `lag` is not the whole truth: a leader did not answer, an offset is beyond the end, or ACLs hide a topic.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lag_incomplete: bool,
     pub members: Vec<GroupMember>,
     /// The partitions that have an offset or a member, by topic and number.
     pub partitions: Vec<GroupPartition>,
@@ -65,13 +68,17 @@ pub struct GroupPartition {
     pub start_offset: Option<i64>,
     /// The high watermark. Null if the partition's leader does not answer.
     pub end_offset: Option<i64>,
-    /// Offsets that the group has not finished. Transaction markers and deleted records count too.
+    /// Offsets that the group has not finished. Transaction markers and deleted records count too. If a consumer
+    /// owns the partition but has no offset: all offsets of the log.
     pub lag: Option<u64>,
+    /// The offset is above the end. Consumers then skip records, or fall back to their `auto.offset.reset`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub beyond_end: bool,
     /// The members that read the partition. Only a share group has more than one.
     pub member_ids: Vec<String>,
 }
 
-/// Needs exactly one of `to`, `to_offset`, `to_time_ms`, `shift_by` and `offsets`.
+/// Needs exactly one of `to`, `to_offset`, `to_time_ms`, `shift_by`, `offsets` and `from_group`.
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewOffsetReset {
@@ -88,6 +95,9 @@ pub struct NewOffsetReset {
     /// An offset for each partition, in place of `topics`.
     #[serde(default, deserialize_with = "crate::request::optional_objects")]
     pub offsets: Option<Vec<NewGroupOffset>>,
+    /// Copy the offsets of this group: all, or those in `topics`. Its members may run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from_group: Option<String>,
     /// Create the group if it does not exist: consumer (for both protocols) or share.
     pub create: Option<String>,
     /// Only return the new offsets. This also works while the group has members.

@@ -17,7 +17,7 @@ pub enum GroupSort {
 #[derive(Debug, Default, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub struct GroupQuery {
-    /// Only groups that have offsets in this topic. `lag` is then their lag in it.
+    /// Only groups that have offsets or consumers in this topic. `lag` is then their lag in it.
     pub topic: Option<String>,
     /// Only groups whose id contains this text, in any case.
     pub search: Option<String>,
@@ -57,11 +57,15 @@ pub struct GroupSummary {
     pub member_count: Option<u64>,
     /// The broker that coordinates the group.
     pub coordinator: Option<i32>,
-    /// Topics in which the group has offsets, by name.
+    /// Topics in which the group has offsets or consumers, by name.
     pub topics: Vec<String>,
-    /// Offsets that are left to read, in the partitions for which the group has an offset. A transaction's marker
-    /// counts. Null without offsets, or if a leader did not answer.
+    /// Offsets that are left to read, in the partitions that have an offset or a consumer. A transaction's marker
+    /// counts. Null without such partitions, or if a leader did not answer.
     pub lag: Option<u64>,
+    /// `lag` is not the whole truth: a broker did not answer or is older, an offset is beyond the end, or ACLs hide a
+    /// topic.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lag_incomplete: bool,
     /// How fast the group's offsets advance, in all topics.
     pub consumed_per_second: Option<f64>,
 }

@@ -49,6 +49,10 @@ pub struct PartitionQuery {
     pub topic: Option<String>,
     /// Only partitions in this state.
     pub state: Option<PartitionState>,
+    /// Only partitions with a replica on this broker.
+    pub broker: Option<i32>,
+    /// Only partitions of internal topics, or only the others. Without it, those of internal topics come last.
+    pub internal: Option<bool>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]

@@ -36,6 +36,9 @@ pub struct ClusterStats {
     pub group_count: Option<u64>,
     /// Sum over all groups. Null while a part of it is unknown.
     pub lag: Option<u64>,
+    /// The lag of a group is incomplete, or groups may be missing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lag_incomplete: bool,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
@@ -144,6 +147,12 @@ pub struct TopicStats {
     pub name: String,
     pub topic_id: String,
     pub internal: bool,
+    /// Its records go to the bucket, or come from there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tiered: bool,
+    /// The mirror that makes the topic read-only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<String>,
     pub partition_count: usize,
     pub replication_factor: usize,
     /// Partitions with fewer replicas in sync than assigned.
@@ -161,14 +170,19 @@ pub struct TopicUsage {
     pub rates: Rates,
     /// Bytes of one copy on the disks, without what is only in the tier.
     pub size_bytes: Option<u64>,
+    /// Bytes of one copy, with what is only in the tier. The order by size uses it.
+    pub total_bytes: Option<u64>,
     /// Bytes of all replicas, on the brokers that answered.
     pub disk_bytes: Option<u64>,
     /// End offsets minus start offsets. With compaction or transactions, there are fewer records than that.
     pub offset_count: Option<u64>,
-    /// Groups that have offsets in the topic.
+    /// Groups that have offsets or consumers in the topic.
     pub group_count: Option<u64>,
     /// The highest lag that a group has in the topic. Null without groups.
     pub lag: Option<u64>,
+    /// The lag of a group is incomplete, or groups may be missing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lag_incomplete: bool,
 }
 
 /// At most one of `broker`, `topic` and `group`. Without any: the cluster.

@@ -31,6 +31,12 @@ pub struct TopicSummary {
     pub replication_factor: usize,
     /// Used by Chronik itself, such as `__consumer_offsets`.
     pub internal: bool,
+    /// Its records go to the bucket, or come from there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tiered: bool,
+    /// The mirror that makes the topic read-only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -40,6 +46,12 @@ pub struct Topic {
     pub partition_count: usize,
     pub replication_factor: usize,
     pub internal: bool,
+    /// Its records go to the bucket, or come from there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tiered: bool,
+    /// The mirror that makes the topic read-only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<String>,
     /// Only configs that are set for the topic. All others have their defaults.
     pub configs: BTreeMap<String, String>,
     /// Those of `configs` that are accepted for Kafka's tools, but change nothing here.

@@ -17,7 +17,8 @@ use super::error::ApiError;
 /// code generators need to know which responses are files.
 pub fn document(api: &OpenApi) -> Value {
     let mut document = serde_json::to_value(api).expect("the description is plain data");
-    for operation in operations_mut(&mut document) {
+    for (method, operation) in operations_mut(&mut document) {
+        add_shared_errors(method, operation);
         let responses = operation["responses"].as_object_mut();
         for (status, response) in responses.into_iter().flatten() {
             let description = &mut response["description"];
@@ -46,6 +47,31 @@ pub fn document(api: &OpenApi) -> Value {
     document
 }
 
+/// The errors that do not depend on the handler: those of the extractors, of a forwarding gateway, and of the way to
+/// the leading controller.
+fn add_shared_errors(method: &str, operation: &mut Value) {
+    let (has_body, is_change) = (operation.get("requestBody").is_some(), method != "get");
+    let has_input = has_body || operation.get("parameters").is_some();
+    let statuses: [(bool, &[&str]); 4] = [
+        (true, &["400", "500", "502", "503", "504"]),
+        (has_input, &["404"]),
+        (is_change, &["409", "429", "501"]),
+        (has_body, &["413", "415", "422"]),
+    ];
+    for (_, statuses) in statuses.into_iter().filter(|(applies, _)| *applies) {
+        for status in statuses {
+            let response = &mut operation["responses"][*status];
+            if response.is_null() {
+                *response = json!({"content": problem_content()});
+            }
+        }
+    }
+}
+
+fn problem_content() -> Value {
+    json!({"application/problem+json": {"schema": {"$ref": "#/components/schemas/Problem"}}})
+}
+
 /// Methods are in lower case.
 pub fn methods_and_paths(api: &OpenApi) -> Vec<(String, String)> {
     let paths = serde_json::to_value(&api.paths).expect("the description is plain data");
@@ -60,8 +86,7 @@ pub fn methods_and_paths(api: &OpenApi) -> Vec<(String, String)> {
 /// Adds the role that an operation needs, and the answers of the guard.
 pub fn add_role(operation: &mut Value, role: &str) {
     operation["x-chronik-role"] = role.into();
-    let content =
-        json!({"application/problem+json": {"schema": {"$ref": "#/components/schemas/Problem"}}});
+    let content = problem_content();
     let forbidden =
         format!("Host or Origin is refused, or the user's role is too low. Role needed: {role}");
     for (status, description) in [
@@ -83,12 +108,12 @@ pub fn merge(document: &mut Value, other: &Value) {
     }
 }
 
-fn operations_mut(document: &mut Value) -> impl Iterator<Item = &mut Value> {
+fn operations_mut(document: &mut Value) -> impl Iterator<Item = (&String, &mut Value)> {
     let paths = document["paths"].as_object_mut();
     let items = paths.into_iter().flat_map(|paths| paths.values_mut());
     items
         .filter_map(Value::as_object_mut)
-        .flat_map(|item| item.values_mut())
+        .flat_map(|item| item.iter_mut())
 }
 
 /// One method of one path in the description.

@@ -61,6 +61,7 @@ fn groups_of_each_type_are_described_reset_and_deleted() {
     let tools = KafkaTools::start(&cluster);
     classic_group(&cluster, &operator);
     resets_equal_those_of_kafka(&cluster, &operator, &tools);
+    partitions_are_filtered(&operator);
     consumer_group(&cluster, &operator);
     share_group(&cluster, &operator, &tools);
 
@@ -96,7 +97,7 @@ fn classic_group(cluster: &Cluster, operator: &Operator) {
     member.wait_for_line("its partitions", DEADLINE, |line| {
         (line == "holding 2").then_some(())
     });
-    let group = wait_for_group(operator, "old", &json!(["classic", "Stable", 6]));
+    let group = wait_for_group(operator, "old", &json!(["classic", "Stable", 26]));
     let expected = json!([["holder", "127.0.0.1", [{"topic": "work", "partitions": [0, 1]}]]]);
     assert_eq!(
         columns(&group["members"], "client_id host assignment"),
@@ -119,10 +120,35 @@ fn classic_group(cluster: &Cluster, operator: &Operator) {
     assert_protected(operator, "old");
     assert_eq!(
         progress(operator, "old"),
-        json!([[4, 10, 6], [null, 20, null]])
+        json!([[4, 10, 6], [null, 20, 20]])
     );
+    wait_for("the sampled lag", DEADLINE, || {
+        let list = operator.chronik("group list");
+        holds(list["groups"][0]["lag"] == 26, list)
+    });
+    operator.chronik("group reset copy --all-topics --from-group old --create --execute");
+    assert_eq!(progress(operator, "copy"), json!([[4, 10, 6]]));
+    operator.chronik("group delete copy --yes");
     member.finish(DEADLINE);
     wait_for_group(operator, "old", &json!(["classic", "Empty", 6]));
+}
+
+/// The cluster has an internal topic by now.
+fn partitions_are_filtered(operator: &Operator) {
+    let topics = |flags: &str| {
+        columns(
+            &operator.chronik(&format!("partition list {flags}"))["partitions"],
+            "topic",
+        )
+    };
+    let all = topics("--timeout-ms 1m");
+    assert_eq!(
+        (&all[1], &all[2]),
+        (&json!(["work"]), &json!(["__consumer_offsets"]))
+    );
+    assert_eq!(topics("--no-internal"), json!([["work"], ["work"]]));
+    assert_eq!(topics("--broker 9"), json!([]));
+    assert_ne!(topics("--broker 1"), json!([]));
 }
 
 fn assert_protected(operator: &Operator, group: &str) {

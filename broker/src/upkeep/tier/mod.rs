@@ -41,6 +41,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 pub use metrics::TierMetrics;
+pub use rules::total_bytes;
 
 use self::arrivals::Arrivals;
 use self::pass::{Pass, PassError, Work};

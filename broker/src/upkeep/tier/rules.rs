@@ -22,6 +22,19 @@ pub struct Waiting {
     sealed_end: Option<Offset>,
 }
 
+/// The bytes of one copy of the partition, with what is only in the bucket.
+pub fn total_bytes(replica: &Replica) -> u64 {
+    let has_left_disk = replica.local_start_offset() > replica.log_start_offset();
+    match replica.tier_state().filter(|_| has_left_disk) {
+        Some(state) => {
+            let segments = replica.log().segments();
+            state.size_bytes
+                + Waiting::within(&segments, state.end_offset, replica.ends()).size_bytes
+        }
+        None => replica.log().size_bytes(),
+    }
+}
+
 impl Waiting {
     pub fn of(replica: &Replica, is_backed_up: bool) -> Waiting {
         if !uploads(replica, is_backed_up) {

@@ -38,8 +38,8 @@ pub enum GroupCommand {
         #[command(flatten)]
         reading: Reading,
     },
-    /// Set the offsets at which a group continues. Stop its members first.
-    Reset(reset::Reset),
+    /// Set the offsets at which a group continues, or copy them from another group. Stop its members first.
+    Reset(Box<reset::Reset>),
     /// Delete a group that has no members, and its offsets.
     Delete {
         /// Group id.

@@ -1,4 +1,5 @@
-//! Files of offsets, in the CSV format of `kafka-consumer-groups.sh --export`.
+//! Files of offsets, in the CSV format of `kafka-consumer-groups.sh --export`. Semicolons, tabs or blanks may take
+//! the place of the commas, as spreadsheets and rpk write them.
 //!
 //! Invariant: a line that cannot be read fails the whole file.
 
@@ -18,8 +19,8 @@ pub fn read(text: &str, group: &str) -> anyhow::Result<Vec<NewGroupOffset>> {
         if offsets.is_empty()
             && line
                 .to_lowercase()
-                .replace(['"', ' '], "")
-                .ends_with("topic,partition,offset")
+                .replace(['"', ' ', ',', ';', '\t'], "")
+                .ends_with("topicpartitionoffset")
         {
             continue;
         }
@@ -51,8 +52,10 @@ pub fn write(partitions: &[ResetPartition]) -> String {
 }
 
 fn read_line(line: &str) -> Option<(Option<String>, NewGroupOffset)> {
-    // From the right, because only a group id can have commas.
-    let mut fields = line.rsplitn(4, ',').map(unquoted);
+    // From the right, because only a group id can have separators in it.
+    let line = line.trim_end();
+    let separator = line.chars().rfind(|c| matches!(c, ',' | ';' | '\t'));
+    let mut fields = line.rsplitn(4, separator.unwrap_or(' ')).map(unquoted);
     let offset = fields.next()?.parse().ok().filter(|offset| *offset >= 0)?;
     let partition = fields
         .next()?
@@ -98,10 +101,27 @@ mod tests {
     }
 
     #[test]
+    fn tabs_semicolons_and_blanks_separate_too() {
+        let expected = [NewGroupOffset {
+            topic: "t".to_owned(),
+            partition: 1,
+            offset: 5,
+        }];
+        for text in [
+            "t\t1\t5\n",
+            "Topic;Partition;Offset\nt;1;5",
+            "t 1 5",
+            "a,\"b\tt\t1\t5\t",
+        ] {
+            assert_eq!(read(text, GROUP).unwrap(), expected, "{text}");
+        }
+    }
+
+    #[test]
     fn a_broken_file_is_refused_with_its_line() {
         for (text, cause) in [
             ("t,0,1\nt,1,9E+15", "line 2"),
-            ("t;0;1", "line 1"),
+            ("t;0;1,234", "line 1"),
             ("t,0,-1", "line 1"),
             ("t,0,1\nt,1,1,234", "line 2"),
             ("other,t,0,1", "no offsets"),

@@ -12,6 +12,7 @@ use reqwest::Method;
 use super::{GROUPS, offsets_file, selection};
 use crate::arguments::Access;
 use crate::commands::{Column, any_id, cell, client, show, table};
+use crate::confirm::Consent;
 use crate::output::{self, counted};
 use crate::{text_file, units};
 
@@ -32,7 +33,7 @@ pub struct Reset {
     /// A topic, or some of its partitions, such as orders:0,1. Can be repeated.
     #[arg(long = "topic", value_name = "TOPIC", value_parser = selection, group = "scope")]
     topics: Option<Vec<TopicSelection>>,
-    /// Every partition for which the group has an offset.
+    /// Every partition for which the group has an offset; with --from-group, the other group.
     #[arg(long, group = "scope")]
     all_topics: bool,
     /// To the start of the log.
@@ -47,7 +48,7 @@ pub struct Reset {
     /// To this offset, or to the nearest one in the log.
     #[arg(long, value_name = "OFFSET", value_parser = clap::value_parser!(i64).range(0..), group = "target")]
     to_offset: Option<i64>,
-    /// To the first record since then: 2026-01-31T12:00:00Z, milliseconds since 1970, or an age such as 2h.
+    /// To the first record since then: a date (2026-01-31T12:00; UTC without a zone), Unix time, or an age (1h30m).
     #[arg(long, value_name = "TIME", value_parser = units::parse_time, allow_hyphen_values = true, group = "target")]
     to_time: Option<i64>,
     /// By this many offsets. A negative number goes back.
@@ -61,6 +62,9 @@ pub struct Reset {
     /// To the offsets in a file with lines of TOPIC,PARTITION,OFFSET; - is standard input.
     #[arg(long, value_name = "FILE", groups = ["scope", "target"])]
     from_file: Option<PathBuf>,
+    /// To the offsets of this other group, whose members may run.
+    #[arg(long, value_name = "GROUP", group = "target")]
+    from_group: Option<String>,
     /// Create the group if it does not exist. The type consumer is also for the classic protocol.
     #[arg(long, value_name = "TYPE", value_parser = ["consumer", "share"])]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "consumer")]
@@ -75,12 +79,23 @@ pub struct Reset {
     #[arg(long, conflicts_with = "output")]
     export: bool,
     #[command(flatten)]
+    consent: Consent,
+    #[command(flatten)]
     access: Access,
 }
 
 impl Reset {
     pub async fn run(self) -> anyhow::Result<()> {
         let request = self.request()?;
+        if self.execute {
+            let target = self.to_time.map_or(String::new(), |time| {
+                format!(" with those of {}", units::exact_time(time))
+            });
+            self.consent.ask_on_terminal(&format!(
+                "Replace the offsets of group '{}'{target}?",
+                output::escaped(&self.group)
+            ))?;
+        }
         let answer = client(&self.access)?
             .send::<OffsetReset>(
                 Method::POST,
@@ -95,6 +110,12 @@ impl Reset {
             show(&self.access, &answer, |reset| {
                 table(COLUMNS, &reset.partitions)
             })?;
+        }
+        if let Some(time) = self.to_time {
+            output::note(&format!(
+                "the new offsets are those of {}",
+                units::exact_time(time)
+            ));
         }
         let clamped = answer.partitions.iter().filter(|one| one.clamped).count();
         if clamped > 0 {
@@ -133,6 +154,7 @@ impl Reset {
             to_time_ms: self.to_time,
             shift_by: self.shift_by,
             offsets: offsets.transpose()?,
+            from_group: self.from_group.clone(),
             create: self.create.clone(),
             dry_run: !self.execute,
         })

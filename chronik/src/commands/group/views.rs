@@ -6,7 +6,7 @@ use chronik_rest_types::{
 use clap::Args;
 use serde::Serialize;
 
-use crate::commands::{Column, cell, labelled, table};
+use crate::commands::{Column, cell, labelled, lag_cell, table};
 use crate::output::counted;
 
 const SUMMARIES: &[Column<GroupSummary>] = &[
@@ -14,7 +14,7 @@ const SUMMARIES: &[Column<GroupSummary>] = &[
     ("TYPE", |row| cell(&row.group_type)),
     ("STATE", |row| cell(&row.state)),
     ("MEMBERS", |row| cell(&row.member_count)),
-    ("LAG", |row| cell(&row.lag)),
+    ("LAG", |row| lag_cell(row.lag, row.lag_incomplete)),
     ("TOPICS", |row| cell(&row.topics)),
 ];
 const PARTITIONS: &[Column<GroupPartition>] = &[
@@ -23,7 +23,7 @@ const PARTITIONS: &[Column<GroupPartition>] = &[
     ("START", |row| cell(&row.start_offset)),
     ("OFFSET", |row| cell(&row.offset)),
     ("END", |row| cell(&row.end_offset)),
-    ("LAG", |row| cell(&row.lag)),
+    ("LAG", |row| lag_cell(row.lag, row.beyond_end)),
     ("MEMBER", |row| cell(&row.member_ids)),
 ];
 const MEMBERS: &[Column<GroupMember>] = &[
@@ -34,10 +34,36 @@ const MEMBERS: &[Column<GroupMember>] = &[
     ("ASSIGNMENT", assignment),
 ];
 
+/// The partitions that a remark is about, whether they make the lag incomplete, and its text.
+type Remark = (fn(&GroupPartition) -> bool, bool, &'static str);
+
+const REMARKS: [Remark; 4] = [
+    (
+        |one| one.offset.is_some() && one.offset < one.start_offset,
+        false,
+        "records were deleted before the group read them",
+    ),
+    (
+        |one| one.offset.is_none() && one.lag.is_some(),
+        false,
+        "the group has not committed yet, so the whole log counts as lag",
+    ),
+    (
+        |one| one.beyond_end,
+        true,
+        "the offset is beyond the end: see `chronik group reset`",
+    ),
+    (
+        |one| one.start_offset.is_none() || one.end_offset.is_none(),
+        true,
+        "the leader does not answer",
+    ),
+];
+
 /// The fields have the names of the route's parameters.
 #[derive(Args, Serialize)]
 pub struct Filter {
-    /// Only groups with offsets in this topic, and their lag in it.
+    /// Only groups with offsets or consumers in this topic, and their lag in it.
     #[arg(long)]
     topic: Option<String>,
     /// Only groups whose id contains this text.
@@ -60,7 +86,12 @@ pub fn list(answer: &Groups) -> String {
     } else {
         "\nincomplete: a coordinator did not answer, or is older than 0.2\n"
     };
-    table(SUMMARIES, &answer.groups) + warning
+    let legend = if answer.groups.iter().any(|one| one.lag_incomplete) {
+        "\n?: the lag is incomplete; see `chronik group describe`\n"
+    } else {
+        ""
+    };
+    table(SUMMARIES, &answer.groups) + warning + legend
 }
 
 /// Such as `orders:0,1 payments:0`.
@@ -81,7 +112,7 @@ pub fn details(group: &GroupDetails) -> String {
         ("assignor", cell(&group.assignor)),
         ("coordinator", format!("broker {}", group.coordinator)),
         ("members", cell(&group.members.len())),
-        ("lag", cell(&group.lag)),
+        ("lag", lag_cell(group.lag, group.lag_incomplete)),
     ];
     let mut parts = vec![labelled(13, &summary)];
     if !group.partitions.is_empty() {
@@ -90,16 +121,16 @@ pub fn details(group: &GroupDetails) -> String {
     if !group.members.is_empty() {
         parts.push(table(MEMBERS, &group.members));
     }
-    let overtaken = group
-        .partitions
-        .iter()
-        .filter(|one| one.offset.is_some() && one.offset < one.start_offset)
-        .count();
-    if overtaken > 0 {
-        parts.push(format!(
-            "in {}, records were deleted before the group read them\n",
-            counted(overtaken, "partition")
-        ));
+    let mut has_cause = false;
+    for (applies, makes_incomplete, remark) in REMARKS {
+        let count = group.partitions.iter().filter(|one| applies(one)).count();
+        if count > 0 {
+            has_cause |= makes_incomplete;
+            parts.push(format!("in {}, {remark}\n", counted(count, "partition")));
+        }
+    }
+    if group.lag_incomplete && !has_cause {
+        parts.push("the lag leaves out topics that your ACLs do not let you describe\n".to_owned());
     }
     parts.join("\n")
 }
@@ -117,4 +148,30 @@ fn assignment(member: &GroupMember) -> String {
 /// `cell` would show the empty id as `-`, which is an id too.
 fn name(id: &str) -> String {
     cell(&if id.is_empty() { "''" } else { id })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::commands::releases_test::read;
+
+    #[test]
+    fn an_incomplete_lag_is_shown_with_its_cause() {
+        let shown = details(&read(json!({
+            "group_id": "g", "group_type": "classic", "state": "Empty", "coordinator": 1, "members": [],
+            "lag": 0, "lag_incomplete": true,
+            "partitions": [{
+                "topic": "t", "partition": 0, "offset": 900, "start_offset": 0, "end_offset": 10, "lag": 0,
+                "beyond_end": true, "member_ids": [],
+            }],
+        })));
+        assert!(shown.contains("lag          0?\n"), "{shown}");
+        assert!(
+            shown.contains("in 1 partition, the offset is beyond the end"),
+            "{shown}"
+        );
+        assert!(!shown.contains("ACLs"), "{shown}");
+    }
 }

@@ -14,8 +14,9 @@ use clap::Subcommand;
 use reqwest::Method;
 use serde_json::Value;
 
-use super::{client, read, show};
+use super::{cell, client, read, show};
 use crate::arguments::Access;
+use crate::confirm::Consent;
 use crate::rest::{RestClient, RestError, path_segment, with_query};
 use crate::watch::Reading;
 
@@ -71,6 +72,8 @@ pub enum MirrorCommand {
         name: String,
         #[command(flatten)]
         access: Access,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -104,7 +107,12 @@ pub async fn run(command: MirrorCommand) -> anyhow::Result<()> {
         MirrorCommand::Failover(switch) => switch.fail_over().await,
         MirrorCommand::Reverse(reverse) => reverse.run().await,
         MirrorCommand::Failback(failback) => failback.run().await,
-        MirrorCommand::Delete { name, access } => {
+        MirrorCommand::Delete {
+            name,
+            access,
+            consent,
+        } => {
+            consent.ask_on_terminal(&format!("Delete mirror {}? Its topics stay.", cell(&name)))?;
             let answer = client(&access)?
                 .request::<Value>(Method::DELETE, &path(&name))
                 .await?;

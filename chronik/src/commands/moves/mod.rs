@@ -70,7 +70,7 @@ impl MoveFlags {
                 plan::save(path, moves)?;
                 output::note(&format!(
                     "to {purpose}: chronik partition reassign --plan {}",
-                    path.display()
+                    output::shell_word(path)
                 ));
             }
         }
@@ -186,7 +186,15 @@ fn key(one: &NewReassignment) -> (String, i32) {
 async fn present(client: &RestClient, moves: &[NewReassignment]) -> Result<Present, RestError> {
     let first = moves.first().map(|one| one.topic.clone());
     let topic = first.filter(|first| moves.iter().all(|one| one.topic == *first));
-    let listed = match find(client, &PartitionQuery { topic, state: None }).await {
+    let listed = match find(
+        client,
+        &PartitionQuery {
+            topic,
+            ..Default::default()
+        },
+    )
+    .await
+    {
         // The request for the moves reports an unknown topic.
         Err(RestError::Refused { status, .. }) if status == StatusCode::NOT_FOUND => Vec::new(),
         answer => answer?.body.partitions,

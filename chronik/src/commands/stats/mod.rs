@@ -12,7 +12,8 @@ use chronik_rest_types::{
 };
 use clap::{Args, ValueEnum};
 
-use super::{Column, cell, labelled, read, table};
+use super::topic::marks;
+use super::{Column, cell, labelled, lag_cell, read, table};
 use crate::rest::with_query;
 use crate::units;
 use crate::watch::Reading;
@@ -55,15 +56,27 @@ const TOPICS: &[Column<TopicStats>] = &[
     ("OUT/S", |row| {
         byte_rate(row.usage.rates.bytes_out_per_second)
     }),
-    ("SIZE", |row| size(row.usage.size_bytes)),
+    ("SIZE", |row| {
+        // An earlier release has only the size on the disks, and marks no topic.
+        size(if row.tiered {
+            row.usage.total_bytes
+        } else {
+            row.usage.size_bytes
+        })
+    }),
     ("OFFSETS", |row| cell(&row.usage.offset_count)),
-    ("LAG", |row| cell(&row.usage.lag)),
+    ("LAG", |row| {
+        lag_cell(row.usage.lag, row.usage.lag_incomplete)
+    }),
     ("STATE", |row| {
-        match (row.leaderless_count, row.under_replicated_count) {
+        let state = match (row.leaderless_count, row.under_replicated_count) {
             (0, 0) => "ok".to_owned(),
             (0, count) => format!("{count} under-replicated"),
             (count, _) => format!("{count} without leader"),
-        }
+        };
+        [vec![state], marks(row.tiered, row.mirror.as_deref())]
+            .concat()
+            .join(", ")
     }),
 ];
 
@@ -138,7 +151,7 @@ pub fn render_cluster(stats: &Stats) -> String {
         ("out/s", byte_rate(cluster.rates.bytes_out_per_second)),
         ("stored", size(cluster.disk_bytes)),
         ("groups", cell(&cluster.group_count)),
-        ("lag", cell(&cluster.lag)),
+        ("lag", lag_cell(cluster.lag, cluster.lag_incomplete)),
     ];
     [
         labelled(12, &lines),

@@ -13,8 +13,8 @@ use serde_json::json;
 use super::history::{HISTORY, render_charts};
 use super::{BROKERS, GATEWAYS, Order, STATS, TOPICS, first_page, number};
 use crate::arguments::{Access, OutputFormat};
-use crate::commands::{Column, cell, client, show, table};
-use crate::output::counted;
+use crate::commands::{Column, cell, client, lag_cell, show, table};
+use crate::output::{Table, counted};
 use crate::rest::{Answer, with_query};
 use crate::screen::Screen;
 use crate::watch::{self, Watch};
@@ -24,13 +24,15 @@ const ROWS_MAX: u32 = 200;
 /// Rows of each list if the output is no screen.
 const PRINTED_ROWS: usize = 10;
 const PROBLEMS_SHOWN: usize = 3;
+/// Names are never cut to fewer characters.
+const NAME_WIDTH_MIN: usize = 20;
 
 const GROUPS: &[Column<GroupSummary>] = &[
     ("GROUP", |row| cell(&row.group_id)),
     ("STATE", |row| cell(&row.state)),
     ("MEMBERS", |row| cell(&row.member_count)),
     ("CONSUMED/S", |row| number(row.consumed_per_second)),
-    ("LAG", |row| cell(&row.lag)),
+    ("LAG", |row| lag_cell(row.lag, row.lag_incomplete)),
     ("TOPICS", |row| cell(&row.topics)),
 ];
 
@@ -152,6 +154,7 @@ impl Overview {
         } else {
             "by lag, incomplete"
         };
+        let width = rows.map_or(usize::MAX, |_| Screen::columns());
         let lists = [
             (
                 View::Brokers,
@@ -161,13 +164,13 @@ impl Overview {
             ),
             (
                 View::Topics,
-                table(TOPICS, &topics.topics),
+                fitted(TOPICS, &topics.topics, width),
                 topics.total_count,
                 by.as_str(),
             ),
             (
                 View::Groups,
-                table(GROUPS, &groups.groups),
+                fitted(GROUPS, &groups.groups, width),
                 groups.total_count,
                 of_groups,
             ),
@@ -235,6 +238,25 @@ impl Overview {
     }
 }
 
+/// A table whose names lose their middle where they would push the figures out of `width`. The last column is text.
+fn fitted<T>(columns: &[Column<T>], rows: &[T], width: usize) -> String {
+    let figures = table(&columns[1..columns.len() - 1], rows);
+    let taken = figures.lines().map(str::len).max().unwrap_or(0) + 2;
+    let room = width.saturating_sub(taken).max(NAME_WIDTH_MIN);
+    let mut fitted = Table::new(&Vec::from_iter(columns.iter().map(|(title, _)| *title)));
+    for row in rows {
+        let mut cells = Vec::from_iter(columns.iter().map(|(_, shown)| shown(row)));
+        let mut name = Vec::from_iter(cells[0].chars());
+        if name.len() > room {
+            let end = name.split_off(name.len() - (room - 1) / 2);
+            name.truncate(room / 2);
+            cells[0] = name.into_iter().chain(['…']).chain(end).collect();
+        }
+        fitted.row(cells);
+    }
+    fitted.render()
+}
+
 /// The first `limit` rows of a list that has `count`. The remark goes into the empty line above.
 fn section(table: &str, limit: usize, count: usize, remark: &str) -> String {
     let mut lines = table.lines();
@@ -279,5 +301,20 @@ mod tests {
             console::strip_ansi_codes(&shown),
             "2 of 50 by lag\nGROUP\na\nb\n"
         );
+    }
+
+    #[test]
+    fn a_long_name_leaves_room_for_the_figures() {
+        let topics = [chronik_rest_types::TopicStats {
+            name: format!("start{}end", "x".repeat(62)),
+            ..Default::default()
+        }];
+        let shown = fitted(TOPICS, &topics, 80);
+        assert!(shown.find("LAG").unwrap() + 3 <= 80, "{shown}");
+        assert!(
+            shown.contains("\nstartx") && shown.contains("x…x") && shown.contains("xend "),
+            "{shown}"
+        );
+        assert_eq!(fitted(TOPICS, &topics, usize::MAX), table(TOPICS, &topics));
     }
 }

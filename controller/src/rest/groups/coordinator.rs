@@ -165,6 +165,7 @@ impl Coordinator {
             coordinator: self.leader.broker_id.0,
             group_epoch: None,
             lag: None,
+            lag_incomplete: false,
             members,
             partitions: Vec::new(),
         }

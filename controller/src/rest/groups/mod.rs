@@ -8,14 +8,16 @@ pub mod reset;
 
 use std::collections::BTreeMap;
 
-use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use axum::{Extension, Json};
 use chronik_rest_types::{IdQuery, Problem};
 
 use super::broker_calls::conflict;
 use super::error::{ApiError, JsonBody};
+use super::guard::Caller;
 use super::parameters::AnyId;
+use super::visible::{Visible, hidden};
 use super::{Api, dto};
 use coordinator::Change;
 
@@ -41,7 +43,30 @@ struct Position {
     finished_count: u64,
 }
 
-/// One group of any type, with its members, offsets and lag.
+impl Group {
+    /// Marks the lag as incomplete if that removes anything.
+    fn keep_topics(&mut self, is_kept: impl Fn(&str) -> bool) {
+        let mut has_removed = false;
+        let mut keep = |topic: &str| {
+            let keeps = is_kept(topic);
+            has_removed |= !keeps;
+            keeps
+        };
+        self.positions.retain(|(topic, _), _| keep(topic));
+        for member in &mut self.details.members {
+            for topics in member
+                .assignment
+                .iter_mut()
+                .chain(&mut member.target_assignment)
+            {
+                topics.retain(|one| keep(&one.topic));
+            }
+        }
+        self.details.lag_incomplete |= has_removed;
+    }
+}
+
+/// One group of any type, with its members, offsets and lag. Without a role: as far as ACLs let the user describe it.
 #[utoipa::path(get, path = "/v1/groups/{group_id}", tag = "groups",
     params(("group_id" = String, Path, description = "Group id"), IdQuery),
     responses((status = 200, body = dto::GroupDetails),
@@ -49,9 +74,15 @@ struct Position {
         (status = 503, body = Problem, content_type = "application/problem+json")))]
 pub async fn describe_group(
     State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
     AnyId(id): AnyId,
 ) -> Result<Json<dto::GroupDetails>, ApiError> {
-    let group = existing(&api, &id).await?;
+    let visible = Visible::to(&api, caller).await?;
+    if !visible.group(&id) {
+        return Err(hidden("group", &id));
+    }
+    let mut group = existing(&api, &id).await?;
+    group.keep_topics(|name| visible.topic(name));
     Ok(Json(progress::describe(&api.controller, group).await))
 }
 

@@ -29,6 +29,8 @@ pub enum Target {
     Time(i64),
     Shift(i64),
     Each(BTreeMap<Key, i64>),
+    /// The offsets of another group.
+    Copied(BTreeMap<Key, i64>),
 }
 
 #[derive(Clone, Copy)]
@@ -40,7 +42,11 @@ pub struct Log {
 }
 
 impl Target {
-    pub fn of(body: &NewOffsetReset) -> Result<Self, ApiError> {
+    /// `source` has the positions of `from_group`.
+    pub fn of(
+        body: &NewOffsetReset,
+        source: Option<BTreeMap<Key, Position>>,
+    ) -> Result<Self, ApiError> {
         let named =
             one_of("to", body.to.as_deref(), &["earliest", "latest", "current"])?.map(|name| {
                 match name {
@@ -71,6 +77,7 @@ impl Target {
             body.to_time_ms.map(Self::Time),
             body.shift_by.map(Self::Shift),
             body.offsets.as_deref().map(Self::each).transpose()?,
+            source.map(Self::copied),
         ];
         let mut given = given.into_iter().flatten();
         given
@@ -78,9 +85,16 @@ impl Target {
             .filter(|_| given.next().is_none())
             .ok_or_else(|| {
                 ApiError::invalid_request(
-                    "give exactly one of to, to_offset, to_time_ms, shift_by and offsets",
+                    "give exactly one of to, to_offset, to_time_ms, shift_by, offsets and from_group",
                 )
             })
+    }
+
+    fn copied(source: BTreeMap<Key, Position>) -> Self {
+        let offsets = source
+            .into_iter()
+            .filter_map(|(key, one)| Some((key, one.offset?)));
+        Self::Copied(offsets.collect())
     }
 
     fn each(offsets: &[NewGroupOffset]) -> Result<Self, ApiError> {
@@ -111,6 +125,15 @@ impl Target {
             (Self::Each(offsets), _) => {
                 non_empty(offsets.keys().map(find).collect::<Result<_, _>>()?)
             }
+            (Self::Copied(offsets), _) => {
+                let mut selection: Selection<'a> = match topics {
+                    Some(topics) => select(image, topics)?,
+                    None => offsets.keys().flat_map(find).collect(),
+                };
+                selection.retain(|key, _| offsets.contains_key(key));
+                non_empty(selection)
+                    .map_err(|_| conflict("the other group has no offsets in these partitions"))
+            }
             (_, Some(topics)) => select(image, topics),
             (_, None) => non_empty(positions.keys().flat_map(find).collect())
                 .map_err(|_| conflict("the group has no offsets: name the topics")),
@@ -130,7 +153,7 @@ impl Target {
             Self::Current => old_offset.unwrap_or(log.end),
             Self::Time(_) => log.at_time.unwrap_or(log.end),
             Self::Offset(offset) => *offset,
-            Self::Each(offsets) => offsets[key],
+            Self::Each(offsets) | Self::Copied(offsets) => offsets[key],
             Self::Shift(by) => old_offset
                 .ok_or_else(|| {
                     conflict(format!(
@@ -139,7 +162,10 @@ impl Target {
                 })?
                 .saturating_add(*by),
         };
-        let is_checked = matches!(self, Self::Offset(_) | Self::Each(_) | Self::Shift(_));
+        let is_checked = matches!(
+            self,
+            Self::Offset(_) | Self::Each(_) | Self::Copied(_) | Self::Shift(_)
+        );
         let new_offset = if is_checked {
             wanted.min(log.end).max(log.start)
         } else {
@@ -215,7 +241,16 @@ mod tests {
             end: 20,
             at_time: None,
         };
-        let target = Target::of(&body)?;
+        // The other group is at 12 in the second partition.
+        let other = Position {
+            offset: Some(12),
+            finished_count: 0,
+        };
+        let source = body
+            .from_group
+            .as_ref()
+            .map(|_| BTreeMap::from([(("t".to_owned(), 1), other)]));
+        let target = Target::of(&body, source)?;
         let selection = target.selection(&image, body.topics.as_deref(), &positions)?;
         let planned = selection
             .keys()
@@ -233,6 +268,8 @@ mod tests {
             (r#""shift_by":9223372036854775807"#, (20, true)),
             (r#""shift_by":-9223372036854775808"#, (10, true)),
             (r#""to_time_ms":0"#, (20, false)),
+            (r#""from_group":"g""#, (12, false)),
+            (r#""from_group":"g","topics":[{"topic":"t"}]"#, (12, false)),
         ] {
             assert_eq!(plan(fields).unwrap(), [expected], "{fields}");
         }
@@ -244,6 +281,11 @@ mod tests {
         for (fields, cause) in [
             ("", "exactly one"),
             (r#""to":"latest","shift_by":1"#, "exactly one"),
+            (r#""to":"latest","from_group":"g""#, "exactly one"),
+            (
+                r#""from_group":"g","topics":[{"topic":"t","partitions":[0]}]"#,
+                "has no offsets",
+            ),
             (r#""to":"start""#, "earliest, latest, current"),
             (r#""to_offset":-1"#, "0 or more"),
             (r#""to_time_ms":-2"#, "0 or more"),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use chronik_rest_types::{GroupDetails, GroupPartition};
 use chronik_types::cluster_image::{ClusterImage, Partition};
 
-use super::{Group, Key, Position};
+use super::{Group, Key, Position, SHARE};
 use crate::controller::Controller;
 use crate::rest::broker_calls::{HIGH_WATERMARK, LOG_START, offsets_at};
 
@@ -20,23 +20,32 @@ pub async fn describe(controller: &Controller, group: Group) -> GroupDetails {
         offsets_at(controller, &image, &partitions, HIGH_WATERMARK)
     );
     let mut details = group.details;
+    let mut lags = Vec::new();
     for (key, (partition, member_ids)) in rows {
         let position = group.positions.get(&key).copied().unwrap_or_default();
         let start_offset = starts.get(&partition.raft_group_id).copied();
         let end_offset = ends.get(&partition.raft_group_id).copied();
+        // A share group chooses its start at its first fetch, and has nothing to read before that.
+        let has_begun =
+            position.offset.is_some() || (details.group_type != SHARE && !member_ids.is_empty());
+        let lag = lag(position, start_offset, end_offset).filter(|_| has_begun);
+        lags.extend(has_begun.then_some(lag));
+        // The offsets were read before the ends, so an offset that a consumer has reached is never above them.
+        let beyond_end = end_offset.is_some() && position.offset > end_offset;
+        details.lag_incomplete |= beyond_end || (has_begun && lag.is_none());
         details.partitions.push(GroupPartition {
             topic: key.0,
             partition: key.1,
             offset: position.offset,
             start_offset,
             end_offset,
-            lag: lag(position, end_offset),
+            lag,
+            beyond_end,
             member_ids,
         });
     }
-    let begun = details.partitions.iter().filter(|one| one.offset.is_some());
-    details.lag = begun
-        .map(|one| one.lag)
+    details.lag = lags
+        .into_iter()
         .reduce(|sum, lag| sum?.checked_add(lag?))
         .flatten();
     details
@@ -69,9 +78,10 @@ fn rows<'a>(image: &'a ClusterImage, group: &Group) -> BTreeMap<Key, (&'a Partit
     rows
 }
 
-fn lag(position: Position, end: Option<i64>) -> Option<u64> {
+/// Without an offset, the whole log is left to read.
+fn lag(position: Position, start: Option<i64>, end: Option<i64>) -> Option<u64> {
     // A client can commit an offset past the end.
-    let ahead = u64::try_from(end? - position.offset?).unwrap_or(0);
+    let ahead = u64::try_from(end? - position.offset.or(start)?).unwrap_or(0);
     Some(ahead.saturating_sub(position.finished_count))
 }
 
@@ -87,13 +97,14 @@ mod tests {
                     offset,
                     finished_count,
                 },
+                Some(5),
                 end,
             )
         };
         assert_eq!(lag(Some(12), 0, Some(20)), Some(8));
         assert_eq!(lag(Some(12), 3, Some(20)), Some(5));
         assert_eq!(lag(Some(i64::MAX), 1, Some(20)), Some(0));
-        assert_eq!(lag(None, 0, Some(20)), None);
+        assert_eq!(lag(None, 0, Some(20)), Some(15));
         assert_eq!(lag(Some(12), 0, None), None);
     }
 }

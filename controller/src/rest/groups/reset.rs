@@ -14,7 +14,7 @@ use chronik_types::id::TopicId;
 
 use super::coordinator::{self, Change};
 use super::plan::{Log, Target};
-use super::{CONSUMER, Key, Position, SHARE, has_members};
+use super::{CONSUMER, Key, Position, SHARE, existing, has_members};
 use crate::controller::Controller;
 use crate::rest::broker_calls::{HIGH_WATERMARK, LOG_START, conflict, offsets_at, retried};
 use crate::rest::error::{ApiError, JsonBody};
@@ -23,7 +23,7 @@ use crate::rest::{Api, dto};
 
 type Plan = Vec<(TopicId, dto::ResetPartition)>;
 
-/// Sets the offsets at which a group without members continues.
+/// Sets the offsets at which a group without members continues, or copies them from another group.
 #[utoipa::path(post, path = "/v1/groups/{group_id}/reset", tag = "groups",
     params(("group_id" = String, Path, description = "Group id"), IdQuery), request_body = dto::NewOffsetReset,
     responses((status = 200, body = dto::OffsetReset),
@@ -37,7 +37,11 @@ pub async fn reset_group(
     AnyId(id): AnyId,
     JsonBody(body): JsonBody<dto::NewOffsetReset>,
 ) -> Result<Json<dto::OffsetReset>, ApiError> {
-    let target = Target::of(&body)?;
+    let source = match &body.from_group {
+        Some(other) => Some(existing(&api, other).await?.positions),
+        None => None,
+    };
+    let target = Target::of(&body, source)?;
     let create = one_of("create", body.create.as_deref(), &[CONSUMER, SHARE])?;
     let (is_share_group, member_count, positions) =
         match coordinator::find(&api.controller, &id).await? {

@@ -173,8 +173,9 @@ fn fewer_replicas_than_min_insync_replicas_get_a_warning() {
 
 #[test]
 fn two_replicas_get_a_warning() {
-    let warnings =
-        |image: &mut ClusterImage| crate::rest::convert::topic(topic_mut(image)).warnings;
+    let warnings = |image: &mut ClusterImage| {
+        crate::rest::convert::topic(image, image.topic_by_name("t").unwrap()).warnings
+    };
     let mut mixed = image(3, &[&[1], &[1, 2], &[1, 2, 3]]);
     assert!(two_replicas(&mixed).unwrap().detail.ends_with(": t-1"));
     assert_eq!(warnings(&mut mixed).len(), 1);
@@ -209,4 +210,17 @@ fn a_problem_lists_examples_and_counts_all() {
     let shown = problem(ProblemKind::BrokersDown, "brokers down", &names).unwrap();
     assert_eq!(shown.count, 7);
     assert_eq!(shown.detail, "brokers down: 0, 1, 2, 3, 4 and 2 more");
+}
+
+#[test]
+fn the_topics_of_users_are_named_before_internal_ones() {
+    let mut image = image(1, &[&[1]]);
+    let mut internal = topic_mut(&mut image).clone();
+    internal.topic_id = crate::testing::topic_id(2);
+    internal.name = "__consumer_offsets".into();
+    image.put_topic(Arc::new(internal));
+    assert_eq!(
+        partition_names(&image, |_, _| true),
+        ["t-0", "__consumer_offsets-0"]
+    );
 }

@@ -134,12 +134,14 @@ fn without_broker(survey: &Survey, id: BrokerId) -> MayStop {
                 } else {
                     &mut now
                 };
-                names.push(format!("{}-{}", topic.name, partition.partition));
+                names.push((
+                    topic.is_internal(),
+                    format!("{}-{}", topic.name, partition.partition),
+                ));
             }
         }
     }
-    now.sort_unstable();
-    always.sort_unstable();
+    let [now, always] = [now, always].map(super::internal_last);
     let what_now =
         "partitions that would refuse writes, because other replicas are down or not in sync";
     let what_always = "partitions that need all their replicas, and refuse writes during any stop";

@@ -51,9 +51,12 @@ async fn every_route_needs_a_login_and_its_role() {
             for role in ROLES {
                 let status = secured.as_user(role, &route).await.status;
                 assert_ne!(status, 401, "{route} as {role}");
+                let lacks_acl = role == "none"
+                    && route.ends_with("/v1/groups/{group_id}")
+                    && !route.starts_with("DELETE");
                 assert_eq!(
                     status == 403,
-                    rank(role) < rank(&needed),
+                    rank(role) < rank(&needed) || lacks_acl,
                     "{route} as {role}: {status}"
                 );
             }
@@ -84,7 +87,13 @@ fn readers_change_nothing_and_only_administrators_get_around_acls() {
             route.starts_with("GET") || ROLES[2..].contains(&role.as_str()),
             "{route}"
         );
-        assert_eq!(role == "none", route == "GET /v1/whoami");
+        let for_any_user = [
+            "GET /v1/whoami",
+            "GET /v1/topics",
+            "GET /v1/groups",
+            "GET /v1/groups/{group_id}",
+        ];
+        assert_eq!(role == "none", for_any_user.contains(&route.as_str()));
     }
 }
 

@@ -56,7 +56,7 @@ async fn a_token_logs_in_until_its_key_is_withdrawn_and_health_shows_the_provide
         .await;
     let namesake = signer.token(json!({"sub": "admin"}));
     let header = format!("Authorization: Bearer {namesake}\r\n");
-    let reply = secured.send("GET /v1/topics", &header, "").await;
+    let reply = secured.send("GET /v1/cluster", &header, "").await;
     assert!(matches!(reply.status, 401 | 403), "{reply:?}");
     let id_token = signer.token(json!({"typ": "ID"}));
     secured

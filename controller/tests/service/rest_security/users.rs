@@ -11,7 +11,7 @@ async fn each_change_of_a_user_counts_from_the_next_request_at_a_follower() {
     let patch = format!("PATCH {path}");
     let status = async |password| {
         secured
-            .send("GET /v1/topics", &login(name, password), "")
+            .send("GET /v1/cluster", &login(name, password), "")
             .await
             .status
     };

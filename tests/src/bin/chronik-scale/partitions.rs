@@ -63,6 +63,7 @@ fn publish(world: &World, image: Arc<ClusterImage>) {
                 leader_epoch: (now.leader == Some(id)).then_some(now.leader_epoch.0),
                 start_offset: 0,
                 high_watermark: 1_000_000,
+                total_bytes: None,
             };
             logs.entry(id).or_default().insert(key, log);
         }

@@ -11,7 +11,7 @@ use chronik_tests::tools::{Finished, run, run_ok};
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::Value;
 
-use super::{DEADLINE, records, start};
+use super::{DEADLINE, figures, records, start};
 
 fn findings(finished: &Finished) -> Vec<Value> {
     let report: Value =
@@ -82,6 +82,7 @@ fn a_secured_cluster_is_checked_and_its_bundle_has_no_secrets() {
         assert!(!contents.contains(private), "the bundle has {private}");
     }
     operator.assert_fails(&line, "already exists");
+    figures::a_user_without_a_role_sees_what_it_may_describe(&cluster);
     cluster.assert_no_panic();
     cluster.stop();
 }

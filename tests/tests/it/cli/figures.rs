@@ -1,10 +1,11 @@
 //! Offsets, sizes, history, `--watch` and `chronik top`.
 
-use chronik_tests::cluster::Options;
+use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::operator::Operator;
 use chronik_tests::process::Talking;
 use chronik_tests::terminal::Terminal;
+use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};
 
 use super::{DEADLINE, create, start, text, wait_for_words};
@@ -71,4 +72,49 @@ fn figures_are_shown_once_and_live() {
     watch.child.terminate();
     assert!(watch.succeeds() && watch.echoes());
     watch.wait_for(LEAVE_SCREEN);
+}
+
+/// On a secured cluster.
+pub fn a_user_without_a_role_sees_what_it_may_describe(cluster: &Cluster) {
+    let admin = Operator::of(cluster);
+    for name in ["stock", "stock-secret"] {
+        create(cluster, &json!({"name": name, "assignments": [[1]]}));
+    }
+    for group in ["store", "other"] {
+        let flags = "--topic stock --topic stock-secret --to-earliest --create --execute";
+        admin.chronik(&format!("group reset {group} {flags}"));
+    }
+    let login = cluster.create_user("store", None);
+    cluster.add_acl("--user store --consumer --topic stock --group store");
+    cluster.wait_until_spread();
+    let user = Operator::of(cluster).as_user(&login);
+    wait_for("the user's own group", DEADLINE, || {
+        let seen = [
+            user.chronik("topic list"),
+            user.chronik("group list"),
+            user.chronik("group describe store"),
+        ];
+        let text = json!(seen).to_string();
+        assert!(
+            !text.contains("stock-secret") && !text.contains("other"),
+            "{text}"
+        );
+        let [topics, groups, group] = &seen;
+        let shown = json!([
+            topics["topics"][0]["name"],
+            groups["total_count"],
+            groups["groups"][0]["lag"],
+            group["lag"],
+            group["lag_incomplete"]
+        ]);
+        holds(shown == json!(["stock", 1, 0, 0, true]), text)
+    });
+    for line in [
+        "group describe other",
+        "group describe absent",
+        "group list --topic stock-secret",
+        "topic stats",
+    ] {
+        user.assert_fails(line, "(403)");
+    }
 }

@@ -35,8 +35,39 @@ fn commands_warn_ask_and_show_what_an_operator_needs() {
     dropping_replicas_needs_a_yes_only_on_a_terminal(&cluster);
     raft_group_ids_and_versions_are_shown(&cluster);
     a_backup_goes_to_standard_output(&cluster);
+    what_destroys_asks_on_a_terminal(&cluster);
     cluster.assert_no_panic();
     cluster.stop();
+}
+
+fn what_destroys_asks_on_a_terminal(cluster: &Cluster) {
+    for line in [
+        "topic delete orders",
+        "topic alter-config orders --set retention.ms=1",
+        "group reset g --topic orders --to-latest --execute",
+        "user delete u",
+        "quota delete --user u",
+        "acl remove --user u --topic orders --consumer --group g",
+        "mirror delete m",
+        "broker unregister 9",
+        "controller remove 9",
+    ] {
+        let (is_done, shown) = on_terminal(chronik(cluster, line), "\n");
+        assert!(
+            !is_done && shown.contains("[y/N]") && shown.contains("nothing was changed"),
+            "{line}: {shown}"
+        );
+    }
+    let operator = Operator::of(cluster);
+    operator.chronik("topic describe orders");
+    let (is_done, shown) = on_terminal(chronik(cluster, "topic delete orders"), "y\n");
+    assert!(
+        is_done && shown.contains("all records in its 1 partition"),
+        "{shown}"
+    );
+    create(cluster, "spare", &[1]);
+    let (is_done, shown) = on_terminal(chronik(cluster, "topic delete spare --yes"), "");
+    assert!(is_done && !shown.contains("[y/N]"), "{shown}");
 }
 
 fn a_config_without_effect_is_named(cluster: &Cluster) {

@@ -2,12 +2,15 @@
 //!
 //! Invariant: offsets of open transactions, and of an earlier topic with the same name, are left out.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use chronik_proto::{uuid_bytes, v1};
 use chronik_types::id::TopicId;
 
 use super::{Entry, Group, GroupTable};
 use crate::consumer_group::assigned::{AssignedGroup, Kind};
 use crate::consumer_group::cluster_view::ClusterView;
+use crate::consumer_group::consumer_protocol::{Assignment, CONSUMER};
 use crate::consumer_group::offsets::Offsets;
 
 impl GroupTable {
@@ -21,7 +24,7 @@ impl GroupTable {
 }
 
 fn sampled(id: &str, entry: &Entry, view: &ClusterView) -> v1::SampledGroup {
-    let offsets = || committed(&entry.offsets, view);
+    let offsets = || with_uncommitted(committed(&entry.offsets, view), owned(&entry.group, view));
     let (group_type, state, member_count, topics) = match &entry.group {
         Group::Classic(group) => (
             "classic",
@@ -40,7 +43,61 @@ fn sampled(id: &str, entry: &Entry, view: &ClusterView) -> v1::SampledGroup {
         state: state.to_owned(),
         member_count: member_count as u64,
         topics,
+        reports_uncommitted: true,
     }
+}
+
+/// The partitions of the members, by topic. A classic group has none unless its members are consumers.
+fn owned(group: &Group, view: &ClusterView) -> BTreeMap<TopicId, Vec<i32>> {
+    let mut owned = BTreeMap::<TopicId, Vec<i32>>::new();
+    match group {
+        Group::Classic(group) if group.protocol_type() == Some(CONSUMER) => {
+            let members = group.members().values();
+            let assignments = members.filter_map(|one| Assignment::parse(one.assignment.clone()));
+            for (name, partitions) in assignments.flat_map(|one| one.partitions) {
+                if let Some(topic) = view.topic_id(&name) {
+                    owned.entry(topic).or_default().extend(partitions);
+                }
+            }
+        }
+        Group::Classic(_) => {}
+        Group::Assigned(group) => {
+            let members = group.members.values();
+            for (topic, partition) in members.flat_map(|one| one.holding.assigned.keys()) {
+                owned.entry(*topic).or_default().push(*partition);
+            }
+        }
+    }
+    owned
+}
+
+fn with_uncommitted(
+    mut topics: Vec<v1::GroupPositions>,
+    owned: BTreeMap<TopicId, Vec<i32>>,
+) -> Vec<v1::GroupPositions> {
+    let places: BTreeMap<Vec<u8>, usize> = topics
+        .iter()
+        .map(|one| one.topic_id.to_vec())
+        .zip(0..)
+        .collect();
+    for (topic, partitions) in owned {
+        let topic_id = uuid_bytes(topic.0);
+        let mut uncommitted = BTreeSet::from_iter(partitions);
+        if let Some(place) = places.get(&topic_id[..]) {
+            let known = &mut topics[*place];
+            for partition in &known.partitions {
+                uncommitted.remove(partition);
+            }
+            known.uncommitted = Vec::from_iter(uncommitted);
+        } else {
+            topics.push(v1::GroupPositions {
+                topic_id,
+                uncommitted: Vec::from_iter(uncommitted),
+                ..Default::default()
+            });
+        }
+    }
+    topics
 }
 
 fn committed(offsets: &Offsets, view: &ClusterView) -> Vec<v1::GroupPositions> {
@@ -83,6 +140,7 @@ fn by_topic(positions: impl Iterator<Item = (TopicId, i32, i64)>) -> Vec<v1::Gro
                 .map(|(_, partition, _)| *partition)
                 .collect(),
             positions: of_topic.iter().map(|(_, _, position)| *position).collect(),
+            uncommitted: Vec::new(),
         })
         .collect()
 }
@@ -111,5 +169,15 @@ mod tests {
         let topics = shared(&group);
         assert_eq!(topics[0].partitions, [1]);
         assert_eq!(topics[0].positions, [15]);
+    }
+
+    #[test]
+    fn a_partition_with_an_offset_is_not_reported_as_uncommitted() {
+        let topic = TopicId::default();
+        let committed = by_topic([(topic, 1, 7)].into_iter());
+        let topics = with_uncommitted(committed, [(topic, vec![2, 1, 0, 2])].into());
+        assert_eq!(topics.len(), 1);
+        assert_eq!(topics[0].partitions, [1]);
+        assert_eq!(topics[0].uncommitted, [0, 2]);
     }
 }

@@ -234,3 +234,9 @@ fn bad_requests_name_their_fault() {
     c.ask(joins("a")).unwrap();
     c.check_refused(joins("b"), GroupError::GroupFull);
 }
+
+#[test]
+fn the_sample_has_the_partitions_of_members_that_never_committed() {
+    let groups = pair().table.sample();
+    assert_eq!(groups[0].topics[0].uncommitted, [0, 1, 2, 3]);
+}
