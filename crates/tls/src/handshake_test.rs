@@ -26,6 +26,20 @@ fn presenting(trusted: &Folder, owner: &Folder, name: &str) -> Arc<ClientConfig>
 }
 
 #[tokio::test]
+async fn a_pinned_certificate_is_accepted_under_any_name_and_no_other_is() {
+    let folder = Folder::new();
+    for name in ["own", "other"] {
+        folder.issue(name, Usage::Server, Validity::days(1));
+    }
+    let server = TlsContext::load(folder.settings("own.crt", "own.key")).unwrap();
+    for (file, is_accepted) in [("own.crt", true), ("other.crt", false)] {
+        let client = Arc::new(client_config_for_certificate(&folder.path(file)).unwrap());
+        let [_, at_client] = handshake(&server, &client, "127.0.0.1").await;
+        assert_eq!(at_client.is_ok(), is_accepted, "{file}");
+    }
+}
+
+#[tokio::test]
 async fn a_refused_client_certificate_is_explained_on_both_sides() {
     let (folder, other) = (Folder::new(), Folder::new());
     let server = folder.server();

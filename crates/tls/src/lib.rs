@@ -15,6 +15,7 @@ mod client;
 mod context;
 mod failure;
 mod loaded;
+mod pinned;
 mod pool;
 mod read_ahead;
 mod stream;
@@ -40,6 +41,7 @@ pub use client::{client_config, client_config_without_roots, connect};
 pub use context::{ClientAuth, Status, TlsContext, TlsSettings, starts_with_tls};
 pub use failure::{HandshakeError, Reason, explain};
 pub use pem::FileError;
+pub use pinned::client_config_for_certificate;
 pub use rustls::ClientConfig;
 pub use stream::{Stream, TlsStream};
 
