@@ -116,6 +116,10 @@ pub enum Command {
     ///
     /// Exit codes: 0 no problem, but maybe warnings; 1 there are problems, or no controller answered; 64 usage error.
     Doctor(Doctor),
+    /// Check whether the service or local cluster of this container is ready. The images use it as their health check.
+    ///
+    /// Exit codes: 0 ready; 1 not ready, or the container's first process is neither.
+    HealthCheck,
     /// Print the script with which a shell completes commands and flags.
     #[command(after_help = "Add one line to the shell's start file:
   bash  source <(chronik completion bash)
@@ -537,6 +541,10 @@ mod tests {
             "chronik cluster backup",
             "chronik dev --controllers 2",
             "chronik dev --brokers 0",
+            "chronik dev --listen 0.0.0.0:9092",
+            "chronik dev --advertise 0.0.0.0",
+            "chronik dev advertise",
+            "chronik dev --brokers 1 advertise localhost:1",
         ] {
             let error = parse(line)
                 .err()

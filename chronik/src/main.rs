@@ -13,6 +13,7 @@ mod commands;
 mod completion;
 mod dev;
 mod discovery;
+mod health_check;
 
 mod confirm;
 mod output;
@@ -105,6 +106,7 @@ fn run(command: Command) -> ExitCode {
         Command::Top(command) => Box::pin(command.run()),
         Command::History(command) => Box::pin(command.run()),
         Command::Doctor(command) => Box::pin(command.run()),
+        Command::HealthCheck => Box::pin(health_check::run()),
         Command::Completion { shell } => return exit_code(completion::run(shell)),
     };
     let runtime = match tokio::runtime::Builder::new_current_thread()

@@ -27,6 +27,7 @@ use crate::events::EVENTS_MAX;
 
 pub use balancer::BalancerSettings;
 pub use security::SecuritySettings;
+pub use validation::MEMORY_NEEDS;
 
 pub const ENV_PREFIX: &str = "CHRONIK_CONTROLLER_";
 

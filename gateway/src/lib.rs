@@ -90,6 +90,7 @@ use metadata_cache::MetadataCache;
 use metrics::Metrics;
 use services::Services;
 
+pub use memory::NEEDS as MEMORY_NEEDS;
 pub use program::run;
 
 /// Longest wait for a controller to remove the stopping gateway from the image.

@@ -7,16 +7,20 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use clap::Args;
+use clap::{Args, Subcommand};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+mod budgets;
 mod console_ports;
+mod environment;
 mod layout;
 mod ports;
 mod programs;
+mod reach;
 
 mod client_files;
 mod lock;
+mod mailbox;
 mod probe;
 mod process;
 mod ready;
@@ -24,25 +28,32 @@ mod report;
 mod secrets;
 mod service_config;
 
+use crate::arguments::UsageError;
 use crate::output;
+use budgets::Budgets;
 use layout::{Layout, Wanted};
 use lock::FolderLock;
 use ports::Ports;
 use probe::Probe;
 use process::{ProcessSpec, Processes, Role, describe_exit, last_lines};
 use programs::Programs;
+use reach::{Advertise, Advertised, Reach};
 use report::Report;
 use secrets::{ADMIN_PASSWORD, Secrets};
-use service_config::{Bucket, Service, Telemetry};
+use service_config::{Bucket, Service, Shared, Telemetry};
 
 /// After this time a start has failed.
 const START_DEADLINE: Duration = Duration::from_secs(120);
 /// Time between two progress messages while the cluster starts.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 const LOG_LINES_SHOWN: usize = 12;
+const DEFAULT_DATA_DIR: &str = "./data";
 
 #[derive(Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub struct DevArguments {
+    #[command(subcommand)]
+    command: Option<DevCommand>,
     /// Number of controllers: 1, 3 or 5. Cannot be changed once the data folder exists. [default: 3]
     #[arg(long, value_name = "N", value_parser = odd_count)]
     controllers: Option<u16>,
@@ -53,7 +64,7 @@ pub struct DevArguments {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=20))]
     gateways: Option<u16>,
     /// Folder for the data, configs and logs of all services.
-    #[arg(long, value_name = "FOLDER", default_value = "./data")]
+    #[arg(long, value_name = "FOLDER", default_value = DEFAULT_DATA_DIR)]
     data_dir: PathBuf,
     /// Port of the Kafka bootstrap address; the brokers get the next ports. 0 picks free ports and keeps them for later
     /// starts. [default: 9092]
@@ -66,6 +77,17 @@ pub struct DevArguments {
     /// no console without this flag. [default: 8090 if that is free and the REST port is 8080]
     #[arg(long, value_name = "PORT")]
     console_port: Option<u16>,
+    /// Host on which Kafka and the console listen, such as 0.0.0.0 in a container. With this flag or --advertise,
+    /// clients of a single gateway need only one Kafka port. [default: 127.0.0.1]
+    #[arg(long, value_name = "HOST", value_parser = reach::parse_host)]
+    listen: Option<String>,
+    /// Kafka address that clients use. `later` waits for `chronik dev advertise`, for a port that is mapped at the
+    /// start. [default: that of --listen and --kafka-port, with 127.0.0.1 for 0.0.0.0]
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = Advertise::parse)]
+    advertise: Option<Advertise>,
+    /// Memory of all processes together. [default: three quarters of the container's limit, or of the machine's memory]
+    #[arg(long, value_name = "MIB")]
+    memory_budget_mib: Option<usize>,
     /// Turn on TLS, logins, ACLs and audit logs. Writes a CA, an administrator's password, client.properties, kcat.conf
     /// and profile.toml into the data folder, which stays secured at later starts.
     #[arg(long)]
@@ -90,6 +112,19 @@ pub struct DevArguments {
     /// ends.
     #[arg(long)]
     json: bool,
+}
+
+#[derive(Subcommand)]
+enum DevCommand {
+    /// Give its address to a cluster that was started with --advertise later, and wait until it serves clients.
+    Advertise {
+        /// Kafka address that clients use.
+        #[arg(value_name = "HOST[:PORT]", value_parser = Advertised::parse)]
+        address: Advertised,
+        /// The data folder of that cluster.
+        #[arg(long, value_name = "FOLDER", default_value = DEFAULT_DATA_DIR)]
+        data_dir: PathBuf,
+    },
 }
 
 fn odd_count(text: &str) -> Result<u16, String> {
@@ -133,6 +168,20 @@ impl StopSignals {
 }
 
 pub async fn run(arguments: DevArguments) -> anyhow::Result<()> {
+    match &arguments.command {
+        Some(DevCommand::Advertise { address, data_dir }) => {
+            mailbox::send_address(data_dir, address).await
+        }
+        None => launch(arguments).await,
+    }
+}
+
+/// Succeeds if the cluster that was started with these arguments is up, and each of its processes is ready.
+pub async fn check_health(arguments: &DevArguments) -> anyhow::Result<()> {
+    mailbox::check_health(&arguments.data_dir).await
+}
+
+async fn launch(arguments: DevArguments) -> anyhow::Result<()> {
     let started = Instant::now();
     let mut signals = StopSignals::listen().context("cannot listen for signals")?;
     let programs = Programs::find(arguments.program_dir.as_deref())?;
@@ -146,11 +195,17 @@ pub async fn run(arguments: DevArguments) -> anyhow::Result<()> {
         .canonicalize()
         .with_context(|| format!("cannot resolve {}", arguments.data_dir.display()))?;
     let _lock = FolderLock::take(&data_dir)?;
+    mailbox::mark_starting(&data_dir)?;
+    environment::warn_of_ignored();
     // Keeps the ports reserved until this function returns.
     let mut ports = Ports::default();
-    let layout = plan_layout(&arguments, &programs, &data_dir, &mut ports)?;
-    let (services, probe) = configure(&arguments, &layout, &data_dir, &mut ports)?;
-    let report = Report::new(arguments.json, layout.secure, data_dir);
+    let (layout, budgets) = plan(&arguments, &programs, &data_dir, &mut ports)?;
+    let report = Report::new(arguments.json, layout.secure, data_dir.clone());
+    let reach = tokio::select! {
+        reach = find_reach(&arguments, &data_dir) => reach?,
+        () = signals.next() => return report.stopped(),
+    };
+    let (services, probe) = configure(&arguments, &layout, reach, budgets, &data_dir, &mut ports)?;
 
     let mut processes = Processes::new();
     let outcome = bring_up(
@@ -164,6 +219,7 @@ pub async fn run(arguments: DevArguments) -> anyhow::Result<()> {
     .await;
     let reported = outcome.and_then(|up| {
         if up {
+            mailbox::mark_ready(&data_dir, &services)?;
             report.up(&services, &processes, started.elapsed())?;
         }
         Ok(up)
@@ -192,16 +248,39 @@ pub async fn run(arguments: DevArguments) -> anyhow::Result<()> {
     }
 }
 
+async fn find_reach(arguments: &DevArguments, data_dir: &Path) -> anyhow::Result<Reach> {
+    let advertised = match arguments.advertise.clone() {
+        None => None,
+        Some(Advertise::Now(address)) => Some(address),
+        Some(Advertise::Later) => {
+            output::note("waiting for `chronik dev advertise HOST:PORT`");
+            Some(mailbox::take_address(data_dir).await?)
+        }
+    };
+    Ok(Reach {
+        listen: arguments.listen.clone(),
+        advertised,
+    })
+}
+
 /// The services with their configurations, and a client for them. Also writes the files of a secured cluster.
 fn configure(
     arguments: &DevArguments,
     layout: &Layout,
+    reach: Reach,
+    budgets: Option<Budgets>,
     data_dir: &Path,
     ports: &mut Ports,
 ) -> anyhow::Result<(Vec<Service>, Probe)> {
+    if reach.leaves_loopback() && !layout.secure {
+        output::note(&format!(
+            "warning: Kafka and the console listen on {} without a login; --secure adds one",
+            reach.listen_host()
+        ));
+    }
     let secrets = layout
         .secure
-        .then(|| Secrets::prepare(data_dir))
+        .then(|| Secrets::prepare(data_dir, reach.advertised_host()))
         .transpose()?;
     let telemetry = Telemetry {
         otlp_endpoint: arguments.otlp_endpoint.clone(),
@@ -218,8 +297,13 @@ fn configure(
     } else {
         Vec::new()
     };
-    let mut services =
-        service_config::services(layout, &consoles, data_dir, &telemetry, bucket.as_ref())?;
+    let shared = Shared {
+        reach,
+        budgets,
+        telemetry,
+        bucket,
+    };
+    let mut services = service_config::services(layout, &consoles, data_dir, &shared)?;
     if let Some(secrets) = &secrets {
         for service in &mut services {
             secrets.secure(service)?;
@@ -310,12 +394,13 @@ async fn stop(
     report.stopped()
 }
 
-fn plan_layout(
+/// Saves the layout only if the other flags suit it, because a saved one cannot shrink.
+fn plan(
     arguments: &DevArguments,
     programs: &Programs,
     data_dir: &Path,
     ports: &mut Ports,
-) -> anyhow::Result<Layout> {
+) -> anyhow::Result<(Layout, Option<Budgets>)> {
     const NAME: &str = "cluster.toml";
     let path = data_dir.join(NAME);
     let kept: Option<Layout> = match std::fs::read_to_string(&path) {
@@ -340,6 +425,22 @@ fn plan_layout(
         only_pooled: !programs.have_broker_addresses(),
     };
     let layout = Layout::plan(kept.clone(), wanted, ports)?;
+    if arguments
+        .advertise
+        .as_ref()
+        .is_some_and(Advertise::has_port)
+        && layout.broker_port_base().is_none()
+    {
+        let why = "one advertised port needs a single gateway of this release; give --advertise only a host";
+        return Err(UsageError(why.to_owned()).into());
+    }
+    let budgets = if programs.have_memory_budgets() {
+        Some(Budgets::plan(&layout, arguments.memory_budget_mib)?)
+    } else if arguments.memory_budget_mib.is_some() {
+        bail!("the programs of --program-dir have no memory budget; omit --memory-budget-mib");
+    } else {
+        None
+    };
     if kept.as_ref() != Some(&layout) {
         let text = format!(
             "# Kept by `chronik dev`: the ports of this cluster, the same at every start.\n{}",
@@ -348,5 +449,5 @@ fn plan_layout(
         chronik_client::replace_file(data_dir, NAME, text.as_bytes())
             .with_context(|| format!("cannot write {}", path.display()))?;
     }
-    Ok(layout)
+    Ok((layout, budgets))
 }

@@ -15,6 +15,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::environment::why_ignored;
 use super::programs::Program;
 
 /// The kind of a service, in the order in which they stop.
@@ -240,42 +241,12 @@ fn spawn(spec: &ProcessSpec) -> anyhow::Result<Child> {
         .process_group(0)
         .kill_on_drop(true);
     for (name, _) in std::env::vars_os() {
-        if name.to_str().is_some_and(overrides_place) {
+        if name.to_str().and_then(why_ignored).is_some() {
             command.env_remove(name);
         }
     }
     die_with_launcher(&mut command);
     Ok(command.spawn()?)
-}
-
-/// Whether an environment variable would give all processes of a role the same id, folder or address. Such variables
-/// are removed; others, such as log filters, are passed on.
-fn overrides_place(name: &str) -> bool {
-    const PLACE: &[&str] = &[
-        "ID",
-        "DIR",
-        "FILE",
-        "LISTEN",
-        "LISTENERS",
-        "ADDRESSES",
-        "ADVERTISED",
-        "CONTROLLERS",
-        "RACK",
-    ];
-    // Processes can share certificates. Without these variables, they would run without the TLS that was asked for.
-    if name.contains("_SERVICE_TLS__") || name.ends_with("__OTLP_CA_FILE") {
-        return false;
-    }
-    // The console's folder and the files of credentials are only read.
-    if name.ends_with("_CONSOLE_DIR") || name.contains("_MIRROR_CREDENTIALS__") {
-        return false;
-    }
-    let ours = ["CHRONIK_CONTROLLER_", "CHRONIK_BROKER_", "CHRONIK_GATEWAY_"];
-    ours.iter().any(|prefix| name.starts_with(prefix))
-        && name
-            .rsplit('_')
-            .next()
-            .is_some_and(|last| PLACE.contains(&last))
 }
 
 /// Opens a new log file. The log of the previous run is kept as `<name>.log.1`.

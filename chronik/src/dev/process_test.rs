@@ -109,28 +109,3 @@ fn the_log_of_the_previous_run_is_kept() {
         ["first run"]
     );
 }
-
-#[test]
-fn variables_that_set_ids_folders_or_addresses_are_not_passed_on() {
-    for name in [
-        "CHRONIK_BROKER_BROKER_ID",
-        "CHRONIK_BROKER_DATA_DIR",
-        "CHRONIK_CONTROLLER_REST_LISTEN",
-        "CHRONIK_GATEWAY_LISTENERS",
-        "CHRONIK_GATEWAY_BROKER_ADDRESSES",
-        "CHRONIK_GATEWAY_CONTROLLERS",
-        "CHRONIK_BROKER_RPC_ADVERTISED",
-    ] {
-        assert!(overrides_place(name), "{name}");
-    }
-    for name in [
-        "PATH",
-        "CHRONIK_REST_URL",
-        "CHRONIK_GATEWAY_CONSOLE_DIR",
-        "CHRONIK_BROKER_SERVICE_TLS__CERT_FILE",
-        "CHRONIK_GATEWAY_TELEMETRY__OTLP_CA_FILE",
-        "CHRONIK_BROKER_TELEMETRY__LOG_FILTER",
-    ] {
-        assert!(!overrides_place(name), "{name}");
-    }
-}

@@ -34,13 +34,22 @@ impl Programs {
 
     /// Whether the gateway has the setting `broker-addresses`. Releases before 0.3 refuse a file that names it.
     pub fn have_broker_addresses(&self) -> bool {
+        self.help_has("--broker-address")
+    }
+
+    /// Whether the services have the setting `memory-budget-bytes`, which came with 0.2.
+    pub fn have_memory_budgets(&self) -> bool {
+        self.help_has("memory-budget-bytes")
+    }
+
+    fn help_has(&self, setting: &str) -> bool {
         if matches!(self, Self::Own(_)) {
             return true;
         }
         let help = Command::new(self.of(Role::Gateway).binary)
             .arg("--help")
             .output();
-        help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--broker-address"))
+        help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains(setting))
     }
 
     pub fn of(&self, role: Role) -> Program {

@@ -215,6 +215,7 @@ mod tests {
             bootstrap_addresses: Vec::from_iter(kafka.first().map(|&address| address.to_owned())),
             kafka_addresses: kafka.iter().map(|&address| address.to_owned()).collect(),
             console: (role == Role::Gateway).then(|| "http://127.0.0.1:8090".to_owned()),
+            cert_file: None,
             toml: String::new(),
         }
     }

@@ -30,13 +30,15 @@ pub struct Secrets {
     pub metrics_password: Secret,
     data_dir: PathBuf,
     certs: CertFolder,
+    /// The advertised host, which the certificates name besides `HOSTS`.
+    host: String,
     /// The password is new, but the cluster is not and may have another one.
     resets_admin: bool,
 }
 
 impl Secrets {
     /// Reads the CA and the passwords, and makes those that are missing.
-    pub fn prepare(data_dir: &Path) -> anyhow::Result<Self> {
+    pub fn prepare(data_dir: &Path, advertised_host: &str) -> anyhow::Result<Self> {
         ensure!(
             data_dir
                 .to_str()
@@ -61,6 +63,7 @@ impl Secrets {
             metrics_password: password(&data_dir.join(METRICS_PASSWORD))?,
             data_dir: data_dir.to_owned(),
             certs,
+            host: advertised_host.trim_matches(['[', ']']).to_owned(),
             resets_admin,
         })
     }
@@ -96,6 +99,7 @@ impl Secrets {
             }
         };
         let pair = self.certificate(&service.name, Usage::Service(role))?;
+        service.cert_file = Some(pair.cert_file.clone());
         tables["http-tls"] = json!(pair);
         tables["service-tls"] = json!(pair);
         tables["service-tls"]["ca-file"] = json!(self.ca_file());
@@ -105,15 +109,20 @@ impl Secrets {
 
     fn certificate(&self, name: &str, usage: Usage) -> anyhow::Result<Pair> {
         let (pair, ca) = (self.certs.pair(name), self.certs.ca()?);
-        let lasts = Certificate::load(&pair.cert_file)
-            .is_ok_and(|kept| kept.is_signed_by(ca.certificate()) && !ends_soon(&kept));
+        let lasts = Certificate::load(&pair.cert_file).is_ok_and(|kept| {
+            kept.is_signed_by(ca.certificate()) && kept.is_for_host(&self.host) && !ends_soon(&kept)
+        });
         let has_key = client_config(
             Some(&self.ca_file()),
             Some((&pair.cert_file, &pair.key_file)),
         )
         .is_ok();
         if !(lasts && has_key) {
-            self.certs.issue(Order::new(name, usage, &HOSTS), true)?;
+            let mut hosts = Vec::from(HOSTS);
+            if !hosts.contains(&self.host.as_str()) {
+                hosts.push(&self.host);
+            }
+            self.certs.issue(Order::new(name, usage, &hosts), true)?;
         }
         Ok(pair)
     }
@@ -142,7 +151,7 @@ mod tests {
 
     /// What a start leaves of the password, the CA, and the listener's certificate.
     fn start(folder: &Path) -> [Vec<u8>; 3] {
-        let secrets = Secrets::prepare(folder).unwrap();
+        let secrets = Secrets::prepare(folder, HOSTS[0]).unwrap();
         let pair = secrets.certificate(LISTENER, Usage::Server).unwrap();
         [
             folder.join(ADMIN_PASSWORD),
@@ -183,12 +192,27 @@ mod tests {
     }
 
     #[test]
+    fn a_certificate_is_renewed_for_another_advertised_host() {
+        let folder = tempfile::tempdir().unwrap();
+        start(folder.path());
+        for host in ["kafka.example.org", "[fd00::7]"] {
+            let secrets = Secrets::prepare(folder.path(), host).unwrap();
+            let pair = secrets.certificate(LISTENER, Usage::Server).unwrap();
+            let certificate = Certificate::load(&pair.cert_file).unwrap();
+            assert!(certificate.is_for_host(host) && certificate.is_for_host(HOSTS[0]));
+        }
+    }
+
+    #[test]
     fn an_expired_ca_is_reported_and_left_alone() {
         let folder = tempfile::tempdir().unwrap();
         CertFolder(folder.path().join("certs"))
             .create_ca(-1)
             .unwrap();
-        let error = format!("{:#}", Secrets::prepare(folder.path()).err().unwrap());
+        let error = format!(
+            "{:#}",
+            Secrets::prepare(folder.path(), HOSTS[0]).err().unwrap()
+        );
         assert!(
             error.contains("expired") && error.contains("to get a new one"),
             "{error}"

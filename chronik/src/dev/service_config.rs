@@ -8,11 +8,24 @@ use std::path::{Path, PathBuf};
 use chronik_service::shards::thread_count;
 use serde::Serialize;
 
+use super::budgets::Budgets;
 use super::layout::Layout;
 use super::process::Role;
+use super::reach::{LOOPBACK, Reach};
 use super::secrets::LISTENER;
 
-const HOST: &str = "127.0.0.1";
+/// A name that never resolves (RFC 6761). With any name in `security.rest-hosts`, the console accepts only that, IP
+/// addresses, `localhost` and the advertised host. So no web page can read it through a name of its own.
+const NO_FURTHER_HOST: &str = "invalid";
+
+/// What the flags ask of the services, besides the layout.
+pub struct Shared {
+    pub reach: Reach,
+    /// `None` for programs without the setting.
+    pub budgets: Option<Budgets>,
+    pub telemetry: Telemetry,
+    pub bucket: Option<Bucket>,
+}
 
 /// Where the services send traces, and what guards their metrics. All other telemetry settings keep their defaults.
 #[derive(Debug, Clone, Serialize)]
@@ -43,12 +56,14 @@ pub struct Service {
     pub rpc_address: Option<String>,
     /// Serves `/healthz`, `/readyz` and `/metrics`; on controllers also the REST API.
     pub http_address: String,
-    /// The addresses of a gateway's listeners, at which clients bootstrap.
+    /// The advertised addresses of a gateway's listeners, at which clients bootstrap.
     pub bootstrap_addresses: Vec<String>,
     /// These, and then the addresses of the brokers if they have ports of their own.
     pub kafka_addresses: Vec<String>,
     /// The URL of a gateway's REST port.
     pub console: Option<String>,
+    /// The certificate of `http_address`, in a secured cluster.
+    pub cert_file: Option<PathBuf>,
     /// The content of the file `config`.
     pub toml: String,
 }
@@ -69,6 +84,7 @@ struct ControllerConfig<'a> {
     rpc_listen: String,
     rest_listen: String,
     controllers: &'a [ControllerAddress],
+    memory_budget_bytes: Option<usize>,
     topic_defaults: TopicDefaults,
     bucket: Option<&'a Bucket>,
     telemetry: &'a Telemetry,
@@ -92,6 +108,7 @@ struct BrokerConfig<'a> {
     rpc_advertised: String,
     http_listen: String,
     controllers: Vec<String>,
+    memory_budget_bytes: Option<usize>,
     worker_threads: usize,
     consumer_groups: ConsumerGroups,
     bucket: Option<&'a Bucket>,
@@ -105,19 +122,30 @@ struct ConsumerGroups {
     initial_rebalance_delay_ms: u64,
 }
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 #[serde(rename_all = "kebab-case")]
 struct GatewayConfig<'a> {
     gateway_id: String,
     data_dir: PathBuf,
     listeners: Vec<String>,
+    advertised_listeners: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     broker_addresses: Option<Vec<String>>,
     http_listen: String,
     rest_listen: Option<String>,
+    advertised_rest: Option<String>,
     controllers: Vec<String>,
+    memory_budget_bytes: Option<usize>,
     worker_threads: usize,
-    telemetry: &'a Telemetry,
+    security: Option<GatewaySecurity>,
+    telemetry: Option<&'a Telemetry>,
+}
+
+/// Only for an open cluster. A secured one asks for a login, and gets this table from `Secrets`.
+#[derive(Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct GatewaySecurity {
+    rest_hosts: [&'static str; 1],
 }
 
 /// All services of the cluster, controllers first. `data_dir` must be absolute.
@@ -125,9 +153,9 @@ pub fn services(
     layout: &Layout,
     consoles: &[u16],
     data_dir: &Path,
-    telemetry: &Telemetry,
-    bucket: Option<&Bucket>,
+    shared: &Shared,
 ) -> anyhow::Result<Vec<Service>> {
+    let (telemetry, bucket) = (&shared.telemetry, shared.bucket.as_ref());
     let controllers: Vec<ControllerAddress> = (1..)
         .zip(&layout.controllers)
         .map(|(id, ports)| ControllerAddress {
@@ -150,6 +178,7 @@ pub fn services(
             rpc_listen: address(ports.rpc),
             rest_listen: address(ports.rest),
             controllers: &controllers,
+            memory_budget_bytes: shared.budgets.map(|budgets| budgets.controller),
             topic_defaults: TopicDefaults {
                 replication_factor: layout.brokers.len().clamp(1, REPLICATION_FACTOR),
             },
@@ -168,6 +197,7 @@ pub fn services(
             rpc_advertised: address(ports.rpc),
             http_listen: address(ports.http),
             controllers: controller_rpc.clone(),
+            memory_budget_bytes: shared.budgets.map(|budgets| budgets.broker),
             worker_threads: worker_threads(layout),
             consumer_groups: ConsumerGroups {
                 initial_rebalance_delay_ms: 0,
@@ -177,39 +207,86 @@ pub fn services(
         })?;
         services.push(service);
     }
-    let mut consoles = consoles.iter().copied().map(address);
+    let mut consoles = consoles.iter().copied();
     for (id, ports) in (1..).zip(&layout.gateways) {
         let mut service = service(data_dir, Role::Gateway, id, address(ports.http));
-        service.kafka_addresses = ports.kafka.iter().copied().map(address).collect();
-        service.bootstrap_addresses = service.kafka_addresses.clone();
-        let broker_addresses = layout
-            .broker_port_base()
-            .map(|base| format!("{HOST}:{{{base}+id}}"));
-        if broker_addresses.is_some() {
-            service.bootstrap_addresses.truncate(1);
-        }
-        let (rest_listen, scheme) = (
-            consoles.next(),
-            if layout.secure { "https" } else { "http" },
-        );
-        service.console = rest_listen
-            .as_ref()
-            .map(|address| format!("{scheme}://{address}"));
-        service.toml = toml::to_string(&GatewayConfig {
-            rest_listen,
+        service.id = service.name.clone();
+        let mut config = GatewayConfig {
             gateway_id: service.name.clone(),
             data_dir: data_dir.join(&service.name),
-            listeners: of_listener(&service.bootstrap_addresses, layout.secure),
-            broker_addresses: broker_addresses.map(|value| of_listener(&[value], layout.secure)),
             http_listen: address(ports.http),
             controllers: controller_rpc.clone(),
+            memory_budget_bytes: shared.budgets.map(|budgets| budgets.gateway),
             worker_threads: worker_threads(layout),
-            telemetry,
-        })?;
-        service.id = service.name.clone();
+            telemetry: Some(telemetry),
+            ..GatewayConfig::default()
+        };
+        add_kafka(
+            &mut service,
+            &mut config,
+            &ports.kafka,
+            layout,
+            &shared.reach,
+        );
+        if let Some(port) = consoles.next() {
+            add_console(&mut service, &mut config, port, layout, &shared.reach);
+        }
+        service.toml = toml::to_string(&config)?;
         services.push(service);
     }
     Ok(services)
+}
+
+fn add_kafka(
+    service: &mut Service,
+    config: &mut GatewayConfig,
+    ports: &[u16],
+    layout: &Layout,
+    reach: &Reach,
+) {
+    let (listened, advertised, form) = match layout.broker_port_base() {
+        None => (ports, ports, None),
+        Some(base) if reach.is_default() => (
+            &ports[..1],
+            ports,
+            Some(format!("{LOOPBACK}:{{{base}+id}}")),
+        ),
+        // A container or a tunnel may map only one port.
+        Some(_) => (&ports[..1], &ports[..1], Some("one-node".to_owned())),
+    };
+    service.kafka_addresses = advertised
+        .iter()
+        .map(|&port| reach.kafka_address(port))
+        .collect();
+    service.bootstrap_addresses = service.kafka_addresses[..listened.len()].to_vec();
+    let host = reach.listen_host();
+    let listeners = Vec::from_iter(listened.iter().map(|port| format!("{host}:{port}")));
+    config.listeners = of_listener(&listeners, layout.secure);
+    if listeners != service.bootstrap_addresses {
+        config.advertised_listeners =
+            Some(of_listener(&service.bootstrap_addresses, layout.secure));
+    }
+    config.broker_addresses = form.map(|form| of_listener(&[form], layout.secure));
+}
+
+fn add_console(
+    service: &mut Service,
+    config: &mut GatewayConfig,
+    port: u16,
+    layout: &Layout,
+    reach: &Reach,
+) {
+    let scheme = if layout.secure { "https" } else { "http" };
+    service.console = Some(format!("{scheme}://{}:{port}", reach.advertised_host()));
+    config.rest_listen = Some(format!("{}:{port}", reach.listen_host()));
+    if !reach.is_default() {
+        config.advertised_rest = service.console.clone();
+    }
+    if reach.leaves_loopback() && !layout.secure {
+        config.security = Some(GatewaySecurity {
+            rest_hosts: [NO_FURTHER_HOST],
+        });
+    }
 }
 
 /// Brokers and gateways share the cores of this machine.
@@ -267,10 +344,15 @@ fn service(data_dir: &Path, role: Role, id: u64, http_address: String) -> Servic
         bootstrap_addresses: Vec::new(),
         kafka_addresses: Vec::new(),
         console: None,
+        cert_file: None,
         toml: String::new(),
     }
 }
 
 fn address(port: u16) -> String {
-    format!("{HOST}:{port}")
+    format!("{LOOPBACK}:{port}")
 }
+
+#[cfg(test)]
+#[path = "service_config_test.rs"]
+mod tests;

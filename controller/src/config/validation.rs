@@ -15,7 +15,7 @@ use chronik_service::tls::{Advertised, ProcessTls, ServiceRole};
 use super::{Config, RaftSettings};
 use crate::raft::founding::CONTROLLER_ID_MAX;
 
-const MEMORY_NEEDS: Needs = Needs {
+pub const MEMORY_NEEDS: Needs = Needs {
     least_bytes: 96 * MIB,
     base_bytes: 64 * MIB,
 };

@@ -111,7 +111,7 @@ impl Budget {
     }
 
     /// Whether the highest expected peak is within the limit.
-    fn fits(self) -> bool {
+    pub fn fits(self) -> bool {
         let peak_bytes = peak_max_bytes(self.bytes as u64);
         self.limit_bytes
             .is_none_or(|limit| peak_bytes <= limit as u64)

@@ -1,0 +1,134 @@
+//! The files through which other commands and a running launcher meet: `advertise` brings it an address, and `ready`
+//! lists the ports that show its health. They need no shell and no open port, only the right to the data folder.
+//!
+//! Invariant: the launcher removes `ready`, then takes `advertise`, and writes `ready` once clients are served. So an
+//! address that is still there while the cluster is healthy will never be taken.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use tokio::time::{Instant, sleep};
+
+use super::START_DEADLINE;
+use super::reach::Advertised;
+use super::service_config::Service;
+use crate::health_check::HttpPort;
+
+const ADVERTISE: &str = "advertise";
+const READY: &str = "ready";
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
+pub fn mark_starting(data_dir: &Path) -> anyhow::Result<()> {
+    remove(&data_dir.join(READY)).map(drop)
+}
+
+pub fn mark_ready(data_dir: &Path, services: &[Service]) -> anyhow::Result<()> {
+    let ports = Vec::from_iter(services.iter().map(|service| HttpPort {
+        name: service.name.clone(),
+        address: service.http_address.clone(),
+        cert_file: service.cert_file.clone(),
+    }));
+    write(data_dir, READY, &serde_json::to_string(&ports)?)
+}
+
+/// Succeeds if the cluster in this folder is up, and each of its processes is ready.
+pub async fn check_health(data_dir: &Path) -> anyhow::Result<()> {
+    let file = data_dir.join(READY);
+    let text =
+        read(&file)?.with_context(|| format!("the cluster in {} is not up", data_dir.display()))?;
+    let ports: Vec<HttpPort> =
+        serde_json::from_str(&text).with_context(|| format!("{} is invalid", file.display()))?;
+    for port in &ports {
+        port.check().await?;
+    }
+    Ok(())
+}
+
+/// Waits for `send_address`. Each address serves one start, because a container gets a new port when it restarts.
+pub async fn take_address(data_dir: &Path) -> anyhow::Result<Advertised> {
+    let file = data_dir.join(ADVERTISE);
+    loop {
+        if let Some(text) = read(&file)? {
+            remove(&file)?;
+            return Advertised::parse(text.trim())
+                .map_err(|why| anyhow!("{}: {why}", file.display()));
+        }
+        sleep(LOOK_INTERVAL).await;
+    }
+}
+
+/// `chronik dev advertise`. It may run before the launcher has got anywhere.
+pub async fn send_address(data_dir: &Path, address: &Advertised) -> anyhow::Result<()> {
+    std::fs::create_dir_all(data_dir)
+        .with_context(|| format!("cannot create {}; check --data-dir", data_dir.display()))?;
+    write(data_dir, ADVERTISE, &address.to_string())?;
+    let deadline = Instant::now() + START_DEADLINE;
+    let mut health = check_health(data_dir).await;
+    while health.is_err() && Instant::now() < deadline {
+        sleep(LOOK_INTERVAL).await;
+        health = check_health(data_dir).await;
+    }
+    let is_untaken = remove(&data_dir.join(ADVERTISE))?;
+    if is_untaken && health.is_err() {
+        bail!(
+            "no `chronik dev --advertise later` runs on {}; check --data-dir",
+            data_dir.display()
+        );
+    }
+    ensure!(
+        !is_untaken,
+        "the cluster has its address already; start it again with --advertise later"
+    );
+    health
+}
+
+fn read(file: &Path) -> anyhow::Result<Option<String>> {
+    match std::fs::read_to_string(file) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error).with_context(|| format!("cannot read {}", file.display())),
+    }
+}
+
+fn write(data_dir: &Path, name: &str, text: &str) -> anyhow::Result<()> {
+    chronik_client::replace_file(data_dir, name, text.as_bytes())
+        .with_context(|| format!("cannot write {}", data_dir.join(name).display()))
+}
+
+/// Returns whether the file was there.
+fn remove(file: &Path) -> anyhow::Result<bool> {
+    match std::fs::remove_file(file) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error).with_context(|| format!("cannot remove {}", file.display())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_address_serves_one_start_and_a_second_one_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let data_dir = folder.path().join("data");
+        let address = Advertised::parse("[::1]:32768").unwrap();
+        let launcher = async {
+            let taken = take_address(&data_dir).await.unwrap();
+            assert!(check_health(&data_dir).await.is_err());
+            mark_ready(&data_dir, &[]).unwrap();
+            taken
+        };
+        let (taken, sent) = tokio::join!(launcher, send_address(&data_dir, &address));
+        sent.unwrap();
+        assert_eq!(taken, address);
+
+        let error = send_address(&data_dir, &address).await.unwrap_err();
+        assert!(error.to_string().contains("address already"), "{error}");
+        assert!(!data_dir.join(ADVERTISE).exists());
+        mark_starting(&data_dir).unwrap();
+        assert!(check_health(&data_dir).await.is_err());
+    }
+}

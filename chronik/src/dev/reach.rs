@@ -1,0 +1,155 @@
+//! Where the gateways of the local cluster listen, and which address they advertise.
+//!
+//! Invariant: only the gateways' Kafka ports and consoles ever leave 127.0.0.1.
+
+use std::net::{IpAddr, Ipv6Addr};
+
+use chronik_service::config::address::Address;
+
+pub const LOOPBACK: &str = "127.0.0.1";
+
+/// The value of `--advertise`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Advertise {
+    Now(Advertised),
+    /// `chronik dev advertise` gives the address after the start.
+    Later,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Advertised {
+    /// An IPv6 address has brackets.
+    host: String,
+    /// `None`: the port that the gateway listens on.
+    port: Option<u16>,
+}
+
+/// What `--listen` and `--advertise` ask for.
+#[derive(Debug)]
+pub struct Reach {
+    pub listen: Option<String>,
+    pub advertised: Option<Advertised>,
+}
+
+impl Advertise {
+    pub fn parse(text: &str) -> Result<Self, String> {
+        match text {
+            "later" => Ok(Self::Later),
+            _ => Advertised::parse(text).map(Self::Now),
+        }
+    }
+
+    /// Whether this may name a port, which can stand for only one listener.
+    pub fn has_port(&self) -> bool {
+        !matches!(self, Self::Now(Advertised { port: None, .. }))
+    }
+}
+
+impl Advertised {
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let (host, port) = match (parse_host(text), Address::to_connect("", text)) {
+            (Ok(host), _) => (host, None),
+            (_, Ok(address)) => (parse_host(address.host)?, Some(address.port)),
+            _ => return Err("expected HOST or HOST:PORT, such as localhost:19092".to_owned()),
+        };
+        if ip_of(&host).is_some_and(|ip| ip.is_unspecified()) {
+            return Err(format!(
+                "clients cannot connect to {host}; name the host that they use"
+            ));
+        }
+        Ok(Self { host, port })
+    }
+}
+
+impl std::fmt::Display for Advertised {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.port {
+            Some(port) => write!(f, "{}:{port}", self.host),
+            None => f.write_str(&self.host),
+        }
+    }
+}
+
+impl Reach {
+    /// Without the flags, clients are on this machine and reach every port.
+    pub fn is_default(&self) -> bool {
+        self.listen.is_none() && self.advertised.is_none()
+    }
+
+    pub fn listen_host(&self) -> &str {
+        self.listen.as_deref().unwrap_or(LOOPBACK)
+    }
+
+    pub fn leaves_loopback(&self) -> bool {
+        let host = self.listen_host();
+        host != "localhost" && !ip_of(host).is_some_and(|ip| ip.is_loopback())
+    }
+
+    pub fn advertised_host(&self) -> &str {
+        let listens_everywhere = ip_of(self.listen_host()).is_some_and(|ip| ip.is_unspecified());
+        match &self.advertised {
+            Some(advertised) => &advertised.host,
+            None if listens_everywhere => LOOPBACK,
+            None => self.listen_host(),
+        }
+    }
+
+    /// The advertised address of the Kafka listener on `port`.
+    pub fn kafka_address(&self, port: u16) -> String {
+        let mapped = self.advertised.as_ref().and_then(|address| address.port);
+        format!("{}:{}", self.advertised_host(), mapped.unwrap_or(port))
+    }
+}
+
+/// A name or an IP address without a port. IPv6 addresses get brackets.
+pub fn parse_host(text: &str) -> Result<String, String> {
+    let host = match text.parse::<Ipv6Addr>() {
+        Ok(_) => format!("[{text}]"),
+        Err(_) => text.to_owned(),
+    };
+    let is_valid = Address::to_connect("", &format!("{host}:1")).is_ok();
+    is_valid
+        .then_some(host)
+        .ok_or_else(|| "expected a host without a port, such as 0.0.0.0".to_owned())
+}
+
+fn ip_of(host: &str) -> Option<IpAddr> {
+    host.trim_matches(['[', ']']).parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_advertised_address_follows_from_both_flags() {
+        for (listen, advertise, expected, leaves_loopback) in [
+            (None, None, "127.0.0.1:9092", false),
+            (Some("0.0.0.0"), None, "127.0.0.1:9092", true),
+            (Some("::"), None, "127.0.0.1:9092", true),
+            (Some("::1"), None, "[::1]:9092", false),
+            (Some("10.0.0.7"), None, "10.0.0.7:9092", true),
+            (Some("0.0.0.0"), Some("kafka"), "kafka:9092", true),
+            (None, Some("localhost:19092"), "localhost:19092", false),
+            (None, Some("fd00::7"), "[fd00::7]:9092", false),
+            (None, Some("[fd00::7]:1"), "[fd00::7]:1", false),
+        ] {
+            let reach = Reach {
+                listen: listen.map(|host| parse_host(host).unwrap()),
+                advertised: advertise.map(|text| Advertised::parse(text).unwrap()),
+            };
+            assert_eq!(reach.kafka_address(9092), expected);
+            assert_eq!(reach.leaves_loopback(), leaves_loopback, "{reach:?}");
+        }
+    }
+
+    #[test]
+    fn addresses_that_cannot_work_are_refused() {
+        for text in [
+            "", "0.0.0.0", "[::]:1", "a:0", "a:70000", "a:", "a b", "a:1,b:2", "x://a:1",
+        ] {
+            assert!(Advertise::parse(text).is_err(), "{text}");
+        }
+        assert!(parse_host("0.0.0.0:9092").is_err());
+    }
+}

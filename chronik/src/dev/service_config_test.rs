@@ -1,0 +1,80 @@
+//! Tests of `service_config`. The gateway's own code reads and checks the generated settings.
+
+use chronik_gateway::config::Config;
+
+use super::super::layout::{BrokerPorts, ControllerPorts, GatewayPorts};
+use super::super::reach::Advertised;
+use super::*;
+
+/// The first gateway of a cluster with two brokers.
+fn gateway(kafka: &[&[u16]], listen: Option<&str>, advertise: Option<&str>) -> (Service, Config) {
+    let gateways = kafka.iter().map(|ports| GatewayPorts {
+        kafka: ports.to_vec(),
+        http: 5,
+    });
+    let layout = Layout {
+        secure: false,
+        kafka_port: 9092,
+        rest_port: 8080,
+        controllers: vec![ControllerPorts { rpc: 1, rest: 8080 }],
+        brokers: vec![BrokerPorts { rpc: 2, http: 3 }; 2],
+        gateways: gateways.collect(),
+    };
+    let shared = Shared {
+        reach: Reach {
+            listen: listen.map(str::to_owned),
+            advertised: advertise.map(|text| Advertised::parse(text).unwrap()),
+        },
+        budgets: Some(Budgets {
+            controller: 100 << 20,
+            broker: 300 << 20,
+            gateway: 200 << 20,
+        }),
+        telemetry: Telemetry {
+            otlp_endpoint: None,
+            trace_sample_ratio: None,
+            metrics_password_file: None,
+        },
+        bucket: None,
+    };
+    let mut services = services(&layout, &[8090], Path::new("/data"), &shared).unwrap();
+    let service = services.swap_remove(3);
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("gateway.toml");
+    std::fs::write(&file, &service.toml).unwrap();
+    let config: Config = chronik_service::config::load(Some(&file), "CHRONIK_UNUSED_").unwrap();
+    assert_eq!(config.validate(), Ok(()));
+    assert_eq!(config.memory_budget_bytes, Some(200 << 20));
+    (service, config)
+}
+
+#[test]
+fn without_flags_each_broker_has_a_port_on_loopback() {
+    let (service, config) = gateway(&[&[9092, 9093, 9094]], None, None);
+    assert_eq!(config.listeners, ["127.0.0.1:9092"]);
+    assert_eq!(config.broker_addresses, ["127.0.0.1:{9092+id}"]);
+    assert_eq!(service.bootstrap_addresses, config.listeners);
+    assert_eq!(service.kafka_addresses.len(), 3);
+    assert!(!service.toml.contains("advertised"), "{}", service.toml);
+}
+
+#[test]
+fn one_mapped_port_serves_all_brokers() {
+    let (service, config) = gateway(&[&[9092, 9093, 9094]], Some("0.0.0.0"), Some("host:32768"));
+    assert_eq!(config.listeners, ["0.0.0.0:9092"]);
+    assert_eq!(config.advertised_listeners, ["host:32768"]);
+    assert_eq!(config.broker_addresses, ["one-node"]);
+    assert_eq!(service.kafka_addresses, ["host:32768"]);
+    assert_eq!(config.rest_listen.as_deref(), Some("0.0.0.0:8090"));
+    assert_eq!(config.advertised_rest.as_deref(), Some("http://host:8090"));
+    assert_eq!(config.security.rest_hosts, [NO_FURTHER_HOST]);
+    assert_eq!(config.http_listen, "127.0.0.1:5");
+}
+
+#[test]
+fn several_gateways_advertise_each_of_their_ports() {
+    let (_, config) = gateway(&[&[9092, 9093], &[9094, 9095]], Some("[::]"), Some("host"));
+    assert_eq!(config.listeners, ["[::]:9092", "[::]:9093"]);
+    assert_eq!(config.advertised_listeners, ["host:9092", "host:9093"]);
+    assert!(config.broker_addresses.is_empty());
+}

@@ -1,0 +1,194 @@
+//! `chronik health-check`: the health check of the images, which have no shell and serve every role. It reads the
+//! command line of the container's first process, and asks `/readyz` of what that runs.
+//!
+//! Invariant: it succeeds only if each of those services has answered that it is ready.
+
+use std::ffi::{OsStr, OsString};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use chronik_tls::{client_config_for_certificate, client_config_without_roots};
+use clap::Parser as _;
+use serde::{Deserialize, Serialize};
+
+use crate::arguments::{Arguments, Command, Role};
+use crate::{dev, output, service_name};
+
+const FIRST_PROCESS: &str = "/proc/1/cmdline";
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The port on which a service of this machine answers `/readyz`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct HttpPort {
+    pub name: String,
+    pub address: String,
+    /// The certificate of the port, if it has TLS.
+    pub cert_file: Option<PathBuf>,
+}
+
+pub async fn run() -> anyhow::Result<()> {
+    let line = std::fs::read(FIRST_PROCESS)
+        .with_context(|| format!("cannot read {FIRST_PROCESS}; this command is for containers"))?;
+    match command_of(&line)? {
+        Command::Dev(arguments) => dev::check_health(&arguments).await?,
+        command => port_of(command)?.check().await?,
+    }
+    output::print_line("ready")
+}
+
+impl HttpPort {
+    pub async fn check(&self) -> anyhow::Result<()> {
+        let (scheme, tls) = match &self.cert_file {
+            Some(file) => ("https", client_config_for_certificate(file)?),
+            None => ("http", client_config_without_roots()),
+        };
+        let client = reqwest::Client::builder()
+            .use_preconfigured_tls(tls)
+            .no_proxy()
+            .timeout(ANSWER_TIMEOUT)
+            .build()?;
+        let url = format!("{scheme}://{}/readyz", self.address);
+        let answer = client.get(url).send().await;
+        let answer = answer.with_context(|| format!("{} does not answer", self.name))?;
+        let is_ready = answer.status().is_success();
+        let why = answer.text().await.unwrap_or_default();
+        ensure!(is_ready, "{} is not ready: {}", self.name, why.trim());
+        Ok(())
+    }
+}
+
+/// `line` has a zero byte after each argument. An init program, as of `docker run --init`, may come before Chronik.
+fn command_of(line: &[u8]) -> anyhow::Result<Command> {
+    let is_ours = |word: &OsString| {
+        let name = Path::new(word).file_name().and_then(OsStr::to_str);
+        name.is_some_and(|name| name.starts_with("chronik"))
+    };
+    let line = line.strip_suffix(b"\0").unwrap_or(line);
+    let mut words: Vec<OsString> = line
+        .split(|byte| *byte == 0)
+        .map(|word| OsStr::from_bytes(word).to_owned())
+        .skip_while(|word| !is_ours(word))
+        .collect();
+    if let Some(service) = service_name::implied_by(&words) {
+        words.insert(1, service.into());
+        if words.len() == 2 {
+            // Without any flag, `chronik broker` would print its help.
+            return bare_service(service);
+        }
+    }
+    let parsed = Arguments::try_parse_from(words);
+    let parsed = parsed
+        .map_err(|_| anyhow!("the first process is not Chronik; this command is for containers"))?;
+    Ok(parsed.command)
+}
+
+/// A service that has all its settings from the environment.
+fn bare_service(service: &str) -> anyhow::Result<Command> {
+    fn role<S: clap::Parser + clap::Args, C: clap::Subcommand>() -> anyhow::Result<Role<S, C>> {
+        Ok(Role {
+            service: S::try_parse_from(["chronik"])?,
+            command: None,
+        })
+    }
+    Ok(match service {
+        "controller" => Command::Controller(role()?),
+        "broker" => Command::Broker(role()?),
+        _ => Command::Gateway(role()?),
+    })
+}
+
+/// Loads the settings as the service has done. A health check has the container's environment and working folder.
+fn port_of(command: Command) -> anyhow::Result<HttpPort> {
+    let (name, listen, tls) = match command {
+        Command::Controller(Role {
+            service,
+            command: None,
+        }) => {
+            let config = service.load().map_err(anyhow::Error::msg)?;
+            (
+                "the controller",
+                config.rest_listen.to_string(),
+                config.http_tls,
+            )
+        }
+        Command::Broker(Role {
+            service,
+            command: None,
+        }) => {
+            let config = service.load().map_err(anyhow::Error::msg)?;
+            (
+                "the broker",
+                config.http_listen.to_string(),
+                config.http_tls,
+            )
+        }
+        Command::Gateway(Role {
+            service,
+            command: None,
+        }) => {
+            let config = service.load().map_err(anyhow::Error::msg)?;
+            ("the gateway", config.http_listen, config.http_tls)
+        }
+        _ => bail!("the first process runs neither a service nor `chronik dev`"),
+    };
+    Ok(HttpPort {
+        name: name.to_owned(),
+        address: to_connect(listen),
+        cert_file: tls.cert_file,
+    })
+}
+
+/// A port that listens on every address is asked on loopback.
+fn to_connect(listen: String) -> String {
+    match listen.parse::<SocketAddr>() {
+        Ok(SocketAddr::V4(address)) if address.ip().is_unspecified() => {
+            format!("{}:{}", Ipv4Addr::LOCALHOST, address.port())
+        }
+        Ok(SocketAddr::V6(address)) if address.ip().is_unspecified() => {
+            format!("[{}]:{}", Ipv6Addr::LOCALHOST, address.port())
+        }
+        _ => listen,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn command(line: &str) -> anyhow::Result<Command> {
+        command_of((line.replace(' ', "\0") + "\0").as_bytes())
+    }
+
+    #[test]
+    fn the_port_is_found_for_each_way_to_start_a_service() {
+        for (line, expected) in [
+            (
+                "/bin/chronik controller --rest-listen 127.0.0.1:81",
+                "127.0.0.1:81",
+            ),
+            (
+                "/sbin/docker-init -- /bin/chronik-controller --rest-listen 127.0.0.1:82",
+                "127.0.0.1:82",
+            ),
+            ("chronik-controller", "127.0.0.1:8080"),
+        ] {
+            assert_eq!(port_of(command(line).unwrap()).unwrap().address, expected);
+        }
+        assert!(matches!(
+            command("chronik dev --listen ::"),
+            Ok(Command::Dev(_))
+        ));
+        assert_eq!(to_connect("0.0.0.0:1".to_owned()), "127.0.0.1:1");
+        assert_eq!(to_connect("[::]:1".to_owned()), "[::1]:1");
+    }
+
+    #[test]
+    fn another_first_process_is_never_healthy() {
+        for line in ["", "/sbin/init", "chronik top", "chronik broker list"] {
+            assert!(command(line).and_then(port_of).is_err(), "{line}");
+        }
+    }
+}
