@@ -19,4 +19,7 @@ COPY --from=build /source/target/packages/rootfs/ /
 COPY --from=build --chown=65532:65532 /writable/ /
 USER 65532:65532
 WORKDIR /data
+EXPOSE 9092 8090
+HEALTHCHECK --interval=2s --timeout=10s --start-period=10m --retries=5 CMD ["/usr/local/bin/chronik", "health-check"]
 ENTRYPOINT ["/usr/local/bin/chronik"]
+CMD ["dev", "--listen", "0.0.0.0", "--controllers", "1", "--brokers", "1"]

@@ -7,7 +7,7 @@ TOOLS := $(or $(CHRONIK_TEST_CACHE),$(HOME)/.cache/chronik-tests)
 .PHONY: help run test test-all figures check-consistency compare-kafka test-librdkafka test-franz-go
 .PHONY: test-kubernetes check audit bench bench-lists bench-security packages dashboards console fix
 .PHONY: test-buckets
-.PHONY: soak test-addresses test-mirror bench-mirror bench-scale bench-counts bench-goals
+.PHONY: soak test-container test-addresses test-mirror bench-mirror bench-scale bench-counts bench-goals
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1	/p' $(MAKEFILE_LIST)
@@ -54,6 +54,11 @@ test-kubernetes: ## the Helm chart in a real Kubernetes of three nodes, with cli
 	$(if $(CHRONIK_BIN_DIR),,cargo build --release --locked -p chronik)
 	scripts/install-test-tools.sh kubernetes
 	"$(TOOLS)/chart-python/bin/python" tests/kubernetes/run.py $(ARGS)
+
+test-container: ## the image in a real Docker engine: health check, mapped ports, Testcontainers, the compose file; needs root
+	$(if $(CHRONIK_BIN_DIR),,cargo build --release --locked -p chronik)
+	scripts/install-test-tools.sh containers
+	tests/container/run.sh $(ARGS)
 
 test-addresses: ## nine clients with default settings behind HAProxy, in each form of broker addresses, through restarts and kills
 	scripts/test-addresses.sh

@@ -7,7 +7,7 @@
 #   scripts/install-test-tools.sh apps        Kafka Streams with an application, and a connector for Kafka Connect
 #   scripts/install-test-tools.sh buckets     Azurite, and fake-gcs-server built from its Go module (minutes, once)
 #   scripts/install-test-tools.sh console     the console's packages, which go into console/node_modules
-#   scripts/install-test-tools.sh containers  Docker engine and docker-compose (needs root)
+#   scripts/install-test-tools.sh containers  Docker engine, docker-compose and Testcontainers (needs root)
 #   scripts/install-test-tools.sh coredns     only CoreDNS
 #   scripts/install-test-tools.sh helm        only what the tests of the Helm chart need
 #   scripts/install-test-tools.sh jaeger      Jaeger, built from its Go module (minutes, once)
@@ -406,6 +406,9 @@ install_containers() {
     need_command iptables iptables
     need_command systemd-nspawn systemd-container
     need_command sudo sudo
+    need_command ip iproute2
+    install_kcat
+    install_venv testcontainers "$root/tests/container/requirements.txt"
     dockerd --version >/dev/null && docker-compose --version >/dev/null || fail "Docker does not run"
 }
 

@@ -45,6 +45,7 @@ stage "container engine" check scripts/install-test-tools.sh containers
 stage "release 0.1" check scripts/build-release.sh 23a93f5
 stage "release 0.2" check scripts/build-release.sh 2a4ab0a
 stage "optimised build" check use_optimised_build
+stage "one container" check tests/container/run.sh
 stage "build for packages" check scripts/build.sh
 # The broken broker is a separate binary; nothing of it is in the product.
 stage "broken broker" check cargo build --release --locked -p chronik -p chronik-broker \

@@ -1,0 +1,47 @@
+#!/usr/bin/env bash
+# `make test-container`: runs test_image.py against a Docker engine of its own. Engine and clients share a network
+# without a route out, so ports never collide and nothing is pulled. All processes end with this script. Needs root.
+#
+#   tests/container/run.sh [-k PART-OF-A-NAME]
+#
+# CHRONIK_BIN_DIR: the folder with the program; default: that of the release build.
+set -euo pipefail
+
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+cache=${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}
+
+# As the first process of the new namespaces.
+run_inside() {
+    local deadline=$((SECONDS + 120)) status=0
+    mount --types tmpfs tmpfs /run
+    ip link set lo up
+    export DOCKER_HOST=unix:///run/docker.sock DOCKER_CONFIG=$WORK/client
+    echo "{\"deprecated-key-path\": \"$WORK/key.json\"}" >"$WORK/daemon.json"
+    # Engines from version 23 on have no key, and refuse the setting.
+    dockerd --version | grep -q ' 20\.' || echo '{}' >"$WORK/daemon.json"
+    dockerd --config-file "$WORK/daemon.json" --data-root "$WORK/engine" >"$WORK/dockerd.log" 2>&1 &
+    until docker info >/dev/null 2>&1; do
+        if [ "$SECONDS" -ge "$deadline" ] || ! kill -0 $! 2>/dev/null; then
+            tail "$WORK/dockerd.log" >&2
+            exit 1
+        fi
+        sleep 0.2
+    done
+    # Testcontainers would pull an image that cleans up after it.
+    export TESTCONTAINERS_RYUK_DISABLED=true
+    export TESTCONTAINERS_CONNECTION_MODE=docker_host TESTCONTAINERS_HOST_OVERRIDE=127.0.0.1
+    "$cache/testcontainers/bin/python" -B "$root/tests/container/test_image.py" --verbose "$@" || status=$?
+    kill $!
+    wait
+    exit "$status"
+}
+
+[ "$$" != 1 ] || [ "${1:-}" != --inside ] || run_inside "${@:2}"
+[ "$(id -u)" = 0 ] || { echo "$0 needs root for the Docker engine" >&2 && exit 64; }
+program=$(realpath -e "${CHRONIK_BIN_DIR:-${CARGO_TARGET_DIR:-$root/target}/release}/chronik")
+WORK=$(mktemp -d -t chronik-test-container-XXXXXX)
+export WORK
+trap 'rm -rf "$WORK"' EXIT
+CARGO_TARGET_DIR=$WORK/source/target CHRONIK_PROGRAM=$program CHRONIK_IMAGE_TAG=packaged \
+    "$root/scripts/packages.sh" rootfs images
+timeout -k 30 1800 unshare --net --mount --pid --fork --kill-child --mount-proc "${BASH_SOURCE[0]}" --inside "$@"
