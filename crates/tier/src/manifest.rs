@@ -56,18 +56,6 @@ pub struct Manifest {
     /// Names of other objects that were replaced or given up, and may not be deleted yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub given_up: Vec<String>,
-    /// The transactions with records below `end_offset` whose markers lie past it. Written from level 3 on.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub unmarked: Vec<Unmarked>,
-}
-
-/// A transaction that has ended, but whose marker is not uploaded yet.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, serde(deny_unknown_fields))]
-pub struct Unmarked {
-    pub producer_id: i64,
-    pub producer_epoch: i16,
-    pub is_abort: bool,
 }
 
 /// A cluster that writes to the bucket.
@@ -226,7 +214,6 @@ impl Segment {
 impl Gated for Manifest {
     fn needed_level(&self) -> ClusterLevel {
         let own = match self.is_compacted {
-            _ if !self.unmarked.is_empty() => ClusterLevel::V0_3,
             true => ClusterLevel::V0_2,
             false => ClusterLevel::V0_1,
         };

@@ -89,21 +89,17 @@ impl Present {
 
 /// `manifest` with those of the adjacent segments that end within `offsets`. Later uploads move them into pages.
 pub fn with_segments(
-    mut manifest: Manifest,
+    manifest: Manifest,
     mut segments: Vec<Segment>,
     offsets: Range<i64>,
 ) -> Manifest {
     segments.retain(|one| offsets.start < one.end_offset && one.end_offset <= offsets.end);
     let empty = offsets.start.min(offsets.end);
-    let end_offset = segments.last().map_or(empty, |last| last.end_offset);
-    if end_offset != manifest.end_offset {
-        manifest.unmarked.clear();
-    }
     Manifest {
         start_offset: segments
             .first()
             .map_or(empty, |first| first.start_offset.max(offsets.start)),
-        end_offset,
+        end_offset: segments.last().map_or(empty, |last| last.end_offset),
         pages: Vec::new(),
         segments,
         ..manifest

@@ -21,12 +21,11 @@ mod writer_test;
 use std::collections::HashSet;
 use std::ops::Range;
 
-use chronik_types::cluster_level::ClusterLevel;
 pub use upload::{Batches, Upload};
 
 use crate::bucket::{Condition, Result};
 use crate::layout::{INDEX, PAGE, Place, SEGMENT, has_tag, offset_in, tagged_name};
-use crate::manifest::{Manifest, Segment, Unmarked};
+use crate::manifest::{Manifest, Segment};
 use crate::{Bucket, TierError};
 
 /// The size that chunks should have.
@@ -76,11 +75,6 @@ impl Writer {
     /// Takes effect with the next write.
     pub fn set_compacted(&mut self, is_compacted: bool) {
         self.manifest.is_compacted = is_compacted;
-    }
-
-    /// For the end of the segment that was added last. Takes effect with the next write.
-    pub fn set_unmarked(&mut self, unmarked: Vec<Unmarked>) {
-        self.manifest.unmarked = unmarked;
     }
 
     /// Adds what the last `upload` has finished.
@@ -135,9 +129,6 @@ impl Writer {
         let goes = |part: &mut Segment| part.start_offset >= offset;
         let pages: Vec<Segment> = manifest.pages.extract_if(.., goes).collect();
         let mut gone: Vec<Segment> = manifest.segments.extract_if(.., goes).collect();
-        if !pages.is_empty() || !gone.is_empty() {
-            manifest.unmarked.clear();
-        }
         for page in pages {
             match read_page(&self.bucket, self.place, &page).await {
                 Err(error) if error.is_of_bucket() => return Err(error),
@@ -261,9 +252,6 @@ impl Writer {
     /// Replaces the manifest, which fences all writers that read it before.
     pub async fn write(&mut self) -> Result<()> {
         self.manifest.sequence += 1;
-        if self.bucket.level() < ClusterLevel::V0_3 {
-            self.manifest.unmarked.clear();
-        }
         let (key, bytes) = (self.place.manifest(), self.bucket.encode(&self.manifest)?);
         self.condition = Condition::Matches(
             self.bucket

@@ -7,12 +7,9 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use chronik_records::marker::{self, Marker};
-use chronik_tier::manifest::{Manifest, Unmarked};
+use chronik_tier::manifest::Manifest;
 use chronik_tier::reader::{Read, Source};
-use chronik_types::clock::now_ms;
-use chronik_types::epoch::{LeaderEpoch, ProducerEpoch};
-use chronik_types::id::ProducerId;
+use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::{self, BatchHeader};
 use tokio::time::Instant;
@@ -63,17 +60,17 @@ pub async fn run(pass: &Pass, tier: &Tier, manifest: &Manifest) -> Result<(), Pa
         entry.append(pass).await?;
         tier.metrics.read_bytes.inc_by(size_bytes);
     }
-    pad(pass, end, &[]).await?;
+    pad(pass, end).await?;
     let deadline = Instant::now() + PROPOSE_TIMEOUT;
     Ok(replica
         .follow_mounted_start(&pass.leadership, start, deadline)
         .await?)
 }
 
-/// Fills the log with empty batches up to `end`. The markers of `unmarked` follow in the same entry.
-pub async fn pad(pass: &Pass, end: Offset, unmarked: &[Unmarked]) -> Result<(), PassError> {
+/// Fills the log with empty batches up to `end`.
+pub async fn pad(pass: &Pass, end: Offset) -> Result<(), PassError> {
     let mut entry = Entry::after(pass);
-    entry.pad_and_mark(end, unmarked);
+    entry.pad(end);
     entry.append(pass).await
 }
 
@@ -121,26 +118,6 @@ impl Entry {
         self.end = self.end.max(end);
     }
 
-    /// A log that reaches `end` has its markers already.
-    fn pad_and_mark(&mut self, end: Offset, unmarked: &[Unmarked]) {
-        if self.end >= end {
-            return;
-        }
-        self.pad(end);
-        for one in unmarked {
-            let content = Marker {
-                producer_id: ProducerId(one.producer_id),
-                producer_epoch: ProducerEpoch(one.producer_epoch),
-                coordinator_epoch: 0,
-                is_abort: one.is_abort,
-            };
-            let mut batch = marker::encode(&content, now_ms());
-            record_batch::stamp(&mut batch, self.end, self.leader_epoch);
-            self.bytes.extend(batch);
-            self.end = self.end.plus(1);
-        }
-    }
-
     /// Adds a batch without its producer.
     fn push(&mut self, batch: &[u8], end: Offset) {
         let at = self.bytes.len();
@@ -164,27 +141,6 @@ impl Entry {
 mod tests {
     use super::*;
     use crate::testing::batches::transactional;
-
-    #[test]
-    fn a_mount_ends_each_transaction_once_as_it_had_ended() {
-        let unmarked = [(7, false), (8, true)].map(|(producer_id, is_abort)| Unmarked {
-            producer_id,
-            producer_epoch: 0,
-            is_abort,
-        });
-        let mut entry = Entry {
-            bytes: Vec::new(),
-            end: Offset(0),
-            leader_epoch: LeaderEpoch(2),
-        };
-        entry.pad_and_mark(Offset(10), &unmarked);
-        entry.pad_and_mark(Offset(10), &unmarked);
-        let ends = record_batch::batches(&entry.bytes)
-            .map(Result::unwrap)
-            .filter_map(|(at, header)| marker::transaction_end(&header, &entry.bytes[at..]))
-            .map(|end| (end.producer_id.0, end.offset.0, end.is_abort));
-        assert_eq!(Vec::from_iter(ends), [(7, 10, false), (8, 11, true)]);
-    }
 
     #[test]
     fn committed_records_keep_their_offsets_and_nothing_else_is_loaded() {

@@ -1,6 +1,5 @@
 //! Mounts a partition from its manifest. For a tiered topic nothing is downloaded: the manifest's offsets go into the
-//! Raft log, then empty batches pad the log to its end. Markers follow for the transactions whose own were not
-//! uploaded, because a mirror learns an outcome from nothing else. Any other topic is loaded (`load`).
+//! Raft log, then empty batches pad the log to its end. Any other topic is loaded (`load`).
 //!
 //! Invariant: clients are served only once the log reaches the manifest's end. A tier's state is committed before the
 //! padding, so no consumer gets that in place of records. A backup's state is committed after its last record.
@@ -82,9 +81,5 @@ pub async fn follow(
         return Ok(());
     }
     state.foreign_end_offset = state.end_offset;
-    // The markers of a read-only or mirrored topic are still to come, and its offsets are not this cluster's to give.
-    let is_own = !config.tier.is_read_only() && image.mirrored_by(topic.topic_id).is_none();
-    let unmarked = if is_own { found.unmarked } else { Vec::new() };
-    let end = pass.publish(state).await?.foreign_end_offset;
-    load::pad(pass, end, &unmarked).await
+    load::pad(pass, pass.publish(state).await?.foreign_end_offset).await
 }
