@@ -20,6 +20,7 @@ use crate::replica::{MirrorFailure, MirroredBatches, SourceEpochs, filler};
 pub const OFFSETS_MAX: i64 = 1 << 46;
 /// The same in all record formats.
 const MAGIC_AT: usize = 16;
+pub const MOUNTED: &str = "its records were mounted from a bucket";
 
 /// The source's batches, and the log that they should continue.
 #[derive(Clone)]
@@ -111,9 +112,13 @@ impl Input {
                     format!("its next batch begins at offset {base}"),
                 ));
             }
+            let is_in_transaction = header.is_transactional() && !header.is_control();
+            if is_mounted(&header) && (is_in_transaction || !self.open.is_empty()) {
+                return Err(Flaw(MirrorFailure::MarkerMissing, MOUNTED.to_owned()));
+            }
             if marker::parse(&header, batch).is_some() {
                 self.open.remove(&header.producer_id);
-            } else if header.is_transactional() && !header.is_control() {
+            } else if is_in_transaction {
                 self.open.insert(header.producer_id);
             }
             if self.open.len() > TRANSACTIONS_MAX {
@@ -202,6 +207,12 @@ fn check_batch(header: &BatchHeader, batch: &[u8], limit: Limit) -> Result<(), F
     Ok(())
 }
 
+/// Whether the source has mounted the batch from a bucket. Its log was cut off somewhere after that batch, so the next
+/// marker of a producer may belong to a later transaction. No transaction may be open in a copy at such a batch.
+pub fn is_mounted(header: &BatchHeader) -> bool {
+    header.leader_epoch <= SourceEpochs::UNKNOWN
+}
+
 pub fn broken(cause: impl ToString) -> Flaw {
     Flaw(MirrorFailure::Broken, cause.to_string())
 }
@@ -212,7 +223,7 @@ mod tests {
     use chronik_types::record_batch::{batches, stamp};
 
     use super::*;
-    use crate::testing::batches::{idempotent, transactional, value};
+    use crate::testing::batches::{commit_marker, idempotent, transactional, value};
 
     fn at(offset: i64, mut batch: Vec<u8>) -> Vec<u8> {
         stamp(&mut batch, Offset(offset), LeaderEpoch(0));
@@ -279,6 +290,22 @@ mod tests {
             .flat_map(|id| at(id, transactional(id, 0, 0, 1)))
             .collect();
         assert_eq!(check(&many).1, Some(TooManyTransactions));
+    }
+
+    #[test]
+    fn no_transaction_is_open_at_a_batch_that_the_source_has_mounted() {
+        let mounted = |offset, mut batch: Vec<u8>| {
+            stamp(&mut batch, Offset(offset), SourceEpochs::UNKNOWN);
+            batch
+        };
+        let (record, marker) = (transactional(7, 0, 0, 1), commit_marker(0, 1).batch(0));
+        let missing = (vec![10], Some(MirrorFailure::MarkerMissing));
+        let opened_before = [at(10, record.clone()), mounted(11, marker.clone())];
+        assert_eq!(check(&opened_before.concat()), missing);
+        let opened_within = [mounted(10, value("a")), mounted(11, record.clone())];
+        assert_eq!(check(&opened_within.concat()), missing);
+        let opened_after = [mounted(10, marker), at(11, record)];
+        assert_eq!(check(&opened_after.concat()), (vec![10, 11], None));
     }
 
     #[test]

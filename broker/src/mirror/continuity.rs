@@ -79,15 +79,20 @@ fn first_header(batches: &[Bytes]) -> Result<Option<BatchHeader>, ReadError> {
 }
 
 /// Compaction changes checksums, also of batches that keep all their records. So does a load from the bucket, which
-/// removes the producer.
+/// removes the producer. A mount serves a marker in place of an aborted batch.
 fn differ(ours: &BatchHeader, theirs: &BatchHeader, compacts: bool) -> bool {
     let is_whole = |batch: &BatchHeader| {
         i64::from(batch.record_count) == i64::from(batch.last_offset_delta) + 1
             && batch.delete_horizon_ms().is_none()
     };
     let keeps_checksum = !compacts && ours.is_idempotent() == theirs.is_idempotent();
+    let may_be_replaced = ours.is_control() != theirs.is_control()
+        && ours.is_transactional()
+        && theirs.is_transactional()
+        && (ours.producer_id, ours.max_timestamp) == (theirs.producer_id, theirs.max_timestamp);
     is_whole(ours)
         && is_whole(theirs)
+        && !may_be_replaced
         && (ours.base_offset != theirs.base_offset
             || ours.max_timestamp != theirs.max_timestamp
             || keeps_checksum && ours.crc != theirs.crc)
@@ -98,7 +103,7 @@ mod tests {
     use chronik_types::id::ProducerId;
 
     use super::*;
-    use crate::testing::batches::idempotent;
+    use crate::testing::batches::{commit_marker, idempotent, transactional};
 
     #[test]
     fn an_unreadable_batch_of_the_copy_is_an_error() {
@@ -117,5 +122,13 @@ mod tests {
         assert!(differ(&ours, &theirs, false));
         ours.producer_id = ProducerId(-1);
         assert!(!differ(&ours, &theirs, false));
+    }
+
+    #[test]
+    fn the_marker_that_a_mount_serves_for_an_aborted_batch_is_the_same() {
+        let theirs = BatchHeader::parse(&transactional(7, 0, 0, 2)).unwrap();
+        let marker = |time_ms| BatchHeader::parse(&commit_marker(0, 1).batch(time_ms)).unwrap();
+        assert!(!differ(&marker(theirs.max_timestamp), &theirs, false));
+        assert!(differ(&marker(5), &theirs, false));
     }
 }

@@ -14,7 +14,7 @@ use chronik_types::record_batch::{self, BatchHeader, Compression, InvalidBatch};
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::batches::{Checked, Flaw, Input, OFFSETS_MAX, broken};
+use super::batches::{Checked, Flaw, Input, MOUNTED, OFFSETS_MAX, broken, is_mounted};
 use super::continuity::{has_diverged, is_identical};
 use super::partition::Led;
 use super::source::Source;
@@ -48,6 +48,10 @@ impl Answer {
             .progress
             .lock()
             .heard(end, stable_end, self.asked_ms);
+        if self.lacks_marker() {
+            self.led.progress.lock().verdict = Some(MirrorFailure::MarkerMissing);
+            return false;
+        }
         let has_news = self.is_save_due()
             || !self.records.batches.is_empty()
             || self.entry.phase == MirrorPhase::Starting
@@ -60,6 +64,23 @@ impl Answer {
                 .succeeded(self.end >= self.records.high_watermark);
         }
         has_news
+    }
+
+    /// Whether a transaction holds up consumers here that had ended at the source before this log's end.
+    fn lacks_marker(&self) -> bool {
+        let replica = &self.led.replica;
+        let stable_end = {
+            let mut progress = self.led.progress.lock();
+            progress.update(self.entry, self.end);
+            progress.source_stable_end.min(self.end)
+        };
+        let open = replica.open_transactions();
+        let mut starts = open.iter().filter_map(|one| one.transaction_start);
+        replica
+            .log_start_offset()
+            .max(self.records.log_start_offset)
+            < stable_end
+            && starts.any(|start| start < stable_end)
     }
 
     /// For an answer that begins at the last copied offset.
@@ -129,6 +150,11 @@ impl Answer {
                 return false;
             }
         };
+        if is_mounted(&first) && !led.replica.open_transactions().is_empty() {
+            self.source
+                .suspect(&led, MirrorFailure::MarkerMissing, Some(MOUNTED));
+            return false;
+        }
         let epoch = self.entry.source_epochs.last(self.end);
         match has_diverged(&led.replica, self.end, epoch, &first).await {
             Ok(false) => {}
@@ -207,9 +233,11 @@ impl Answer {
         let input = Input {
             bytes,
             missing: from..self.records.high_watermark,
+            // A skip forgets them.
             open: replica
                 .open_transactions()
                 .iter()
+                .filter(|_| from == self.end)
                 .map(|open| open.producer_id)
                 .collect(),
             entry_max_bytes: ENTRY_SIZE_MAX,

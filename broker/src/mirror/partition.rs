@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use chronik_types::clock::now_ms;
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{PartitionIndex, TopicId};
 use chronik_types::leadership::Leadership;
 use chronik_types::mirror::MirrorState;
@@ -171,8 +172,8 @@ impl Led {
                     if entry.is_none() && next.phase == MirrorPhase::Copying {
                         next.synced_ms = 0;
                     }
-                    let is_failed = matches!(next.phase, MirrorPhase::Failed(_));
-                    self.is_rechecking.store(is_failed, Ordering::Release);
+                    let is_truncated = next.phase == MirrorPhase::Failed(MirrorFailure::Truncated);
+                    self.is_rechecking.store(is_truncated, Ordering::Release);
                     next
                 };
             replica.publish_mirror(&self.leadership, next).await?;
@@ -184,8 +185,14 @@ impl Led {
             self.end_recheck();
         }
         if let Some((failure, (entry, end))) = verdict.zip(self.copying()) {
+            let is_finalized = replica.log().level().get() >= ClusterLevel::V0_3;
+            let stored = match failure {
+                // Release 0.2 cannot read it. A lost marker is a truncation too.
+                MirrorFailure::MarkerMissing if !is_finalized => MirrorFailure::Truncated,
+                other => other,
+            };
             let failed = MirrorEntry {
-                phase: MirrorPhase::Failed(failure),
+                phase: MirrorPhase::Failed(stored),
                 ..self.progress.lock().update(entry, end)
             };
             replica.publish_mirror(&self.leadership, failed).await?;
@@ -219,8 +226,12 @@ fn next_entry(
     next.phase = match (goal.state, copy) {
         (MirrorState::Copying, Some(copy)) if copy.phase.fetches() => copy.phase,
         // What showed a divergence may be deleted or compacted at the source by now, so only a recheck ends this.
+        // Nothing shows that a marker is back.
         (MirrorState::Copying, Some(copy))
-            if copy.phase == MirrorPhase::Failed(MirrorFailure::Truncated) =>
+            if matches!(
+                copy.phase,
+                MirrorPhase::Failed(MirrorFailure::Truncated | MirrorFailure::MarkerMissing)
+            ) =>
         {
             copy.phase
         }

@@ -23,7 +23,7 @@ const SIGHTINGS_MIN: u32 = 3;
 pub struct Progress {
     /// The source's high watermark and the time of the last answer.
     contact: Option<(Offset, i64)>,
-    /// Ends of the source that the log has yet to reach, with their times and last stable offsets. Oldest first.
+    /// Ends of the source that the log has yet to reach, with their times and earlier stable offsets. Oldest first.
     samples: VecDeque<(Offset, i64, Offset)>,
     synced_ms: i64,
     /// The source's log start, while it is above this log's end.
@@ -32,7 +32,10 @@ pub struct Progress {
     pub verified_in: Option<LeaderEpoch>,
     /// The source's high watermark is below this log's end, so there is no batch to compare yet.
     pub is_source_short: bool,
-    /// The source's last stable offset at the newest end that the log has reached. The markers of all transactions
+    /// The last stable offset in the last answer. It counts with the next answer's end, because Apache Kafka reads its
+    /// high watermark first.
+    heard_stable_end: Offset,
+    /// The source's last stable offset before the newest end that the log has reached. The markers of all transactions
     /// that began below it were before that end.
     pub source_stable_end: Offset,
     /// Why the last attempt has failed.
@@ -53,6 +56,7 @@ impl Default for Progress {
             skip_to: None,
             verified_in: None,
             is_source_short: false,
+            heard_stable_end: Offset::ZERO,
             source_stable_end: Offset::ZERO,
             problem: None,
             suspicion: None,
@@ -74,7 +78,8 @@ impl Progress {
         {
             self.samples.pop_back();
         }
-        self.samples.push_back((source_end, asked_ms, stable_end));
+        let earlier = std::mem::replace(&mut self.heard_stable_end, stable_end);
+        self.samples.push_back((source_end, asked_ms, earlier));
         if self.samples.len() > SAMPLES_MAX {
             let span = |at: &usize| self.samples[at + 1].1.abs_diff(self.samples[at - 1].1);
             let densest = (1..SAMPLES_MAX).min_by_key(span).unwrap_or(1);
@@ -169,12 +174,12 @@ mod tests {
     }
 
     #[test]
-    fn a_stable_end_counts_once_its_end_is_copied_although_the_source_stays_ahead() {
+    fn a_stable_end_counts_once_the_next_end_is_copied_although_the_source_stays_ahead() {
         let mut progress = Progress::default();
         for end in [10, 20, 30] {
             progress.heard(Offset(end), Offset(end - 2), end);
         }
-        let stable_ends = [9, 10, 29].map(|end| {
+        let stable_ends = [19, 20, 30].map(|end| {
             progress.update(MirrorEntry::default(), Offset(end));
             progress.source_stable_end.0
         });

@@ -8,8 +8,6 @@ use std::sync::{Arc, Weak};
 use chronik_proto::v1;
 use chronik_types::clock::now_ms;
 use chronik_types::id::RaftGroupId;
-use chronik_types::mirror::LAG_UNKNOWN;
-use chronik_types::offset::Offset;
 use parking_lot::Mutex;
 
 use super::metrics::Counters;
@@ -17,9 +15,6 @@ use super::partition::Led;
 use super::progress::{age_ms, lag_ms};
 use crate::replica::{MirrorEntry, MirrorPhase, Replica};
 use crate::replicas::WeakReplicas;
-
-const LACKS_MARKER: &str = "the source has ended a transaction without a marker, so read_committed stops before it \
-                            here, and a failover aborts it";
 
 /// A handle that keeps no replica alive.
 #[derive(Clone)]
@@ -77,16 +72,8 @@ pub(super) fn describe(replica: &Replica, led: Option<&Led>) -> Option<v1::Mirro
     let mut reason = led
         .and_then(|led| led.progress.lock().problem.clone())
         .unwrap_or_default();
-    let mut source_stable_end = None;
     if let Some(led) = led.filter(|_| entry.phase.fetches()) {
-        let mut progress = led.progress.lock();
-        entry = progress.update(entry, end);
-        source_stable_end = Some(progress.source_stable_end);
-    }
-    let lacks_marker = open_count > 0
-        && source_stable_end.is_some_and(|stable_end| is_open_below(replica, stable_end.min(end)));
-    if lacks_marker && reason.is_empty() {
-        reason = LACKS_MARKER.to_owned();
+        entry = led.progress.lock().update(entry, end);
     }
     let phase = match entry.phase {
         MirrorPhase::Starting => v1::MirrorPhase::Starting,
@@ -118,8 +105,6 @@ pub(super) fn describe(replica: &Replica, led: Option<&Led>) -> Option<v1::Mirro
         source_end_offset: had_contact.then_some(entry.source_end_offset.0),
         lag_ms: if entry.phase == MirrorPhase::Sealed {
             0
-        } else if lacks_marker {
-            LAG_UNKNOWN
         } else {
             lag_ms(&entry, copied_end, now_ms)
         },
@@ -128,15 +113,7 @@ pub(super) fn describe(replica: &Replica, led: Option<&Led>) -> Option<v1::Mirro
         lost_offset_count: entry.lost_offset_count,
         copied_end_offset: copied_end.0,
         open_transaction_count: open_count,
-        lacks_marker,
         is_unverified: entry.phase.fetches()
             && led.is_none_or(|led| led.progress.lock().verified_in.is_none()),
     })
-}
-
-/// Whether an open transaction holds up consumers before this offset.
-fn is_open_below(replica: &Replica, offset: Offset) -> bool {
-    let open = replica.open_transactions();
-    let mut starts = open.iter().filter_map(|one| one.transaction_start);
-    replica.log_start_offset() < offset && starts.any(|start| start < offset)
 }

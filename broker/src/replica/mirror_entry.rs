@@ -71,6 +71,11 @@ pub enum MirrorFailure {
     Overtaken,
     #[error("the source has more open transactions in the partition than Chronik supports")]
     TooManyTransactions,
+    #[error(
+        "the source may have lost the marker of a transaction that is open here, so its outcome is unknown: upgrade \
+         the source if it runs release 0.2, and copy the topic again"
+    )]
+    MarkerMissing,
 }
 
 /// The source's leader epochs around the log end. The log's own batches have the local epochs.
@@ -83,7 +88,7 @@ pub struct SourceEpochs {
 }
 
 /// A phase is stored as its place in this list.
-const PHASES: [MirrorPhase; 13] = [
+const PHASES: [MirrorPhase; 14] = [
     MirrorPhase::Starting,
     MirrorPhase::Copying,
     MirrorPhase::Stopping,
@@ -97,6 +102,7 @@ const PHASES: [MirrorPhase; 13] = [
     MirrorPhase::Failed(MirrorFailure::OldFormat),
     MirrorPhase::Failed(MirrorFailure::Overtaken),
     MirrorPhase::Failed(MirrorFailure::TooManyTransactions),
+    MirrorPhase::Failed(MirrorFailure::MarkerMissing),
 ];
 
 impl MirrorPhase {
@@ -203,6 +209,7 @@ impl Gated for MirrorEntry {
                 OtherCluster | Deleted | Recreated | Truncated | Broken | OldFormat | Overtaken
                 | TooManyTransactions,
             ) => ClusterLevel::V0_2,
+            Failed(MarkerMissing) => ClusterLevel::V0_3,
         }
     }
 }

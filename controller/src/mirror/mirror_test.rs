@@ -260,12 +260,6 @@ fn a_planned_switch_needs_equal_ends_at_rest_and_no_open_transaction() {
         obstacles(Copying, [10, 10], |one| one.is_unverified = true),
         "not-copying"
     );
-    for ends in [[10, 10], [10, 11]] {
-        assert_eq!(
-            obstacles(Copying, ends, |one| one.lacks_marker = true),
-            "marker-missing"
-        );
-    }
     for (phase, unreported) in [(Copying, "not-copying"), (Sealed, "not-held")] {
         assert_eq!(obstacles(phase, [10, 10], |_| {}), "");
         assert_eq!(

@@ -265,11 +265,6 @@ pub(super) fn compare(
                 "source-end-unknown",
                 "the source does not report where the partition ends",
             ),
-            (_, Some(report)) if report.lacks_marker => (
-                Delay,
-                "marker-missing",
-                "the copy waits for the end of a transaction",
-            ),
             (Some((first, last)), _) if first != last => (
                 Blocker,
                 "source-moving",

@@ -12,12 +12,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use chronik_records::marker::{self, Marker};
 use chronik_storage::{AbortedTransaction, StorageError};
 use chronik_tier::TierError;
 use chronik_tier::reader::{Reader, Source};
 use chronik_types::id::{ProducerId, RaftGroupId};
 use chronik_types::leadership::Leadership;
 use chronik_types::offset::Offset;
+use chronik_types::record_batch::{self, BatchHeader};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::time::Instant;
@@ -194,6 +196,7 @@ impl Replica {
             .read_bytes
             .inc_by(read.batches.iter().map(|batch| batch.len() as u64).sum());
         result.records = read.batches;
+        end_mounted_transactions(&mut result.records, Offset(source.foreign_end_offset));
         filler::strip(&mut result.records);
         if request.isolation == crate::replica::Isolation::ReadCommitted {
             let aborted = |(producer, first): (i64, i64)| AbortedTransaction {
@@ -249,5 +252,62 @@ impl Replica {
             foreign_end_offset: tier.foreign_end_offset.0,
         };
         Ok((reads, source))
+    }
+}
+
+/// Replaces each aborted batch below `mounted_end` by an abort marker at its last offset. The real marker may never
+/// have been uploaded, and a mirror would take the producer's next one for it. The reader has removed the transactions
+/// of committed batches already, so no transaction is open in what a mount serves.
+fn end_mounted_transactions(batches: &mut [Bytes], mounted_end: Offset) {
+    for batch in batches {
+        if let Ok(header) = BatchHeader::parse(batch)
+            && header.base_offset < mounted_end
+            && header.is_transactional()
+            && !header.is_control()
+        {
+            let content = Marker {
+                producer_id: header.producer_id,
+                producer_epoch: header.producer_epoch,
+                coordinator_epoch: 0,
+                is_abort: true,
+            };
+            let mut abort = marker::encode(&content, header.max_timestamp);
+            record_batch::stamp(&mut abort, header.last_offset(), header.leader_epoch);
+            *batch = abort.into();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::epoch::LeaderEpoch;
+
+    use super::*;
+    use crate::testing::batches::{commit_marker, transactional, value};
+
+    #[test]
+    fn a_mount_serves_no_open_transaction() {
+        let stored = [
+            (0, value("committed")),
+            (1, commit_marker(0, 1).batch(0)),
+            (2, transactional(8, 0, 0, 3)),
+            (5, transactional(8, 0, 3, 1)),
+        ]
+        .map(|(offset, mut batch)| {
+            record_batch::stamp(&mut batch, Offset(offset), LeaderEpoch(-1));
+            Bytes::from(batch)
+        });
+        let mut served = stored.clone();
+        end_mounted_transactions(&mut served, Offset(5));
+        for at in [0, 1, 3] {
+            assert_eq!(served[at], stored[at], "{at}");
+        }
+        let header = BatchHeader::parse(&served[2]).unwrap();
+        header.verify_crc(&served[2]).unwrap();
+        let end = marker::transaction_end(&header, &served[2]).unwrap();
+        assert_eq!(
+            (end.producer_id.0, end.offset.0, end.is_abort),
+            (8, 4, true)
+        );
     }
 }

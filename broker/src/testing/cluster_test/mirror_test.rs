@@ -63,6 +63,14 @@ impl Test {
         });
     }
 
+    async fn finalize(&self) {
+        self.controller
+            .change(|image| image.set_level(ClusterLevel::V0_3));
+        let leader = self.leader(0).await;
+        let is_recorded = || leader.log().level().get() == ClusterLevel::V0_3;
+        until("the broker records the level", is_recorded).await;
+    }
+
     fn set_state(&self, state: MirrorState) {
         self.controller.change(|image| {
             let source_topic_id = TopicId(Uuid::from_bytes(TOPIC_ID));

@@ -263,27 +263,55 @@ async fn a_broker_without_metadata_does_not_say_that_a_topic_is_deleted() {
 }
 
 #[tokio::test]
-async fn a_transaction_that_the_source_has_ended_without_a_marker_is_reported() {
-    let test = Test::start(1, &[1]).await;
-    test.log(0, |log| log.append(0, transactional(7, 0, 0, 2)));
+async fn a_transaction_whose_marker_may_be_lost_fails_the_copy_and_never_shows() {
+    let mut test = Test::start(3, &[1]).await;
+    test.finalize().await;
+    for partition in 0..3 {
+        test.log(partition, |log| log.append(0, transactional(7, 0, 0, 2)));
+    }
     test.set_state(MirrorState::Copying);
-    assert!(!test.catches_up(0).await.lacks_marker);
-    test.log(0, |log| log.stable_end = 2);
-    let stuck = test.reports(0, "no marker", &|one| one.lacks_marker).await;
-    assert!(stuck.reason.contains("without a marker"), "{stuck:?}");
-    assert_eq!(stuck.lag_ms, chronik_types::mirror::LAG_UNKNOWN);
-    // The source stays ahead, as under a steady backlog.
-    test.log(0, |log| log.end = 3);
-    let behind = test
-        .reports(0, "a backlog", &|one| one.source_end_offset == Some(3))
-        .await;
-    assert!(behind.lacks_marker, "{behind:?}");
-    // A read-only mount gets the marker with a later upload.
+    for partition in 0..3 {
+        test.catches_up(partition).await;
+    }
+    test.cluster.stop_in_order(1).await;
+    // The source is recovered from its bucket, which ends with the copy or later. Then the producer commits.
+    for (partition, mounted_end) in [(0, 2), (1, 3)] {
+        test.log(partition, |log| {
+            *log = Log {
+                epoch: -1,
+                ..Log::default()
+            };
+            log.append(0, transactional(7, 0, 0, 2));
+            (2..mounted_end).for_each(|offset| log.append(offset, value("uploaded")));
+            log.epoch = 5;
+            log.append(mounted_end, transactional(7, 0, 2, 1));
+            log.append(mounted_end + 1, marker(true));
+        });
+    }
+    // Here the copy is past the place where the marker was lost.
+    test.log(2, |log| log.stable_end = 2);
+    test.cluster.start_broker(1, None);
+    for partition in 0..3 {
+        test.fails(partition, "outcome is unknown").await;
+    }
+    test.log(2, |log| log.append(2, marker(true)));
+    test.set_state(MirrorState::Copying);
+    for partition in 0..3 {
+        test.fails(partition, "outcome is unknown").await;
+        assert!(test.contents(partition, 0).await.is_empty());
+    }
+    test.cluster.end();
+}
+
+#[tokio::test]
+async fn below_level_3_a_missing_marker_is_stored_as_a_truncation() {
+    let test = Test::start(1, &[1]).await;
     test.log(0, |log| {
-        log.append(2, marker(false));
-        log.stable_end = 3;
+        log.append(0, transactional(7, 0, 0, 2));
+        log.stable_end = 2;
     });
-    assert!(!test.catches_up(0).await.lacks_marker);
+    test.set_state(MirrorState::Copying);
+    test.fails(0, "truncated").await;
     test.cluster.end();
 }
 
