@@ -54,6 +54,12 @@ impl ProducerIds {
         }
     }
 
+    /// Whether an id is ready that no other cluster gives out.
+    pub fn has_unique(&self) -> bool {
+        let next = self.left.borrow().front().copied();
+        next.is_some_and(|id| ProducerId(id).is_unique())
+    }
+
     /// Fetches blocks until dropped.
     pub async fn refill(self, controllers: ControllerClient, cache: Arc<MetadataCache>) {
         // An empty cluster may be restored from a bucket next. Ids from before that may belong to the old producers.
@@ -87,6 +93,24 @@ impl ProducerIds {
                     sleep(RETRY_DELAY).await;
                 }
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_next_id_decides_whether_an_old_one_can_be_replaced() {
+        let (ids, unique) = (ProducerIds::default(), ProducerId::LOWEST_UNIQUE.0);
+        for (left, has_unique) in [
+            (vec![], false),
+            (vec![5, unique], false),
+            (vec![unique], true),
+        ] {
+            ids.left.send_replace(left.into());
+            assert_eq!(ids.has_unique(), has_unique);
         }
     }
 }

@@ -10,7 +10,7 @@ use chronik_storage::StorageError;
 use chronik_storage::producer_state::ProducerError;
 use chronik_storage::versioned::DecodeError;
 use chronik_types::epoch::{LeaderEpoch, ProducerEpoch};
-use chronik_types::id::BrokerId;
+use chronik_types::id::{BrokerId, ProducerId};
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::InvalidBatch;
 
@@ -93,6 +93,11 @@ pub enum AppendError {
     Mirrored,
     #[error("the topic is read-only, because `chronik mirror reverse` hands it to another cluster")]
     Sealed,
+    #[error(
+        "producer id {0} comes from Apache Kafka or release 0.2, so another producer of this mirrored topic may have \
+         it too: restart the producer"
+    )]
+    SharedProducerId(ProducerId),
 }
 
 impl AppendError {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chronik_storage::producer_state::{Marker, ProducerDescription, ProducerTable, Staging};
 use chronik_types::clock::now_ms;
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::leadership::Leadership;
 use chronik_types::mirror::{MirrorState, MirrorTopic};
 use chronik_types::offset::Offset;
@@ -45,6 +46,9 @@ pub(super) struct Gate {
     /// The answer to clients. None: they may write.
     pub refusal: Option<AppendError>,
     is_copy: bool,
+    /// Producers of two clusters may come here, and those that share an id would lose each other's batches as
+    /// duplicates. Below level 3, a restarted producer could get such an id again.
+    needs_unique_ids: bool,
     high_watermark: Offset,
 }
 
@@ -80,6 +84,7 @@ impl Gate {
         Gate {
             refusal,
             is_copy: phase.is_copy(),
+            needs_unique_ids: goal.is_some() || entry.is_some(),
             high_watermark,
         }
     }
@@ -95,6 +100,11 @@ impl Gate {
         match (source, &self.refusal) {
             (Source::Mirror { base_offset, .. }, _) => (!self.is_copy || *base_offset != end)
                 .then_some(Err(AppendError::NotLeader { leader: None })),
+            (Source::Producer(batch, _), None)
+                if self.needs_unique_ids && !batch.producer_id.is_unique() =>
+            {
+                Some(Err(AppendError::SharedProducerId(batch.producer_id)))
+            }
             (_, None) => None,
             // A batch in flight may open the transaction. The marker waits for it, and comes here again.
             (Source::Coordinator(marker), _) if staging.knows(marker.producer_id) => None,
@@ -124,7 +134,9 @@ impl Replica {
 
     pub(super) fn gate(&self) -> Gate {
         let (entry, high_watermark) = self.mirror_entry();
-        Gate::new(self.mirror_goal(), entry, high_watermark)
+        let mut gate = Gate::new(self.mirror_goal(), entry, high_watermark);
+        gate.needs_unique_ids &= self.log.level().get() >= ClusterLevel::V0_3;
+        gate
     }
 
     /// Whether the log has yet to get its offsets, from the bucket or from a source. A consumer would take a position

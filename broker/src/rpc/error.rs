@@ -106,6 +106,9 @@ impl From<&AppendError> for WireError {
                 (error, record_errors) = invalid_records(invalid);
                 error
             }
+            // No error makes an idempotent client fetch another id. After the errors about producers, clients only
+            // raise their epoch and try again. On this one they fail the batch.
+            AppendError::SharedProducerId(_) => PartitionError::InvalidBatch,
             AppendError::TimestampsOfProducer => PartitionError::InvalidTimestamp,
             AppendError::Producer(ProducerError::InvalidTransactionState { .. }) => {
                 PartitionError::InvalidTransactionState

@@ -1,7 +1,7 @@
 //! Hands out blocks of producer ids, from a range that belongs to this cluster.
 //!
-//! Invariant: an id is the start of the range plus a counter that never repeats. Partitions take batches of any
-//! producer id, so a producer that comes from another cluster must not share its id with one of this cluster.
+//! Invariant: an id is the start of the range plus a counter that never repeats. So a producer that comes from
+//! another cluster does not share its id with one of this cluster.
 
 use chronik_proto::v1;
 use chronik_types::cluster_image::ClusterImage;

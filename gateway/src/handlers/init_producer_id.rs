@@ -62,7 +62,9 @@ async fn init_transactional(
 ) -> Result<v1::ProducerResponse, ErrorCode> {
     check_support(&context.services.cache.load().image)?;
     let level = context.services.cache.load().image.level();
-    let can_renew = request.producer_id == NO_ID && level >= ClusterLevel::V0_3;
+    // Also before `finalize`, from which on topics of mirrors refuse the old id.
+    let gets_unique = level >= ClusterLevel::V0_3 || context.services.producer_ids.has_unique();
+    let can_renew = request.producer_id == NO_ID && gets_unique;
     match ask_coordinator(context, request, NO_ID).await {
         Err(ErrorCode::InvalidRequest) => {}
         Ok(given) if can_renew && !ProducerId(given.producer_id).is_unique() => {}

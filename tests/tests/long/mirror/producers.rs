@@ -49,11 +49,12 @@ fn a_producer_that_is_not_restarted_after_a_promotion_costs_no_acknowledged_reco
     kafka.kill();
     forward(&old, cluster.kafka()[0].clone());
 
-    // Each is the first producer of its cluster, and both use the sequence numbers 5 to 9 here.
+    // Each is the first producer of its cluster, and both use the sequence numbers 5 to 9 here. Kafka's id is
+    // refused, so the running one gets an error for each of them.
     let restarted =
         Application::start(&cluster, &["pause", &new, "orders", "restarted"]).stop_after(5);
     let running = running.stop_after(5);
-    assert_eq!((running.len(), restarted.len()), (10, 10));
-    let expected = [&running[..5], &restarted[..], &running[5..]].concat();
+    assert_eq!((running.len(), restarted.len()), (5, 10));
+    let expected = [running, restarted].concat();
     assert_eq!(Vec::from_iter(orders(&cluster).read("").lines()), expected);
 }

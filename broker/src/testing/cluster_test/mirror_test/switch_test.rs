@@ -1,6 +1,7 @@
 //! A copy that becomes an ordinary topic, and an ordinary topic that becomes a copy.
 
 use chronik_storage::producer_state::{Confirmation, NO_MARKER};
+use chronik_types::id::ProducerId;
 
 use super::*;
 use crate::replica::MirrorPhase as LogPhase;
@@ -57,7 +58,7 @@ async fn with_open_transaction() -> Test {
 }
 
 #[tokio::test]
-async fn after_a_failover_new_producers_may_have_the_ids_of_copied_ones() {
+async fn below_level_3_new_producers_may_have_the_ids_of_copied_ones() {
     let mut test = with_open_transaction().await;
     assert_eq!(
         test.produce(idempotent(3, 0, 0, 1)).await,
@@ -102,6 +103,40 @@ async fn after_a_failover_new_producers_may_have_the_ids_of_copied_ones() {
         8,
         "the source's coordinator fences no marker"
     );
+    test.cluster.end();
+}
+
+#[tokio::test]
+async fn at_level_3_a_switched_partition_refuses_ids_that_two_producers_may_share() {
+    let test = with_open_transaction().await;
+    test.set_state(MirrorState::Stopping);
+    test.reaches(0, MirrorPhase::Stopped).await;
+    assert_eq!(
+        test.produce(idempotent(3, 0, 0, 1)).await,
+        PartitionError::None
+    );
+    assert_eq!(test.open_transaction().await, 6);
+
+    test.finalize().await;
+    // The first would count as a duplicate, and the last would join the open transaction.
+    for batch in [
+        idempotent(3, 0, 0, 1),
+        idempotent(4, 0, 0, 1),
+        transactional(7, 0, 1, 1),
+    ] {
+        assert_eq!(test.produce(batch).await, PartitionError::InvalidBatch);
+    }
+    assert_eq!(
+        test.commit_transaction().await,
+        8,
+        "a transaction still ends"
+    );
+    for batch in [
+        idempotent(ProducerId::LOWEST_UNIQUE.0, 0, 0, 1),
+        value("no id"),
+    ] {
+        assert_eq!(test.produce(batch).await, PartitionError::None);
+    }
     test.cluster.end();
 }
 
