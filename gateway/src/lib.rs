@@ -69,6 +69,7 @@ use chronik_security::audit::AuditLog;
 use chronik_service::http::{Health, serve, serve_http};
 use chronik_service::shards::{ShardThreads, Shards};
 use chronik_types::cluster_image::{Gateway, TRANSACTION_VERSION};
+use chronik_types::cluster_level::ClusterLevel;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use prometheus_client::registry::Registry;
@@ -286,8 +287,19 @@ pub struct Running {
 impl Running {
     /// Runs until `stop`, or until a task ends that should never end.
     pub async fn run_until(mut self, stop: CancellationToken) -> anyhow::Result<()> {
+        // A gateway that has missed `finalize` cannot read the whole image, which has the rights of clients.
+        let mut view = self.controllers.view();
+        let outdated = async move {
+            view.wait_for(|view| view.image.level() > ClusterLevel::TOP)
+                .await
+                .map(|view| view.image.level())
+        };
         let ended = tokio::select! {
             () = stop.cancelled() => None,
+            Ok(level) = outdated => {
+                self.shut_down().await;
+                anyhow::bail!("the cluster is at level {level}, which needs a later release")
+            }
             ended = self.tasks.join_next() => ended,
         };
         self.shut_down().await;

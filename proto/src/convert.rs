@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chronik_types::cluster_image as image;
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
 use chronik_types::id::{BrokerId, ControllerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
 use chronik_types::listener::{NamedListener, SecurityProtocol};
@@ -24,6 +25,8 @@ pub enum InvalidMessage {
     Missing(&'static str),
     #[error("port {0} is out of range")]
     InvalidPort(u32),
+    #[error("a resource has the unknown kind {0}")]
+    UnknownKind(i32),
     #[error(transparent)]
     Undecodable(#[from] prost::DecodeError),
     #[error(transparent)]
@@ -395,16 +398,26 @@ impl From<&Resource> for v1::Resource {
     }
 }
 
-/// The change that sets these configs and facts.
-fn resources(wire: Vec<v1::Resource>) -> Result<image::ImageChange, Unreadable> {
-    let known = |one: v1::Resource| {
-        Some(Resource {
-            kind: resource_kind(one.kind)?,
-            name: one.name,
-            configs: one.configs.into_iter().collect(),
-        })
-    };
-    image::ImageChange::of_stored(wire.into_iter().filter_map(known).collect())
+/// The change that sets these configs and facts. An unknown kind is an error, except together with a level above this
+/// release's: a process that has missed `finalize` has to read that level, and then stops.
+fn resources(wire: Vec<v1::Resource>) -> Result<image::ImageChange, InvalidMessage> {
+    let (mut known, mut unknown) = (Vec::with_capacity(wire.len()), None);
+    for one in wire {
+        match resource_kind(one.kind) {
+            Some(kind) => known.push(Resource {
+                kind,
+                name: one.name,
+                configs: one.configs.into_iter().collect(),
+            }),
+            None => unknown = Some(one.kind),
+        }
+    }
+    if let Some(kind) = unknown
+        && ClusterLevel::set_by(&known)?.is_none_or(|level| level <= ClusterLevel::TOP)
+    {
+        return Err(InvalidMessage::UnknownKind(kind));
+    }
+    Ok(image::ImageChange::of_stored(known)?)
 }
 
 impl TryFrom<v1::ClusterImage> for image::ClusterImage {

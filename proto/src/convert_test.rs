@@ -142,3 +142,23 @@ fn an_image_with_an_unreadable_fact_is_refused() {
     let error = image::ClusterImage::try_from(wire).unwrap_err();
     assert!(error.to_string().contains("deletions-paused"), "{error}");
 }
+
+#[test]
+fn a_resource_of_an_unknown_kind_is_refused_unless_the_level_stops_the_process() {
+    let read_at = |level| {
+        let mut image = sample();
+        image.set_level(level);
+        let mut wire = v1::ClusterImage::from(&image);
+        wire.resources.push(v1::Resource {
+            kind: 9999,
+            ..Default::default()
+        });
+        image::ClusterImage::try_from(wire).map(|image| image.level())
+    };
+    let later = ClusterLevel(ClusterLevel::TOP.0 + 1);
+    assert_eq!(
+        read_at(ClusterLevel::TOP),
+        Err(InvalidMessage::UnknownKind(9999))
+    );
+    assert_eq!(read_at(later), Ok(later));
+}

@@ -151,3 +151,18 @@ async fn idle_connections_are_closed() {
     let mut client = cluster.client(0).await;
     assert_eq!(client.frame().await, None);
 }
+
+#[tokio::test]
+async fn a_gateway_stops_when_it_learns_of_a_level_that_it_does_not_support() {
+    use chronik_types::cluster_level::ClusterLevel;
+
+    let cluster = Cluster::start(1).await;
+    let later = ClusterLevel(ClusterLevel::TOP.0 + 1);
+    cluster
+        .controller
+        .change_image(|image| image.set_level(later));
+    let running = cluster.gateway.run_until(Default::default());
+    let ended = timeout(Duration::from_secs(60), running).await.unwrap();
+    let error = ended.unwrap_err().to_string();
+    assert!(error.contains("needs a later release"), "{error}");
+}
