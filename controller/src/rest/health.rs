@@ -48,6 +48,7 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
         gateways::reports(&api.controller),
         oauth_keys::reports(&api.controller)
     );
+    let (keys, keys_unknown) = keys;
     let memory = memory.with_brokers(&survey);
     problems.extend(member_problems(&survey.image));
     problems.extend(brokers::problems(&survey));
@@ -70,6 +71,7 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
     warnings.extend(blocked);
     warnings.extend(memory.warning());
     warnings.extend(oauth_keys::outdated(&keys));
+    warnings.extend(keys_unknown);
     let what = "partitions whose uploads or reads from the bucket fail";
     problems.extend(problem(ProblemKind::TierFailing, what, &tier.failing));
     let (what, cause) = (

@@ -81,4 +81,5 @@ pub enum ProblemKind {
     BrokerPortsUnbound,
     OauthKeysMissing,
     OauthKeysOutdated,
+    OauthKeysUnknown,
 }

@@ -102,6 +102,7 @@ fn advice(kind: ProblemKind) -> &'static str {
         OauthKeysMissing | OauthKeysOutdated => {
             "Check the identity provider, and `oauth.jwks-url` with its CA and token (docs/tokens.md)."
         }
+        OauthKeysUnknown => "Check that all controllers answer, and ask again.",
         ObjectsKept => "See `chronik tier check`, and docs/restore.md before you purge any.",
         UpgradeNotFinalized => "Once you need no way back, run `chronik cluster upgrade finalize`.",
         MemoryPoolsStalled => {

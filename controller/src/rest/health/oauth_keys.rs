@@ -2,16 +2,33 @@
 
 use chronik_proto::v1;
 use tokio::time::timeout;
+use tonic::Status;
 
 use super::{ANSWER_TIMEOUT, problem};
 use crate::controller::Controller;
 use crate::rest::dto::{HealthProblem, ProblemKind};
 use crate::security::members;
 
-/// Empty if a controller does not answer in time, which is a problem of its own.
-pub async fn reports(controller: &Controller) -> Vec<v1::MemberSecurity> {
+/// The members' reports, and the warning if they cannot be collected.
+pub async fn reports(controller: &Controller) -> (Vec<v1::MemberSecurity>, Option<HealthProblem>) {
     let answer = timeout(ANSWER_TIMEOUT, members(controller)).await;
-    answer.ok().and_then(Result::ok).unwrap_or_default()
+    or_warning(answer.ok())
+}
+
+/// `None`: the time was up.
+fn or_warning(
+    answer: Option<Result<Vec<v1::MemberSecurity>, Status>>,
+) -> (Vec<v1::MemberSecurity>, Option<HealthProblem>) {
+    let cause = match answer {
+        Some(Ok(reports)) => return (reports, None),
+        Some(Err(status)) => status.message().to_owned(),
+        None => "a controller does not answer in time".to_owned(),
+    };
+    let what = "the keys of an identity provider, if there is one, were not checked";
+    (
+        Vec::new(),
+        problem(ProblemKind::OauthKeysUnknown, what, &[cause]),
+    )
 }
 
 pub fn missing(reports: &[v1::MemberSecurity]) -> Option<HealthProblem> {
@@ -40,4 +57,18 @@ fn failing(reports: &[v1::MemberSecurity], has_keys: bool) -> Vec<String> {
         (keys.has_keys == has_keys).then(|| format!("{} {} ({cause})", member.role, member.id))
     });
     named.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_that_cannot_be_collected_are_a_warning() {
+        let detail = |answer| or_warning(answer).1.map(|warning| warning.detail);
+        assert_eq!(detail(Some(Ok(Vec::new()))), None);
+        let failed = detail(Some(Err(Status::unavailable("no leader"))));
+        assert!(failed.unwrap().ends_with("not checked: no leader"));
+        assert!(detail(None).unwrap().ends_with("in time"));
+    }
 }
