@@ -1,7 +1,8 @@
 //! Watches the data folder: notices at the start that it is a copy, publishes how full its disk is, and saves the WAL
 //! positions of the peers' folders. It also probes that folder and the WAL's.
 //!
-//! Invariant: the two files of this module only help to detect stale folders. A broker runs without them.
+//! Invariant: the two files of this module only help to detect stale folders. A broker runs without them, but an
+//! unreadable one never counts as missing.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -9,13 +10,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use anyhow::Context as _;
 use chronik_proto::v1;
-use chronik_storage::{Folder, Storage, StorageError};
+use chronik_storage::{Folder, Storage};
 use futures::future::join_all;
 use prost::Message;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, error, warn};
+use tracing::{debug, warn};
 
 use crate::disk::folder::DataFolder;
 use crate::metrics::BrokerMetrics;
@@ -35,7 +37,7 @@ pub struct FolderWatch {
 
 impl FolderWatch {
     /// Call it before any replica is opened. Blocks.
-    pub fn open(dir: &Path, storage: Storage) -> Result<FolderWatch, StorageError> {
+    pub fn open(dir: &Path, storage: Storage) -> anyhow::Result<FolderWatch> {
         let birth_file = dir.join(BIRTH_FILE);
         let is_original = is_original(&birth_file);
         if is_original == Some(false) {
@@ -43,17 +45,16 @@ impl FolderWatch {
             warn!(
                 "data folder is a copy and may be outdated: its replicas are compared with the others"
             );
-            storage.mark_all_incomplete()?;
+            storage
+                .mark_all_incomplete()
+                .context("cannot mark the logs of a copied data folder")?;
         }
         if is_original != Some(true)
             && let Err(error) = record_birth(dir)
         {
             debug!(%error, "copies of this data folder cannot be recognized");
         }
-        let heard = load_positions(dir).unwrap_or_else(|error| {
-error!(%error, file = POSITIONS_FILE, "file is unreadable: outdated folders of peers may go unnoticed");
-v1::FolderPositions::default()
-});
+        let heard = load_positions(dir)?;
         Ok(FolderWatch {
             dir: dir.to_owned(),
             folder: Arc::new(DataFolder::new(storage.clone(), heard)),
@@ -135,12 +136,20 @@ v1::FolderPositions::default()
     }
 }
 
-fn load_positions(dir: &Path) -> io::Result<v1::FolderPositions> {
-    let saved = match fs::read(dir.join(POSITIONS_FILE)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        read => read?,
+fn load_positions(dir: &Path) -> anyhow::Result<v1::FolderPositions> {
+    let path = dir.join(POSITIONS_FILE);
+    let positions = match fs::read(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(v1::FolderPositions::default()),
+        read => {
+            read.and_then(|saved| v1::FolderPositions::decode(&saved[..]).map_err(io::Error::other))
+        }
     };
-    v1::FolderPositions::decode(&saved[..]).map_err(io::Error::other)
+    positions.with_context(|| {
+        format!(
+            "{} is unreadable; you may delete it, unless another broker's disk was just reset to a snapshot",
+            path.display()
+        )
+    })
 }
 
 /// Whether the file is the one that `record_birth` wrote; an unreadable one is not. `None`: it was never written, or
@@ -178,7 +187,8 @@ mod tests {
         assert_eq!(is_original(&birth_file), None);
         assert!(load_positions(dir).is_ok());
         fs::write(dir.join(POSITIONS_FILE), [0xff]).unwrap();
-        assert!(load_positions(dir).is_err());
+        let error = load_positions(dir).unwrap_err().to_string();
+        assert!(error.contains("peer-positions is unreadable"), "{error}");
         let has_birth_times = record_birth(dir).is_ok();
         assert_eq!(is_original(&birth_file), has_birth_times.then_some(true));
         fs::write(&birth_file, "1x").unwrap();

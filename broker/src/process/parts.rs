@@ -116,8 +116,7 @@ impl Parts {
     ) -> anyhow::Result<Parts> {
         let memory = Memory::new(config);
         let storage = open_storage(config, &memory, host.disk).await?;
-        let folder_watch = FolderWatch::open(&config.data_dir, storage.clone())
-            .context("cannot mark the logs of a copied data folder")?;
+        let folder_watch = FolderWatch::open(&config.data_dir, storage.clone())?;
         let stop = CancellationToken::new();
         let broker_id = BrokerId(config.broker_id);
         crate::disk::folder_owner::claim(
