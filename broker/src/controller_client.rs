@@ -92,6 +92,7 @@ struct Broker {
     view: watch::Receiver<ClusterView>,
     /// The last revision that `reconcile` has fully applied.
     acted_revision: Arc<AtomicU64>,
+    cloned: CancellationToken,
 }
 
 impl ControllerClient {
@@ -125,6 +126,7 @@ impl ControllerClient {
             saved_incarnations: Arc::new(saved),
             view: client.view(),
             acted_revision: Arc::default(),
+            cloned: CancellationToken::new(),
         };
         Ok(Self {
             client,
@@ -155,6 +157,11 @@ impl ControllerClient {
     /// This process, as it registers.
     pub fn registration(&self) -> Arc<Registration> {
         self.broker.registration.clone()
+    }
+
+    /// Cancelled once another process is known to run as this broker, if this one has logs. It never registers then.
+    pub fn cloned(&self) -> CancellationToken {
+        self.broker.cloned.clone()
     }
 
     /// The broker epoch of the current session, if there is one.
@@ -236,6 +243,11 @@ impl Member for Broker {
         mut controller: Sessions,
         cluster_id: String,
     ) -> Result<Registered<BrokerEpoch>, Status> {
+        if self.cloned.is_cancelled() {
+            return Err(Status::already_exists(
+                "another process runs as this broker",
+            ));
+        }
         let broker = &self.registration;
         let image = self.view.borrow().image.clone();
         let request = v1::RegisterBrokerRequest {
@@ -254,7 +266,12 @@ impl Member for Broker {
             level_max: ClusterLevel::TOP.0,
             build: Some(chronik_client::own_build()),
         };
-        let answer = controller.register_broker(request).await?.into_inner();
+        let has_logs = !request.held_replicas.is_empty();
+        let answer = controller.register_broker(request).await;
+        if has_logs && answer.as_ref().is_err_and(chronik_client::is_clone_refusal) {
+            self.cloned.cancel();
+        }
+        let answer = answer?.into_inner();
         let (broker_id, broker_epoch) = (broker.broker_id.0, answer.broker_epoch);
         info!(broker_id, broker_epoch, "broker registered");
         Ok(Registered {

@@ -11,6 +11,7 @@ mod serve;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,6 +56,7 @@ pub struct Running {
     pub rpc_address: SocketAddr,
     /// Address of `/metrics`, `/healthz` and `/readyz`.
     pub http_address: SocketAddr,
+    data_dir: PathBuf,
     shutdown_transfer_timeout: Duration,
     storage: Storage,
     replicas: Replicas,
@@ -165,6 +167,7 @@ pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Run
         broker_id: BrokerId(broker_id),
         rpc_address,
         http_address,
+        data_dir: config.data_dir.clone(),
         shutdown_transfer_timeout: Duration::from_millis(
             config.replication.shutdown_transfer_timeout_ms,
         ),
@@ -186,7 +189,7 @@ pub(crate) async fn start_with(config: Config, host: Host) -> anyhow::Result<Run
 impl Running {
     /// Runs until `stop` is cancelled, then shuts down cleanly. If something fails, it stops at once with an error.
     pub async fn run_until(mut self, stop: CancellationToken) -> anyhow::Result<()> {
-        let failed = self.storage.failed();
+        let (failed, cloned) = (self.storage.failed(), self.client.cloned());
         // The folder of a broker that was down during `finalize` still has the old level.
         let mut view = self.client.view();
         let outdated = async move {
@@ -205,6 +208,11 @@ impl Running {
             Ok(level) = outdated => {
                 self.abort();
                 anyhow::bail!("the cluster is at level {level}, which needs a later release")
+            }
+            () = cloned.cancelled() => {
+                // Both would lead the partitions that have one replica, and acknowledge different records.
+                self.abort();
+                Err(crate::folder_owner::mark_cloned(&self.data_dir, self.broker_id))
             }
             ended = self.tasks.join_next() => {
                 self.abort();

@@ -16,6 +16,8 @@ use crate::command::{BrokerSession, GatewaySession};
 
 /// Time between two calls of `Liveness::pulse`.
 pub const PULSE_INTERVAL: Duration = Duration::from_millis(200);
+/// One could be a late heartbeat of a process that has ended.
+const HEARTBEATS_OF_PROOF: u8 = 2;
 
 #[derive(Debug)]
 pub struct Liveness {
@@ -27,6 +29,17 @@ pub struct Liveness {
     last_renewal: Option<Instant>,
     /// Gateways whose id was given to another process, and until when to remember that.
     lost_ids: HashMap<GatewaySession, Instant>,
+    /// Refused processes by their incarnation ids, while the session lasts that keeps them out.
+    refused: HashMap<Uuid, Refused>,
+}
+
+#[derive(Debug)]
+struct Refused {
+    holder: BrokerSession,
+    /// The holder has sent a heartbeat since the last refusal.
+    was_renewed: bool,
+    /// How often that was so.
+    renewal_count: u8,
 }
 
 /// Sessions that expired in one check.
@@ -44,6 +57,7 @@ impl Liveness {
             gateways: HashMap::new(),
             last_renewal: None,
             lost_ids: HashMap::new(),
+            refused: HashMap::new(),
             pulse_due: None,
         }
     }
@@ -84,6 +98,24 @@ impl Liveness {
         if kept.0 <= session.broker_epoch {
             *kept = renewed;
         }
+        for refused in self.refused.values_mut() {
+            refused.was_renewed |= refused.holder == session;
+        }
+    }
+
+    /// Notes that `process` was refused because of `holder`. Returns whether the two have run at the same time. A
+    /// broker that has only moved sees no heartbeats of its former process.
+    pub fn refuse_broker(&mut self, process: Uuid, holder: BrokerSession) -> bool {
+        let refused = self.refused.entry(process).or_insert(Refused {
+            holder,
+            was_renewed: false,
+            renewal_count: 0,
+        });
+        refused.holder = holder;
+        if std::mem::take(&mut refused.was_renewed) {
+            refused.renewal_count = HEARTBEATS_OF_PROOF.min(refused.renewal_count + 1);
+        }
+        refused.renewal_count == HEARTBEATS_OF_PROOF
     }
 
     pub fn renew_gateway(&mut self, session: &GatewaySession, now: Instant) {
@@ -142,6 +174,10 @@ impl Liveness {
             self.pulse(now);
         }
         self.lost_ids.retain(|_, until| now < *until);
+        self.refused.retain(|_, Refused { holder, .. }| {
+            let kept = self.brokers.get(&holder.broker_id);
+            kept.is_some_and(|kept| kept.0 == holder.broker_epoch)
+        });
         let mut expired = Expired::default();
         self.brokers.retain(|broker_id, (broker_epoch, deadline)| {
             let over = *deadline <= now;
@@ -218,6 +254,24 @@ mod tests {
             broker_id: BrokerId(broker_id),
             broker_epoch: BrokerEpoch(epoch),
         }
+    }
+
+    #[test]
+    fn only_heartbeats_between_several_refusals_prove_a_clone() {
+        let (mut liveness, now) = (Liveness::new(TIMEOUT), Instant::now());
+        let mut refuse_after = |heartbeats: &[BrokerSession]| {
+            for heartbeat in heartbeats {
+                liveness.renew_broker(*heartbeat, now);
+            }
+            liveness.refuse_broker(Uuid::nil(), session(1, 5))
+        };
+        assert!(!refuse_after(&[session(1, 5)]));
+        assert!(!refuse_after(&[session(1, 5); 3]), "they may be late");
+        assert!(!refuse_after(&[session(2, 5), session(1, 4)]));
+        assert!(refuse_after(&[session(1, 5)]));
+        liveness.end_broker(session(1, 5));
+        liveness.expire(now);
+        assert!(liveness.refused.is_empty());
     }
 
     #[test]

@@ -12,9 +12,18 @@ use chronik_types::incarnation::under_lock;
 use uuid::Uuid;
 
 const FILE: &str = "broker-id";
+/// Exists in a folder whose process has run at the same time as the registered one.
+const CLONED_FILE: &str = "cloned";
 
-/// Takes a folder that has no owner or no logs, and refuses that of another broker. Blocks on the disk.
+/// Takes a folder that has no owner or no logs, and refuses that of another broker or of a clone. Blocks on the disk.
 pub fn claim(folder: &Path, broker_id: BrokerId, has_logs: bool) -> anyhow::Result<()> {
+    let mark = folder.join(CLONED_FILE);
+    if mark
+        .try_exists()
+        .with_context(|| format!("cannot read {}", mark.display()))?
+    {
+        return Err(cloned(folder, broker_id));
+    }
     let path = folder.join(FILE);
     let owner = match std::fs::read(&path) {
         Ok(bytes) => String::from_utf8_lossy(&bytes)
@@ -41,6 +50,23 @@ pub fn claim(folder: &Path, broker_id: BrokerId, has_logs: bool) -> anyhow::Resu
         tracing::warn!(%error, "cannot record the owner of the data folder");
     }
     Ok(())
+}
+
+/// Keeps the folder from being started again: it would replace the other one when that broker is down for a moment.
+/// Returns the error with which the process ends. Blocks on the disk.
+pub fn mark_cloned(folder: &Path, broker_id: BrokerId) -> anyhow::Error {
+    if let Err(error) = chronik_client::replace_file(folder, CLONED_FILE, b"") {
+        tracing::error!(%error, "cannot mark the data folder as a clone: do not start it again");
+    }
+    cloned(folder, broker_id)
+}
+
+fn cloned(folder: &Path, broker_id: BrokerId) -> anyhow::Error {
+    anyhow::anyhow!(
+        "another process has run as broker {broker_id} at the same time, so this data folder may lack records; to \
+         use it all the same, stop the other process for good and delete {}",
+        folder.join(CLONED_FILE).display()
+    )
 }
 
 /// The id of this process, which holds the folder's lock. One kernel has one lock for each device and inode. Where the

@@ -30,6 +30,8 @@ pub struct FakeController {
     revision: watch::Sender<u64>,
     /// Leaders are not asked to hand over to preferred leaders.
     keeps_leaders: Arc<AtomicBool>,
+    /// Every registration is refused as that of a clone.
+    sees_clones: Arc<AtomicBool>,
     heartbeats: Arc<Mutex<BTreeMap<i32, u64>>>,
 }
 
@@ -56,6 +58,7 @@ impl FakeController {
             image: Arc::new(Mutex::new(image)),
             revision: watch::Sender::new(0),
             keeps_leaders: Arc::default(),
+            sees_clones: Arc::default(),
             heartbeats: Arc::default(),
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -136,6 +139,12 @@ impl FakeController {
     /// Stops moving leadership to preferred leaders.
     pub fn keep_leaders(&self) {
         self.keeps_leaders.store(true, Ordering::Relaxed);
+    }
+
+    /// Ends the broker's session, as if another process had taken it.
+    pub fn displace(&self, broker: i32) {
+        self.sees_clones.store(true, Ordering::Relaxed);
+        self.change(|image| fence(image, BrokerId(broker)));
     }
 
     pub fn delete_topic(&self, name: &str) {
@@ -232,6 +241,11 @@ impl Sessions for FakeController {
         &self,
         request: Request<v1::RegisterBrokerRequest>,
     ) -> Result<Response<v1::RegisterBrokerResponse>, Status> {
+        if self.sees_clones.load(Ordering::Relaxed) {
+            return Err(chronik_client::as_clone_refusal(Status::already_exists(
+                "in use",
+            )));
+        }
         let request = request.into_inner();
         let broker_epoch = self.change(|image| {
             let broker = Broker {

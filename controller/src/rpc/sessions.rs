@@ -8,7 +8,7 @@ mod gateways;
 use std::pin::Pin;
 use std::time::Duration;
 
-use chronik_client::rpc;
+use chronik_client::{as_clone_refusal, rpc};
 use chronik_proto::v1::sessions_server::Sessions;
 use chronik_proto::{uuid, v1};
 use chronik_types::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
@@ -82,11 +82,23 @@ impl SessionsRpc {
             && !have_same_lock(holder.incarnation_id, incarnation_id)
                 .unwrap_or(holder.rpc_address == request.rpc_address)
         {
-            return Err(Status::already_exists(format!(
+            let refusal = Status::already_exists(format!(
                 "broker id {broker_id} is in use by another process with another data folder, or with a copy of \
                  this one: it is registered at {}",
                 holder.rpc_address
-            )));
+            ));
+            let session = BrokerSession {
+                broker_id,
+                broker_epoch: holder.broker_epoch,
+            };
+            let is_clone = self
+                .controller
+                .liveness()
+                .refuse_broker(incarnation_id, session);
+            return Err(match is_clone {
+                true => as_clone_refusal(refusal),
+                false => refusal,
+            });
         }
         self.controller.member_levels().admit(
             &image,

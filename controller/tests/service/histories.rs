@@ -281,3 +281,19 @@ async fn a_clone_is_refused_until_the_session_of_the_registered_broker_has_ended
     let moved = at(&here, under_lock("copy"));
     sessions.register_broker(moved).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_refusal_says_when_the_registered_broker_has_run_at_the_same_time() {
+    let group = Group::start(1).await;
+    group.leader().await;
+    let [original, clone] =
+        ["original", "copy"].map(|lock| registration(1, under_lock(lock), Uuid::from_u128(3)));
+    let mut sessions = group.sessions(0);
+    let session = sessions.register_broker(original).await.unwrap();
+    let beat = || heartbeat(1, session.get_ref().broker_epoch, clone.transaction_version);
+    for is_proven in [false, false, true] {
+        sessions.broker_heartbeat(beat()).await.unwrap();
+        let refusal = sessions.register_broker(clone.clone()).await.unwrap_err();
+        assert_eq!(chronik_client::is_clone_refusal(&refusal), is_proven);
+    }
+}

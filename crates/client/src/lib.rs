@@ -42,7 +42,7 @@ pub use memory_health::memory_health;
 pub use process_sample::ProcessSampler;
 use rpc::{ClusterIdentity, OwnCluster};
 pub use security_report::SecurityReporter;
-pub use session::{Member, Registered, Session, Sessions};
+pub use session::{Member, Registered, Session, Sessions, as_clone_refusal, is_clone_refusal};
 use session_thread::SessionPlace;
 pub use session_thread::SessionThread;
 

@@ -11,6 +11,7 @@ use chronik_types::backoff::Backoff;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
+use tonic::metadata::MetadataValue;
 use tracing::{error, info, warn};
 
 use crate::reminder::Reminder;
@@ -23,6 +24,8 @@ const HEARTBEAT_INTERVAL_DEFAULT: Duration = Duration::from_millis(500);
 const HEARTBEAT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// Time between two log lines while the member cannot register.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
+/// Marks the refusal of a process that has run at the same time as the registered one.
+const CLONE_HEADER: &str = "chronik-clone";
 
 /// The client for calls of a session.
 pub type Sessions = SessionsClient<TracedChannel>;
@@ -170,6 +173,18 @@ impl<S: Copy + PartialEq + Send + Sync + 'static> Session<S> {
             }
         }
     }
+}
+
+/// Adds to a refused registration that another process has kept the session alive meanwhile.
+pub fn as_clone_refusal(mut refusal: Status) -> Status {
+    refusal
+        .metadata_mut()
+        .insert(CLONE_HEADER, MetadataValue::from_static("1"));
+    refusal
+}
+
+pub fn is_clone_refusal(refusal: &Status) -> bool {
+    refusal.metadata().contains_key(CLONE_HEADER)
 }
 
 /// Calls one controller after the other until one has registered the member.
