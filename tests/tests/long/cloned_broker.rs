@@ -1,4 +1,4 @@
-//! A process on a copy of a broker's folder is refused while that broker runs. Restarts and moves are not.
+//! A process on a copy of a broker's folder is refused and stops while that broker runs. Restarts and moves are not.
 
 use std::path::Path;
 use std::process::Command;
@@ -18,6 +18,7 @@ const DEADLINE: Duration = Duration::from_secs(120);
 const SESSION_TIMEOUT_MS: u64 = 20_000;
 const TOPICS: [(&str, u32); 2] = [("single", 1), ("replicated", 3)];
 const REFUSED_BY_CONTROLLER: &str = "is in use by another process";
+const STOPPED: &str = "at the same time, so this data folder may lack records";
 const REFUSED_BY_PEER: &str = "another process has that broker id";
 
 fn copy_folder(from: &Path, to: &Path) {
@@ -81,16 +82,21 @@ fn a_clone_is_refused_but_a_broker_that_restarts_or_moves_is_not() {
         .args(["--http-listen", &http])
         .envs([SMALL_RESERVE]);
     let errors = cluster.file("clone.log");
+    // The clone exits soon after the controller has refused it, so the peers come first.
+    let controller = cluster.service("controller-1").process.clone();
+    controller.signal(libc::SIGSTOP);
     let clone = Talking::spawn("the clone", &mut command, &errors);
-    wait_for("the controller to refuse the clone", DEADLINE, || {
-        let log = std::fs::read_to_string(&errors).unwrap_or_default();
-        holds(log.contains(REFUSED_BY_CONTROLLER), log)
-    });
     for peer in BROKERS.into_iter().filter(|peer| *peer != name) {
         wait_for("a peer to refuse the clone", DEADLINE, || {
             holds(cluster.log(peer).contains(REFUSED_BY_PEER), peer)
         });
     }
+    controller.signal(libc::SIGCONT);
+    wait_for("the clone to stop for good", DEADLINE, || {
+        let log = std::fs::read_to_string(&errors).unwrap_or_default();
+        holds(log.contains(STOPPED), log)
+    });
+    assert!(copy.join("cloned").exists());
     write_and_verify(&cluster, 200);
     assert_eq!(wait_for_session(&cluster, broker_id, 0), epoch);
     drop(clone);
