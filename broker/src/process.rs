@@ -212,7 +212,7 @@ impl Running {
             () = cloned.cancelled() => {
                 // Both would lead the partitions that have one replica, and acknowledge different records.
                 self.abort();
-                Err(crate::folder_owner::mark_cloned(&self.data_dir, self.broker_id))
+                Err(crate::disk::folder_owner::mark_cloned(&self.data_dir, self.broker_id))
             }
             ended = self.tasks.join_next() => {
                 self.abort();

@@ -19,7 +19,7 @@ async fn a_clone_stops_and_its_folder_is_not_started_again() {
     assert!(error.contains("at the same time"), "{error}");
 
     let folder = cluster.folder.path().join("broker-1");
-    let claim = || crate::folder_owner::claim(&folder, BrokerId(1), true);
+    let claim = || crate::disk::folder_owner::claim(&folder, BrokerId(1), true);
     assert_eq!(claim().unwrap_err().to_string(), error);
     std::fs::remove_file(folder.join("cloned")).unwrap();
     claim().unwrap();
