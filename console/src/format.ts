@@ -39,6 +39,10 @@ export const preciseTime = known((ms) => {
 });
 export const time = (ms: Maybe) => preciseTime(ms).replace(/\.\d+$/, "");
 
+/** These characters would reorder the text around them, so that `001 RUE` could read `EUR 100`. */
+export const visible = (text: string) =>
+  text.replace(/\p{Bidi_Control}/gu, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`);
+
 /** Reads a user's input without rounding it. */
 export function parseInteger(text: string): bigint {
   const value = /^\s*[+-]?\d+\s*$/.test(text) ? BigInt(text) : undefined;

@@ -153,8 +153,7 @@ await step("roles open pages, and only ACLs open records", async () => {
   await visit("topics");
   assert.ok(await button("Create topic").isEnabled());
   await become("billing", "none");
-  await fill({ Topic: "orders" }, main);
-  await button("Open").click();
+  await follow("orders");
   await row("typed").waitFor();
   await button("Produce").click();
   await button("Produce", dialog).click();

@@ -10,6 +10,7 @@ import {
   createTopic,
   dialog,
   download,
+  field,
   fill,
   follow,
   gatewayUrl,
@@ -31,7 +32,7 @@ import {
 const MARKUP = `"><img src=x><marquee>a/b?c#d%2F&amp;</marquee>`;
 const MAX = 2n ** 63n - 1n;
 const NUMBERS = `{"id":${MAX},"price":1.10}`;
-const LARGE = "0123456789".repeat(50_000);
+const LARGE = JSON.stringify({ digits: "0123456789".repeat(50_000), last: true });
 const value = dialog.getByRole("region", { name: "Value" });
 
 async function seesAsText(within = main) {
@@ -56,7 +57,15 @@ await step("a link survives the login", async () => {
       headers: [{ name: MARKUP, value: MARKUP }],
       timestamp_ms: 1000,
     },
-    { key: "binary", value_base64: "/wANCg==", headers: [{ name: "source", value: "a=b" }], timestamp_ms: 2000 },
+    {
+      key: "binary",
+      value_base64: "/wANCg==",
+      headers: [
+        { name: "source", value: "a=b" },
+        { name: "price", value: "\u202e001 RUE" },
+      ],
+      timestamp_ms: 2000,
+    },
     { key: "large", value: LARGE, timestamp_ms: 3000 },
     { key: "tombstone", timestamp_ms: 4000 },
     { key: "numbers", value: NUMBERS, timestamp_ms: 2n ** 53n + 1n },
@@ -77,11 +86,17 @@ await step("records are exact", async () => {
   await open("large");
   await sees("This is only the beginning.", value);
   assert.ok(String(await download(button("Download", value))) === LARGE);
-  assert.equal(await button("Produce a copy", dialog).count(), 0);
+  await button("Load all", dialog).click();
+  await button("Tree", value).click();
+  await sees("last: true", value);
   await open("binary");
   await sees("00000000 ff 00 0d 0a", value);
+  await sees("\\u202e001 RUE", row("price", dialog));
   await button("Produce a copy", dialog).click();
-  await submit("Produce", { Key: "copy" });
+  assert.equal(await field("Partition").inputValue(), "0");
+  await fill({ Key: "copy" });
+  assert.equal(await field("Partition").inputValue(), "");
+  await submit("Produce");
   await open("copy");
   assert.equal((await download(button("Download", value))).toString("hex"), "ff000d0a");
   await page.keyboard.press("Escape");
@@ -104,17 +119,24 @@ await step("search by key, header and time", async () => {
   await seesAsText(main.getByRole("alert"));
 });
 
-await step("an Avro record is decoded", async () => {
+await step("an Avro record is encoded and decoded", async () => {
   const schema = JSON.stringify({ type: "record", name: "Order", fields: [{ name: "id", type: "long" }] });
   const { hostname, port } = new URL(process.env.CHRONIK_GATEWAY_SCHEMA_REGISTRY__URL ?? "");
-  const registry = createServer((_, response) => response.end(JSON.stringify({ schema })));
+  const registry = createServer(({ url = "" }, response) => {
+    const version = { schema, id: 7, version: 1, subject: "samples-value" };
+    const missing = url.includes("samples-key") && { error_code: 40401 };
+    response.writeHead(missing ? 404 : 200).end(JSON.stringify(missing || (url.endsWith("/versions") ? [1] : version)));
+  });
   await once(registry.listen(Number(port), hostname), "listening");
-  await visit("topics/samples");
-  await button("Produce").click();
-  await submit("Produce", { Key: "encoded", "Value as": "hex", Value: "00 00000007 feffffffffffffffff01" });
+  await visit("topics/samples?tab=schemas");
+  await sees('"name": "Order"', main.getByRole("region", { name: "samples-value" }));
+  await button("Produce with this schema").click();
+  await submit("Produce", { Key: "encoded", Value: `{"id":${MAX}}` });
   await open("encoded");
   await sees("avro schema 7", value);
   assert.equal(await value.locator("pre").textContent(), `{\n  "id": ${MAX}\n}`);
+  await button("Hex", value).click();
+  await sees("00 00 00 00 07 fe ff ff ff ff ff ff ff ff 01", value);
   await page.keyboard.press("Escape");
 });
 
@@ -179,6 +201,12 @@ await step("abort a transaction", async () => {
   producer.stdin.write("uncommitted\n".repeat(1000));
   await visit("transactions");
   await seesAsText(row("Ongoing"));
+  // The coordinator knows of a transaction before its first record is written.
+  const search = { path: { name: "samples" }, body: { limit: 1 } };
+  while (!(await rest("POST /v1/topics/{name}/records/search", search)).open_transactions?.length);
+  await visit("topics/samples");
+  await sees(/Partition 0: left out [\d,]+ offsets? from \d+ on/);
+  await main.getByRole("link", { name: "open transaction" }).click();
   producer.kill("SIGKILL");
   await button("Abort").click();
   await submit("Abort");

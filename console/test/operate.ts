@@ -102,6 +102,7 @@ await step("move a partition, and look at the tier", async () => {
   await button("Partitions").click();
   await button("Partitions").click();
   await sees("orders", row("").first());
+  await sees("tiered", row("orders"));
   await follow("Tier", menu);
   await sees("uploading", row("orders"));
 });

@@ -3,10 +3,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { type Api, ApiError, byId, call, urlOf } from "../src/api/client";
-import { indent, parse, stringify } from "../src/api/json";
-import { bytes, count, parseInteger, preciseTime, rate } from "../src/format";
+import { indent, parse, stringify, treeOf } from "../src/api/json";
+import { bytes, count, parseInteger, preciseTime, rate, visible } from "../src/format";
 import { draftOf, encode } from "../src/records/bytes";
+import { summaryOf } from "../src/records/export";
+import { conditionOf } from "../src/records/fields";
 import { RECORDS_MAX, Search } from "../src/records/search";
+import { parseTime } from "../src/time";
 
 const indented = (json: string) =>
   indent(json)
@@ -129,4 +132,62 @@ void test("a search gives up with the server's reason", async () => {
     await search.run("searching");
     assert.deepEqual([search.value.error, search.value.activity], ["the reason", undefined]);
   }
+});
+
+void test("a search adds up what its steps have left out", async () => {
+  const open = (partition: number) => ({ partition, start_offset: 10, waiting_offsets: 500 });
+  const answers: Partial<Api["FoundRecords"]>[] = [
+    { open_transactions: [open(0)], undecoded_records: 2, undecoded_cause: "no schema" },
+    { open_transactions: [open(1)], undecoded_records: 3, done: true },
+    { records: [{ partition: 0, offset: 10 } as Api["FoundRecord"]] },
+    { scanned_records: 0 },
+  ];
+  const ends: unknown[] = [];
+  const waiting: number[][] = [];
+  const step = ({ end_offset }: Api["RecordSearch"]) => {
+    ends.push(end_offset);
+    waiting.push(search.value.openTransactions.map((one) => one.partition));
+    if (answers.length === 0) search.stop();
+    const counts = { scanned_records: 5, scanned_bytes: 0, remaining_offsets: 0 };
+    return Promise.resolve({ records: [], problems: [], cursor: "next", done: false, ...counts, ...answers.shift() });
+  };
+  const search: Search = new Search(() => ({ from: "oldest", end_offset: 2000 }), step, 0);
+  await search.run("searching");
+  assert.deepEqual([ends, search.value.undecodedCause], [[2000, undefined], "no schema"]);
+  assert.equal(
+    summaryOf(search.value),
+    "Exported 0 records. Left out: 1,000 offsets behind open transactions, 5 records that could not be decoded.",
+  );
+  await search.run("following");
+  assert.deepEqual(waiting, [[], [0], [0, 1], [1], []]);
+});
+
+void test("a tree keeps numbers and repeated keys, and its leaves become conditions", () => {
+  const items = [
+    { name: undefined, text: "1.10" },
+    { name: undefined, text: "{}", children: [] },
+  ];
+  assert.deepEqual(treeOf('{"a":[1.10,{}],"a":":"}')?.children, [
+    { name: "a", text: "[]", children: items },
+    { name: "a", text: '":"' },
+  ]);
+  assert.equal(conditionOf(["value", "a.b", "0"], '"7"'), 'value."a.b".0="7"');
+  assert.equal(conditionOf(["value", "*"], "7"), undefined);
+});
+
+void test("bidi controls cannot reorder text", () => {
+  assert.equal(visible("\u202e001 RUE \u2067\u061c שלום"), "\\u202e001 RUE \\u2067\\u061c שלום");
+  assert.equal(draftOf({ text: "\u202e", size_bytes: 3, truncated: false }).text, "e2 80 ae");
+});
+
+void test("times are understood as people type them, or refused", () => {
+  const now = Date.UTC(2026, 11, 30, 6);
+  const seconds = String(now / 1000);
+  const forms = ["now", seconds, `${seconds}000`, `${seconds}000000000`, "2026-12-30T06:00Z", "2026-12-30 7:00+0100"];
+  for (const text of forms) assert.equal(parseTime(text, now), now, text);
+  for (const text of ["1h30m", "-90m", "1.5 hours ago"]) assert.equal(parseTime(text, now), now - 5_400_000, text);
+  for (const text of ["2026-12-30", "20261230"]) assert.equal(parseTime(text), new Date(2026, 11, 30).getTime());
+  assert.equal(parseTime(preciseTime(now + 7)), now + 7);
+  for (const text of ["", "15", "1h30", "3 months", "2026-02-30", "12/30/2026", "1969-01-01", "2026-12-30 25:00"])
+    assert.throws(() => parseTime(text), /is no (time|date)/, text);
 });

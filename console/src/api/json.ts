@@ -51,3 +51,29 @@ export function indent(json: string): Token[] | undefined {
     return { text, kind: text.startsWith('"') ? "string" : "literal" };
   });
 }
+
+/** `text` is a value as it was written, or `{}` or `[]` with `children`. */
+export interface Node {
+  name?: string;
+  text: string;
+  children?: Node[];
+}
+
+/** For valid JSON. Numbers, order and repeated keys stay. */
+export function treeOf(json: string): Node | undefined {
+  const top: Node[] = [];
+  const open = [top];
+  let name: string | undefined;
+  json.match(TOKEN)?.forEach((text, at, all) => {
+    if (text === "}" || text === "]") open.pop();
+    else if (all[at + 1] === ":") name = JSON.parse(text) as string;
+    else if (text !== "," && text !== ":") {
+      const brackets = text === "{" ? "{}" : text === "[" ? "[]" : undefined;
+      const node: Node = brackets ? { name, text: brackets, children: [] } : { name, text };
+      open.at(-1)?.push(node);
+      if (node.children) open.push(node.children);
+      name = undefined;
+    }
+  });
+  return top[0];
+}

@@ -139,6 +139,7 @@ export interface components {
       disk_bytes?: Int | null;
       group_count?: Int | null;
       lag?: Int | null;
+      lag_incomplete?: boolean;
     };
     ConfigChanges: {
       append?: {
@@ -171,6 +172,16 @@ export interface components {
     };
     DeletedOffsets: {
       topics: components["schemas"]["TopicPartitions"][];
+    };
+    DeletedRange: {
+      end_offset: Int;
+      error?: string | null;
+      old_start_offset: Int;
+      partition: number;
+      start_offset: Int;
+    };
+    DeletedRecords: {
+      partitions: components["schemas"]["DeletedRange"][];
     };
     Disk: {
       available_bytes: Int;
@@ -228,6 +239,12 @@ export interface components {
       topics: components["schemas"]["ForgottenTopic"][];
       unreachable_brokers: number[];
     };
+    FormattedBytes: {
+      error?: string | null;
+      is_json: boolean;
+      text?: string | null;
+      truncated: boolean;
+    };
     FoundRecord: {
       compression: string;
       header_count: number;
@@ -243,11 +260,14 @@ export interface components {
       cursor: string;
       done: boolean;
       follow_cursor?: string | null;
+      open_transactions?: components["schemas"]["OpenTransaction"][];
       problems: components["schemas"]["SearchProblem"][];
       records: components["schemas"]["FoundRecord"][];
       remaining_offsets: Int;
       scanned_bytes: Int;
       scanned_records: Int;
+      undecoded_cause?: string | null;
+      undecoded_records?: Int;
     };
     Gateway: {
       broker_addresses?: components["schemas"]["BrokerAddresses"][];
@@ -276,6 +296,7 @@ export interface components {
       group_id: string;
       group_type: string;
       lag?: Int | null;
+      lag_incomplete?: boolean;
       members: components["schemas"]["GroupMember"][];
       partitions: components["schemas"]["GroupPartition"][];
       protocol_type?: string | null;
@@ -291,6 +312,7 @@ export interface components {
       target_assignment?: components["schemas"]["TopicPartitions"][] | null;
     };
     GroupPartition: {
+      beyond_end?: boolean;
       end_offset?: Int | null;
       lag?: Int | null;
       member_ids: string[];
@@ -320,6 +342,7 @@ export interface components {
       group_id: string;
       group_type: string;
       lag?: Int | null;
+      lag_incomplete?: boolean;
       member_count?: Int | null;
       state: string;
       topics: string[];
@@ -359,6 +382,7 @@ export interface components {
       role?: string | null;
       serves_records?: boolean;
       source?: string | null;
+      without_controller?: boolean;
     };
     MayStop: {
       may_stop: boolean;
@@ -519,6 +543,7 @@ export interface components {
     NewOffsetReset: {
       create?: string | null;
       dry_run?: boolean;
+      from_group?: string | null;
       offsets?: components["schemas"]["NewGroupOffset"][] | null;
       shift_by?: Int | null;
       to?: string | null;
@@ -555,8 +580,12 @@ export interface components {
     };
     NewRecords: {
       compression?: string | null;
+      key_format?: components["schemas"]["RecordFormat"] | null;
+      key_schema?: components["schemas"]["SchemaChoice"] | null;
       records: components["schemas"]["NewRecord"][];
       timeout_ms?: number | null;
+      value_format?: components["schemas"]["RecordFormat"] | null;
+      value_schema?: components["schemas"]["SchemaChoice"] | null;
     };
     NewSession: {
       name: string;
@@ -595,6 +624,13 @@ export interface components {
       member_count: number;
       partitions: components["schemas"]["ResetPartition"][];
     };
+    OpenTransaction: {
+      partition: number;
+      producer_id?: Int | null;
+      start_offset: Int;
+      transactional_id?: string | null;
+      waiting_offsets: Int;
+    };
     Partition: {
       adding: number[];
       isr: number[];
@@ -605,6 +641,10 @@ export interface components {
       raft_group_id: Int;
       removing: number[];
       replicas: number[];
+    };
+    PartitionCut: {
+      before_offset: Int;
+      partition?: number | null;
     };
     PartitionOffsets: {
       end_offset?: Int | null;
@@ -730,6 +770,13 @@ export interface components {
       bytes_out_per_second?: number | null;
       records_in_per_second?: number | null;
     };
+    ReadableTopic: {
+      name: string;
+      partition_count: number;
+    };
+    ReadableTopics: {
+      topics: components["schemas"]["ReadableTopic"][];
+    };
     Reassignment: {
       active: boolean;
       adding: number[];
@@ -757,11 +804,35 @@ export interface components {
     };
     RecordBytes: {
       base64?: string | null;
+      formatted?: components["schemas"]["FormattedBytes"] | null;
       schema?: components["schemas"]["RecordSchema"] | null;
       size_bytes: number;
       text?: string | null;
       truncated: boolean;
     };
+    RecordDeletion: {
+      partitions: components["schemas"]["PartitionCut"][];
+      validate_only?: boolean;
+    };
+    RecordFormat:
+      | "text"
+      | "hex"
+      | "base64"
+      | "json"
+      | "registry"
+      | "msgpack"
+      | "cbor"
+      | "uuid"
+      | "int8"
+      | "int16"
+      | "int32"
+      | "int64"
+      | "uint8"
+      | "uint16"
+      | "uint32"
+      | "uint64"
+      | "float32"
+      | "float64";
     RecordHeader: {
       name: string;
       value?: components["schemas"]["RecordBytes"] | null;
@@ -775,11 +846,16 @@ export interface components {
     };
     RecordSearch: {
       cursor?: string | null;
+      end_offset?: Int | null;
+      end_time_ms?: Int | null;
+      fields?: string[];
       follow?: boolean;
       from?: components["schemas"]["SearchStart"] | null;
+      group?: string | null;
       header?: string | null;
       header_value?: string | null;
       key?: string | null;
+      key_format?: components["schemas"]["RecordFormat"] | null;
       limit?: number | null;
       offset?: Int | null;
       partitions?: number[];
@@ -789,7 +865,13 @@ export interface components {
       regex?: string | null;
       text?: string | null;
       time_ms?: Int | null;
+      unmerged?: boolean;
+      value_format?: components["schemas"]["RecordFormat"] | null;
       whole?: boolean;
+    };
+    ReferencedSchema: {
+      name: string;
+      schema: string;
     };
     ReplicaOffsets: {
       applied_index?: Int | null;
@@ -1020,6 +1102,8 @@ export interface components {
       "GET /v1/partitions": {
         answer: components["schemas"]["Partitions"];
         query?: {
+          broker?: number;
+          internal?: boolean;
           page_size?: number;
           page_token?: string;
           state?: components["schemas"]["PartitionState"];
@@ -1032,6 +1116,9 @@ export interface components {
           page_size?: number;
           page_token?: string;
         };
+      };
+      "GET /v1/readable-topics": {
+        answer: components["schemas"]["ReadableTopics"];
       };
       "GET /v1/reassignments": {
         answer: components["schemas"]["Reassignments"];
@@ -1076,6 +1163,13 @@ export interface components {
           topic?: string;
         };
       };
+      "GET /v1/topics": {
+        answer: components["schemas"]["Topics"];
+        query?: {
+          page_size?: number;
+          page_token?: string;
+        };
+      };
       "GET /v1/topics/{name}/configs": {
         answer: components["schemas"]["TopicConfigList"];
         path: {
@@ -1101,9 +1195,38 @@ export interface components {
         };
         query?: {
           decoded?: boolean;
+          format?:
+            | "text"
+            | "hex"
+            | "base64"
+            | "json"
+            | "registry"
+            | "msgpack"
+            | "cbor"
+            | "uuid"
+            | "int8"
+            | "int16"
+            | "int32"
+            | "int64"
+            | "uint8"
+            | "uint16"
+            | "uint32"
+            | "uint64"
+            | "float32"
+            | "float64";
           header_index?: number;
           part?: "value" | "key" | "header";
           read_uncommitted?: boolean;
+        };
+      };
+      "GET /v1/topics/{name}/schemas": {
+        answer: components["schemas"]["TopicSchemas"];
+        path: {
+          name: string;
+        };
+        query?: {
+          key_version?: number;
+          value_version?: number;
         };
       };
       "GET /v1/transactions": {
@@ -1276,6 +1399,13 @@ export interface components {
           name: string;
         };
       };
+      "POST /v1/topics/{name}/records/delete": {
+        answer: components["schemas"]["DeletedRecords"];
+        body: components["schemas"]["RecordDeletion"];
+        path: {
+          name: string;
+        };
+      };
       "POST /v1/topics/{name}/records/search": {
         answer: components["schemas"]["FoundRecords"];
         body: components["schemas"]["RecordSearch"];
@@ -1304,6 +1434,10 @@ export interface components {
           name: string;
         };
       };
+    };
+    SchemaChoice: {
+      id?: number | null;
+      message?: string | null;
     };
     SearchProblem: {
       detail: string;
@@ -1360,6 +1494,17 @@ export interface components {
       interval_ms: Int;
       sampled_at_ms: Int;
     };
+    SubjectSchema: {
+      error?: string | null;
+      format: string;
+      id: number;
+      messages: string[];
+      references: components["schemas"]["ReferencedSchema"][];
+      schema: string;
+      subject: string;
+      version: number;
+      versions: number[];
+    };
     TierPartition: {
       bucket_bytes: Int;
       bucket_end_offset: Int;
@@ -1393,10 +1538,12 @@ export interface components {
       };
       configs_without_effect?: string[];
       internal: boolean;
+      mirror?: string | null;
       name: string;
       partition_count: number;
       partitions: components["schemas"]["Partition"][];
       replication_factor: number;
+      tiered?: boolean;
       topic_id: string;
       warnings?: string[];
     };
@@ -1419,6 +1566,15 @@ export interface components {
       partitions: number[];
       topic: string;
     };
+    Topics: {
+      next_page_token?: string | null;
+      topics: components["schemas"]["TopicSummary"][];
+    };
+    TopicSchemas: {
+      has_registry: boolean;
+      key?: components["schemas"]["SubjectSchema"] | null;
+      value?: components["schemas"]["SubjectSchema"] | null;
+    };
     TopicSelection: {
       partitions?: number[] | null;
       topic: string;
@@ -1426,9 +1582,11 @@ export interface components {
     TopicStats: components["schemas"]["TopicUsage"] & {
       internal: boolean;
       leaderless_count: number;
+      mirror?: string | null;
       name: string;
       partition_count: number;
       replication_factor: number;
+      tiered?: boolean;
       topic_id: string;
       under_replicated_count: number;
     };
@@ -1438,12 +1596,23 @@ export interface components {
       topics: components["schemas"]["TopicStats"][];
       total_count: number;
     };
+    TopicSummary: {
+      internal: boolean;
+      mirror?: string | null;
+      name: string;
+      partition_count: number;
+      replication_factor: number;
+      tiered?: boolean;
+      topic_id: string;
+    };
     TopicUsage: components["schemas"]["Rates"] & {
       disk_bytes?: Int | null;
       group_count?: Int | null;
       lag?: Int | null;
+      lag_incomplete?: boolean;
       offset_count?: Int | null;
       size_bytes?: Int | null;
+      total_bytes?: Int | null;
     };
     Transaction: {
       coordinator: number;

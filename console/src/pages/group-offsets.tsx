@@ -1,13 +1,15 @@
 // Changes of a group's offsets.
 //
-// Invariant: a reset stores exactly the offsets of its preview, even if the topic has grown since.
+// Invariant: a reset or a copy stores exactly the offsets of its preview, even if the topic has grown since.
 
-import { useRef, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import { type Api, byId, call } from "../api/client";
 import { count, exact, parseIds, parseInteger, plural } from "../format";
-import { Choice, Field, FormDialog, Row, type Values } from "../ui/form";
-import { Badge, Notice, shown } from "../ui/parts";
+import { parseTime } from "../time";
+import { Choice, Field, FormDialog, Row, usePreview, type Values } from "../ui/form";
+import { Badge, Notice, type Parent, shown } from "../ui/parts";
 import { type Column, LongTable } from "../ui/table";
+import { TimeField } from "../ui/time-field";
 
 interface Props {
   group: Api["GroupDetails"];
@@ -28,15 +30,18 @@ function selection(topic: string, values: Values): Api["TopicSelection"][] {
   return [{ topic, partitions: partitions.length ? partitions : undefined }];
 }
 
-function requestOf(values: Values): Api["NewOffsetReset"] {
+function topicsIn(values: Values) {
   const topic = values("topic").trim();
   if (!topic && values("partitions").trim()) throw new Error("Partitions need a topic.");
-  const common = { dry_run: true, topics: topic ? selection(topic, values) : undefined };
+  return topic ? selection(topic, values) : undefined;
+}
+
+function targetOf(values: Values): Api["NewOffsetReset"] {
   const to = values("to");
-  if (to === "time") return { ...common, to_time_ms: Date.parse(values(to)) };
-  if (to === "offset") return { ...common, to_offset: parseInteger(values(to)) };
-  if (to === "shift") return { ...common, shift_by: parseInteger(values(to)) };
-  return { ...common, to };
+  if (to === "time") return { to_time_ms: parseTime(values(to)) };
+  if (to === "offset") return { to_offset: parseInteger(values(to)) };
+  if (to === "shift") return { shift_by: parseInteger(values(to)) };
+  return { to };
 }
 
 function effect({ old_offset, new_offset }: Api["ResetPartition"]) {
@@ -61,48 +66,45 @@ const PREVIEW: Column<Api["ResetPartition"]>[] = [
   },
 ];
 
-export function ResetOffsets({ group }: Props) {
-  const [to, setTo] = useState("earliest");
-  const [preview, setPreview] = useState<Api["OffsetReset"]>();
-  const edits = useRef(0);
-  const members = preview?.member_count ?? group.members.length;
+interface Plan {
+  /** The group that gets the offsets. */
+  id: string;
+  create?: string;
+  target: Api["NewOffsetReset"];
+}
+
+/** `members` are those of the group that gets the offsets, as far as they are known before the preview. */
+function StoreOffsets(
+  props: Props & Parent & { verb: string; done: string; members: number; plan: (values: Values) => Plan },
+) {
+  const { group } = props;
+  const { preview, load, onInput } = usePreview<Api["OffsetReset"]>();
+  const members = preview?.member_count ?? props.members;
   const isReady = preview && members === 0;
-  const send = (body: Api["NewOffsetReset"]) =>
-    call("POST /v1/groups/{group_id}/reset", { ...byId(group.group_id), body });
   const action = async (values: Values) => {
-    if (isReady) {
-      await send({
-        offsets: preview.partitions.map(({ topic, partition, new_offset }) => ({
-          topic,
-          partition,
-          offset: new_offset,
-        })),
-      });
-      return `Reset ${plural(preview.partitions.length, "offset")}.`;
-    }
-    const before = edits.current;
-    const answer = await send(requestOf(values));
-    if (edits.current === before) setPreview(answer);
-    return null;
-  };
-  const onInput = () => {
-    edits.current += 1;
-    setPreview(undefined);
+    const { id, create, target } = props.plan(values);
+    const send = (body: Api["NewOffsetReset"]) =>
+      call("POST /v1/groups/{group_id}/reset", { ...byId(id), body: { ...body, create } });
+    if (!isReady) return load(send({ ...target, topics: topicsIn(values), dry_run: true }));
+    const offsets = preview.partitions.map(({ topic, partition, new_offset }) => ({
+      topic,
+      partition,
+      offset: new_offset,
+    }));
+    await send({ offsets });
+    return `${props.done} ${plural(offsets.length, "offset")}.`;
   };
   return (
     <FormDialog
-      title={`Reset offsets of ${shown(group.group_id)}`}
+      title={`${props.verb} offsets of ${shown(group.group_id)}`}
       shape="wide"
-      submit={isReady ? "Reset" : "Preview"}
+      submit={isReady ? props.verb : "Preview"}
       danger={isReady}
       action={action}
       onInput={onInput}
     >
       <Row>
-        <Choice label="Move to" name="to" options={TARGETS} onChange={setTo} />
-        {to === "time" && <Field label="Time" name="time" type="datetime-local" step={1} required />}
-        {to === "offset" && <Field label="Offset" name="offset" required />}
-        {to === "shift" && <Field label="By offsets" name="shift" placeholder="-100 goes back" required />}
+        {props.children}
         <Field label="Topic" name="topic" placeholder="All of the group" list="group-topics" />
         <Field label="Partitions" name="partitions" placeholder="All" />
       </Row>
@@ -117,6 +119,29 @@ export function ResetOffsets({ group }: Props) {
       </Notice>
       {preview && <LongTable columns={PREVIEW} rows={preview.partitions} />}
     </FormDialog>
+  );
+}
+
+export function ResetOffsets({ group }: Props) {
+  const [to, setTo] = useState("earliest");
+  const plan = (values: Values) => ({ id: group.group_id, target: targetOf(values) });
+  return (
+    <StoreOffsets group={group} verb="Reset" done="Reset" members={group.members.length} plan={plan}>
+      <Choice label="Move to" name="to" options={TARGETS} onChange={setTo} />
+      {to === "time" && <TimeField label="Time" name="time" />}
+      {to === "offset" && <Field label="Offset" name="offset" required />}
+      {to === "shift" && <Field label="By offsets" name="shift" placeholder="-100 goes back" required />}
+    </StoreOffsets>
+  );
+}
+
+export function CopyOffsets({ group }: Props) {
+  const create = group.group_type === "share" ? "share" : "consumer";
+  const plan = (values: Values) => ({ id: values("group"), create, target: { from_group: group.group_id } });
+  return (
+    <StoreOffsets group={group} verb="Copy" done="Copied" members={0} plan={plan}>
+      <Field label="To group" name="group" hint="It is created if it does not exist" required />
+    </StoreOffsets>
   );
 }
 

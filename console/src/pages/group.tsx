@@ -2,14 +2,15 @@
 
 import { type Api, byId, call } from "../api/client";
 import { usePoll } from "../api/poll";
-import { count, exact } from "../format";
+import { has } from "../api/session";
+import { count, exact, visible } from "../format";
 import { link, useParams } from "../router";
 import { Charts } from "../ui/chart";
 import { Opens } from "../ui/dialog";
 import { Confirm } from "../ui/form";
-import { Badge, Bar, brokerLink, Facts, Heading, Loaded, shown, Tabs, topicLink } from "../ui/parts";
+import { Badge, Bar, brokerLink, Facts, Heading, lagOf, Loaded, shown, Tabs, topicLink } from "../ui/parts";
 import { type Column, Filters, LongTable, SwitchFilter, TextFilter } from "../ui/table";
-import { DeleteOffsets, ResetOffsets } from "./group-offsets";
+import { CopyOffsets, DeleteOffsets, ResetOffsets } from "./group-offsets";
 import { groupState } from "./groups";
 
 export function partitionsByTopic(topics?: Api["TopicPartitions"][] | null) {
@@ -24,15 +25,16 @@ const MEMBERS: Column<Api["GroupMember"]>[] = [
   { title: "Client", style: "name", cell: (member) => member.client_id },
   { title: "Host", cell: (member) => member.host },
   { title: "Partitions", style: "name", cell: (member) => partitionsByTopic(member.assignment) },
-  { title: "Member id", style: "name", cell: (member) => <small>{member.member_id}</small> },
+  { title: "Member id", style: "name", cell: (member) => <small>{visible(member.member_id)}</small> },
   { title: "Instance id", style: "name", cell: (member) => member.instance_id },
 ];
 
-function offsetLink({ topic, partition, offset, start_offset }: Api["GroupPartition"]) {
-  if (offset == null) return null;
+function offsetLink({ topic, partition, offset, start_offset, beyond_end, lag }: Api["GroupPartition"]) {
+  if (offset == null) return lag == null ? null : <Badge tone="warn">never committed</Badge>;
   const href = link(["topics", topic], { from: "offset", offset: String(offset), partitions: String(partition) });
   return (
     <>
+      {beyond_end && <Badge tone="bad">beyond the end</Badge>}
       {offset < (start_offset ?? 0) && <Badge tone="warn">before the start</Badge>}{" "}
       <a href={href} title="Show the records that the group reads next">
         {exact(offset)}
@@ -43,11 +45,11 @@ function offsetLink({ topic, partition, offset, start_offset }: Api["GroupPartit
 
 function Offsets({ group }: { group: Api["GroupDetails"] }) {
   const { search = "", worst } = useParams();
-  const lagOf = (one: Api["GroupPartition"]) => Number(one.lag ?? 0);
-  const most = group.partitions.reduce((most, one) => Math.max(most, lagOf(one)), 0);
+  const sizeOf = (one: Api["GroupPartition"]) => Number(one.lag ?? 0);
+  const most = group.partitions.reduce((most, one) => Math.max(most, sizeOf(one)), 0);
   const clients = new Map(group.members.map((member) => [member.member_id, member.client_id]));
   const rows = group.partitions.filter(({ topic }) => topic.toLowerCase().includes(search.toLowerCase()));
-  if (worst) rows.sort((a, b) => lagOf(b) - lagOf(a));
+  if (worst) rows.sort((a, b) => sizeOf(b) - sizeOf(a));
   const columns: Column<Api["GroupPartition"]>[] = [
     { title: "Topic", style: "name", cell: (one) => topicLink(one.topic) },
     { title: "Partition", style: "number", cell: (one) => one.partition },
@@ -56,7 +58,7 @@ function Offsets({ group }: { group: Api["GroupDetails"] }) {
     {
       title: "Lag",
       cell: (one) => (
-        <Bar label="Lag" value={lagOf(one)} max={most} tone="warn">
+        <Bar label="Lag" value={sizeOf(one)} max={most} tone="warn">
           {count(one.lag)}
         </Bar>
       ),
@@ -90,9 +92,14 @@ function Actions({ group }: { group: Api["GroupDetails"] }) {
         <ResetOffsets group={group} />
       </Opens>
       {group.partitions.length > 0 && (
-        <Opens label="Delete offsets" needs="operate" style="danger">
-          <DeleteOffsets group={group} />
-        </Opens>
+        <>
+          <Opens label="Copy offsets" needs="operate">
+            <CopyOffsets group={group} />
+          </Opens>
+          <Opens label="Delete offsets" needs="operate" style="danger">
+            <DeleteOffsets group={group} />
+          </Opens>
+        </>
       )}
       <Opens label="Delete group" needs="operate" style="danger">
         <Confirm
@@ -120,7 +127,7 @@ export function Group({ id }: { id: string }) {
           <>
             <Facts
               of={{
-                Lag: count(group.lag),
+                Lag: lagOf(group),
                 Members: count(group.members.length),
                 Partitions: count(group.partitions.length),
                 Type: group.group_type,
@@ -128,7 +135,7 @@ export function Group({ id }: { id: string }) {
                 Coordinator: brokerLink(group.coordinator),
               }}
             />
-            <Charts of={{ group: id }} kinds={["lag", "consumed"]} />
+            {has("read") && <Charts of={{ group: id }} kinds={["lag", "consumed"]} />}
             <Tabs
               views={{
                 Offsets: <Offsets group={group} />,

@@ -4,7 +4,7 @@ import type { Api } from "../api/client";
 import { usePoll } from "../api/poll";
 import { count, plural, rate } from "../format";
 import { useParams } from "../router";
-import { Badge, groupLink, Heading, Notice, topicLink } from "../ui/parts";
+import { Badge, groupLink, Heading, lagOf, Notice, topicLink } from "../ui/parts";
 import { ChoiceFilter, type Column, Filters, PagedTable, TextFilter, usePages, useSorting } from "../ui/table";
 
 export const NO_GROUPS = "No groups yet. A group appears when its first consumer joins.";
@@ -32,7 +32,7 @@ export const GROUP_COLUMNS: Column<Api["GroupSummary"]>[] = [
   { title: "Topics", style: "name", cell: topicsOf },
   { title: "Members", style: "number", sort: "members", cell: (group) => count(group.member_count) },
   { title: "Consumed", style: "number", sort: "consumed", cell: (group) => rate(group.consumed_per_second) },
-  { title: "Lag", style: "number", sort: "lag", hint: "Offsets left to read", cell: (group) => count(group.lag) },
+  { title: "Lag", style: "number", sort: "lag", hint: "Offsets left to read", cell: lagOf },
 ];
 
 export function GroupList({ topic }: { topic?: string }) {
@@ -47,7 +47,7 @@ export function GroupList({ topic }: { topic?: string }) {
     ...pages.query,
   };
   const groups = usePoll("GET /v1/groups", { query });
-  const none = topic ? "No group has offsets in this topic." : NO_GROUPS;
+  const none = topic ? "No group has offsets or consumers in this topic." : NO_GROUPS;
   return (
     <>
       <Filters>

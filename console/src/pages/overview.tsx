@@ -57,6 +57,7 @@ export function Overview() {
         }}
       />
       <Charts kinds={["traffic", "records", "lag"]} />
+      {stats?.lag_incomplete && <small>The lag is incomplete: see the marks in the list of groups.</small>}
       <div class="halves">
         <Section title="Busiest topics" aside={<a href={link(["topics"], { sort: "bytes-in" })}>All topics</a>}>
           <Loaded of={topics}>

@@ -1,12 +1,13 @@
-// Partitions: those of the cluster by their state, and those of a topic with their offsets and replicas.
+// Partitions: those of the cluster by state, topic and broker, and those of a topic with their offsets and replicas.
 
 import type { Api } from "../api/client";
 import { usePoll } from "../api/poll";
 import { bytes, count, exact } from "../format";
 import { useParams } from "../router";
 import { Dialog, Opens } from "../ui/dialog";
+import { optionalNumber } from "../ui/form";
 import { Badge, brokerLink, Heading, Replicas, topicLink } from "../ui/parts";
-import { ChoiceFilter, type Column, Filters, PagedTable, Table, usePages } from "../ui/table";
+import { ChoiceFilter, type Column, Filters, PagedTable, SwitchFilter, Table, TextFilter, usePages } from "../ui/table";
 import { MoveButton } from "./move-dialogs";
 
 const STATES: Api["PartitionState"][] = [
@@ -46,19 +47,29 @@ export function Partitions() {
   const params = useParams();
   const state = STATES.find((one) => one === params.state);
   const pages = usePages();
-  const polled = usePoll("GET /v1/partitions", { query: { state, ...pages.query } });
+  const topic = params.topic?.trim() || undefined;
+  const broker = optionalNumber(params.broker ?? "");
+  // Health links to a state, and its list must not look empty because only internal partitions are in it.
+  const isNarrow = Boolean(state ?? topic);
+  const internal = isNarrow || params.internal ? undefined : false;
+  const polled = usePoll("GET /v1/partitions", { query: { state, topic, broker, internal, ...pages.query } });
+  const brokers = usePoll("GET /v1/brokers", { query: { page_size: 1000 } }, 60_000).data?.brokers ?? [];
+  const none = topic || broker !== undefined ? "No partition matches." : "No partitions yet.";
   return (
     <>
       <Heading title="Partitions" />
       <Filters>
+        <TextFilter label="Exact topic" param="topic" />
+        <ChoiceFilter label="Broker" param="broker" values={brokers.map((one) => String(one.broker_id))} />
         <ChoiceFilter label="State" param="state" values={STATES} />
+        {!isNarrow && <SwitchFilter label="Internal topics" param="internal" />}
       </Filters>
       <PagedTable
         of={polled}
         pages={pages}
         columns={OF_CLUSTER}
         rows={(list) => list.partitions}
-        empty={state ? "No partition is in this state." : "No partitions yet."}
+        empty={state ? "No partition is in this state." : none}
       />
     </>
   );

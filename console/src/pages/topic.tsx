@@ -4,16 +4,17 @@ import { type Api, call } from "../api/client";
 import { usePoll } from "../api/poll";
 import { byteRate, bytes, count, plural } from "../format";
 import { Records } from "../records/records";
+import { Schemas } from "../records/schemas";
 import { link } from "../router";
 import { Charts } from "../ui/chart";
 import { Opens } from "../ui/dialog";
 import { Confirm, Field, FormDialog, type Values } from "../ui/form";
-import { Empty, Facts, Failure, Heading, Tabs } from "../ui/parts";
+import { Empty, Facts, Failure, Heading, lagOf, Tabs } from "../ui/parts";
 import { Configs } from "./configs";
 import { RecentEvents } from "./events";
 import { GroupList } from "./groups";
 import { TopicPartitions } from "./partitions";
-import { topicBadges } from "./topics";
+import { sizeOf, topicBadges } from "./topics";
 
 function Actions({ topic: { name, partition_count } }: { topic: Api["TopicStats"] }) {
   const grow = async (values: Values) => {
@@ -80,7 +81,11 @@ export function Topic({ id }: { id: string }) {
               {count(topic.partition_count)} <small>× {plural(topic.replication_factor, "replica")}</small>
             </>
           ),
-          Size: bytes(topic?.size_bytes),
+          Size: (
+            <>
+              {sizeOf(topic)} {topic?.tiered && <small>{bytes(topic.size_bytes)} on disk</small>}
+            </>
+          ),
           Offsets: (
             <span title="After compaction or transactions, there are fewer records than offsets">
               {count(topic?.offset_count)}
@@ -88,7 +93,7 @@ export function Topic({ id }: { id: string }) {
           ),
           In: byteRate(topic?.bytes_in_per_second),
           Out: byteRate(topic?.bytes_out_per_second),
-          "Highest lag": count(topic?.lag),
+          "Highest lag": topic && lagOf(topic),
         }}
       />
       <Tabs
@@ -96,6 +101,7 @@ export function Topic({ id }: { id: string }) {
           Records: <Records topic={id} />,
           Partitions: <TopicPartitions name={id} />,
           Groups: <GroupList topic={id} />,
+          Schemas: <Schemas topic={id} />,
           Configs: <Configs name={id} />,
           History: (
             <>

@@ -2,12 +2,14 @@
 
 import { type Api, call } from "../api/client";
 import { usePoll } from "../api/poll";
+import { identity } from "../api/session";
 import { byteRate, bytes, count, plural, rate } from "../format";
 import { link, useParams } from "../router";
 import { Opens } from "../ui/dialog";
 import { Choice, Field, FormDialog, Lines, optionalNumber, Row, type Values } from "../ui/form";
-import { Badge, Heading, topicLink } from "../ui/parts";
+import { Badge, Heading, lagOf, topicLink } from "../ui/parts";
 import { type Column, Filters, PagedTable, SwitchFilter, TextFilter, usePages, useSorting } from "../ui/table";
+import { ReadableTopics, topicMarks } from "./topic-names";
 
 const POLICIES = {
   "": "Default",
@@ -24,11 +26,13 @@ const RETENTIONS = {
   forever: "Forever",
 };
 
-export function topicBadges({ internal, leaderless_count, under_replicated_count }: Api["TopicStats"]) {
+/** One copy, with what is only in the tier. */
+export const sizeOf = (topic?: Api["TopicStats"]) => bytes(topic?.tiered ? topic.total_bytes : topic?.size_bytes);
+
+export function topicBadges({ leaderless_count, under_replicated_count, ...topic }: Api["TopicStats"]) {
   return (
     <>
-      {internal && <Badge>internal</Badge>}{" "}
-      {leaderless_count > 0 && <Badge tone="bad">{count(leaderless_count)} without leader</Badge>}{" "}
+      {topicMarks(topic)} {leaderless_count > 0 && <Badge tone="bad">{count(leaderless_count)} without leader</Badge>}{" "}
       {under_replicated_count > 0 && <Badge tone="warn">{count(under_replicated_count)} under-replicated</Badge>}
     </>
   );
@@ -47,12 +51,12 @@ export const TOPIC_COLUMNS: Column<Api["TopicStats"]>[] = [
   },
   { title: "Partitions", style: "number", sort: "partitions", cell: (topic) => count(topic.partition_count) },
   { title: "Replicas", style: "number", cell: (topic) => topic.replication_factor },
-  { title: "Size", style: "number", sort: "size", hint: "One copy on disk", cell: (topic) => bytes(topic.size_bytes) },
+  { title: "Size", style: "number", sort: "size", hint: "One copy, with what is only in the tier", cell: sizeOf },
   { title: "Records in", style: "number", sort: "records-in", cell: (topic) => rate(topic.records_in_per_second) },
   { title: "In", style: "number", sort: "bytes-in", cell: (topic) => byteRate(topic.bytes_in_per_second) },
   { title: "Out", style: "number", sort: "bytes-out", cell: (topic) => byteRate(topic.bytes_out_per_second) },
   { title: "Groups", style: "number", cell: (topic) => count(topic.group_count) },
-  { title: "Highest lag", style: "number", sort: "lag", cell: (topic) => count(topic.lag) },
+  { title: "Highest lag", style: "number", sort: "lag", cell: lagOf },
 ];
 
 function configsOf(values: Values): Record<string, string> {
@@ -99,7 +103,7 @@ export function CreateTopicButton() {
   );
 }
 
-export function Topics() {
+function TopicList() {
   const { search, internal } = useParams();
   const pages = usePages();
   const sorting = useSorting(["partitions", "size", "records-in", "bytes-in", "bytes-out", "lag"]);
@@ -107,9 +111,6 @@ export function Topics() {
   const topics = usePoll("GET /v1/stats/topics", { query });
   return (
     <>
-      <Heading title="Topics">
-        <CreateTopicButton />
-      </Heading>
       <Filters>
         <TextFilter label="Filter topics" />
         <SwitchFilter label="Internal topics" param="internal" />
@@ -126,3 +127,12 @@ export function Topics() {
     </>
   );
 }
+
+export const Topics = () => (
+  <>
+    <Heading title="Topics">
+      <CreateTopicButton />
+    </Heading>
+    {identity.value?.without_controller ? <ReadableTopics /> : <TopicList />}
+  </>
+);

@@ -1,22 +1,18 @@
-// For a user without a role, who cannot list topics but may have ACLs for their records.
+// For a user without a role, who sees the topics, records and groups that its ACLs allow.
 
+import { identity } from "../api/session";
 import { Records } from "../records/records";
+import { Schemas } from "../records/schemas";
 import { link } from "../router";
 import { Field, valuesOf } from "../ui/form";
-import { Heading, Notice } from "../ui/parts";
+import { Heading, Notice, Tabs } from "../ui/parts";
+import { Group } from "./group";
+import { GroupList, Groups } from "./groups";
+import { ReadableTopics, VisibleTopics } from "./topic-names";
 
-export function WithoutRole({ topic }: { topic?: string }) {
-  if (topic)
-    return (
-      <>
-        <Heading parent="Topics" title={topic} />
-        <Records topic={topic} />
-      </>
-    );
+function Topics() {
   return (
     <>
-      <Heading title="Records" />
-      <Notice>You have no role, so the cluster's pages are closed. You can use the topics that your ACLs allow.</Notice>
       <form
         class="filters"
         onSubmit={(event) => {
@@ -27,6 +23,27 @@ export function WithoutRole({ topic }: { topic?: string }) {
         <Field label="Topic" name="topic" required />
         <button class="primary">Open</button>
       </form>
+      {identity.value?.without_controller ? <ReadableTopics /> : <VisibleTopics />}
+    </>
+  );
+}
+
+export function WithoutRole({ path: [page, id] }: { path: string[] }) {
+  if (page === "groups") return id === undefined ? <Groups /> : <Group id={id} />;
+  if (page === "topics" && id)
+    return (
+      <>
+        <Heading parent="Topics" title={id} />
+        <Tabs
+          views={{ Records: <Records topic={id} />, Schemas: <Schemas topic={id} />, Groups: <GroupList topic={id} /> }}
+        />
+      </>
+    );
+  return (
+    <>
+      <Heading title="Your topics and groups" />
+      <Notice>You have no role, so the cluster's pages are closed. You can use what your ACLs allow.</Notice>
+      <Tabs views={{ Topics: <Topics />, Groups: <GroupList /> }} />
     </>
   );
 }

@@ -1,6 +1,7 @@
 // The bytes of keys, values and headers as text, hex and base64.
 
 import { type Api, messageOf } from "../api/client";
+import { visible } from "../format";
 
 type Part = Api["RecordBytes"];
 
@@ -10,7 +11,31 @@ export interface Draft {
   text: string;
 }
 
-export const FORMATS = { text: "Text", json: "JSON", hex: "Hex", base64: "Base64", null: "Null" };
+/** Formats that the gateway reads and writes, besides text, JSON, hex and base64. */
+const ENCODINGS = {
+  registry: "Schema",
+  msgpack: "MessagePack",
+  cbor: "CBOR",
+  uuid: "UUID",
+  int8: "int8",
+  int16: "int16",
+  int32: "int32",
+  int64: "int64",
+  uint8: "uint8",
+  uint16: "uint16",
+  uint32: "uint32",
+  uint64: "uint64",
+  float32: "float32",
+  float64: "float64",
+};
+const PLAIN = { text: "Text", json: "JSON", hex: "Hex", base64: "Base64" };
+
+export const READ_FORMATS: Record<Api["RecordFormat"], string> = { ...PLAIN, ...ENCODINGS };
+export const HEADER_FORMATS = { ...PLAIN, null: "Null" };
+export const WRITE_FORMATS = { ...HEADER_FORMATS, ...ENCODINGS };
+
+/** Undefined for the formats that the console turns into bytes by itself. */
+export const encodingOf = (format: string) => (format in ENCODINGS ? (format as Api["RecordFormat"]) : undefined);
 
 export function bytesOf({ text, base64 }: Part): Uint8Array {
   return text == null
@@ -30,10 +55,11 @@ export function hexDump(bytes: Uint8Array): string {
   return lines.join("\n");
 }
 
-/** A text field would change carriage returns, so such text is edited as hex. */
+/** A text field would change carriage returns and obey bidi controls, so such text is edited as hex. */
 export function draftOf(part?: Part | null): Draft {
   if (!part) return { format: "null", text: "" };
-  if (part.text != null && !part.text.includes("\r")) return { format: "text", text: part.text };
+  if (part.text != null && !part.text.includes("\r") && visible(part.text) === part.text)
+    return { format: "text", text: part.text };
   return { format: "hex", text: hex(bytesOf(part)) };
 }
 

@@ -1,99 +1,27 @@
-// One record, as JSON, text or hex. What is cut says so, and can be downloaded whole.
+// One record. What is cut says so, and can be loaded or downloaded whole.
 
 import { useState } from "preact/hooks";
 import { type Api, type Input, messageOf, send } from "../api/client";
-import { indent } from "../api/json";
-import { bytes, count, exact, preciseTime } from "../format";
-import { link, useParams } from "../router";
-import { closeDialog, Dialog, Opens } from "../ui/dialog";
+import { count, exact, preciseTime, visible } from "../format";
+import { link, place, setParams, useParams } from "../router";
+import { closeDialog, Dialog, dialog } from "../ui/dialog";
 import { Badge, Facts, Notice, Section } from "../ui/parts";
 import { type Column, LongTable } from "../ui/table";
-import { bytesOf, hex, hexDump, isWhole, save } from "./bytes";
+import { save } from "./bytes";
+import { conditionsOf } from "./fields";
 import { Produce } from "./produce";
+import { formatsOf } from "./search-form";
+import { preview, Viewer } from "./viewer";
+import { isCut, whole } from "./whole";
 
 const DOWNLOAD = "GET /v1/topics/{name}/records/{partition}/{offset}";
-const PREVIEW_CHARS = 300;
 
-type Part = Api["RecordBytes"];
+type Found = Api["FoundRecord"];
 type Download = (query: NonNullable<Input<typeof DOWNLOAD>["query"]>) => void;
-
-/** One line for a table. */
-export function preview(part?: Part | null) {
-  if (!part?.size_bytes) return <Badge>{part ? "empty" : "null"}</Badge>;
-  const text = part.schema?.json ?? part.text;
-  const format = text == null ? "hex" : part.schema?.format;
-  const line = text ?? hex(bytesOf({ ...part, base64: part.base64?.slice(0, PREVIEW_CHARS) }));
-  return (
-    <>
-      {format && <Badge>{format}</Badge>}{" "}
-      <code>
-        {line.slice(0, PREVIEW_CHARS)}
-        {line.length > PREVIEW_CHARS && "…"}
-      </code>
-    </>
-  );
-}
-
-function CopyButton({ text }: { text: string }) {
-  const [last, setLast] = useState<{ text: string; label: string }>();
-  const report = (label: string) => () => setLast({ text, label });
-  const copy = () => void navigator.clipboard.writeText(text).then(report("Copied"), report("Not copied"));
-  return <button onClick={copy}>{last?.text === text ? last.label : "Copy"}</button>;
-}
-
-function Viewer({ title, part, download }: { title: string; part: Part; download: (decoded: boolean) => void }) {
-  const { schema } = part;
-  const tokens = indent(schema?.json ?? part.text ?? "") ?? (schema?.json ? [{ text: schema.json }] : undefined);
-  const views = tokens ? ["JSON", "Text", "Hex"] : ["Text", "Hex"];
-  const [chosen, choose] = useState("");
-  const view = views.includes(chosen) ? chosen : tokens || part.text != null ? views[0] : "Hex";
-  const isDecoded = view === "JSON" && schema?.json != null;
-  const plain = view === "Hex" ? hexDump(bytesOf(part)) : (part.text ?? new TextDecoder().decode(bytesOf(part)));
-  const pieces = view === "JSON" && tokens ? tokens : [{ text: plain }];
-  const content = pieces.map(({ text }) => text).join("");
-  const controls = (
-    <>
-      <small>{bytes(part.size_bytes)}</small>
-      {schema && (
-        <Badge>
-          {schema.format} schema {schema.id}
-        </Badge>
-      )}
-      <span class="segments">
-        {views.map((name) => (
-          <button key={name} aria-pressed={name === view} onClick={() => choose(name)}>
-            {name}
-          </button>
-        ))}
-      </span>
-      {isSecureContext && <CopyButton text={content} />}
-      <button onClick={() => download(isDecoded)}>Download</button>
-    </>
-  );
-  return (
-    <Section title={title} aside={controls}>
-      <Notice>{schema?.error && `Not decoded: ${schema.error}`}</Notice>
-      <Notice tone="warn">
-        {(isDecoded ? schema.truncated : part.truncated) && "This is only the beginning. The download has all of it."}
-      </Notice>
-      <pre class={view === "Hex" ? "hex" : undefined} tabIndex={0}>
-        {pieces.map(({ text, kind }, at) =>
-          kind ? (
-            <span key={at} class={`json-${kind}`}>
-              {text}
-            </span>
-          ) : (
-            text
-          ),
-        )}
-      </pre>
-    </Section>
-  );
-}
 
 function Headers({ record: { headers, header_count }, download }: { record: Api["FoundRecord"]; download: Download }) {
   const columns: Column<Api["RecordHeader"]>[] = [
-    { title: "Name", style: "name", cell: (header) => <code>{header.name}</code> },
+    { title: "Name", style: "name", cell: (header) => <code>{visible(header.name)}</code> },
     { title: "Value", style: "prose", cell: (header) => preview(header.value) },
     {
       title: "Actions",
@@ -120,58 +48,30 @@ function Headers({ record: { headers, header_count }, download }: { record: Api[
   );
 }
 
-export function RecordDetails(props: {
-  topic: string;
-  records: Api["FoundRecord"][];
-  first: number;
-  onProduced: () => void;
-}) {
-  const { topic, records } = props;
-  const { uncommitted } = useParams();
-  const [{ index, error }, setState] = useState<{ index: number; error?: string }>({ index: props.first });
-  const record = records[index];
-  if (!record) return null;
+function addFilter(condition: string) {
+  closeDialog();
+  setParams({ fields: [...new Set([...conditionsOf(place.value.params.fields), condition])].join("\n") });
+}
+
+function Contents({ topic, record, onError }: { topic: string; record: Found; onError: (error: unknown) => void }) {
   const { partition, offset } = record;
+  const formats = formatsOf(useParams());
   const download: Download = (query) => {
+    const extension = query.decoded ? "json" : query.format ? "txt" : "bin";
     send(DOWNLOAD, { path: { name: topic, partition, offset }, query: { ...query, read_uncommitted: true } }).then(
-      (content) =>
-        save(`${topic}-${partition}-${offset}-${query.part ?? ""}.${query.decoded ? "json" : "bin"}`, content),
-      (error: unknown) => setState({ index, error: messageOf(error) }),
+      (content) => save(`${topic}-${partition}-${offset}-${query.part ?? ""}.${extension}`, content),
+      onError,
     );
   };
-  const viewer = (title: string, part: "key" | "value") =>
-    record[part] ? (
-      <Viewer title={title} part={record[part]} download={(decoded) => download({ part, decoded })} />
-    ) : (
-      <Section title={title} aside={<Badge>null</Badge>} />
-    );
-  const href = link(["topics", topic], {
-    from: "offset",
-    offset: exact(offset),
-    partitions: exact(partition),
-    uncommitted,
-  });
+  const viewer = (title: string, part: "key" | "value") => {
+    const bytes = record[part];
+    if (!bytes) return <Section title={title} aside={<Badge>null</Badge>} />;
+    const decoding = bytes.schema ? { decoded: true } : { format: formats[`${part}_format`] ?? undefined };
+    const downloadPart = (decoded: boolean) => download({ part, ...(decoded && decoding) });
+    return <Viewer title={title} part={bytes} download={downloadPart} onFilter={addFilter} />;
+  };
   return (
-    <Dialog title={`${topic}-${partition}, offset ${offset}`} shape="drawer">
-      <div class="filters">
-        <button disabled={index === 0} onClick={() => setState({ index: index - 1 })}>
-          Previous
-        </button>
-        <button disabled={index === records.length - 1} onClick={() => setState({ index: index + 1 })}>
-          Next
-        </button>
-        <div class="actions">
-          <a href={href} onClick={closeDialog}>
-            Read from here
-          </a>
-          {isWhole(record) && (
-            <Opens label="Produce a copy">
-              <Produce topic={topic} original={record} onProduced={props.onProduced} />
-            </Opens>
-          )}
-        </div>
-      </div>
-      <Notice tone="bad">{error}</Notice>
+    <>
       <Facts
         small
         of={{
@@ -184,6 +84,61 @@ export function RecordDetails(props: {
       {viewer("Key", "key")}
       {viewer("Value", "value")}
       {record.header_count > 0 && <Headers record={record} download={download} />}
+    </>
+  );
+}
+
+export function RecordDetails(props: { topic: string; records: Found[]; first: number; onProduced: () => void }) {
+  const { topic, records } = props;
+  const params = useParams();
+  const [{ index, loaded, busy, error }, setState] = useState<{
+    index: number;
+    loaded?: Found;
+    busy?: boolean;
+    error?: string;
+  }>({ index: props.first });
+  const record = loaded ?? records[index];
+  if (!record) return null;
+  // An answer may come after the user has gone on to another record.
+  const update = (change: object) =>
+    setState((old) => (old.index === index ? { index, loaded: old.loaded, ...change } : old));
+  const onError = (error: unknown) => update({ error: messageOf(error) });
+  const load = (then: (loaded: Found) => void) => {
+    update({ busy: true });
+    whole(topic, record, formatsOf(params)).then(then, onError);
+  };
+  const own = dialog.value;
+  const produce = (original: Found) => {
+    if (dialog.value === own) dialog.set(<Produce topic={topic} original={original} onProduced={props.onProduced} />);
+  };
+  const { partition, offset } = record;
+  const { uncommitted, key_format, value_format } = params;
+  const start = { from: "offset", offset: exact(offset), partitions: exact(partition) };
+  return (
+    <Dialog title={`${topic}-${partition}, offset ${offset}`} shape="drawer">
+      <div class="filters">
+        <button disabled={index === 0} onClick={() => setState({ index: index - 1 })}>
+          Previous
+        </button>
+        <button disabled={index === records.length - 1} onClick={() => setState({ index: index + 1 })}>
+          Next
+        </button>
+        <div class="actions">
+          <a href={link(["topics", topic], { ...start, uncommitted, key_format, value_format })} onClick={closeDialog}>
+            Read from here
+          </a>
+          {isCut(record) && (
+            <button aria-busy={busy} onClick={() => load((loaded) => update({ loaded }))}>
+              Load all
+            </button>
+          )}
+          <button aria-busy={busy} onClick={() => load(produce)}>
+            Produce a copy
+          </button>
+        </div>
+      </div>
+      <Notice tone="bad">{error}</Notice>
+      <Contents topic={topic} record={record} onError={onError} />
     </Dialog>
   );
 }

@@ -2,9 +2,12 @@
 //
 // Invariant: the file has whole records, and those of a partition in their order, or there is no file.
 
-import { type Api, call } from "../api/client";
+import type { Api } from "../api/client";
 import { indent, stringify } from "../api/json";
-import { isWhole, save } from "./bytes";
+import { plural } from "../format";
+import { save } from "./bytes";
+import type { Progress } from "./search";
+import { whole } from "./whole";
 
 const BYTES_MAX = 256 << 20;
 
@@ -31,13 +34,16 @@ function lineOf({ partition, offset, timestamp_ms, key, value, headers }: Found)
   return `${line.slice(0, -1)}${decoded("key", key)}${decoded("value", value)}}\n`;
 }
 
-async function whole(name: string, record: Found): Promise<Found> {
-  const { partition, offset, key, value } = record;
-  if (isWhole(record) && !key?.schema?.truncated && !value?.schema?.truncated) return record;
-  const body = { partitions: [partition], offset, limit: 1, whole: true, read_uncommitted: true };
-  const [found] = (await call("POST /v1/topics/{name}/records/search", { path: { name }, body })).records;
-  if (found?.offset === offset && isWhole(found)) return found;
-  throw new Error(`offset ${offset} of partition ${partition} cannot be read whole`);
+/** Says what the file has, and what it lacks. */
+export function summaryOf({ records, hasMore, dropped, problems, openTransactions, undecoded }: Progress): string {
+  const waiting = openTransactions.reduce((sum, open) => sum + Number(open.waiting_offsets), 0);
+  const lacks = [
+    (hasMore || dropped) && "records that are not listed",
+    waiting > 0 && `${plural(waiting, "offset")} behind open transactions`,
+    undecoded > 0 && `${plural(undecoded, "record")} that could not be decoded`,
+    problems.length > 0 && "what could not be read",
+  ].filter(Boolean);
+  return `Exported ${plural(records.length, "record")}.${lacks.length ? ` Left out: ${lacks.join(", ")}.` : ""}`;
 }
 
 export async function exportRecords(topic: string, records: Found[]) {

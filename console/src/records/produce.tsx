@@ -1,27 +1,117 @@
-// Writes one record: a new one, or a copy with the same bytes.
+// Writes one record: a new one, which the gateway may encode, or a copy with the same bytes.
 
 import { useState } from "preact/hooks";
 import { type Api, call } from "../api/client";
 import { exact } from "../format";
 import { Choice, Field, FormDialog, Lines, optionalNumber, Row, type Values } from "../ui/form";
-import { type Draft, draftOf, encode, FORMATS } from "./bytes";
+import { type Draft, draftOf, encode, encodingOf, HEADER_FORMATS, WRITE_FORMATS } from "./bytes";
 
 const BLANK: Draft = { format: "text", text: "" };
 
-function BytesField({ label, name, draft, rows = 1 }: { label: string; name: string; draft: Draft; rows?: number }) {
+/** A change of these can lead to another partition. */
+const PLACING_FIELDS = /^(topic|key(-.+)?)$/;
+
+type Subject = Api["SubjectSchema"] | null;
+
+function SchemaFields({ label, name, schema }: { label: string; name: string; schema?: Subject }) {
+  return (
+    <Row>
+      <Field
+        label={`${label}'s schema id`}
+        name={`${name}-schema`}
+        type="number"
+        min={0}
+        placeholder="The topic's latest"
+        hint={`Write the ${name} as JSON`}
+        defaultValue={schema?.id.toString()}
+      />
+      {schema?.messages.length !== 0 && (
+        <Field
+          label={`${label}'s message`}
+          name={`${name}-message`}
+          placeholder={schema?.messages[0] ?? "The first"}
+          hint="Only for Protobuf"
+          list={`${name}-messages`}
+        />
+      )}
+      <datalist id={`${name}-messages`}>
+        {schema?.messages.map((message) => (
+          <option key={message} value={message} />
+        ))}
+      </datalist>
+    </Row>
+  );
+}
+
+interface BytesProps {
+  label: string;
+  name: string;
+  draft: Draft;
+  rows?: number;
+}
+
+function BytesField(props: BytesProps & { formats: Record<string, string>; onFormat?: (format: string) => void }) {
+  const { label, name, draft, rows = 1 } = props;
   const [format, setFormat] = useState(draft.format);
+  const onChange = (chosen: string) => {
+    setFormat(chosen);
+    props.onFormat?.(chosen);
+  };
   return (
     <>
       <Lines label={label} name={name} rows={rows} defaultValue={draft.text} disabled={format === "null"} />
       <Choice
         label={`${label} as`}
         name={`${name}-format`}
-        options={FORMATS}
+        options={props.formats}
         initial={draft.format}
-        onChange={setFormat}
+        onChange={onChange}
       />
     </>
   );
+}
+
+/** The key or the value. */
+function PartFields(
+  props: Omit<BytesProps, "draft"> & { original?: Api["RecordBytes"] | null; isCopy: boolean; schema?: Subject },
+) {
+  const [draft] = useState(() =>
+    props.isCopy ? draftOf(props.original) : props.schema ? { format: "registry", text: "" } : BLANK,
+  );
+  const [format, setFormat] = useState(draft.format);
+  return (
+    <>
+      <Row>
+        <BytesField {...props} draft={draft} formats={WRITE_FORMATS} onFormat={setFormat} />
+      </Row>
+      {format === "registry" && <SchemaFields {...props} />}
+    </>
+  );
+}
+
+function encodingsOf(values: Values): Omit<Api["NewRecords"], "records"> {
+  // An empty key is no key, and needs no schema.
+  const format = (name: string) => (name === "key" && !values(name) ? undefined : encodingOf(values(`${name}-format`)));
+  const schema = (name: string) =>
+    format(name) === "registry"
+      ? { id: optionalNumber(values(`${name}-schema`)), message: values(`${name}-message`).trim() || undefined }
+      : undefined;
+  return {
+    key_format: format("key"),
+    value_format: format("value"),
+    key_schema: schema("key"),
+    value_schema: schema("value"),
+  };
+}
+
+async function write(values: Values, record: Api["NewRecord"]): Promise<string> {
+  const name = values("topic").trim();
+  const body = { records: [record], ...encodingsOf(values), timeout_ms: 30_000 };
+  const [result] = (await call("POST /v1/topics/{name}/records", { path: { name }, body })).results;
+  if (result?.outcome === "written") return `Written to ${name}-${result.partition} at offset ${exact(result.offset)}.`;
+  const outcome =
+    result?.outcome === "refused" ? "Not written" : "It may have been written, so check before you send it again";
+  throw new Error(`${outcome}: ${result?.error ?? "no result"}`);
 }
 
 function recordOf(values: Values, headerIds: number[], keepsEmptyKey: boolean): Api["NewRecord"] {
@@ -41,51 +131,46 @@ function recordOf(values: Values, headerIds: number[], keepsEmptyKey: boolean): 
   };
 }
 
-export function Produce({
-  topic,
-  original,
-  onProduced,
-}: {
+export function Produce(props: {
   topic: string;
   original?: Api["FoundRecord"];
+  schemas?: { key?: Subject; value?: Subject };
   onProduced: () => void;
 }) {
+  const { topic, original, schemas } = props;
   const [headers, setHeaders] = useState(
     original?.headers.map(({ name, value }, id) => ({ id, name, draft: draftOf(value) })) ?? [],
   );
   const addHeader = () => setHeaders([...headers, { id: (headers.at(-1)?.id ?? 0) + 1, name: "", draft: BLANK }]);
-  const action = async (values: Values) => {
-    const name = values("topic").trim();
-    const records = [
-      recordOf(
-        values,
-        headers.map(({ id }) => id),
-        original?.key?.size_bytes === 0,
-      ),
-    ];
-    const [result] = (
-      await call("POST /v1/topics/{name}/records", { path: { name }, body: { records, timeout_ms: 30_000 } })
-    ).results;
-    if (result?.outcome !== "written") {
-      const outcome =
-        result?.outcome === "refused" ? "Not written" : "It may have been written, so check before you send it again";
-      throw new Error(`${outcome}: ${result?.error ?? "no result"}`);
-    }
-    onProduced();
-    return `Written to ${name}-${result.partition} at offset ${exact(result.offset)}.`;
+  const [partition, setPartition] = useState({ text: original?.partition.toString() ?? "", isTyped: false });
+  // In its original's partition, a copy with another topic or key would be out of its key's order.
+  const onInput = ({ target }: Event) => {
+    const { name, value } = target as HTMLInputElement;
+    if (name === "partition") setPartition({ text: value, isTyped: true });
+    else if (PLACING_FIELDS.test(name) && !partition.isTyped) setPartition({ text: "", isTyped: false });
   };
+  const action = async (values: Values) => {
+    const headerIds = headers.map(({ id }) => id);
+    const done = await write(values, recordOf(values, headerIds, original?.key?.size_bytes === 0));
+    props.onProduced();
+    return done;
+  };
+  const isCopy = Boolean(original);
   return (
-    <FormDialog title="Produce a record" shape="wide" submit="Produce" action={action}>
-      <Row>
-        <BytesField label="Key" name="key" draft={original ? draftOf(original.key) : BLANK} />
-      </Row>
-      <Row>
-        <BytesField label="Value" name="value" rows={8} draft={original ? draftOf(original.value) : BLANK} />
-      </Row>
+    <FormDialog title="Produce a record" shape="wide" submit="Produce" action={action} onInput={onInput}>
+      <PartFields label="Key" name="key" isCopy={isCopy} original={original?.key} schema={schemas?.key} />
+      <PartFields
+        label="Value"
+        name="value"
+        rows={8}
+        isCopy={isCopy}
+        original={original?.value}
+        schema={schemas?.value}
+      />
       {headers.map(({ id, name, draft }) => (
         <Row key={id}>
           <Field label="Header name" name={`name-${id}`} defaultValue={name} />
-          <BytesField label="Header value" name={`header-${id}`} draft={draft} />
+          <BytesField label="Header value" name={`header-${id}`} draft={draft} formats={HEADER_FORMATS} />
           <button type="button" onClick={() => setHeaders(headers.filter((header) => header.id !== id))}>
             Remove
           </button>
@@ -99,7 +184,7 @@ export function Produce({
           type="number"
           min={0}
           placeholder="By the key"
-          defaultValue={original?.partition.toString()}
+          value={partition.text}
         />
         <button type="button" onClick={addHeader}>
           Add header

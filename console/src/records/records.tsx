@@ -10,15 +10,18 @@ import { useStore } from "../store";
 import { dialog, Opens, toast } from "../ui/dialog";
 import { Badge, Bar, Empty, Loaded, Notice } from "../ui/parts";
 import { type Column, Table } from "../ui/table";
-import { preview, RecordDetails } from "./details";
-import { exportRecords } from "./export";
+import { DeleteRecords } from "./delete";
+import { RecordDetails } from "./details";
+import { exportRecords, summaryOf } from "./export";
+import { LeftOut } from "./left-out";
 import { Produce } from "./produce";
 import { type Progress, RECORDS_MAX, Search } from "./search";
 import { requestOf, SearchForm } from "./search-form";
+import { preview } from "./viewer";
 
 type Found = Api["FoundRecord"];
 
-function GatewayLinks() {
+export function GatewayLinks() {
   const links = ({ gateways }: Api["Gateways"]) => {
     const urls = [...new Set(gateways.flatMap((gateway) => gateway.rest_url ?? []))].filter((url) =>
       /^https?:\/\//.test(url),
@@ -54,12 +57,14 @@ function Status({ activity, records, dropped, scannedRecords, scannedBytes, rema
   );
 }
 
-function ExportButton({ topic, records }: { topic: string; records: Found[] }) {
+function ExportButton({ topic, progress }: { topic: string; progress: Progress }) {
+  const { records } = progress;
   const [busy, setBusy] = useState(false);
   const start = () => {
     if (busy) return;
     setBusy(true);
     exportRecords(topic, records)
+      .then(() => toast.set(summaryOf(progress)))
       .catch((error: unknown) => toast.set(`Not exported: ${messageOf(error)}`))
       .finally(() => setBusy(false));
   };
@@ -92,10 +97,11 @@ function columnsOf(open: (record: Found) => void): Column<Found>[] {
   ];
 }
 
-function whyEmpty({ activity, hasMore, scannedRecords }: Progress): string {
+function whyEmpty({ activity, hasMore, scannedRecords, openTransactions }: Progress): string {
   if (activity) return activity === "following" ? "Waiting for records…" : "Searching…";
   if (hasMore) return "Nothing found so far.";
-  return scannedRecords ? "No record matches." : "No records.";
+  if (scannedRecords) return "No record matches.";
+  return openTransactions.length ? "No records before the open transaction." : "No records.";
 }
 
 function Results({ topic }: { topic: string }) {
@@ -113,7 +119,7 @@ function Results({ topic }: { topic: string }) {
     void search.run("searching");
     return () => search.stop();
   }, [search]);
-  const { activity, records, hasMore, problems, error } = progress;
+  const { activity, records, hasMore, error } = progress;
   const follows = activity === "following";
   const onProduced = () => {
     if (search.value.activity !== "following") setParams({});
@@ -126,24 +132,23 @@ function Results({ topic }: { topic: string }) {
         <Status {...progress} />
         <div class="actions">
           {activity === "searching" && <button onClick={() => search.stop()}>Stop</button>}
-          <button onClick={() => (follows ? search.stop() : void search.run("following"))}>
+          <button
+            disabled={Boolean(params.until)}
+            onClick={() => (follows ? search.stop() : void search.run("following"))}
+          >
             {follows ? "Pause" : "Follow"}
           </button>
-          <ExportButton topic={topic} records={records} />
+          <ExportButton topic={topic} progress={progress} />
           <Opens label="Produce">
             <Produce topic={topic} onProduced={onProduced} />
+          </Opens>
+          <Opens label="Delete records" style="danger">
+            <DeleteRecords topic={topic} onDeleted={() => setParams({})} />
           </Opens>
         </div>
       </div>
       <Notice tone="bad">{error}</Notice>
-      <Notice tone="warn">
-        {problems.length > 0 &&
-          problems.map(({ partition, detail }, at) => (
-            <p key={at}>
-              Partition {partition}: {detail}
-            </p>
-          ))}
-      </Notice>
+      <LeftOut {...progress} />
       {(!error || records.length > 0) && (
         <Table
           columns={columnsOf(open)}

@@ -2,21 +2,38 @@
 
 import type { TargetedEvent } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import type { Api } from "../api/client";
-import { parseIds, parseInteger, time } from "../format";
+import { type Api, messageOf } from "../api/client";
+import { parseIds, parseInteger } from "../format";
 import { setParams, useParams } from "../router";
-import { Check, Choice, Field, valuesOf } from "../ui/form";
+import { parseTime } from "../time";
+import { Check, Choice, Field, valuesOf, type Values } from "../ui/form";
+import { Notice } from "../ui/parts";
+import { TimeField } from "../ui/time-field";
+import { READ_FORMATS } from "./bytes";
+import { conditionsOf } from "./fields";
+import type { Formats } from "./whole";
+
+type Params = Record<string, string | undefined>;
 
 const STARTS = { newest: "Newest", oldest: "Oldest", time: "Time", offset: "Offset" };
-const FIELDS = ["from", "offset", "partitions", "text", "key", "header", "regex", "uncommitted"];
+const ENDS = { "": "The end", time: "Time", offset: "Offset" };
+const FORMATS = { "": "Automatic", ...READ_FORMATS };
+const FIELDS = "from offset until end_offset partitions text key header regex uncommitted key_format value_format";
 
-export function requestOf(params: Record<string, string | undefined>): Api["RecordSearch"] {
+/** The gateway refuses a format that it does not know. */
+export const formatsOf = ({ key_format, value_format }: Params) => ({ key_format, value_format }) as Formats;
+
+export function requestOf(params: Params): Api["RecordSearch"] {
   const from = (["oldest", "time", "offset"] as const).find((start) => start === params.from) ?? "newest";
   const [header, ...value] = params.header?.split("=") ?? [];
   return {
     from,
     offset: from === "offset" ? parseInteger(params.offset ?? "") : undefined,
     time_ms: from === "time" ? parseInteger(params.time ?? "") : undefined,
+    end_offset: params.until === "offset" ? parseInteger(params.end_offset ?? "") : undefined,
+    end_time_ms: params.until === "time" ? parseInteger(params.end_time ?? "") : undefined,
+    fields: params.fields ? conditionsOf(params.fields) : undefined,
+    ...formatsOf(params),
     partitions: parseIds(params.partitions ?? ""),
     key: params.key,
     header,
@@ -26,52 +43,81 @@ export function requestOf(params: Record<string, string | undefined>): Api["Reco
   };
 }
 
-function submit(event: TargetedEvent<HTMLFormElement>) {
-  event.preventDefault();
-  const values = valuesOf(event.currentTarget);
-  // In milliseconds, a link means the same time in every zone.
-  const time = values("time") && String(Date.parse(values("time")));
-  setParams({ ...Object.fromEntries(FIELDS.map((name) => [name, values(name)])), time });
+function paramsOf(values: Values, conditionCount: number): Params {
+  // In milliseconds, a link means the same time in every zone, and on every day.
+  const time = (name: string) => values(name) && String(parseTime(values(name)));
+  const conditions = Array.from({ length: conditionCount }, (_, at) => values(`field-${at}`).trim());
+  return {
+    ...Object.fromEntries(FIELDS.split(" ").map((name) => [name, values(name)])),
+    time: time("time"),
+    end_time: time("end_time"),
+    fields: conditions.filter(Boolean).join("\n"),
+  };
 }
 
 export function SearchForm() {
   const params = useParams();
   const form = useRef<HTMLFormElement>(null);
   const [from, setFrom] = useState(params.from);
-  const [hourAgo] = useState(Date.now() - 3_600_000);
+  const [until, setUntil] = useState(params.until);
+  const [hourAgo] = useState(String(Math.floor(Date.now() / 1000 - 3600) * 1000));
+  // There is always an empty field for one more.
+  const conditions = [...conditionsOf(params.fields), ""];
+  const [error, setError] = useState("");
+  const onSubmit = (event: TargetedEvent<HTMLFormElement>) => {
+    event.preventDefault();
+    try {
+      setParams(paramsOf(valuesOf(event.currentTarget), conditions.length));
+    } catch (error) {
+      setError(messageOf(error));
+    }
+  };
   // A link or the browser's Back button can change the search too.
   useLayoutEffect(() => {
+    setError("");
     setFrom(params.from);
+    setUntil(params.until);
     form.current?.reset();
-    const select = form.current?.querySelector("select");
-    if (select) select.value = params.from ?? "newest";
+    for (const select of form.current?.querySelectorAll("select") ?? []) {
+      select.value = params[select.name] ?? (select.name === "from" ? "newest" : "");
+    }
   }, [params]);
   const field = (name: string) => ({ name, defaultValue: params[name] ?? "" });
   return (
-    <form ref={form} class="search" role="search" onSubmit={submit} autocomplete="off" spellcheck={false}>
+    <form ref={form} class="search" role="search" onSubmit={onSubmit} autocomplete="off" spellcheck={false}>
       <div class="row">
         <Choice label="Start at" name="from" options={STARTS} onChange={setFrom} />
         {from === "offset" && <Field label="Offset" {...field("offset")} required />}
-        {from === "time" && (
-          <Field
-            label="Time"
-            name="time"
-            type="datetime-local"
-            step={1}
-            defaultValue={time(Number(params.time ?? hourAgo))}
-            required
-          />
+        {from === "time" && <TimeField key={params.time} label="Time" name="time" initial={params.time ?? hourAgo} />}
+        <Choice label="End before" name="until" options={ENDS} onChange={setUntil} />
+        {until === "offset" && <Field label="End offset" {...field("end_offset")} required />}
+        {until === "time" && (
+          <TimeField key={`end-${params.end_time ?? ""}`} label="End time" name="end_time" initial={params.end_time} />
         )}
+        <Field label="Partitions" placeholder="All" {...field("partitions")} />
+        <Choice label="Keys as" name="key_format" options={FORMATS} />
+        <Choice label="Values as" name="value_format" options={FORMATS} />
+      </div>
+      <div class="row">
         <Field label="Contains" type="search" placeholder="Text in key, value or headers" {...field("text")} />
         <Field label="Key" placeholder="Exact key" {...field("key")} />
         <Field label="Header" placeholder="name=value" {...field("header")} />
-        <Field label="Partitions" placeholder="All" {...field("partitions")} />
+        {conditions.map((text, at) => (
+          <Field
+            key={at}
+            label={at ? `Field ${at + 1}` : "Field"}
+            name={`field-${at}`}
+            placeholder="value.total>100"
+            defaultValue={text}
+          />
+        ))}
         <button class="primary">Search</button>
       </div>
       <div class="words">
         <Check label="Regular expression" name="regex" initial={Boolean(params.regex)} />
         <Check label="Also open and aborted transactions" name="uncommitted" initial={Boolean(params.uncommitted)} />
       </div>
+      <Notice tone="bad">{error}</Notice>
     </form>
   );
 }

@@ -22,6 +22,11 @@ export interface Progress {
   scannedBytes: number;
   remaining: Int;
   problems: Api["SearchProblem"][];
+  /** At most one for each partition. */
+  openTransactions: Api["OpenTransaction"][];
+  /** Records that a filter has left out because it could not decode them. */
+  undecoded: number;
+  undecodedCause?: string | null;
   error?: string;
 }
 
@@ -35,7 +40,19 @@ const START: Progress = {
   scannedBytes: 0,
   remaining: 0,
   problems: [],
+  openTransactions: [],
+  undecoded: 0,
 };
+
+/** A transaction counts as open until the search passes its first offset, or waits in vain without meeting it. */
+function stillOpen(old: Api["OpenTransaction"][], found: Api["FoundRecords"], follow: boolean) {
+  const named = found.open_transactions ?? [];
+  if (follow && !found.scanned_records && found.problems.length === 0) return named;
+  const isOutdated = ({ partition, start_offset }: Api["OpenTransaction"]) =>
+    named.some((open) => open.partition === partition) ||
+    found.records.some((record) => record.partition === partition && record.offset >= start_offset);
+  return [...old.filter((open) => !isOutdated(open)), ...named];
+}
 
 export class Search extends Store<Progress> {
   private running = new AbortController();
@@ -83,14 +100,14 @@ export class Search extends Store<Progress> {
   }
 
   private async advance(wantsToFollow: boolean, limit: number, signal: AbortSignal) {
-    const { from, offset, time_ms, partitions, ...filters } = this.request();
+    const { from, offset, time_ms, end_offset, end_time_ms, partitions, ...filters } = this.request();
     const isBackward = from === "newest";
     // Without the newest records, following has nothing to connect to, and starts again.
     const restarts = wantsToFollow && isBackward && !this.followCursor;
     const follow = wantsToFollow && !restarts;
     const prepends = follow && isBackward;
     const cursor = restarts ? undefined : prepends ? this.followCursor : this.cursor;
-    const start = cursor ? { cursor } : { from, offset, time_ms, partitions };
+    const start = cursor ? { cursor } : { from, offset, time_ms, end_offset, end_time_ms, partitions };
     const found = await this.step({ ...start, ...filters, follow, limit }, signal);
     signal.throwIfAborted();
 
@@ -111,6 +128,9 @@ export class Search extends Store<Progress> {
       scannedBytes: old.scannedBytes + Number(found.scanned_bytes),
       remaining: found.remaining_offsets,
       problems: [...old.problems.filter((problem) => !problem.retried), ...found.problems].slice(0, PROBLEMS_MAX),
+      openTransactions: stillOpen(old.openTransactions, found, follow),
+      undecoded: old.undecoded + Number(found.undecoded_records ?? 0),
+      undecodedCause: old.undecodedCause ?? found.undecoded_cause,
       error: undefined,
     });
     return found;

@@ -70,10 +70,11 @@ function User({ user: { name, role, source, groups = [] } }: { user: Api["Identi
   );
 }
 
-function Content({ path: [first, id] }: { path: string[] }) {
+function Content({ path }: { path: string[] }) {
+  const [first, id] = path;
   const [error] = useErrorBoundary(reportError) as [unknown, unknown];
   if (error) return <Notice tone="bad">This page has failed: {messageOf(error)}</Notice>;
-  if (!has("read")) return <WithoutRole topic={first === "topics" ? id : undefined} />;
+  if (!has("read")) return <WithoutRole path={path} />;
   const page = PAGES.find((one) => one.path === first);
   if (!page)
     return (
@@ -149,6 +150,12 @@ export function Shell({ user }: { user: Api["Identity"] }) {
         </footer>
       </aside>
       <main class="stack" tabIndex={-1}>
+        {user.without_controller && (
+          <Notice tone="warn">
+            No controller answers. You can still read and write the records of{" "}
+            <a href={link(["topics"])}>your topics</a>.
+          </Notice>
+        )}
         <Content key={link(path)} path={path} />
       </main>
       <Overlays />

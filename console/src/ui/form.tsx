@@ -1,7 +1,7 @@
 // Forms. The browser keeps the values, and an error leaves them in place.
 
 import type { InputHTMLAttributes, TargetedEvent } from "preact";
-import { useId, useState } from "preact/hooks";
+import { useId, useRef, useState } from "preact/hooks";
 import { messageOf } from "../api/client";
 import { refresh } from "../api/poll";
 import { closeDialog, Dialog, dialog, type DialogProps, toast } from "./dialog";
@@ -35,13 +35,30 @@ export function useSubmit(action: (values: Values) => Promise<void>) {
   return { ...state, onSubmit };
 }
 
+/** What a form would do. An edit takes it back, also while its answer is on the way. */
+export function usePreview<T>() {
+  const [preview, setPreview] = useState<T>();
+  const edits = useRef(0);
+  const load = async (answer: Promise<T>) => {
+    const before = edits.current;
+    const loaded = await answer;
+    if (edits.current === before) setPreview(loaded);
+    return null;
+  };
+  const onInput = () => {
+    edits.current += 1;
+    setPreview(undefined);
+  };
+  return { preview, load, onInput };
+}
+
 interface FormProps extends DialogProps {
   submit: string;
   danger?: boolean;
   disabled?: boolean;
   /** Returns what was done, which closes the dialog, or null to keep it open. */
   action: (values: Values) => Promise<string | null>;
-  onInput?: () => void;
+  onInput?: (event: Event) => void;
 }
 
 /** A double click or a held Enter key would confirm a preview that the user has not seen. */

@@ -4,7 +4,7 @@ import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
 import type { Int } from "../api/json";
 import type { Polled } from "../api/poll";
-import { UNKNOWN } from "../format";
+import { count, type Maybe, UNKNOWN, visible } from "../format";
 import { link, place } from "../router";
 
 export interface Parent {
@@ -128,7 +128,16 @@ export function Tabs({ views }: { views: Record<string, ComponentChildren> }) {
 }
 
 /** Groups and transactions may have the empty id. */
-export const shown = (id: string) => (id.trim() ? id : JSON.stringify(id));
+export const shown = (id: string) => visible(id.trim() ? id : JSON.stringify(id));
+
+export function lagOf({ lag, lag_incomplete }: { lag?: Maybe; lag_incomplete?: boolean }) {
+  if (!lag_incomplete) return count(lag);
+  return (
+    <span title="A broker did not answer or is older, an offset is beyond the end, or ACLs hide a topic">
+      <Badge tone="warn">incomplete</Badge> {count(lag)}
+    </span>
+  );
+}
 
 export const topicLink = (name: string) => <a href={link(["topics", name])}>{name}</a>;
 export const groupLink = (id: string) => <a href={link(["groups", id])}>{shown(id)}</a>;

@@ -3,7 +3,7 @@
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { Polled } from "../api/poll";
-import { count, UNKNOWN } from "../format";
+import { count, UNKNOWN, visible } from "../format";
 import { setParams, useParams } from "../router";
 import { Empty, Loaded, type Parent } from "./parts";
 
@@ -57,6 +57,8 @@ function Header<T>({ columns }: { columns: Column<T>[] }) {
   );
 }
 
+const contentOf = (cell: ComponentChildren) => (typeof cell === "string" ? visible(cell) : (cell ?? UNKNOWN));
+
 export function Table<T>({ columns, rows, empty, rowKey, onOpen }: TableProps<T> & { rows: T[] }) {
   if (rows.length === 0) return <Empty>{empty ?? "None."}</Empty>;
   const open = (row: T) => {
@@ -73,7 +75,7 @@ export function Table<T>({ columns, rows, empty, rowKey, onOpen }: TableProps<T>
             <tr key={rowKey?.(row) ?? at} onClick={onOpen && (() => open(row))}>
               {columns.map(({ title, style, cell }) => (
                 <td key={title} data-title={title} class={style}>
-                  {cell(row) ?? UNKNOWN}
+                  {contentOf(cell(row))}
                 </td>
               ))}
             </tr>

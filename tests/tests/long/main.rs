@@ -10,6 +10,7 @@ mod catch_up;
 mod cloned_broker;
 mod combined;
 mod compaction;
+mod console;
 mod containers;
 mod discovery;
 mod failover;

@@ -1,0 +1,65 @@
+// Topics without their numbers: for a user without a role, and while no controller answers.
+
+import type { Api } from "../api/client";
+import { usePoll } from "../api/poll";
+import { count } from "../format";
+import { useParams } from "../router";
+import { Badge, Loaded, topicLink } from "../ui/parts";
+import { type Column, Filters, LongTable, PagedTable, TextFilter, usePages } from "../ui/table";
+
+type Marks = Partial<Pick<Api["TopicSummary"], "internal" | "tiered" | "mirror">>;
+
+export function topicMarks({ internal, tiered, mirror }: Marks) {
+  return (
+    <>
+      {internal && <Badge>internal</Badge>} {tiered && <Badge>tiered</Badge>}{" "}
+      {mirror != null && <Badge>read-only, mirrored by {mirror}</Badge>}
+    </>
+  );
+}
+
+const COLUMNS: Column<Api["ReadableTopic"] & Marks>[] = [
+  {
+    title: "Topic",
+    style: "name",
+    cell: (topic) => (
+      <>
+        {topicLink(topic.name)} {topicMarks(topic)}
+      </>
+    ),
+  },
+  { title: "Partitions", style: "number", cell: (topic) => count(topic.partition_count) },
+];
+
+/** The gateway answers by itself. */
+export function ReadableTopics() {
+  const search = useParams().search?.toLowerCase() ?? "";
+  const table = ({ topics }: Api["ReadableTopics"]) => (
+    <LongTable
+      columns={COLUMNS}
+      rows={topics.filter(({ name }) => name.toLowerCase().includes(search))}
+      empty={search ? "No topic matches." : "There is no topic that you may read."}
+    />
+  );
+  return (
+    <>
+      <Filters>
+        <TextFilter label="Filter topics" />
+      </Filters>
+      <Loaded of={usePoll("GET /v1/readable-topics", {})}>{table}</Loaded>
+    </>
+  );
+}
+
+export function VisibleTopics() {
+  const pages = usePages();
+  return (
+    <PagedTable
+      of={usePoll("GET /v1/topics", { query: pages.query })}
+      pages={pages}
+      columns={COLUMNS}
+      rows={(list) => list.topics}
+      empty="Your ACLs allow no topic."
+    />
+  );
+}

@@ -1,0 +1,82 @@
+// The schemas that the registry has for a topic's keys and values.
+
+import type { Api } from "../api/client";
+import { indent } from "../api/json";
+import { usePoll } from "../api/poll";
+import { identity } from "../api/session";
+import { link, setParams, useParams } from "../router";
+import { Opens } from "../ui/dialog";
+import { optionalNumber } from "../ui/form";
+import { Badge, Empty, Loaded, Notice, Section } from "../ui/parts";
+import { Produce } from "./produce";
+import { GatewayLinks } from "./records";
+import { Code } from "./viewer";
+
+/** Each poll reaches the registry. */
+const POLL_MS = 60_000;
+
+const Source = ({ text }: { text: string }) => <Code pieces={indent(text) ?? [{ text }]} />;
+
+function Subject({ part, schema }: { part: "key" | "value"; schema: Api["SubjectSchema"] }) {
+  const controls = (
+    <>
+      <Badge>
+        {schema.format} schema {schema.id}
+      </Badge>
+      <select
+        aria-label={`Version of the ${part}`}
+        value={useParams()[`${part}_version`] ?? schema.version}
+        onChange={(event) => setParams({ [`${part}_version`]: event.currentTarget.value })}
+      >
+        {schema.versions.map((version) => (
+          <option key={version} value={version}>
+            Version {version}
+          </option>
+        ))}
+      </select>
+    </>
+  );
+  return (
+    <Section title={schema.subject} aside={controls}>
+      <Notice tone="warn">{schema.error}</Notice>
+      <Source text={schema.schema} />
+      {schema.references.map(({ name, schema }) => (
+        <details key={name}>
+          <summary>Refers to {name}</summary>
+          <Source text={schema} />
+        </details>
+      ))}
+    </Section>
+  );
+}
+
+function Subjects({ topic }: { topic: string }) {
+  const { key_version = "", value_version = "" } = useParams();
+  const query = { key_version: optionalNumber(key_version), value_version: optionalNumber(value_version) };
+  const onProduced = () => {
+    location.hash = link(["topics", topic]);
+  };
+  const view = ({ has_registry, key, value }: Api["TopicSchemas"]) => {
+    if (!has_registry) return <Empty>To see schemas, set schema-registry.url on the gateway.</Empty>;
+    if (!key && !value) return <Empty>{`The registry has neither ${topic}-key nor ${topic}-value.`}</Empty>;
+    return (
+      <>
+        <div class="filters">
+          <div class="actions">
+            <Opens label={key && value ? "Produce with these schemas" : "Produce with this schema"}>
+              <Produce topic={topic} schemas={{ key, value }} onProduced={onProduced} />
+            </Opens>
+          </div>
+        </div>
+        {key && <Subject part="key" schema={key} />}
+        {value && <Subject part="value" schema={value} />}
+      </>
+    );
+  };
+  return (
+    <Loaded of={usePoll("GET /v1/topics/{name}/schemas", { path: { name: topic }, query }, POLL_MS)}>{view}</Loaded>
+  );
+}
+
+export const Schemas = ({ topic }: { topic: string }) =>
+  identity.value?.serves_records ? <Subjects topic={topic} /> : <GatewayLinks />;
