@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use crate::arguments::{Arguments, Command, Role};
 use crate::{dev, output, service_name};
 
-const FIRST_PROCESS: &str = "/proc/1/cmdline";
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The port on which a service of this machine answers `/readyz`.
@@ -30,8 +29,8 @@ pub struct HttpPort {
 }
 
 pub async fn run() -> anyhow::Result<()> {
-    let line = std::fs::read(FIRST_PROCESS)
-        .with_context(|| format!("cannot read {FIRST_PROCESS}; this command is for containers"))?;
+    let line = chronik_os::first_process_arguments()
+        .context("cannot read the first process's arguments; this command is for containers")?;
     match command_of(&line)? {
         Command::Dev(arguments) => dev::check_health(&arguments).await?,
         command => port_of(command)?.check().await?,

@@ -10,6 +10,7 @@ mod principal_rules;
 mod proxy;
 
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsFd as _;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -20,7 +21,6 @@ use chronik_tls::{Reason, Stream};
 use chronik_types::cluster_image::Endpoint;
 use chronik_types::connection_limits::ConnectionLimits;
 use chronik_types::id::BrokerId;
-use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -245,7 +245,7 @@ impl Connections {
         // Otherwise small answers wait for the client's delayed acknowledgements.
         socket.set_nodelay(true)?;
         // Otherwise the socket takes bytes in steps of over 1 MB, and a slow consumer looks stuck.
-        SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
+        chronik_os::limit_unsent(socket.as_fd(), UNSENT_BYTES_MAX)?;
         let (mut place, evicted) = self.pending.enter(arrival.client.ip());
         let drained = async {
             self.drain.cancelled().await;

@@ -2,9 +2,6 @@
 //!
 //! Invariant: only ext4 and XFS count as supported. A broker starts on any other one, with a warning.
 
-use std::fs::File;
-use std::io;
-use std::os::fd::AsRawFd as _;
 use std::path::Path;
 
 use tracing::{debug, warn};
@@ -16,22 +13,18 @@ const COPY_ON_WRITE: &str = "overwriting needs free space, so a full disk stops 
 const MAY_IGNORE_SYNCS: &str = "it may ignore syncs";
 const NOT_TESTED: &str = "it is not tested";
 
-/// The type that `statfs` reports, its name, and its risk.
-const KNOWN: [(u32, &str, Option<&str>); 10] = [
-    (0xef53, "ext4", None),
-    (0x5846_5342, "XFS", None),
-    (0x0102_1994, "tmpfs", Some(IN_MEMORY)),
-    (0x8584_58f6, "ramfs", Some(IN_MEMORY)),
-    (0x9123_683e, "Btrfs", Some(COPY_ON_WRITE)),
-    (0x2fc1_2fc1, "ZFS", Some(COPY_ON_WRITE)),
-    (0xca45_1a4e, "bcachefs", Some(COPY_ON_WRITE)),
-    (
-        0x794c_7630,
-        "overlayfs",
-        Some("the data is deleted with its container"),
-    ),
-    (0x6969, "NFS", Some(MAY_IGNORE_SYNCS)),
-    (0x6573_5546, "FUSE", Some(MAY_IGNORE_SYNCS)),
+/// The name of each file system, and its risk.
+const KNOWN: [(&str, Option<&str>); 10] = [
+    ("ext4", None),
+    ("XFS", None),
+    ("tmpfs", Some(IN_MEMORY)),
+    ("ramfs", Some(IN_MEMORY)),
+    ("Btrfs", Some(COPY_ON_WRITE)),
+    ("ZFS", Some(COPY_ON_WRITE)),
+    ("bcachefs", Some(COPY_ON_WRITE)),
+    ("overlayfs", Some("the data is deleted with its container")),
+    ("NFS", Some(MAY_IGNORE_SYNCS)),
+    ("FUSE", Some(MAY_IGNORE_SYNCS)),
 ];
 
 /// The names of the file systems of a broker's folders, as found at its start.
@@ -52,32 +45,17 @@ impl FileSystems {
     }
 }
 
-/// The name of the folder's file system, or the number of its type.
-pub fn name_of(folder: &Path) -> io::Result<String> {
-    let folder = File::open(folder)?;
-    // SAFETY: all zeros are a valid `statfs`, and the call only writes to it.
-    let found = unsafe {
-        let mut found: libc::statfs = std::mem::zeroed();
-        (libc::fstatfs(folder.as_raw_fd(), &raw mut found) == 0).then_some(found)
-    };
-    let number = found.ok_or_else(io::Error::last_os_error)?.f_type as u32;
-    let known = KNOWN.iter().find(|(known, ..)| *known == number);
-    Ok(known.map_or(format!("type {number:#x}"), |(_, name, _)| {
-        (*name).to_owned()
-    }))
-}
-
 /// Why the file system with this name is not supported. `None`: it is.
 pub fn risk_of(name: &str) -> Option<&'static str> {
-    let known = KNOWN.iter().find(|(_, known, _)| *known == name);
-    known.map_or(Some(NOT_TESTED), |(.., risk)| *risk)
+    let known = KNOWN.iter().find(|(known, _)| *known == name);
+    known.map_or(Some(NOT_TESTED), |(_, risk)| *risk)
 }
 
 fn check(path: &Path) -> Option<String> {
     let folder = path.display();
     // A new folder will be on the file system of its parent.
     let existing = path.ancestors().find(|folder| folder.exists());
-    let file_system = name_of(existing.unwrap_or(Path::new(".")))
+    let file_system = chronik_os::file_system_name(existing.unwrap_or(Path::new(".")))
         .inspect_err(|error| debug!(%folder, %error, "cannot find out the file system of a folder"))
         .ok()?;
     if let Some(risk) = risk_of(&file_system) {
@@ -94,7 +72,7 @@ mod tests {
     fn only_ext4_and_xfs_are_supported() {
         assert_eq!(["ext4", "XFS"].map(risk_of), [None, None]);
         assert_eq!(risk_of("Btrfs"), Some(COPY_ON_WRITE));
-        let unknown = name_of(Path::new("/proc")).unwrap();
+        let unknown = chronik_os::file_system_name(Path::new("/proc")).unwrap();
         assert_eq!(
             (&*unknown, risk_of(&unknown)),
             ("type 0x9fa0", Some(NOT_TESTED))

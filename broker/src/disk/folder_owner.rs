@@ -72,16 +72,15 @@ fn cloned(folder: &Path, broker_id: BrokerId) -> anyhow::Error {
 /// The id of this process, which holds the folder's lock. One kernel has one lock for each device and inode. Where the
 /// kernel has no boot id, the id names no lock.
 pub fn new_incarnation(data_dir: &Path) -> Uuid {
-    let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id");
-    match (boot_id, std::fs::metadata(data_dir)) {
-        (Ok(boot_id), Ok(folder)) => {
+    match (chronik_os::boot_id(), std::fs::metadata(data_dir)) {
+        (Some(boot_id), Ok(folder)) => {
             under_lock(&format!("{boot_id} {} {}", folder.dev(), folder.ino()))
         }
         _ => Uuid::new_v4(),
     }
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests {
     use chronik_types::incarnation::have_same_lock;
 

@@ -206,6 +206,7 @@ async fn launch(arguments: DevArguments) -> anyhow::Result<()> {
         () = signals.next() => return report.stopped(),
     };
     let (services, probe) = configure(&arguments, &layout, reach, budgets, &data_dir, &mut ports)?;
+    ports.hand_over();
 
     let mut processes = Processes::new();
     let outcome = bring_up(

@@ -2,7 +2,8 @@
 //!
 //! Invariant: a port stays reserved until `Ports` is dropped, even while its service is down. The reservation is a
 //! socket with `SO_REUSEADDR` that is bound but never listens. The service sets the same option, so it can bind and
-//! listen on the port. Other launchers and the kernel (for port 0) do not pick a port that is bound.
+//! listen on the port. Other launchers and the kernel (for port 0) do not pick a port that is bound. Where the
+//! system does not allow that, the reservations end in `hand_over`.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -76,6 +77,13 @@ impl Ports {
             self.held.truncate(start);
         }
         fits
+    }
+
+    /// Call this before the services start.
+    pub fn hand_over(&mut self) {
+        if !chronik_os::can_share_bound_port() {
+            self.held.clear();
+        }
     }
 
     /// Like `hold`, but also fails if the port is reserved here already.

@@ -1,8 +1,8 @@
 //! Starts, watches, signals and stops the services as child processes.
 //!
 //! Invariants: only children that have not been waited for are signalled, so a reused pid is never hit. No child
-//! outlives the launcher: on Linux the kernel kills it when the launcher ends, however it ends. Each child has its own
-//! process group, so that Ctrl-C reaches only the launcher, which stops the services in order.
+//! outlives the launcher, however that ends. Each child has its own process group, so that Ctrl-C reaches only the
+//! launcher, which stops the services in order.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -11,6 +11,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use chronik_os::Tie;
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -82,7 +83,7 @@ impl Processes {
     }
 
     pub fn start(&mut self, spec: ProcessSpec) -> anyhow::Result<()> {
-        let mut child = spawn(&spec).with_context(|| {
+        let (mut child, tie) = spawn(&spec).with_context(|| {
             format!(
                 "cannot start {} ({})",
                 spec.name,
@@ -101,6 +102,7 @@ impl Processes {
                     Some(signal) = to_send.recv() => send_signal(&child, signal),
                 }
             };
+            drop(tie);
             // Fails only if something else has waited for the child, which never happens.
             if let Ok(status) = status {
                 let _ = exits.send((index, status));
@@ -229,7 +231,7 @@ fn send_signal(child: &Child, signal: i32) {
     }
 }
 
-fn spawn(spec: &ProcessSpec) -> anyhow::Result<Child> {
+fn spawn(spec: &ProcessSpec) -> anyhow::Result<(Child, Tie)> {
     let log = open_log(&spec.log)
         .with_context(|| format!("cannot open log file {}", spec.log.display()))?;
     let mut command = Command::new(&spec.program.binary);
@@ -238,15 +240,15 @@ fn spawn(spec: &ProcessSpec) -> anyhow::Result<Child> {
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log)
-        .process_group(0)
         .kill_on_drop(true);
     for (name, _) in std::env::vars_os() {
         if name.to_str().and_then(why_ignored).is_some() {
             command.env_remove(name);
         }
     }
-    die_with_launcher(&mut command);
-    Ok(command.spawn()?)
+    // This is the main thread, because the runtime has no other.
+    let tie = chronik_os::tie_to_this_process(command.as_std_mut())?;
+    Ok((command.spawn()?, tie))
 }
 
 /// Opens a new log file. The log of the previous run is kept as `<name>.log.1`.
@@ -258,30 +260,6 @@ fn open_log(path: &Path) -> io::Result<File> {
     }
     OpenOptions::new().create(true).append(true).open(path)
 }
-
-#[cfg(target_os = "linux")]
-fn die_with_launcher(command: &mut Command) {
-    let launcher = std::process::id();
-    // SAFETY: only async-signal-safe calls are allowed between fork and exec. `prctl` and `getppid` are such calls, and
-    // nothing is allocated.
-    unsafe {
-        command.pre_exec(move || {
-            // The kernel sends the signal when the *thread* that forked ends. Here this is the main thread, because the
-            // runtime is single-threaded.
-            if libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) != 0 {
-                return Err(io::Error::last_os_error());
-            }
-            // If the launcher died before `prctl`, the child already has another parent and would never get the signal.
-            if u32::try_from(libc::getppid()).ok() != Some(launcher) {
-                return Err(io::Error::from_raw_os_error(libc::ESRCH));
-            }
-            Ok(())
-        });
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-fn die_with_launcher(_command: &mut Command) {}
 
 #[cfg(test)]
 #[path = "process_test.rs"]

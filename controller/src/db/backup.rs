@@ -299,6 +299,7 @@ fn options(file: &Path) -> SqliteConnectOptions {
         .filename(file)
         .journal_mode(SqliteJournalMode::Delete)
         .synchronous(SqliteSynchronous::Full)
+        .pragma("fullfsync", "ON")
         .disable_statement_logging()
 }
 

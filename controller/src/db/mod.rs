@@ -451,6 +451,8 @@ async fn connect(file: &Path) -> Result<SqliteConnection, DbError> {
         .create_if_missing(true)
         .journal_mode(SqliteJournalMode::Wal)
         .synchronous(SqliteSynchronous::Full)
+        // On macOS, a plain fsync does not reach the medium.
+        .pragma("fullfsync", "ON")
         // Shrinks the log file again after a large transaction.
         .pragma("journal_size_limit", JOURNAL_BYTES_MAX)
         .pragma("cache_size", CACHE_SIZE)

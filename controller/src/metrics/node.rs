@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use chronik_telemetry::metrics::{RaftMetrics, RaftState, disk_space, on_scrape};
+use chronik_telemetry::metrics::{RaftMetrics, RaftState, on_scrape};
 use chronik_types::id::BrokerId;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -51,11 +51,15 @@ impl NodeMetrics {
         let shown = observed.clone();
         on_scrape(registry, move |scrape| {
             let shown = shown.lock().clone();
-            if let Some(disk) = disk_space(&shown.data_dir) {
+            if let Ok(disk) = chronik_os::disk_space(&shown.data_dir) {
                 let help = "Free space on the disk of the data folder";
-                scrape.gauge("chronik_controller_disk_free_bytes", help, disk.free_bytes)?;
+                scrape.gauge(
+                    "chronik_controller_disk_free_bytes",
+                    help,
+                    disk.available_bytes,
+                )?;
                 let help = "Size of the disk of the data folder";
-                scrape.gauge("chronik_controller_disk_size_bytes", help, disk.size_bytes)?;
+                scrape.gauge("chronik_controller_disk_size_bytes", help, disk.total_bytes)?;
             }
             let help = "Most revisions of the image that a broker lacked at its last heartbeat; valid on the leader";
             scrape.gauge(

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use chronik_proto::v1;
 use chronik_service::memory::Budget;
-use chronik_telemetry::metrics::ProcessStats;
 use parking_lot::Mutex;
 
 const AGE_MAX: Duration = Duration::from_secs(5);
@@ -58,7 +57,7 @@ impl ProcessSampler {
     }
 
     fn read(&self) {
-        let (now, stats) = (Instant::now(), ProcessStats::read());
+        let (now, stats) = (Instant::now(), chronik_os::process_stats());
         let mut reading = self.0.lock();
         let cores = |((at, before), cpu): ((Instant, Duration), Duration)| {
             cpu.saturating_sub(before).div_duration_f64(now - at)

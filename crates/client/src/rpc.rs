@@ -14,6 +14,7 @@ mod sharded;
 mod target;
 
 use std::collections::HashMap;
+use std::os::fd::AsFd as _;
 use std::time::Duration;
 
 use chronik_proto::v1::admin_client::AdminClient;
@@ -47,7 +48,6 @@ use chronik_telemetry::rpc::{Carry, carrying};
 use chronik_types::id::ControllerId;
 use http::{Request, Response};
 use parking_lot::Mutex;
-use socket2::SockRef;
 use tokio::net::TcpStream;
 use tonic::body::Body;
 use tonic::service::interceptor::InterceptedService;
@@ -226,7 +226,7 @@ pub fn server(cluster: &OwnCluster) -> Server<ServerLayers> {
 /// Keeps the queue of a connection in this process, where a small message can pass large ones.
 fn limit_unsent(socket: &TcpStream) {
     // The connection also works without it.
-    let _ = SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+    let _ = chronik_os::limit_unsent(socket.as_fd(), UNSENT_BYTES_MAX);
 }
 
 fn traced(channel: Channel) -> TracedChannel {

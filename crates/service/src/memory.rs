@@ -3,11 +3,9 @@
 //! Invariant: a budget that is not set never prevents a start, however small the container is.
 
 pub mod heap;
-mod limit;
 mod pool;
 mod waits;
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -67,7 +65,7 @@ impl Meter {
 
     /// `None` if the system does not report it.
     pub fn resident_bytes(&self) -> Option<usize> {
-        limit::own_status("VmRSS:")
+        chronik_os::resident_bytes()
     }
 }
 
@@ -89,7 +87,7 @@ impl Needs {
 impl Budget {
     /// `setting`, or three quarters of the limit of the container or machine.
     pub fn new(setting: Option<usize>, needs: Needs) -> Budget {
-        Self::within(limit::read(Path::new("/")), setting, needs)
+        Self::within(chronik_os::memory_limit_bytes(), setting, needs)
     }
 
     fn within(limit_bytes: Option<usize>, setting: Option<usize>, needs: Needs) -> Budget {
@@ -157,7 +155,7 @@ impl Budget {
                 (
                     "chronik_memory_peak_bytes",
                     "Most resident memory since the start",
-                    limit::own_status("VmHWM:"),
+                    chronik_os::peak_resident_bytes(),
                 ),
             ] {
                 if let Some(bytes) = bytes {

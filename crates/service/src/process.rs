@@ -21,7 +21,6 @@ use crate::config::{self, TelemetryConfig};
 use crate::memory::{Budget, heap};
 use crate::shards::thread_count;
 use chronik_telemetry::logging::{self, LogFilter};
-use chronik_telemetry::metrics::open_files_limit;
 use chronik_telemetry::step;
 
 /// Exit code for a configuration that cannot be used (`EX_USAGE` of sysexits.h).
@@ -232,53 +231,18 @@ fn build_runtime(worker_threads: usize) -> std::io::Result<Runtime> {
 /// that are hardly used. With huge pages, the first access to each takes 2 MiB (measured: 300 idle replicas took
 /// 670 MiB with huge pages, 90 MiB without).
 fn limit_huge_pages() {
-    /// PR_THP_DISABLE_EXCEPT_ADVISED, since Linux 6.18. Older kernels can only disable all.
-    const EXCEPT_ADVISED: libc::c_ulong = 2;
-    let mode = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
-    if mode.is_ok_and(|mode| !mode.contains("[always]")) {
-        return;
-    }
-    let [zero, one]: [libc::c_ulong; 2] = [0, 1];
-    // SAFETY: PR_SET_THP_DISABLE takes plain numbers and only changes how this process's later page faults are served.
-    let disable =
-        |flags: libc::c_ulong| unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, one, flags, zero, zero) } == 0;
-    if !disable(EXCEPT_ADVISED) && !disable(zero) {
+    if !chronik_os::limit_huge_pages() {
         info!("cannot disable huge pages: idle partitions will take more memory");
     }
 }
 
-/// The soft and the hard limit for open files.
-fn limits() -> std::io::Result<libc::rlimit> {
-    let mut limits = libc::rlimit {
-        rlim_cur: 0,
-        rlim_max: 0,
-    };
-    // SAFETY: the call may write to the structure, which outlives it.
-    match unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limits) } {
-        0 => Ok(limits),
-        _ => Err(std::io::Error::last_os_error()),
-    }
-}
-
-fn set_limits(limits: libc::rlimit) -> std::io::Result<()> {
-    // SAFETY: the call only reads the structure, which outlives it.
-    match unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limits) } {
-        0 => Ok(()),
-        _ => Err(std::io::Error::last_os_error()),
-    }
-}
-
-/// Raises the soft limit for open files to the hard limit. The usual soft limit of 1,024 is meant
+/// Raises the soft limit for open files as far as the system allows. The usual 1,024, or 256 on macOS, is meant
 /// for programs that use select(2); a broker reaches it with a few hundred partitions.
 pub fn raise_open_files_limit() {
-    let raised = limits().and_then(|mut limits| {
-        limits.rlim_cur = limits.rlim_max;
-        set_limits(limits)
-    });
-    if let Err(error) = raised {
+    if let Err(error) = chronik_os::raise_open_files_limit() {
         warn!(%error, "cannot raise the limit for open files");
     }
-    let limit = open_files_limit();
+    let limit = chronik_os::open_files_limit();
     if limit < OPEN_FILES_WANTED {
         warn!(
             limit,
@@ -373,16 +337,6 @@ fn flush_spans(runtime: &Runtime, provider: Option<SdkTracerProvider>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_open_files_limit_is_raised_to_the_maximum() {
-        let mut limit = limits().unwrap();
-        limit.rlim_cur = limit.rlim_max.min(200);
-        set_limits(limit).unwrap();
-        assert_eq!(open_files_limit(), limit.rlim_cur);
-        raise_open_files_limit();
-        assert_eq!(open_files_limit(), limit.rlim_max);
-    }
 
     /// Runs itself again in another process, because the hook would also apply to the other tests.
     #[test]

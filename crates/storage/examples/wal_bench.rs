@@ -118,10 +118,7 @@ fn many(partitions: u64) {
         ..StorageConfig::default()
     };
     let storage = Storage::open(config.clone(), Arc::new(RealDisk)).unwrap();
-    let resident = || {
-        let status = std::fs::read_to_string("/proc/self/statm").unwrap();
-        status.split(' ').nth(1).unwrap().parse::<u64>().unwrap() * 4096
-    };
+    let resident = || chronik_os::resident_bytes().unwrap() as u64;
     let before = resident();
     let started = Instant::now();
     let (sender, receiver) = sync_channel(partitions as usize);

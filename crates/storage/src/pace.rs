@@ -12,14 +12,13 @@ pub enum Priority {
     Last,
 }
 
-/// Sets the priority of the calling thread. Returns false, and changes nothing, without the permission.
+/// Sets the priority of the calling thread. Returns false, and changes nothing, if the system refuses.
 pub fn set_priority(priority: Priority) -> bool {
     let nice = match priority {
         Priority::First => -10,
         Priority::Last => 10,
     };
-    // SAFETY: changes the priority of the calling thread only, and touches no memory.
-    unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, nice) == 0 }
+    chronik_os::set_thread_priority(nice)
 }
 
 pub fn rest(time: Duration) {

@@ -31,7 +31,7 @@ fn cached_percent(file: &File) -> usize {
             file.as_raw_fd(),
             0,
         );
-        assert_eq!(libc::mincore(mapped, size, pages.as_mut_ptr()), 0);
+        assert_eq!(libc::mincore(mapped, size, pages.as_mut_ptr().cast()), 0);
         libc::munmap(mapped, size);
     }
     // SAFETY: the call has no preconditions.
@@ -39,7 +39,16 @@ fn cached_percent(file: &File) -> usize {
     100 * pages.iter().filter(|page| *page & 1 == 1).count() / size.div_ceil(page_bytes)
 }
 
+#[cfg(not(target_os = "linux"))]
+fn has_uncached_reads(_file: &File) -> bool {
+    false
+}
+
+#[cfg(target_os = "linux")]
 fn has_uncached_reads(file: &File) -> bool {
+    if chronik_os::is_portable() {
+        return false;
+    }
     let mut byte = 0u8;
     let room = libc::iovec {
         iov_base: (&raw mut byte).cast(),
@@ -94,7 +103,10 @@ fn only_consumers_fill_the_page_cache() {
     assert!(cached_percent(&file) > 75, "{}%", cached_percent(&file));
 
     // SAFETY: the file is open, and the call touches no memory.
-    unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
+    #[cfg(target_os = "linux")]
+    unsafe {
+        libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED)
+    };
     consume();
     let cached = cached_percent(&file);
     // Without the kernel's support, the reads must still work, through the page cache.

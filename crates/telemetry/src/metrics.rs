@@ -7,7 +7,7 @@ mod raft_state;
 mod scrape;
 
 pub use lag::{Lag, LogEnds};
-pub use process::{DiskSpace, ProcessStats, disk_space, open_files_limit, write_process};
+pub use process::write_process;
 pub use raft::{ProposalFailure, RaftMetrics, RpcKind, RpcMetrics};
 pub use raft_state::{LogIndexes, PeerState, RaftRole, RaftState};
 pub use scrape::{Scrape, on_scrape};

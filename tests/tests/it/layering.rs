@@ -9,11 +9,12 @@ use serde_json::Value;
 
 /// Each crate, without its prefix, and the crates of this workspace that it may use. `tests` may use anything.
 const EDGES: &[(&str, &[&str])] = &[
+    ("os", &[]),
     ("types", &[]),
     ("compression", &["types"]),
     ("records", &["compression", "types"]),
     ("schemas", &["security", "service", "tls", "types"]),
-    ("storage", &["records", "types"]),
+    ("storage", &["os", "records", "types"]),
     ("proto", &["types"]),
     ("rest-types", &[]),
     ("oauth", &["security", "service", "telemetry", "tls"]),
@@ -31,9 +32,12 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     ("security", &["types"]),
     ("tls", &[]),
-    ("telemetry", &["tls"]),
-    ("service", &["security", "telemetry", "tls"]),
-    ("client", &["proto", "tls", "types", "service", "telemetry"]),
+    ("telemetry", &["os", "tls"]),
+    ("service", &["os", "security", "telemetry", "tls"]),
+    (
+        "client",
+        &["os", "proto", "tls", "types", "service", "telemetry"],
+    ),
     ("kafka-client", &["security", "service", "tls", "types"]),
     ("tier", &["tls", "types", "service"]),
     (
@@ -42,6 +46,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "kafka-client",
             "client",
             "oauth",
+            "os",
             "proto",
             "rest",
             "rest-types",
@@ -59,6 +64,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "client",
             "compression",
             "oauth",
+            "os",
             "proto",
             "rest",
             "records",
@@ -84,6 +90,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "kafka-client",
             "storage",
             "client",
+            "os",
             "proto",
             "records",
             "tier",
@@ -100,6 +107,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "broker",
             "gateway",
             "oauth",
+            "os",
             "rest",
             "rest-types",
             "security",
@@ -115,6 +123,7 @@ const MAY_USE_ANYTHING: &[&str] = &["tests"];
 
 /// Dependencies that only some crates may use.
 const RESERVED: &[(&str, &[&str])] = &[
+    ("rustix", &["os"]),
     ("sqlx", &["controller"]),
     ("openraft", &["broker", "controller"]),
     ("aws-sdk-s3", &["tier"]),

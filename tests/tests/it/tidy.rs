@@ -265,6 +265,56 @@ fn files_are_written_durably() {
     check("use `chronik_client::replace_file`", findings);
 }
 
+/// The first thing in a line of code that macOS lacks, or that means something else there.
+fn what_is_not_portable(line: &str) -> Option<String> {
+    const MARKS: &str = r#""/proc "/sys/ "/dev/shm target_os os::linux rustix:: socket2::"#;
+    const LIBC: &str = "EINVAL EIO ENOSPC SIGHUP SIGINT SIGKILL SIGTERM kill pid_t poll pollfd STDIN_FILENO \
+                        STDOUT_FILENO termios tcgetattr tcsetattr TCSANOW ECHO ICANON VMIN VQUIT VSUSP VTIME \
+                        _POSIX_VDISABLE";
+    let words_after = |start: &'static str| {
+        line.split(start).skip(1).map(|rest| {
+            let mut words = rest.split(|c: char| !c.is_alphanumeric() && c != '_');
+            words.next().unwrap_or_default()
+        })
+    };
+    let mark = MARKS.split(' ').find(|mark| line.contains(*mark));
+    let call = words_after("libc::").find(|name| !LIBC.split(' ').any(|known| known == *name));
+    let host = words_after("127.0.0.").find(|host| !["0", "1"].contains(host));
+    mark.map(str::to_owned)
+        .or(call.map(|name| format!("libc::{name}")))
+        .or(host.map(|host| format!("127.0.0.{host}")))
+}
+
+#[test]
+fn only_the_os_crate_uses_what_only_linux_has() {
+    for line in [
+        "libc::prctl(1)",
+        "use libc::{kill};",
+        "read(\"/proc/stat\")",
+        "127.0.0.2:80",
+    ] {
+        assert!(what_is_not_portable(line).is_some(), "{line}");
+    }
+    assert_eq!(what_is_not_portable("libc::kill(127.0.0.1)"), None);
+    let files = files();
+    let mut findings = Vec::new();
+    for path in with_extension(&files, "rs").filter(|path| !is_test(path)) {
+        if path.starts_with("crates/os") || path.iter().any(|part| part == "examples") {
+            continue;
+        }
+        let text = text(path).unwrap_or_default();
+        let code = text.split("#[cfg(test)]\nmod tests {").next();
+        for (index, line) in code.unwrap_or_default().lines().enumerate() {
+            if !line.trim_start().starts_with("//")
+                && let Some(found) = what_is_not_portable(line)
+            {
+                findings.push(format!("{}:{}: {found}", path.display(), index + 1));
+            }
+        }
+    }
+    check("give it a portable form in crates/os", findings);
+}
+
 #[test]
 fn only_the_controllers_db_module_holds_sql() {
     let files = files();

@@ -2,14 +2,11 @@
 //!
 //! Invariant: the only file that is written has no name, so nothing is left behind.
 
-use std::fs::File;
 use std::io::{self, Write as _};
-use std::os::fd::AsRawFd as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use chronik_broker::disk::file_system;
 use chronik_rest_types::Disk;
 
 use super::{Finding, Status, limits};
@@ -25,13 +22,11 @@ pub fn check(folder: &Path) -> anyhow::Result<Vec<Finding>> {
         folder.metadata().with_context(failure)?.is_dir(),
         "{name} is not a folder"
     );
-    let space = File::open(folder)
-        .and_then(|folder| space_of(&folder))
-        .with_context(failure)?;
-    let block = space.f_frsize as u64;
+    let space = chronik_os::disk_space(folder).with_context(failure)?;
+    let file_system = chronik_os::file_system_name(folder).with_context(failure)?;
     let disk = Disk {
-        total_bytes: space.f_blocks.saturating_mul(block),
-        available_bytes: space.f_bavail.saturating_mul(block),
+        total_bytes: space.total_bytes,
+        available_bytes: space.available_bytes,
         reserve_bytes: 0,
     };
     let fsync = match mean_fsync(folder) {
@@ -49,34 +44,11 @@ pub fn check(folder: &Path) -> anyhow::Result<Vec<Finding>> {
     };
     Ok(vec![
         limits::disk(&name, &disk),
-        limits::file_system(&name, &file_system::name_of(folder).with_context(failure)?),
+        limits::file_system(&name, &file_system),
         fsync,
         clock(),
-        limits::open_files("this shell", None, open_files_max()?),
+        limits::open_files("this shell", None, chronik_os::open_files_max()),
     ])
-}
-
-fn space_of(folder: &File) -> io::Result<libc::statfs> {
-    // SAFETY: all zeros are a valid `statfs`, and the call only writes to it.
-    unsafe {
-        let mut space = std::mem::zeroed();
-        (libc::fstatfs(folder.as_raw_fd(), &raw mut space) == 0)
-            .then_some(space)
-            .ok_or_else(io::Error::last_os_error)
-    }
-}
-
-/// The hard limit, to which every service raises its own.
-fn open_files_max() -> io::Result<u64> {
-    let mut limits = libc::rlimit {
-        rlim_cur: 0,
-        rlim_max: 0,
-    };
-    // SAFETY: the call only writes to the structure.
-    let code = unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limits) };
-    (code == 0)
-        .then_some(limits.rlim_max)
-        .ok_or_else(io::Error::last_os_error)
 }
 
 fn mean_fsync(folder: &Path) -> io::Result<Duration> {
@@ -93,14 +65,13 @@ fn mean_fsync(folder: &Path) -> io::Result<Duration> {
 }
 
 fn clock() -> Finding {
-    // SAFETY: all zeros are a valid `timex`. With no mode set, the call only reads the clock's state.
-    let (status, detail) = match unsafe { libc::adjtimex(&mut std::mem::zeroed()) } {
-        -1 => (
+    let (status, detail) = match chronik_os::is_clock_synchronized() {
+        None => (
             Status::Unknown,
             "the kernel does not report whether it is synchronized",
         ),
-        libc::TIME_ERROR => (Status::Warning, "not synchronized"),
-        _ => (Status::Ok, "synchronized"),
+        Some(false) => (Status::Warning, "not synchronized"),
+        Some(true) => (Status::Ok, "synchronized"),
     };
     Finding::new(
         "clock",

@@ -4,12 +4,12 @@
 //! Invariant: within the budget, free pages are kept for some seconds, because the kernel has to clear each page that
 //! it hands out again. Above the budget, they are returned at once.
 
+use std::ffi::c_long;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
 use tracing::warn;
 
-use super::limit::own_status;
 use super::{Budget, MIB, peak_max_bytes};
 
 const KEPT_FOR: Duration = Duration::from_secs(10);
@@ -28,10 +28,10 @@ pub fn start() {
 
 /// Call this before other threads start. The watch ends when the result is dropped.
 pub fn watch(budget: Budget) -> Sender<()> {
-    configure();
+    chronik_os::configure_heap();
     let (running, ended) = channel();
     let run = move || {
-        let resident = || own_status("VmRSS:").unwrap_or(0);
+        let resident = || chronik_os::resident_bytes().unwrap_or(0);
         let budget_bytes = budget.bytes();
         let (mut released, mut warn_from) = (Instant::now(), Instant::now());
         let mut interval = INTERVAL_MIN;
@@ -65,33 +65,14 @@ pub fn watch(budget: Budget) -> Sender<()> {
 /// The variable `MIMALLOC_PURGE_DELAY` takes precedence.
 fn keep_small_pages_for(time: Duration) {
     // SAFETY: the call only stores a word, and other threads may use either value.
-    unsafe {
-        libmimalloc_sys::mi_option_set_default(PURGE_DELAY, time.as_millis() as libc::c_long)
-    };
-}
-
-/// One heap for all threads and sizes, which shrinks only in `release`.
-fn configure() {
-    #[cfg(target_env = "gnu")]
-    for (option, value) in [
-        (libc::M_ARENA_MAX, 1),
-        (libc::M_MMAP_MAX, 0),
-        (libc::M_TRIM_THRESHOLD, -1),
-    ] {
-        // SAFETY: the call only stores a number.
-        unsafe { libc::mallopt(option, value) };
-    }
+    unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, time.as_millis() as c_long) };
 }
 
 /// Returns all free pages. By itself, mimalloc does that only while the process frees more.
 fn release() {
     // SAFETY: the call touches only free memory, and may run on any thread.
     unsafe { libmimalloc_sys::mi_collect(true) };
-    // SAFETY: the call touches only free memory, under the heap's lock.
-    #[cfg(target_env = "gnu")]
-    unsafe {
-        libc::malloc_trim(0);
-    }
+    chronik_os::trim_heap();
 }
 
 #[cfg(test)]

@@ -4,17 +4,16 @@
 //!
 //! Invariant: a write leaves all earlier bytes as they are. It may zero the rest of its last block.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, IoSlice};
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use chronik_os::{HUGE_PAGE_BYTES, HugePage};
 use parking_lot::Mutex;
 
 use super::DiskFile;
-use super::huge_page::{HUGE_PAGE_BYTES, HugePage};
 
 /// Position, length and address of a direct write are multiples of this.
 const BLOCK_BYTES: usize = 4096;
@@ -37,21 +36,12 @@ struct Writer {
 
 impl DirectFile {
     pub fn open(path: &Path, cached: Arc<dyn DiskFile>) -> Self {
-        let mut options = OpenOptions::new();
-        // Not every file system allows it.
-        let file = options.write(true).custom_flags(libc::O_DIRECT).open(path);
-        let file = file.ok().filter(|file| !is_in_memory(file));
+        let file = chronik_os::open_direct(path);
         DirectFile {
             cached,
             direct: Mutex::new(file.and_then(|file| Writer::new(file).ok())),
         }
     }
-}
-
-/// A RAM disk is the page cache, so a direct write would only add a copy.
-fn is_in_memory(file: &File) -> bool {
-    // SAFETY: the file is open, and the call touches no memory of ours. Only files in memory have seals.
-    unsafe { libc::fcntl(file.as_raw_fd(), libc::F_GET_SEALS) >= 0 }
 }
 
 impl Writer {

@@ -5,8 +5,6 @@
 
 mod direct;
 pub mod faulty;
-mod huge_page;
-mod page_cache;
 mod real;
 
 use std::io::{self, IoSlice};
@@ -16,26 +14,12 @@ use std::sync::Arc;
 
 use crate::error::{CANNOT_SYNC, StorageError};
 
+pub use chronik_os::{DiskSpace, Readers};
 pub use faulty::FaultyDisk;
 pub use real::RealDisk;
 
 /// Lock on a directory; released on drop.
 pub type LockGuard = Box<dyn Send + Sync>;
-
-/// Space on a disk.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DiskSpace {
-    /// Available to this process.
-    pub available_bytes: u64,
-    pub total_bytes: u64,
-}
-
-/// Whose reads are counted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Readers {
-    Thread,
-    Process,
-}
 
 /// Operations on names. A new name survives a crash only after `sync_dir` of its directory.
 pub trait Disk: Send + Sync {
