@@ -8,6 +8,7 @@ TOOLS := $(or $(CHRONIK_TEST_CACHE),$(HOME)/.cache/chronik-tests)
 .PHONY: test-kubernetes check audit bench bench-lists bench-security packages dashboards console fix
 .PHONY: test-buckets
 .PHONY: soak test-container test-addresses test-mirror bench-mirror bench-scale bench-counts bench-goals
+.PHONY: test-portable cross
 
 help: ## show this list
 	@sed -n 's/^\([a-z-]*\):[^#]*## /\1	/p' $(MAKEFILE_LIST)
@@ -68,6 +69,12 @@ test-buckets: ## the tier's tests, with restores, against emulators of Google Cl
 
 test-mirror: ## the migration guide against Apache Kafka, mirrors through faults and switches, one cluster over three sites
 	scripts/test-mirror.sh
+
+test-portable: ## the storage's tests and the main job on Linux, with the portable form of the system's calls that macOS uses
+	scripts/test-portable.sh
+
+cross: ## compile and link for macOS and for Linux on arm64, and run the main job under QEMU; ARGS=macos does less
+	scripts/cross.sh $(ARGS)
 
 check: ## format and lints, without changing anything
 	cargo fmt --all --check

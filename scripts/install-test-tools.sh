@@ -9,6 +9,7 @@
 #   scripts/install-test-tools.sh console     the console's packages, which go into console/node_modules
 #   scripts/install-test-tools.sh containers  Docker engine, docker-compose and Testcontainers (needs root)
 #   scripts/install-test-tools.sh coredns     only CoreDNS
+#   scripts/install-test-tools.sh cross       compilers for macOS and for Linux on arm64, and QEMU (needs Debian)
 #   scripts/install-test-tools.sh helm        only what the tests of the Helm chart need
 #   scripts/install-test-tools.sh jaeger      Jaeger, built from its Go module (minutes, once)
 #   scripts/install-test-tools.sh kubernetes  Kubernetes, etcd, CoreDNS, containerd (1 GB; needs Debian)
@@ -16,6 +17,7 @@
 #   scripts/install-test-tools.sh msk         AWS's signer of tokens for Amazon MSK
 #   scripts/install-test-tools.sh oidc        the OpenID provider oidc-provider
 #   scripts/install-test-tools.sh prometheus  only Prometheus and promtool
+#   scripts/install-test-tools.sh python      only the Python clients
 #   scripts/install-test-tools.sh schemas     Apicurio Registry, and Confluent's serializers
 #   scripts/install-test-tools.sh suites      test suites of librdkafka and franz-go, built from source (minutes, once)
 #
@@ -169,6 +171,20 @@ install_kubernetes() {
         stamp kubernetes-node "${packages[*]}"
     fi
     "$folder/usr/bin/containerd" --version >/dev/null || fail "containerd does not run"
+}
+
+install_cross() {
+    install_conda_forge cross
+    install_venv zig "$root/scripts/tools/requirements-cross.txt"
+    cp "$root/scripts/tools/macos-cc" "$root/scripts/tools/cross-ar" "$cache/zig/bin/"
+    # mimalloc calls one function of the system's library whose headers Zig lacks.
+    mkdir -p "$cache/zig/include/CommonCrypto"
+    echo 'enum { kCCSuccess = 0 };' >"$cache/zig/include/CommonCrypto/CommonCryptoError.h"
+    echo 'int CCRandomGenerateBytes(void *, unsigned long);' >"$cache/zig/include/CommonCrypto/CommonRandom.h"
+    "$cache/zig/bin/macos-cc" --version >/dev/null || fail "Zig does not run"
+    need_command aarch64-linux-gnu-gcc gcc-aarch64-linux-gnu
+    need_command qemu-aarch64 qemu-user
+    [ -e /usr/aarch64-linux-gnu/include/stdio.h ] || apt_install libc6-dev-arm64-cross
 }
 
 install_s3_server() {
@@ -521,6 +537,7 @@ buckets) install_buckets ;;
 console) install_console ;;
 containers) install_containers ;;
 coredns) install_conda_forge coredns ;;
+cross) install_cross ;;
 helm) install_helm ;;
 jaeger) install_jaeger ;;
 kubernetes) install_kubernetes ;;
@@ -528,6 +545,7 @@ linters) install_linters ;;
 msk) install_venv msk-signer "$clients/python/requirements-msk.txt" ;;
 oidc) install_oidc ;;
 prometheus) install_prometheus ;;
+python) install_python ;;
 schemas) install_schemas ;;
 suites)
     install_java

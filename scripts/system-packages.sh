@@ -13,6 +13,16 @@ command -v cargo >/dev/null || {
     echo "cargo is missing: install rustup, which needs no root" >&2
     exit 1
 }
+# macOS has a `cc` even without a compiler. Its bash 3.2 must be able to run this script up to here.
+if [ "$(uname -s)" = Darwin ]; then
+    if [ "${1:-}" != run ]; then
+        echo "make test needs Linux; see docs/platforms.md" >&2
+        exit 1
+    fi
+    xcode-select --print-path >/dev/null 2>&1 && exit
+    echo "a C compiler is missing: run xcode-select --install, and then make run again" >&2
+    exit 1
+fi
 need cc build-essential
 if [ "${1:?usage: $0 run|test}" = test ]; then
     need curl curl

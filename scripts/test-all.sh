@@ -32,6 +32,7 @@ make_test() {
 }
 
 stage "make test" make_test
+stage "portable form" check scripts/test-portable.sh
 stage "more seeds of the simulation" cargo_tests env CHRONIK_SIMULATION_SEEDS=6..100 \
     cargo test --release --locked --workspace --test simulation seeds_keep
 stage "Kafka Streams and Kafka Connect" check scripts/install-test-tools.sh apps

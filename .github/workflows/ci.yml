@@ -34,6 +34,27 @@ jobs:
       - run: sudo apt-get update && sudo apt-get install --yes kcat python3-venv
       - run: rustup toolchain install
       - run: .ci/run
+      - run: make test-portable
+
+  # The end-to-end tests need Linux on x86-64; see docs/platforms.md.
+  platforms:
+    if: github.event_name != 'schedule'
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [macos-15, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install
+      # With the system's own make and bash.
+      - run: PATH="/bin:/usr/bin:$PATH" make run ARGS=--help
+      - run: python3 -m venv target/python && target/python/bin/pip install -r tests/clients/python/requirements.txt
+      - run: target/python/bin/python tests/platforms/main_job.py target/debug/chronik
+      - run: ulimit -n 4096 && cargo test --locked --tests -p chronik-os -p chronik-storage
 
   advisories:
     runs-on: ubuntu-24.04

@@ -1,0 +1,93 @@
+# For a tag such as v0.3.0, builds what is published, and attaches it to a draft of the release.
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  linux:
+    strategy:
+      matrix:
+        include:
+          - { runner: ubuntu-24.04, architecture: amd64 }
+          - { runner: ubuntu-24.04-arm, architecture: arm64 }
+    runs-on: ${{ matrix.runner }}
+    # The program needs the C library that it was built with, or a newer one.
+    container: rust:1.95.0-bookworm
+    timeout-minutes: 240
+    env:
+      ARCHITECTURE: ${{ matrix.architecture }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          cache: false
+      - run: git config --global --add safe.directory "$PWD"
+      - run: apt-get update && apt-get install --yes --no-install-recommends procps python3-venv
+      - run: rustup toolchain install
+      - run: make packages
+      - run: scripts/install-test-tools.sh python
+      - run: ~/.cache/chronik-tests/python/bin/python tests/platforms/main_job.py target/pgo/chronik
+      # This also fails if the tag is not the program's version.
+      - name: Name the images after their architecture
+        working-directory: target/packages
+        run: |
+          name=chronik-${GITHUB_REF_NAME#v}-images
+          mv "$name.tar.gz" "$name-$ARCHITECTURE.tar.gz"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: linux-${{ matrix.architecture }}
+          path: target/packages/chronik*
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install
+      - run: scripts/package-macos.sh
+      - run: python3 -m venv target/python && target/python/bin/pip install -r tests/clients/python/requirements.txt
+      - run: target/python/bin/python tests/platforms/main_job.py target/dist/chronik
+      - uses: actions/upload-artifact@v4
+        with:
+          name: macos
+          path: target/packages/chronik*
+
+  chart:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: scripts/install-test-tools.sh helm
+      - run: ~/.cache/chronik-tests/helm/bin/helm package deploy/helm/chronik --destination target/packages
+      - uses: actions/upload-artifact@v4
+        with:
+          name: chart
+          path: target/packages/chronik*
+
+  draft:
+    needs: [linux, macos, chart]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v5
+        with:
+          merge-multiple: true
+      - run: sha256sum chronik* >SHA256SUMS
+      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." chronik* SHA256SUMS
+        env:
+          GH_REPO: ${{ github.repository }}
+          GH_TOKEN: ${{ github.token }}
