@@ -1,4 +1,4 @@
-"""Uses the image from outside, as docs/container.md says. run.sh starts the engine, and packages the program."""
+"""Uses the image from outside, as docs/local-cluster.md says. run.sh starts the engine, and packages the program."""
 
 import json
 import os
@@ -16,7 +16,7 @@ from confluent_kafka import Consumer, Producer
 
 ROOT = Path(__file__).resolve().parents[2]
 WORK = Path(os.environ["WORK"])
-PAGE = (ROOT / "docs/container.md").read_text()
+PAGE = (ROOT / "docs/local-cluster.md").read_text()
 IMAGE = "chronik:local"
 DEADLINE = 180
 SMALL = "--controllers 1 --brokers 1"

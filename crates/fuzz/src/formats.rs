@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/formats");
-const ADVICE: &str = "see \"A stored format\" in docs/how-to-add.md";
+const ADVICE: &str = "see \"A stored format\" in docs/contributing/how-to-add.md";
 
 /// Decodes JSON. Returns it encoded again, with the level that it needs, or serde's error.
 pub type Recode = fn(&str) -> Result<(String, u32), String>;

@@ -181,7 +181,7 @@ security:
     enabled: false
     # An issuer that allows URI names and provides ca.crt. Empty: a CA for this release alone.
     issuerRef: {}
-  # Logins with the tokens of an identity provider; see docs/tokens.md.
+  # Logins with the tokens of an identity provider; see docs/logins.md#tokens.
   oauth:
     # The table [oauth] of controllers and gateways, such as issuer, audience and jwks-url. Empty: no tokens.
     config: {}
@@ -189,7 +189,7 @@ security:
     caSecret: ""
     # For tokens of service accounts: read the keys from the API server, with a token of the pod's own account.
     keysFromKubernetes: false
-  # Single sign-on for the console, with that provider; see docs/single-sign-on.md.
+  # Single sign-on for the console, with that provider; see docs/logins.md#single-sign-on.
   sso:
     # Empty: no single sign-on.
     clientId: ""

@@ -1,5 +1,5 @@
-//! Rules for all pages: lines fit into a terminal, links have a target, and the log messages that the manual explains
-//! exist in the code.
+//! Rules for all pages: lines fit into a terminal, links have a target, the index lists every page, and the log
+//! messages that the manual explains exist in the code.
 
 use std::path::{Path, PathBuf};
 
@@ -7,10 +7,10 @@ use super::{project_root, read};
 
 const COLUMNS_MAX: usize = 120;
 
-/// All Markdown pages in the root folder, in docs/ and in docs/decisions/.
+/// All Markdown pages in the root folder, in docs/ and in its folders.
 fn pages() -> Vec<PathBuf> {
     let root = project_root();
-    let folders = [root.clone(), root.join("docs"), root.join("docs/decisions")];
+    let folders = ["", "docs", "docs/contributing", "docs/decisions"].map(|name| root.join(name));
     let entries = folders
         .iter()
         .flat_map(|folder| folder.read_dir().expect("a folder"));
@@ -88,6 +88,18 @@ fn links_have_a_target() {
         "links without a target:\n  {}",
         broken.join("\n  ")
     );
+}
+
+#[test]
+fn the_index_lists_every_page() {
+    let docs = project_root().join("docs");
+    let index = docs.join("README.md");
+    let text = read(&index);
+    let listed = Vec::from_iter(links(&text).into_iter().map(|link| docs.join(link)));
+    let mut missing = pages();
+    missing.retain(|page| page.starts_with(&docs) && !page.starts_with(docs.join("decisions")));
+    missing.retain(|page| *page != index && !listed.contains(page));
+    assert!(missing.is_empty(), "not in docs/README.md: {missing:#?}");
 }
 
 /// All Rust code of the services. Strings that continue on the next line are joined.

@@ -11,8 +11,8 @@ const INTRODUCTION: &str = "\
 
 Every setting of the services, with its default. Made from the code: do not edit.
 
-[Configure](configure.md) says how files, environment variables and flags go together. The settings of topics are
-[topic configs](topic-configs.md). `chronik cluster set` changes settings of the
+[Configure](install.md#configure) says how files, environment variables and flags go together. The settings of topics
+are [topic configs](topic-configs.md). `chronik cluster set` changes settings of the
 [whole cluster](administer.md#settings-of-the-whole-cluster).
 ";
 

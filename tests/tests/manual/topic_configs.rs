@@ -30,7 +30,7 @@ kafka-configs --bootstrap-server localhost:9092 --alter --entity-type brokers --
 - With `--entity-name ID` instead of `--entity-default`, the value is for one broker. The leader's value counts, except
   for segments, compaction and local retention, where each replica uses its broker's.
 - Whether a topic is compacted never depends on a value for one broker, because all replicas must agree.
-- Internal topics take no defaults, except that of [`leader.racks`](balancer.md#leaders-in-preferred-racks).
+- Internal topics take no defaults, except that of [`leader.racks`](replicas.md#leaders-in-preferred-racks).
 - While a default is set, brokers of [the preview](../CHANGELOG.md) cannot join.
 ";
 
@@ -38,7 +38,7 @@ const OF_BROKERS: &str = "
 ## Of brokers only
 
 These are set like the defaults above. See [limits of moves](replicas.md#limits-of-moves),
-[limits on connections](quotas.md#limits-on-connections) and [producers](transactions.md#when-producers-are-forgotten).
+[limits on connections](rights.md#limits-on-connections) and [producers](transactions.md#when-producers-are-forgotten).
 
 ";
 

@@ -100,7 +100,7 @@ fn advice(kind: ProblemKind) -> &'static str {
             "Check the bucket and its credentials. `chronik tier status` has the errors."
         }
         OauthKeysMissing | OauthKeysOutdated => {
-            "Check the identity provider, and `oauth.jwks-url` with its CA and token (docs/tokens.md)."
+            "Check the identity provider, and `oauth.jwks-url` with its CA and token (docs/logins.md#tokens)."
         }
         OauthKeysUnknown => "Check that all controllers answer, and ask again.",
         ObjectsKept => "See `chronik tier check`, and docs/restore.md before you purge any.",
@@ -110,7 +110,7 @@ fn advice(kind: ProblemKind) -> &'static str {
              `memory-budget-bytes` of that process. docs/runbooks.md has the causes for each pool."
         }
         MemoryOverBudget => {
-            "Raise the process's memory limit and `memory-budget-bytes`. docs/memory.md lists what grows with the load."
+            "Raise the process's memory limit and `memory-budget-bytes`. docs/sizing.md lists what grows with the load."
         }
     }
 }

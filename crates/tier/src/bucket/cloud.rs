@@ -251,7 +251,7 @@ impl Server for Cloud {
         })
     }
 
-    /// The library cannot list them. Azure drops them itself, and Google by the lifecycle rule of docs/clouds.md.
+    /// The library cannot list them. Azure drops them itself, and Google by the lifecycle rule of docs/tier.md.
     fn unfinished(&self, _: String) -> Answer<'_, Vec<(Multipart, i64)>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }

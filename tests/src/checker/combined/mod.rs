@@ -27,7 +27,7 @@ use episode::Episode;
 
 const STEPS_PER_EPISODE: usize = 3;
 
-/// A kind of step. docs/consistency-checker.md describes them.
+/// A kind of step. docs/contributing/consistency-checker.md describes them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
     Faults,
