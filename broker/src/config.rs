@@ -14,7 +14,7 @@ use std::time::Duration;
 use chronik_coordinator::consumer_group::GroupConfig;
 use chronik_coordinator::transactions::TransactionConfig;
 use chronik_kafka_client::Credentials;
-use chronik_service::config::{TelemetryConfig, settings_help};
+use chronik_service::config::{TelemetryConfig, main_settings_help, settings_help};
 use chronik_service::memory::{MIB, Needs};
 use chronik_service::settings;
 use chronik_service::tls::{HttpTlsConfig, ServiceTlsConfig};
@@ -213,6 +213,7 @@ settings! {
 #[derive(Debug, Clone, Parser)]
 #[command(name = "chronik-broker", version = version_and_commit())]
 #[command(about, after_long_help = settings_help::<Config>(ENV_PREFIX))]
+#[command(after_help = main_settings_help::<Config>(ENV_PREFIX))]
 pub struct Args {
     /// Configuration file (TOML). Its settings are listed below.
     #[arg(long)]

@@ -15,7 +15,7 @@ use std::time::Duration;
 use chronik_kafka_client::Credentials;
 use chronik_oauth::OauthConfig;
 use chronik_rest::sign_on::SsoConfig;
-use chronik_service::config::{TelemetryConfig, settings_help};
+use chronik_service::config::{TelemetryConfig, main_settings_help, settings_help};
 use chronik_service::settings;
 use chronik_service::tls::{HttpTlsConfig, ServiceTlsConfig};
 use chronik_telemetry::build::version_and_commit;
@@ -214,6 +214,7 @@ impl Config {
 #[derive(Debug, Clone, Parser)]
 #[command(name = "chronik-controller", version = version_and_commit())]
 #[command(about, after_long_help = settings_help::<Config>(ENV_PREFIX))]
+#[command(after_help = main_settings_help::<Config>(ENV_PREFIX))]
 pub struct Args {
     #[command(flatten)]
     pub basics: Basics,

@@ -13,7 +13,7 @@ mod validation;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use chronik_service::config::{TelemetryConfig, settings_help};
+use chronik_service::config::{TelemetryConfig, main_settings_help, settings_help};
 use chronik_service::settings;
 use chronik_service::tls::{HttpTlsConfig, ServiceTlsConfig};
 use chronik_telemetry::build::version_and_commit;
@@ -157,6 +157,7 @@ settings! {
 #[derive(Debug, Clone, Default, Parser)]
 #[command(name = "chronik-gateway", version = version_and_commit())]
 #[command(after_long_help = settings_help::<Config>(ENV_PREFIX))]
+#[command(after_help = main_settings_help::<Config>(ENV_PREFIX))]
 pub struct Args {
     /// Configuration file (TOML). Its settings are listed below.
     #[arg(long)]

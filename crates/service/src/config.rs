@@ -9,6 +9,7 @@ mod nesting;
 
 mod help;
 mod log_filter;
+mod main_settings;
 mod table;
 mod wording;
 
@@ -24,7 +25,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tracing_subscriber::EnvFilter;
 
-pub use help::settings_help;
+pub use help::{main_settings_help, settings_help};
+pub use main_settings::MAIN_SETTINGS;
 pub use table::{Rule, Setting, Settings, Table, check_limits, tables};
 pub use wording::{number_range, shortened};
 

@@ -1,7 +1,9 @@
 //! `docs/settings.md`: each setting of the services, with its default from the code and its meaning from the comment
 //! of its field.
 
-use chronik_service::config::{Rule, Setting, Settings, tables};
+use std::collections::BTreeSet;
+
+use chronik_service::config::{MAIN_SETTINGS, Rule, Setting, Settings, tables};
 use serde_json::Value;
 
 use super::{check_generated, item};
@@ -11,36 +13,97 @@ const INTRODUCTION: &str = "\
 
 Every setting of the services, with its default. Made from the code: do not edit.
 
+The main settings are enough to install and secure a cluster. Most clusters need none of the advanced ones.
+`chronik broker -h` lists the main settings of brokers, and `--help` lists all.
+
 [Configure](install.md#configure) says how files, environment variables and flags go together. The settings of topics
 are [topic configs](topic-configs.md). `chronik cluster set` changes settings of the
 [whole cluster](administer.md#settings-of-the-whole-cluster).
 ";
 
-fn describe<C: Settings>(service: &str) -> String {
-    let upper = service.to_uppercase();
-    let title = format!("{}{}", &upper[..1], &service[1..]);
-    let mut text = format!("\n## {title}\n\nVariables begin with `CHRONIK_{upper}_`.\n\n");
+/// One setting of one service.
+pub(super) struct Entry {
+    table: String,
+    pub(super) full_name: String,
+    is_main: bool,
+    setting: Setting,
+    pub(super) default: Value,
+}
+
+fn entries<C: Settings>() -> Vec<Entry> {
+    let mut entries = Vec::new();
     for table in tables::<C>() {
-        let name = table.name();
-        if !name.is_empty() {
-            text += &format!("\n### [{name}]\n\n");
-        }
         let values = serde_json::to_value(table.defaults::<C>()).expect("settings are a table");
-        for setting in table.settings {
-            text += &describe_setting(setting, &values[setting.name()]);
+        entries.extend(table.settings.iter().map(|setting| Entry {
+            table: table.name(),
+            full_name: table.full_name(setting),
+            is_main: table.is_main(setting),
+            setting: *setting,
+            default: values[setting.name()].clone(),
+        }));
+    }
+    entries
+}
+
+/// Each service's name and settings.
+pub(super) fn services() -> [(&'static str, Vec<Entry>); 3] {
+    [
+        (
+            "controller",
+            entries::<chronik_controller::config::Config>(),
+        ),
+        ("broker", entries::<chronik_broker::config::Config>()),
+        ("gateway", entries::<chronik_gateway::config::Config>()),
+    ]
+}
+
+/// A setting that is the same in all services is listed once.
+fn main_settings() -> String {
+    let lists = services().map(|(service, entries)| {
+        let main = entries.iter().filter(|entry| entry.is_main);
+        let items = main.map(|one| describe_setting(&one.full_name, &one.setting, &one.default));
+        (service, items.collect::<Vec<String>>())
+    });
+    let is_shared = |item: &String| lists.iter().all(|(_, items)| items.contains(item));
+    let mut text = "\n## Main settings\n\n\
+                    A name such as `bucket.url` stands for `url` in the table `[bucket]`.\n"
+        .to_owned();
+    for (service, items) in &lists {
+        text += &format!("\n### Of a {service}\n\n");
+        text += &format!(
+            "Variables begin with `CHRONIK_{}_`.\n\n",
+            service.to_uppercase()
+        );
+        text.extend(items.iter().filter(|item| !is_shared(item)).cloned());
+    }
+    text += "\n### Of every service\n\n";
+    text.extend(lists[0].1.iter().filter(|item| is_shared(item)).cloned());
+    text
+}
+
+fn advanced_settings() -> String {
+    let mut text = String::new();
+    for (service, entries) in services() {
+        text += &format!("\n## Advanced settings of a {service}\n\n");
+        let mut table = "";
+        for entry in entries.iter().filter(|entry| !entry.is_main) {
+            if entry.table != table {
+                table = &entry.table;
+                text += &format!("\n### [{table}]\n\n");
+            }
+            text += &describe_setting(&entry.setting.name(), &entry.setting, &entry.default);
         }
     }
     text
 }
 
-fn describe_setting(setting: &Setting, default: &Value) -> String {
-    let name = setting.name();
+fn describe_setting(name: &str, setting: &Setting, default: &Value) -> String {
     let default = match default {
         _ if setting.rule == Rule::Required => "required".to_owned(),
         Value::Null => "not set".to_owned(),
         Value::Array(list) if list.is_empty() => "`[]`".to_owned(),
         Value::String(text) if text.is_empty() => "empty".to_owned(),
-        Value::Number(number) => format!("`{number}`{}", readable(&name, number.as_u64())),
+        Value::Number(number) => format!("`{number}`{}", readable(name, number.as_u64())),
         other => format!("`{other}`"),
     };
     let limit = match setting.rule {
@@ -76,13 +139,23 @@ fn readable(name: &str, number: Option<u64>) -> String {
 
 #[test]
 fn settings_are_listed() {
-    let services = [
-        describe::<chronik_controller::config::Config>("controller"),
-        describe::<chronik_broker::config::Config>("broker"),
-        describe::<chronik_gateway::config::Config>("gateway"),
-    ];
-    check_generated(
-        "settings.md",
-        &format!("{INTRODUCTION}{}", services.concat()),
-    );
+    let (main, advanced) = (main_settings(), advanced_settings());
+    check_generated("settings.md", &format!("{INTRODUCTION}{main}{advanced}"));
+}
+
+#[test]
+fn about_thirty_settings_are_main_and_all_of_them_exist() {
+    let mut found = BTreeSet::new();
+    for entry in services().into_iter().flat_map(|(_, entries)| entries) {
+        if entry.is_main {
+            found.insert(entry.full_name);
+        } else if entry.table.is_empty() {
+            let name = entry.full_name;
+            assert_ne!(entry.setting.rule, Rule::Required, "{name} is advanced");
+        }
+    }
+    let mut listed = MAIN_SETTINGS.to_vec();
+    listed.sort_unstable();
+    assert_eq!(listed, Vec::from_iter(found));
+    assert!((25..=35).contains(&listed.len()), "{}", listed.len());
 }

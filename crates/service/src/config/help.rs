@@ -7,24 +7,45 @@ use super::table::{Rule, Settings, tables, whole_number};
 const WIDTH: usize = 100;
 const NAME_WIDTH: usize = 32;
 
-/// All settings with their defaults, as text for a terminal.
+/// For `-h`: the main settings with their defaults.
+pub fn main_settings_help<C: Settings>(env_prefix: &str) -> String {
+    introduction(env_prefix) + &list::<C>(true) + "\n--help also lists the advanced settings.\n"
+}
+
+/// For `--help`: the main settings and then the advanced ones, with their defaults.
 pub fn settings_help<C: Settings>(env_prefix: &str) -> String {
-    let mut help = wrapped(
+    let (main, advanced) = (list::<C>(true), list::<C>(false));
+    let introduction = introduction(env_prefix);
+    format!("{introduction}{main}\nAdvanced settings, which most clusters do not need:\n{advanced}")
+}
+
+fn introduction(env_prefix: &str) -> String {
+    wrapped(
         "",
         0,
         &format!(
-            "Settings of the configuration file, with their defaults. Environment variables override the file, and \
-             flags override both. A setting's variable is {env_prefix} and its name in upper case, with _ for - and __ \
-             after a table's name: {env_prefix}TELEMETRY__LOG_FILTER."
+            "Main settings of the configuration file, with their defaults. Environment variables override the file, \
+             and flags override both. A setting's variable is {env_prefix} and its name in upper case, with _ for - \
+             and __ after a table's name: {env_prefix}TELEMETRY__LOG_FILTER."
         ),
-    );
+    )
+}
+
+/// Either the main or the advanced settings, table by table.
+fn list<C: Settings>(main: bool) -> String {
+    let mut help = String::new();
     for table in tables::<C>() {
+        let mut settings = table.settings.to_vec();
+        settings.retain(|setting| table.is_main(setting) == main);
+        if settings.is_empty() {
+            continue;
+        }
         help.push('\n');
         if !table.name().is_empty() {
             help += &format!("  [{}]\n", table.name());
         }
         let values = table.defaults::<C>();
-        for setting in table.settings {
+        for setting in settings {
             let name = setting.name();
             let default = match setting.rule {
                 Rule::Required => "required".to_owned(),
@@ -122,15 +143,32 @@ mod tests {
         assert!(introduction.ends_with("SAMPLE_TELEMETRY__LOG_FILTER."));
         assert_eq!(
             settings,
-            "  sample-id                     Its id. [required]
-  rack                          Its rack.
+            "  rack                          Its rack.
   listeners                     Where it listens. [a:1, b:2]
+
+Advanced settings, which most clusters do not need:
+
+  sample-id                     Its id. [required]
   ratio                         A fraction. [0.01]
 
   [disk]
   timeout-of-a-single-attempt-ms
                                 How many milliseconds the disk may take for a sync before a WARN
                                 line names it, and for an attempt to read. [400]
+"
+        );
+    }
+
+    #[test]
+    fn the_short_help_has_only_the_main_settings() {
+        let help = main_settings_help::<Sample>("SAMPLE_");
+        let (_, settings) = help.split_once("\n\n").unwrap();
+        assert_eq!(
+            settings,
+            "  rack                          Its rack.
+  listeners                     Where it listens. [a:1, b:2]
+
+--help also lists the advanced settings.
 "
         );
     }

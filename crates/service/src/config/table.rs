@@ -178,6 +178,19 @@ impl Table {
         self.field.replace('_', "-") + self.named_defaults.map_or("", |_| ".NAME")
     }
 
+    /// The name of one of its settings with the table's name in front, such as `bucket.url`.
+    pub fn full_name(&self, setting: &Setting) -> String {
+        match self.field {
+            "" => setting.name(),
+            _ => format!("{}.{}", self.name(), setting.name()),
+        }
+    }
+
+    /// Whether one of its settings is a main setting. The others are advanced.
+    pub fn is_main(&self, setting: &Setting) -> bool {
+        super::MAIN_SETTINGS.contains(&self.full_name(setting).as_str())
+    }
+
     /// The defaults of its settings in the configuration `C`, by name.
     pub fn defaults<C: Settings>(&self) -> Dict {
         match self.named_defaults {
