@@ -110,20 +110,19 @@ fn time_at(text: &str, now_ms: i64) -> Result<(i64, Option<&'static str>), &'sta
         let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
         return Ok(((now_ms - age_ms).max(0), None));
     }
-    // Eight digits are a date. Since 2001 and until 2286, each unit of Unix time has a length of its own.
-    if text.len() != 8
-        && let Ok(number) = text.parse::<i64>()
-    {
+    let is_compact_date =
+        matches!(text.len(), 8 | 12 | 14) && (text.starts_with("19") || text.starts_with("20"));
+    // Since 2001 and until 2286, each unit of Unix time has a length of its own.
+    if !is_compact_date && let Ok(number) = text.parse::<i64>() {
         return match number.checked_ilog10().map(|power| power + 1) {
             _ if number == 0 => Ok((0, None)),
             Some(10) => Ok((number * 1_000, Some("seconds since 1970"))),
             Some(13) => Ok((number, None)),
             Some(16) => Ok((number / 1_000, Some("microseconds since 1970"))),
             Some(19) => Ok((number / 1_000_000, Some("nanoseconds since 1970"))),
-            _ => Err(
-                "this number is no time since 2001 in seconds or milliseconds; \
-                write a date (2026-01-31T12:00:00Z), or an age with its unit (15m)",
-            ),
+            // Earlier releases read every number like this, and scripts rely on it.
+            Some(_) => Ok((number, Some("milliseconds since 1970"))),
+            None => Err("Unix time cannot be negative; an age needs its unit, such as -15m"),
         };
     }
     // The parser of a time without an offset would ignore the name of a zone in brackets.
@@ -184,6 +183,12 @@ mod tests {
             );
         }
         assert_eq!(time_at("now", 7), Ok((7, None)));
+        for millis in [1, 1_000, 86_400_000, 946_684_800_000_i64] {
+            assert_eq!(
+                time_at(&millis.to_string(), MIDNIGHT),
+                Ok((millis, Some("milliseconds since 1970")))
+            );
+        }
         assert_eq!(["0", "4294967295d"].map(parse_time), [Ok(0), Ok(0)]);
     }
 
@@ -193,9 +198,9 @@ mod tests {
             "",
             "m",
             "-1",
-            "900",
             "20261340",
             "202612300600",
+            "20261230060000",
             "1h30",
             "1M",
             "1969-12-31",

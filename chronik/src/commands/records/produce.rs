@@ -59,7 +59,7 @@ pub struct Produce {
     /// Ignore the partitions of JSON lines, for a topic with another number of partitions.
     #[arg(long, conflicts_with = "partition")]
     repartition: bool,
-    /// The timestamp of every record: 2026-01-31T12:00:00Z, milliseconds since 1970, or an age such as 15m.
+    /// The timestamp of every record: 2026-01-31T12:00:00Z, Unix time, or an age such as 15m.
     #[arg(long, value_name = "TIME", value_parser = units::parse_time, allow_hyphen_values = true)]
     time: Option<i64>,
     /// How the record batches are compressed.

@@ -117,7 +117,7 @@ fn a_copy_equals_its_original(cluster: &Cluster, operator: &Operator) {
 fn filters_and_starts_select_records(operator: &Operator) {
     produce(
         operator,
-        "live -p 0 --key-separator = --time 1970-01-01T00:00:01Z",
+        "live -p 0 --key-separator = --time 1000",
         "a=one\nb=two\n",
     );
     produce(
