@@ -55,6 +55,12 @@ pub const BROKERS: [&str; 3] = ["broker-1", "broker-2", "broker-3"];
 
 pub const LEAST_BUDGETS_MIB: [(&str, u32); 3] =
     [("broker", 192), ("gateway", 128), ("controller", 96)];
+/// With these, every pool has its full size. `chronik dev` would split the machine's memory among the processes.
+const FULL_BUDGETS: [(&str, &str); 3] = [
+    ("CHRONIK_BROKER_MEMORY_BUDGET_BYTES", "4500000000"),
+    ("CHRONIK_GATEWAY_MEMORY_BUDGET_BYTES", "2300000000"),
+    ("CHRONIK_CONTROLLER_MEMORY_BUDGET_BYTES", "1000000000"),
+];
 
 /// What to start. The default is what `make run` starts.
 #[derive(Debug, Clone)]
@@ -253,6 +259,10 @@ impl Cluster {
         );
         let mut command = Command::new(binary);
         command.envs([SMALL_RESERVE, ONLY_HEALING]);
+        if self.options.alone {
+            // Figures must not depend on the machine's memory.
+            command.envs(FULL_BUDGETS);
+        }
         command.envs(self.options.environment.iter().cloned());
         command
             .args(["dev", "--json", "--kafka-port", "0", "--rest-port", "0"])
