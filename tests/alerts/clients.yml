@@ -73,6 +73,22 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'chronik_group_lag_incomplete{group="billing", topic="orders"}', values: 1x34 0x5 }
+      - { series: 'chronik_group_lag_incomplete{group="billing", topic="refunds"}', values: 1x34 0x5 }
+      - { series: 'chronik_group_lag_incomplete{group="fast", topic="orders"}', values: 0x40 }
+    alert_rule_test:
+      - { alertname: ChronikGroupLagIncomplete, eval_time: 29m }
+      - alertname: ChronikGroupLagIncomplete
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: "Groups whose lag may be higher than it shows: 1."
+              runbook: docs/runbooks.md#chronikgrouplagincomplete
+      - { alertname: ChronikGroupLagIncomplete, eval_time: 36m }
+
+  - interval: 1m
+    input_series:
       - { series: 'chronik_broker_late_transactions{instance="b1"}', values: 0x4 1x19 0x9 }
     alert_rule_test:
       - { alertname: ChronikTransactionHanging, eval_time: 5m }

@@ -3,6 +3,7 @@
 //! Invariants: only the leader has their series. An unknown value or a deleted group has none. A family has at most
 //! `telemetry.metrics-series-max` series: those with the highest values.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +35,7 @@ const FAMILIES: [(&str, MetricType, &[&str], &str); 7] = [
         "chronik_group_lag_incomplete",
         MetricType::Gauge,
         &["group", "topic"],
-        "1 while the lag is unknown or an offset is beyond the end, otherwise absent; on the leader.",
+        "1 while a lag is partly unknown or an offset is beyond the end, otherwise 0; on the leader.",
     ),
     (
         "chronik_group_consumed_offsets",
@@ -198,6 +199,10 @@ impl Series {
             (keep_highest(&mut members, max), ["members", ""]),
             (keep_highest(&mut sizes, max), ["size", ""]),
         ];
+        let marked = BTreeSet::from_iter(incomplete.iter().map(|(_, labels)| *labels));
+        let complete = lags.iter().filter(|(_, labels)| !marked.contains(labels));
+        let room = max.saturating_sub(incomplete.len());
+        incomplete.extend(complete.take(room).map(|(_, labels)| (0, *labels)));
         let total = |[group, topic]: [&str; 2]| {
             rates
                 .groups

@@ -208,6 +208,17 @@ fn an_owned_partition_without_a_commit_lags_by_its_whole_log() {
 }
 
 #[test]
+fn a_partition_that_a_share_group_has_not_fetched_from_makes_its_lag_incomplete() {
+    let mut all = answers(10, &[("a", &[4])]);
+    let group = &mut all[0].sample.coordinators[0].groups[0];
+    group.group_type = "share".to_owned();
+    group.topics[0].uncommitted = vec![1];
+    let view = first(all);
+    assert_eq!(lags(&view), [Some(6)]);
+    assert!(groups(&view, &cluster()).groups[0].lag_incomplete);
+}
+
+#[test]
 fn an_incomplete_lag_is_marked() {
     let marks = |view: &View| {
         Vec::from_iter(
@@ -224,7 +235,10 @@ fn an_incomplete_lag_is_marked() {
     assert_eq!(marks(&beyond), [false, true, false]);
     assert!(beyond.sample.is_lag_incomplete() && usage(&beyond, &cluster()).lag_incomplete);
     let text = scraped(&beyond, 10);
-    assert_eq!(text.matches("chronik_group_lag_incomplete{").count(), 1);
+    for group in ["a", "c"] {
+        let line = format!("chronik_group_lag_incomplete{{group=\"{group}\",topic=\"t\"}} 0\n");
+        assert!(text.contains(&line), "{text}");
+    }
     assert!(
         text.contains("chronik_group_lag_incomplete{group=\"b\",topic=\"t\"} 1\n"),
         "{text}"

@@ -87,6 +87,8 @@ pub struct Progress {
     pub lag: Option<u64>,
     /// A position is beyond the end of its log.
     is_beyond_end: bool,
+    /// A share group has not fetched from a partition of a member, so it has not chosen where to start.
+    lacks_start: bool,
     /// Partitions with a position; 0 if the coordinator did not answer.
     pub partition_count: usize,
     /// Clients may commit any number, so 64 bits are too few.
@@ -152,10 +154,13 @@ impl Sample {
                 for group in coordinator.groups {
                     let before = last.and_then(|last| last.groups.get(&*group.group_id));
                     let mut ahead = Ahead::new();
+                    let is_share = group.group_type == "share";
                     let topics = group
                         .topics
                         .iter()
-                        .filter_map(|one| progress(&image, &logs, one, before, &mut ahead))
+                        .filter_map(|one| {
+                            progress(&image, &logs, one, is_share, before, &mut ahead)
+                        })
                         .collect();
                     let sums = GroupSums {
                         raft_group_id: id,
@@ -247,7 +252,10 @@ impl GroupSums {
 
     /// For one of its `topics`.
     pub fn is_incomplete(&self, progress: &Progress) -> bool {
-        self.may_lack_partitions || progress.lag.is_none() || progress.is_beyond_end
+        self.may_lack_partitions
+            || progress.lag.is_none()
+            || progress.is_beyond_end
+            || progress.lacks_start
     }
 
     fn without_numbers(&self) -> Self {
@@ -312,6 +320,7 @@ fn progress(
     image: &ClusterImage,
     logs: &Logs,
     group: &v1::GroupPositions,
+    is_share_group: bool,
     before: Option<&GroupSums>,
     ahead: &mut Ahead,
 ) -> Option<(TopicId, Progress)> {
@@ -331,6 +340,10 @@ fn progress(
             continue;
         };
         has_partitions = true;
+        if is_share_group && position.is_none() {
+            progress.lacks_start = true;
+            continue;
+        }
         let id = partition.raft_group_id.0;
         let log = leader(logs, id).map(|(_, log)| log);
         let lag = log.map(|log| distance(position.unwrap_or(log.start_offset), log.high_watermark));

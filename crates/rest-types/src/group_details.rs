@@ -35,7 +35,8 @@ pub struct GroupDetails {
     pub group_epoch: Option<i32>,
     /// Sum over the partitions. Null if there is none, or if the lag of one is unknown.
     pub lag: Option<u64>,
-    /// `lag` is not the whole truth: a leader did not answer, an offset is beyond the end, or ACLs hide a topic.
+    /// `lag` is not the whole truth: a leader did not answer, an offset is beyond the end, a share group has not
+    /// fetched from a partition, or ACLs hide a topic.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lag_incomplete: bool,
     pub members: Vec<GroupMember>,

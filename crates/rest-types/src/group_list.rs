@@ -62,8 +62,8 @@ pub struct GroupSummary {
     /// Offsets that are left to read, in the partitions that have an offset or a consumer. A transaction's marker
     /// counts. Null without such partitions, or if a leader did not answer.
     pub lag: Option<u64>,
-    /// `lag` is not the whole truth: a broker did not answer or is older, an offset is beyond the end, or ACLs hide a
-    /// topic.
+    /// `lag` is not the whole truth: a broker did not answer or is older, an offset is beyond the end, a share group
+    /// has not fetched from a partition, or ACLs hide a topic.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lag_incomplete: bool,
     /// How fast the group's offsets advance, in all topics.

@@ -85,12 +85,13 @@ DASHBOARD = page(
             ),
             chart(
                 "Missing from this page",
-                "Series beyond the limits, and brokers that did not answer the leading controller.",
+                "Series beyond the limits, brokers that did not answer the leading controller, and incomplete lags.",
                 "short",
                 {
                     "topics": "max(chronik_broker_topics_left_out)",
                     "series of {{kind}}": "max by (kind) (chronik_sample_series_omitted)",
                     "brokers": "max(chronik_sample_missing_brokers)",
+                    "incomplete lags": "sum(max by (group, topic) (chronik_group_lag_incomplete))",
                 },
             ),
         ],

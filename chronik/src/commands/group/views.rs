@@ -37,7 +37,7 @@ const MEMBERS: &[Column<GroupMember>] = &[
 /// The partitions that a remark is about, whether they make the lag incomplete, and its text.
 type Remark = (fn(&GroupPartition) -> bool, bool, &'static str);
 
-const REMARKS: [Remark; 4] = [
+const REMARKS: [Remark; 5] = [
     (
         |one| one.offset.is_some() && one.offset < one.start_offset,
         false,
@@ -47,6 +47,15 @@ const REMARKS: [Remark; 4] = [
         |one| one.offset.is_none() && one.lag.is_some(),
         false,
         "the group has not committed yet, so the whole log counts as lag",
+    ),
+    (
+        |one| {
+            one.offset.is_none()
+                && one.lag.is_none()
+                && one.start_offset.and(one.end_offset).is_some()
+        },
+        true,
+        "no member has fetched yet, so the lag is unknown",
     ),
     (
         |one| one.beyond_end,

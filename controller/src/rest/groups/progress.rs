@@ -25,14 +25,14 @@ pub async fn describe(controller: &Controller, group: Group) -> GroupDetails {
         let position = group.positions.get(&key).copied().unwrap_or_default();
         let start_offset = starts.get(&partition.raft_group_id).copied();
         let end_offset = ends.get(&partition.raft_group_id).copied();
-        // A share group chooses its start at its first fetch, and has nothing to read before that.
+        // A share group chooses its start at its first fetch, so its lag is unknown before that.
         let has_begun =
             position.offset.is_some() || (details.group_type != SHARE && !member_ids.is_empty());
         let lag = lag(position, start_offset, end_offset).filter(|_| has_begun);
         lags.extend(has_begun.then_some(lag));
         // The offsets were read before the ends, so an offset that a consumer has reached is never above them.
         let beyond_end = end_offset.is_some() && position.offset > end_offset;
-        details.lag_incomplete |= beyond_end || (has_begun && lag.is_none());
+        details.lag_incomplete |= beyond_end || lag.is_none();
         details.partitions.push(GroupPartition {
             topic: key.0,
             partition: key.1,

@@ -42,6 +42,15 @@ groups:
           summary: "The group {{ $labels.group }} is over 10 minutes behind on {{ $labels.topic }}."
           runbook: docs/runbooks.md#chronikgroupfallingbehind
 
+      # One alert for all groups: a broker that does not answer affects many at once.
+      - alert: ChronikGroupLagIncomplete
+        expr: sum by (cluster) (max by (cluster, group) (chronik_group_lag_incomplete)) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "Groups whose lag may be higher than it shows: {{ $value }}."
+          runbook: docs/runbooks.md#chronikgrouplagincomplete
+
       - alert: ChronikTransactionHanging
         expr: chronik_broker_late_transactions > 0
         for: 1m

@@ -24,7 +24,7 @@ impl GroupTable {
 }
 
 fn sampled(id: &str, entry: &Entry, view: &ClusterView) -> v1::SampledGroup {
-    let offsets = || with_uncommitted(committed(&entry.offsets, view), owned(&entry.group, view));
+    let offsets = || committed(&entry.offsets, view);
     let (group_type, state, member_count, topics) = match &entry.group {
         Group::Classic(group) => (
             "classic",
@@ -42,7 +42,7 @@ fn sampled(id: &str, entry: &Entry, view: &ClusterView) -> v1::SampledGroup {
         group_type: group_type.to_owned(),
         state: state.to_owned(),
         member_count: member_count as u64,
-        topics,
+        topics: with_uncommitted(topics, owned(&entry.group, view)),
         reports_uncommitted: true,
     }
 }
