@@ -32,9 +32,9 @@ pub struct Progress {
     pub verified_in: Option<LeaderEpoch>,
     /// The source's high watermark is below this log's end, so there is no batch to compare yet.
     pub is_source_short: bool,
-    /// The last stable offset in the last answer. It counts with the next answer's end, because Apache Kafka reads its
-    /// high watermark first.
-    heard_stable_end: Offset,
+    /// The source's leader epoch and last stable offset in the last answer. That offset counts with the same leader's
+    /// next end, because Apache Kafka reads its high watermark first. Another leader may start with a lower end.
+    heard_stable_end: (Option<LeaderEpoch>, Offset),
     /// The source's last stable offset before the newest end that the log has reached. The markers of all transactions
     /// that began below it were before that end.
     pub source_stable_end: Offset,
@@ -56,7 +56,7 @@ impl Default for Progress {
             skip_to: None,
             verified_in: None,
             is_source_short: false,
-            heard_stable_end: Offset::ZERO,
+            heard_stable_end: (None, Offset::ZERO),
             source_stable_end: Offset::ZERO,
             problem: None,
             suspicion: None,
@@ -78,7 +78,13 @@ impl Progress {
         {
             self.samples.pop_back();
         }
-        let earlier = std::mem::replace(&mut self.heard_stable_end, stable_end);
+        let (epoch, earlier) =
+            std::mem::replace(&mut self.heard_stable_end, (self.verified_in, stable_end));
+        let earlier = if epoch == self.verified_in {
+            earlier.min(stable_end)
+        } else {
+            Offset::ZERO
+        };
         self.samples.push_back((source_end, asked_ms, earlier));
         if self.samples.len() > SAMPLES_MAX {
             let span = |at: &usize| self.samples[at + 1].1.abs_diff(self.samples[at - 1].1);
@@ -184,6 +190,20 @@ mod tests {
             progress.source_stable_end.0
         });
         assert_eq!(stable_ends, [0, 8, 18]);
+    }
+
+    #[test]
+    fn a_stable_end_does_not_count_with_the_lower_end_of_the_next_leader() {
+        // A transaction begins at offset 5, and has its marker at 9. The new leader may apply that while it answers.
+        for stable_end in [5, 10] {
+            let mut progress = Progress::default();
+            for (epoch, end, stable_end) in [(1, 10, 10), (2, 8, stable_end)] {
+                progress.verified_in = Some(LeaderEpoch(epoch));
+                progress.heard(Offset(end), Offset(stable_end), 1);
+            }
+            progress.update(MirrorEntry::default(), Offset(8));
+            assert_eq!(progress.source_stable_end, Offset::ZERO);
+        }
     }
 
     #[test]
