@@ -226,12 +226,15 @@ fn next_entry(
     next.phase = match (goal.state, copy) {
         (MirrorState::Copying, Some(copy)) if copy.phase.fetches() => copy.phase,
         // What showed a divergence may be deleted or compacted at the source by now, so only a recheck ends this.
-        // Nothing shows that a marker is back.
         (MirrorState::Copying, Some(copy))
-            if matches!(
-                copy.phase,
-                MirrorPhase::Failed(MirrorFailure::Truncated | MirrorFailure::MarkerMissing)
-            ) =>
+            if copy.phase == MirrorPhase::Failed(MirrorFailure::Truncated) =>
+        {
+            copy.phase
+        }
+        // Nothing shows that a marker is back. A copy that stopped before the transaction needs none.
+        (MirrorState::Copying, Some(copy))
+            if copy.phase == MirrorPhase::Failed(MirrorFailure::MarkerMissing)
+                && open_count > 0 =>
         {
             copy.phase
         }

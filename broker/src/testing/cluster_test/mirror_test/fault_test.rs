@@ -304,6 +304,31 @@ async fn a_transaction_whose_marker_may_be_lost_fails_the_copy_and_never_shows()
 }
 
 #[tokio::test]
+async fn a_copy_that_stopped_before_a_mounted_transaction_goes_on_once_its_source_is_upgraded() {
+    let test = Test::start(1, &[1]).await;
+    test.finalize().await;
+    let mount = |second: Vec<u8>| {
+        test.log(0, |log| {
+            *log = Log {
+                epoch: -1,
+                ..Log::default()
+            };
+            log.append(0, value("first"));
+            log.append(1, second);
+            log.epoch = 5;
+        });
+    };
+    mount(transactional(7, 0, 0, 1));
+    test.set_state(MirrorState::Copying);
+    test.fails(0, "outcome is unknown").await;
+    mount(value("without its transaction"));
+    test.set_state(MirrorState::Copying);
+    test.catches_up(0).await;
+    assert_eq!(test.contents(0, 0).await, test.source_contents(0));
+    test.cluster.end();
+}
+
+#[tokio::test]
 async fn below_level_3_a_missing_marker_is_stored_as_a_truncation() {
     let test = Test::start(1, &[1]).await;
     test.log(0, |log| {
