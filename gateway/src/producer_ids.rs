@@ -2,9 +2,10 @@
 //! can start while the controllers are down.
 //!
 //! Invariant: an id is given out only once. Ids that are left of a block when the gateway stops are never used. Nor
-//! are those that a controller of release 0.2 has sent, once the upgrade is finalized: other clusters use them too.
+//! are those that a controller of release 0.2 has sent, once an upgraded one answers: other clusters use them too.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,8 @@ const BLOCK: u32 = 1000;
 /// Longest wait of a producer for the next block.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// How often a gateway with ids of release 0.2 asks for others, so that producers get those before `finalize`.
+const REPLACE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Cheap to clone; all clones share the ids.
 #[derive(Debug, Clone, Default)]
@@ -69,6 +72,7 @@ impl ProducerIds {
         }
         let (mut left, mut is_finalized) = (self.left.subscribe(), false);
         loop {
+            let has_old = left.borrow().iter().any(|id| !ProducerId(*id).is_unique());
             let runs_low =
                 async { drop(left.wait_for(|left| left.len() <= BLOCK as usize / 2).await) };
             let finalized =
@@ -81,12 +85,13 @@ impl ProducerIds {
                     continue;
                 }
                 () = runs_low => {}
+                () = sleep(REPLACE_INTERVAL), if has_old => {}
             }
             let request = AllocateProducerIdsRequest { count: BLOCK };
             match controllers.allocate_producer_ids(request).await {
                 Ok(block) => {
                     let end = block.first.saturating_add(block.count.min(BLOCK).into());
-                    self.left.send_modify(|left| left.extend(block.first..end));
+                    self.left.send_modify(|left| add(left, block.first..end));
                 }
                 Err(error) => {
                     debug!(%error, "cannot get producer ids");
@@ -97,9 +102,29 @@ impl ProducerIds {
     }
 }
 
+/// Takes a block if it is needed. Unique ids replace those of release 0.2.
+fn add(left: &mut VecDeque<i64>, block: Range<i64>) {
+    if ProducerId(block.start).is_unique() {
+        left.retain(|id| ProducerId(*id).is_unique());
+    }
+    if left.len() <= BLOCK as usize / 2 {
+        left.extend(block);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_first_block_of_an_upgraded_controller_replaces_all_older_ids() {
+        let (mut left, unique) = (VecDeque::new(), ProducerId::LOWEST_UNIQUE.0);
+        add(&mut left, 0..1000);
+        add(&mut left, 1000..2000);
+        assert!(left.iter().copied().eq(0..1000));
+        add(&mut left, unique..unique + 1000);
+        assert!(left.iter().copied().eq(unique..unique + 1000));
+    }
 
     #[test]
     fn only_the_next_id_decides_whether_an_old_one_can_be_replaced() {

@@ -31,7 +31,8 @@ pub async fn run(command: UpgradeCommand) -> anyhow::Result<()> {
         UpgradeCommand::Status { reading } => read(&reading, "/v1/cluster/upgrade", render).await,
         UpgradeCommand::Finalize { access, consent } => {
             consent.ask_on_terminal(
-                "There is no way back to an earlier release afterwards. Finalize?",
+                "There is no way back to an earlier release afterwards. Producers that have run since release 0.2 \
+                 need a restart to write to topics that a mirror has switched. Finalize?",
             )?;
             let status = client(&access)?
                 .request(Method::POST, "/v1/cluster/upgrade/finalize")
