@@ -124,8 +124,8 @@ impl TlsContext {
         Ok(Self(Arc::new(Shared {
             loaded: watch::Sender::new(Arc::new(Loaded::new(&settings, pair, trust))),
             settings,
-            accepting: Pool::new(),
-            connecting: Pool::new(),
+            accepting: Pool::for_handshakes(),
+            connecting: Pool::for_handshakes(),
             counts: Mutex::default(),
         })))
     }
@@ -172,7 +172,7 @@ impl TlsContext {
                 .await
         };
         // Boxed, so that a silent connection does not hold the memory of a handshake.
-        let (accepted, refused) = match Box::pin(self.0.accepting.drive(handshake)).await {
+        let (accepted, refused) = match Box::pin(self.0.accepting.drive(|| true, handshake)).await {
             Ok(stream) => (TlsStream::new(stream.into()), None),
             Err((error, refused)) => (Err(error.into()), Some(refused.socket)),
         };
@@ -213,7 +213,7 @@ impl TlsContext {
                     .into(),
             )
         };
-        let connected = self.0.connecting.drive(handshake).await;
+        let connected = self.0.connecting.drive(|| true, handshake).await;
         let connected = connected.map(|stream| self.watched(stream, Side::Server, &loaded));
         self.record(
             peer,

@@ -199,8 +199,8 @@ async fn vectored_writes_arrive_whole_with_and_without_a_closing_alert() {
 
 #[tokio::test]
 async fn handshakes_run_on_other_threads_and_stalled_ones_hold_none() {
-    let thread = Pool::new()
-        .drive(async { std::thread::current().id() })
+    let thread = Pool::for_handshakes()
+        .drive(|| true, async { std::thread::current().id() })
         .await;
     assert_ne!(thread, std::thread::current().id());
     let folder = Folder::new();

@@ -42,6 +42,7 @@ pub use context::{ClientAuth, Status, TlsContext, TlsSettings, starts_with_tls};
 pub use failure::{HandshakeError, Reason, explain};
 pub use pem::FileError;
 pub use pinned::client_config_for_certificate;
+pub use pool::Pool;
 pub use rustls::ClientConfig;
 pub use stream::{Stream, TlsStream};
 

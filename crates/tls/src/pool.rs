@@ -1,6 +1,7 @@
-//! Runs the computing of handshakes on a few threads that serve no requests.
+//! Polls futures that compute a lot on a few blocking threads, which serve no requests. Handshakes run here, and so do
+//! the lanes of `chronik_service`.
 //!
-//! Invariant: a handshake holds a thread only while it computes, so a slow peer holds none.
+//! Invariant: a future holds a thread only while it is polled, so a slow peer holds none.
 
 use std::num::NonZero;
 use std::sync::Arc;
@@ -8,11 +9,14 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use tokio::sync::{Notify, Semaphore};
 
-const THREADS_MAX: usize = 4;
+const HANDSHAKE_THREADS_MAX: usize = 4;
 
 /// Clones share the threads.
-#[derive(Clone)]
-pub(crate) struct Pool(Arc<Semaphore>);
+#[derive(Debug, Clone)]
+pub struct Pool {
+    threads: Arc<Semaphore>,
+    thread_count: u16,
+}
 
 #[derive(Default)]
 struct Woken(Notify);
@@ -24,14 +28,22 @@ impl Wake for Woken {
 }
 
 impl Pool {
-    pub(crate) fn new() -> Self {
-        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
-        Self(Arc::new(Semaphore::new((cores / 2).clamp(1, THREADS_MAX))))
+    pub fn new(thread_count: u16) -> Self {
+        Self {
+            threads: Arc::new(Semaphore::new(thread_count.into())),
+            thread_count,
+        }
     }
 
-    /// Polls `future` only on the pool's threads.
-    pub(crate) async fn drive<T: Send + 'static>(
+    pub(crate) fn for_handshakes() -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
+        Self::new((cores / 2).clamp(1, HANDSHAKE_THREADS_MAX) as u16)
+    }
+
+    /// Polls `future` on the pool's threads whenever `is_heavy`, and otherwise on the caller's thread.
+    pub async fn drive<T: Send + 'static>(
         &self,
+        is_heavy: impl Fn() -> bool,
         future: impl Future<Output = T> + Send + 'static,
     ) -> T {
         let woken = Arc::new(Woken::default());
@@ -44,7 +56,12 @@ impl Pool {
                     future,
                 )
             };
-            match self.run(step).await {
+            let polled = if is_heavy() {
+                self.run(step).await
+            } else {
+                step()
+            };
+            match polled {
                 (Poll::Ready(output), _) => return output,
                 (Poll::Pending, unfinished) => future = unfinished,
             }
@@ -52,21 +69,28 @@ impl Pool {
         }
     }
 
+    /// Waits for the polls in progress, and starts no more.
+    pub async fn close(&self) {
+        let _all = self.threads.acquire_many(self.thread_count.into()).await;
+        self.threads.close();
+    }
+
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        let permit = self.0.clone().acquire_owned().await;
-        let done = tokio::task::spawn_blocking(move || {
-            let _permit = permit;
-            work()
-        });
-        match done.await.map_err(tokio::task::JoinError::try_into_panic) {
-            Ok(output) => return output,
-            Err(Ok(panic)) => std::panic::resume_unwind(panic),
-            Err(Err(_)) => {}
+        if let Ok(turn) = self.threads.clone().acquire_owned().await {
+            let done = tokio::task::spawn_blocking(move || {
+                let _turn = turn;
+                work()
+            });
+            match done.await {
+                Ok(output) => return output,
+                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                Err(_) => {}
+            }
         }
-        // The runtime is shutting down, and drops the caller next.
+        // The process is stopping, and drops the caller next.
         std::future::pending().await
     }
 }
