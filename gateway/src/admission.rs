@@ -9,12 +9,12 @@ use chronik_client::ClusterView;
 use chronik_security::audit::{Event, Outcome};
 use chronik_security::principal::Principal;
 use chronik_security::user::check_source;
+use chronik_telemetry::log_limit::LogLimit;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::config::SecurityConfig;
-use crate::log_limit::LogLimit;
 use crate::services::{Origin, Services};
 
 /// How often the age is updated while there is no contact.

@@ -12,7 +12,6 @@ pub mod protocol;
 
 mod error;
 mod expansion;
-mod log_limit;
 
 mod addresses;
 mod client_library;

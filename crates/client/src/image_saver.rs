@@ -5,13 +5,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_telemetry::log_limit::Reminder;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::members::MemberId;
 use chronik_types::resource_configs::ResourceKind::{Acl, Credentials, GroupRole, Logouts, Role};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::warn;
 
-use crate::reminder::Reminder;
 use crate::{ClusterView, Inner, image_file};
 
 /// Time from a change of the image until it is saved, so that several changes take one write.

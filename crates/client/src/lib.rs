@@ -12,7 +12,6 @@ mod image_watch;
 mod memory_health;
 pub mod names;
 mod process_sample;
-mod reminder;
 pub mod rpc;
 mod security_report;
 mod session;

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_service::config::address::Address;
+use chronik_telemetry::log_limit::Reminder;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::BrokerId;
 use chronik_types::members::MemberId;
@@ -23,8 +24,6 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
-
-use crate::reminder::Reminder;
 
 /// How long a look-up may take before the last good answer is used.
 const PATIENCE: Duration = Duration::from_millis(250);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_proto::v1::sessions_client::SessionsClient;
+use chronik_telemetry::log_limit::Reminder;
 use chronik_types::backoff::Backoff;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -14,7 +15,6 @@ use tonic::Status;
 use tonic::metadata::MetadataValue;
 use tracing::{error, info, warn};
 
-use crate::reminder::Reminder;
 use crate::rpc::{self, TracedChannel};
 use crate::{CALL_TIMEOUT, ControllerClient, RETRY_MAX, RETRY_MIN};
 

@@ -4,6 +4,7 @@
 
 pub mod build;
 
+pub mod log_limit;
 pub mod logging;
 
 pub mod collector;

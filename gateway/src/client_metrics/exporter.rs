@@ -10,13 +10,13 @@ use bytes::Bytes;
 use chronik_proto::otlp::ExportMetricsServiceRequest;
 use chronik_proto::otlp::metrics_service_client::MetricsServiceClient;
 use chronik_service::config::TelemetryConfig;
+use chronik_telemetry::log_limit::LogLimit;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Error};
 use tracing::warn;
 
-use crate::log_limit::LogLimit;
 use crate::metrics::{Metrics, PushOutcome};
 
 /// How many pushes may wait, and how many units of `UNIT` bytes they may have together.

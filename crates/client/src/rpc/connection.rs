@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
+use chronik_telemetry::log_limit::Reminder;
 use chronik_types::id::ControllerId;
 use futures::future::BoxFuture;
 use http::{Request, Response};
@@ -23,7 +24,6 @@ use super::identity::OwnCluster;
 use super::member::{self, OTHER_MEMBER_HEADER};
 use super::sharded::{SHARD_HEADER, SHARDS_HEADER, number};
 use super::target::{Dialler, Target};
-use crate::reminder::Reminder;
 
 /// A connection to one service. All clones share it.
 #[derive(Debug, Clone)]

@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use chronik_proto::v1::controller_raft_server;
+use chronik_telemetry::log_limit::Reminder;
 use futures::future::BoxFuture;
 use http::{HeaderName, HeaderValue, Request, Response};
 use tonic::Status;
@@ -18,7 +19,6 @@ use tracing::warn;
 use super::identity::{ClusterIdentity, OwnCluster};
 use super::incoming::Caller;
 use super::rights::{is_listed, may_call};
-use crate::reminder::Reminder;
 
 /// Marks the response that refuses a caller from another cluster.
 pub(super) const OTHER_CLUSTER_HEADER: &str = "chronik-other-cluster";

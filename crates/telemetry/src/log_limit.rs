@@ -1,14 +1,15 @@
-//! Limits log lines that clients can cause, so that they cannot fill the log: at most one line per second, with the
-//! number of lines that were left out before it.
+//! Limits log lines that clients or a lasting problem can repeat, so that they cannot fill the log.
 
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-const INTERVAL: Duration = Duration::from_secs(1);
+/// For a lasting problem: logs it at once, then twice a minute.
+pub type Reminder = LogLimit<30>;
 
+/// Admits at most one line in `SECONDS`.
 #[derive(Debug, Default)]
-pub struct LogLimit {
+pub struct LogLimit<const SECONDS: u64 = 1> {
     state: Mutex<State>,
 }
 
@@ -18,13 +19,20 @@ struct State {
     left_out: u64,
 }
 
-impl LogLimit {
+impl<const SECONDS: u64> LogLimit<SECONDS> {
+    const INTERVAL: Duration = Duration::from_secs(SECONDS);
+
+    /// Like `admit`, by the runtime's clock.
+    pub fn is_due(&self) -> bool {
+        self.admit(tokio::time::Instant::now().into_std()).is_some()
+    }
+
     /// Whether to write a line now. If so, returns how many were left out before it.
     pub fn admit(&self, now: Instant) -> Option<u64> {
         let mut state = self.state.lock();
         if state
             .last
-            .is_some_and(|last| now.saturating_duration_since(last) < INTERVAL)
+            .is_some_and(|last| now.saturating_duration_since(last) < Self::INTERVAL)
         {
             state.left_out += 1;
             return None;
@@ -40,10 +48,10 @@ mod tests {
 
     #[test]
     fn one_line_per_second() {
-        let limit = LogLimit::default();
+        let limit = LogLimit::<1>::default();
         let start = Instant::now();
         assert_eq!(limit.admit(start), Some(0));
         assert_eq!(limit.admit(start), None);
-        assert_eq!(limit.admit(start + INTERVAL), Some(1));
+        assert_eq!(limit.admit(start + Duration::from_secs(1)), Some(1));
     }
 }
