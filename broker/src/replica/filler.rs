@@ -6,23 +6,22 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use chronik_records::{NO_TIMESTAMP, NewHeader};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
-use chronik_types::record_batch::{self, BatchHeader, HEADER_SIZE, LENGTH_PREFIX_SIZE, crc32c};
+use chronik_types::record_batch::{self, BatchHeader, HEADER_SIZE};
 
-/// Appends one filler for each 2^31 offsets. `record_batch` has the layout.
+/// Appends one filler for each 2^31 offsets.
 pub fn fill(out: &mut Vec<u8>, mut gap: Range<Offset>, leader_epoch: LeaderEpoch) {
     while gap.start < gap.end {
         let count = i32::try_from(gap.end.0 - gap.start.0).unwrap_or(i32::MAX);
-        let mut batch = [0xff; HEADER_SIZE];
+        let mut batch = [0; HEADER_SIZE];
+        let header = NewHeader {
+            offset_count: count,
+            ..NewHeader::of(0, NO_TIMESTAMP)
+        };
+        header.write(&mut batch);
         record_batch::stamp(&mut batch, gap.start, leader_epoch);
-        batch[8..12].copy_from_slice(&((HEADER_SIZE - LENGTH_PREFIX_SIZE) as i32).to_be_bytes());
-        batch[16] = 2;
-        batch[21..23].fill(0);
-        batch[23..27].copy_from_slice(&(count - 1).to_be_bytes());
-        batch[57..61].fill(0);
-        let crc = crc32c(&batch[21..]);
-        batch[17..21].copy_from_slice(&crc.to_be_bytes());
         out.extend_from_slice(&batch);
         gap.start = gap.start.plus(count.into());
     }

@@ -7,6 +7,7 @@
 pub mod edit;
 pub mod marker;
 mod new_batch;
+mod new_header;
 mod source;
 
 use std::io;
@@ -17,6 +18,7 @@ use chronik_types::record_batch::{BatchHeader, Compression, HEADER_SIZE, Invalid
 use chronik_types::varint::{VARINT_BYTES_MAX, VARLONG_BYTES_MAX};
 
 pub use self::new_batch::NewBatch;
+pub use self::new_header::NewHeader;
 use self::source::{Slice, Source, Stream};
 
 /// Largest size of the records of one batch, decompressed.

@@ -3,15 +3,13 @@
 //! Invariant: `parse` reads back what `encode` writes, which is Kafka's format. Any other batch gives
 //! `None`, never a panic.
 
-use chronik_types::epoch::ProducerEpoch;
+use chronik_types::epoch::{LeaderEpoch, ProducerEpoch};
 use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
-use chronik_types::record_batch::{
-    BatchHeader, Compression, HEADER_SIZE, LENGTH_PREFIX_SIZE, crc32c,
-};
+use chronik_types::record_batch::{BatchHeader, Compression, HEADER_SIZE, stamp};
 use chronik_types::varint::put_varint;
 
-use super::edit;
+use super::{NewHeader, edit};
 
 /// Attributes of a marker's batch: transactional, control.
 const ATTRIBUTES: i16 = 0x30;
@@ -55,19 +53,13 @@ pub fn encode(marker: &Marker, timestamp_ms: i64) -> Vec<u8> {
     let mut out = vec![0; HEADER_SIZE];
     put_varint(&mut out, record.len() as i64);
     out.extend(record);
-    let length = (out.len() - LENGTH_PREFIX_SIZE) as i32;
-    out[8..12].copy_from_slice(&length.to_be_bytes());
-    out[16] = 2;
-    out[21..23].copy_from_slice(&ATTRIBUTES.to_be_bytes());
-    out[27..35].copy_from_slice(&timestamp_ms.to_be_bytes());
-    out[35..43].copy_from_slice(&timestamp_ms.to_be_bytes());
-    out[43..51].copy_from_slice(&marker.producer_id.0.to_be_bytes());
-    out[51..53].copy_from_slice(&marker.producer_epoch.0.to_be_bytes());
-    // Markers have no sequence number.
-    out[53..57].copy_from_slice(&(-1i32).to_be_bytes());
-    out[57..61].copy_from_slice(&1i32.to_be_bytes());
-    let crc = crc32c(&out[21..]);
-    out[17..21].copy_from_slice(&crc.to_be_bytes());
+    let header = NewHeader {
+        attributes: ATTRIBUTES,
+        producer: Some((marker.producer_id.0, marker.producer_epoch.0)),
+        ..NewHeader::of(1, timestamp_ms)
+    };
+    header.write(&mut out);
+    stamp(&mut out, Offset(0), LeaderEpoch(0));
     out
 }
 

@@ -2,12 +2,12 @@
 
 use std::io;
 
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 use chronik_types::record_batch::{Compression, HEADER_SIZE};
 use chronik_types::varint::put_varint;
 
-use crate::codec;
-use crate::edit::{Header, finish};
+use crate::edit::Header;
+use crate::{NewHeader, codec};
 
 /// Collects the records of one batch.
 #[derive(Debug, Default)]
@@ -55,22 +55,19 @@ impl NewBatch {
     }
 
     pub fn encode(self, compression: Compression) -> io::Result<Bytes> {
-        // `finish` sets the length, the checksum, the attributes and the count.
         let mut out = Vec::with_capacity(HEADER_SIZE + self.body.len());
-        out.put_bytes(0, 12); // base offset, length
-        out.put_i32(-1); // leader epoch
-        out.put_i8(2); // magic
-        out.put_bytes(0, 6); // checksum, attributes
-        out.put_i32(self.count - 1); // last offset delta
-        out.put_i64(self.base_timestamp);
-        out.put_i64(self.max_timestamp);
-        let (producer_id, epoch) = self.producer.unwrap_or((-1, -1));
-        out.put_i64(producer_id);
-        out.put_i16(epoch);
-        out.put_i32(if self.producer.is_some() { 0 } else { -1 }); // sequence number
-        out.put_i32(0); // count
+        out.resize(HEADER_SIZE, 0);
         codec::compress(compression, None, &self.body, &mut out)?;
-        finish(out, compression as i16, self.count as usize)
+        i32::try_from(out.len()).map_err(io::Error::other)?;
+        let header = NewHeader {
+            attributes: compression as i16,
+            max_timestamp: self.max_timestamp,
+            producer: self.producer,
+            base_sequence: if self.producer.is_some() { 0 } else { -1 },
+            ..NewHeader::of(self.count, self.base_timestamp)
+        };
+        header.write(&mut out);
+        Ok(Bytes::from(out))
     }
 }
 

@@ -5,16 +5,13 @@
 //! input.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use chronik_records::NewHeader;
 use chronik_types::epoch::ProducerEpoch;
 use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
-use chronik_types::record_batch::{
-    BatchHeader, Compression, HEADER_SIZE, InvalidBatch, LENGTH_PREFIX_SIZE, crc32c,
-};
+use chronik_types::record_batch::{BatchHeader, Compression, HEADER_SIZE, InvalidBatch};
 use chronik_types::varint::{self, VARLONG_BYTES_MAX, put_varint};
 
-/// Position in the batch of the first byte that the CRC covers.
-const CRC_START: usize = 21;
 const TRANSACTIONAL: i16 = 0x10;
 
 /// A record's key and value. A record without a value is a tombstone.
@@ -79,8 +76,6 @@ pub fn encode_from(
     records: &[Record],
     timestamp_ms: i64,
 ) -> Bytes {
-    let attributes = producer.map_or(0, |_| TRANSACTIONAL);
-    let (producer_id, epoch) = producer.unwrap_or((ProducerId(-1), ProducerEpoch(-1)));
     let size: usize = records.iter().map(Record::size_bytes_max).sum();
     let mut batch = BytesMut::with_capacity(HEADER_SIZE + size);
     batch.put_bytes(0, HEADER_SIZE);
@@ -92,21 +87,12 @@ pub fn encode_from(
         batch.extend_from_slice(&body);
     }
     let count = i32::try_from(records.len()).expect("a write is bounded far below 2^31 records");
-    let length = i32::try_from(batch.len() - LENGTH_PREFIX_SIZE)
-        .expect("a write is bounded far below 2 GiB");
-    batch[8..12].copy_from_slice(&length.to_be_bytes());
-    batch[12..16].copy_from_slice(&(-1i32).to_be_bytes());
-    batch[16] = 2;
-    batch[21..23].copy_from_slice(&attributes.to_be_bytes());
-    batch[23..27].copy_from_slice(&(count - 1).to_be_bytes());
-    batch[27..35].copy_from_slice(&timestamp_ms.to_be_bytes());
-    batch[35..43].copy_from_slice(&timestamp_ms.to_be_bytes());
-    batch[43..51].copy_from_slice(&producer_id.0.to_be_bytes());
-    batch[51..53].copy_from_slice(&epoch.0.to_be_bytes());
-    batch[53..57].copy_from_slice(&(-1i32).to_be_bytes());
-    batch[57..61].copy_from_slice(&count.to_be_bytes());
-    let crc = crc32c(&batch[CRC_START..]);
-    batch[17..21].copy_from_slice(&crc.to_be_bytes());
+    let header = NewHeader {
+        attributes: producer.map_or(0, |_| TRANSACTIONAL),
+        producer: producer.map(|(id, epoch)| (id.0, epoch.0)),
+        ..NewHeader::of(count, timestamp_ms)
+    };
+    header.write(&mut batch);
     batch.freeze()
 }
 
@@ -180,10 +166,14 @@ fn get_varint(bytes: &mut Bytes) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
+    use chronik_types::record_batch::crc32c;
     use kafka_protocol::records::RecordBatchDecoder;
     use proptest::prelude::*;
 
     use super::*;
+
+    /// Position in the batch of the first byte that the CRC covers.
+    const CRC_START: usize = 21;
 
     fn record(key: &[u8], value: Option<&[u8]>) -> Record {
         Record {
