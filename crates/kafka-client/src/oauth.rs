@@ -4,10 +4,10 @@
 //! answer, an error repeats only the error code.
 
 use std::io;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use chronik_security::secret::Secret;
+use chronik_service::http_client::{builder, is_loopback};
 use chronik_tls::{ClientConfig, client_config, client_config_without_roots};
 use futures::future::BoxFuture;
 use oauth2::basic::BasicClient;
@@ -26,7 +26,6 @@ const ASSUMED_LIFE: Duration = Duration::from_secs(120);
 pub(crate) struct Provider {
     url: TokenUrl,
     tls: ClientConfig,
-    is_loopback: bool,
     client_id: String,
     secret: Secret,
     scope: Option<String>,
@@ -45,19 +44,15 @@ impl Provider {
         if !parts.username().is_empty() || parts.password().is_some() {
             return Err("oauth-token-url has a login; use username and password-file".to_owned());
         }
-        let host = parts.host_str().unwrap_or_default();
-        let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
-        let is_loopback = host == "localhost" || address.is_ok_and(|ip| ip.is_loopback());
         let tls = match parts.scheme() {
             "https" => client_config(settings.oauth_ca_file.as_deref(), None)
                 .map_err(|error| error.to_string())?,
-            "http" if is_loopback => client_config_without_roots(),
+            "http" if is_loopback(parts) => client_config_without_roots(),
             _ => return Err("oauth-token-url must be https, except on loopback".to_owned()),
         };
         Ok(Self {
             url,
             tls,
-            is_loopback,
             client_id,
             secret,
             scope: settings.oauth_scope.clone(),
@@ -103,13 +98,7 @@ impl Provider {
     }
 
     fn http(&self) -> Result<Http, String> {
-        let mut builder = reqwest::Client::builder()
-            .use_preconfigured_tls(self.tls.clone())
-            .redirect(reqwest::redirect::Policy::none());
-        if self.is_loopback {
-            builder = builder.no_proxy();
-        }
-        let built = builder.build();
+        let built = builder(self.url.url(), self.tls.clone()).build();
         built.map(Http).map_err(|error| with_causes(&error))
     }
 }

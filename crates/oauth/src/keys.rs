@@ -5,7 +5,6 @@
 
 use std::fs::File;
 use std::io::Read as _;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use chronik_security::secret::Secret;
+use chronik_service::http_client::{builder, is_loopback};
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind};
 use reqwest::{Client, Url};
@@ -266,11 +266,9 @@ impl Source {
 /// A client for a URL of the identity provider. It follows no redirect, and needs TLS except on loopback.
 pub fn http_client(url: &str, ca_file: Option<&Path>) -> anyhow::Result<(Client, Url)> {
     let url = Url::parse(url)?;
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
     let is_https = url.scheme() == "https";
     ensure!(
-        is_https || url.scheme() == "http" && is_loopback,
+        is_https || url.scheme() == "http" && is_loopback(&url),
         "use https, or the provider's answers could be replaced in transit"
     );
     let tls = if is_https {
@@ -278,13 +276,7 @@ pub fn http_client(url: &str, ca_file: Option<&Path>) -> anyhow::Result<(Client,
     } else {
         chronik_tls::client_config_without_roots()
     };
-    let mut client = Client::builder()
-        .use_preconfigured_tls(tls)
-        .timeout(READ_TIMEOUT)
-        .redirect(reqwest::redirect::Policy::none());
-    if is_loopback {
-        client = client.no_proxy();
-    }
+    let client = builder(&url, tls).timeout(READ_TIMEOUT);
     Ok((client.build()?, url))
 }
 

@@ -4,10 +4,10 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::error::Error;
-use std::net::IpAddr;
 use std::path::Path;
 
 use chronik_security::secret::Secret;
+use chronik_service::http_client;
 use reqwest::{StatusCode, Url};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -72,13 +72,7 @@ impl Client {
         if !url.username().is_empty() || url.password().is_some() {
             return Err("url must not hold a login; set user and password-file".to_owned());
         }
-        let mut http = reqwest::Client::builder()
-            .use_preconfigured_tls(tls)
-            .redirect(reqwest::redirect::Policy::none());
-        let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-        if host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()) {
-            http = http.no_proxy();
-        }
+        let http = http_client::builder(&url, tls);
         Ok(Self {
             http: http.build().map_err(|error| causes(&error))?,
             url,

@@ -5,6 +5,7 @@ pub mod accepting;
 pub mod config;
 mod exposition;
 pub mod http;
+pub mod http_client;
 pub mod http_guard;
 pub mod lane;
 pub mod login_limit;
