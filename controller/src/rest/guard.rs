@@ -12,6 +12,7 @@ use chronik_oauth::TokenError;
 pub use chronik_rest::Caller;
 use chronik_rest::audit::AuditLine;
 use chronik_rest::login::{Login, LoginError, Logins};
+use chronik_rest::token::Token;
 use chronik_rest::{Forwarded, Need, bearer, peer, session, sign_on};
 use chronik_security::secret::Secret;
 use chronik_security::user::Role;
@@ -151,14 +152,17 @@ impl Guard {
         request: &mut Request,
         caller: &mut Caller,
     ) -> Result<(), Refusal> {
+        let sso = self.controller.security().sign_on.as_ref();
+        let (sessions, image) = (sso.map(|sso| &sso.sessions), || self.controller.image());
         if need == Need::Code {
             let mut attempt = self.logins.begin(caller).await.map_err(Refusal::Login)?;
             // An outage of the provider is no failed login.
             let exchanged = self.exchange_code(request).await;
             attempt.set_failed(!exchanged.as_ref().is_err_and(|error| error.0.status >= 500));
             let token = exchanged.map_err(Refusal::Code)?;
-            let checked = self.sign_on(&token, caller).await;
-            attempt.set_failed(bearer::is_wrong(&checked));
+            let checked = Token::SignOn(&token, sessions)
+                .authenticate(attempt, image, caller)
+                .await;
             checked.map_err(Refusal::Token)?;
             request.extensions_mut().insert(NewToken(token));
             return Ok(());
@@ -168,9 +172,10 @@ impl Guard {
             if !self.has_administrator() {
                 return Err(Refusal::NoUsers);
             }
-            let mut attempt = self.logins.begin(caller).await.map_err(Refusal::Login)?;
-            let checked = self.sign_on(&token, caller).await;
-            attempt.set_failed(bearer::is_wrong(&checked));
+            let attempt = self.logins.begin(caller).await.map_err(Refusal::Login)?;
+            let checked = Token::SignOn(&token, sessions)
+                .authenticate(attempt, image, caller)
+                .await;
             return checked.map_err(|error| match error {
                 TokenError::Invalid(_) => Refusal::Login(LoginError::SessionEnded),
                 TokenError::Unavailable(_) => Refusal::Token(error),
@@ -181,10 +186,9 @@ impl Guard {
             if !self.has_administrator() {
                 return Err(Refusal::NoUsers);
             }
-            let (provider, image) = (self.controller.provider(), || self.controller.image());
-            let mut attempt = self.logins.begin(caller).await.map_err(Refusal::Login)?;
-            let checked = bearer::authenticate(provider, &token, image, caller).await;
-            attempt.set_failed(bearer::is_wrong(&checked));
+            let attempt = self.logins.begin(caller).await.map_err(Refusal::Login)?;
+            let token = Token::Bearer(&token, self.controller.provider());
+            let checked = token.authenticate(attempt, image, caller).await;
             return checked.map_err(Refusal::Token);
         }
         let login = if need == Need::Password {
@@ -225,12 +229,6 @@ impl Guard {
         let secret =
             session::sign_on_secret(request.headers(), &self.controller.image().cluster_id);
         flow(&self.controller)?.finish(secret, answer).await
-    }
-
-    async fn sign_on(&self, token: &Secret, caller: &mut Caller) -> Result<(), TokenError> {
-        let flow = self.controller.security().sign_on.as_ref();
-        let (sessions, image) = (flow.map(|flow| &flow.sessions), || self.controller.image());
-        sign_on::authenticate(sessions, token, image, caller).await
     }
 }
 

@@ -9,6 +9,7 @@ pub mod bearer;
 pub mod login;
 pub mod session;
 pub mod sign_on;
+pub mod token;
 pub mod work_queue;
 
 pub mod console;

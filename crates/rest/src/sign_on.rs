@@ -5,7 +5,6 @@
 
 mod flow;
 
-use std::sync::Arc;
 use std::time::SystemTime;
 
 use axum::http::HeaderMap;
@@ -16,14 +15,12 @@ use chronik_security::logout::Session;
 use chronik_security::principal::Principal;
 use chronik_security::secret::Secret;
 use chronik_security::session::is_current;
-use chronik_security::user::{Role, check_source};
 use chronik_service::http_guard::basic_login;
-use chronik_types::cluster_image::ClusterImage;
 use openidconnect::core::{CoreIdToken, CoreIdTokenVerifier, CoreJsonWebKeySet};
 use openidconnect::{ClientId, IssuerUrl, Nonce};
 use serde_json::Value;
 
-use crate::{Caller, session};
+use crate::session;
 pub use flow::{Flow, SsoConfig};
 
 /// The route that says whether single sign-on is offered.
@@ -112,28 +109,6 @@ pub fn token(headers: &HeaderMap, cluster_id: &str) -> Option<Secret> {
 /// Whether the token of a session is of single sign-on.
 pub fn is_token(token: &Secret) -> bool {
     token.expose().contains(SEPARATOR)
-}
-
-/// Fills in `caller` as far as it becomes known. It calls `image` after the check, which may wait for keys.
-pub async fn authenticate(
-    sign_on: Option<&SignOn>,
-    token: &Secret,
-    image: impl FnOnce() -> Arc<ClusterImage>,
-    caller: &mut Caller,
-) -> Result<(), TokenError> {
-    let invalid = |why: &str| TokenError::Invalid(why.to_owned());
-    let sign_on = sign_on.ok_or_else(|| {
-        invalid("single sign-on needs sso.client-id on all controllers and gateways")
-    })?;
-    let (principal, session) = sign_on.check(token).await?;
-    caller.principal = principal;
-    let image = image();
-    if session.has_ended(&image.resource_configs) {
-        return Err(invalid("the session has ended; log in again"));
-    }
-    check_source(&image.resource_configs, &caller.principal).map_err(TokenError::Invalid)?;
-    caller.role = Role::of_principal(&image.resource_configs, &caller.principal);
-    Ok(())
 }
 
 /// State, nonce and PKCE verifier follow from one secret of the browser, so no server has to remember them.

@@ -13,6 +13,7 @@ use chronik_rest::audit::AuditLine;
 use chronik_rest::error::ApiError;
 use chronik_rest::login::{Login, Logins};
 use chronik_rest::sign_on::{self, SignOn};
+use chronik_rest::token::Token;
 use chronik_rest::{Caller, Need, bearer, console, peer, session};
 use chronik_security::principal::host_text;
 use chronik_security::user::User;
@@ -89,6 +90,7 @@ impl Guard {
                 "no contact to a controller for security.image-max-age-ms",
             ));
         }
+        let image = || cache.load().image.clone();
         let signed_on = sign_on::token(headers, &cache.load().image.cluster_id);
         let token = bearer::token(headers, &cache.load().image.cluster_id);
         if let Some(token) = token.filter(|_| config.requires_rest_login()) {
@@ -98,18 +100,13 @@ impl Guard {
                     "this gateway takes bearer tokens only with security.rest-tokens",
                 ));
             }
-            let image = || cache.load().image.clone();
-            let mut attempt = self.logins.begin(caller).await?;
-            let checked =
-                bearer::authenticate(authenticator.provider(), &token, image, caller).await;
-            attempt.set_failed(bearer::is_wrong(&checked));
-            checked?;
+            let attempt = self.logins.begin(caller).await?;
+            let token = Token::Bearer(&token, authenticator.provider());
+            token.authenticate(attempt, image, caller).await?;
         } else if let Some(token) = signed_on.filter(|_| config.requires_rest_login()) {
-            let image = || cache.load().image.clone();
-            let mut attempt = self.logins.begin(caller).await?;
-            let checked = sign_on::authenticate(self.sign_on.as_ref(), &token, image, caller).await;
-            attempt.set_failed(bearer::is_wrong(&checked));
-            checked?;
+            let attempt = self.logins.begin(caller).await?;
+            let token = Token::SignOn(&token, self.sign_on.as_ref());
+            token.authenticate(attempt, image, caller).await?;
         } else if config.requires_rest_login() {
             let login = Login::of(headers, &cache.load().image.cluster_id)?;
             if cache

@@ -1,0 +1,67 @@
+//! Checks the identity provider's tokens for the guards of both REST ports.
+//!
+//! Invariant: a refused token counts as a failed login of its address. An outage of the provider does not.
+
+use std::sync::Arc;
+
+use chronik_oauth::{Provider, TokenError};
+use chronik_security::secret::Secret;
+use chronik_security::user::{Role, check_source};
+use chronik_service::login_limit::Attempt;
+use chronik_types::cluster_image::ClusterImage;
+
+use crate::Caller;
+use crate::sign_on::SignOn;
+
+/// A token, and what checks its kind if this service has the settings for that.
+pub enum Token<'a> {
+    Bearer(&'a Secret, Option<&'a Provider>),
+    SignOn(&'a Secret, Option<&'a SignOn>),
+}
+
+impl Token<'_> {
+    /// Fills in `caller` as far as it becomes known. It calls `image` after the check, which may wait for keys.
+    pub async fn authenticate(
+        self,
+        mut attempt: Attempt,
+        image: impl FnOnce() -> Arc<ClusterImage>,
+        caller: &mut Caller,
+    ) -> Result<(), TokenError> {
+        let checked = self.check(image, caller).await;
+        attempt.set_failed(matches!(checked, Err(TokenError::Invalid(_))));
+        checked
+    }
+
+    async fn check(
+        self,
+        image: impl FnOnce() -> Arc<ClusterImage>,
+        caller: &mut Caller,
+    ) -> Result<(), TokenError> {
+        let invalid = |why: &str| Err(TokenError::Invalid(why.to_owned()));
+        let (principal, session) = match self {
+            Self::Bearer(token, Some(provider)) => {
+                (provider.check(token.expose()).await?.identity, None)
+            }
+            Self::SignOn(token, Some(sign_on)) => {
+                let (principal, session) = sign_on.check(token).await?;
+                (principal, Some(session))
+            }
+            Self::Bearer(_, None) => {
+                return invalid("tokens need the table [oauth] on all controllers and gateways");
+            }
+            Self::SignOn(_, None) => {
+                return invalid(
+                    "single sign-on needs sso.client-id on all controllers and gateways",
+                );
+            }
+        };
+        caller.principal = principal;
+        let image = image();
+        if session.is_some_and(|session| session.has_ended(&image.resource_configs)) {
+            return invalid("the session has ended; log in again");
+        }
+        check_source(&image.resource_configs, &caller.principal).map_err(TokenError::Invalid)?;
+        caller.role = Role::of_principal(&image.resource_configs, &caller.principal);
+        Ok(())
+    }
+}
