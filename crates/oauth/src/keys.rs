@@ -143,10 +143,6 @@ impl Keys {
         fitting.cloned().collect()
     }
 
-    pub fn has(&self, print: &KeyPrint) -> bool {
-        self.current.borrow().has(print)
-    }
-
     pub async fn until_withdrawn(&self, print: &KeyPrint) {
         let mut changes = self.current.subscribe();
         // Cannot fail: `self` keeps the sender alive.

@@ -126,19 +126,6 @@ impl Provider {
         Ok(self.verify(token, rules).await?.1)
     }
 
-    /// Fails if the provider no longer publishes the key. Another process may have seen it first.
-    pub async fn confirm_key(&self, key: &KeyPrint) -> Result<(), TokenError> {
-        if !self.keys.has(key) {
-            self.keys.refresh().await.map_err(TokenError::Unavailable)?;
-        }
-        if self.keys.has(key) {
-            return Ok(());
-        }
-        Err(invalid(
-            "the identity provider has withdrawn the key of this login",
-        ))
-    }
-
     /// Completes when a key that this process has used is no longer published.
     pub async fn until_withdrawn(&self, key: &KeyPrint) {
         self.keys.until_withdrawn(key).await;

@@ -273,8 +273,8 @@ async fn keys_outlast_a_failure_of_the_provider_but_not_an_empty_key_set() {
     expect(&provider, &new_token, "retry").await;
     expect(&provider, &old_token, USER).await;
     assert_eq!(
-        (state(), provider.confirm_key(&key).await),
-        ((true, true), Ok(()))
+        (state(), provider.signing_key(&old_token).await),
+        ((true, true), Ok(key.clone()))
     );
 
     let withdrawn = timeout(Duration::from_secs(60), provider.until_withdrawn(&key));

@@ -202,7 +202,7 @@ pub fn emptied(header: &BatchHeader, batch: &Bytes) -> io::Result<Bytes> {
     )
 }
 
-pub(crate) fn finish(mut out: Vec<u8>, attributes: i16, count: usize) -> io::Result<Bytes> {
+fn finish(mut out: Vec<u8>, attributes: i16, count: usize) -> io::Result<Bytes> {
     let length = i32::try_from(out.len() - LENGTH_PREFIX_SIZE).map_err(invalid)?;
     let count = i32::try_from(count).map_err(invalid)?;
     put(&mut out, LENGTH_AT, &length.to_be_bytes());

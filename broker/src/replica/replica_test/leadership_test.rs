@@ -26,7 +26,10 @@ async fn an_internal_append_is_refused_in_a_later_leader_epoch() {
     let mut cluster = Cluster::start(3, 2).await;
     let epoch = cluster.replica(0).leadership().borrow().leader_epoch;
     let records = || Bytes::from(value("decision"));
-    let appended = cluster.replica(0).append_internal(epoch, records()).await;
+    let appended = cluster
+        .replica(0)
+        .append_transactional(epoch, records(), None)
+        .await;
     assert_eq!(appended, Ok(Offset(0)));
     cluster.wait_for_followers(0).await;
     cluster.elect(1).await;
@@ -35,12 +38,18 @@ async fn an_internal_append_is_refused_in_a_later_leader_epoch() {
     cluster.elect(0).await;
     let now = cluster.replica(0).leadership().borrow().leader_epoch;
     assert!(now > epoch);
-    let refused = cluster.replica(0).append_internal(epoch, records()).await;
+    let refused = cluster
+        .replica(0)
+        .append_transactional(epoch, records(), None)
+        .await;
     assert!(
         matches!(refused, Err(AppendError::NotLeader { .. })),
         "{refused:?}"
     );
-    let appended = cluster.replica(0).append_internal(now, records()).await;
+    let appended = cluster
+        .replica(0)
+        .append_transactional(now, records(), None)
+        .await;
     assert_eq!(appended, Ok(Offset(1)));
     cluster.stop_all().await;
 }

@@ -61,16 +61,7 @@ impl Replica {
 
     /// For coordinators: appends a batch with acks=all, only if this replica leads in `leader_epoch`. Returns its base
     /// offset once it is committed. There is no time limit: after `TimedOut`, this replica no longer leads in that
-    /// epoch.
-    pub async fn append_internal(
-        self: &Arc<Self>,
-        leader_epoch: LeaderEpoch,
-        records: Bytes,
-    ) -> Result<Offset, AppendError> {
-        self.append_transactional(leader_epoch, records, None).await
-    }
-
-    /// Like `append_internal`, for a batch of a producer's transaction, which has no sequence numbers.
+    /// epoch. The batch may be part of a producer's transaction, and has no sequence numbers.
     pub async fn append_transactional(
         self: &Arc<Self>,
         leader_epoch: LeaderEpoch,

@@ -40,10 +40,6 @@ impl Bucket {
     }
 
     /// A server that ignores conditions reports success, so nothing but a trial finds it out.
-    pub async fn check_conditions(&self) -> Result<()> {
-        self.etag_form().await.map(drop)
-    }
-
     async fn etag_form(&self) -> Result<EtagForm> {
         let trial = async || {
             let key = crate::layout::probe();
