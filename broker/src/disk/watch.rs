@@ -152,8 +152,8 @@ mod tests {
     use std::sync::Arc;
 
     use bytes::Bytes;
+    use chronik_faulty_disk::FaultyDisk;
     use chronik_storage::StorageConfig;
-    use chronik_storage::disk::FaultyDisk;
     use chronik_types::id::RaftGroupId;
 
     use super::*;

@@ -94,8 +94,8 @@ fn delete(storage: &Storage, groups: Vec<RaftGroupId>) -> Vec<RaftGroupId> {
 mod tests {
     use std::sync::Arc;
 
+    use chronik_faulty_disk::FaultyDisk;
     use chronik_storage::StorageConfig;
-    use chronik_storage::disk::FaultyDisk;
     use futures::FutureExt;
 
     use super::*;

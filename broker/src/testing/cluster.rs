@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_storage::disk::faulty::FaultyDisk;
+use chronik_faulty_disk::FaultyDisk;
 use chronik_storage::{Storage, StorageConfig};
 use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};

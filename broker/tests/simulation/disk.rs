@@ -4,8 +4,9 @@ use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
 
+use chronik_faulty_disk::FaultyDisk;
 use chronik_storage::Disk;
-use chronik_storage::disk::{DiskFile, FaultyDisk, LockGuard};
+use chronik_storage::disk::{DiskFile, LockGuard};
 
 /// A disk whose WAL files are never synced.
 pub struct LyingDisk(pub FaultyDisk);

@@ -7,6 +7,7 @@
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]
 compile_error!("Chronik runs on Linux and macOS");
 
+pub mod disk;
 mod files;
 #[cfg(target_os = "linux")]
 mod linux;

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chronik_faulty_disk::FaultyDisk;
 use chronik_fuzz::formats::{assert_pinned, hex, numbers};
 use chronik_records::marker::{self, Marker, TransactionEnd};
 use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
@@ -16,7 +17,7 @@ use chronik_types::record_batch::{crc32c, stamp};
 use uuid::Uuid;
 
 use crate::checkpoint::{Checkpoint, GroupCheckpoint, VERSION};
-use crate::disk::{Disk, FaultyDisk};
+use crate::disk::Disk;
 use crate::entry::{LogEntry, Payload, Purged, TermStart};
 use crate::partition_log::state::ReplicaState;
 use crate::partition_log::{Origin, Replacement};

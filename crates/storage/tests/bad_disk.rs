@@ -9,8 +9,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chronik_storage::disk::FaultyDisk;
-use chronik_storage::disk::faulty::Operation;
+use chronik_faulty_disk::{FaultyDisk, Operation};
 use chronik_storage::{Disk, LogEntry, PartitionLog, Storage, StorageError};
 use chronik_types::offset::Offset;
 use common::*;

@@ -12,8 +12,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use chronik_storage::disk::FaultyDisk;
-use chronik_storage::disk::faulty::Operation;
+use chronik_faulty_disk::{FaultyDisk, Operation};
 use chronik_storage::{LogEntry, OpenError, PartitionLog, StorageError};
 use chronik_types::offset::Offset;
 use common::*;

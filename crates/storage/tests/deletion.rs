@@ -6,7 +6,7 @@ mod common;
 
 use std::thread;
 
-use chronik_storage::disk::FaultyDisk;
+use chronik_faulty_disk::FaultyDisk;
 use chronik_storage::{Storage, StorageError};
 use chronik_types::id::RaftGroupId;
 use common::*;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
 
-use chronik_storage::disk::FaultyDisk;
+use chronik_faulty_disk::FaultyDisk;
 use chronik_storage::{Driver, OnDurable, PartitionLog, Storage, StorageConfig, StorageError};
 use chronik_types::id::RaftGroupId;
 

@@ -7,7 +7,7 @@ mod common;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use chronik_storage::disk::FaultyDisk;
+use chronik_faulty_disk::FaultyDisk;
 use chronik_storage::{PartitionLog, Payload, Purged, SegmentState, Storage, StorageError};
 use chronik_types::offset::Offset;
 use common::*;

@@ -5,7 +5,7 @@
 mod common;
 
 use bytes::Bytes;
-use chronik_storage::disk::FaultyDisk;
+use chronik_faulty_disk::FaultyDisk;
 use chronik_storage::{PartitionLog, Payload, StorageError};
 use chronik_types::offset::Offset;
 use common::*;

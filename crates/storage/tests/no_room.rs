@@ -10,8 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chronik_storage::disk::FaultyDisk;
-use chronik_storage::disk::faulty::Operation;
+use chronik_faulty_disk::{FaultyDisk, Operation};
 use chronik_storage::{Driver, LogEntry, PartitionLog, Storage, StorageConfig};
 use chronik_types::offset::Offset;
 use common::*;

@@ -10,7 +10,8 @@ use std::path::Path;
 use std::ptr::null_mut;
 use std::sync::Arc;
 
-use chronik_storage::disk::{FaultyDisk, RealDisk};
+use chronik_faulty_disk::FaultyDisk;
+use chronik_storage::disk::RealDisk;
 use chronik_storage::{Storage, StorageConfig};
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::HEADER_SIZE;

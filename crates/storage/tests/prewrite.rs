@@ -8,8 +8,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use chronik_storage::disk::FaultyDisk;
-use chronik_storage::disk::faulty::Operation;
+use chronik_faulty_disk::{FaultyDisk, Operation};
 use chronik_storage::{LogEntry, PartitionLog, Payload, Storage, StorageConfig, StorageError};
 use chronik_types::offset::Offset;
 use common::*;

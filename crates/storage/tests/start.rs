@@ -6,8 +6,8 @@ mod common;
 
 use std::sync::Arc;
 
+use chronik_faulty_disk::FaultyDisk;
 use chronik_fuzz::{Counted, taken_by};
-use chronik_storage::disk::FaultyDisk;
 use chronik_storage::{Disk, Driver, PartitionLog, RealDisk, Storage, StorageConfig};
 use common::*;
 

@@ -117,6 +117,7 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("fuzz", &[]),
+    ("faulty-disk", &["os"]),
 ];
 
 const MAY_USE_ANYTHING: &[&str] = &["tests"];

@@ -7,8 +7,8 @@ use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chronik_faulty_disk::FaultyDisk;
 use chronik_service::memory::{Pool, Waits};
-use chronik_storage::disk::FaultyDisk;
 use chronik_storage::{PartitionLog, RealDisk, Storage, StorageConfig};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::id::RaftGroupId;

@@ -4,8 +4,8 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use chronik_faulty_disk::{Fault, Operation};
 use chronik_proto::v1::PartitionError;
-use chronik_storage::disk::faulty::{Fault, Operation};
 use chronik_telemetry::metrics::RpcKind;
 use chronik_types::offset::Offset;
 

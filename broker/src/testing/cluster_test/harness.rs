@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use chronik_storage::disk::FaultyDisk;
+use chronik_faulty_disk::FaultyDisk;
 use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::offset::Offset;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_storage::disk::FaultyDisk;
+use chronik_faulty_disk::FaultyDisk;
 use chronik_storage::{Storage, StorageConfig};
 use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;

@@ -117,7 +117,7 @@ impl Expired {
 mod tests {
     use std::path::PathBuf;
 
-    use chronik_storage::disk::FaultyDisk;
+    use chronik_faulty_disk::FaultyDisk;
     use chronik_storage::{LogManifest, ManifestSegment, SegmentFile, StorageConfig, TermStart};
     use chronik_types::offset::Offset;
 

@@ -216,11 +216,11 @@ impl DiskFile for BudgetedFile {
 mod tests {
     use std::time::{Duration, Instant};
 
+    use chronik_faulty_disk::FaultyDisk;
     use parking_lot::Mutex;
 
     use super::*;
     use crate::budget::Commit;
-    use crate::disk::FaultyDisk;
 
     const KIB: u64 = 1 << 10;
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 
 use bytes::Bytes;
+use chronik_faulty_disk::FaultyDisk;
 use chronik_records::NewBatch;
 use chronik_types::clock::now_ms;
 use chronik_types::epoch::LeaderEpoch;
@@ -11,7 +12,6 @@ use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::{Compression, stamp, stamp_create_time};
 
-use crate::disk::FaultyDisk;
 use crate::entry::{LogEntry, Payload};
 use crate::partition_log::{PartitionLog, SegmentSummary};
 use crate::{Storage, StorageConfig};

@@ -183,10 +183,10 @@ impl Inner {
 
 #[cfg(test)]
 mod tests {
+    use chronik_faulty_disk::FaultyDisk;
     use chronik_types::offset::Offset;
 
     use super::*;
-    use crate::disk::FaultyDisk;
 
     #[test]
     fn a_written_file_is_not_closed_before_its_fsync() {

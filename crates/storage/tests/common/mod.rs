@@ -14,8 +14,8 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use chronik_storage::disk::faulty::{Fault, Operation};
-use chronik_storage::disk::{FaultyDisk, RealDisk};
+use chronik_faulty_disk::{Fault, FaultyDisk, Operation};
+use chronik_storage::disk::RealDisk;
 use chronik_storage::{
     Export, Installer, LogEntry, LogManifest, OnDurable, OpenError, PartitionLog, Payload,
     SegmentFile, Storage, StorageConfig, StorageError,

@@ -17,8 +17,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use chronik_faulty_disk::FaultyDisk;
 use chronik_records::edit::{RECORDS_MAX, body_of, records_of};
-use chronik_storage::disk::FaultyDisk;
 use chronik_storage::{
     CompactionReason, CompactionReport, CompactionRequest, CompactionSettings, Disk, LogEntry,
     PartitionLog, Payload, SegmentState, Storage, StorageConfig, StorageError,

@@ -3,8 +3,7 @@
 use std::io::ErrorKind;
 use std::sync::Arc;
 
-use chronik_storage::disk::FaultyDisk;
-use chronik_storage::disk::faulty::Operation;
+use chronik_faulty_disk::{FaultyDisk, Operation};
 use chronik_storage::{LogEntry, PartitionLog, Storage, StorageConfig, StorageError};
 
 use crate::common::*;

@@ -10,7 +10,7 @@ mod world;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use chronik_storage::disk::FaultyDisk;
+use chronik_faulty_disk::FaultyDisk;
 use chronik_storage::{
     Export, Installer, LogEntry, LogManifest, OpenError, PartitionLog, Payload, SegmentState,
     Storage, StorageError,

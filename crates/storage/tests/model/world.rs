@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use chronik_storage::disk::faulty::{Fault, Operation};
+use chronik_faulty_disk::{Fault, Operation};
 
 use super::*;
 

@@ -14,7 +14,7 @@ use std::pin::pin;
 use std::task::{Context, Waker};
 
 use bytes::Bytes;
-use chronik_storage::disk::FaultyDisk;
+use chronik_faulty_disk::FaultyDisk;
 use chronik_storage::{
     DamageChanges, Disk, LogEntry, PartitionLog, Purged, Storage, StorageError, TermStart,
 };

@@ -8,7 +8,7 @@ mod common;
 mod restart;
 
 use bytes::Bytes;
-use chronik_storage::disk::FaultyDisk;
+use chronik_faulty_disk::FaultyDisk;
 use chronik_storage::{
     Disk, Export, Installer, LogManifest, PartitionLog, Purged, SegmentFile, Storage, StorageError,
 };

@@ -4,7 +4,7 @@
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use chronik_storage::disk::faulty::Operation;
+use chronik_faulty_disk::Operation;
 
 use super::*;
 

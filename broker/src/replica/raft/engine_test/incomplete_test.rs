@@ -1,6 +1,6 @@
 //! Tests of replicas that cannot rely on their log: it may have lost entries, or is not on disk yet.
 
-use chronik_storage::disk::FaultyDisk;
+use chronik_faulty_disk::FaultyDisk;
 use chronik_storage::{LogEntry, Payload, Storage, StorageConfig};
 use chronik_types::id::RaftGroupId;
 use openraft::raft::VoteRequest;

@@ -6,10 +6,12 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use chronik_os::DiskSpace;
+use chronik_os::disk::{Disk, DiskFile, LockGuard};
+
 use super::{
     FaultyDisk, FaultyFile, Inode, NameChange, Operation, SECTOR_SIZE, os_error, power, put,
 };
-use crate::disk::{Disk, DiskFile, DiskSpace, LockGuard};
 
 impl Disk for FaultyDisk {
     fn open(&self, path: &Path, create: bool) -> io::Result<Arc<dyn DiskFile>> {
