@@ -1,9 +1,9 @@
 //! Lists the bucket's contents for all clusters, and checks if this cluster's partitions are complete. Read-only.
 
-use chronik_tier::bucket::Listed;
 use chronik_tier::inventory::{self, Checked, PARALLEL_MAX, Survey};
 use chronik_tier::layout::Place;
 use chronik_tier::manifest::Owner;
+use chronik_tier::object::Listed;
 use chronik_tier::{Bucket, TierError};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::TopicId;

@@ -7,9 +7,9 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use chronik_tier::bucket::Listed;
 use chronik_tier::layout::{BACKUPS, TOPICS};
 use chronik_tier::manifest::{Owner, decode};
+use chronik_tier::object::Listed;
 use chronik_tier::{Bucket, TierError, inventory};
 use chronik_types::cluster_level::{ClusterLevel, Gated};
 use serde::{Deserialize, Serialize};

@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use chronik_proto::v1;
-use chronik_tier::bucket::Listed;
 use chronik_tier::layout::Place;
 use chronik_tier::manifest::{Manifest, Owner};
+use chronik_tier::object::Listed;
 use chronik_tier::repair::Present;
 use chronik_tier::{Bucket, TierError, inventory};
 use chronik_types::clock::now_ms;

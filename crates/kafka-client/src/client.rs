@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use crate::connection::Connection;
 use crate::credentials::Account;
-use crate::token::Tokens;
+use crate::credentials::token::Tokens;
 use crate::{Credentials, Error};
 
 const IDLE_CONNECTIONS_MAX: usize = 64;

@@ -3,6 +3,8 @@
 //! Invariant: a connection is dropped after a call that has failed or was cancelled, because a part of the answer may
 //! still arrive.
 
+pub(super) mod sasl;
+
 use std::collections::HashMap;
 use std::fmt::Display;
 use std::io;
@@ -23,7 +25,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::credentials::{Account, Loaded, Login};
-use crate::{Error, ErrorCode, sasl};
+use crate::{Error, ErrorCode};
 
 /// Operators of the source can set a quota for it.
 const CLIENT_ID: &str = "chronik-mirror";

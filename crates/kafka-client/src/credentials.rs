@@ -2,6 +2,11 @@
 //!
 //! Invariant: the files are read for each login, so a new password or certificate needs no restart.
 
+pub(super) mod aws;
+pub(super) mod oauth;
+pub(super) mod properties;
+pub(super) mod token;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,8 +19,8 @@ use chronik_tls::{ClientConfig, client_config};
 use chronik_types::listener::SecurityProtocol;
 use serde::{Deserialize, Serialize};
 
-use crate::token::{Issuer, Tokens};
-use crate::{Error, aws, oauth, properties};
+use self::token::{Issuer, Tokens};
+use crate::Error;
 
 settings! {
     /// How mirrors connect to a source cluster. All brokers and controllers need the same tables.

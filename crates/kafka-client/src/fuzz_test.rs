@@ -7,9 +7,9 @@ use kafka_wire_core::{ApiVersion, Encoder, KafkaEncode};
 
 use crate::Metadata;
 use crate::connection::decode;
+use crate::connection::sasl::Challenge;
 use crate::fetch::Session;
 use crate::fetch::tests::{answer, position};
-use crate::sasl::Challenge;
 
 #[global_allocator]
 static ALLOCATOR: Counted = Counted;

@@ -12,15 +12,10 @@ macro_rules! message {
     }};
 }
 
-mod aws;
 mod credentials;
 mod error;
-mod oauth;
-mod properties;
-mod token;
 
 mod connection;
-mod sasl;
 
 mod admin;
 mod client;
@@ -35,8 +30,8 @@ mod connection_test;
 mod fuzz_test;
 
 pub use admin::SourceConfigs;
-pub use aws::aws_token;
 pub use client::Client;
+pub use credentials::aws::aws_token;
 pub use credentials::{Credentials, Mechanism, check_credentials};
 pub use error::{Error, ErrorCode};
 pub use fetch::{FetchLimits, FetchPosition, FetchSession, Fetched, Records};

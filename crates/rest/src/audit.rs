@@ -2,8 +2,6 @@
 //!
 //! Invariant: the line is written when it is dropped, so a client cannot avoid it by closing its connection.
 
-use std::sync::{Arc, OnceLock};
-
 use axum::extract::Request;
 use axum::http::{StatusCode, Uri};
 use chronik_security::audit::{AuditLog, Event, Outcome};
@@ -11,10 +9,7 @@ use chronik_security::user::Role;
 
 use super::error::ApiError;
 use super::{Caller, Need};
-
-/// A request's body, which names what many routes change. `JsonBody` fills it.
-#[derive(Clone, Default)]
-pub struct AuditedBody(Arc<OnceLock<String>>);
+use crate::audited_body::AuditedBody;
 
 pub struct AuditLine<'a> {
     log: &'a AuditLog,
@@ -27,23 +22,6 @@ pub struct AuditLine<'a> {
     reason: String,
     /// The query and body of a request that was rejected stay out: they may have a misplaced password.
     shows_input: bool,
-}
-
-impl AuditedBody {
-    pub fn set(&self, json: &str) {
-        self.0.get_or_init(|| compact(json));
-    }
-}
-
-/// Removes the white space outside of strings.
-fn compact(json: &str) -> String {
-    let (mut is_text, mut is_escaped) = (false, false);
-    let is_kept = |c: &char| {
-        is_text ^= *c == '"' && !is_escaped;
-        is_escaped = *c == '\\' && !is_escaped;
-        is_text || !c.is_ascii_whitespace()
-    };
-    json.chars().filter(is_kept).collect()
 }
 
 impl<'a> AuditLine<'a> {
@@ -117,14 +95,5 @@ impl Drop for AuditLine<'_> {
         } else {
             self.log.record(&event);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn only_strings_keep_their_spaces() {
-        let padded = format!(r#"{{ "a \" b": "c\\",{} "d": 1 }}"#, " \t\n".repeat(1100));
-        assert_eq!(super::compact(&padded), r#"{"a \" b":"c\\","d":1}"#);
     }
 }

@@ -18,8 +18,8 @@ use chronik_service::http_guard::CHALLENGE;
 use serde::de::DeserializeOwned;
 use tonic::Code;
 
-use super::audit::AuditedBody;
 use super::json;
+use crate::audited_body::AuditedBody;
 
 /// Longest error message. Only one that quotes input gets so long.
 pub const MESSAGE_BYTES_MAX: usize = 2_000;

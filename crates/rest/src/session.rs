@@ -12,7 +12,7 @@ use chronik_security::session::LIFETIME;
 use chronik_service::http::Transport;
 
 use crate::error::{ApiError, PrivateBody, limited_body};
-use crate::{Forwarded, fingerprint, sign_on};
+use crate::{Forwarded, fingerprint};
 
 pub const PATH: &str = "/v1/session";
 /// Largest body of a login. It is small because it is read before any check of the client.
@@ -26,7 +26,7 @@ const SIGN_ON_TIME: Duration = Duration::from_secs(15 * 60);
 
 /// Whether the route begins or ends a session, and so comes before a login.
 pub fn is_route(path: &str) -> bool {
-    path == PATH || sign_on::PATHS.contains(&path)
+    path == PATH || SIGN_ON_PATHS.contains(&path)
 }
 
 /// Takes the body of such a route.
@@ -136,6 +136,12 @@ fn sign_on_name(cluster_id: &str) -> String {
 fn name(cluster_id: &str) -> String {
     format!("chronik-session-{}", fingerprint(cluster_id.as_bytes()))
 }
+
+/// The route that says whether single sign-on is offered.
+pub const OFFER_PATH: &str = "/v1/sso";
+
+/// The routes of single sign-on. They need no login.
+pub const SIGN_ON_PATHS: [&str; 3] = [OFFER_PATH, "/v1/sso/start", "/v1/sso/finish"];
 
 #[cfg(test)]
 mod tests {

@@ -23,10 +23,6 @@ use serde_json::Value;
 use crate::session;
 pub use flow::{Flow, SsoConfig};
 
-/// The route that says whether single sign-on is offered.
-pub const OFFER_PATH: &str = "/v1/sso";
-/// The routes of single sign-on. They need no login.
-pub const PATHS: [&str; 3] = [OFFER_PATH, "/v1/sso/start", "/v1/sso/finish"];
 /// Between the secret and the ID token. The token of a password's session never has it.
 const SEPARATOR: char = '~';
 

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::DecodeError::{self, Refused, Unavailable};
-use crate::schema::Source;
+use crate::source::Source;
 use crate::{Result, unusable};
 
 /// Most bytes of all answers for one schema.

@@ -4,7 +4,7 @@ use chronik_types::varint::{put_uvarint, put_varint};
 
 use crate::DecodeError::{Mismatch, TooLarge};
 use crate::json::TOO_DEEP;
-use crate::schema::Source;
+use crate::source::Source;
 use crate::{Result, Schema, split};
 
 pub fn schema(format: &str, text: &str) -> Result<Schema> {

@@ -7,7 +7,8 @@ use prost_reflect::MessageDescriptor;
 use crate::json_schema::Validator;
 use crate::misfit::{Budget, Misfit, cut};
 use crate::node::Node;
-use crate::schema::{Parsed, Source};
+use crate::schema::Parsed;
+use crate::source::Source;
 use crate::{Result, Schema, avro, protobuf, unusable};
 
 /// Made for one request.

@@ -9,7 +9,7 @@ use crate::decimal::Decimal;
 use crate::misfit::{Budget, Fit, Misfit, cut};
 use crate::node::Node;
 use crate::patterns::Patterns;
-use crate::schema::Source;
+use crate::source::Source;
 use crate::{Result, unusable};
 
 /// A schema with its references, and the patterns that were compiled so far.

@@ -18,6 +18,7 @@ mod patterns;
 mod protobuf;
 mod registry;
 mod schema;
+mod source;
 
 #[cfg(test)]
 mod decode_test;
@@ -33,7 +34,8 @@ pub use encoder::{Description, Encoder};
 pub use misfit::Misfit;
 pub use node::Node;
 pub use registry::Registry;
-pub use schema::{Schema, Source, split};
+pub use schema::{Schema, split};
+pub use source::Source;
 
 /// Why a record stays undecoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

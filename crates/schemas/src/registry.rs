@@ -11,7 +11,7 @@ use tracing::info;
 
 use crate::DecodeError::Unavailable;
 use crate::cache::Cache;
-use crate::schema::Source;
+use crate::source::Source;
 use crate::{Client, Result, Schema, Version};
 
 /// For a schema with all its references.

@@ -5,17 +5,8 @@ use prost_reflect::FileDescriptor;
 use serde::de::IgnoredAny;
 
 use crate::DecodeError::Mismatch;
+use crate::source::Source;
 use crate::{Result, avro, protobuf, unusable};
-
-/// A schema as a registry returns it.
-#[derive(Debug, Clone)]
-pub struct Source {
-    /// The registry's `schemaType`.
-    pub format: String,
-    pub text: String,
-    /// Name and text of each schema that it refers to, also indirectly.
-    pub references: Vec<(String, String)>,
-}
 
 /// Shared by the cache and the searches that use it.
 #[derive(Debug)]
@@ -34,16 +25,6 @@ pub fn split(bytes: &[u8]) -> Option<(u32, &[u8])> {
     let (id, payload) = bytes.strip_prefix(&[0])?.split_first_chunk()?;
     let id = i32::from_be_bytes(*id);
     (id > 0).then_some((id.unsigned_abs(), payload))
-}
-
-impl Source {
-    pub fn size_bytes(&self) -> usize {
-        let references = self
-            .references
-            .iter()
-            .map(|(name, text)| name.len() + text.len());
-        self.text.len() + references.sum::<usize>()
-    }
 }
 
 impl Schema {

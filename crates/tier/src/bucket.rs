@@ -29,6 +29,7 @@ use tokio_util::task::AbortOnDropHandle;
 use self::attempts::{delay_after, transfer_time, unless_stalled};
 use self::conditions::EtagForm;
 use crate::config::{BucketConfig, Location};
+use crate::object::Listed;
 use crate::{TierError, manifest};
 
 /// Most keys in one request for deletion (S3's limit).
@@ -71,13 +72,6 @@ pub struct Object {
     pub bytes: Bytes,
     /// The version that conditions compare. At Google it is the generation.
     pub etag: String,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Listed {
-    pub key: String,
-    pub size_bytes: u64,
-    pub modified_ms: i64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use chronik_types::cluster_level::LevelTooLow;
 
-use crate::bucket::Listed;
+use crate::object::Listed;
 
 /// Each message is complete: it is shown to operators as it is.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use chronik_types::id::TopicId;
 use futures::{StreamExt, stream};
 
-use crate::bucket::{Listed, Result};
+use crate::bucket::Result;
 use crate::layout::{Place, TOPICS, probe, topic_prefix};
 use crate::manifest::{Manifest, Owner};
+use crate::object::Listed;
 use crate::repair::list_segments;
 use crate::writer::{Writer, named, read_manifest};
 use crate::{Bucket, TierError};

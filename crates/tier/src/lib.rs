@@ -18,6 +18,7 @@ mod cache;
 pub mod reader;
 
 pub mod inventory;
+pub mod object;
 pub mod repair;
 
 #[cfg(test)]

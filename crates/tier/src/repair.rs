@@ -9,9 +9,10 @@ use std::ops::Range;
 use chronik_types::record_batch::{HEADER_SIZE, batches, crc32c};
 use futures::{StreamExt, stream};
 
-use crate::bucket::{Condition, Listed, Result};
+use crate::bucket::{Condition, Result};
 use crate::layout::{INDEX, Place, SEGMENT};
 use crate::manifest::{Chunk, Manifest, Segment, decode, is_of_later_format};
+use crate::object::Listed;
 use crate::writer::read_page;
 use crate::{Bucket, TierError};
 

@@ -9,8 +9,9 @@ use futures::FutureExt;
 
 use crate::layout::{INDEX, Place, SEGMENT, tagged_name};
 use crate::manifest::{Chunk, Manifest, Segment, encode};
+use crate::object::PART_BYTES;
 use crate::reader::{Reader, Source};
-use crate::writer::{Batches, PART_BYTES, Writer};
+use crate::writer::{Batches, Writer};
 use crate::{Bucket, BucketConfig, TierError, inventory};
 
 #[global_allocator]

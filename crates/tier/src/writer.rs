@@ -30,8 +30,6 @@ use crate::{Bucket, TierError};
 
 /// The size that chunks should have.
 pub const CHUNK_BYTES: usize = 4 << 20;
-/// A larger segment is uploaded in parts of this size.
-pub const PART_BYTES: usize = 16 << 20;
 /// A manifest with twice as many segments moves so many into a page.
 const PAGE_SEGMENTS: usize = if cfg!(test) { 4 } else { 250 };
 

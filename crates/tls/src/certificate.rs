@@ -4,14 +4,14 @@ use std::fmt;
 use std::path::Path;
 
 use rustls::client::verify_server_name;
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
 use time::OffsetDateTime;
 use x509_parser::extensions::GeneralName;
 use x509_parser::parse_x509_certificate;
 use x509_parser::x509::X509Version;
 
-use crate::client::server_name;
 use crate::pem::{FileError, PemFile};
 use crate::subject::rfc2253;
 
@@ -80,7 +80,7 @@ impl Certificate {
     pub fn is_for_host(&self, host: &str) -> bool {
         let both = ParsedCertificate::try_from(&self.der)
             .ok()
-            .zip(server_name(host).ok());
+            .zip(parse_host(host));
         both.is_some_and(|(certificate, name)| verify_server_name(&certificate, &name).is_ok())
     }
 
@@ -127,4 +127,46 @@ pub(crate) fn date(seconds: i64) -> String {
         Ok(at) => format!("{} {:02}:{:02} UTC", at.date(), at.hour(), at.minute()),
         Err(_) => "an invalid date".to_owned(),
     }
+}
+
+impl PemFile {
+    /// At least one, in the order of the file.
+    pub(crate) fn certificates(&self) -> Result<Vec<Certificate>, FileError> {
+        let mut certificates = Vec::new();
+        for block in self.blocks("CERTIFICATE") {
+            let der = CertificateDer::from_pem_slice(block.as_bytes()).ok();
+            let number = certificates.len() + 1;
+            certificates.push(der.and_then(Certificate::parse).ok_or_else(|| {
+                self.error(format!(
+                    "certificate {number} is damaged or cut off, or has lost its line ends"
+                ))
+            })?);
+        }
+        if self.has("TRUSTED CERTIFICATE") {
+            return Err(self.error(
+                "a certificate has OpenSSL's trust settings; remove them with `openssl x509`",
+            ));
+        }
+        if !certificates.is_empty() {
+            return Ok(certificates);
+        }
+        Err(
+            self.error(if self.text.contains("CERTIFICATE REQUEST-----") {
+                "the file has a signing request, not a certificate; have a CA sign it"
+            } else if self.has("PKCS7") {
+                "the file is in PKCS#7 format; convert it with `openssl pkcs7 -print_certs`"
+            } else if self.text.contains("PRIVATE KEY-----") {
+                "the file has a private key, but no certificate"
+            } else {
+                "the file has no certificate"
+            }),
+        )
+    }
+}
+
+/// A host name or an IP address, with or without brackets and zone.
+pub(crate) fn parse_host(host: &str) -> Option<ServerName<'static>> {
+    let bare = host.trim_matches(['[', ']']);
+    let bare = bare.split_once('%').map_or(bare, |(address, _)| address);
+    ServerName::try_from(bare.to_owned()).ok()
 }

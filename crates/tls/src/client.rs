@@ -9,6 +9,7 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
+use crate::certificate::parse_host;
 use crate::pair::Pair;
 use crate::pem::{FileError, PemFile};
 use crate::read_ahead::ReadAhead;
@@ -63,9 +64,7 @@ pub(crate) fn config(roots: Arc<RootCertStore>, pair: Option<&Pair>) -> ClientCo
 
 /// An IPv6 address may have brackets and an interface.
 pub(crate) fn server_name(host: &str) -> Result<ServerName<'static>, HandshakeError> {
-    let bare = host.trim_matches(['[', ']']);
-    let bare = bare.split_once('%').map_or(bare, |(address, _)| address);
-    ServerName::try_from(bare.to_owned()).map_err(|_| {
+    parse_host(host).ok_or_else(|| {
         HandshakeError::new(
             Reason::WrongHost,
             format!("{host:?} is not a host name or an IP address"),

@@ -3,6 +3,8 @@
 //! Invariant: a file that cannot be used leaves the last good one in use. A reload ends only the connections whose
 //! peer is no longer trusted.
 
+pub(super) mod loaded;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -21,7 +23,7 @@ use tracing::{debug, info, warn};
 
 use crate::certificate::date;
 use crate::client::server_name;
-use crate::loaded::{Files, Loaded};
+use crate::context::loaded::{Files, Loaded};
 use crate::pool::Pool;
 use crate::read_ahead::ReadAhead;
 use crate::trust::{Side, Trust};

@@ -8,13 +8,11 @@ mod subject;
 
 mod pair;
 mod pem;
-mod revocation;
 mod trust;
 
 mod client;
 mod context;
 mod failure;
-mod loaded;
 mod pinned;
 mod pool;
 mod read_ahead;

@@ -6,10 +6,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-
-use crate::Certificate;
 
 /// A system's whole CA bundle has about 200 KiB.
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -45,7 +43,7 @@ impl FileError {
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct PemFile {
     path: PathBuf,
-    text: String,
+    pub(crate) text: String,
 }
 
 impl PemFile {
@@ -80,39 +78,6 @@ impl PemFile {
         &self.path
     }
 
-    /// At least one, in the order of the file.
-    pub(crate) fn certificates(&self) -> Result<Vec<Certificate>, FileError> {
-        let mut certificates = Vec::new();
-        for block in self.blocks("CERTIFICATE") {
-            let der = CertificateDer::from_pem_slice(block.as_bytes()).ok();
-            let number = certificates.len() + 1;
-            certificates.push(der.and_then(Certificate::parse).ok_or_else(|| {
-                self.error(format!(
-                    "certificate {number} is damaged or cut off, or has lost its line ends"
-                ))
-            })?);
-        }
-        if self.has("TRUSTED CERTIFICATE") {
-            return Err(self.error(
-                "a certificate has OpenSSL's trust settings; remove them with `openssl x509`",
-            ));
-        }
-        if !certificates.is_empty() {
-            return Ok(certificates);
-        }
-        Err(
-            self.error(if self.text.contains("CERTIFICATE REQUEST-----") {
-                "the file has a signing request, not a certificate; have a CA sign it"
-            } else if self.has("PKCS7") {
-                "the file is in PKCS#7 format; convert it with `openssl pkcs7 -print_certs`"
-            } else if self.text.contains("PRIVATE KEY-----") {
-                "the file has a private key, but no certificate"
-            } else {
-                "the file has no certificate"
-            }),
-        )
-    }
-
     pub(crate) fn key(&self) -> Result<PrivateKeyDer<'static>, FileError> {
         if self.has("ENCRYPTED PRIVATE KEY") || self.text.contains("Proc-Type: 4,ENCRYPTED") {
             return Err(self.error(
@@ -143,7 +108,7 @@ impl PemFile {
             .map(|block| format!("{BEGIN}{block}"))
     }
 
-    fn has(&self, label: &str) -> bool {
+    pub(crate) fn has(&self, label: &str) -> bool {
         self.blocks(label).next().is_some()
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! Invariant: a list counts until it is replaced, also after its next update was due. A CA without one revokes nothing.
 
+pub(super) mod revocation;
+
 use std::sync::Arc;
 
 use rustls::RootCertStore;
@@ -12,7 +14,7 @@ use rustls::server::{ParsedCertificate, VerifierBuilderError, WebPkiClientVerifi
 
 use crate::pem::{FileError, PemFile};
 use crate::provider;
-use crate::revocation::List;
+use crate::trust::revocation::List;
 
 const CHECKED: &str = "there is a CA, and the lists were parsed before";
 

@@ -16,7 +16,8 @@ use chronik_client::rpc::{self, Channel};
 use chronik_client::{CallError, call_error};
 use chronik_proto::v1;
 use chronik_rest::error::{ApiError, limited_body};
-use chronik_rest::{BODY_BYTES_MAX, Caller, openapi, peer, session, sign_on};
+use chronik_rest::session::OFFER_PATH;
+use chronik_rest::{BODY_BYTES_MAX, Caller, openapi, peer, session};
 use chronik_rest_types::{Identity, SignOnOffer};
 use chronik_security::principal::Source;
 use chronik_types::cluster_level::ClusterLevel;
@@ -129,7 +130,7 @@ pub async fn forward(
         return Ok(identify(&forwarder, request, caller).await);
     }
     let config = &forwarder.services.config;
-    let is_offer = request.method() == Method::GET && request.uri().path() == sign_on::OFFER_PATH;
+    let is_offer = request.method() == Method::GET && request.uri().path() == OFFER_PATH;
     // This gateway would refuse the session, whatever the controllers offer.
     if is_offer && config.requires_rest_login() && config.sso.client_id.is_none() {
         return Ok(Json(SignOnOffer { enabled: false }).into_response());

@@ -12,6 +12,7 @@ use axum::response::{IntoResponse, Response};
 use chronik_rest::audit::AuditLine;
 use chronik_rest::error::ApiError;
 use chronik_rest::login::{Login, Logins};
+use chronik_rest::session::OFFER_PATH;
 use chronik_rest::sign_on::{self, SignOn};
 use chronik_rest::token::Token;
 use chronik_rest::{Caller, Need, bearer, console, peer, session};
@@ -136,7 +137,7 @@ pub async fn admit(State(guard): State<Arc<Guard>>, mut request: Request, next: 
     // A controller checks the password or code of a new session.
     let is_login = path == session::PATH || guard.sign_on.is_some() && session::is_route(path);
     // Every login page asks for this.
-    let is_offer = request.method() == Method::GET && path == sign_on::OFFER_PATH;
+    let is_offer = request.method() == Method::GET && path == OFFER_PATH;
     let is_open = console::is_file(path) || PROBES.contains(&path) || is_login || is_offer;
     let need = if is_open { Need::Nothing } else { Need::Login };
     let route = request.extensions().get().map(MatchedPath::as_str);

@@ -3,7 +3,7 @@
 //! Invariant: only one chunk or one batch of a segment is in memory at a time.
 
 use chronik_storage::PartitionLog;
-use chronik_tier::bucket::Listed;
+use chronik_tier::object::Listed;
 use chronik_tier::writer::CHUNK_BYTES;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::{BatchHeader, InvalidBatch, batches};

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::time::Time;
 use crate::node::Node;
-use crate::schema::Source;
+use crate::source::Source;
 use crate::{Result, unusable};
 
 /// Each name repeats its namespace, so a long one would multiply the schema's size.

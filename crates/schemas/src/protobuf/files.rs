@@ -13,7 +13,7 @@ use protox::file::{File, FileResolver, GoogleFileResolver};
 use protox::{Compiler, Error};
 
 use super::built_in;
-use crate::schema::Source;
+use crate::source::Source;
 use crate::{Result, unusable};
 
 const ROOT: &str = "(schema)";

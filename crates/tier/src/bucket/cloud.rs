@@ -22,9 +22,10 @@ use tokio::sync::{Notify, OnceCell};
 
 use self::failure::failure;
 use super::transfer::Download;
-use super::{Answer, Condition, Listed, Multipart, Object, Page, Part, Result, Server};
+use super::{Answer, Condition, Multipart, Object, Page, Part, Result, Server};
 use crate::TierError;
 use crate::config::{CloudBucket, Platform};
+use crate::object::Listed;
 
 /// Keys in a page of a listing, as on S3.
 const PAGE_KEYS: usize = 1_000;

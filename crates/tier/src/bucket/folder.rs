@@ -14,8 +14,9 @@ use bytes::Bytes;
 use chronik_types::record_batch::crc32c;
 use tokio::sync::Notify;
 
-use super::{Answer, Condition, Listed, Multipart, Object, Page, Part, Server};
+use super::{Answer, Condition, Multipart, Object, Page, Part, Server};
 use crate::TierError;
+use crate::object::Listed;
 
 /// The folder of unfinished files, which are named `ID~KEY` with `~` for each slash. No key starts with a dot.
 const UNFINISHED: &str = ".unfinished";
@@ -151,7 +152,7 @@ impl Server for Folder {
     /// Parts come in order, and all but the last have one size, as some S3 servers demand too.
     fn put_part(&self, upload: Multipart, number: i32, bytes: Bytes) -> Answer<'_, Part> {
         self.run(&upload.key.clone(), move |root| {
-            let position = u64::from(number.unsigned_abs() - 1) * crate::writer::PART_BYTES as u64;
+            let position = u64::from(number.unsigned_abs() - 1) * crate::object::PART_BYTES as u64;
             write(root, &upload, position, &bytes).map(|()| Part {
                 etag: String::new(),
                 crc32c: None,

@@ -29,7 +29,8 @@ use chronik_types::record_batch::crc32c;
 use tokio::sync::{Notify, OnceCell};
 
 use super::transfer::{Download, IDLE_MAX, causes, header};
-use super::{Answer, Condition, Listed, Multipart, Object, Page, Part, Server};
+use super::{Answer, Condition, Multipart, Object, Page, Part, Server};
+use crate::object::Listed;
 use crate::{BucketConfig, TierError};
 
 pub struct S3 {

@@ -5,11 +5,12 @@
 use bytes::{Bytes, BytesMut};
 use chronik_types::record_batch::crc32c;
 
-use super::{PART_BYTES, Writer};
+use super::Writer;
 use crate::Bucket;
 use crate::bucket::{Multipart, Part, Result};
 use crate::layout::{INDEX, Place, SEGMENT, tagged_name};
 use crate::manifest::{Chunk, Segment};
+use crate::object::PART_BYTES;
 
 /// Consecutive batches, of about `CHUNK_BYTES`. All their transactions have ended.
 pub struct Batches {

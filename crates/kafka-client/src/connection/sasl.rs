@@ -10,9 +10,9 @@ use chronik_security::secret::Secret;
 use kafka_wire::{SaslAuthenticateRequest, SaslHandshakeRequest};
 
 use crate::connection::Connection;
+use crate::credentials::token::Tokens;
 use crate::credentials::{Login, Password};
 use crate::error::quote;
-use crate::token::Tokens;
 use crate::{Error, ErrorCode};
 
 const PASSWORD_HINT: &str = "check username, password-file and sasl-mechanism";

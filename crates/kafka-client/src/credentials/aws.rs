@@ -20,7 +20,7 @@ use chronik_security::secret::Secret;
 use chronik_types::listener::SecurityProtocol;
 
 use crate::Credentials;
-use crate::token::{Issued, with_causes};
+use crate::credentials::token::{Issued, with_causes};
 
 /// The same as in AWS's signers.
 const LIFE: Duration = Duration::from_secs(900);

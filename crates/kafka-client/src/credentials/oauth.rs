@@ -17,7 +17,7 @@ use oauth2::{
 };
 
 use crate::Credentials;
-use crate::token::{Issued, with_causes};
+use crate::credentials::token::{Issued, with_causes};
 
 const ANSWER_BYTES_MAX: usize = 256 * 1024;
 /// For a provider that does not say how long its token is valid.

@@ -12,7 +12,7 @@ use crate::certificate::{date, now};
 use crate::failure::describe;
 use crate::pair::{CA_AS_LEAF, Pair};
 use crate::pem::{FileError, PemFile};
-use crate::revocation::ListFile;
+use crate::trust::revocation::ListFile;
 use crate::trust::{Side, Trust};
 use crate::{ClientAuth, TlsSettings, client, provider};
 

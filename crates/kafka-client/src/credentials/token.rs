@@ -10,8 +10,8 @@ use chronik_security::secret::Secret;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
+use crate::credentials::{aws, oauth};
 use crate::error::quote;
-use crate::{aws, oauth};
 
 const ISSUE_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_secs(5);
