@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use chronik_client::names::{Names, check_seed, srv_name};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 
-use crate::arguments::variable;
+use crate::usage::variable;
 
 #[derive(Clone)]
 pub struct Discovery(Names);

@@ -6,27 +6,14 @@
 use std::ffi::{OsStr, OsString};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::ffi::OsStrExt as _;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::Path;
 
-use anyhow::{Context as _, anyhow, bail, ensure};
-use chronik_tls::{client_config_for_certificate, client_config_without_roots};
+use anyhow::{Context as _, anyhow, bail};
 use clap::Parser as _;
-use serde::{Deserialize, Serialize};
 
 use crate::arguments::{Arguments, Command, Role};
+use crate::http_port::HttpPort;
 use crate::{dev, output, service_name};
-
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// The port on which a service of this machine answers `/readyz`.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct HttpPort {
-    pub name: String,
-    pub address: String,
-    /// The certificate of the port, if it has TLS.
-    pub cert_file: Option<PathBuf>,
-}
 
 pub async fn run() -> anyhow::Result<()> {
     let line = chronik_os::first_process_arguments()
@@ -36,27 +23,6 @@ pub async fn run() -> anyhow::Result<()> {
         command => port_of(command)?.check().await?,
     }
     output::print_line("ready")
-}
-
-impl HttpPort {
-    pub async fn check(&self) -> anyhow::Result<()> {
-        let (scheme, tls) = match &self.cert_file {
-            Some(file) => ("https", client_config_for_certificate(file)?),
-            None => ("http", client_config_without_roots()),
-        };
-        let client = reqwest::Client::builder()
-            .use_preconfigured_tls(tls)
-            .no_proxy()
-            .timeout(ANSWER_TIMEOUT)
-            .build()?;
-        let url = format!("{scheme}://{}/readyz", self.address);
-        let answer = client.get(url).send().await;
-        let answer = answer.with_context(|| format!("{} does not answer", self.name))?;
-        let is_ready = answer.status().is_success();
-        let why = answer.text().await.unwrap_or_default();
-        ensure!(is_ready, "{} is not ready: {}", self.name, why.trim());
-        Ok(())
-    }
 }
 
 /// `line` has a zero byte after each argument. An init program, as of `docker run --init`, may come before Chronik.

@@ -15,7 +15,10 @@ mod dev;
 mod discovery;
 mod health_check;
 
+mod access;
+mod capture;
 mod confirm;
+mod http_port;
 mod output;
 mod password;
 mod private_file;
@@ -27,6 +30,7 @@ mod target;
 mod text_file;
 mod token;
 mod units;
+mod usage;
 mod watch;
 
 use std::io::Write as _;
@@ -37,6 +41,7 @@ use chronik_rest::console::Console;
 use clap::Parser as _;
 
 use crate::arguments::{Arguments, Command, Role};
+use usage::UsageError;
 
 const EXIT_FAILED: u8 = 1;
 const EXIT_USAGE: u8 = 64;
@@ -144,7 +149,7 @@ fn exit_code(outcome: anyhow::Result<()>) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             output::note(&format!("chronik: {error:#}"));
-            match error.is::<arguments::UsageError>() {
+            match error.is::<UsageError>() {
                 true => EXIT_USAGE.into(),
                 false => EXIT_FAILED.into(),
             }

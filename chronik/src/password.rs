@@ -8,8 +8,8 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use chronik_security::secret::Secret;
 
-use crate::arguments::UsageError;
 use crate::output::escaped;
+use crate::usage::UsageError;
 
 /// The path that stands for standard input.
 pub const STDIN: &str = "-";

@@ -11,8 +11,8 @@ use anyhow::{Context as _, anyhow, ensure};
 use chronik_security::secret::Secret;
 use serde::{Deserialize, Serialize};
 
-use crate::arguments::variable;
 use crate::private_file;
+use crate::usage::variable;
 
 const FILE_SIZE_MAX: u64 = 64 * 1024;
 const NAME_SIZE_MAX: usize = 64;

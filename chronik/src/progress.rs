@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::arguments::Access;
+use crate::access::Access;
 
 const TICK: Duration = Duration::from_millis(120);
 

@@ -4,6 +4,7 @@
 //! not process it.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::ops::Deref;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use chronik_rest_types::Problem;
 use chronik_security::secret::Secret;
 use reqwest::redirect::Policy;
-use reqwest::{ClientBuilder, Method, Response, StatusCode};
+use reqwest::{ClientBuilder, Method, Response, StatusCode, Url};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -242,7 +243,7 @@ impl RestClient {
 
     /// Whether the cluster is addressed on this machine.
     pub fn is_local(&self) -> bool {
-        self.urls.iter().any(|url| crate::target::is_loopback(url))
+        self.urls.iter().any(|url| crate::rest::is_loopback(url))
     }
 
     /// Like `get`, without a type.
@@ -527,3 +528,10 @@ pub fn path_segment(text: &str) -> String {
 #[cfg(test)]
 #[path = "rest_test.rs"]
 mod tests;
+
+pub fn is_loopback(url: &str) -> bool {
+    let url = Url::parse(url).ok();
+    let host = url.as_ref().and_then(Url::host_str).unwrap_or_default();
+    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    host == "localhost" || address.is_ok_and(|address| address.to_canonical().is_loopback())
+}

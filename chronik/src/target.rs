@@ -3,20 +3,18 @@
 //! Invariant: without `--trust-address`, no password or token leaves this machine unencrypted, and a profile's login
 //! goes only to the cluster of that profile.
 
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use anyhow::{Context as _, bail, ensure};
 use chronik_security::secret::Secret;
 use clap::Args;
-use reqwest::Url;
 
-use crate::arguments::{DEFAULT_REST_URL, UsageError, variable};
 use crate::password;
 use crate::profile::{Profile, Profiles};
-use crate::rest::{Login, base_url, without_login};
+use crate::rest::{Login, base_url, is_loopback, without_login};
 use crate::token::Token;
+use crate::usage::{UsageError, variable};
 
 /// The flags for a secured cluster.
 #[derive(Args, Default)]
@@ -257,13 +255,6 @@ fn is_https(url: &str) -> bool {
         .is_some_and(|(scheme, _)| scheme.trim().eq_ignore_ascii_case("https"))
 }
 
-pub fn is_loopback(url: &str) -> bool {
-    let url = Url::parse(url).ok();
-    let host = url.as_ref().and_then(Url::host_str).unwrap_or_default();
-    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
-    host == "localhost" || address.is_ok_and(|address| address.to_canonical().is_loopback())
-}
-
 /// The build scripts read the same variable. Their values count here only if a profile has such a name.
 fn profile_variable() -> Option<PathBuf> {
     let value = PathBuf::from(variable("CHRONIK_PROFILE")?);
@@ -284,6 +275,8 @@ fn text_variable(name: &str) -> anyhow::Result<Option<String>> {
     });
     text.transpose()
 }
+
+pub const DEFAULT_REST_URL: &str = "http://127.0.0.1:8080";
 
 #[cfg(test)]
 mod tests {

@@ -2,14 +2,13 @@
 //!
 //! Invariant: once there has been a result, a failure is shown and the watch continues. An old result never looks new.
 
-use std::cell::RefCell;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use clap::Args;
 use console::style;
 
-use crate::arguments::{Access, OutputFormat};
+use crate::access::{Access, OutputFormat};
 use crate::screen::{Event, Screen};
 use crate::{output, units};
 
@@ -23,10 +22,6 @@ pub struct Reading {
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "2")]
     watch: Option<Duration>,
 }
-
-/// Collects what a watched command prints.
-#[derive(Default)]
-pub struct Capture(RefCell<Option<String>>);
 
 type Round<'a> = Pin<Box<dyn Future<Output = anyhow::Result<()>> + 'a>>;
 
@@ -66,21 +61,6 @@ impl Reading {
         }
         .run()
         .await
-    }
-}
-
-impl Capture {
-    pub fn is_active(&self) -> bool {
-        self.0.borrow().is_some()
-    }
-
-    /// Without a watch, the text goes to standard output.
-    pub fn print(&self, text: &str) -> anyhow::Result<()> {
-        match &mut *self.0.borrow_mut() {
-            Some(captured) => captured.push_str(text),
-            None => output::print(text)?,
-        }
-        Ok(())
     }
 }
 

@@ -131,3 +131,19 @@ impl Operator {
         );
     }
 }
+
+impl Cluster {
+    /// Creates a user with a password, and waits until it can log in everywhere.
+    pub fn create_user(&self, name: &str, role: Option<&str>) -> Login {
+        let login = Login::new(name, &self.ca_file());
+        Operator::of(self).create_user(&login, role);
+        self.wait_until_spread();
+        login
+    }
+
+    /// Runs `chronik acl add` with these flags, and waits until the rules count everywhere.
+    pub fn add_acl(&self, flags: &str) {
+        Operator::of(self).chronik(&format!("acl add {flags}"));
+        self.wait_until_spread();
+    }
+}

@@ -8,8 +8,8 @@ use anyhow::{bail, ensure};
 use chronik_tls::{Certificate, IssueError, Order, ServiceRole, Usage, Validity};
 use clap::{Args, Subcommand, value_parser};
 
-use crate::arguments::UsageError;
 use crate::output;
+use crate::usage::UsageError;
 use folder::{CA, CA_DAYS, CertFolder, Pair};
 
 const DAYS_MAX: i64 = 36_500;

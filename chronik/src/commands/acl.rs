@@ -10,10 +10,11 @@ use clap::{Args, Subcommand};
 use reqwest::Method;
 
 use super::{Column, cell, client, read, show, table};
-use crate::arguments::{Access, UsageError};
+use crate::access::Access;
 use crate::confirm::Consent;
 use crate::output::counted;
 use crate::rest::{Answer, with_query};
+use crate::usage::UsageError;
 use crate::watch::Reading;
 use rules::{Rules, principal};
 

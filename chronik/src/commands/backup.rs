@@ -12,8 +12,9 @@ use chronik_client::rpc::REVISION_HEADER;
 use serde::Serialize;
 
 use super::{cell, client, show};
-use crate::arguments::{Access, UsageError};
+use crate::access::Access;
 use crate::rest::{Answer, to_json};
+use crate::usage::UsageError;
 use crate::{output, progress};
 
 pub async fn run(access: &Access, to: &Path) -> anyhow::Result<()> {

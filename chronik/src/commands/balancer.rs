@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use reqwest::Method;
 
 use super::{Column, cell, client, labelled, read, show, table};
-use crate::arguments::Access;
+use crate::access::Access;
 use crate::watch::Reading;
 
 const PATH: &str = "/v1/balancer";

@@ -6,7 +6,8 @@ use reqwest::Method;
 use serde::de::IgnoredAny;
 
 use super::{cell, client, labelled, show};
-use crate::arguments::{Access, BrokerCommand};
+use crate::access::Access;
+use crate::commands::arguments::BrokerCommand;
 use crate::output::Table;
 
 pub async fn run(command: BrokerCommand) -> anyhow::Result<()> {

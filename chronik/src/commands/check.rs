@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{cell, show};
-use crate::arguments::Access;
+use crate::access::Access;
 use crate::rest::{Answer, RestError};
 use crate::watch::Reading;
 use crate::{progress, units};

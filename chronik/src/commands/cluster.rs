@@ -5,7 +5,7 @@ use chronik_rest_types::{Cluster, ClusterSettings, ClusterSettingsChange};
 use reqwest::Method;
 
 use super::{backup, cell, client, labelled, moves, read, show, stats};
-use crate::arguments::ClusterCommand;
+use crate::commands::arguments::ClusterCommand;
 
 const SETTINGS: &str = "/v1/cluster/settings";
 

@@ -6,7 +6,7 @@ use reqwest::Method;
 use serde::de::IgnoredAny;
 
 use super::{Column, cell, client, read, show, table};
-use crate::arguments::ControllerCommand;
+use crate::commands::arguments::ControllerCommand;
 
 pub async fn run(command: ControllerCommand) -> anyhow::Result<()> {
     match command {

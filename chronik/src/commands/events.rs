@@ -9,7 +9,7 @@ use chronik_rest_types::{Event, EventQuery, Events};
 use clap::Args;
 
 use super::{client, show};
-use crate::arguments::{Access, OutputFormat};
+use crate::access::{Access, OutputFormat};
 use crate::rest::{Answer, RestClient, RestError, to_json, with_query};
 use crate::{output, units};
 

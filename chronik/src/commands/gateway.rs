@@ -3,7 +3,7 @@
 use chronik_rest_types::{BrokerAddresses, Endpoint, Gateways};
 
 use super::{cell, read};
-use crate::arguments::GatewayCommand;
+use crate::commands::arguments::GatewayCommand;
 use crate::output::Table;
 
 pub async fn run(command: GatewayCommand) -> anyhow::Result<()> {

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::arguments::{Access, OutputFormat};
+use crate::access::{Access, OutputFormat};
 use crate::output::{self, Table};
 use crate::rest::{Answer, RestClient, to_json};
 use crate::watch::Reading;
@@ -40,6 +40,7 @@ pub mod upgrade;
 pub mod user;
 
 mod any_id;
+pub mod arguments;
 mod backup;
 mod security;
 

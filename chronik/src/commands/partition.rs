@@ -9,9 +9,11 @@ use reqwest::Method;
 
 use super::moves::{self, Source};
 use super::{Column, cell, client, show, table};
-use crate::arguments::{Access, PartitionCommand, UsageError};
+use crate::access::Access;
+use crate::commands::arguments::PartitionCommand;
 use crate::output::{Table, counted};
 use crate::rest::{Answer, RestClient, RestError, with_query};
+use crate::usage::UsageError;
 use crate::watch::Reading;
 
 /// Partitions named as TOPIC or TOPIC:PARTITION. Empty with `--all`.

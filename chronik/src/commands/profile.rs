@@ -9,11 +9,12 @@ use reqwest::Url;
 use serde::Serialize;
 
 use super::{Column, cell, table};
-use crate::arguments::{OutputFormat, UsageError};
+use crate::access::OutputFormat;
 use crate::confirm::Consent;
 use crate::profile::{self, Profile, Profiles};
 use crate::rest::{base_url, http_client, to_json};
 use crate::token::Token;
+use crate::usage::UsageError;
 use crate::{output, password};
 
 #[derive(Subcommand)]

@@ -7,9 +7,10 @@ use clap::{Args, Subcommand};
 use reqwest::Method;
 
 use super::{Column, cell, client, read, show, table};
-use crate::arguments::{Access, UsageError};
+use crate::access::Access;
 use crate::confirm::Consent;
 use crate::rest::Answer;
+use crate::usage::UsageError;
 use crate::watch::Reading;
 
 const QUOTAS: &str = "/v1/quotas";

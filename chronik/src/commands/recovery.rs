@@ -17,11 +17,12 @@ use serde_json::Value;
 
 use super::partition::named;
 use super::{Column, cell, client, show, table};
-use crate::arguments::{Access, OutputFormat, UsageError};
+use crate::access::{Access, OutputFormat};
 use crate::confirm::Consent;
 use crate::output::{self, counted};
 use crate::progress;
 use crate::rest::Answer;
+use crate::usage::UsageError;
 
 const PARTITIONS: &str = "/v1/recovery/partitions";
 const TOPICS: &str = "/v1/recovery/topics";

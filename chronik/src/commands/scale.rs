@@ -13,7 +13,7 @@ use serde::de::IgnoredAny;
 
 use super::client;
 use super::moves::wait::for_drain;
-use crate::arguments::Access;
+use crate::access::Access;
 use crate::output::{self, counted};
 use crate::rest::{RestClient, RestError};
 

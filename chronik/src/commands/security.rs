@@ -3,7 +3,7 @@
 use chronik_rest_types::{SecurityFinding, SecurityMember, SecurityStatus};
 
 use super::{Column, cell, client, show, table};
-use crate::arguments::Access;
+use crate::access::Access;
 use crate::output::counted;
 
 const SUBJECTS_SHOWN: usize = 10;

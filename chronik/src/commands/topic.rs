@@ -12,10 +12,12 @@ use serde::de::IgnoredAny;
 
 use super::moves::{self, Source};
 use super::{Column, cell, client, partition, read, show, table};
-use crate::arguments::{Access, DescribeTopic, OutputFormat, TopicCommand, UsageError};
+use crate::access::{Access, OutputFormat};
+use crate::commands::arguments::topic::{DescribeTopic, TopicCommand};
 use crate::confirm::Consent;
 use crate::output::{self, counted};
 use crate::rest::{Answer, path_segment};
+use crate::usage::UsageError;
 use crate::watch::Reading;
 
 /// Configs whose change can delete existing records.

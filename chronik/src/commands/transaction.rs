@@ -12,7 +12,7 @@ use reqwest::Method;
 
 use super::group::partitions;
 use super::{Column, any_id, cell, client, labelled, read, show, table};
-use crate::arguments::Access;
+use crate::access::Access;
 use crate::confirm::Consent;
 use crate::output::{self, counted};
 use crate::rest::with_query;

@@ -6,7 +6,7 @@ use clap::Subcommand;
 use reqwest::Method;
 
 use super::{Column, cell, client, read, show, table};
-use crate::arguments::Access;
+use crate::access::Access;
 use crate::confirm::Consent;
 use crate::watch::Reading;
 

@@ -14,7 +14,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use reqwest::Method;
 
 use super::{Column, cell, client, labelled, read, show, table};
-use crate::arguments::{Access, OutputFormat};
+use crate::access::{Access, OutputFormat};
 use crate::confirm::Consent;
 use crate::rest::path_segment;
 use crate::watch::Reading;

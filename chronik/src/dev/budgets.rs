@@ -8,8 +8,8 @@ use chronik_service::memory::{Budget, MIB, Needs};
 
 use super::layout::Layout;
 use super::process::Role;
-use crate::arguments::variable;
 use crate::output;
+use crate::usage::variable;
 
 /// The budget of each process of a role, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

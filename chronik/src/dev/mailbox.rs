@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::START_DEADLINE;
 use super::reach::Advertised;
 use super::service_config::Service;
-use crate::health_check::HttpPort;
+use crate::http_port::HttpPort;
 
 const ADVERTISE: &str = "advertise";
 const READY: &str = "ready";

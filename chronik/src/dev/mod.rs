@@ -28,8 +28,8 @@ mod report;
 mod secrets;
 mod service_config;
 
-use crate::arguments::UsageError;
 use crate::output;
+use crate::usage::UsageError;
 use budgets::Budgets;
 use layout::{Layout, Wanted};
 use lock::FolderLock;

@@ -8,7 +8,6 @@ use super::{AGREE_DEADLINE, Cluster};
 use crate::agreement::wait_until_spread;
 use crate::certificates::Authority;
 use crate::login::Login;
-use crate::operator::Operator;
 
 impl Cluster {
     /// The user that the harness acts as. `None` in an open cluster.
@@ -64,20 +63,6 @@ impl Cluster {
 
     pub fn ca_file(&self) -> PathBuf {
         self.authority().ca_file()
-    }
-
-    /// Creates a user with a password, and waits until it can log in everywhere.
-    pub fn create_user(&self, name: &str, role: Option<&str>) -> Login {
-        let login = Login::new(name, &self.ca_file());
-        Operator::of(self).create_user(&login, role);
-        self.wait_until_spread();
-        login
-    }
-
-    /// Runs `chronik acl add` with these flags, and waits until the rules count everywhere.
-    pub fn add_acl(&self, flags: &str) {
-        Operator::of(self).chronik(&format!("acl add {flags}"));
-        self.wait_until_spread();
     }
 
     /// Waits until all running controllers and gateways have every change that was made so far.

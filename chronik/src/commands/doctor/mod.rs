@@ -20,7 +20,7 @@ use serde_json::json;
 
 use super::stats::STATS;
 use super::{cell, client, show};
-use crate::arguments::Access;
+use crate::access::Access;
 use crate::output::{self, counted};
 use crate::rest::{Answer, RestClient};
 use crate::screen::Screen;

@@ -10,8 +10,7 @@ use reqwest::Url;
 use tokio::net::TcpStream;
 
 use super::{Finding, Status};
-use crate::rest::{RestClient, RestError};
-use crate::target::is_loopback;
+use crate::rest::{RestClient, RestError, is_loopback};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 const ADVICE: &str = "If this machine should reach that port, check that the service runs, the address that it \

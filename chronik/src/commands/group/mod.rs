@@ -13,7 +13,7 @@ use serde::de::IgnoredAny;
 use super::recovery::{self, RecoverGroups};
 use super::topic::done;
 use super::{any_id, client, read, show};
-use crate::arguments::Access;
+use crate::access::Access;
 use crate::confirm::Consent;
 use crate::output::{counted, escaped};
 use crate::rest::with_query;

@@ -10,7 +10,7 @@ use clap::{ArgGroup, Args};
 use reqwest::Method;
 
 use super::{GROUPS, offsets_file, selection};
-use crate::arguments::Access;
+use crate::access::Access;
 use crate::commands::{Column, any_id, cell, client, show, table};
 use crate::confirm::Consent;
 use crate::output::{self, counted};

@@ -15,7 +15,7 @@ use reqwest::Method;
 use serde_json::Value;
 
 use super::{cell, client, read, show};
-use crate::arguments::Access;
+use crate::access::Access;
 use crate::confirm::Consent;
 use crate::rest::{RestClient, RestError, path_segment, with_query};
 use crate::watch::Reading;

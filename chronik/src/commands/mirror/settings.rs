@@ -10,7 +10,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{MIRRORS, path, views};
-use crate::arguments::{Access, key_value};
+use crate::access::Access;
+use crate::commands::arguments::topic::key_value;
 use crate::commands::{client_with_timeout, show};
 use crate::output::counted;
 use crate::progress;

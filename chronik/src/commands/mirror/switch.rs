@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::settings::entries;
 use super::wait::through_outages;
 use super::{path, views};
-use crate::arguments::Access;
+use crate::access::Access;
 use crate::commands::{client_with_timeout, show};
 use crate::confirm::Consent;
 use crate::rest::{Answer, RestClient};

@@ -14,7 +14,7 @@ use chronik_rest_types::{
 use reqwest::StatusCode;
 
 use super::{matching, path, topics_path, views};
-use crate::arguments::Access;
+use crate::access::Access;
 use crate::commands::{client_with_timeout, show};
 use crate::output::counted;
 use crate::progress;

@@ -18,7 +18,7 @@ use reqwest::{Method, StatusCode};
 
 use super::partition::{check_accepted, find, replica_loss, show_results};
 use super::{Column, cell, client, show, table};
-use crate::arguments::Access;
+use crate::access::Access;
 use crate::confirm::Consent;
 use crate::output::{self, Table, counted};
 use crate::private_file;

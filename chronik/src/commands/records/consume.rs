@@ -10,7 +10,7 @@ use super::printer::{Format, Printer};
 use super::search::Search;
 use super::template::Template;
 use super::{gateways, header, record_format};
-use crate::arguments::{Access, OutputFormat};
+use crate::access::{Access, OutputFormat};
 use crate::commands::topic::topic_path;
 use crate::units;
 

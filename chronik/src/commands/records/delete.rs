@@ -7,7 +7,7 @@ use chronik_rest_types::{DeletedRange, DeletedRecords, PartitionCut, RecordDelet
 use clap::{ArgGroup, Args};
 use reqwest::Method;
 
-use crate::arguments::{Access, OutputFormat};
+use crate::access::{Access, OutputFormat};
 use crate::commands::topic::topic_path;
 use crate::commands::{Column, cell, show, table};
 use crate::confirm::Consent;

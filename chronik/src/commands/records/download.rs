@@ -8,7 +8,7 @@ use clap::Args;
 use reqwest::StatusCode;
 use serde_json::json;
 
-use crate::arguments::Access;
+use crate::access::Access;
 use crate::commands::topic::topic_path;
 use crate::output;
 use crate::rest::with_query;

@@ -21,9 +21,9 @@ use anyhow::{Context as _, bail, ensure};
 use chronik_rest_types::{Gateways, Identity, RecordFormat};
 use reqwest::StatusCode;
 
-use crate::arguments::Access;
-use crate::rest::{RestClient, RestError};
-use crate::target::{Target, is_loopback};
+use crate::access::Access;
+use crate::rest::{RestClient, RestError, is_loopback};
+use crate::target::Target;
 
 const WHOAMI: &str = "/v1/whoami";
 /// Time between two attempts while the gateways are busy or unreachable.

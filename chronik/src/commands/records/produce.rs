@@ -21,11 +21,12 @@ use tokio::sync::mpsc;
 
 use super::input::{Batch, InputFormat, Numbered, Parser, text_in};
 use super::{PAUSE, gateways, header, record_format};
-use crate::arguments::{Access, OutputFormat, UsageError};
+use crate::access::{Access, OutputFormat};
 use crate::commands::cell;
 use crate::commands::topic::topic_path;
 use crate::output::{self, counted};
 use crate::rest::{RestClient, RestError};
+use crate::usage::UsageError;
 use crate::{progress, text_file, units};
 
 /// What fits into a request as base64.

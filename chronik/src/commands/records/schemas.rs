@@ -4,7 +4,7 @@ use anyhow::ensure;
 use chronik_rest_types::{SchemaVersions, SubjectSchema, TopicSchemas};
 use clap::Args;
 
-use crate::arguments::Access;
+use crate::access::Access;
 use crate::commands::topic::topic_path;
 use crate::commands::{cell, show};
 use crate::output;

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::PAUSE;
 use super::printer::parts;
-use crate::arguments::Access;
+use crate::access::Access;
 use crate::output::{self, counted};
 use crate::progress;
 use crate::rest::{RestClient, RestError};

@@ -11,7 +11,7 @@ use chronik_rest_types::{RecordSearch, SearchStart};
 use super::json_line;
 use super::printer::parts;
 use super::search::Search;
-use crate::arguments::Access;
+use crate::access::Access;
 use crate::commands::topic::topic_path;
 use crate::private_file::Draft;
 use crate::rest::RestClient;

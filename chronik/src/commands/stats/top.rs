@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::history::{HISTORY, render_charts};
 use super::{BROKERS, GATEWAYS, Order, STATS, TOPICS, first_page, number};
-use crate::arguments::{Access, OutputFormat};
+use crate::access::{Access, OutputFormat};
 use crate::commands::{Column, cell, client, lag_cell, show, table};
 use crate::output::{Table, counted};
 use crate::rest::{Answer, with_query};

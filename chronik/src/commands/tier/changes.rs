@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::patiently;
-use crate::arguments::Access;
+use crate::access::Access;
 use crate::commands::{Column, cell, show, table};
 use crate::confirm::Consent;
 use crate::output;

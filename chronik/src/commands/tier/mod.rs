@@ -13,7 +13,7 @@ use clap::Subcommand;
 
 use self::changes::{Mount, Repair, Restore};
 use super::{Column, cell, client_with_timeout, read, show, table};
-use crate::arguments::Access;
+use crate::access::Access;
 use crate::progress;
 use crate::rest::{RestClient, RestError, with_query};
 use crate::units::{bytes, duration, time};

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::Access;
+use crate::access::Access;
 use crate::commands::moves::MoveFlags;
 use crate::commands::records::consume::Consume;
 use crate::commands::records::delete::DeleteRecords;

@@ -1,0 +1,40 @@
+//! The HTTP port of a running service, and whether it answers that the service is ready.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{anyhow, ensure};
+use chronik_tls::{client_config_for_certificate, client_config_without_roots};
+use serde::{Deserialize, Serialize};
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The port on which a service of this machine answers `/readyz`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct HttpPort {
+    pub name: String,
+    pub address: String,
+    /// The certificate of the port, if it has TLS.
+    pub cert_file: Option<PathBuf>,
+}
+
+impl HttpPort {
+    pub async fn check(&self) -> anyhow::Result<()> {
+        let (scheme, tls) = match &self.cert_file {
+            Some(file) => ("https", client_config_for_certificate(file)?),
+            None => ("http", client_config_without_roots()),
+        };
+        let client = reqwest::Client::builder()
+            .use_preconfigured_tls(tls)
+            .no_proxy()
+            .timeout(ANSWER_TIMEOUT)
+            .build()?;
+        let url = format!("{scheme}://{}/readyz", self.address);
+        let answer = client.get(url).send().await;
+        let answer = answer.with_context(|| format!("{} does not answer", self.name))?;
+        let is_ready = answer.status().is_success();
+        let why = answer.text().await.unwrap_or_default();
+        ensure!(is_ready, "{} is not ready: {}", self.name, why.trim());
+        Ok(())
+    }
+}
