@@ -59,7 +59,7 @@ macro_rules! settings {
                 $crate::config::Setting {
                     field: stringify!($name),
                     comment: concat!($($help),+),
-                    rule: crate::settings!(@rule $($rule $($limit)?)?),
+                    rule: $crate::settings!(@rule $($rule $($limit)?)?),
                 },
             )*];
 
