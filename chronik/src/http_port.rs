@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{anyhow, ensure};
+use anyhow::{Context as _, ensure};
 use chronik_tls::{client_config_for_certificate, client_config_without_roots};
 use serde::{Deserialize, Serialize};
 
