@@ -1,4 +1,6 @@
-//! Checks which crates, and which of the broker's modules, may depend on which. A new edge needs a change of a table.
+//! Checks which crates, and which modules of a crate, may depend on which. A new edge needs a change of a table.
+
+mod imports;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -138,6 +140,35 @@ const RESERVED: &[(&str, &[&str])] = &[
 /// Modules of the broker, lowest first. None imports a later one, not even in its tests.
 const BROKER_LAYERS: &[&str] = &["replica", "peers", "leadership"];
 
+/// Modules of the broker that import no other.
+const BROKER_BOTTOM: &[&str] = &["config", "metrics"];
+
+/// The circles that are left: a crate, and those of its top-level modules that are part of one. Lists only shrink.
+const CIRCLES: &[(&str, &str)] = &[
+    (
+        "controller",
+        "admin apply backup census command config controller db decision events history \
+         image_feed lanes liveness members metrics mirror peers placement raft recovery rest rpc \
+         rules sample security state state_hash tier upgrade",
+    ),
+    (
+        "gateway",
+        "address_report addresses admission authorization client_metrics config connection \
+         controller_client dispatch expansion first_leaders handlers leader_router listener \
+         memory metadata_cache metrics producer_ids quotas rest sample seats services \
+         share_sessions",
+    ),
+    (
+        "storage",
+        "checkpoint core driver flusher folders partition_log recovery scrub storage transfer wal",
+    ),
+    (
+        "types",
+        "broker_config cluster_image cluster_level connection_limits facts listener members \
+         mirror partition_list recovery resource_configs topic_config",
+    ),
+];
+
 fn packages() -> Vec<Value> {
     let output = Command::new(std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned()))
         .args([
@@ -271,6 +302,33 @@ fn no_layer_of_the_broker_imports_a_higher_one() {
                 );
             }
         }
+    }
+}
+
+#[test]
+fn configuration_and_metrics_of_the_broker_import_nothing_above_them() {
+    let graph = imports::graph(&project_root().join("broker/src"));
+    assert!(graph["peers"].contains("replica"), "{graph:?}");
+    for module in BROKER_BOTTOM {
+        let imported = &graph[*module];
+        assert!(imported.is_empty(), "{module} imports {imported:?}");
+    }
+}
+
+#[test]
+fn top_level_modules_import_each_other_in_no_circle() {
+    for package in packages() {
+        let name = package["name"].as_str().and_then(short).expect("a name");
+        let manifest = Path::new(package["manifest_path"].as_str().expect("a path"));
+        let graph = imports::graph(&manifest.with_file_name("src"));
+        let known = CIRCLES.iter().filter(|(of, _)| *of == name);
+        let known: Vec<&str> = known.flat_map(|(_, all)| all.split(' ')).collect();
+        let mut found = imports::in_circles(&graph);
+        found.retain(|module| !known.contains(module));
+        assert!(
+            found.is_empty(),
+            "{name}: {found:?} are in a circle: {graph:?}"
+        );
     }
 }
 
