@@ -110,6 +110,7 @@ fn code() -> String {
         "controller",
         "gateway",
         "crates/coordinator",
+        "crates/service",
         "crates/storage",
         "crates/telemetry",
         "crates/tier",
