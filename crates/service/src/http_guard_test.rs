@@ -4,7 +4,8 @@ use axum::body::Body;
 use tower::ServiceExt as _;
 
 use super::*;
-use chronik_service::http::{Health, ServedMetrics, router};
+use crate::config::address::check_hosts;
+use crate::http::{Health, ServedMetrics, router};
 
 const LOOPBACK: &str = "127.0.0.1:80";
 const EVERYWHERE: &str = "0.0.0.0:80";

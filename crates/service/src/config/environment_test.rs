@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use super::*;
-use chronik_telemetry::load_from;
+use crate::config::load_from;
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields, default)]
