@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use chronik_types::cluster_image::partition_list::PartitionList;
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
 use chronik_types::id::BrokerId;
-use chronik_types::partition_list::PartitionList;
 use chronik_types::resource_configs::ResourceKind;
 
 use crate::command::PartitionKey;
@@ -206,7 +206,7 @@ fn named_by(partition: &Partition) -> Vec<BrokerId> {
 
 #[cfg(test)]
 mod tests {
-    use chronik_types::broker_config::ALL_BROKERS;
+    use chronik_types::resource_configs::ALL_BROKERS;
     use chronik_types::resource_configs::Resource;
 
     use super::*;

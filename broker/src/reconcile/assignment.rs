@@ -6,10 +6,10 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use chronik_types::cluster_image::partition_list::PartitionList;
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
 use chronik_types::group_index::GroupIndex;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId, TopicId};
-use chronik_types::partition_list::PartitionList;
 use chronik_types::recovery::{Recovery, RecoverySource};
 use chronik_types::resource_configs::ResourceKind;
 use chronik_types::topic_config::tier::Mount;

@@ -4,9 +4,8 @@
 use std::collections::HashSet;
 
 use chronik_proto::v1;
-use chronik_types::broker_config::ALL_BROKERS;
 use chronik_types::id::TopicId;
-use chronik_types::resource_configs::{Configs, ResourceConfigs};
+use chronik_types::resource_configs::{ALL_BROKERS, Configs, ResourceConfigs};
 use chronik_types::topic_config::tier::MOUNT;
 use chronik_types::topic_config::{self, VALUE_BYTES_MAX};
 use tonic::Status;

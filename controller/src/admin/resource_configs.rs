@@ -4,15 +4,14 @@
 
 use chronik_proto::v1;
 use chronik_proto::v1::AdminError as E;
-use chronik_types::broker_config::{self, ALL_BROKERS};
 use chronik_types::client_metrics::{self, InvalidConfig};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
-use chronik_types::connection_limits;
 use chronik_types::group_config::{self, Ranges};
 use chronik_types::id::BrokerId;
-use chronik_types::resource_configs::{Configs, Resource, ResourceKind, Resources};
+use chronik_types::resource_configs::{ALL_BROKERS, Configs, Resource, ResourceKind, Resources};
 use chronik_types::topic_config::LEADER_RACKS;
+use chronik_types::{broker_config, connection_limits};
 use tonic::Status;
 
 use super::Refused;

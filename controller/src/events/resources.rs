@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_security::acl::Acl;
 use chronik_security::user::{Role, User, logins, logins_text};
-use chronik_types::broker_config::ALL_BROKERS;
 use chronik_types::cluster_image::{ClusterImage, ClusterSettings, ImageChange};
 use chronik_types::facts::Fact;
-use chronik_types::resource_configs::{Configs, Resource, ResourceConfigs, ResourceKind};
+use chronik_types::resource_configs::{
+    ALL_BROKERS, Configs, Resource, ResourceConfigs, ResourceKind,
+};
 
 use super::{BROKER, CLUSTER, Draft, GROUP, MOVE, SECURITY, Subject};
 

@@ -8,8 +8,8 @@ use chronik_kafka_client::{Error, Group, Metadata, SourceConfigs};
 use chronik_rest_types as dto;
 use chronik_types::cluster_image::{ClusterImage, TWO_REPLICAS};
 use chronik_types::mirror::Mirror;
-use chronik_types::resource_configs::Configs;
-use chronik_types::{broker_config, topic_config};
+use chronik_types::resource_configs::{ALL_BROKERS, Configs};
+use chronik_types::topic_config;
 use tonic::Status;
 
 use super::acls::{USERS_MISSING, is_for_clients, lacks_user};
@@ -119,7 +119,7 @@ async fn check_topics(
     new.topics.retain(|topic| !copied.contains(&topic.topic_id));
     let defaults = image
         .resource_configs
-        .with_defaults(&Configs::new(), broker_config::ALL_BROKERS);
+        .with_defaults(&Configs::new(), ALL_BROKERS);
     let mut findings = Plan::new(controller, image, &source.mirror, &new, described.clone())
         .await?
         .findings;

@@ -5,13 +5,12 @@
 use std::collections::BTreeSet;
 
 use chronik_rest_types::BalancerMode;
-use chronik_types::broker_config::ALL_BROKERS;
 use chronik_types::cluster_image::{ClusterImage, ImageChange};
 use chronik_types::cluster_level::{ClusterLevel, LevelTooLow};
 use chronik_types::facts::{self, Fact};
 use chronik_types::id::TopicId;
-use chronik_types::resource_configs::{Configs, ResourceKind};
-use chronik_types::topic_config::{LEADER_RACKS, words};
+use chronik_types::resource_configs::{ALL_BROKERS, Configs, ResourceKind, words};
+use chronik_types::topic_config::LEADER_RACKS;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

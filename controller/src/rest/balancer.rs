@@ -9,10 +9,10 @@ use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin;
 use chronik_proto::v1::config_change::Operation;
 use chronik_rest_types::{Problem, ProblemKind};
-use chronik_types::broker_config::ALL_BROKERS;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::TopicId;
+use chronik_types::resource_configs::ALL_BROKERS;
 use chronik_types::topic_config::LEADER_RACKS;
 use tonic::{Request, Status};
 

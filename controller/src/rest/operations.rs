@@ -9,16 +9,14 @@ use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin;
 use chronik_proto::v1::config_change::Operation;
 use chronik_rest_types::Problem;
-use chronik_types::broker_config::ALL_BROKERS;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::connection_limits;
 use chronik_types::id::BrokerId;
+use chronik_types::resource_configs::ALL_BROKERS;
 use tonic::Request;
 
-use super::Api;
-use super::convert;
-use super::dto;
 use super::error::{ApiError, JsonBody, PathOf};
+use super::{Api, convert, dto};
 
 /// Starts to move leadership off a broker, and for a decommission all replicas.
 #[utoipa::path(post, path = "/v1/brokers/{broker_id}/drain", tag = "cluster",

@@ -104,7 +104,7 @@ pub async fn restore_settings(controller: &Controller, backup: &Backup) -> Resul
 
 #[cfg(test)]
 mod tests {
-    use chronik_types::broker_config::ALL_BROKERS;
+    use chronik_types::resource_configs::ALL_BROKERS;
     use chronik_types::topic_name::CONSUMER_OFFSETS;
 
     use super::*;

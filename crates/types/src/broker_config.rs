@@ -13,13 +13,10 @@ use crate::connection_limits::{
     MAX_CONNECTIONS_PER_IP_OVERRIDES,
 };
 use crate::id::BrokerId;
-use crate::resource_configs::{Configs, ResourceConfigs, ResourceKind};
+use crate::resource_configs::{ALL_BROKERS, Configs, ResourceConfigs, ResourceKind};
 use crate::topic_config::{
     self, CLEANUP_POLICY, ConfigKey, ConfigKind, InvalidConfig, TOPIC_CONFIGS,
 };
-
-/// The name under which configs are set for all brokers. Those of one broker are under its id.
-pub const ALL_BROKERS: &str = "";
 
 pub const CLEANER_RATE: &str = "log.cleaner.io.max.bytes.per.second";
 pub const FOLLOWER_THROTTLED_RATE: &str = "follower.replication.throttled.rate";

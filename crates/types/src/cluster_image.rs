@@ -3,20 +3,22 @@
 //! Invariant: an image is immutable. A change makes a new image with a higher revision, which
 //! shares all unchanged topics, partitions and resources with the old one.
 
+mod facts;
+pub mod partition_list;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::cluster_image::partition_list::PartitionList;
 use crate::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
 use crate::facts::{Fact, Facts};
 use crate::id::{BrokerId, ControllerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
-use crate::listener::NamedListener;
-use crate::partition_list::PartitionList;
-use crate::resource_configs::{Configs, Resource, ResourceConfigs};
+use crate::listener::{DEFAULT_LISTENER, NamedListener, SecurityProtocol};
+use crate::resource_configs::{Resource, ResourceConfigs};
 use crate::shared_map::SharedMap;
-use crate::topic_config::{MIN_INSYNC_REPLICAS, effective_number};
 use crate::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 
 /// The protocol of transactions that this release supports: 2 is KIP-890, in which a producer epoch ends with its
@@ -235,21 +237,8 @@ impl Partition {
         self.isr.len() < self.settled_count()
     }
 
-    /// In-sync replicas that acks=all needs: `min.insync.replicas`, or all replicas if the
-    /// partition has fewer. During a move, it is capped at the smaller of the old and the new replica
-    /// count, so that writes continue at every step.
-    pub fn min_insync_replicas(&self, configs: &Configs) -> usize {
-        let configured = effective_number(configs, MIN_INSYNC_REPLICAS);
-        let configured = usize::try_from(configured).unwrap_or(1);
-        let held = self.settled_count();
-        configured
-            .min(held)
-            .min(self.target_replicas().len())
-            .max(1)
-    }
-
     /// Number of replicas in the assignment, without those that are being added.
-    fn settled_count(&self) -> usize {
+    pub(crate) fn settled_count(&self) -> usize {
         let is_coming = |id: &BrokerId| {
             let moving = self.active_reassignment();
             moving.is_some_and(|moving| !moving.original.contains(id))
@@ -512,3 +501,26 @@ fn java_hash(text: &str) -> i32 {
 #[cfg(test)]
 #[path = "cluster_image_test.rs"]
 mod tests;
+
+impl Endpoint {
+    pub fn listener_name(&self) -> &str {
+        self.listener
+            .as_ref()
+            .map_or(DEFAULT_LISTENER, |listener| &listener.name)
+    }
+
+    pub fn protocol(&self) -> SecurityProtocol {
+        self.listener
+            .as_ref()
+            .map_or(SecurityProtocol::Plaintext, |listener| listener.protocol)
+    }
+}
+
+impl Gateway {
+    /// One item for each endpoint that belongs to a named listener.
+    pub fn named_listeners(&self) -> impl Iterator<Item = &NamedListener> {
+        self.endpoints
+            .iter()
+            .filter_map(|endpoint| endpoint.listener.as_ref())
+    }
+}

@@ -1,6 +1,7 @@
 //! How many in-sync replicas acks=all needs, and which transaction protocol the cluster supports.
 
 use super::*;
+use crate::topic_config::MIN_INSYNC_REPLICAS;
 
 /// A topic with this min.insync.replicas, and its partition on these brokers. `moving` is the
 /// original and the target of a move.

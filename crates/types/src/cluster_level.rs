@@ -8,10 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use serde::{Deserialize, Serialize};
-use uuid::Uuid;
-
-use crate::cluster_image::{ClusterImage, TRANSACTION_VERSION};
-use crate::facts::Fact;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -92,35 +88,4 @@ impl RecordedLevel {
 pub struct LevelTooLow {
     pub feature: &'static str,
     pub needed: ClusterLevel,
-}
-
-impl ClusterImage {
-    pub fn level(&self) -> ClusterLevel {
-        match self.facts.level {
-            Some(level) => level,
-            None if self.transaction_version() >= TRANSACTION_VERSION => ClusterLevel::V0_1,
-            None => ClusterLevel::BASE,
-        }
-    }
-
-    pub fn require_level(
-        &self,
-        needed: ClusterLevel,
-        feature: &'static str,
-    ) -> Result<(), LevelTooLow> {
-        if self.level() < needed {
-            return Err(LevelTooLow { feature, needed });
-        }
-        Ok(())
-    }
-
-    /// For images that tests make up.
-    pub fn set_level(&mut self, level: ClusterLevel) {
-        self.set_fact(Fact::Level(level));
-    }
-
-    /// Distinguishes clusters that were founded under the same id. `None`: a release before 0.2 founded this one.
-    pub fn founding_id(&self) -> Option<Uuid> {
-        self.facts.founding_id
-    }
 }

@@ -5,9 +5,7 @@
 
 use std::net::IpAddr;
 
-use crate::broker_config::ALL_BROKERS;
-use crate::resource_configs::{Configs, ResourceConfigs, ResourceKind};
-use crate::topic_config::words;
+use crate::resource_configs::{ALL_BROKERS, Configs, ResourceConfigs, ResourceKind, words};
 
 pub const MAX_CONNECTION_CREATION_RATE: &str = "max.connection.creation.rate";
 pub const MAX_CONNECTIONS: &str = "max.connections";

@@ -4,7 +4,7 @@
 //! Invariant: an image holds these only as typed values. `stored` alone reads and writes their form in files and
 //! messages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -12,12 +12,11 @@ use rpds::{RedBlackTreeMapSync as Map, RedBlackTreeSetSync as Set};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::cluster_image::ClusterImage;
 use crate::cluster_level::ClusterLevel;
 use crate::id::{ControllerId, RaftGroupId, TopicId};
 use crate::members::MemberId;
-use crate::mirror::{Mirror, OwnedMirrorTopic};
-use crate::recovery::PartitionPast;
+use crate::mirror::{Mirror, MirrorTopic, OwnedMirrorTopic};
+use crate::recovery::{PartitionPast, Recovery};
 use crate::resource_configs::Resource;
 
 /// Part of the cluster image. Its versions share what has not changed, so they are quick to compare.
@@ -177,12 +176,6 @@ impl Facts {
     }
 }
 
-impl ClusterImage {
-    pub fn set_fact(&mut self, fact: Fact) {
-        Arc::make_mut(&mut self.facts).set(fact);
-    }
-}
-
 fn put<K: Ord, V>(map: &mut Map<K, V>, key: K, value: Option<V>) {
     match value {
         Some(value) => map.insert_mut(key, value),
@@ -194,4 +187,33 @@ fn put<K: Ord, V>(map: &mut Map<K, V>, key: K, value: Option<V>) {
 
 fn items<K: Ord + Clone, V: Clone>(map: &Map<K, V>) -> impl Iterator<Item = (K, V)> {
     map.iter().map(|(key, value)| (key.clone(), value.clone()))
+}
+
+impl Mirror {
+    pub fn fact(&self) -> Fact {
+        Fact::Mirror(self.name.clone(), Some(Arc::new(self.clone())))
+    }
+}
+
+impl MirrorTopic<'_> {
+    pub fn fact(&self, topic_id: TopicId) -> Fact {
+        let owned = OwnedMirrorTopic {
+            mirror: self.mirror.to_owned(),
+            source_topic_id: self.source_topic_id,
+            state: self.state,
+            epoch: self.epoch,
+        };
+        Fact::MirrorTopic(topic_id, Some(owned))
+    }
+}
+
+impl Recovery {
+    /// Replaces all that the image has recorded for the group.
+    pub fn fact(&self, group: RaftGroupId) -> Fact {
+        let past = PartitionPast {
+            recovery: Some(*self),
+            former_folders: BTreeMap::new(),
+        };
+        Fact::Partition(group, past)
+    }
 }

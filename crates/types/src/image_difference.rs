@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
+use crate::cluster_image::partition_list::PartitionList;
 use crate::cluster_image::{ClusterImage, Partition, Topic};
 use crate::id::TopicId;
-use crate::partition_list::PartitionList;
 
 const LARGE_TOPIC_COUNT: usize = 1_000;
 const LARGE_PARTITION_COUNT: usize = 5_000;

@@ -28,7 +28,6 @@ pub mod lineage;
 pub mod listener;
 pub mod members;
 pub mod mirror;
-pub mod partition_list;
 pub mod re2;
 pub mod recovery;
 pub mod resource_configs;

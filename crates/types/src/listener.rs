@@ -4,8 +4,6 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster_image::{Endpoint, Gateway};
-
 /// Stands for the listener without a name, in metrics and logs. Its protocol is always PLAINTEXT.
 pub const DEFAULT_LISTENER: &str = "default";
 
@@ -54,28 +52,5 @@ impl fmt::Display for SecurityProtocol {
             Self::SaslPlaintext => "SASL_PLAINTEXT",
             Self::SaslSsl => "SASL_SSL",
         })
-    }
-}
-
-impl Endpoint {
-    pub fn listener_name(&self) -> &str {
-        self.listener
-            .as_ref()
-            .map_or(DEFAULT_LISTENER, |listener| &listener.name)
-    }
-
-    pub fn protocol(&self) -> SecurityProtocol {
-        self.listener
-            .as_ref()
-            .map_or(SecurityProtocol::Plaintext, |listener| listener.protocol)
-    }
-}
-
-impl Gateway {
-    /// One item for each endpoint that belongs to a named listener.
-    pub fn named_listeners(&self) -> impl Iterator<Item = &NamedListener> {
-        self.endpoints
-            .iter()
-            .filter_map(|endpoint| endpoint.listener.as_ref())
     }
 }

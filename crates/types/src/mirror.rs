@@ -3,12 +3,8 @@
 //! Invariant: the image has only the name of a mirror's credentials. It says what leaders should do; whether a
 //! partition takes writes again is decided by its log.
 
-use std::sync::Arc;
-
 use serde::{Deserialize, Serialize};
 
-use crate::cluster_image::ClusterImage;
-use crate::facts::Fact;
 use crate::id::TopicId;
 use crate::resource_configs::Configs;
 
@@ -81,59 +77,13 @@ impl MirrorState {
     }
 }
 
-impl Mirror {
-    pub fn fact(&self) -> Fact {
-        Fact::Mirror(self.name.clone(), Some(Arc::new(self.clone())))
-    }
-}
-
-impl MirrorTopic<'_> {
-    pub fn fact(&self, topic_id: TopicId) -> Fact {
-        let owned = OwnedMirrorTopic {
-            mirror: self.mirror.to_owned(),
-            source_topic_id: self.source_topic_id,
-            state: self.state,
-            epoch: self.epoch,
-        };
-        Fact::MirrorTopic(topic_id, Some(owned))
-    }
-}
-
 impl OwnedMirrorTopic {
-    fn borrowed(&self) -> MirrorTopic<'_> {
+    pub(crate) fn borrowed(&self) -> MirrorTopic<'_> {
         MirrorTopic {
             mirror: &self.mirror,
             source_topic_id: self.source_topic_id,
             state: self.state,
             epoch: self.epoch,
         }
-    }
-}
-
-impl ClusterImage {
-    pub fn mirror(&self, name: &str) -> Option<Mirror> {
-        self.facts.mirrors.get(name).map(|one| Mirror::clone(one))
-    }
-
-    /// By name.
-    pub fn mirrors(&self) -> impl Iterator<Item = Mirror> + '_ {
-        self.facts.mirrors.values().map(|one| Mirror::clone(one))
-    }
-
-    /// Does not allocate.
-    pub fn mirror_topic(&self, topic_id: TopicId) -> Option<MirrorTopic<'_>> {
-        Some(self.facts.mirror_topics.get(&topic_id)?.borrowed())
-    }
-
-    /// The topics of all mirrors.
-    pub fn mirror_topics(&self) -> impl Iterator<Item = (TopicId, MirrorTopic<'_>)> {
-        let all = self.facts.mirror_topics.iter();
-        all.map(|(id, topic)| (*id, topic.borrowed()))
-    }
-
-    /// The mirror that makes the topic read-only.
-    pub fn mirrored_by(&self, topic_id: TopicId) -> Option<&str> {
-        let topic = self.mirror_topic(topic_id)?;
-        (topic.state != MirrorState::Stopped).then_some(topic.mirror)
     }
 }

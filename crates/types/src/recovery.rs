@@ -8,10 +8,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::cluster_image::ClusterImage;
 use crate::epoch::LeaderEpoch;
-use crate::facts::Fact;
-use crate::id::{BrokerId, RaftGroupId, ReplicaId};
+use crate::id::{BrokerId, ReplicaId};
 
 /// What the image records about the earlier replicas of a Raft group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -50,32 +48,5 @@ impl RecoverySource {
             Self::Bucket => "bucket",
             Self::Empty => "empty",
         }
-    }
-}
-
-impl Recovery {
-    /// Replaces all that the image has recorded for the group.
-    pub fn fact(&self, group: RaftGroupId) -> Fact {
-        let past = PartitionPast {
-            recovery: Some(*self),
-            former_folders: BTreeMap::new(),
-        };
-        Fact::Partition(group, past)
-    }
-}
-
-impl ClusterImage {
-    /// The last recovery of the group.
-    pub fn recovery(&self, group: RaftGroupId) -> Option<Recovery> {
-        self.facts.partitions.get(&group)?.recovery
-    }
-
-    /// A copy to change and set again. Empty if nothing is recorded.
-    pub fn past_of(&self, group: RaftGroupId) -> PartitionPast {
-        self.facts
-            .partitions
-            .get(&group)
-            .cloned()
-            .unwrap_or_default()
     }
 }

@@ -214,3 +214,14 @@ impl ResourceConfigs {
         Arc::make_mut(&mut self.kinds).remove(&kind);
     }
 }
+
+/// The name under which configs are set for all brokers. Those of one broker are under its id.
+pub const ALL_BROKERS: &str = "";
+
+/// The words of a comma-separated list; none if the text is empty.
+pub fn words(list: &str) -> Vec<&str> {
+    match list.trim() {
+        "" => Vec::new(),
+        list => list.split(',').map(str::trim).collect(),
+    }
+}

@@ -9,7 +9,10 @@ pub mod tier;
 
 use std::collections::BTreeMap;
 
+use crate::cluster_image::Partition;
 use crate::record_batch::Compression;
+use crate::resource_configs::Configs;
+use crate::resource_configs::words;
 
 pub use known::TOPIC_CONFIGS;
 
@@ -231,14 +234,6 @@ fn names(list: &str) -> Result<String, String> {
     Ok(names.join(","))
 }
 
-/// The words of a comma-separated list; none if the text is empty.
-pub fn words(list: &str) -> Vec<&str> {
-    match list.trim() {
-        "" => Vec::new(),
-        list => list.split(',').map(str::trim).collect(),
-    }
-}
-
 fn is_replica(word: &str) -> bool {
     let is_number = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
     word.split_once(':')
@@ -322,3 +317,17 @@ pub fn compression(configs: &BTreeMap<String, String>) -> Option<TopicCompressio
 #[cfg(test)]
 #[path = "topic_config/topic_config_test.rs"]
 mod tests;
+impl Partition {
+    /// In-sync replicas that acks=all needs: `min.insync.replicas`, or all replicas if the
+    /// partition has fewer. During a move, it is capped at the smaller of the old and the new replica
+    /// count, so that writes continue at every step.
+    pub fn min_insync_replicas(&self, configs: &Configs) -> usize {
+        let configured = effective_number(configs, MIN_INSYNC_REPLICAS);
+        let configured = usize::try_from(configured).unwrap_or(1);
+        let held = self.settled_count();
+        configured
+            .min(held)
+            .min(self.target_replicas().len())
+            .max(1)
+    }
+}

@@ -121,8 +121,8 @@ impl Drop for Permit<'_> {
 
 #[cfg(test)]
 mod tests {
-    use chronik_types::broker_config::ALL_BROKERS;
     use chronik_types::connection_limits::MAX_CONNECTION_CREATION_RATE;
+    use chronik_types::resource_configs::ALL_BROKERS;
     use chronik_types::resource_configs::{Resource, ResourceConfigs, ResourceKind};
 
     use super::*;

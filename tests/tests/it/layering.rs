@@ -162,11 +162,6 @@ const CIRCLES: &[(&str, &str)] = &[
         "storage",
         "checkpoint core driver flusher folders partition_log recovery scrub storage transfer wal",
     ),
-    (
-        "types",
-        "broker_config cluster_image cluster_level connection_limits facts listener members \
-         mirror partition_list recovery resource_configs topic_config",
-    ),
 ];
 
 fn packages() -> Vec<Value> {

@@ -7,10 +7,10 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use chronik_faulty_disk::FaultyDisk;
+use chronik_types::cluster_image::partition_list::PartitionList;
 use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::offset::Offset;
-use chronik_types::partition_list::PartitionList;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;

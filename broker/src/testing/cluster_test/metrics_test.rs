@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_proto::v1;
-use chronik_types::broker_config::{ALL_BROKERS, PRODUCER_ID_EXPIRATION_MS};
-use chronik_types::resource_configs::{Resource, ResourceKind};
+use chronik_types::broker_config::PRODUCER_ID_EXPIRATION_MS;
+use chronik_types::resource_configs::{ALL_BROKERS, Resource, ResourceKind};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::Instant;

@@ -1,0 +1,125 @@
+//! What an image's facts say about the cluster's level, its members, mirrors and recoveries.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use crate::cluster_image::{ClusterImage, TRANSACTION_VERSION};
+use crate::cluster_level::{ClusterLevel, LevelTooLow};
+use crate::facts::Fact;
+use crate::id::{ControllerId, RaftGroupId, TopicId};
+use crate::members::MemberId;
+use crate::mirror::{Mirror, MirrorState, MirrorTopic};
+use crate::recovery::{PartitionPast, Recovery};
+
+impl ClusterImage {
+    pub fn set_fact(&mut self, fact: Fact) {
+        Arc::make_mut(&mut self.facts).set(fact);
+    }
+}
+
+impl ClusterImage {
+    pub fn level(&self) -> ClusterLevel {
+        match self.facts.level {
+            Some(level) => level,
+            None if self.transaction_version() >= TRANSACTION_VERSION => ClusterLevel::V0_1,
+            None => ClusterLevel::BASE,
+        }
+    }
+
+    pub fn require_level(
+        &self,
+        needed: ClusterLevel,
+        feature: &'static str,
+    ) -> Result<(), LevelTooLow> {
+        if self.level() < needed {
+            return Err(LevelTooLow { feature, needed });
+        }
+        Ok(())
+    }
+
+    /// For images that tests make up.
+    pub fn set_level(&mut self, level: ClusterLevel) {
+        self.set_fact(Fact::Level(level));
+    }
+
+    /// Distinguishes clusters that were founded under the same id. `None`: a release before 0.2 founded this one.
+    pub fn founding_id(&self) -> Option<Uuid> {
+        self.facts.founding_id
+    }
+}
+
+impl ClusterImage {
+    /// The IP address that the member has last announced for its name.
+    pub fn announced_ip(&self, member: MemberId) -> Option<IpAddr> {
+        self.facts.announced_ips.get(&member).copied()
+    }
+
+    /// The fact that records `ip`; `None` if it is recorded already, or cannot be at the cluster's level.
+    pub fn announcement(&self, member: MemberId, ip: Option<IpAddr>) -> Option<Fact> {
+        let is_news = self.level() >= ClusterLevel::V0_2 && self.announced_ip(member) != ip;
+        is_news.then_some(Fact::AnnouncedIp(member, ip))
+    }
+
+    /// Whether an operator has added or removed any controller. Lists in settings add no members from then on.
+    pub fn has_changed_controllers(&self) -> bool {
+        !self.facts.changed_controllers.is_empty()
+    }
+
+    /// Whether an operator has added or removed this controller. Lists in settings do not count for it from then on.
+    pub fn is_changed_controller(&self, id: ControllerId) -> bool {
+        self.facts.changed_controllers.contains(&id)
+    }
+
+    /// The fact that records such a change.
+    pub fn controller_change(&self, id: ControllerId) -> Fact {
+        let mut changed = self.facts.changed_controllers.clone();
+        changed.insert(id);
+        Fact::ChangedControllers(changed)
+    }
+}
+
+impl ClusterImage {
+    pub fn mirror(&self, name: &str) -> Option<Mirror> {
+        self.facts.mirrors.get(name).map(|one| Mirror::clone(one))
+    }
+
+    /// By name.
+    pub fn mirrors(&self) -> impl Iterator<Item = Mirror> + '_ {
+        self.facts.mirrors.values().map(|one| Mirror::clone(one))
+    }
+
+    /// Does not allocate.
+    pub fn mirror_topic(&self, topic_id: TopicId) -> Option<MirrorTopic<'_>> {
+        Some(self.facts.mirror_topics.get(&topic_id)?.borrowed())
+    }
+
+    /// The topics of all mirrors.
+    pub fn mirror_topics(&self) -> impl Iterator<Item = (TopicId, MirrorTopic<'_>)> {
+        let all = self.facts.mirror_topics.iter();
+        all.map(|(id, topic)| (*id, topic.borrowed()))
+    }
+
+    /// The mirror that makes the topic read-only.
+    pub fn mirrored_by(&self, topic_id: TopicId) -> Option<&str> {
+        let topic = self.mirror_topic(topic_id)?;
+        (topic.state != MirrorState::Stopped).then_some(topic.mirror)
+    }
+}
+
+impl ClusterImage {
+    /// The last recovery of the group.
+    pub fn recovery(&self, group: RaftGroupId) -> Option<Recovery> {
+        self.facts.partitions.get(&group)?.recovery
+    }
+
+    /// A copy to change and set again. Empty if nothing is recorded.
+    pub fn past_of(&self, group: RaftGroupId) -> PartitionPast {
+        self.facts
+            .partitions
+            .get(&group)
+            .cloned()
+            .unwrap_or_default()
+    }
+}
