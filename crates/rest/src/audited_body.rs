@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 /// A request's body, which names what many routes change. `JsonBody` fills it.
 #[derive(Clone, Default)]
-pub struct AuditedBody(Arc<OnceLock<String>>);
+pub struct AuditedBody(pub(crate) Arc<OnceLock<String>>);
 
 impl AuditedBody {
     pub fn set(&self, json: &str) {

@@ -24,7 +24,6 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use chronik_client::rpc::Channels;
 use chronik_proto::v1;
-use chronik_service::settings;
 use chronik_tier::Bucket;
 use chronik_tier::reader::Reader;
 use chronik_types::clock::now_ms;
