@@ -31,7 +31,7 @@ impl Driver {
         flusher.driven_wal = Some(wal.clone());
         let core = flusher.core.clone();
         let flusher = Arc::new(Mutex::new(flusher));
-        core.signals.drive_with(&flusher);
+        core.signals.drive_with(flusher.clone());
         Driver {
             wal,
             flusher,

@@ -70,5 +70,12 @@ pub struct Purged {
     pub next_offset: Offset,
 }
 
+/// The opaque state of a replica after applying the entries up to `index`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReplicaState {
+    pub index: u64,
+    pub state: Bytes,
+}
+
 /// Called once from the WAL thread, after the fsync that covers the operation. Must not block.
 pub type OnDurable = Box<dyn FnOnce(Result<(), StorageError>) + Send>;

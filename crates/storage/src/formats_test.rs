@@ -18,8 +18,7 @@ use uuid::Uuid;
 
 use crate::checkpoint::{Checkpoint, GroupCheckpoint, VERSION};
 use crate::disk::Disk;
-use crate::entry::{LogEntry, Payload, Purged, TermStart};
-use crate::partition_log::state::ReplicaState;
+use crate::entry::{LogEntry, Payload, Purged, ReplicaState, TermStart};
 use crate::partition_log::{Origin, Replacement};
 use crate::segment::{
     FileKind, Segment, file_name, marker_index, offset_index, sidecar, time_index,

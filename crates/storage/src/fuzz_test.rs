@@ -12,12 +12,11 @@ use chronik_types::record_batch::crc32c;
 use uuid::Uuid;
 
 use crate::checkpoint::{Checkpoint, GroupCheckpoint};
-use crate::entry::{LogEntry, Payload, Purged, TermStart};
-use crate::partition_log::state::ReplicaState;
+use crate::entry::{LogEntry, Payload, Purged, ReplicaState, TermStart};
+use crate::manifest::{LogManifest, ManifestSegment};
 use crate::partition_log::{Origin, Replacement};
 use crate::segment::sidecar::{self, SLOT_SIZE};
 use crate::segment::{Segment, SegmentId, marker_index, offset_index, time_index};
-use crate::transfer::{LogManifest, ManifestSegment};
 use crate::wal::frame::FrameHeader;
 use crate::wal::owner::Owner;
 use crate::wal::record::{self, Action, Record};

@@ -12,7 +12,6 @@ mod transfer;
 mod entry;
 mod partition_log;
 
-mod core;
 mod counters;
 mod driver;
 mod flusher;
@@ -22,9 +21,11 @@ mod scrub;
 mod budget;
 mod checkpoint;
 mod incomplete;
+mod manifest;
 mod memory;
 pub mod producer_state;
 mod segment;
+mod unfinished;
 mod wal;
 
 mod codec;
@@ -57,6 +58,7 @@ pub use entry::{LogEntry, OnDurable, Payload, Purged, TermStart};
 pub use error::{Damage, OpenError, StorageError};
 pub use folders::{Folder, Folders};
 pub use format::Format;
+pub use manifest::{LogManifest, ManifestSegment, SegmentFile};
 pub use pace::{Priority, set_priority};
 pub use partition_log::{
     AbortedTransaction, DamageChanges, Held, Located, PartitionLog, SegmentState, SegmentSummary,
@@ -66,5 +68,5 @@ pub use poison::Failed;
 pub use recovery::SetAside;
 pub use space::FreeSpace;
 pub use storage::Storage;
-pub use transfer::{Export, Installer, LogManifest, ManifestSegment, Rebuild, SegmentFile};
+pub use transfer::{Export, Installer, Rebuild};
 pub use wal::WalProgress;

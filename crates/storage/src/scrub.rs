@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::core::{Core, Logs};
 use crate::counters::Counters;
 use crate::partition_log::Log;
+use crate::partition_log::core::{Core, Logs};
 use crate::segment::Segment;
 
 /// Leaves the disk to the broker while it starts up.

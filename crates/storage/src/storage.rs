@@ -16,22 +16,25 @@ use uuid::Uuid;
 
 use crate::budget::{Budget, BudgetStats, BudgetedDisk, Commit};
 use crate::config::StorageConfig;
-use crate::core::{Core, Evictable, Logs};
 use crate::counters::{Counters, StorageStats, WalObserver};
 use crate::disk::{Disk, LockGuard};
 use crate::driver::Driver;
 use crate::error::{Damage, OpenError, StorageError};
 use crate::flusher::{
-    Flusher, MissedPrewrites, QuietWatch, Signals, Spacing, finish_deletions, flush_threads,
+    Flusher, QuietWatch, Spacing, finish_deletions, flush_threads, missed_prewrites,
 };
 use crate::folders::Folders;
+use crate::manifest::LogManifest;
 use crate::memory::{Memory, size_of};
+use crate::partition_log::core::{Core, Evictable, Logs};
+use crate::partition_log::signals::Signals;
 use crate::partition_log::{DamageChanges, FLUSH_FROM_BYTES, Log, PartitionLog};
 use crate::poison::{Failed, Poison};
 use crate::recovery::{self, SetAside};
 use crate::scrub::{Scrub, Stop};
 use crate::segment::open_files::OpenFiles;
-use crate::transfer::Unfinished;
+use crate::transfer::{Installer, forget_left};
+use crate::unfinished::Unfinished;
 use crate::wal::folder::WalFolder;
 use crate::wal::writer::{WalHooks, WalWriter};
 use crate::wal::{Prewriter, Record, WalFiles, WalProgress, WalQueue};
@@ -95,7 +98,7 @@ impl Storage {
         Ok((storage, Driver::new(writer, flusher)))
     }
 
-    pub(crate) fn core(&self) -> &Core {
+    fn core(&self) -> &Core {
         &self.owner.core
     }
 
@@ -249,6 +252,35 @@ impl Storage {
         self.owner.stop();
         result
     }
+
+    /// Starts a copy that replaces the content of the Raft group's log, or creates the log. Continues
+    /// the copy that an earlier process left, as far as it can be used. Several copies for one Raft
+    /// group can be made at the same time; the last one that is committed stays. Waits for the disk.
+    pub fn install(
+        &self,
+        group: RaftGroupId,
+        manifest: LogManifest,
+    ) -> Result<Installer, StorageError> {
+        manifest.check()?;
+        Installer::begin(self.open_log(group)?.log, manifest)
+    }
+
+    /// Raft groups for which an earlier process left an unfinished copy: `install` continues it,
+    /// `forget_unfinished_copy` removes it.
+    pub fn unfinished_copies(&self) -> Vec<RaftGroupId> {
+        self.core().unfinished.groups()
+    }
+
+    /// Removes the copy that an earlier process left, unless an installer has continued it. Waits for the disk.
+    pub fn forget_unfinished_copy(&self, group: RaftGroupId) {
+        forget_left(self.core(), group);
+    }
+
+    /// Call this before the process ends: from now on, an installer that is dropped leaves what it
+    /// has received for the next start.
+    pub fn leave_unfinished_copies(&self) {
+        self.core().unfinished.set_ending();
+    }
 }
 
 impl Owner {
@@ -265,7 +297,7 @@ impl Owner {
         let checkpoint =
             recovery::open_checkpoint(&*disk, &dir, &wal_dir, &partitions, config.level.get())?;
         let storage_id = checkpoint.storage_id;
-        let wal_folder = WalFolder::open(&disk, &config, &checkpoint)?;
+        let wal_folder = WalFolder::open(&disk, &config, storage_id, checkpoint.wal)?;
         let wal_files = Arc::new(WalFiles::new(
             disk.clone(),
             wal_folder.dir.clone(),
@@ -289,7 +321,7 @@ impl Owner {
             level: config.level.clone(),
             prewriter: Arc::new(prewriter),
             prewrite_from_bytes: config.prewrite_from_bytes,
-            missed: MissedPrewrites::new(&config),
+            missed: missed_prewrites(&config),
             files,
             wal_end: recovered.wal_end,
             incomplete: recovered.incomplete,

@@ -158,10 +158,6 @@ const CIRCLES: &[(&str, &str)] = &[
          memory metadata_cache metrics producer_ids quotas rest sample seats services \
          share_sessions",
     ),
-    (
-        "storage",
-        "checkpoint core driver flusher folders partition_log recovery scrub storage transfer wal",
-    ),
 ];
 
 fn packages() -> Vec<Value> {

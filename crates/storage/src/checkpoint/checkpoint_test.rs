@@ -5,8 +5,7 @@ use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 
 use super::*;
-use crate::entry::{Purged, TermStart};
-use crate::partition_log::state::ReplicaState;
+use crate::entry::{Purged, ReplicaState, TermStart};
 use crate::segment::{Segment, SegmentId};
 
 fn checkpoint() -> Checkpoint {

@@ -10,8 +10,7 @@ use chronik_types::offset::Offset;
 
 use super::{VERSION, version_for};
 use crate::codec::Reader;
-use crate::entry::{Purged, TermStart};
-use crate::partition_log::state::{LogState, ReplicaState};
+use crate::entry::{Purged, ReplicaState, TermStart};
 use crate::segment::Segment;
 
 /// Smallest size of each repeated part; limits how much memory a count can reserve.
@@ -50,73 +49,6 @@ pub struct GroupCheckpoint {
 }
 
 impl GroupCheckpoint {
-    /// Everything that is flushed has to be fsynced before the result is written.
-    pub fn capture(group: RaftGroupId, state: &mut LogState) -> Self {
-        state.assert_ordered();
-        let starts = state.term_starts.iter();
-        let term_starts = starts
-            .filter(|s| s.first_index < state.flushed_next)
-            .copied()
-            .collect();
-        // A log with nothing on disk may still start at any index.
-        let has_place = !state.segments.is_empty() || state.durable_purged.is_some();
-        GroupCheckpoint {
-            group,
-            first_index: if has_place { state.first_index } else { 0 },
-            flushed_next: if has_place { state.flushed_next } else { 0 },
-            flushed_offset: state.flushed_offset(),
-            purged: state.durable_purged,
-            log_start: state.durable_log_start,
-            cleaned_offset: state.cleaned_offset,
-            generation: state.generation,
-            committed_next: state.committed_next.min(state.durable_next),
-            replay_from_record: state.replay_from_record,
-            segments: state.segments.clone(),
-            term_starts,
-            vote: state.vote.clone(),
-            replica_state: state.checkpointed_replica_state().cloned(),
-        }
-    }
-
-    /// Like `capture`, without what other WAL records have, and what may be large.
-    pub fn capture_segments(group: RaftGroupId, state: &mut LogState) -> Self {
-        GroupCheckpoint {
-            term_starts: Vec::new(),
-            vote: None,
-            replica_state: None,
-            ..Self::capture(group, state)
-        }
-    }
-
-    pub fn into_state(self, segment_bytes: u64) -> LogState {
-        let flushed_next = self.flushed_next;
-        LogState {
-            tail_first: flushed_next,
-            tail_base: self.flushed_offset,
-            purged: self.purged,
-            durable_purged: self.purged,
-            log_start: self.log_start,
-            durable_log_start: self.log_start,
-            cleaned_offset: self.cleaned_offset,
-            generation: self.generation,
-            recorded_next: flushed_next,
-            first_index: self.first_index,
-            flushed_next,
-            ready_next: flushed_next,
-            durable_next: flushed_next,
-            // Limited to the end of the log after the WAL was read.
-            committed_next: self.committed_next.max(flushed_next),
-            segments: self.segments,
-            term_starts: self.term_starts,
-            vote: self.vote,
-            durable_replica_state: self.replica_state.clone(),
-            replica_state: self.replica_state,
-            replay_from_record: self.replay_from_record,
-            segment_bytes,
-            ..LogState::default()
-        }
-    }
-
     /// Encodes the state and its version, for a WAL record.
     pub fn encode_alone(&self, level: ClusterLevel) -> Bytes {
         let mut out = vec![version_for(&self.segments, level)];

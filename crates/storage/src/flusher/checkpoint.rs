@@ -16,11 +16,12 @@ use std::thread::{self, JoinHandle};
 
 use chronik_types::cluster_level::ClusterLevel;
 
+use super::Flusher;
 use super::sync::DirtyFiles;
-use super::{Flusher, Reply};
 use crate::checkpoint::{Checkpoint, GroupCheckpoint};
 use crate::counters::Counters;
 use crate::error::StorageError;
+use crate::partition_log::signals::Reply;
 use crate::partition_log::{Log, Replacement};
 use crate::segment::Segment;
 use crate::wal::recovery::WalStart;

@@ -11,9 +11,9 @@ use std::sync::atomic::Ordering;
 use chronik_types::id::RaftGroupId;
 
 use super::Flusher;
-use crate::core::{Core, Logs};
 use crate::disk::Disk;
 use crate::error::StorageError;
+use crate::partition_log::core::{Core, Logs};
 use crate::segment::dir_of;
 use crate::transfer::forget_left;
 use crate::wal::Record;

@@ -12,9 +12,9 @@
 use super::Flusher;
 use crate::error::StorageError;
 use crate::memory::size_of;
+use crate::partition_log::signals::InstallRequest;
 use crate::partition_log::state::LogState;
 use crate::segment::SegmentId;
-use crate::transfer::InstallRequest;
 use crate::wal::Record;
 
 impl Flusher {

@@ -10,8 +10,9 @@
 
 use std::sync::Arc;
 
-use super::{Flusher, Reply};
+use super::Flusher;
 use crate::error::StorageError;
+use crate::partition_log::signals::Reply;
 use crate::partition_log::{Log, Origin, Replacement};
 use crate::segment::SegmentId;
 use crate::wal::Record;

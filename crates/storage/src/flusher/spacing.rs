@@ -3,12 +3,11 @@
 //!
 //! Invariant: the WAL is stretched only as far as the settings, the free space and the memory of a start allow.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use super::Flusher;
 use super::recycle::RELOCATE_BELOW_BYTES;
 use crate::config::StorageConfig;
 use crate::error::StorageError;
+use crate::partition_log::MissedPrewrites;
 
 /// Bytes between two checkpoints for each of their fsyncs.
 const BYTES_PER_SYNC: u64 = 512 << 10;
@@ -30,16 +29,6 @@ pub struct Spacing {
     recycled_at_bytes: u64,
     /// Bytes that the last recycling had to write again. The more there are, the later the next one starts.
     pub relocated_bytes: usize,
-}
-
-/// Bytes of large appends that went through the WAL only because no checkpoint names their segment.
-pub struct MissedPrewrites {
-    bytes: AtomicU64,
-    /// From here on, they may pay for a checkpoint.
-    due_bytes: AtomicU64,
-    due_bytes_min: u64,
-    /// Smaller segments are sealed before a checkpoint for them pays off.
-    pub segment_bytes_min: u64,
 }
 
 /// What a checkpoint would have to record now.
@@ -70,31 +59,12 @@ impl Spacing {
     }
 }
 
-impl MissedPrewrites {
-    pub fn new(config: &StorageConfig) -> Self {
-        let due_bytes_min = OWN_SYNCS * bytes_per_sync(config);
-        MissedPrewrites {
-            bytes: AtomicU64::new(0),
-            due_bytes: AtomicU64::new(due_bytes_min),
-            due_bytes_min,
-            segment_bytes_min: config.wal_file_size_bytes,
-        }
-    }
-
-    /// Returns whether a checkpoint may be due.
-    pub fn add(&self, bytes: u64) -> bool {
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.is_due()
-    }
-
-    pub fn reset(&self) {
-        self.bytes.store(0, Ordering::Relaxed);
-        self.due_bytes.store(self.due_bytes_min, Ordering::Relaxed);
-    }
-
-    fn is_due(&self) -> bool {
-        self.bytes.load(Ordering::Relaxed) >= self.due_bytes.load(Ordering::Relaxed)
-    }
+/// The count of missed prewrites, with the limits that follow from the cost of a checkpoint.
+pub fn missed_prewrites(config: &StorageConfig) -> MissedPrewrites {
+    MissedPrewrites::new(
+        OWN_SYNCS * bytes_per_sync(config),
+        config.wal_file_size_bytes,
+    )
 }
 
 impl Flusher {
@@ -117,10 +87,7 @@ impl Flusher {
             return Ok(());
         }
         let backlog = self.backlog();
-        self.core
-            .missed
-            .due_bytes
-            .store(backlog.price_bytes, Ordering::Relaxed);
+        self.core.missed.set_due_bytes(backlog.price_bytes);
         if is_wal_long && self.may_stretch(live.len(), &backlog) {
             self.wal_files.set_stretched(true);
         } else if is_wal_long {
@@ -185,7 +152,7 @@ impl Flusher {
     /// Gives the logs that wait for prewrites a segment for the checkpoint to name.
     fn flush_missed(&self) -> Result<(), StorageError> {
         // After a failure, they have to pay again. Otherwise each of their appends would repeat it.
-        self.core.missed.bytes.store(0, Ordering::Relaxed);
+        self.core.missed.clear_bytes();
         let mut logs = self.logs.all();
         logs.retain(|log| log.lock().has_missed_prewrite);
         self.flush_all(&logs)

@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::parallel::in_parallel;
-use crate::core::Core;
 use crate::counters::Counters;
 use crate::error::{CANNOT_SYNC, StorageError};
 use crate::partition_log::Log;
+use crate::partition_log::core::Core;
 use crate::partition_log::state::LogState;
 use crate::segment::{FileKind, SegmentId, dir_of};
 

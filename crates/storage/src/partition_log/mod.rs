@@ -1,8 +1,10 @@
-//! The log of one partition: its shared state, and the API for callers.
+//! The log of one partition: its state, the API for callers, and what it shares with the other logs (`core`).
 //!
 //! Invariant: every change is queued for the WAL while the log is locked, so the WAL has the
 //! operations of a log in the order in which they took effect in memory.
 
+mod capture;
+pub mod core;
 pub mod damage;
 mod flush;
 mod located;
@@ -12,6 +14,7 @@ mod read;
 mod replacement;
 pub mod replay;
 mod segments;
+pub mod signals;
 pub mod state;
 mod times;
 mod transactions;
@@ -20,6 +23,7 @@ mod write;
 
 pub use damage::DamageChanges;
 pub use located::{Located, single_batches};
+pub use prewrite::MissedPrewrites;
 pub use replacement::{Origin, Replacement};
 pub use segments::{SegmentState, SegmentSummary};
 pub use transactions::{AbortedTransaction, Transactions};
@@ -34,9 +38,9 @@ use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 use parking_lot::{Mutex, MutexGuard};
 
-use self::state::{LogState, ReplicaState};
-use crate::core::Core;
-use crate::entry::{LogEntry, Purged, TermStart};
+use self::core::Core;
+use self::state::LogState;
+use crate::entry::{LogEntry, Purged, ReplicaState, TermStart};
 use crate::error::{Damage, StorageError};
 
 /// A log is flushed when this much of it is ready.

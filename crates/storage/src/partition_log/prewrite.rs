@@ -11,9 +11,55 @@
 //! - The segment is not sealed, replaced or deleted before `prewritten_next`, except after `Flusher::end_prewrites`.
 //! - Nothing is prewritten while a truncation is not durable, since a crash would bring the old entries back.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::core::Core;
 use super::state::{LogState, TailEntry};
-use crate::core::Core;
 use crate::segment::{Segment, SegmentId};
+
+/// Bytes of large appends that went through the WAL only because no checkpoint names their segment.
+pub struct MissedPrewrites {
+    bytes: AtomicU64,
+    /// From here on, they may pay for a checkpoint.
+    due_bytes: AtomicU64,
+    due_bytes_min: u64,
+    /// Smaller segments are sealed before a checkpoint for them pays off.
+    pub segment_bytes_min: u64,
+}
+
+impl MissedPrewrites {
+    pub fn new(due_bytes_min: u64, segment_bytes_min: u64) -> Self {
+        MissedPrewrites {
+            bytes: AtomicU64::new(0),
+            due_bytes: AtomicU64::new(due_bytes_min),
+            due_bytes_min,
+            segment_bytes_min,
+        }
+    }
+
+    /// Returns whether a checkpoint may be due.
+    pub fn add(&self, bytes: u64) -> bool {
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.is_due()
+    }
+
+    pub fn reset(&self) {
+        self.bytes.store(0, Ordering::Relaxed);
+        self.due_bytes.store(self.due_bytes_min, Ordering::Relaxed);
+    }
+
+    pub fn clear_bytes(&self) {
+        self.bytes.store(0, Ordering::Relaxed);
+    }
+
+    pub fn set_due_bytes(&self, bytes: u64) {
+        self.due_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    pub fn is_due(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) >= self.due_bytes.load(Ordering::Relaxed)
+    }
+}
 
 impl LogState {
     /// The segment and position for the batches of `entries`, which are appended next. `None`: they go to the WAL.

@@ -12,10 +12,10 @@ use chronik_types::offset::Offset;
 use chronik_types::record_batch::crc32c;
 
 use super::replacement::Replacement;
-use super::state::{LogState, ReplicaState, TailEntry};
+use super::state::{LogState, TailEntry};
 use super::write::check_batches;
 use crate::checkpoint::GroupCheckpoint;
-use crate::entry::{LogEntry, Payload, Purged};
+use crate::entry::{LogEntry, Payload, Purged, ReplicaState};
 use crate::segment::SegmentId;
 use crate::wal::recovery::Frame;
 use crate::wal::{Action, Reference};

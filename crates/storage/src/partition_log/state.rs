@@ -20,7 +20,7 @@ use chronik_types::offset::Offset;
 
 use super::damage::DamagedSegment;
 use super::pins::Pins;
-use crate::entry::{LogEntry, Purged, TermStart};
+use crate::entry::{LogEntry, Purged, ReplicaState, TermStart};
 use crate::memory::size_of;
 use crate::segment::{Segment, SegmentId};
 
@@ -32,13 +32,6 @@ pub struct TailEntry {
     pub next_offset: Offset,
     /// Once it is durable, its batches are in the active segment's file.
     pub is_prewritten: bool,
-}
-
-/// The opaque state of a replica after applying the entries up to `index`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReplicaState {
-    pub index: u64,
-    pub state: Bytes,
 }
 
 #[derive(Debug, Default)]

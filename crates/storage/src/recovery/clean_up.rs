@@ -17,7 +17,8 @@ use crate::error::{OpenError, StorageError};
 use crate::flusher::remove_dirs;
 use crate::partition_log::replay::{BatchFile, Replayed};
 use crate::segment::{FileKind, Segment, SegmentId, dir_of, file_name, parse_file_name};
-use crate::transfer::{BegunCopy, find_left, is_description};
+use crate::transfer::{find_left, is_description};
+use crate::unfinished::BegunCopy;
 
 pub struct CleanUp<'a> {
     pub disk: &'a dyn Disk,

@@ -27,7 +27,7 @@ use crate::incomplete::Incomplete;
 use crate::partition_log::replay::{Replay, Replayed};
 use crate::partition_log::state::LogState;
 use crate::segment::open_files::OpenFiles;
-use crate::transfer::BegunCopy;
+use crate::unfinished::BegunCopy;
 use crate::wal::files::path_of;
 use crate::wal::recovery::{Frame, WalStart, recover as recover_wal};
 use crate::wal::writer::WalPosition;

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use chronik_types::offset::Offset;
 
-use super::manifest::{LogManifest, ManifestSegment, SegmentFile};
 use crate::entry::{Purged, TermStart};
 use crate::error::StorageError;
+use crate::manifest::{LogManifest, ManifestSegment, SegmentFile};
 use crate::partition_log::state::LogState;
 use crate::partition_log::{Log, PartitionLog};
 use crate::segment::lookup::SegmentView;
@@ -242,15 +242,6 @@ impl Drop for Export {
         drop(state);
         for id in unused {
             self.log.core.files.remove(self.log.group, id);
-        }
-    }
-}
-
-impl SegmentFile {
-    pub(super) fn kind(self) -> FileKind {
-        match self {
-            SegmentFile::Log => FileKind::Log,
-            SegmentFile::Sidecar => FileKind::Sidecar,
         }
     }
 }

@@ -11,24 +11,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::BatchHeader;
 use parking_lot::Mutex;
 
-use super::manifest::{LogManifest, ManifestSegment, SegmentFile};
-use super::unfinished::{self, BegunCopy, Beside, Received};
+use super::unfinished::{self, Beside};
 use crate::checkpoint::GroupCheckpoint;
-use crate::entry::Purged;
+use crate::entry::{Purged, ReplicaState};
 use crate::error::StorageError;
+use crate::manifest::{LogManifest, ManifestSegment, SegmentFile};
 use crate::pace::HalfOfTheTime;
 use crate::partition_log::Log;
-use crate::partition_log::state::ReplicaState;
+use crate::partition_log::signals::InstallRequest;
 use crate::segment::indexer::Indexer;
 use crate::segment::lookup::SegmentView;
 use crate::segment::sidecar::Slot;
 use crate::segment::{FileKind, Segment, SegmentId, dir_of};
-use crate::storage::Storage;
+use crate::unfinished::{BegunCopy, Received};
 
 /// Largest replica state that an install accepts.
 const STATE_MAX_BYTES: usize = 256 << 20;
@@ -61,24 +60,14 @@ struct Part {
     checked: Option<Segment>,
 }
 
-/// Asks the flusher to replace a log's content. All files are on disk.
-pub struct InstallRequest {
-    pub log: Arc<Log>,
-    pub content: GroupCheckpoint,
+fn received_of(parts: &[Mutex<Part>]) -> u64 {
+    parts.iter().map(|part| part.lock().received.bytes()).sum()
 }
 
-impl Storage {
-    /// Starts a copy that replaces the content of the Raft group's log, or creates the log. Continues
-    /// the copy that an earlier process left, as far as it can be used. Several copies for one Raft
-    /// group can be made at the same time; the last one that is committed stays. Waits for the disk.
-    pub fn install(
-        &self,
-        group: RaftGroupId,
-        manifest: LogManifest,
-    ) -> Result<Installer, StorageError> {
-        manifest.check()?;
-        let log = self.open_log(group)?.log;
-        if let Some(left) = log.core.unfinished.take(group) {
+impl Installer {
+    /// Starts or continues the copy of a whole log. The manifest must have been checked.
+    pub(crate) fn begin(log: Arc<Log>, manifest: LogManifest) -> Result<Installer, StorageError> {
+        if let Some(left) = log.core.unfinished.take(log.group) {
             let mut installer = Installer::of(log, left, None);
             installer.is_described = true;
             return installer.go_on(manifest);
@@ -89,13 +78,7 @@ impl Storage {
         installer.describe()?;
         Ok(installer)
     }
-}
 
-fn received_of(parts: &[Mutex<Part>]) -> u64 {
-    parts.iter().map(|part| part.lock().received.bytes()).sum()
-}
-
-impl Installer {
     /// The manifest must have been checked.
     pub(super) fn new(log: Arc<Log>, manifest: LogManifest) -> Result<Installer, StorageError> {
         let beside = Beside::begin(&log.core)?;

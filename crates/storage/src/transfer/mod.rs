@@ -1,4 +1,4 @@
-//! Copies a log's content to another broker. `manifest` describes the content, `export` sends it, `install` receives
+//! Copies a log's content to another broker. `export` sends what a manifest describes, `install` receives
 //! it, and `rebuild` replaces only damaged segments.
 //!
 //! Invariant: what is sent cannot change while it is sent. What is received becomes a log, or a
@@ -6,12 +6,10 @@
 
 mod export;
 mod install;
-mod manifest;
 mod rebuild;
 mod unfinished;
 
 pub use export::Export;
-pub use install::{InstallRequest, Installer};
-pub use manifest::{LogManifest, ManifestSegment, SegmentFile};
+pub use install::Installer;
 pub use rebuild::Rebuild;
-pub use unfinished::{BegunCopy, Beside, Unfinished, find_left, forget_left, is_description};
+pub use unfinished::{Beside, find_left, forget_left, is_description};

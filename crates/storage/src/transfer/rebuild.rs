@@ -16,9 +16,9 @@ use std::ops::Range;
 use chronik_types::offset::Offset;
 
 use super::install::Installer;
-use super::manifest::{LogManifest, ManifestSegment};
 use crate::entry::TermStart;
 use crate::error::StorageError;
+use crate::manifest::{LogManifest, ManifestSegment};
 use crate::partition_log::state::LogState;
 use crate::partition_log::{Origin, PartitionLog, Replacement};
 use crate::segment::{Segment, SegmentId};

@@ -9,23 +9,21 @@
 //! starts again. File sizes show how much was received, but after a crash a file may be longer than the data that
 //! reached the disk. So every byte is checked before it is used.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use chronik_types::id::RaftGroupId;
 use chronik_types::record_batch::crc32c;
-use parking_lot::Mutex;
 
-use super::manifest::{LogManifest, ManifestSegment, SegmentFile};
 use crate::codec::Reader;
-use crate::core::Core;
 use crate::disk::{Disk, read_all};
 use crate::error::StorageError;
+use crate::manifest::{LogManifest, SegmentFile};
+use crate::partition_log::core::Core;
 use crate::segment::{dir_of, file_name};
-use crate::storage::Storage;
+use crate::unfinished::{BegunCopy, Received};
 
 const MAGIC: &[u8; 7] = b"CHRCOPY";
 const VERSION: u8 = 1;
@@ -35,113 +33,6 @@ const CRC_AT: usize = 8;
 const EXTENSION: &str = ".copy";
 /// Added to the name of a description while it is being written.
 const NEW_SUFFIX: &str = "-new";
-
-/// Received bytes of a segment's files.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub struct Received {
-    log_bytes: u64,
-    sidecar_bytes: u64,
-}
-
-impl Received {
-    pub fn all_of(described: &ManifestSegment) -> Self {
-        Received {
-            log_bytes: described.log_bytes,
-            sidecar_bytes: described.sidecar_bytes,
-        }
-    }
-
-    pub fn bytes(&self) -> u64 {
-        self.log_bytes.saturating_add(self.sidecar_bytes)
-    }
-
-    pub fn of(&self, file: SegmentFile) -> u64 {
-        match file {
-            SegmentFile::Log => self.log_bytes,
-            SegmentFile::Sidecar => self.sidecar_bytes,
-        }
-    }
-
-    pub fn of_mut(&mut self, file: SegmentFile) -> &mut u64 {
-        match file {
-            SegmentFile::Log => &mut self.log_bytes,
-            SegmentFile::Sidecar => &mut self.sidecar_bytes,
-        }
-    }
-}
-
-/// A copy, and how much of it was received.
-#[derive(Debug)]
-pub struct BegunCopy {
-    pub generation: u32,
-    pub manifest: LogManifest,
-    /// For each segment.
-    pub received: Vec<Received>,
-}
-
-impl BegunCopy {
-    pub fn total_bytes(&self) -> u64 {
-        let bytes = |received: &Received| received.log_bytes + received.sidecar_bytes;
-        self.received.iter().map(bytes).sum()
-    }
-}
-
-/// All copies that a start would find, and other files that no log refers to yet.
-pub struct Unfinished {
-    /// Copies that an earlier process left, and that nothing has continued yet.
-    left: Mutex<HashMap<RaftGroupId, BegunCopy>>,
-    /// Number of copies in `left`, plus everything that is being written beside the logs.
-    count: AtomicUsize,
-    is_ending: AtomicBool,
-}
-
-impl Unfinished {
-    pub fn new(left: HashMap<RaftGroupId, BegunCopy>) -> Self {
-        Unfinished {
-            count: AtomicUsize::new(left.len()),
-            left: Mutex::new(left),
-            is_ending: AtomicBool::new(false),
-        }
-    }
-
-    /// Whether the next start has to look for files that no log refers to.
-    pub fn has_any(&self) -> bool {
-        self.count.load(Ordering::SeqCst) > 0
-    }
-
-    /// Whether an installer that is dropped leaves its files for the next start.
-    pub fn is_ending(&self) -> bool {
-        self.is_ending.load(Ordering::SeqCst)
-    }
-
-    /// Takes the copy that an earlier process left, to continue or remove it.
-    pub fn take(&self, group: RaftGroupId) -> Option<BegunCopy> {
-        self.left.lock().remove(&group)
-    }
-}
-
-impl Storage {
-    /// Raft groups for which an earlier process left an unfinished copy: `install` continues it,
-    /// `forget_unfinished_copy` removes it.
-    pub fn unfinished_copies(&self) -> Vec<RaftGroupId> {
-        let left = self.core().unfinished.left.lock();
-        left.keys().copied().collect()
-    }
-
-    /// Removes the copy that an earlier process left, unless an installer has continued it. Waits for the disk.
-    pub fn forget_unfinished_copy(&self, group: RaftGroupId) {
-        forget_left(self.core(), group);
-    }
-
-    /// Call this before the process ends: from now on, an installer that is dropped leaves what it
-    /// has received for the next start.
-    pub fn leave_unfinished_copies(&self) {
-        self.core()
-            .unfinished
-            .is_ending
-            .store(true, Ordering::SeqCst);
-    }
-}
 
 /// Exists while files are written that no log refers to yet. The process may end before it removes them,
 /// so the next start looks for them if the storage is closed meanwhile.
@@ -156,20 +47,19 @@ impl Beside {
 
 impl Drop for Beside {
     fn drop(&mut self) {
-        self.0.unfinished.count.fetch_sub(1, Ordering::SeqCst);
+        self.0.unfinished.remove_one();
     }
 }
 
 /// Call this once for a copy that is to have a description; `remove_description` ends it.
 pub fn begin(core: &Core) -> Result<(), StorageError> {
-    let count = &core.unfinished.count;
-    count.fetch_add(1, Ordering::SeqCst);
+    core.unfinished.add_one();
     // First the copy is counted, then the WAL must still be open. If the storage is closed later,
     // its last checkpoint includes the count, and the next start looks for the files. If it was
     // closed before, the next start would not, so the copy must not begin.
-    core.wal.check_open().inspect_err(|_| {
-        count.fetch_sub(1, Ordering::SeqCst);
-    })
+    core.wal
+        .check_open()
+        .inspect_err(|_| core.unfinished.remove_one())
 }
 
 /// Writes the description of a copy to the disk, or replaces it.
@@ -217,7 +107,7 @@ pub fn remove_description(core: &Core, group: RaftGroupId, generation: u32) {
             tracing::warn!(file = %path.display(), %error, "cannot delete the description of an unfinished copy");
         }
         _ => {
-            core.unfinished.count.fetch_sub(1, Ordering::SeqCst);
+            core.unfinished.remove_one();
         }
     }
 }
@@ -329,6 +219,7 @@ mod tests {
 
     use super::*;
     use crate::entry::TermStart;
+    use crate::manifest::ManifestSegment;
 
     fn manifest() -> LogManifest {
         let segment = ManifestSegment {

@@ -20,8 +20,8 @@ use uuid::Uuid;
 
 use super::files::{PREPARING, WalFiles, sequence_of};
 use super::owner::{OWNER, Owner};
+use super::recovery::WalStart;
 use super::{WalEnd, recovery};
-use crate::checkpoint::Checkpoint;
 use crate::config::StorageConfig;
 use crate::disk::{Disk, LockGuard, read_all, replace_file};
 use crate::error::OpenError;
@@ -49,7 +49,8 @@ pub struct WalFolder {
 struct Start<'a> {
     disk: &'a Arc<dyn Disk>,
     config: &'a StorageConfig,
-    checkpoint: &'a Checkpoint,
+    storage_id: Uuid,
+    wal_start: WalStart,
     /// `wal/` in the data folder.
     inside: PathBuf,
 }
@@ -59,12 +60,14 @@ impl WalFolder {
     pub fn open(
         disk: &Arc<dyn Disk>,
         config: &StorageConfig,
-        checkpoint: &Checkpoint,
+        storage_id: Uuid,
+        wal_start: WalStart,
     ) -> Result<WalFolder, OpenError> {
         let start = Start {
             disk,
             config,
-            checkpoint,
+            storage_id,
+            wal_start,
             inside: config.dir.join("wal"),
         };
         let absolute = |dir: &PathBuf| {
@@ -145,7 +148,7 @@ impl Start<'_> {
 
     /// Refuses a WAL that lacks confirmed frames. Recovery would give them up for good, but the right disk may exist.
     fn check_current(&self, dir: &Path) -> Result<(), OpenError> {
-        let id = self.checkpoint.storage_id;
+        let id = self.storage_id;
         let files = WalFiles::new(
             self.disk.clone(),
             dir.to_owned(),
@@ -155,7 +158,7 @@ impl Start<'_> {
             self.disk,
             &files,
             id,
-            self.checkpoint.wal,
+            self.wal_start,
             &mut |_, _, _| {},
         ) {
             Err(OpenError::Corrupt {
@@ -187,7 +190,7 @@ impl Start<'_> {
     fn move_to(&self, from: &WalFolder, wanted: Option<PathBuf>) -> Result<WalFolder, OpenError> {
         let disk = &**self.disk;
         let to = self.take(wanted.map(|dir| Owner {
-            storage_id: self.checkpoint.storage_id,
+            storage_id: self.storage_id,
             folder_id: Uuid::new_v4(),
             dir,
         }))?;
@@ -199,7 +202,7 @@ impl Start<'_> {
             replace_file(disk, &to.dir, OWNER, &owner.encode())?;
         }
         for name in self.wal_files(&from.dir)? {
-            if sequence_of(&name).is_some_and(|sequence| sequence >= self.checkpoint.wal.sequence) {
+            if sequence_of(&name).is_some_and(|sequence| sequence >= self.wal_start.sequence) {
                 let target = to.dir.join(&name);
                 let copied = copy(disk, &from.dir.join(&name), &target);
                 copied.map_err(|e| {
@@ -282,7 +285,7 @@ impl Start<'_> {
     }
 
     fn not_ours(&self, dir: &Path, found: &Owner, advice: &str) -> OpenError {
-        let what = if found.storage_id == self.checkpoint.storage_id {
+        let what = if found.storage_id == self.storage_id {
             "is from another time than the data folder"
         } else {
             "belongs to another data folder"

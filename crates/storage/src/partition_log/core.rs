@@ -11,19 +11,19 @@ use chronik_types::cluster_level::RecordedLevel;
 use chronik_types::id::RaftGroupId;
 use parking_lot::{Mutex, MutexGuard};
 
+use super::damage::DamageSignal;
+use super::signals::Signals;
+use super::{Log, MissedPrewrites};
 use crate::counters::Counters;
 use crate::disk::write_back_filled;
 use crate::error::{CANNOT_SYNC, StorageError};
-use crate::flusher::{MissedPrewrites, Signals};
 use crate::folders::Folders;
 use crate::incomplete::Incomplete;
 use crate::memory::Memory;
-use crate::partition_log::Log;
-use crate::partition_log::damage::DamageSignal;
 use crate::poison::Poison;
 use crate::segment::open_files::OpenFiles;
 use crate::segment::{FileKind, SegmentId};
-use crate::transfer::Unfinished;
+use crate::unfinished::Unfinished;
 use crate::wal::{Done, Prewriter, Record, WalEnd, WalQueue};
 
 pub struct Core {

@@ -13,7 +13,7 @@ use crate::codec::Reader;
 use crate::entry::TermStart;
 use crate::error::StorageError;
 use crate::segment::sidecar::SLOT_SIZE;
-use crate::segment::{Segment, SegmentId};
+use crate::segment::{FileKind, Segment, SegmentId};
 
 const VERSION: u8 = 1;
 const SEGMENT_SIZE: usize = 65;
@@ -28,6 +28,15 @@ pub enum SegmentFile {
     Log,
     /// Index, term and position of the log's entries.
     Sidecar,
+}
+
+impl SegmentFile {
+    pub(crate) fn kind(self) -> FileKind {
+        match self {
+            SegmentFile::Log => FileKind::Log,
+            SegmentFile::Sidecar => FileKind::Sidecar,
+        }
+    }
 }
 
 /// The content of a log up to one of its entries.
@@ -77,7 +86,7 @@ impl ManifestSegment {
             && !other.is_compacted
     }
 
-    pub(super) fn of(segment: &Segment) -> Self {
+    pub(crate) fn of(segment: &Segment) -> Self {
         ManifestSegment {
             base_offset: segment.base_offset,
             next_offset: segment.next_offset,
@@ -92,7 +101,7 @@ impl ManifestSegment {
     }
 
     /// The segment's id in a copy with this generation.
-    pub(super) fn id(&self, generation: u32) -> SegmentId {
+    pub(crate) fn id(&self, generation: u32) -> SegmentId {
         SegmentId {
             base_offset: self.base_offset,
             generation,
@@ -100,7 +109,7 @@ impl ManifestSegment {
     }
 
     /// The segment's metadata, without what is found out by reading it.
-    pub(super) fn to_segment(self, generation: u32) -> Segment {
+    pub(crate) fn to_segment(self, generation: u32) -> Segment {
         Segment {
             next_offset: self.next_offset,
             next_index: self.next_index,
@@ -138,7 +147,7 @@ impl LogManifest {
     }
 
     /// Whether entry `index` has the term that its batches contain.
-    pub(super) fn is_in_term(&self, index: u64, leader_epoch: i64) -> bool {
+    pub(crate) fn is_in_term(&self, index: u64, leader_epoch: i64) -> bool {
         let starts = &self.term_starts;
         let after = starts.partition_point(|start| start.first_index <= index);
         let start = after.checked_sub(1).and_then(|at| starts.get(at));
@@ -247,7 +256,7 @@ impl LogManifest {
     }
 
     /// Checks that such a log can exist.
-    pub(super) fn check(&self) -> Result<(), StorageError> {
+    pub(crate) fn check(&self) -> Result<(), StorageError> {
         self.check_parts().map_err(invalid)
     }
 

@@ -1,0 +1,110 @@
+//! Counts, in memory, the copies and other files that no log refers to yet. `transfer` writes and finds those files.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use chronik_types::id::RaftGroupId;
+use parking_lot::Mutex;
+
+use crate::manifest::{LogManifest, ManifestSegment, SegmentFile};
+
+/// Received bytes of a segment's files.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub struct Received {
+    log_bytes: u64,
+    sidecar_bytes: u64,
+}
+
+impl Received {
+    pub fn all_of(described: &ManifestSegment) -> Self {
+        Received {
+            log_bytes: described.log_bytes,
+            sidecar_bytes: described.sidecar_bytes,
+        }
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.log_bytes.saturating_add(self.sidecar_bytes)
+    }
+
+    pub fn of(&self, file: SegmentFile) -> u64 {
+        match file {
+            SegmentFile::Log => self.log_bytes,
+            SegmentFile::Sidecar => self.sidecar_bytes,
+        }
+    }
+
+    pub fn of_mut(&mut self, file: SegmentFile) -> &mut u64 {
+        match file {
+            SegmentFile::Log => &mut self.log_bytes,
+            SegmentFile::Sidecar => &mut self.sidecar_bytes,
+        }
+    }
+}
+
+/// A copy, and how much of it was received.
+#[derive(Debug)]
+pub struct BegunCopy {
+    pub generation: u32,
+    pub manifest: LogManifest,
+    /// For each segment.
+    pub received: Vec<Received>,
+}
+
+impl BegunCopy {
+    pub fn total_bytes(&self) -> u64 {
+        let bytes = |received: &Received| received.log_bytes + received.sidecar_bytes;
+        self.received.iter().map(bytes).sum()
+    }
+}
+
+/// All copies that a start would find, and other files that no log refers to yet.
+pub struct Unfinished {
+    /// Copies that an earlier process left, and that nothing has continued yet.
+    left: Mutex<HashMap<RaftGroupId, BegunCopy>>,
+    /// Number of copies in `left`, plus everything that is being written beside the logs.
+    count: AtomicUsize,
+    is_ending: AtomicBool,
+}
+
+impl Unfinished {
+    pub fn new(left: HashMap<RaftGroupId, BegunCopy>) -> Self {
+        Unfinished {
+            count: AtomicUsize::new(left.len()),
+            left: Mutex::new(left),
+            is_ending: AtomicBool::new(false),
+        }
+    }
+
+    /// Whether the next start has to look for files that no log refers to.
+    pub fn has_any(&self) -> bool {
+        self.count.load(Ordering::SeqCst) > 0
+    }
+
+    /// Whether an installer that is dropped leaves its files for the next start.
+    pub fn is_ending(&self) -> bool {
+        self.is_ending.load(Ordering::SeqCst)
+    }
+
+    /// Takes the copy that an earlier process left, to continue or remove it.
+    pub fn take(&self, group: RaftGroupId) -> Option<BegunCopy> {
+        self.left.lock().remove(&group)
+    }
+
+    /// Raft groups that have such a copy.
+    pub fn groups(&self) -> Vec<RaftGroupId> {
+        self.left.lock().keys().copied().collect()
+    }
+
+    pub fn set_ending(&self) {
+        self.is_ending.store(true, Ordering::SeqCst);
+    }
+
+    pub fn add_one(&self) {
+        self.count.fetch_add(1, Ordering::SeqCst);
+    }
+
+    pub fn remove_one(&self) {
+        self.count.fetch_sub(1, Ordering::SeqCst);
+    }
+}
