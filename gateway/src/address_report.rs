@@ -13,9 +13,9 @@ use chronik_types::id::BrokerId;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
+use crate::addresses::unbound_ports::UnboundPorts;
 use crate::config::Config;
 use crate::leader_router::LeaderRouter;
-use crate::listener::UnboundPorts;
 
 /// A link that is down for less is not reported: a broker may be restarting, or the machine busy.
 const OUTAGE_MIN: Duration = Duration::from_secs(5);

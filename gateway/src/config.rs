@@ -4,6 +4,8 @@
 //! Invariant: a `Config` that passed `validate` can be started. Mistakes are reported before any port is bound.
 
 mod listeners;
+pub(crate) mod policy;
+mod principal_rules;
 mod rest;
 mod schema_registry;
 mod security;
@@ -14,6 +16,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use chronik_service::config::{TelemetryConfig, main_settings_help, settings_help};
+use chronik_service::memory::{MIB, Needs};
 use chronik_service::settings;
 use chronik_service::tls::{HttpTlsConfig, ServiceTlsConfig};
 use chronik_telemetry::build::version_and_commit;
@@ -26,6 +29,10 @@ pub use security::{AclMode, SecurityConfig};
 pub use sso::SsoConfig;
 
 pub const ENV_PREFIX: &str = "CHRONIK_GATEWAY_";
+pub const MEMORY_NEEDS: Needs = Needs {
+    least_bytes: 128 * MIB,
+    base_bytes: 48 * MIB,
+};
 
 settings! {
     /// Configuration of a gateway.

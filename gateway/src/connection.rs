@@ -5,6 +5,7 @@
 //! requests wait for it. Requests and bytes in flight are bounded. Malformed bytes end only this connection.
 //! No request begins after the login under which it was sent has expired.
 
+pub mod attempt;
 mod end;
 mod frames;
 mod login;
@@ -28,15 +29,17 @@ use tokio::task::yield_now;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::admission::until_source_refused;
-use crate::dispatch::{self, Reply};
+use crate::config::policy::Policy;
+use crate::dispatch;
 use crate::handlers::produce::Producing;
-use crate::listener::Policy;
+use crate::memory::UNIT;
 use crate::protocol::{Api, Malformed, RequestHeader};
 use crate::quotas::Gate;
 use crate::ranked_pool::Hold;
+use crate::reply::Reply;
 use crate::seats::Seat;
 use crate::services::{Context, Origin, Services};
+use attempt::until_source_refused;
 use frames::Frames;
 use login::Session;
 use stuck_offsets::StuckOffsets;
@@ -45,8 +48,6 @@ use writer::Writer;
 
 pub use end::End;
 
-/// Bytes in flight are counted in this unit.
-pub const UNIT: usize = 1024;
 /// How long a producer has to read its last answers, and to close its side of the connection.
 const CLOSE_WAIT: Duration = Duration::from_secs(1);
 
@@ -349,7 +350,7 @@ impl Reader {
             arrived,
         );
         context.expires = self.sasl.as_deref().and_then(Session::expires);
-        context.throttle = self.gate.throttle(&context, api, size_bytes);
+        context.throttle = self.gate.throttle(&context.for_quotas(), api, size_bytes);
         let reply = self.dispatch(api, context, body, barrier).await?;
         self.enqueue(api, since, reply, memory).await
     }
@@ -388,7 +389,7 @@ impl Reader {
                 let _ = answered.await;
             }
             *barrier = None;
-            self.gate.wait(&self.services).await;
+            self.gate.wait(&self.services.quotas).await;
         }));
         let is_pending = poll_immediate(&mut wait).await.is_none();
         if is_pending {

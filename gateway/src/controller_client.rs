@@ -22,7 +22,7 @@ use crate::metadata_cache::MetadataCache;
 use crate::metrics::Metrics;
 use crate::sample::Sampler;
 
-pub use chronik_client::{ControllerClient, call_error};
+pub use chronik_client::ControllerClient;
 
 /// Registered while the process runs, and removed from the image when the gateway stops.
 pub struct GatewayMember {

@@ -20,26 +20,12 @@ use crate::protocol::apis::kafka_apis;
 use crate::protocol::fetch::FetchResponse;
 use crate::protocol::messages::{self as m, KafkaDecode, KafkaEncode};
 use crate::protocol::produce::{ProduceRequest, VERSION_MIN, refuse_old_version};
-use crate::protocol::{Api, ErrorCodes, Malformed, Response};
+use crate::protocol::{Api, ErrorCodes, Malformed};
 use crate::quotas::ThrottleTime;
+use crate::reply::Reply;
 use crate::services::Context;
 use crate::whole_cluster::concerns_all_topics;
 use crate::{expansion, handlers};
-
-/// How the gateway answers a request.
-#[derive(Debug)]
-pub enum Reply {
-    Send(Response),
-    /// Records. Their memory is in use until they are written.
-    SendFetched(Response, FetchShare),
-    /// The request has acks=0.
-    Nothing,
-    Malformed(Malformed),
-    /// The protocol has no response that would be correct, so the connection ends.
-    Close(&'static str),
-    /// The client's login expired while the request waited for its turn, so the connection ends.
-    Expired,
-}
 
 /// Starts a produce request. When this returns, the request is on its way to the brokers.
 /// The returned future resolves to the answer.

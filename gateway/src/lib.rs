@@ -19,6 +19,7 @@ mod metadata_cache;
 
 mod address_report;
 mod admission;
+mod audit_trail;
 mod broker_clock;
 mod client_metrics;
 mod controller_client;
@@ -31,6 +32,7 @@ mod memory;
 mod producer_ids;
 mod quotas;
 mod ranked_pool;
+mod reply;
 mod sample;
 mod sasl;
 mod seats;
@@ -82,15 +84,16 @@ use uuid::Uuid;
 
 use client_metrics::exporter::Exporter;
 use config::Config;
+use config::policy::Policies;
 use controller_client::{ControllerClient, GatewayMember, follow_image, store_saved_image};
 use controller_presence::Observed;
 use leader_router::LeaderRouter;
-use listener::{BrokerPorts, Connections, Policies, bind_all};
+use listener::{BrokerPorts, Connections, bind_all};
 use metadata_cache::MetadataCache;
 use metrics::Metrics;
 use services::Services;
 
-pub use memory::NEEDS as MEMORY_NEEDS;
+pub use config::MEMORY_NEEDS;
 pub use program::run;
 
 /// Longest wait for a controller to remove the stopping gateway from the image.
@@ -345,7 +348,12 @@ fn spawn_login_upkeep(
     for tls in policies.tls_contexts() {
         tasks.spawn(tls.clone().reload_until(stop.clone()));
     }
-    let contact = admission::follow_contact(services.clone(), services.controllers.view());
+    let (shared, view) = (services.clone(), services.controllers.view());
+    let contact = async move {
+        let (security, presence) = (&shared.config.security, &shared.presence);
+        admission::follow_contact(&shared.admission, security, presence, &shared.metrics, view)
+            .await;
+    };
     tasks.spawn(stop.clone().run_until_cancelled_owned(contact).map(drop));
     let keys = async move { services.authenticator.refresh_keys().await };
     tasks.spawn(stop.clone().run_until_cancelled_owned(keys).map(drop));

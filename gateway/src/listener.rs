@@ -5,8 +5,6 @@
 mod broker_ports;
 mod limits;
 mod pending;
-mod policy;
-mod principal_rules;
 mod proxy;
 
 use std::net::{IpAddr, SocketAddr};
@@ -29,8 +27,9 @@ use tokio_util::task::TaskTracker;
 use tracing::warn;
 
 use crate::addresses::Form;
-use crate::admission::Attempt;
+use crate::config::policy::{Policies, Policy};
 use crate::config::{AclMode, Config};
+use crate::connection::attempt::Attempt;
 use crate::connection::{Connection, End};
 use crate::quotas;
 use crate::seats::Home;
@@ -38,8 +37,7 @@ use crate::services::{Origin, Services};
 use limits::{Exceeded, Limits};
 use pending::{Pending, Place};
 
-pub use broker_ports::{BrokerPorts, UnboundPorts};
-pub use policy::{Policies, Policy};
+pub use broker_ports::BrokerPorts;
 
 /// What a socket holds beyond the bytes that are in the network.
 const UNSENT_BYTES_MAX: u32 = 128 * 1024;
@@ -277,7 +275,7 @@ impl Connections {
         }
         let client = arrival.client.ip();
         self.within_limits(client, |set| self.limits.check(set, Some(client)))?;
-        if !quotas::admits_connection(services, client.to_canonical()).await {
+        if !quotas::admits_connection(&services.quotas, client.to_canonical()).await {
             return Err(End::NoAnswer("connection_creation_rate is exceeded"));
         }
         if policy.tls.is_some() || policy.has_sasl() {

@@ -5,19 +5,16 @@
 use std::sync::Arc;
 
 use chronik_service::accepting::Silent;
-use chronik_service::memory::{Budget, MIB, Meter, Needs, Pool, Usage, Waits};
+use chronik_service::memory::{Budget, MIB, Meter, Pool, Usage, Waits};
 use chronik_service::process::ServiceConfig;
 use prometheus_client::registry::Registry;
 use tokio::sync::Semaphore;
 
 use crate::config::Config;
-use crate::connection::UNIT;
 use crate::ranked_pool::RankedPool;
 
-pub const NEEDS: Needs = Needs {
-    least_bytes: 128 * MIB,
-    base_bytes: 48 * MIB,
-};
+/// Bytes in flight are counted in this unit.
+pub const UNIT: usize = 1024;
 /// Longer queues would only add delay.
 const QUEUE_MAX_BYTES: usize = 512 * MIB;
 
@@ -30,7 +27,7 @@ pub struct Memory {
     logins: Pool,
     /// What has arrived of large requests, until they count in `queued` or are answered.
     pub requests: RankedPool,
-    /// Requests that are not the only one of their connection, in units of `connection::UNIT`.
+    /// Requests that are not the only one of their connection, in units of `UNIT`.
     pub queued: Arc<Semaphore>,
     pub queued_waits: Waits,
     queued_units: usize,

@@ -1,6 +1,8 @@
 //! The gateway's metrics: names, help texts and labels.
 
+mod acls;
 mod listeners;
+mod quotas;
 mod records;
 mod streams;
 
@@ -17,9 +19,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use crate::authorization::metrics::AclMetrics;
 use crate::protocol::{Api, Response};
-use crate::quotas::QuotaMetrics;
+use acls::AclMetrics;
+use quotas::QuotaMetrics;
 
 pub use listeners::{ListenerMetrics, register_audit_log};
 
@@ -41,6 +43,9 @@ pub const BROKER_LINKS_UP: &str = "chronik_gateway_broker_links_up";
 pub const BROKER_LINK_FAILURES: &str = "chronik_gateway_broker_link_failures";
 pub const IMAGE_REVISION: &str = "chronik_gateway_image_revision";
 pub const CONTROLLER_CONNECTED: &str = "chronik_gateway_controller_watch_connected";
+
+/// The REST route of everything that controllers answer.
+pub(crate) const FORWARDED: &str = "/v1/{*path}";
 
 /// `api`: the Kafka API's name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -171,9 +176,7 @@ impl Metrics {
             seconds,
         );
         metrics.register(registry);
-        metrics
-            .rest
-            .register(registry, "gateway", crate::rest::FORWARDED);
+        metrics.rest.register(registry, "gateway", FORWARDED);
         Arc::new(metrics)
     }
 

@@ -22,10 +22,11 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tracing::{debug, info};
 
-use crate::addresses::pooled::Misdirected;
+use crate::addresses::pooled::{Misdirected, Pool};
+use crate::addresses::unbound_ports::UnboundPorts;
 use crate::addresses::{Form, View};
 use crate::admission::Admission;
-use crate::authorization::trail::Trail;
+use crate::audit_trail::Trail;
 use crate::client_library::ClientLibrary;
 use crate::client_metrics::exporter::Exporter;
 use crate::client_metrics::instance::Instance;
@@ -37,13 +38,12 @@ use crate::fetch_memory::QueuePlace;
 use crate::fetch_sessions::FetchSessions;
 use crate::first_leaders::FirstLeaders;
 use crate::leader_router::LeaderRouter;
-use crate::listener::UnboundPorts;
 use crate::memory::Memory;
 use crate::metadata_cache::{MetadataCache, Snapshot};
 use crate::metrics::Metrics;
 use crate::producer_ids::ProducerIds;
 use crate::protocol::RequestHeader;
-use crate::quotas::{Budgets, Throttle};
+use crate::quotas::{self, Quotas, Throttle};
 use crate::sasl::Authenticator;
 use crate::seats::{Home, Seats};
 use crate::share_sessions::ShareSessions;
@@ -80,7 +80,7 @@ pub struct Services {
     pub lane: Lane,
     pub misdirected: Misdirected,
     pub unbound_ports: UnboundPorts,
-    pub budgets: Budgets,
+    pub quotas: Arc<Quotas>,
     pub sampler: Sampler,
     pub metrics: Arc<Metrics>,
     pub client_metrics: Exporter,
@@ -157,6 +157,16 @@ impl Context {
         }
     }
 
+    pub fn for_quotas(&self) -> quotas::Request<'_> {
+        quotas::Request {
+            quotas: &self.services.quotas,
+            principal: &self.principal,
+            client_id: &self.client_id,
+            version: self.version,
+            arrived: self.arrived,
+        }
+    }
+
     /// How long a fetch waits for records: as long as it asks, but not beyond the end of its login.
     pub fn long_poll(&self, max_wait_ms: i32) -> Duration {
         let asked = Duration::from_millis(u64::try_from(max_wait_ms).unwrap_or(0));
@@ -199,7 +209,15 @@ impl Origin {
     }
 
     pub fn view<'a>(&'a self, snapshot: &'a Snapshot) -> View<'a> {
-        View::new(snapshot, self)
+        let pool = (self.form == Form::Pooled)
+            .then(|| Pool::new(&snapshot.endpoints, &self.endpoint, self.library()));
+        View::new(
+            &snapshot.image,
+            &self.form,
+            &self.endpoint,
+            &self.broker_id,
+            pool,
+        )
     }
 
     pub fn library(&self) -> ClientLibrary {
@@ -222,6 +240,7 @@ impl Services {
     ) -> anyhow::Result<Self> {
         let sampler = Sampler::new(config.telemetry.trace_sample_ratio);
         let memory = Memory::new(&config);
+        let quotas = Arc::new(Quotas::new(&config, cache.clone(), metrics.clone()));
         Ok(Self {
             acl_mode: config.acl_mode(),
             trail: Trail::default(),
@@ -243,7 +262,7 @@ impl Services {
             lane: Lane::new(1),
             misdirected: Misdirected::default(),
             unbound_ports: UnboundPorts::default(),
-            budgets: Budgets::new(metrics.quotas.budgets.clone()),
+            quotas,
             sampler,
             metrics,
             client_metrics,

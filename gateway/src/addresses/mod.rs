@@ -5,6 +5,7 @@
 
 pub mod pooled;
 mod template;
+pub mod unbound_ports;
 mod view;
 
 use std::fmt;

@@ -4,29 +4,40 @@
 //! Invariant: every leader, coordinator and address in an answer passes through here.
 
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 
-use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_image::{ClusterImage, Endpoint};
 use chronik_types::id::BrokerId;
 
 use super::Form;
 use super::pooled::Pool;
-use crate::metadata_cache::Snapshot;
 use crate::protocol::fetch::NodeEndpoint;
-use crate::services::Origin;
 
 pub struct View<'a> {
     image: &'a ClusterImage,
-    origin: &'a Origin,
+    form: &'a Form,
+    /// The advertised address of the client's listener.
+    endpoint: &'a Endpoint,
+    /// The id in the port or the host name that the client connected to.
+    broker_id: &'a OnceLock<BrokerId>,
     /// Only for `Form::Pooled`.
     pool: Option<Pool<'a>>,
 }
 
 impl<'a> View<'a> {
-    pub fn new(snapshot: &'a Snapshot, origin: &'a Origin) -> Self {
+    pub fn new(
+        image: &'a ClusterImage,
+        form: &'a Form,
+        endpoint: &'a Endpoint,
+        broker_id: &'a OnceLock<BrokerId>,
+        pool: Option<Pool<'a>>,
+    ) -> Self {
         Self {
-            image: &snapshot.image,
-            origin,
-            pool: (origin.form == Form::Pooled).then(|| Pool::new(snapshot, origin)),
+            image,
+            form,
+            endpoint,
+            broker_id,
+            pool,
         }
     }
 
@@ -36,7 +47,7 @@ impl<'a> View<'a> {
 
     /// The broker whose address the client has connected to. `None` at a bootstrap address, and in other forms.
     pub fn own_broker(&self) -> Option<BrokerId> {
-        let broker_id = self.origin.broker_id.get().copied();
+        let broker_id = self.broker_id.get().copied();
         broker_id.filter(|id| self.image.brokers.contains_key(id))
     }
 
@@ -54,12 +65,12 @@ impl<'a> View<'a> {
 
     /// Whether a change of the leader can leave the client at this address.
     pub fn is_shared(&self) -> bool {
-        self.origin.form == Form::OneNode || self.pool.as_ref().is_some_and(Pool::is_shared)
+        *self.form == Form::OneNode || self.pool.as_ref().is_some_and(Pool::is_shared)
     }
 
     /// The node that stands for a broker.
     pub fn node_id(&self, broker_id: BrokerId) -> BrokerId {
-        match (&self.pool, &self.origin.form) {
+        match (&self.pool, self.form) {
             (Some(pool), _) => pool.node_id(broker_id),
             (_, Form::OneNode) => self.image.brokers.keys().next().map_or(broker_id, |id| *id),
             _ => broker_id,
@@ -70,12 +81,12 @@ impl<'a> View<'a> {
     pub fn node(&self, broker_id: BrokerId) -> Option<NodeEndpoint> {
         let node_id = self.node_id(broker_id);
         let rack = self.image.brokers.get(&node_id)?.rack.clone();
-        let (host, port) = if let Some(template) = self.origin.form.template() {
+        let (host, port) = if let Some(template) = self.form.template() {
             (template.host(node_id), template.port(node_id)?)
         } else {
             let endpoint = match &self.pool {
                 Some(pool) => pool.endpoint_of(node_id)?,
-                None => &self.origin.endpoint,
+                None => self.endpoint,
             };
             (endpoint.host.clone(), endpoint.port)
         };

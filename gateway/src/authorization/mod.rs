@@ -4,9 +4,8 @@
 //! the next request. A check allocates nothing unless it writes a line.
 
 pub mod denial;
-pub mod metrics;
 pub mod needs;
-pub mod trail;
+mod trail;
 
 use std::sync::Arc;
 

@@ -1,59 +1,17 @@
 //! Records decisions in metrics, in the audit log and, for a missing right, in the ordinary log.
 //!
-//! Invariants: metrics count every decision. The audit log gets each denial and each change, and steady access once per
-//! `REPEAT_AFTER`. Each user has its own limits of lines per second, so a flood hides nothing that others do.
-
-use std::collections::{HashMap, HashSet};
-use std::hash::{BuildHasher, Hash};
-use std::time::{Duration, Instant};
+//! Invariant: metrics count every decision, also those that `audit_trail` keeps out of the logs.
 
 use chronik_security::access::Decision;
 use chronik_security::audit::{Event, Outcome};
-use chronik_security::principal::Principal;
-use parking_lot::Mutex;
 use tracing::info;
 
 use super::needs::Need;
+use crate::audit_trail::Admission;
 use crate::services::Context;
 
-const REPEAT_AFTER: Duration = Duration::from_secs(600);
-/// With more different decisions than this, lines repeat earlier. They take about 2 MB.
-const REMEMBERED_MAX: usize = 200_000;
 /// Clients choose names. The longest valid one of a topic fits.
 const LOGGED_NAME_BYTES_MAX: usize = 256;
-
-/// What was written lately. One per gateway.
-#[derive(Debug)]
-pub struct Trail(Mutex<Written>);
-
-#[derive(Debug)]
-struct Written {
-    /// Hashes of the decisions since `window_began`, under a key that clients do not know.
-    decisions: HashSet<u64>,
-    window_began: Instant,
-    counts: HashMap<(Principal, Kind), u32>,
-    second_began: Instant,
-}
-
-/// Lines of one kind share a limit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Kind {
-    Access,
-    Change,
-    MissingRight,
-    RepeatedDenial,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Admission {
-    New,
-    Repeated,
-    /// An earlier line stands for this one.
-    Covered,
-    OverLimit {
-        is_first: bool,
-    },
-}
 
 pub(super) fn record(
     context: &Context,
@@ -74,11 +32,14 @@ pub(super) fn record(
         outcome,
         ..Event::default()
     };
-    let subject = (client.host, client.listener, name);
-    let admission =
-        services
-            .trail
-            .admit(&context.principal, need, outcome, subject, context.arrived);
+    let subject = (need, client.host, client.listener, name);
+    let admission = services.trail.admit(
+        &context.principal,
+        need.is_change(),
+        outcome,
+        subject,
+        context.arrived,
+    );
     match admission {
         Admission::Covered => {}
         Admission::OverLimit { is_first } => {
@@ -125,123 +86,4 @@ fn log_missing_right(event: &Event<'_>) {
         reason = event.reason,
         "{message}"
     );
-}
-
-impl Default for Trail {
-    fn default() -> Self {
-        let now = Instant::now();
-        Self(Mutex::new(Written {
-            decisions: HashSet::new(),
-            window_began: now,
-            counts: HashMap::new(),
-            second_began: now,
-        }))
-    }
-}
-
-impl Trail {
-    fn admit(
-        &self,
-        principal: &Principal,
-        need: Need,
-        outcome: Outcome,
-        subject: impl Hash,
-        now: Instant,
-    ) -> Admission {
-        let mut written = self.0.lock();
-        written.expire(now);
-        let hash = written
-            .decisions
-            .hasher()
-            .hash_one((principal, need, outcome, subject));
-        let is_new = !written.decisions.contains(&hash);
-        let kind = match outcome {
-            Outcome::Denied | Outcome::WouldDeny if is_new => Kind::MissingRight,
-            Outcome::Denied => Kind::RepeatedDenial,
-            _ if need.is_change() => Kind::Change,
-            _ if is_new => Kind::Access,
-            _ => return Admission::Covered,
-        };
-        let count = written.counts.entry((principal.clone(), kind)).or_default();
-        *count += 1;
-        if *count > kind.per_second() {
-            // Not remembered, so that a later request writes the line.
-            let is_first = *count == kind.per_second() + 1;
-            return Admission::OverLimit { is_first };
-        }
-        if written.decisions.insert(hash) {
-            Admission::New
-        } else {
-            Admission::Repeated
-        }
-    }
-}
-
-impl Written {
-    fn expire(&mut self, now: Instant) {
-        if now >= self.window_began + REPEAT_AFTER || self.decisions.len() >= REMEMBERED_MAX {
-            self.decisions.clear();
-            self.window_began = now;
-        }
-        if now >= self.second_began + Duration::from_secs(1) {
-            self.counts.clear();
-            self.second_began = now;
-        }
-    }
-}
-
-impl Kind {
-    const fn per_second(self) -> u32 {
-        match self {
-            Self::Change => 5000,
-            Self::Access => 1000,
-            Self::MissingRight | Self::RepeatedDenial => 100,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Admission::{Covered, New, OverLimit, Repeated};
-    use super::*;
-    use crate::authorization::needs::delete_topics::DELETE_TOPIC;
-    use crate::authorization::needs::fetch::READ_TOPIC;
-
-    #[test]
-    fn only_denials_and_changes_are_written_each_time() {
-        for (need, outcome, second) in [
-            (READ_TOPIC, Outcome::Allowed, Covered),
-            (READ_TOPIC, Outcome::WouldDeny, Covered),
-            (READ_TOPIC, Outcome::Denied, Repeated),
-            (DELETE_TOPIC, Outcome::Allowed, Repeated),
-            (DELETE_TOPIC, Outcome::WouldDeny, Repeated),
-        ] {
-            let (trail, now) = (Trail::default(), Instant::now());
-            let admit = |at| trail.admit(&Principal::anonymous(), need, outcome, "t", at);
-            assert_eq!(
-                [now, now, now + REPEAT_AFTER].map(admit),
-                [New, second, New]
-            );
-        }
-    }
-
-    #[test]
-    fn a_flood_uses_up_only_the_lines_of_its_user() {
-        let (trail, now) = (Trail::default(), Instant::now());
-        let deny = |user, topic: u32, at| {
-            trail.admit(
-                &Principal::user(user),
-                READ_TOPIC,
-                Outcome::Denied,
-                topic,
-                at,
-            )
-        };
-        assert!((0..100).all(|topic| deny("billing", topic, now) == New));
-        for is_first in [true, false] {
-            assert_eq!(deny("billing", 100, now), OverLimit { is_first });
-        }
-        assert_eq!(deny("reader", 100, now), New);
-        assert_eq!(deny("billing", 100, now + Duration::from_secs(1)), New);
-    }
 }

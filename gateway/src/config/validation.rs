@@ -11,8 +11,8 @@ use chronik_service::process::ServiceConfig;
 use chronik_service::tls::{Advertised, ProcessTls, ServiceRole};
 
 use super::listeners::split_name;
-use super::{Config, Limits};
-use crate::listener::Policies;
+use super::policy::Policies;
+use super::{Config, Limits, MEMORY_NEEDS};
 use crate::sasl::Mechanism;
 
 impl Config {
@@ -20,7 +20,7 @@ impl Config {
     pub fn validate(&self) -> Result<(), String> {
         let parts = [
             check_limits(self),
-            crate::memory::NEEDS.check(self.memory_budget_bytes),
+            MEMORY_NEEDS.check(self.memory_budget_bytes),
             self.validate_names(),
             self.validate_listeners(),
             self.validate_rest(),
@@ -119,7 +119,7 @@ impl ServiceConfig for Config {
     }
 
     fn memory_budget(&self) -> Budget {
-        Budget::new(self.memory_budget_bytes, crate::memory::NEEDS)
+        Budget::new(self.memory_budget_bytes, MEMORY_NEEDS)
     }
 
     fn warnings(&self) -> Vec<String> {

@@ -14,12 +14,12 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::End;
+use super::attempt::Attempt;
 use super::frames::Frames;
 use super::transport::WriteHalf;
-use crate::admission::Attempt;
+use crate::config::policy::Policy;
 use crate::error::ErrorCode;
 use crate::handlers::api_versions;
-use crate::listener::Policy;
 use crate::protocol::messages::{self as m, KafkaEncode};
 use crate::protocol::{Api, ErrorCodes, Malformed, RequestHeader, Response};
 use crate::sasl::{Exchange, Failure, Login, Mechanism, Step};

@@ -14,11 +14,11 @@ use tokio::time::{sleep, timeout};
 
 use super::transport::WriteHalf;
 use super::{End, Progress, Taken};
-use crate::dispatch::Reply;
 use crate::fetch_memory::FetchShare;
 use crate::metrics::Metrics;
 use crate::protocol::{Api, Response};
 use crate::ranked_pool::CHECK_INTERVAL;
+use crate::reply::Reply;
 use crate::services::Services;
 
 /// Answers that are ready are written together, up to this size.

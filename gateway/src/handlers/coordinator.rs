@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_client::call_error;
 use chronik_client::rpc::TracedChannel;
 use chronik_proto::v1::GroupError;
 use chronik_proto::v1::groups_client::GroupsClient;
@@ -15,7 +16,6 @@ use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Response, Status};
 
-use crate::controller_client::call_error;
 use crate::error::{ErrorCode, group_call_error, group_error};
 use crate::leader_router::BrokerLink;
 use crate::metadata_cache::Snapshot;

@@ -3,7 +3,8 @@
 
 use uuid::Uuid;
 
-use crate::client_metrics::{PUSH_BYTES_MAX, labels, payload};
+use super::client_labels::labels;
+use crate::client_metrics::{PUSH_BYTES_MAX, payload};
 use crate::protocol::messages as m;
 use crate::protocol::messages::StrBytes;
 use crate::services::Context;

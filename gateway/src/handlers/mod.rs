@@ -6,6 +6,7 @@
 
 mod acl_requests;
 mod assigned_groups;
+mod client_labels;
 mod config_changes;
 pub mod coordinator;
 mod resolve;

@@ -29,10 +29,10 @@ use self::course::Course;
 use self::delivery::Delivery;
 use self::lanes::Lanes;
 use crate::addresses::pooled::MeantFor;
-use crate::dispatch::Reply;
 use crate::error::ErrorCode;
 use crate::protocol::Api;
 use crate::protocol::produce::{ProduceRequest, TopicKey};
+use crate::reply::Reply;
 use crate::services::Context;
 use crate::trace_header;
 

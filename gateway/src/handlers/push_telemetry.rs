@@ -5,8 +5,9 @@
 use chronik_proto::otlp;
 use uuid::Uuid;
 
+use super::client_labels::labels;
 use crate::client_metrics::instance::Push;
-use crate::client_metrics::{labels, payload};
+use crate::client_metrics::payload;
 use crate::error::ErrorCode;
 use crate::metrics::PushOutcome;
 use crate::protocol::messages as m;

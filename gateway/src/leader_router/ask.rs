@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use chronik_client::call_error;
 use chronik_proto::v1;
 use chronik_proto::v1::PartitionError;
 use chronik_types::cluster_image::Partition;
@@ -14,7 +15,6 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use super::{BrokerLink, LeaderRouter};
-use crate::controller_client::call_error;
 use crate::error::CallError;
 
 /// How long a broker may take to answer a question that does not wait for anything.

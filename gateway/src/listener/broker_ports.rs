@@ -9,14 +9,15 @@ use std::time::Duration;
 
 use chronik_types::cluster_image::Endpoint;
 use chronik_types::id::BrokerId;
-use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
-use tracing::{error, info};
+use tracing::info;
 
-use super::{Connections, Listener, Policy};
+use super::{Connections, Listener};
+use crate::addresses::unbound_ports::Causes;
 use crate::addresses::{Form, Template};
+use crate::config::policy::Policy;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -30,12 +31,6 @@ pub struct BrokerPorts {
     /// The ids whose ports belong to entries of `listeners`.
     listened: Vec<BrokerId>,
 }
-
-/// Why a broker has no port, by listener name.
-#[derive(Debug, Clone, Default)]
-pub struct UnboundPorts(Arc<Mutex<BTreeMap<String, Causes>>>);
-
-type Causes = BTreeMap<BrokerId, String>;
 
 impl BrokerPorts {
     /// One for each listener name that has a port for each broker. A listener on a broker's port gets that broker's id.
@@ -125,34 +120,5 @@ impl BrokerPorts {
             broker_id: Some(broker_id),
             policy: self.policy.clone(),
         })
-    }
-}
-
-impl UnboundPorts {
-    /// Listener name, broker and cause.
-    pub fn list(&self) -> Vec<(String, BrokerId, String)> {
-        let mut list = Vec::new();
-        for (name, causes) in self.0.lock().iter() {
-            list.extend(
-                causes
-                    .iter()
-                    .map(|(id, why)| (name.clone(), *id, why.clone())),
-            );
-        }
-        list
-    }
-
-    fn replace(&self, listener: &str, causes: Causes) {
-        let mut by_name = self.0.lock();
-        let known = by_name.entry(listener.to_owned()).or_default();
-        for (id, why) in causes.iter().filter(|(id, _)| !known.contains_key(id)) {
-            error!(
-                listener,
-                broker_id = id.0,
-                why,
-                "a broker has no port, so clients cannot reach it through this gateway; see broker-addresses"
-            );
-        }
-        *known = causes;
     }
 }

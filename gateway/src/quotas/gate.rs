@@ -10,9 +10,8 @@ use chronik_security::quota_index::QuotaIndex;
 use parking_lot::Mutex;
 use tokio::time::timeout_at;
 
-use super::Throttle;
+use super::{Quotas, Request, Throttle};
 use crate::protocol::Api;
-use crate::services::{Context, Services};
 
 /// A producer that ignores delays always has requests waiting. Their dates have to advance, or a coordinator would take
 /// them all for late ones.
@@ -43,12 +42,12 @@ impl Gate {
         self.backlog_since.is_some()
     }
 
-    pub async fn wait(&self, services: &Services) {
+    pub async fn wait(&self, quotas: &Quotas) {
         let Some(pause) = &self.pause else { return };
         let until = *pause.until.lock();
         if until > Instant::now() {
-            services.metrics.quotas.held.inc();
-            let changed = services
+            quotas.metrics.quotas.held.inc();
+            let changed = quotas
                 .cache
                 .wait_until(|snapshot| !pause.follows(snapshot.quotas.as_ref()));
             let _ = timeout_at(until.into(), changed).await;
@@ -68,19 +67,19 @@ impl Gate {
     }
 
     /// Starts to count a request against its quotas.
-    pub fn throttle(&mut self, context: &Context, api: Api, size_bytes: usize) -> Throttle {
-        let quotas = context.services.cache.quotas();
+    pub fn throttle(&mut self, request: &Request<'_>, api: Api, size_bytes: usize) -> Throttle {
+        let quotas = request.quotas.cache.quotas();
         self.pause.take_if(|pause| !pause.follows(quotas.as_ref()));
         let Some(quotas) = quotas else {
             return Throttle::default();
         };
         let new_pause = || {
             Arc::new(Pause {
-                until: Mutex::new(context.arrived),
+                until: Mutex::new(request.arrived),
                 quotas: quotas.clone(),
             })
         };
-        Throttle::begin(context, api, size_bytes, &quotas, || {
+        Throttle::begin(request, api, size_bytes, &quotas, || {
             self.pause.get_or_insert_with(new_pause).clone()
         })
     }

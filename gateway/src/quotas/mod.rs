@@ -5,36 +5,67 @@
 
 mod budgets;
 mod gate;
-mod metrics;
 mod responses;
 mod throttle;
 mod usage;
 
 use std::net::IpAddr;
-use std::time::Instant;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use chronik_security::principal::Principal;
 use chronik_security::quota::QuotaKey;
 
-pub use self::budgets::Budgets;
+use self::budgets::Budgets;
 pub use self::gate::Gate;
-pub use self::metrics::QuotaMetrics;
 pub use self::responses::ThrottleTime;
 pub use self::throttle::Throttle;
-use crate::services::Services;
+use crate::config::Config;
+use crate::metadata_cache::MetadataCache;
+use crate::metrics::Metrics;
+
+/// The quotas of the cluster, and what this gateway's clients have used of them. One per process.
+pub struct Quotas {
+    cache: Arc<MetadataCache>,
+    budgets: Budgets,
+    metrics: Arc<Metrics>,
+    /// Longest pause of a connection.
+    pause_max: Duration,
+}
+
+/// What quotas need to know of a request.
+pub struct Request<'a> {
+    pub quotas: &'a Arc<Quotas>,
+    pub principal: &'a Principal,
+    pub client_id: &'a str,
+    pub version: i16,
+    pub arrived: Instant,
+}
+
+impl Quotas {
+    pub fn new(config: &Config, cache: Arc<MetadataCache>, metrics: Arc<Metrics>) -> Self {
+        Self {
+            cache,
+            budgets: Budgets::new(metrics.quotas.budgets.clone()),
+            metrics,
+            pause_max: Duration::from_millis(config.limits.connections_max_idle_ms),
+        }
+    }
+}
 
 /// Counts a new connection. As in Kafka, one above the quota is not counted, waits for up to a second so that its
 /// client slows down, and then has to be closed.
-pub async fn admits_connection(services: &Services, address: IpAddr) -> bool {
-    let Some(rate) = services
+pub async fn admits_connection(quotas: &Quotas, address: IpAddr) -> bool {
+    let Some(rate) = quotas
         .cache
         .quotas()
-        .and_then(|quotas| quotas.of_address(address))
+        .and_then(|index| index.of_address(address))
     else {
         return true;
     };
     let key = QuotaKey::ConnectionCreationRate;
-    let budget = services.budgets.budget(key, rate, address, None);
-    let delay = services.budgets.update(budget, Instant::now(), |usage| {
+    let budget = quotas.budgets.budget(key, rate, address, None);
+    let delay = quotas.budgets.update(budget, Instant::now(), |usage| {
         usage.add(1.0);
         let delay = usage.delay();
         if !delay.is_zero() {
@@ -43,7 +74,7 @@ pub async fn admits_connection(services: &Services, address: IpAddr) -> bool {
         delay
     });
     if !delay.is_zero() {
-        services.metrics.quotas.throttled(key, delay);
+        quotas.metrics.quotas.throttled(key, delay);
         tokio::time::sleep(delay).await;
     }
     delay.is_zero()

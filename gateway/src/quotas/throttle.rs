@@ -17,9 +17,9 @@ use tracing::debug;
 use super::budgets::Budget;
 use super::gate::Pause;
 use super::usage::Usage;
-use crate::dispatch::Reply;
+use super::{Quotas, Request};
 use crate::protocol::Api;
-use crate::services::{Context, Services};
+use crate::reply::Reply;
 
 /// Most partitions that a topic is charged in advance. An absurd request must not leave a debt of years if its client
 /// disconnects before the refund.
@@ -30,7 +30,7 @@ const ADVANCE_MAX: i32 = 10_000;
 pub struct Throttle(Option<Arc<Metered>>);
 
 struct Metered {
-    services: Arc<Services>,
+    quotas: Arc<Quotas>,
     pause: Arc<Pause>,
     time: Option<Budget>,
     /// Bytes or partitions, depending on the API.
@@ -45,18 +45,18 @@ struct Metered {
 
 impl Throttle {
     pub(super) fn begin(
-        context: &Context,
+        request: &Request<'_>,
         api: Api,
         size_bytes: usize,
-        quotas: &QuotaIndex,
+        index: &QuotaIndex,
         pause: impl FnOnce() -> Arc<Pause>,
     ) -> Self {
-        let (user, client_id) = (context.principal.name(), &*context.client_id);
+        let (user, client_id) = (request.principal.name(), request.client_id);
         let budget = |key| {
-            let limit = quotas.of_client(key, user, client_id)?;
+            let limit = index.of_client(key, user, client_id)?;
             Some(
-                context
-                    .services
+                request
+                    .quotas
                     .budgets
                     .budget(key, limit.value, limit.user, limit.client_id),
             )
@@ -72,11 +72,11 @@ impl Throttle {
             return Self(None);
         }
         let metered = Metered {
-            services: context.services.clone(),
+            quotas: request.quotas.clone(),
             pause: pause(),
             time,
             amount,
-            is_strict: strict_from.is_some_and(|first| context.version >= first),
+            is_strict: strict_from.is_some_and(|first| request.version >= first),
             has_refused: AtomicBool::new(false),
             advance: AtomicI32::new(0),
             delay_ms: AtomicI32::new(0),
@@ -223,11 +223,7 @@ impl Throttle {
 
 impl Metered {
     fn update<T>(&self, budget: Option<Budget>, change: impl FnOnce(&mut Usage) -> T) -> Option<T> {
-        Some(
-            self.services
-                .budgets
-                .update(budget?, Instant::now(), change),
-        )
+        Some(self.quotas.budgets.update(budget?, Instant::now(), change))
     }
 
     /// Pauses the connection if the budget is exceeded.
@@ -238,13 +234,13 @@ impl Metered {
         let Some((budget, delay)) = budget.zip(delay) else {
             return;
         };
-        self.services.metrics.quotas.throttled(budget.key, delay);
+        self.quotas.metrics.quotas.throttled(budget.key, delay);
         self.delay_ms.fetch_max(
             i32::try_from(delay.as_millis()).unwrap_or(i32::MAX),
             Ordering::Relaxed,
         );
         // A paused connection does not notice that its client has gone.
-        let longest = Duration::from_millis(self.services.config.limits.connections_max_idle_ms);
+        let longest = self.quotas.pause_max;
         let mut until = self.pause.until.lock();
         *until = (*until).max(Instant::now() + delay.min(longest));
     }

@@ -21,12 +21,10 @@ use chronik_service::http::{self, Health, ServedMetrics};
 use tokio::net::TcpListener;
 
 use crate::config::Config;
+use crate::metrics::FORWARDED;
 use crate::services::Services;
 use forward::Forwarder;
 use guard::Guard;
-
-/// The route of everything that controllers answer.
-pub const FORWARDED: &str = "/v1/{*path}";
 
 /// The bound port, before it serves.
 pub struct RestPort {

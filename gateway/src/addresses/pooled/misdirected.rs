@@ -11,18 +11,14 @@ use std::hash::{BuildHasher, Hash};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use chronik_types::cluster_image::Partition;
 use chronik_types::id::BrokerId;
 use parking_lot::Mutex;
 
 use super::Pool;
-use crate::services::Context;
 
 /// Clients follow a new leader within a second. One that is still there after this time ignores metadata, or has it
 /// from a gateway with other endpoints.
 const TIME_TO_MOVE: Duration = Duration::from_secs(5);
-/// In this epoch, a partition has no former leader.
-const FIRST_LEADER_EPOCH: i32 = 1;
 /// With more entries than this, all are forgotten, and their time to move starts again.
 const ENTRIES_MAX: usize = 100_000;
 
@@ -32,29 +28,13 @@ const ENTRIES_MAX: usize = 100_000;
 pub struct MeantFor(OnceLock<Vec<BrokerId>>);
 
 impl MeantFor {
-    /// Whether a batch without sequence numbers must be refused, because `target` has another endpoint.
-    pub fn refuses(
-        &self,
-        context: &Context,
-        pool: &Pool<'_>,
-        partition: &Partition,
-        target: BrokerId,
-    ) -> bool {
-        let (services, origin) = (&context.services, &context.origin);
+    /// Whether the connection may carry batches for `target`.
+    pub fn includes(&self, pool: &Pool<'_>, target: BrokerId) -> bool {
         let brokers = self.0.get_or_init(|| pool.brokers_here());
         // An endpoint without brokers serves all of them.
-        let is_here = brokers.is_empty()
+        brokers.is_empty()
             || brokers.contains(&target)
-            || pool.endpoint_of(target) == Some(pool.here);
-        // Libraries name their software. A program that writes requests itself may not read metadata at all.
-        if is_here || origin.software.get().is_none() {
-            return false;
-        }
-        let leader = services.router.leader(partition);
-        let epoch = leader.map_or(FIRST_LEADER_EPOCH, |leader| leader.leader_epoch);
-        let client = (&origin.client_host, &context.client_id);
-        let key = (client, partition.raft_group_id.0, epoch);
-        epoch > FIRST_LEADER_EPOCH && services.misdirected.may_move(key, context.arrived)
+            || pool.endpoint_of(target) == Some(pool.here)
     }
 }
 
@@ -67,7 +47,7 @@ pub struct Misdirected {
 }
 
 impl Misdirected {
-    fn may_move(&self, key: impl Hash, now: Instant) -> bool {
+    pub fn may_move(&self, key: impl Hash, now: Instant) -> bool {
         let mut since = self.since.lock();
         if since.len() > ENTRIES_MAX {
             since.clear();

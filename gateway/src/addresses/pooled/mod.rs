@@ -10,8 +10,6 @@ use chronik_types::cluster_image::Endpoint;
 use chronik_types::id::BrokerId;
 
 use crate::client_library::ClientLibrary;
-use crate::metadata_cache::Snapshot;
-use crate::services::Origin;
 use endpoints::EndpointMap;
 
 pub use endpoints::EndpointPools;
@@ -28,11 +26,11 @@ pub struct Pool<'a> {
 }
 
 impl<'a> Pool<'a> {
-    pub(super) fn new(snapshot: &'a Snapshot, origin: &'a Origin) -> Self {
+    pub fn new(pools: &'a EndpointPools, here: &'a Endpoint, library: ClientLibrary) -> Self {
         Self {
-            endpoints: snapshot.endpoints.of_listener(&origin.endpoint),
-            here: &origin.endpoint,
-            merges: origin.library() != ClientLibrary::Java,
+            endpoints: pools.of_listener(here),
+            here,
+            merges: library != ClientLibrary::Java,
         }
     }
 

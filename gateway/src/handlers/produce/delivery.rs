@@ -3,6 +3,7 @@
 //! Invariant: every partition has a slot from the start, which in the end holds the partition's outcome.
 
 mod confirm;
+mod misdirected;
 mod reply;
 mod route;
 mod send;

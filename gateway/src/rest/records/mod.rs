@@ -143,7 +143,7 @@ impl Records {
             )));
         }
         // HTTP has no connection that could be paused, so a request above a quota is refused.
-        let throttle = Gate::default().throttle(&context, need.api(), 0);
+        let throttle = Gate::default().throttle(&context.for_quotas(), need.api(), 0);
         if throttle.time_ms() > 0 {
             return Err(over_quota(&context.principal, &throttle));
         }

@@ -10,7 +10,6 @@ use chronik_types::id::BrokerId;
 use tokio::time::timeout_at;
 
 use super::{Delivery, Place, Sent, Slot};
-use crate::dispatch::Reply;
 use crate::error::{CallError, ErrorCode, produce_call_error, produce_error};
 use crate::handlers::produce::LEADERS_FROM;
 use crate::handlers::produce::answer::{answered, node_endpoints};
@@ -19,6 +18,7 @@ use crate::protocol::Api;
 use crate::protocol::messages as m;
 use crate::protocol::messages::produce_response::{LeaderIdAndEpoch, TopicProduceResponse};
 use crate::protocol::produce::TopicKey;
+use crate::reply::Reply;
 
 impl Delivery {
     pub async fn finish(mut self, pending: Vec<Sent>) -> Reply {

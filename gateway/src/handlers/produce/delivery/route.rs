@@ -9,6 +9,7 @@ use chronik_types::cluster_image::Partition;
 use chronik_types::id::BrokerId;
 use chronik_types::record_batch::{BatchHeader, InvalidBatch};
 
+use super::misdirected::refuses;
 use super::{ByBroker, Delivery, Routed, Slot, Topic};
 use crate::authorization::needs::produce::WRITE_TOPIC;
 use crate::error::ErrorCode;
@@ -140,7 +141,7 @@ impl Delivery {
         // Batches with sequence numbers keep their order over any connection.
         let is_pinned = own.is_none() && self.acks != 0 && Position::of(records).is_none();
         let (meant_for, to) = (&self.producing.meant_for, route.link.broker_id);
-        let is_refused_by = |pool| is_pinned && meant_for.refuses(&self.context, pool, known, to);
+        let is_refused_by = |pool| is_pinned && refuses(meant_for, &self.context, pool, known, to);
         Ok(Target {
             raft_group_id: known.raft_group_id.0,
             doubted,

@@ -10,8 +10,8 @@ use chronik_types::id::BrokerId;
 use ipnet::IpNet;
 
 use super::principal_rules::PrincipalRules;
+use super::{ClientAuth, Config, ListenerConfig, PrincipalFrom};
 use crate::addresses::Form;
-use crate::config::{ClientAuth, Config, ListenerConfig, PrincipalFrom};
 use crate::sasl::Mechanism;
 
 /// By the listener's name.

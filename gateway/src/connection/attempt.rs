@@ -1,0 +1,92 @@
+//! Admits or refuses the user of a login, and records the outcome.
+
+use std::time::Instant;
+
+use chronik_security::audit::{Event, Outcome};
+use chronik_security::principal::Principal;
+use chronik_security::user::check_source;
+use tracing::warn;
+
+use crate::services::{Origin, Services};
+
+/// A login whose outcome is to be recorded.
+pub struct Attempt<'a> {
+    pub services: &'a Services,
+    pub origin: &'a Origin,
+    /// A SASL mechanism, `certificate` or `none`.
+    pub mechanism: &'static str,
+}
+
+/// Completes when the user of the client's name no longer allows the way in which the client has logged in.
+pub async fn until_source_refused(services: &Services, principal: &Principal) {
+    let mut users = services.cache.subscribe_to_users();
+    while check_source(&services.cache.load().image.resource_configs, principal).is_ok() {
+        // Cannot fail: `services` keeps the sender alive.
+        let _ = users.changed().await;
+    }
+}
+
+impl Attempt<'_> {
+    /// For a client that has proved its name. The error is the reason for the refusal, which the client may see.
+    pub fn admit(&self, principal: &Principal, is_renewal: bool) -> Result<(), String> {
+        if self.services.config.security.denies(principal) {
+            self.refuse(Some(principal), "the user is in security.denied-users");
+            return Err("the user is denied on this gateway".to_owned());
+        }
+        check_source(
+            &self.services.cache.load().image.resource_configs,
+            principal,
+        )
+        .inspect_err(|why| self.refuse(Some(principal), why))?;
+        let suffix = if is_renewal {
+            ": re-authentication"
+        } else {
+            ""
+        };
+        self.record(
+            principal.as_str(),
+            Outcome::Allowed,
+            &[self.mechanism, suffix].concat(),
+        );
+        Ok(())
+    }
+
+    pub fn refuse(&self, principal: Option<&Principal>, reason: &str) {
+        let (principal, mechanism) = (principal.map_or("", Principal::as_str), self.mechanism);
+        self.record(
+            principal,
+            Outcome::Denied,
+            &format!("{mechanism}: {reason}"),
+        );
+        if let Some(left_out) = self.services.admission.failure_log.admit(Instant::now()) {
+            let (client, listener) = (&*self.origin.client_host, self.origin.listener_name());
+            warn!(
+                client,
+                listener, mechanism, principal, reason, left_out, "a login failed"
+            );
+        }
+    }
+
+    fn record(&self, principal: &str, outcome: Outcome, reason: &str) {
+        let listener = self.origin.listener_name();
+        self.services.metrics.listeners.count_login(
+            listener,
+            self.mechanism,
+            outcome == Outcome::Allowed,
+        );
+        let event = Event {
+            principal,
+            host: &self.origin.client_host,
+            listener,
+            action: "login",
+            outcome,
+            reason,
+            ..Event::default()
+        };
+        if outcome == Outcome::Allowed {
+            self.services.audit.record(&event);
+        } else {
+            self.services.audit.record_refusal(&event);
+        }
+    }
+}

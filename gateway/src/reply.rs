@@ -1,0 +1,19 @@
+//! What the gateway does at the end of a request: the response to send, or why there is none.
+
+use crate::fetch_memory::FetchShare;
+use crate::protocol::{Malformed, Response};
+
+/// How the gateway answers a request.
+#[derive(Debug)]
+pub enum Reply {
+    Send(Response),
+    /// Records. Their memory is in use until they are written.
+    SendFetched(Response, FetchShare),
+    /// The request has acks=0.
+    Nothing,
+    Malformed(Malformed),
+    /// The protocol has no response that would be correct, so the connection ends.
+    Close(&'static str),
+    /// The client's login expired while the request waited for its turn, so the connection ends.
+    Expired,
+}
