@@ -16,8 +16,8 @@ use uuid::Uuid;
 use crate::config::Config;
 use crate::db::backup::{self, BackupLabel};
 use crate::db::{DbError, FILE_NAME, private};
+use crate::identity::NodeId;
 use crate::raft;
-use crate::raft::founding::NodeId;
 use crate::security::restores::revived_rights;
 use crate::state::{PendingRestore, State, StateDump};
 

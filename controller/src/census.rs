@@ -5,13 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use chronik_rest_types::PartitionState;
 use chronik_types::cluster_image::partition_list::PartitionList;
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
 use chronik_types::id::BrokerId;
 use chronik_types::resource_configs::ResourceKind;
 
 use crate::command::PartitionKey;
-use crate::rest::{PartitionState, is_partition_in};
+use crate::partition_state;
 
 /// With their labels in metrics.
 pub const STATES: [(&str, PartitionState); 6] = [
@@ -82,7 +83,10 @@ impl Census {
             partition.active_reassignment().is_some(),
         );
         for (count, (_, state)) in self.state_counts.iter_mut().zip(STATES) {
-            add(count, is_partition_in(image, topic, partition, state));
+            add(
+                count,
+                partition_state::is_in(image, topic, partition, state),
+            );
         }
         for (place, id) in partition.brokers().enumerate() {
             let counts = Arc::make_mut(self.brokers.entry(id).or_default());

@@ -3,7 +3,9 @@
 //! Invariant: the effect of a command depends only on the command and on the state that it is
 //! applied to. The leader chooses time, random values and ids before it proposes the command.
 
+pub mod decision;
 mod level;
+pub mod mirror;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,8 +21,8 @@ use chronik_types::stored::Unreadable;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::decision::Decision;
-use crate::mirror::command::MirrorCommand;
+use crate::command::decision::Decision;
+use crate::command::mirror::MirrorCommand;
 
 /// One change of the metadata. Stored in the Raft log as JSON, and applied by every controller.
 ///

@@ -4,6 +4,12 @@
 //! Invariant: only the leader decides on writes, and only after it has applied its own
 //! first command. By then it has applied everything that was committed before.
 
+pub(crate) mod lanes;
+pub(crate) mod member_levels;
+pub mod security;
+pub mod short_passwords;
+pub mod tier_work;
+
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,23 +26,23 @@ use tokio::sync::watch;
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
-use crate::admin::quorum::CaughtUp;
 use crate::command::{Command, Outcome};
 use crate::config::Config;
+use crate::controller::lanes::Lanes;
+use crate::controller::member_levels::MemberLevels;
+use crate::controller::security::Security;
+use crate::controller::tier_work::TierWork;
+use crate::error;
 use crate::image_feed::ImageFeed;
-use crate::lanes::Lanes;
 use crate::liveness::Liveness;
-use crate::metrics::Metrics;
-use crate::mirror::Syncs;
+use crate::metrics::{Metrics, Readings};
+use crate::mirror_syncs::Syncs;
 use crate::peers::Peers;
 use crate::placement::moves::Moves;
+use crate::raft::caught_up::CaughtUp;
 use crate::raft::{NO_MEMBER, ProposeError, RaftNode};
-use crate::rpc::error;
 use crate::rules;
 use crate::sample::Samples;
-use crate::security::Security;
-use crate::tier::TierWork;
-use crate::upgrade::MemberLevels;
 
 /// Metadata key of a forwarded request, which is not forwarded again.
 const FORWARDED: &str = "chronik-forwarded";
@@ -153,6 +159,20 @@ impl Controller {
 
     pub fn metrics(&self) -> &Metrics {
         &self.inner.metrics
+    }
+
+    pub fn update_gauges(&self) {
+        let leads = *self.role().borrow() == Role::Leader;
+        let reassignment_lag = self.moves().total_lag(now());
+        self.metrics().observe(Readings {
+            image: &self.image(),
+            census: &self.feed().census(),
+            leads,
+            audit: self.audit(),
+            reassignment_lag,
+            raft: self.node().gauges(),
+            data_dir: &self.config().data_dir,
+        });
     }
 
     pub fn peers(&self) -> &Peers {

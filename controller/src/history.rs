@@ -1,22 +1,19 @@
-//! Finds out whether the controllers are behind their brokers, and whether this one is behind its leader.
+//! Finds out whether the controllers are behind their brokers.
 //!
 //! Invariant: a leader counts as behind only after a barrier, so a lag in applying is never taken for lost metadata.
 //! From then on it changes nothing: it would give out the same revisions and ids again (docs/decisions/0054).
 
 use std::time::Duration;
 
-use chronik_proto::v1;
-use chronik_proto::v1::admin_server::Admin as _;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::BrokerId;
-use tonic::{Request, Status};
+use tonic::Status;
 use uuid::Uuid;
 
 use crate::apply::RESTORE_STEP;
 use crate::command::Command;
-use crate::controller::{Controller, revision_of};
-use crate::rpc::admin::AdminRpc;
-use crate::rpc::error;
+use crate::controller::Controller;
+use crate::error;
 
 /// A follower may apply a change, and send it to a broker, a moment before the leader applies it.
 const APPLY_WAIT: Duration = Duration::from_millis(100);
@@ -80,23 +77,4 @@ async fn catch_up(controller: &Controller, revision: u64) -> Result<(), Status> 
         raised.map_err(error::proposal)?;
     }
     Ok(())
-}
-
-/// Returns when this controller has all changes that were complete before the call.
-pub async fn confirm_current(controller: &Controller) -> Result<(), Status> {
-    let request = Request::new(v1::DescribeQuorumRequest { confirm: true });
-    let admin = AdminRpc::new(controller.clone());
-    let answer = admin.describe_quorum(request).await.map_err(|status| {
-        Status::unavailable(format!(
-            "this controller may not have the latest metadata: {}",
-            status.message()
-        ))
-    })?;
-    let limit = controller.config().leader_wait();
-    if controller.reaches(revision_of(&answer), limit).await {
-        return Ok(());
-    }
-    Err(Status::unavailable(
-        "this controller has not caught up with the leader yet",
-    ))
 }

@@ -16,9 +16,9 @@ use chronik_types::resource_configs::ResourceKind;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
-use crate::admin::limits::off_thread;
 use crate::census::Census;
 use crate::events::EventLog;
+use crate::limits::off_thread;
 use crate::state_hash::StateHasher;
 
 /// Most changes that one read returns.

@@ -15,9 +15,8 @@ use crate::command::{BecomeLeader, Command};
 use crate::controller::{Controller, Role};
 use crate::liveness::Expired;
 use crate::members::{self, reach};
-use crate::placement;
 use crate::raft::Leadership;
-use crate::rules;
+use crate::upgrade::rule_check;
 
 /// Pause between two attempts to take over: right after an election the leader may not have its lease yet.
 const TAKE_OVER_RETRY: Duration = Duration::from_millis(20);
@@ -77,7 +76,7 @@ async fn lead(controller: &Controller, term: Option<u64>) {
     if controller.feed().is_held_back() {
         begin_after_restore(controller).await;
     }
-    let unsure = rules::unsure_at_first(controller).await;
+    let unsure = rule_check::unsure_at_first(controller).await;
     controller.set_rules_known(unsure.is_empty());
     let image = controller.image();
     controller.liveness().reset(&image, Instant::now());
@@ -94,11 +93,11 @@ async fn lead(controller: &Controller, term: Option<u64>) {
         watch_sessions(controller),
         reach::watch(controller),
         members::record_addresses(controller),
-        placement::run::run(controller),
+        crate::scheduler::run::run(controller),
         watch_progress(controller),
         crate::tier::run(controller),
         crate::mirror::run(controller),
-        rules::watch(controller, unsure)
+        rule_check::watch(controller, unsure)
     );
 }
 

@@ -4,43 +4,58 @@
 //! Invariant: every change of the metadata is a command, and becomes visible only after a
 //! majority of the controllers has it on disk.
 
-pub mod config;
-
+// The metadata, its commands, and the settings.
 pub mod census;
 pub mod command;
+pub mod config;
+pub mod events;
+pub mod identity;
+pub mod limits;
+mod partition_state;
+pub mod refused;
 pub mod state;
 mod state_hash;
 
+// Rules and plans, which call no other process.
 pub mod apply;
 pub mod liveness;
+pub mod mirror_configs;
 pub mod placement;
 mod rules;
+pub mod sample;
+pub mod visible;
 
-pub mod backup;
+// The database and Raft.
 pub mod db;
-pub mod events;
+pub mod error;
 pub mod image_feed;
+mod peers;
 pub mod raft;
 
+// What all services of a controller share.
 pub mod controller;
-mod history;
-mod lanes;
-pub mod leader;
-mod members;
-mod peers;
-mod stalls;
-
-pub mod admin;
-mod decision;
 pub mod metrics;
+pub mod mirror_syncs;
+
+// What a controller does.
+pub mod admin;
+pub mod backup;
+mod broker_calls;
+mod history;
+mod members;
 pub mod mirror;
 mod recovery;
-pub mod rest;
-pub mod rpc;
-pub mod sample;
+pub mod sampler;
+pub mod scheduler;
 pub mod security;
 pub mod tier;
 mod upgrade;
+
+// The leader's loop, and the servers.
+pub mod leader;
+pub mod rest;
+pub mod rpc;
+mod stalls;
 
 mod program;
 #[cfg(test)]
@@ -68,7 +83,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use crate::config::Config;
-use crate::controller::Controller;
+use crate::controller::security::Security;
+use crate::controller::{Controller, lanes};
 use crate::members::readiness;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
@@ -129,7 +145,7 @@ async fn start_parts(
     config.rest_listen = listeners.rest.local_addr()?;
     config.validate().map_err(|why| anyhow!(why))?;
     let tls = config.load_tls().map_err(|why| anyhow!(why))?;
-    let security = security::Security::open(&config)?;
+    let security = Security::open(&config)?;
     let stop = CancellationToken::new();
     let cluster = own_cluster(&config).with_tls(tls.clone());
     let (metrics, mut registry) = Metrics::with_tls(&tls);
@@ -222,7 +238,7 @@ async fn start_parts(
     tasks.spawn(
         "sample",
         lanes::run(&controller, lanes::Kind::Upkeep, |own| {
-            sample::run(own, stop.clone())
+            sampler::run(own, stop.clone())
         })
         .map(Ok),
     );

@@ -1,14 +1,20 @@
 //! The controller's metrics: names, help texts, labels, and the code that updates them.
 
+pub mod balancer;
 mod node;
+pub mod security;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use chronik_rest::observe::RestMetrics;
+use chronik_rest_types::PartitionState;
+use chronik_security::audit::AuditLog;
 use chronik_service::tls::ProcessTls;
-use chronik_telemetry::metrics::ProposalFailure;
+use chronik_telemetry::metrics::{ProposalFailure, RaftState};
 use chronik_tier::bucket::Requests;
+use chronik_types::cluster_image::ClusterImage;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -18,14 +24,12 @@ use prometheus_client::registry::Registry;
 use self::node::NodeMetrics;
 use crate::census::{Census, STATES};
 use crate::command::Outcome;
-use crate::controller::{Controller, Role, now};
 use crate::events::{EventCounts, EventLog};
-use crate::mirror::Syncs;
-use crate::placement::balancer::metrics::BalancerMetrics;
+use crate::metrics::balancer::BalancerMetrics;
+use crate::metrics::security::SecurityMetrics;
+use crate::mirror_syncs::Syncs;
 use crate::raft::ProposeError;
-use crate::rest::PartitionState;
 use crate::sample::metrics::SampleMetrics;
-use crate::security::metrics::SecurityMetrics;
 
 /// Commands that this controller proposed; `result`: applied, not_leader, unknown, failed.
 pub const COMMANDS: &str = "chronik_controller_commands";
@@ -97,6 +101,17 @@ pub struct Metrics {
     reassignments: Family<StateLabel, NumberGauge>,
     reassignment_lag: NumberGauge,
     pub node: NodeMetrics,
+}
+
+/// The state of the controller at the time of a request for `/metrics`.
+pub struct Readings<'a> {
+    pub image: &'a ClusterImage,
+    pub census: &'a Census,
+    pub leads: bool,
+    pub audit: &'a AuditLog,
+    pub reassignment_lag: u64,
+    pub raft: RaftState,
+    pub data_dir: &'a Path,
 }
 
 impl Metrics {
@@ -247,21 +262,19 @@ impl Metrics {
     }
 
     /// Updates the gauges. Called on each request for `/metrics`, so they cost nothing otherwise.
-    pub fn observe(&self, controller: &Controller) {
-        let image = controller.image();
-        self.is_leader
-            .set(u64::from(*controller.role().borrow() == Role::Leader));
+    pub fn observe(&self, readings: Readings<'_>) {
+        let image = readings.image;
+        self.is_leader.set(u64::from(readings.leads));
         self.revision.set(image.revision);
-        self.security.observe(&image, controller.audit());
+        self.security.observe(image, readings.audit);
         let fenced = image.brokers.values().filter(|one| one.fenced).count();
         set_count(&self.brokers, "fenced", fenced);
         set_count(&self.brokers, "active", image.brokers.len() - fenced);
         self.gateways.set(image.gateways.len() as u64);
         self.topics.set(image.topics.len() as u64);
-        self.observe_partitions(&controller.feed().census());
-        self.reassignment_lag
-            .set(controller.moves().total_lag(now()));
-        self.node.observe(controller);
+        self.observe_partitions(readings.census);
+        self.reassignment_lag.set(readings.reassignment_lag);
+        self.node.observe(readings);
     }
 
     fn observe_partitions(&self, census: &Census) {

@@ -5,14 +5,14 @@ use chronik_types::cluster_image::{ClusterSettings, Drain, ReassignmentCause};
 use chronik_types::id::BrokerId;
 use tonic::Status;
 
-use super::Refused;
-use super::limits::off_thread;
 use crate::apply::can_spare;
 use crate::command::{BrokerRefusal, Command, Outcome, ReassignmentChange};
 use crate::controller::Controller;
+use crate::error;
+use crate::limits::off_thread;
 use crate::placement::plan::{partitions, replicas_without_room};
-use crate::placement::run::conditions;
-use crate::rpc::error;
+use crate::refused::Refused;
+use crate::scheduler::run::conditions;
 
 type E = v1::AdminError;
 

@@ -10,11 +10,12 @@ use chronik_types::topic_config::tier::MOUNT;
 use chronik_types::topic_config::{self, VALUE_BYTES_MAX};
 use tonic::Status;
 
-use super::limits::{CHANGES_MAX, TOPICS_MAX, check_count};
-use super::{Refused, propose_topics, topic_named_twice, topic_result};
+use super::{propose_topics, topic_named_twice, topic_result};
 use crate::command::{Command, SetTopicConfigs, TopicRefusal};
 use crate::controller::Controller;
+use crate::limits::{CHANGES_MAX, TOPICS_MAX, check_count};
 use crate::placement::policy::LeaderRacks;
+use crate::refused::Refused;
 
 /// Attempts to change a topic's configs when other changes come first.
 const ATTEMPTS: usize = 5;
@@ -69,8 +70,8 @@ async fn alter(
         };
         let checked = altered(&image.resource_configs, &topic.configs, &changes.changes).and_then(
             |configs| {
-                crate::mirror::configs::check_change(&image, topic, &configs)?;
-                crate::tier::check_configs(
+                crate::mirror_configs::check_change(&image, topic, &configs)?;
+                super::tier_configs::check_configs(
                     controller.config(),
                     &image,
                     &topic.name,
@@ -101,7 +102,7 @@ async fn alter(
         match propose_topics(controller, command).await?.pop() {
             Some(Err(TopicRefusal::Changed)) => {}
             Some(result) => return Ok(result.map_err(Refused::from)),
-            None => return Err(crate::rpc::error::unexpected("SetTopicConfigs")),
+            None => return Err(crate::error::unexpected("SetTopicConfigs")),
         }
     }
     Err(Status::aborted(

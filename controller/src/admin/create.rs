@@ -11,15 +11,16 @@ use chronik_types::topic_name::{self, CONSUMER_OFFSETS, TRANSACTION_STATE};
 use tonic::Status;
 use uuid::Uuid;
 
-use super::limits::{TOPICS_MAX, check_count, off_thread};
-use super::{Refused, await_leaders, propose_topics, topic_named_twice, topic_result};
+use super::{await_leaders, propose_topics, topic_named_twice, topic_result};
 use crate::apply::TopicNames;
 use crate::census::Census;
 use crate::command::{Command, PartitionsPlan, TopicPlan, TopicRefusal};
 use crate::config::Config;
 use crate::controller::Controller;
+use crate::limits::{TOPICS_MAX, check_count, off_thread};
 use crate::placement::assign::{Candidate, candidates, place};
 use crate::placement::policy::LeaderRacks;
+use crate::refused::Refused;
 use crate::sample::Usage;
 
 type E = v1::AdminError;
@@ -259,7 +260,7 @@ impl<'a> Planner<'a> {
             let result = if seen.insert(topic.name.as_str()) {
                 let present = self.image.topic_by_name(&topic.name);
                 let allowed = present.map_or(Ok(()), |present| {
-                    crate::mirror::configs::check_growth(self.image, present)
+                    crate::mirror_configs::check_growth(self.image, present)
                 });
                 allowed.and_then(|()| self.partitions(topic))
             } else {
@@ -283,7 +284,7 @@ impl<'a> Planner<'a> {
             .resource_configs
             .check_with_defaults(&configs)
             .map_err(invalid)?;
-        crate::tier::check_configs(
+        super::tier_configs::check_configs(
             self.config,
             self.image,
             &topic.name,

@@ -11,11 +11,11 @@ use chronik_types::topic_config::{self as config, effective, effective_number};
 use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use tonic::Status;
 
-use super::Refused;
 use super::configs::invalid;
+use crate::admin::service::AdminRpc;
 use crate::command::TopicRefusal;
 use crate::controller::Controller;
-use crate::rpc::admin::AdminRpc;
+use crate::refused::Refused;
 
 const NAMES: [&str; 2] = [CONSUMER_OFFSETS, TRANSACTION_STATE];
 const COMPACT: &str = "compact";

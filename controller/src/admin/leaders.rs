@@ -8,13 +8,15 @@ use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::{BrokerId, PartitionIndex, TopicId};
 use tonic::Status;
 
-use super::limits::{PARTITIONS_MAX, check_count};
+use super::WAIT_MAX;
 use super::reassignments::{find, partition_result};
-use super::{Refused, WAIT_MAX};
 use crate::command::{Command, WantedLeader};
 use crate::controller::Controller;
-use crate::placement::plan::{at, preferred_leader};
-use crate::rpc::error;
+use crate::error;
+use crate::limits::{PARTITIONS_MAX, check_count};
+use crate::partition_state::preferred_leader;
+use crate::placement::plan::at;
+use crate::refused::Refused;
 
 type E = v1::AdminError;
 

@@ -8,17 +8,17 @@ mod configs;
 mod create;
 mod internal_topics;
 mod leaders;
-pub mod limits;
 mod producer_ids;
 pub mod quorum;
 mod reassignments;
 mod resource_configs;
+pub mod service;
+pub(crate) mod tier_configs;
 
 use std::collections::HashSet;
 use std::time::Duration;
 
 use chronik_proto::{uuid, uuid_bytes, v1};
-use chronik_service::config::shortened;
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::TopicId;
@@ -36,52 +36,12 @@ pub use resource_configs::alter_resource_configs;
 
 use crate::command::{Command, Outcome, TopicRefusal};
 use crate::controller::Controller;
-use crate::rpc::error;
+use crate::error;
+use crate::limits;
+use crate::refused::Refused;
 
 /// Longest wait for partition leaders, whatever timeout a request has.
 const WAIT_MAX: Duration = Duration::from_secs(300);
-
-/// Why one topic, partition or broker of a request was refused.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refused {
-    pub error: v1::AdminError,
-    pub message: String,
-}
-
-impl Refused {
-    pub fn new(error: v1::AdminError, message: impl Into<String>) -> Self {
-        Self {
-            error,
-            message: shortened(&message.into(), limits::MESSAGE_BYTES_MAX),
-        }
-    }
-}
-
-impl From<TopicRefusal> for Refused {
-    fn from(refusal: TopicRefusal) -> Self {
-        use v1::AdminError as E;
-        match refusal {
-            TopicRefusal::NameExists => Self::new(E::TopicAlreadyExists, "the topic exists"),
-            TopicRefusal::NameCollides(other) => Self::new(
-                E::InvalidTopicName,
-                format!("the name collides with topic '{other}': '.' and '_' count as equal"),
-            ),
-            TopicRefusal::Unknown => Self::new(E::UnknownTopic, "there is no such topic"),
-            TopicRefusal::UnknownBroker(broker_id) => Self::new(
-                E::InvalidReplicaAssignment,
-                format!("broker {broker_id} is not registered"),
-            ),
-            TopicRefusal::BrokersWithoutTransactions => Self::new(
-                E::InvalidTopicName,
-                "some brokers do not support transactions; upgrade them, or unregister those that are gone",
-            ),
-            TopicRefusal::Changed => Self::new(
-                E::InvalidPartitions,
-                "another request changed the topic: try again",
-            ),
-        }
-    }
-}
 
 pub async fn delete_topics(
     controller: &Controller,

@@ -11,7 +11,7 @@ use tonic::Status;
 
 use crate::command::{Command, Outcome};
 use crate::controller::Controller;
-use crate::rpc::error;
+use crate::error;
 
 /// Random bits of a range's start. Ids stay below 2^53, which all readers of JSON keep exact.
 const START_BITS: u32 = 51;

@@ -7,12 +7,12 @@ use chronik_types::cluster_image::{ClusterImage, Partition, Reassignment, Topic}
 use chronik_types::id::{BrokerId, PartitionIndex};
 use tonic::Status;
 
-use super::Refused;
-use super::limits::{PARTITIONS_MAX, check_count};
 use crate::apply::check_reassignment;
 use crate::command::{Command, Outcome, ReassignmentChange, ReassignmentRefusal};
 use crate::controller::{Controller, now};
-use crate::rpc::error;
+use crate::error;
+use crate::limits::{PARTITIONS_MAX, check_count};
+use crate::refused::Refused;
 
 type E = v1::AdminError;
 

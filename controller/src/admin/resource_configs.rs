@@ -14,13 +14,13 @@ use chronik_types::topic_config::LEADER_RACKS;
 use chronik_types::{broker_config, connection_limits};
 use tonic::Status;
 
-use super::Refused;
 use super::configs::{Schema, changed, invalid};
-use super::limits::off_thread;
 use crate::command::Command;
 use crate::controller::Controller;
+use crate::error;
+use crate::limits::off_thread;
 use crate::placement::policy::LeaderRacks;
-use crate::rpc::error;
+use crate::refused::Refused;
 
 /// What is known of one kind of resource.
 struct Rules {

@@ -17,7 +17,9 @@ use super::brokers::following;
 use super::controllers;
 use super::restore::renew;
 use super::topic_names::collision_key;
-use crate::decision::{Decision, GroupRecovery, NEW_INCARNATION, PartitionRecovery, TopicRecovery};
+use crate::command::decision::{
+    Decision, GroupRecovery, NEW_INCARNATION, PartitionRecovery, TopicRecovery,
+};
 use crate::state::State;
 
 /// The error says why nothing was changed.

@@ -12,8 +12,8 @@ use chronik_types::mirror::{Mirror, MirrorState, MirrorTopic};
 use chronik_types::resource_configs::{Resource, ResourceKind};
 
 use super::topics;
+use crate::command::mirror::{Action, MirrorCommand, Step, settings_of};
 use crate::command::{Outcome, TopicPlan};
-use crate::mirror::command::{Action, MirrorCommand, Step, settings_of};
 use crate::state::State;
 
 pub fn apply(state: &mut State, command: MirrorCommand, change: &mut ImageChange) -> Outcome {

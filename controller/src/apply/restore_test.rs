@@ -9,8 +9,8 @@ use uuid::Uuid;
 
 use crate::apply::apply;
 use crate::apply::tests::{accepted, create, partition, report};
+use crate::command::decision::Decision;
 use crate::command::{Command, HeldReplica, Outcome, RegisterBroker};
-use crate::decision::Decision;
 use crate::recovery::Holdings;
 use crate::recovery::topics::find;
 use crate::state::{PendingRestore, State, StateDump};

@@ -14,7 +14,7 @@ use chronik_types::topic_name::TRANSACTION_STATE;
 
 use super::TopicNames;
 use crate::command::{Outcome, PartitionsPlan, SetTopicConfigs, TopicPlan, TopicRefusal};
-use crate::mirror::configs::check_change;
+use crate::mirror_configs::check_change;
 use crate::placement::policy;
 use crate::rules;
 use crate::state::State;

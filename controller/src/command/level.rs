@@ -6,8 +6,8 @@ use chronik_types::cluster_image::{Endpoint, ReassignmentCause};
 use chronik_types::cluster_level::{ClusterLevel, Gated};
 
 use super::{Command, ReassignmentChange};
-use crate::decision::Decision;
-use crate::mirror::command::Action;
+use crate::command::decision::Decision;
+use crate::command::mirror::Action;
 
 impl Gated for Command {
     fn needed_level(&self) -> ClusterLevel {

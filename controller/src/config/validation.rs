@@ -13,7 +13,7 @@ use chronik_service::process::ServiceConfig;
 use chronik_service::tls::{Advertised, ProcessTls, ServiceRole};
 
 use super::{Config, RaftSettings};
-use crate::raft::founding::CONTROLLER_ID_MAX;
+use crate::identity::CONTROLLER_ID_MAX;
 
 pub const MEMORY_NEEDS: Needs = Needs {
     least_bytes: 96 * MIB,

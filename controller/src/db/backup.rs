@@ -21,7 +21,7 @@ use super::raft_tables::{self, LogPosition, VoteRow};
 use super::seal::Sealer;
 use super::state_tables::{self, AppliedRow};
 use super::{DbError, FILE_NAME, LOCK_NAME, damage, end, execute, identity, private};
-use crate::raft::founding::Identity;
+use crate::identity::Identity;
 use crate::state::StateDump;
 
 /// The suffixes of the files that a controller's database needs beside it.

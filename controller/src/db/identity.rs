@@ -5,7 +5,7 @@ use sqlx::SqliteConnection;
 use super::DbError;
 use super::raft_tables::{signed, unsigned};
 use super::state_tables::{json, text, uuid};
-use crate::raft::founding::{Identity, NodeId};
+use crate::identity::{Identity, NodeId};
 
 pub async fn load(connection: &mut SqliteConnection) -> Result<Option<Identity>, DbError> {
     type Row = (String, Option<i64>, Option<i64>, String);

@@ -8,7 +8,7 @@ use sqlx::Connection;
 use super::*;
 use crate::db::backup::{self, BackupError, BackupLabel};
 use crate::db::{AppliedRow, ClusterRow, Db, FILE_NAME, StateRows, connect, execute};
-use crate::raft::founding::NodeId;
+use crate::identity::NodeId;
 use crate::state::StateDump;
 
 /// Exists only in the unit tests.

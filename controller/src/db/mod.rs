@@ -42,7 +42,7 @@ pub use raft_tables::{KIND_BLANK, KIND_COMMAND, KIND_MEMBERSHIP, LogPosition, Lo
 use seal::Sealer;
 pub use state_tables::{AppliedRow, ClusterRow, StateRows};
 
-use crate::raft::founding::Identity;
+use crate::identity::Identity;
 use crate::state::StateDump;
 
 pub const FILE_NAME: &str = "controller.db";

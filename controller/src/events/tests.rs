@@ -8,11 +8,11 @@ use chronik_types::resource_configs::{Resource, ResourceKind};
 
 use super::*;
 use crate::apply::apply_observed;
+use crate::command::decision::Decision;
 use crate::command::{
     BrokerSession, Command, PartitionReport, ReassignmentChange, ReportPartitions, SetTopicConfigs,
     TopicPlan,
 };
-use crate::decision::Decision;
 use crate::placement::plan::at;
 use crate::state::{PendingRestore, State};
 use crate::testing::{broker_ids, configs, gateway, registration, topic_id};

@@ -16,8 +16,8 @@ use tonic::Status;
 
 use crate::command::Command;
 use crate::controller::Controller;
+use crate::error;
 use crate::raft::RemovalError;
-use crate::rpc::error;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 

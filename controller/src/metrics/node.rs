@@ -11,7 +11,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
-use crate::controller::{Controller, Role};
+use super::Readings;
 
 const PREFIX: &str = "chronik_controller";
 
@@ -93,18 +93,14 @@ impl NodeMetrics {
         self.watch_lags.lock().insert(broker, revisions);
     }
 
-    pub(super) fn observe(&self, controller: &Controller) {
-        let (image, leads) = (
-            controller.image(),
-            *controller.role().borrow() == Role::Leader,
-        );
-        let raft = controller.node().gauges();
+    pub(super) fn observe(&self, readings: Readings<'_>) {
+        let (image, leads) = (readings.image, readings.leads);
         let mut lags = self.watch_lags.lock();
         lags.retain(|id, _| leads && image.brokers.get(id).is_some_and(|broker| !broker.fenced));
         *self.observed.lock() = Observed {
-            raft,
+            raft: readings.raft,
             watch_lag: lags.values().copied().max().unwrap_or(0),
-            data_dir: controller.config().data_dir.clone(),
+            data_dir: readings.data_dir.to_owned(),
         };
     }
 

@@ -22,9 +22,9 @@ use super::findings::{Findings, Severity};
 use super::patterns::Filter;
 use super::source::{Source, unreadable};
 use super::{member, members};
-use crate::admin::limits::off_thread;
 use crate::controller::Controller;
-use crate::rpc::error;
+use crate::error;
+use crate::limits::off_thread;
 
 pub const USERS_MISSING: &str =
     "passwords cannot be copied: create these users here, unless they need none";

@@ -14,10 +14,9 @@ use tonic::{Request, Response, Status};
 
 use super::stop::{Switch, timeout_of};
 use super::{check, promote, reverse, settings};
-use crate::admin::limits::MESSAGE_BYTES_MAX;
-use crate::controller::{Controller, Route};
-use crate::lanes;
-use crate::rpc::error;
+use crate::controller::{Controller, Route, lanes};
+use crate::error;
+use crate::limits::MESSAGE_BYTES_MAX;
 
 /// For reading the source, besides the waits that a request asks for.
 const TIME_MAX: Duration = Duration::from_secs(60);

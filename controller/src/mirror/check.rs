@@ -13,7 +13,6 @@ use chronik_types::topic_config;
 use tonic::Status;
 
 use super::acls::{USERS_MISSING, is_for_clients, lacks_user};
-use super::configs::{COPIED, TIMESTAMP_DIFFERENCE};
 use super::findings::Findings;
 use super::findings::Severity::{Blocker, Info, Warning};
 use super::patterns::Filter;
@@ -21,6 +20,7 @@ use super::source::{Source, is_internal};
 use super::topics::{self, Plan};
 use super::{formats, patterns, settings};
 use crate::controller::Controller;
+use crate::mirror_configs::{COPIED, TIMESTAMP_DIFFERENCE};
 
 /// Settings of a broker that clients notice.
 const NOTICED: [&str; 10] = [

@@ -9,7 +9,8 @@ use chronik_rest_types::MirrorFinding;
 use chronik_service::config::shortened;
 use tonic::Status;
 
-pub const BLOCKER: &str = "blocker";
+use crate::mirror_syncs::BLOCKER;
+
 const FINDINGS_MAX: usize = 100;
 const SUBJECTS_MAX: usize = 20;
 /// In a line of text.

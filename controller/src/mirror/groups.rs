@@ -5,7 +5,6 @@
 //! so a new leader goes on with them.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
 
 use chronik_kafka_client::{Error, ErrorCode, Group, GroupOffset, Metadata};
 use chronik_proto::v1::{GroupError, MirrorPhase};
@@ -13,7 +12,6 @@ use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::TopicId;
 use chronik_types::mirror::MirrorState;
 use futures::{StreamExt, stream};
-use parking_lot::Mutex;
 
 use super::findings::Findings;
 use super::findings::Severity::{self, Blocker, Delay, Warning};
@@ -21,27 +19,13 @@ use super::member;
 use super::source::{PARALLEL_MAX, Source};
 use super::survey::Survey;
 use crate::controller::Controller;
+use crate::mirror_syncs::{Seen, SeenOffsets};
 use crate::tier::groups::{SavedOffset, read_marked, write_once};
 
 /// The local id and the high watermark of each partition that is being copied.
 type Limits<'a> = HashMap<(&'a str, i32), (TopicId, i64)>;
 /// The severity, kind and message of a finding.
 type Remark = (Severity, &'static str, String);
-/// By local topic id and partition.
-type SeenOffsets = HashMap<(TopicId, i32), Seen>;
-/// Locked while the group's offsets are compared and committed, because a promotion runs beside the sync.
-type GroupMemory = Arc<tokio::sync::Mutex<SeenOffsets>>;
-
-/// What this leader's syncs have seen, by mirror and group. Without it, fewer offsets are replaced. Clones share it.
-#[derive(Debug, Clone, Default)]
-pub struct Memory(Arc<Mutex<HashMap<(String, String), GroupMemory>>>);
-
-#[derive(Debug, Clone, Copy, PartialEq)]
-struct Seen {
-    there: i64,
-    /// The offset here, if it follows the source.
-    copied: Option<i64>,
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
@@ -72,21 +56,6 @@ struct Plan<'a> {
     replaces: bool,
     /// Before the commits.
     seen: SeenOffsets,
-}
-
-impl Memory {
-    /// Forgets the mirror's other groups.
-    pub fn keep(&self, mirror: &str, groups: &[Group]) {
-        let ids: HashSet<&str> = groups.iter().map(|group| group.id.as_str()).collect();
-        self.0
-            .lock()
-            .retain(|(name, id), _| name != mirror || ids.contains(id.as_str()));
-    }
-
-    fn of(&self, mirror: &str, group: &str) -> GroupMemory {
-        let key = (mirror.to_owned(), group.to_owned());
-        self.0.lock().entry(key).or_default().clone()
-    }
 }
 
 impl Plan<'_> {

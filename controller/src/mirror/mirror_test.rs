@@ -9,12 +9,12 @@ use chronik_types::id::PartitionIndex;
 use chronik_types::mirror::{Mirror, MirrorState};
 
 use self::acls_test::{acl_sync, check_acls};
-use super::command::{Action, Step};
 use super::findings::Findings;
 use super::source::Ends;
 use super::survey::Survey;
 use super::{acls, members, promote, reverse, stop};
 use crate::apply::apply;
+use crate::command::mirror::{Action, Step};
 use crate::command::{Command, Outcome, PartitionsPlan, SetTopicConfigs, TopicPlan, TopicRefusal};
 use crate::state::{State, StateDump};
 use crate::testing::{broker_ids, configs, registration, topic_id};

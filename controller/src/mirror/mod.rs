@@ -7,13 +7,12 @@
 mod acls;
 mod ask;
 mod check;
-pub mod command;
-pub mod configs;
 mod findings;
 mod formats;
 mod groups;
 pub mod patterns;
 mod promote;
+mod propose;
 mod reverse;
 mod settings;
 mod source;
@@ -29,7 +28,7 @@ mod mirror_test;
 mod switch_test;
 
 pub use ask::{Ask, MirrorRpc, ask};
-pub use sync::{Syncs, run};
+pub use sync::run;
 
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::mirror::{Mirror, MirrorTopic};

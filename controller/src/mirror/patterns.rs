@@ -7,7 +7,7 @@ use std::ops::Bound::{Included, Unbounded};
 
 use tonic::Status;
 
-use crate::admin::limits::{TOPICS_MAX, check_count};
+use crate::limits::{TOPICS_MAX, check_count};
 
 const WILDCARDS_MAX: usize = 100;
 const PATTERN_BYTES_MAX: usize = 255;

@@ -23,7 +23,6 @@ use chronik_types::topic_config::tier::TierConfig;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-use super::command::{Action, Step};
 use super::findings::Findings;
 use super::findings::Severity::{Blocker, Delay};
 use super::patterns::{self, Filter};
@@ -31,8 +30,9 @@ use super::source::{Ends, Source};
 use super::stop::{POLL, dry_answer, timeout_of};
 use super::survey::{Survey, partition_name};
 use super::{Member, find, members, settings};
+use crate::broker_calls::{HIGH_WATERMARK, Offsets, offsets_at};
+use crate::command::mirror::{Action, Step};
 use crate::controller::Controller;
-use crate::rest::broker_calls::{HIGH_WATERMARK, Offsets, offsets_at};
 
 const STILL_HELD: &str = "the topics are now read-only in both clusters; repeat the reversal, or undo it with \
                           `chronik mirror failover` at the old source. It has stopped because";

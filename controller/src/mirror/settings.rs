@@ -11,13 +11,13 @@ use chronik_types::resource_configs::Configs;
 use chronik_types::{topic_config, topic_name};
 use tonic::Status;
 
-use super::command::{Action, Step};
-use super::configs::COPIED;
 use super::source::Source;
 use super::survey::Survey;
 use super::{find, members, patterns};
+use crate::command::mirror::{Action, Step};
 use crate::controller::Controller;
-use crate::rpc::error::invalid;
+use crate::error::invalid;
+use crate::mirror_configs::COPIED;
 
 /// Each has its own series of metrics.
 const MIRRORS_MAX: usize = 100;
@@ -181,7 +181,7 @@ pub fn checked(controller: &Controller, mut mirror: Mirror) -> Result<Mirror, St
         }
         *value = topic_config::canonical(name, value).map_err(invalid)?;
     }
-    crate::tier::check_configs(
+    crate::admin::tier_configs::check_configs(
         controller.config(),
         &controller.image(),
         "",

@@ -14,9 +14,9 @@ use tokio::time::timeout;
 use super::findings::blockers;
 use super::stop::GROUP_AHEAD;
 use super::survey::{FAILED, Survey, progress};
-use super::sync::LastSync;
 use super::{Ask, ask, members};
 use crate::controller::Controller;
+use crate::mirror_syncs::LastSync;
 
 /// A broker or controller that takes longer is a problem of its own.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);

@@ -15,12 +15,12 @@ use chronik_types::mirror::{Mirror, MirrorState};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-use super::command::{Action, Step};
 use super::findings::Severity::{Info, Warning};
 use super::findings::{Findings, blockers};
 use super::patterns::{self, Patterns};
 use super::survey::Survey;
 use super::{Member, find, member, members};
+use crate::command::mirror::{Action, Step};
 use crate::controller::{Controller, Role};
 
 pub const HELD: &str = "the topic is read-only for a reversal: repeat `chronik mirror reverse` or `failback`, or undo \

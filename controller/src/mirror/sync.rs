@@ -3,115 +3,36 @@
 //! Invariant: any leader can repeat a sync. No topic is created before its ACLs. A source that hangs delays neither
 //! other mirrors nor a switch. A stopped mirror does not contact its source.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_kafka_client::Metadata;
-use chronik_rest_types::MirrorFinding;
-use chronik_telemetry::metrics::on_scrape;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::mirror::{Mirror, MirrorState};
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
-use prometheus_client::registry::Registry;
-use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Code, Status};
 
-use super::findings::{BLOCKER, Findings, Severity, blockers};
-use super::groups::{Memory, Purpose};
+use super::findings::{Findings, Severity, blockers};
+use super::groups::Purpose;
 use super::source::Source;
 use super::survey::Survey;
 use super::{acls, groups, members, stop, topics};
-use crate::controller::Controller;
-use crate::lanes;
+use crate::controller::{Controller, lanes};
+use crate::mirror_syncs::Syncs;
 
 /// Far below the time for which offsets are kept, so that some refreshes may fail.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
 const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
-const FIRST_SYNC_WAIT: Duration = Duration::from_secs(20);
-
-/// The last sync of each active mirror. Empty unless this controller leads. Clones share it.
-#[derive(Debug, Clone, Default)]
-pub struct Syncs(watch::Sender<BTreeMap<String, LastSync>>, Memory);
-
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct LastSync {
-    /// When this leader took up the mirror.
-    since_ms: i64,
-    /// Of the image that the last sync began with.
-    revision: u64,
-    /// When the last sync without a blocker began.
-    pub synced_ms: Option<i64>,
-    pub findings: Vec<MirrorFinding>,
-    /// The source's other brokers.
-    #[serde(skip)]
-    pub learned: Vec<String>,
-}
 
 /// Removes a mirror from the `Syncs` when its loop ends, or is dropped with the leadership.
 struct Entry<'a>(&'a Syncs, &'a str);
 
-impl Syncs {
-    pub fn all(&self) -> BTreeMap<String, LastSync> {
-        self.0.borrow().clone()
-    }
-
-    pub(super) fn offsets(&self) -> &Memory {
-        &self.1
-    }
-
-    /// Waits a while for a sync that has seen this revision.
-    pub(super) async fn reach(&self, name: &str, revision: u64) {
-        let mut syncs = self.0.subscribe();
-        let reached =
-            syncs.wait_for(|all| all.get(name).is_some_and(|last| last.revision >= revision));
-        drop(timeout(FIRST_SYNC_WAIT, reached).await);
-    }
-
-    pub fn register(&self, registry: &mut Registry) {
-        let syncs = self.clone();
-        on_scrape(registry, move |scrape| {
-            let all = syncs.all();
-            let age = |last: &LastSync| {
-                (now_ms() - last.synced_ms.unwrap_or(last.since_ms)).max(0) as f64 / 1000.0
-            };
-            scrape.gauges(
-                "chronik_controller_mirror_sync_age_seconds",
-                "Time since a mirror last copied all topics, configs, group offsets and ACLs; only on the leader",
-                "mirror",
-                all.iter().map(|(name, last)| (name.as_str(), age(last))),
-            )?;
-            let count = |last: &LastSync| {
-                let blockers = last.findings.iter().filter(|one| one.severity == BLOCKER);
-                blockers.map(|one| one.count as u64).sum::<u64>()
-            };
-            scrape.gauges(
-                "chronik_controller_mirror_blockers",
-                "Topics, groups and listings that a mirror's last sync could not copy; only on the leader",
-                "mirror",
-                all.iter().map(|(name, last)| (name.as_str(), count(last))),
-            )
-        });
-    }
-
-    pub fn add_examples(&self) {
-        self.update("east", |_| {});
-    }
-
-    fn update(&self, name: &str, change: impl FnOnce(&mut LastSync)) {
-        self.0
-            .send_modify(|all| change(all.entry(name.to_owned()).or_default()));
-    }
-}
-
 impl Drop for Entry<'_> {
     fn drop(&mut self) {
-        self.0.0.send_modify(|all| drop(all.remove(self.1)));
-        self.0.offsets().keep(self.1, &[]);
+        self.0.forget(self.1);
     }
 }
 

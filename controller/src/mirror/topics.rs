@@ -15,16 +15,18 @@ use chronik_types::resource_configs::Configs;
 use chronik_types::topic_config::CLEANUP_POLICY;
 use tonic::Status;
 
-use super::command::{Action, outdated};
-use super::configs::{COPIED, TIMESTAMP_DIFFERENCE, fit_tier, merged};
 use super::findings::{Findings, Severity};
 use super::patterns::matches;
 use super::source::{Source, unreadable};
 use super::{member, members};
-use crate::admin::limits::off_thread;
-use crate::admin::{Planner, Refused};
+use crate::admin::Planner;
+use crate::command::mirror::Action;
 use crate::command::{PartitionsPlan, SetTopicConfigs, TopicPlan};
 use crate::controller::Controller;
+use crate::limits::off_thread;
+use crate::mirror::propose::outdated;
+use crate::mirror_configs::{COPIED, TIMESTAMP_DIFFERENCE, fit_tier, merged};
+use crate::refused::Refused;
 
 const NONE_MATCHES: &str =
     "no topic of the source matches the patterns, or the credentials may not describe it";

@@ -12,8 +12,8 @@ use chronik_rest_types::{BalancerMoves, BalancerObstacle};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, RaftGroupId};
 
-use super::balancer::status::LastPass;
 use super::standstill::{NewReplica, Standstill};
+use crate::placement::presence::Presence;
 
 /// Older progress is not shown: the leader that reported it no longer leads.
 const FRESH_FOR: Duration = Duration::from_secs(5);
@@ -46,11 +46,11 @@ pub struct Moves {
     /// By the broker that receives the copies.
     copies: HashMap<BrokerId, HashMap<RaftGroupId, CopyProgress>>,
     /// The numbers of the balancer's unfinished moves.
-    pub(super) automatic: Vec<BalancerMoves>,
-    pub(super) balancer: LastPass,
+    pub(crate) automatic: Vec<BalancerMoves>,
+    pub(crate) balancer: LastPass,
     /// What the last plan of the drains could not move.
-    pub(super) drain_obstacles: Vec<BalancerObstacle>,
-    pub(super) standstill: Standstill,
+    pub(crate) drain_obstacles: Vec<BalancerObstacle>,
+    pub(crate) standstill: Standstill,
 }
 
 impl Moves {
@@ -126,7 +126,7 @@ impl Moves {
     }
 
     /// Compares the progress with that of earlier calls. Nothing is concluded while a partition's leader is silent.
-    pub(super) fn standing_still(&mut self, now: Instant) -> HashSet<NewReplica> {
+    pub(crate) fn standing_still(&mut self, now: Instant) -> HashSet<NewReplica> {
         let mut positions = Vec::new();
         for (group, known) in &self.progress {
             if !is_fresh(known.reported_at, now) {
@@ -166,6 +166,12 @@ impl Moves {
 
 fn is_fresh(reported_at: Instant, now: Instant) -> bool {
     now.saturating_duration_since(reported_at) <= FRESH_FOR
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct LastPass {
+    pub(crate) presence: Presence,
+    pub(crate) obstacles: Vec<BalancerObstacle>,
 }
 
 #[cfg(test)]

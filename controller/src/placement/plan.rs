@@ -1,5 +1,5 @@
-//! Plans from an image which replicas to move and which leaders to change. Pure: `run` and `balancer` propose the
-//! plans, and a dry run shows them.
+//! Plans from an image which replicas to move and which leaders to change. Pure: `scheduler` proposes the plans,
+//! and a dry run shows them.
 //!
 //! Invariant: plans are level-triggered. They contain only what the image does not show yet, so planning again
 //! requests nothing twice. No plan removes a partition's last in-sync replica or puts two replicas on one broker.
@@ -20,12 +20,12 @@ use chronik_rest_types::BalancerObstacle;
 use chronik_types::cluster_image::{ClusterImage, Partition, ReassignmentCause};
 use chronik_types::id::{BrokerId, RaftGroupId, TopicId};
 
-use super::soundness::Faults;
 use crate::command::{PartitionAt, ReassignmentChange};
 use crate::config::BalancerSettings;
+use crate::sample::soundness::Faults;
 use layout::Layout;
 
-pub use leaders::{preferred_leader, wanted_leaders};
+pub use leaders::wanted_leaders;
 pub use obstacles::DRAIN_TASK;
 pub use queue::{activations, withdrawals};
 
@@ -236,4 +236,4 @@ mod balance_test;
 #[cfg(test)]
 mod convergence_test;
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests;

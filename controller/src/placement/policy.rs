@@ -11,15 +11,8 @@ use chronik_types::facts::{self, Fact};
 use chronik_types::id::TopicId;
 use chronik_types::resource_configs::{ALL_BROKERS, Configs, ResourceKind, words};
 use chronik_types::topic_config::LEADER_RACKS;
-use serde::{Deserialize, Serialize};
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct PolicyChange {
-    pub mode: Option<BalancerMode>,
-    pub exclude: BTreeSet<TopicId>,
-    pub include: BTreeSet<TopicId>,
-}
+use crate::command::decision::PolicyChange;
 
 impl PolicyChange {
     pub fn apply(self, image: &ClusterImage, change: &mut ImageChange) {

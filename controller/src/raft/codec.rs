@@ -19,7 +19,7 @@ use crate::db::backup::RaftStart;
 use crate::db::{
     AppliedRow, DbError, KIND_BLANK, KIND_COMMAND, KIND_MEMBERSHIP, LogPosition, LogRow, VoteRow,
 };
-use crate::raft::founding::NodeId;
+use crate::identity::NodeId;
 
 /// An invalid message from another controller.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -2,8 +2,10 @@
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use uuid::Uuid;
 
 use super::*;
+use crate::identity::{CONTROLLER_ID_MAX, INCARNATION_END, NodeId};
 
 fn standing(disk: u128) -> Standing {
     Standing {

@@ -13,9 +13,9 @@ use chronik_types::cluster_image::Controller as Addresses;
 use futures::future::join_all;
 use tokio::time::timeout;
 
-use super::founding::{CONTROLLER_ID_MAX, NodeId};
 use super::introduction::{self, ANSWER_TIMEOUT, Introduced};
 use super::node::RaftNode;
+use crate::identity::{CONTROLLER_ID_MAX, NodeId};
 
 /// As `to_controller`, where DNS has given only an address.
 pub(super) const ANY_CONTROLLER: u64 = 0;

@@ -13,8 +13,9 @@ use tonic::{Code, Status};
 
 use super::membership::Admission;
 use super::node::RaftNode;
+use crate::identity::{Founder, Identity, NodeId};
 use crate::peers::Peers;
-use crate::raft::founding::{Founder, Identity, NodeId, Standing};
+use crate::raft::founding::Standing;
 use crate::state_hash::StateHash;
 
 /// Longest wait for a peer's identity.

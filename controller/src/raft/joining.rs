@@ -16,9 +16,10 @@ use tracing::{error, warn};
 
 use crate::config::Config;
 use crate::db::{Contents, Db, DbError, damage};
+use crate::identity::{INCARNATION_END, Identity, NodeId};
 use crate::image_feed::ImageFeed;
 use crate::peers::Peers;
-use crate::raft::founding::{Decision, INCARNATION_END, Identity, NodeId, Obstacle, decide};
+use crate::raft::founding::{Decision, Obstacle, decide};
 use crate::raft::greeting::Round;
 use crate::raft::{RaftNode, Unstarted};
 use crate::state::PendingRestore;

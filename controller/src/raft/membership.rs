@@ -16,7 +16,8 @@ use openraft::type_config::async_runtime::WatchReceiver;
 use super::introduction;
 use super::node::{ControllersRaft, Leadership, RaftNode};
 use super::type_config::{Membership, TypeConfig};
-use crate::raft::founding::{NodeId, OTHER_HISTORY};
+use crate::identity::NodeId;
+use crate::raft::founding::OTHER_HISTORY;
 
 /// Most entries that a new member may lack when it becomes a voter.
 const LAG_ENTRIES_MAX: u64 = 100;

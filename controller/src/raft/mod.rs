@@ -1,6 +1,7 @@
 //! Adapters between openraft and the rest of the controller. No other module uses
 //! openraft's types, and no policy is here: `apply` decides what a command does.
 
+pub mod caught_up;
 mod codec;
 pub mod founding;
 mod gauges;

@@ -26,15 +26,15 @@ use prost::Message;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::codec;
 use super::greeting::ANY_CONTROLLER;
-use super::introduction;
 use super::node::{ControllersRaft, RaftNode};
 use super::state_machine::Snapshot;
 use super::type_config::{RaftVote, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::admin::limits::off_thread;
+use super::{codec, introduction};
+use crate::identity::NodeId;
+use crate::limits::off_thread;
 use crate::peers::Peers;
-use crate::raft::founding::{NodeId, OTHER_HISTORY};
+use crate::raft::founding::OTHER_HISTORY;
 use crate::state::{SCHEMA_VERSION, StateDump};
 
 /// Longest wait for an answer to anything but a snapshot.

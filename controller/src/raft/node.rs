@@ -29,9 +29,10 @@ use super::type_config::{Proposal, TypeConfig};
 use crate::command::{Command, Outcome};
 use crate::config::Config;
 use crate::db::{Contents, Db, DbError};
+use crate::identity::{Identity, NodeId};
 use crate::image_feed::ImageFeed;
 use crate::peers::Peers;
-use crate::raft::founding::{Identity, NodeId, Standing};
+use crate::raft::founding::Standing;
 use crate::state::StateDump;
 use crate::state_hash::{StateHash, StateHasher};
 

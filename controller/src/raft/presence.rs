@@ -9,11 +9,11 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::founding::NodeId;
 use super::greeting::Round;
 use super::joining::{FIRST_WARNING_AFTER, REMINDER_INTERVAL};
 use super::membership::Admission;
 use super::node::{Leadership, RaftNode};
+use crate::identity::NodeId;
 
 /// Pause between two requests to join.
 const JOIN_RETRY: Duration = Duration::from_millis(100);

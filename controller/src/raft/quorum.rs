@@ -6,9 +6,9 @@ use std::time::Instant;
 use openraft::Instant as _;
 use openraft::type_config::async_runtime::WatchReceiver;
 
-use super::founding::NodeId;
 use super::introduction;
 use super::node::RaftNode;
+use crate::identity::NodeId;
 
 /// The group, as its leader sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]

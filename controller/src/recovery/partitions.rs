@@ -10,7 +10,7 @@ use chronik_types::recovery::RecoverySource;
 
 use super::Holdings;
 use crate::command::PartitionAt;
-use crate::decision::PartitionRecovery;
+use crate::command::decision::PartitionRecovery;
 
 /// More terms than unreachable replicas can have gone through unnoticed.
 const LEADER_EPOCH_STEP: i32 = 1000;

@@ -10,7 +10,7 @@ use chronik_types::forgotten::Forgotten;
 use chronik_types::mirror::{Mirror, MirrorTopic};
 
 use super::Holdings;
-use crate::decision::{NEW_INCARNATION, TopicRecovery};
+use crate::command::decision::{NEW_INCARNATION, TopicRecovery};
 
 pub struct ForgottenTopic<'a> {
     before: &'a ClusterImage,

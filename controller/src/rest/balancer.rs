@@ -19,12 +19,11 @@ use tonic::{Request, Status};
 use super::error::{ApiError, JsonBody};
 use super::health::problem;
 use super::{Api, dto};
-use crate::admin::limits::{TOPICS_MAX, check_count};
-use crate::decision::Decision;
+use crate::command::decision::{Decision, PolicyChange};
+use crate::limits::{TOPICS_MAX, check_count};
 use crate::placement::plan::{DRAIN_TASK, Task};
-use crate::placement::policy::PolicyChange;
 use crate::rpc::decisions::DecisionsRpc;
-use crate::sample::{self, Query};
+use crate::sampler::{self, Query};
 
 /// How long the health check waits for the leading controller, whose silence it reports anyway.
 const HEALTH_WAIT: Duration = Duration::from_secs(1);
@@ -116,7 +115,7 @@ pub(super) async fn warnings(api: &Api) -> Vec<dto::HealthProblem> {
 }
 
 async fn status(api: &Api) -> Result<dto::Balancer, ApiError> {
-    let json = sample::ask(&api.controller, Query::Balancer).await?;
+    let json = sampler::ask(&api.controller, Query::Balancer).await?;
     serde_json::from_str(&json).map_err(|error| ApiError::internal(error.to_string()))
 }
 

@@ -7,12 +7,11 @@ use chronik_rest_types::{PageQuery, Problem};
 use chronik_types::id::BrokerId;
 use chronik_types::members::MemberId;
 
-use super::Api;
-use super::convert;
-use super::dto;
 use super::error::{ApiError, PathOf, QueryOf};
 use super::health::{self, survey::Survey};
 use super::page::page_of;
+use super::{Api, convert, dto};
+use crate::sample::memory::Findings;
 
 /// Overview of the cluster.
 #[utoipa::path(get, path = "/v1/cluster", tag = "cluster",
@@ -109,14 +108,14 @@ pub async fn describe_broker(
         .ok_or_else(|| ApiError::not_found(format!("broker {broker_id} is not registered")))?;
     let report = survey.reports.get(&BrokerId(broker_id));
     let mut problems = health::brokers::problems(&survey);
-    problems.extend(
-        health::memory::Findings::default()
-            .with_brokers(&survey)
-            .problem(),
-    );
+    problems.extend(Findings::default().with_brokers(&survey).problem());
     Ok(Json(dto::Broker {
-        disk: report.and_then(|one| one.disk).map(convert::disk),
-        wal_disk: report.and_then(|one| one.wal_disk).map(convert::disk),
+        disk: report
+            .and_then(|one| one.disk)
+            .map(crate::sample::convert::disk),
+        wal_disk: report
+            .and_then(|one| one.wal_disk)
+            .map(crate::sample::convert::disk),
         problems,
         ..broker
     }))

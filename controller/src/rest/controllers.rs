@@ -16,8 +16,8 @@ use tonic::{Code, Status};
 
 use super::Api;
 use super::error::{ApiError, JsonBody, PathOf};
+use crate::command::decision::Decision;
 use crate::controller::Controller;
-use crate::decision::Decision;
 use crate::raft::check_addresses;
 use crate::rpc::decisions::DecisionsRpc;
 

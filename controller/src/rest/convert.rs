@@ -1,18 +1,12 @@
 //! Converts the image, gRPC messages and the bucket's contents to the answers of the REST API.
 
 use chronik_proto::v1;
-use chronik_types::cluster_image as image;
 use chronik_types::connection_limits::ConnectionLimits;
-use chronik_types::topic_config;
-use chronik_types::topic_config::tier::TierConfig;
+use chronik_types::{cluster_image as image, topic_config};
 
 use super::dto;
+use crate::sample::convert::is_tiered;
 use crate::tier::contents::{Contents, Report};
-
-pub fn is_tiered(image: &image::ClusterImage, topic: &image::Topic) -> bool {
-    let tier = TierConfig::new(&image.configs_of(topic, None));
-    tier.is_enabled || tier.mount.is_some()
-}
 
 pub fn topic_summary(image: &image::ClusterImage, topic: &image::Topic) -> dto::TopicSummary {
     dto::TopicSummary {
@@ -135,14 +129,6 @@ pub fn reassignment(state: v1::ReassignmentState) -> dto::Reassignment {
         target: moving.target,
         original: moving.original,
         progress,
-    }
-}
-
-pub fn disk(disk: v1::DiskHealth) -> dto::Disk {
-    dto::Disk {
-        total_bytes: disk.total_bytes,
-        available_bytes: disk.available_bytes,
-        reserve_bytes: disk.reserve_bytes,
     }
 }
 

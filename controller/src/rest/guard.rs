@@ -24,8 +24,8 @@ use chronik_types::resource_configs::ResourceKind;
 use super::error::ApiError;
 use super::routes::Needs;
 use super::session::flow;
+use crate::admin::quorum::confirm_current;
 use crate::controller::Controller;
-use crate::history;
 use crate::security::find_user;
 
 const BACKUP_PATH: &str = "/v1/cluster/backup";
@@ -98,7 +98,7 @@ impl Guard {
         if is_read || !matches!(need, Need::Role(_)) || !requires_login(&self.controller, request) {
             return Ok(());
         }
-        let current = history::confirm_current(&self.controller).await;
+        let current = confirm_current(&self.controller).await;
         current.map_err(|status| Refusal::NotCurrent(status.message().to_owned()))?;
         if self.controller.image().revision == revision {
             return Ok(());

@@ -8,7 +8,7 @@ pub(super) mod brokers;
 pub(super) mod controllers;
 mod gateways;
 pub(super) mod may_stop;
-pub(crate) mod memory;
+mod memory;
 mod oauth_keys;
 pub(super) mod survey;
 
@@ -23,6 +23,7 @@ use chronik_types::topic_config::{MIN_INSYNC_REPLICAS, effective_number};
 use self::survey::Survey;
 use super::Api;
 use super::dto::{self, PartitionState, ProblemKind};
+use crate::sample::memory::Findings;
 
 /// Most names that one problem shows; the API's lists have all.
 const NAMES_SHOWN: usize = 5;
@@ -44,7 +45,7 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
         super::mirrors::warnings(&api),
         super::balancer::warnings(&api),
         crate::tier::health::findings(&api.controller),
-        memory::Findings::of_gateways(&api.controller),
+        Findings::of_gateways(&api.controller),
         gateways::reports(&api.controller),
         oauth_keys::reports(&api.controller)
     );

@@ -6,7 +6,6 @@
 mod acls;
 mod backup;
 mod balancer;
-pub(crate) mod broker_calls;
 mod cluster;
 mod controllers;
 pub(crate) mod convert;
@@ -19,7 +18,6 @@ mod offsets;
 mod operations;
 mod page;
 mod parameters;
-mod partition_state;
 mod placement;
 mod quotas;
 mod recovery;
@@ -32,10 +30,7 @@ mod topics;
 mod transactions;
 mod upgrade;
 mod users;
-pub(crate) mod visible;
-
-pub use dto::PartitionState;
-pub use partition_state::is_in as is_partition_in;
+mod visible;
 
 use std::sync::Arc;
 
@@ -56,9 +51,8 @@ use prometheus_client::registry::Registry;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
-use crate::controller::Controller;
-use crate::lanes;
-use crate::rpc::admin::AdminRpc;
+use crate::admin::service::AdminRpc;
+use crate::controller::{Controller, lanes};
 use error::ApiError;
 use guard::{Caller, Guard};
 use openapi::QueryParameters;
@@ -95,7 +89,7 @@ impl Api {
         for change in &changes {
             change
                 .check_level(&self.controller.image())
-                .map_err(crate::rpc::error::refusal)?;
+                .map_err(crate::error::refusal)?;
         }
         let batch = Batch::new(
             Actor::new(&caller.principal, &caller.host, Via::Rest),
@@ -183,7 +177,7 @@ async fn in_lane(State(controller): State<Controller>, request: Request, next: N
 /// Updates the gauges before `/metrics` is answered.
 async fn observe(State(controller): State<Controller>, request: Request, next: Next) -> Response {
     if request.uri().path() == "/metrics" {
-        controller.metrics().observe(&controller);
+        controller.update_gauges();
     }
     next.run(request).await
 }

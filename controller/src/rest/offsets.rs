@@ -12,7 +12,8 @@ use chronik_types::id::{BrokerId, RaftGroupId};
 use super::error::{ApiError, PathOf, QueryOf};
 use super::page::page_of;
 use super::{Api, dto};
-use crate::sample::{describe_replicas, distance};
+use crate::sample::distance;
+use crate::sampler::describe_replicas;
 
 /// Offsets and sizes of a topic's partitions, with each replica's lag and Raft positions.
 #[utoipa::path(get, path = "/v1/topics/{name}/offsets", tag = "topics",

@@ -9,17 +9,14 @@ use chronik_proto::v1::admin_server::Admin;
 use chronik_rest_types::{CancelQuery, PageQuery, PartitionQuery, Problem};
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::id::BrokerId;
-use tonic::Request;
-use tonic::Response;
+use tonic::{Request, Response};
 
-use super::Api;
-use super::convert;
-use super::dto;
 use super::error::{ApiError, JsonBody, QueryOf};
 use super::health::survey::Survey;
 use super::page::page_of;
+use super::{Api, convert, dto};
 use crate::placement::plan::{Conditions, balance};
-use crate::placement::run::conditions;
+use crate::scheduler::run::conditions;
 
 const TIMEOUT_MS: u32 = 10_000;
 

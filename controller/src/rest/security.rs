@@ -9,7 +9,7 @@ use chronik_types::clock::now_ms;
 
 use super::Api;
 use super::error::ApiError;
-use crate::admin::limits::off_thread;
+use crate::limits::off_thread;
 use crate::security::{findings, members};
 
 /// What is still open and how to close it, by what each member runs with.

@@ -20,8 +20,8 @@ use tonic::Status;
 use super::error::ApiError;
 use super::guard::{Caller, NewToken, requires_login};
 use super::{Api, dto};
+use crate::admin::quorum::confirm_current;
 use crate::controller::Controller;
-use crate::history;
 use crate::security::find_user;
 
 const NOT_SET_UP: &str = "single sign-on needs the table [sso] on all controllers";
@@ -140,7 +140,7 @@ async fn find_session(
     };
     if of_password(controller, &token).is_none() {
         // This controller may lack the user's latest password.
-        history::confirm_current(controller).await?;
+        confirm_current(controller).await?;
     }
     Ok(of_password(controller, &token))
 }

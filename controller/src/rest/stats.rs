@@ -9,9 +9,11 @@ use chronik_types::id::{BrokerId, TopicId};
 
 use super::error::{ApiError, QueryOf};
 use super::guard::Caller;
-use super::visible::{Visible, hidden};
+use super::visible::hidden;
 use super::{Api, dto};
-use crate::sample::{self, Query, Subject};
+use crate::sample::Subject;
+use crate::sampler::{self, Query};
+use crate::visible::Visible;
 
 /// Rates, sizes and free space of the cluster, its brokers and its gateways.
 #[utoipa::path(get, path = "/v1/stats", tag = "stats", responses((status = 200, body = dto::Stats)))]
@@ -57,7 +59,7 @@ pub async fn list_groups(
         return ask(&api, Query::Groups(query, page)).await;
     }
     Ok(answer(
-        sample::visible_groups(&api.controller, &query, &page, &visible).await?,
+        sampler::visible_groups(&api.controller, &query, &page, &visible).await?,
     ))
 }
 
@@ -100,7 +102,7 @@ fn topic_id(api: &Api, name: &str) -> Result<TopicId, ApiError> {
 }
 
 async fn ask(api: &Api, query: Query) -> Result<Response, ApiError> {
-    Ok(answer(sample::ask(&api.controller, query).await?))
+    Ok(answer(sampler::ask(&api.controller, query).await?))
 }
 
 fn answer(json: String) -> Response {

@@ -15,11 +15,11 @@ use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::topic_config::tier::{TierConfig, is_backed_up};
 use tonic::{Request, Response};
 
-use super::Api;
-use super::convert;
 use super::error::{ApiError, JsonBody, QueryOf};
-use crate::rpc::tier::TierRpc;
-use crate::tier::{NO_BUCKET, contents, status};
+use super::{Api, convert};
+use crate::admin::tier_configs::NO_BUCKET;
+use crate::tier::service::TierRpc;
+use crate::tier::{contents, status};
 
 /// What each topic that uses the tier has on the disks and in the bucket, what waits, and what fails.
 #[utoipa::path(get, path = "/v1/tier", tag = "tier", params(TierQuery),

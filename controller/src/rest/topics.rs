@@ -11,13 +11,11 @@ use chronik_types::cluster_image::ClusterImage;
 use chronik_types::topic_config::{TOPIC_CONFIGS, described};
 use tonic::Request;
 
-use super::Api;
-use super::convert;
-use super::dto;
 use super::error::{ApiError, JsonBody, PathOf, QueryOf};
 use super::guard::Caller;
 use super::page::page_of;
-use super::visible::Visible;
+use super::{Api, convert, dto};
+use crate::visible::Visible;
 
 const TIMEOUT_MS: u32 = 10_000;
 

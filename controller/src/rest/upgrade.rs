@@ -10,7 +10,7 @@ use tonic::{Code, Request, Status};
 
 use super::Api;
 use super::error::ApiError;
-use crate::decision::Decision;
+use crate::command::decision::Decision;
 use crate::rpc::decisions::DecisionsRpc;
 use crate::upgrade::{blockers, has_old_controller, members};
 

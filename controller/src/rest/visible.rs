@@ -1,26 +1,15 @@
-//! Which topics and groups a caller may see: all with a role, and otherwise those that its ACLs let it describe.
+//! Finds out which topics and groups the caller of a request may see.
 //!
 //! Invariant: the decision is the one that gateways make for Kafka clients. Where gateways differ, the stricter counts.
 
-use chronik_security::access::{self, Access};
-use chronik_security::acl::{Operation, ResourceType};
-use chronik_security::principal::{Principal, host_text};
+use chronik_security::access::Access;
+use chronik_security::principal::host_text;
 
 use super::Api;
 use super::error::ApiError;
 use super::guard::Caller;
 use crate::security;
-
-/// Made for one request. The default sees everything.
-#[derive(Default)]
-pub struct Visible(Option<Limits>);
-
-struct Limits {
-    access: Access,
-    principal: Principal,
-    host: String,
-    allow_if_no_acl: bool,
-}
+use crate::visible::{Limits, Visible};
 
 impl Visible {
     pub(super) async fn to(api: &Api, caller: Caller) -> Result<Self, ApiError> {
@@ -41,38 +30,12 @@ impl Visible {
         let access = api
             .run_aside(move || Access::new(&image.resource_configs))
             .await?;
-        Ok(Self(Some(Limits {
+        Ok(Self::within(Limits {
             access,
             host: caller.host.parse().map(host_text).unwrap_or_default(),
             principal: caller.principal,
             allow_if_no_acl,
-        })))
-    }
-
-    pub fn is_everything(&self) -> bool {
-        self.0.is_none()
-    }
-
-    pub fn topic(&self, name: &str) -> bool {
-        self.may_describe(ResourceType::Topic, name)
-    }
-
-    pub fn group(&self, id: &str) -> bool {
-        self.may_describe(ResourceType::Group, id)
-    }
-
-    fn may_describe(&self, resource_type: ResourceType, name: &str) -> bool {
-        self.0.as_ref().is_none_or(|limits| {
-            let caller = access::Caller {
-                principal: &limits.principal,
-                host: &limits.host,
-                allow_if_no_acl: limits.allow_if_no_acl,
-            };
-            limits
-                .access
-                .decide(caller, Operation::Describe, resource_type, name)
-                .is_allowed()
-        })
+        }))
     }
 }
 

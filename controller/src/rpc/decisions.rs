@@ -9,10 +9,10 @@ use chronik_telemetry::rpc::server_step;
 use chronik_types::cluster_level::Gated;
 use tonic::{Request, Response, Status};
 
-use super::error;
+use crate::command::decision::Decision;
 use crate::command::{Command, Outcome};
 use crate::controller::{Controller, Route};
-use crate::decision::Decision;
+use crate::error;
 use crate::{members, upgrade};
 
 /// The leader may have to ask the other controllers first.

@@ -1,13 +1,9 @@
 //! gRPC services for brokers, gateways and the other controllers.
 
-pub mod admin;
 pub mod decisions;
-pub mod error;
 pub mod rest;
-pub mod security;
 pub mod sessions;
 pub mod settings;
-pub mod tier;
 pub mod watch;
 
 use chronik_client::rpc;
@@ -27,11 +23,14 @@ use chronik_proto::v1::watch_server::WatchServer;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::admin::limits::REQUEST_BYTES_MAX;
+use crate::admin::service::AdminRpc;
 use crate::controller::Controller;
+use crate::limits::REQUEST_BYTES_MAX;
 use crate::mirror::MirrorRpc;
 use crate::raft::RaftRpc;
-use crate::sample::SamplesRpc;
+use crate::sampler::SamplesRpc;
+use crate::security::service::SecurityRpc;
+use crate::tier::service::TierRpc;
 
 /// Serves all services until `stop`.
 pub async fn serve(
@@ -46,15 +45,15 @@ pub async fn serve(
     let sessions = sessions::SessionsRpc::new(controller.clone());
     let settings = settings::service(controller.config());
     let decisions = decisions::DecisionsRpc(controller.clone());
-    let security = security::SecurityRpc(controller.clone());
+    let security = SecurityRpc(controller.clone());
     let samples = SamplesRpc(controller.clone());
     let mirrors = MirrorRpc(controller.clone());
-    let tier = tier::TierRpc(controller.clone());
+    let tier = TierRpc(controller.clone());
     let rest = rest::RestRpc {
         controller: controller.clone(),
         router: router.with_state(()),
     };
-    let admin = admin::AdminRpc::new(controller);
+    let admin = AdminRpc::new(controller);
     rpc::server(&cluster)
         .add_service(
             ControllerRaftServer::new(raft)

@@ -16,8 +16,8 @@ use futures::stream::{self, BoxStream, StreamExt as _};
 use tonic::{Request, Response, Status};
 use tower::ServiceExt as _;
 
-use super::error;
 use crate::controller::{Controller, Role};
+use crate::error;
 
 /// How long a new leader waits for the first heartbeats of the gateways.
 const REPORTS_WAIT: Duration = Duration::from_secs(2);

@@ -17,14 +17,14 @@ use chronik_types::incarnation::have_same_lock;
 use chronik_types::topic_name::TRANSACTION_STATE;
 use tonic::{Request, Response, Status};
 
-use super::error;
 use crate::command::{
     BrokerSession, Command, HeldReplica, Outcome, PartitionReport, RegisterBroker, ReportOutcome,
     ReportPartitions,
 };
+use crate::controller::member_levels::Support;
 use crate::controller::{Controller, Route, now};
+use crate::error;
 use crate::history;
-use crate::upgrade::Support;
 
 const NAME_LENGTH_MAX: usize = 255;
 /// Most registered brokers, and most registered gateways.

@@ -11,10 +11,10 @@ use chronik_types::cluster_image::{ClusterImage, Gateway};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::brokers::ClockOffset;
-use super::overview::process_usage;
 use super::rates::per_second;
-use crate::rest::health::memory::Findings;
+use crate::sample::answer::ClockOffset;
+use crate::sample::convert::process_usage;
+use crate::sample::memory::Findings;
 
 /// By incarnation id.
 #[derive(Default)]
@@ -58,7 +58,7 @@ impl Gateways {
         (reports.last, reports.memory, reports.arrived_ms) = (sample, memory, now_ms);
     }
 
-    pub(super) fn memory_findings(&self, image: &ClusterImage) -> Findings {
+    pub(crate) fn memory_findings(&self, image: &ClusterImage) -> Findings {
         let (all, mut findings) = (self.0.lock(), Findings::default());
         for (id, gateway) in &image.gateways {
             let reports = all.get(&gateway.incarnation_id);
@@ -70,7 +70,7 @@ impl Gateways {
     }
 
     /// Ends the interval of the rates.
-    pub(super) fn advance(&self, image: &ClusterImage) {
+    pub(crate) fn advance(&self, image: &ClusterImage) {
         let registered: HashSet<Uuid> = image
             .gateways
             .values()
@@ -87,11 +87,11 @@ impl Gateways {
         });
     }
 
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.0.lock().clear();
     }
 
-    pub(super) fn stats(
+    pub(crate) fn stats(
         &self,
         gateway: &Gateway,
         certificate_expiry_ms: Option<i64>,

@@ -15,9 +15,9 @@ use super::View;
 
 const KEPT: Duration = Duration::from_secs(3600);
 /// An hour at the default interval.
-pub(super) const POINTS_MAX: usize = 360;
+pub(crate) const POINTS_MAX: usize = 360;
 /// For topics, and again for groups.
-pub(super) const SERIES_MAX: usize = 1000;
+pub(crate) const SERIES_MAX: usize = 1000;
 const WATCHED_MAX: usize = 32;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -29,7 +29,7 @@ pub enum Subject {
 }
 
 #[derive(Default)]
-pub(super) struct History {
+pub(crate) struct History {
     /// The samples by both clocks. The wall clock's times ascend.
     times: VecDeque<(Instant, i64)>,
     series: HashMap<Subject, VecDeque<(i64, Values)>>,

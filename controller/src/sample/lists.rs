@@ -11,10 +11,10 @@ use tonic::Status;
 use super::View;
 use super::ranking::{of_rate, page_of};
 use super::summary::{GROUP_STATES, GROUP_TYPES};
-use crate::rest::convert::is_tiered;
-use crate::rest::visible::Visible;
+use crate::sample::convert::is_tiered;
+use crate::visible::Visible;
 
-pub(super) fn topics(
+pub(crate) fn topics(
     view: &View,
     image: &ClusterImage,
     query: &dto::TopicStatsQuery,
@@ -63,7 +63,7 @@ pub(super) fn topics(
     })
 }
 
-pub(super) fn groups(
+pub(crate) fn groups(
     view: &View,
     image: &ClusterImage,
     query: &dto::GroupQuery,

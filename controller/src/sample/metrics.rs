@@ -78,7 +78,7 @@ pub struct SampleMetrics {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Series {
+pub(crate) struct Series {
     families: [Vec<Row<String>>; 7],
     missing_brokers: usize,
 }
@@ -120,14 +120,14 @@ impl SampleMetrics {
         }));
     }
 
-    pub(super) fn publish(&self, series: Series, took: Duration) {
+    pub(crate) fn publish(&self, series: Series, took: Duration) {
         self.seconds.observe(took.as_secs_f64());
         self.missing_brokers
             .set(i64::try_from(series.missing_brokers).unwrap_or(i64::MAX));
         self.series.store(Arc::new(series));
     }
 
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         self.missing_brokers.set(0);
         self.series.store(Arc::default());
     }
@@ -156,7 +156,7 @@ impl Collector for SampleMetrics {
 }
 
 impl Series {
-    pub(super) fn of(View { sample, rates }: &View, max: usize) -> Self {
+    pub(crate) fn of(View { sample, rates }: &View, max: usize) -> Self {
         let image = &sample.image;
         let (mut lags, mut incomplete, mut members) = (Vec::new(), Vec::new(), Vec::new());
         let mut states: Vec<Row<&str>> = GROUP_TYPES

@@ -39,7 +39,7 @@ struct Increase {
 }
 
 impl Rates {
-    pub(super) fn between(before: &View, now: &Sample) -> Self {
+    pub(crate) fn between(before: &View, now: &Sample) -> Self {
         let elapsed = now.begun - before.sample.begun;
         let mut rates = Self::default();
         let (mut cluster, mut topics) = (Increase::default(), HashMap::new());

@@ -9,9 +9,9 @@ use chronik_types::topic_name::CONSUMER_OFFSETS;
 use futures::FutureExt;
 use prometheus_client::registry::Registry;
 
-use super::brokers::Answer;
 use super::history::{POINTS_MAX, SERIES_MAX};
 use super::*;
+use crate::sample::answer::Answer;
 use crate::testing::{configs, gateway, image, topic_id, topic_mut};
 
 const COORDINATOR: u64 = 9;

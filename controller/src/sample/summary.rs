@@ -15,8 +15,8 @@ use chronik_types::id::{BrokerId, PartitionIndex, RaftGroupId, TopicId};
 use chronik_types::topic_name::CONSUMER_OFFSETS;
 use uuid::Uuid;
 
-use super::brokers::{Answer, ClockOffset};
-use crate::placement::soundness::{Fault, Soundness};
+use crate::sample::answer::{Answer, ClockOffset};
+use crate::sample::soundness::{Fault, Soundness};
 
 /// The state of a group whose coordinator did not answer.
 const UNKNOWN: &str = "Unknown";

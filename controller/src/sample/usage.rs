@@ -6,10 +6,10 @@ use std::sync::Arc;
 use chronik_types::id::{BrokerId, RaftGroupId, TopicId};
 use tokio::time::timeout;
 
-use super::brokers::ANSWER_TIMEOUT;
 use super::rates::Rates;
 use super::{Samples, View};
-use crate::placement::soundness::Soundness;
+use crate::sample::answer::ANSWER_TIMEOUT;
+use crate::sample::soundness::Soundness;
 
 /// What has no entry is unknown.
 #[derive(Clone, Default)]

@@ -11,8 +11,8 @@ use chronik_security::principal::{Principal, Source};
 use chronik_security::user::{Role, logins_text};
 use tonic::{Code, Status};
 
-use super::metrics::Kind;
 use crate::controller::Controller;
+use crate::metrics::security::Kind;
 
 const UNVERIFIED: &str =
     "unverified: the principal was named by a caller without a service's certificate";

@@ -8,43 +8,16 @@ use std::time::Duration;
 use chronik_security::change::{Actor, Batch, Change, UserChange};
 use chronik_security::credential::{Credential, ScramMechanism};
 use chronik_security::secret::Secret;
-use chronik_security::user::{Role, User};
+use chronik_security::user::User;
 use chronik_types::cluster_level::ClusterLevel;
-use tokio::sync::watch;
 use tonic::Status;
 use tracing::{debug, error, info, warn};
 
-use crate::admin::limits::off_thread;
-use crate::config::SecuritySettings;
 use crate::controller::Controller;
+use crate::controller::security::FirstAdmin;
+use crate::limits::off_thread;
 
 const RETRY: Duration = Duration::from_millis(200);
-
-pub struct FirstAdmin {
-    /// `None` without the file.
-    configured: Option<(User, Secret)>,
-    /// While it is set, the administrator may be unable to log in here, so the controller is not ready.
-    pub is_pending: watch::Sender<bool>,
-}
-
-impl FirstAdmin {
-    pub fn new(settings: &SecuritySettings) -> Result<Self, String> {
-        let configured = settings.admin_password()?.map(|password| {
-            let user = User {
-                name: settings.admin_user.clone(),
-                role: Some(Role::Administer),
-                credentials: ScramMechanism::ALL
-                    .map(|one| Credential::from_password(one, &password))
-                    .into(),
-            };
-            (user, password)
-        });
-        Ok(Self {
-            is_pending: watch::Sender::new(configured.is_some()),
-            configured,
-        })
-    }
-}
 
 /// A user for a login. While the cluster level allows no users, the file's administrator counts: otherwise
 /// `security.rest-login` would rule out the command that raises the level.

@@ -16,7 +16,7 @@ use futures::future::join_all;
 use tonic::{Code, Request, Status};
 
 use crate::controller::Controller;
-use crate::rpc::security::SecurityRpc;
+use crate::security::service::SecurityRpc;
 
 const ANSWER_WAIT: Duration = Duration::from_secs(3);
 

@@ -7,46 +7,27 @@ mod audit;
 pub mod findings;
 pub mod first_admin;
 mod members;
-pub mod metrics;
 pub mod restores;
-pub mod short_passwords;
+pub mod service;
 
 use std::sync::Arc;
 
-use chronik_oauth::Provider;
 use chronik_proto::v1;
-use chronik_rest::sign_on::Flow;
-use chronik_security::audit::AuditLog;
 use chronik_security::change::{Batch, CHANGES_MAX, Done, Results, security_revision};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
 use tonic::Status;
 
-use crate::admin::limits::{check_count, off_thread};
 use crate::command::{Command, Outcome};
-use crate::config::Config;
 use crate::controller::Controller;
-use crate::rpc::error;
-use crate::rpc::security::SecurityRpc;
-use first_admin::FirstAdmin;
+use crate::error;
+use crate::limits::{check_count, off_thread};
+use crate::security::service::SecurityRpc;
 pub use first_admin::find_user;
 pub use members::{members, members_here, own_report};
 
 /// A plan is outdated only by an earlier command whose outcome was unknown.
 const ATTEMPTS: usize = 3;
-
-/// One per controller.
-pub struct Security {
-    pub audit: AuditLog,
-    pub first_admin: FirstAdmin,
-    pub short_passwords: short_passwords::ShortPasswords,
-    /// `None` without the table `[oauth]`.
-    pub provider: Option<Provider>,
-    /// `None` without the table `[sso]`.
-    pub sign_on: Option<Flow>,
-    /// Held from planning a batch until it is applied.
-    turn: Arc<tokio::sync::Mutex<()>>,
-}
 
 /// The answer to a batch.
 #[derive(Debug)]
@@ -54,22 +35,6 @@ pub struct Changed {
     pub results: Results,
     /// `None`: this controller lags behind and cannot show the result.
     pub image: Option<Arc<ClusterImage>>,
-}
-
-impl Security {
-    pub fn open(config: &Config) -> anyhow::Result<Self> {
-        let settings = &config.security;
-        let provider = Provider::open(&config.oauth).map_err(anyhow::Error::msg)?;
-        let sign_on = Flow::open(&config.sso, provider.as_ref(), &config.oauth);
-        Ok(Self {
-            audit: AuditLog::open(settings.audit_log.as_deref())?,
-            first_admin: FirstAdmin::new(settings).map_err(anyhow::Error::msg)?,
-            short_passwords: Default::default(),
-            provider,
-            sign_on: sign_on.map_err(anyhow::Error::msg)?,
-            turn: Arc::default(),
-        })
-    }
 }
 
 impl Changed {

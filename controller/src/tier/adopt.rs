@@ -32,10 +32,11 @@ use tonic::Status;
 use super::backup::SavedTopic;
 use super::groups::{self, Offsets, SavedOffset};
 use super::{bucket_of, heartbeat, invalid, purge, status};
-use crate::admin::{Refused, create_planned, plan_topics};
+use crate::admin::{create_planned, plan_topics};
 use crate::command::{Command, TopicPlan};
 use crate::controller::Controller;
-use crate::rpc::error;
+use crate::error;
+use crate::refused::Refused;
 
 /// For a topic whose configs are not known: a day on the disks.
 const LOCAL_RETENTION: &str = "86400000";

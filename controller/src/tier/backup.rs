@@ -22,8 +22,8 @@ use super::groups::{self, Offsets};
 use super::rewind::{self, Ends, UNKNOWN_END};
 use super::rights::SavedRights;
 use super::status;
-use crate::admin::limits::off_thread;
 use crate::controller::Controller;
+use crate::limits::off_thread;
 
 /// Backups that are kept of a cluster.
 const KEPT: usize = 100;

@@ -12,9 +12,9 @@ use chronik_types::resource_configs::{Configs, Resource, ResourceConfigs, Resour
 use super::adopt::{Failure, propose};
 use super::backup::Backup;
 use super::invalid;
-use crate::admin::Refused;
 use crate::command::Command;
 use crate::controller::Controller;
+use crate::refused::Refused;
 
 /// The image as it will be after `restore_defaults`. The configs of topics are checked against it.
 pub fn with_defaults(image: &ClusterImage, backup: &Backup) -> Result<ClusterImage, Refused> {

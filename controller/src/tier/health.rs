@@ -10,7 +10,7 @@ use tonic::Request;
 
 use super::status;
 use crate::controller::Controller;
-use crate::rpc::tier::TierRpc;
+use crate::tier::service::TierRpc;
 
 /// A broker or controller that takes longer is a problem of its own.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);

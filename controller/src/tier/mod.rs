@@ -16,67 +16,21 @@ mod repair;
 mod restore;
 pub(crate) mod rewind;
 mod rights;
+pub mod service;
 mod source;
 pub mod status;
 mod strays;
 
 use chronik_proto::v1::{self, AdminError};
 use chronik_tier::{Bucket, TierError};
-use chronik_types::cluster_image::ClusterImage;
-use chronik_types::resource_configs::Configs;
-use chronik_types::topic_config::tier::{self, TierConfig};
-use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
-use parking_lot::{Mutex, MutexGuard};
 
 pub use mount::mount_topic;
 pub use repair::repair_bucket;
 pub use restore::restore_cluster;
 
-use crate::admin::Refused;
-use crate::config::Config;
-use crate::controller::Controller;
-use crate::lanes;
-
-pub const NO_BUCKET: &str =
-    "the cluster has no bucket: set bucket.url for all controllers and brokers";
-
-/// What the leader's tasks and the operators' requests share. One per controller.
-#[derive(Default)]
-pub struct TierWork {
-    /// Held while topics change their owner or lose their objects, so that none is purged while it is mounted.
-    turn: tokio::sync::Mutex<()>,
-    health: Mutex<v1::BucketHealth>,
-}
-
-impl TierWork {
-    /// What the leader's tasks found last.
-    pub fn health(&self) -> MutexGuard<'_, v1::BucketHealth> {
-        self.health.lock()
-    }
-}
-
-/// Checks a topic's new configs against the cluster. `before` is empty for a new topic.
-pub fn check_configs(
-    config: &Config,
-    image: &ClusterImage,
-    name: &str,
-    before: &Configs,
-    after: &Configs,
-) -> Result<(), Refused> {
-    let refuse = |why: &str| Err(Refused::new(AdminError::InvalidConfig, why));
-    let (before, after) = (TierConfig::new(before), TierConfig::new(after));
-    match after.is_enabled && !before.is_enabled {
-        true if config.bucket.url.is_none() => refuse(NO_BUCKET),
-        // The tier came with the same release.
-        true if !image.has_transactions() => {
-            refuse("the tier can be used once all controllers and brokers have been upgraded")
-        }
-        true if [CONSUMER_OFFSETS, TRANSACTION_STATE].contains(&name) => {
-            refuse("internal topics cannot use the tier")
-        }
-        _ => tier::check_change(&before, &after).or_else(|why| refuse(&why.to_string())),
-    }
-}
+use crate::admin::tier_configs::NO_BUCKET;
+use crate::controller::{Controller, lanes};
+use crate::refused::Refused;
 
 /// The leader's work. Never returns.
 pub async fn run(controller: &Controller) {

@@ -21,9 +21,10 @@ use super::adopt::{self, Arrival, Failure};
 use super::backup::{self, Backup, SavedTopic};
 use super::contents::name_of;
 use super::{bucket_of, invalid, status};
-use crate::admin::{Refused, create_partitions, plan_topics};
+use crate::admin::{create_partitions, plan_topics};
 use crate::command::TopicPlan;
 use crate::controller::Controller;
+use crate::refused::Refused;
 
 pub async fn mount_topic(
     controller: &Controller,

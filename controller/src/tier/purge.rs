@@ -17,9 +17,9 @@ use tracing::{debug, info, warn};
 use super::adopt::is_being_deleted;
 use super::contents::name_of;
 use super::{backup, invalid, repair, source};
-use crate::admin::Refused;
 use crate::command::Command;
 use crate::controller::Controller;
+use crate::refused::Refused;
 
 /// The manifests of other clusters' topics are read again after so many rounds, or when the set of topics changes.
 const SURVEY_ROUNDS: u32 = 60;

@@ -17,8 +17,8 @@ use chronik_types::topic_config::tier::{TierConfig, is_backed_up, is_compacted};
 use super::backup::{self, Backup};
 use super::contents::name_of;
 use super::{bucket_of, invalid, purge, source, status, strays};
-use crate::admin::Refused;
 use crate::controller::Controller;
+use crate::refused::Refused;
 
 /// The manifests to write, and what the operator is shown.
 #[derive(Default)]

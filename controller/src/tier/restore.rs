@@ -26,9 +26,9 @@ use super::contents::name_of;
 use super::groups::Offsets;
 use super::rewind::{self, Ends, UNKNOWN_END};
 use super::{bucket_of, defaults, heartbeat, invalid, source};
-use crate::admin::Refused;
 use crate::command::Command;
 use crate::controller::Controller;
+use crate::refused::Refused;
 
 /// More than a cluster gives out between two backups.
 const PRODUCER_ID_GAP: i64 = 1 << 32;

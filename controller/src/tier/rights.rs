@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use tonic::Status;
 
 use super::invalid;
-use crate::admin::Refused;
 use crate::controller::Controller;
+use crate::refused::Refused;
 use crate::security::{self, restores::listed};
 
 /// Apart from `Backup::resources`, where a kind that it does not know would stop release 0.1.

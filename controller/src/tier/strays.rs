@@ -17,8 +17,8 @@ use chronik_types::cluster_image::Topic;
 use chronik_types::topic_config::tier::TierConfig;
 
 use super::{repair, status};
-use crate::admin::Refused;
 use crate::controller::Controller;
+use crate::refused::Refused;
 
 /// Intervals between two searches, at least. Each takes a few requests per partition.
 const SEARCH_ROUNDS: u32 = 60;

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use crate::common::{FakeBroker, Group, free_listeners, new_topic, until, within};
 use chronik_controller::db::Db;
-use chronik_controller::raft::founding::{Identity, NodeId};
+use chronik_controller::identity::{Identity, NodeId};
 use chronik_controller::start_on;
 
 /// Creates a topic without leaders, which is all that these tests need.

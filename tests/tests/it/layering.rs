@@ -146,12 +146,6 @@ const BROKER_BOTTOM: &[&str] = &["config", "metrics"];
 /// The circles that are left: a crate, and those of its top-level modules that are part of one. Lists only shrink.
 const CIRCLES: &[(&str, &str)] = &[
     (
-        "controller",
-        "admin apply backup census command config controller db decision events history \
-         image_feed lanes liveness members metrics mirror peers placement raft recovery rest rpc \
-         rules sample security state state_hash tier upgrade",
-    ),
-    (
         "gateway",
         "address_report addresses admission authorization client_metrics config connection \
          controller_client dispatch expansion first_leaders handlers leader_router listener \

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use chronik_types::cluster_level::ClusterLevel;
 
 use super::*;
-use crate::decision::Decision;
-use crate::placement::policy::{PolicyChange, excluded};
+use crate::command::decision::{Decision, PolicyChange};
+use crate::placement::policy::excluded;
 
 #[test]
 fn a_requested_move_excludes_its_topic_from_level_2_on() {

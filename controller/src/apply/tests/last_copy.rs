@@ -5,7 +5,7 @@ use chronik_types::recovery::RecoverySource;
 
 use super::*;
 use crate::command::PartitionAt;
-use crate::decision::{Decision, PartitionRecovery};
+use crate::command::decision::{Decision, PartitionRecovery};
 
 fn decide(state: &mut State, decision: Decision) -> Outcome {
     apply(state, Command::Decide { decision }).0

@@ -8,7 +8,7 @@ use chronik_types::topic_name::CONSUMER_OFFSETS;
 use super::tests::{by_broker, by_group, cluster, complete, counts, fence, request_move, rotated};
 use super::*;
 use crate::placement::policy;
-use crate::placement::soundness::Fault;
+use crate::sample::soundness::Fault;
 use crate::testing::{broker_ids, broker_mut, configs, topic_id, topic_mut};
 
 const MB: u64 = 1_000_000;

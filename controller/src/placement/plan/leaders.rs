@@ -8,14 +8,7 @@ use chronik_types::id::{BrokerId, TopicId};
 
 use super::at;
 use crate::command::WantedLeader;
-
-/// The broker that should lead according to the assignment.
-pub fn preferred_leader(partition: &Partition) -> Option<BrokerId> {
-    match partition.active_reassignment() {
-        Some(moving) => moving.target.first().copied(),
-        None => partition.brokers().next(),
-    }
-}
+use crate::partition_state::preferred_leader;
 
 /// Leader changes to request, and requests to take back because they are no longer needed. `is_settled` says
 /// whether a broker has been live for long enough, and has caught up, to get leadership back.

@@ -15,8 +15,8 @@ use chronik_types::id::TopicId;
 use chronik_types::topic_name::CONSUMER_OFFSETS;
 
 use super::{CLASSIC, CONSUMER, Group, Key, Position, SHARE, assignment, has_members};
+use crate::broker_calls::{Leader, after_sending, conflict, retried};
 use crate::controller::Controller;
-use crate::rest::broker_calls::{Leader, after_sending, conflict, retried};
 use crate::rest::error::ApiError;
 
 pub enum Change {
@@ -44,7 +44,7 @@ pub async fn find(controller: &Controller, id: &str) -> Result<Option<Group>, Ap
 
 pub async fn change(controller: &Controller, id: &str, change: Change) -> Result<(), ApiError> {
     let outcome = retried(|| async { Coordinator::of(controller, id)?.write(&change).await }).await;
-    crate::sample::outdate(controller).await;
+    crate::sampler::outdate(controller).await;
     outcome.map_err(after_sending)
 }
 

@@ -13,12 +13,13 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use chronik_rest_types::{IdQuery, Problem};
 
-use super::broker_calls::conflict;
 use super::error::{ApiError, JsonBody};
 use super::guard::Caller;
 use super::parameters::AnyId;
-use super::visible::{Visible, hidden};
+use super::visible::hidden;
 use super::{Api, dto};
+use crate::broker_calls::conflict;
+use crate::visible::Visible;
 use coordinator::Change;
 
 const CLASSIC: &str = "classic";

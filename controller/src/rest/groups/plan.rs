@@ -9,7 +9,7 @@ use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::TopicId;
 
 use super::{Key, Position};
-use crate::rest::broker_calls::conflict;
+use crate::broker_calls::conflict;
 use crate::rest::error::ApiError;
 use crate::rest::parameters::{self, one_of};
 

@@ -8,8 +8,8 @@ use chronik_rest_types::{GroupDetails, GroupPartition};
 use chronik_types::cluster_image::{ClusterImage, Partition};
 
 use super::{Group, Key, Position, SHARE};
+use crate::broker_calls::{HIGH_WATERMARK, LOG_START, offsets_at};
 use crate::controller::Controller;
-use crate::rest::broker_calls::{HIGH_WATERMARK, LOG_START, offsets_at};
 
 pub async fn describe(controller: &Controller, group: Group) -> GroupDetails {
     let image = controller.image();

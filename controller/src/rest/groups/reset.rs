@@ -7,16 +7,15 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::State;
-use chronik_proto::uuid_bytes;
-use chronik_proto::v1;
+use chronik_proto::{uuid_bytes, v1};
 use chronik_rest_types::{IdQuery, Problem};
 use chronik_types::id::TopicId;
 
 use super::coordinator::{self, Change};
 use super::plan::{Log, Target};
 use super::{CONSUMER, Key, Position, SHARE, existing, has_members};
+use crate::broker_calls::{HIGH_WATERMARK, LOG_START, conflict, offsets_at, retried};
 use crate::controller::Controller;
-use crate::rest::broker_calls::{HIGH_WATERMARK, LOG_START, conflict, offsets_at, retried};
 use crate::rest::error::{ApiError, JsonBody};
 use crate::rest::parameters::{AnyId, one_of};
 use crate::rest::{Api, dto};

@@ -8,8 +8,8 @@ use chronik_types::id::BrokerId;
 
 use super::problem;
 use super::survey::{Report, Survey};
-use crate::placement::soundness::Fault;
 use crate::rest::dto::{HealthProblem, ProblemKind};
+use crate::sample::soundness::Fault;
 
 pub fn problems(survey: &Survey) -> Vec<HealthProblem> {
     let (mut full, mut stuck) = (Vec::new(), Vec::new());

@@ -1,41 +1,22 @@
 //! Turns what brokers and gateways report of their memory into findings.
 //!
-//! Invariant: a full pool is a problem only if the work that waits for it has made no progress for long. A process that
-//! reports nothing, as those before 0.3, has no finding.
+//! Invariant: a process that reports nothing, as those before 0.3, has no finding.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
-use chronik_proto::v1;
-use chronik_service::memory::peak_max_bytes;
-use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::survey::Survey;
 use super::{ANSWER_TIMEOUT, problem};
 use crate::controller::Controller;
 use crate::rest::dto::{HealthProblem, ProblemKind};
-use crate::sample::{self, Query};
-
-/// Well below the 30 s after which clients' requests time out and make room. The alert has the same limit.
-const STALLED_FROM: Duration = Duration::from_secs(10);
-
-/// What is wrong with the memory of some processes. Controllers of different releases exchange this as JSON.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Findings {
-    /// Such as "`log` of broker 1 (31 of 32 MiB used, for 25 s)".
-    stalled: Vec<String>,
-    /// What to check for those pools.
-    causes: BTreeSet<String>,
-    over_budget: Vec<String>,
-}
+use crate::sample::memory::Findings;
+use crate::sampler::{self, Query};
 
 impl Findings {
     /// Only the leading controller gets the gateways' heartbeats. Without its answer there are no findings.
     pub async fn of_gateways(controller: &Controller) -> Findings {
         let answer = timeout(
             ANSWER_TIMEOUT,
-            sample::ask(controller, Query::GatewayMemory),
+            sampler::ask(controller, Query::GatewayMemory),
         )
         .await;
         let json = answer.ok().and_then(Result::ok);
@@ -50,32 +31,6 @@ impl Findings {
             }
         }
         self
-    }
-
-    /// `process` is a role and an id.
-    pub fn add(&mut self, process: &str, memory: &v1::MemoryHealth) {
-        for pool in &memory.pools {
-            let stalled_for = Duration::from_millis(pool.stalled_ms);
-            if stalled_for >= STALLED_FROM && pool.name == "producers" {
-                // It stays full for hours, and a rolling restart with more memory is a remedy.
-                self.over_budget.push(format!(
-                    "{process} (`producers` is full, so new producers are refused: see producer.id.expiration.ms)"
-                ));
-            } else if stalled_for >= STALLED_FROM {
-                let (name, used, size) = (&pool.name, pool.used_bytes >> 20, pool.size_bytes >> 20);
-                let seconds = stalled_for.as_secs();
-                self.stalled.push(format!(
-                    "`{name}` of {process} ({used} of {size} MiB used, for {seconds} s)"
-                ));
-                self.causes.extend(cause(name).map(str::to_owned));
-            }
-        }
-        let is_over = |bytes: &u64| *bytes > peak_max_bytes(memory.budget_bytes);
-        if let Some(resident_bytes) = memory.resident_bytes.filter(is_over) {
-            let (used, budget) = (resident_bytes >> 20, memory.budget_bytes >> 20);
-            self.over_budget
-                .push(format!("{process} ({used} MiB, budget {budget} MiB)"));
-        }
     }
 
     pub fn problem(&self) -> Option<HealthProblem> {
@@ -97,23 +52,10 @@ impl Findings {
     }
 }
 
-/// What keeps the memory of a pool from being freed. A later release may have pools that are not listed here.
-fn cause(pool: &str) -> Option<&'static str> {
-    match pool {
-        "produce" | "queued" | "mirror" => Some(
-            "the brokers' disks and the links between brokers, since records wait for their commit",
-        ),
-        "requests" => {
-            Some("for clients that send large requests slowly, and brokers that take none")
-        }
-        "fetch" => Some("for consumers or gateways that have stopped reading"),
-        "log" | "replay" => Some("that broker's disk, on which replicas keep their entries"),
-        _ => None,
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use chronik_proto::v1;
+
     use super::*;
 
     const MIB: u64 = 1 << 20;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use chronik_client::rpc;
 use chronik_proto::{uuid_bytes, v1};
+use chronik_rest_types::PartitionState;
 use chronik_types::cluster_image::{Broker, ClusterImage, Partition, Topic};
 use chronik_types::id::{BrokerId, RaftGroupId};
 use futures::future::join_all;
@@ -16,8 +17,8 @@ use tonic::Code;
 
 use super::ANSWER_TIMEOUT;
 use crate::controller::Controller;
-use crate::placement::soundness::Fault;
-use crate::rest::{PartitionState, partition_state};
+use crate::partition_state;
+use crate::sample::soundness::Fault;
 
 /// A list of brokers waits this long for their versions.
 const VERSION_TIMEOUT: Duration = Duration::from_millis(500);

@@ -8,7 +8,7 @@ use chronik_rest_types::{ForgottenGroup, ForgottenGroups, NewGroupRecoveries, Pr
 use chronik_types::resource_configs::ResourceKind;
 
 use super::{PLAN_TIMEOUT, conflict, numbers};
-use crate::decision::{Decision, GroupRecovery};
+use crate::command::decision::{Decision, GroupRecovery};
 use crate::recovery::Holdings;
 use crate::rest::Api;
 use crate::rest::error::{ApiError, JsonBody};

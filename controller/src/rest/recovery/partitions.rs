@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use chronik_rest_types::{NewPartitionRecoveries, PartitionRecoveries, PlannedRecovery, Problem};
+use chronik_rest_types::{
+    NewPartitionRecoveries, PartitionRecoveries, PartitionState, PlannedRecovery, Problem,
+};
 use chronik_tier::inventory::PARALLEL_MAX;
 use chronik_tier::layout::Place;
 use chronik_tier::writer::read_manifest;
@@ -15,13 +17,13 @@ use chronik_types::topic_config::tier::{TierConfig, is_backed_up};
 use futures::{StreamExt, stream};
 
 use super::{PLAN_TIMEOUT, conflict, numbers};
+use crate::command::decision::{Decision, PartitionRecovery};
 use crate::controller::Controller;
-use crate::decision::{Decision, PartitionRecovery};
 use crate::recovery::Holdings;
 use crate::recovery::partitions::{Uploaded, has_majority, plan};
+use crate::rest::Api;
 use crate::rest::error::{ApiError, JsonBody};
 use crate::rest::health::survey::Survey;
-use crate::rest::{Api, PartitionState};
 use crate::rpc::decisions::DecisionsRpc;
 
 /// How long a recovery waits for the new leaders.

@@ -11,7 +11,7 @@ use chronik_types::cluster_image::ClusterImage;
 use chronik_types::topic_name::{self, CONSUMER_OFFSETS, TRANSACTION_STATE};
 
 use super::{PLAN_TIMEOUT, conflict, numbers};
-use crate::decision::Decision;
+use crate::command::decision::Decision;
 use crate::recovery::Holdings;
 use crate::recovery::topics::{self, find};
 use crate::rest::Api;

@@ -11,10 +11,8 @@ use chronik_types::topic_name::TRANSACTION_STATE;
 use futures::future::{join_all, try_join_all};
 
 use super::{ONGOING, PREPARE_ABORT, PREPARE_COMMIT, unknown};
+use crate::broker_calls::{HIGH_WATERMARK, Leader, after_sending, by_leader, conflict, offsets_at};
 use crate::controller::Controller;
-use crate::rest::broker_calls::{
-    HIGH_WATERMARK, Leader, after_sending, by_leader, conflict, offsets_at,
-};
 use crate::rest::error::ApiError;
 
 /// The leader of one partition of `__transaction_state`.

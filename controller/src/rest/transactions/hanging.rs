@@ -15,8 +15,8 @@ use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
 use futures::future::join_all;
 
 use super::coordinator::{Coordinator, list_completely};
+use crate::broker_calls::{Leader, after_sending, by_leader, conflict, retried};
 use crate::controller::Controller;
-use crate::rest::broker_calls::{Leader, after_sending, by_leader, conflict, retried};
 use crate::rest::error::{ApiError, JsonBody, QueryOf};
 use crate::rest::page::page_of;
 use crate::rest::{Api, dto, parameters};

@@ -11,11 +11,11 @@ use chronik_proto::v1;
 use chronik_proto::v1::admin_server::Admin as _;
 use chronik_rest_types::{IdQuery, PageQuery, Problem, TransactionQuery};
 
-use super::broker_calls::{conflict, retried};
 use super::error::{ApiError, JsonBody, QueryOf};
 use super::page::page_of;
 use super::parameters::{AnyId, one_of};
 use super::{Api, dto};
+use crate::broker_calls::{conflict, retried};
 use coordinator::Coordinator;
 
 const ONGOING: &str = "Ongoing";

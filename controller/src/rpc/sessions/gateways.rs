@@ -15,9 +15,9 @@ use tonic::Status;
 
 use super::{MEMBERS_MAX, SessionsRpc, check_length};
 use crate::command::{Command, GatewaySession};
+use crate::controller::member_levels::Support;
 use crate::controller::now;
-use crate::rpc::error;
-use crate::upgrade::Support;
+use crate::error;
 
 const ENDPOINTS_MAX: usize = 1000;
 

@@ -11,11 +11,12 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status};
 
-use super::brokers::ANSWER_TIMEOUT;
-use super::{Subject, View, lists, overview};
+use super::overview;
+use crate::controller::lanes::{self, Kind};
 use crate::controller::{Controller, Role};
-use crate::lanes::{self, Kind};
-use crate::rest::visible::Visible;
+use crate::sample::answer::ANSWER_TIMEOUT;
+use crate::sample::{Subject, View, lists};
+use crate::visible::Visible;
 
 /// Longer than the sample in progress and the next one take together.
 const SAMPLE_WAIT: Duration = ANSWER_TIMEOUT.saturating_mul(5);
@@ -106,7 +107,7 @@ async fn evaluate(controller: &Controller, query: Query) -> Result<String, Statu
     let samples = controller.samples();
     match query {
         Query::Stats => json(&overview::stats(controller, &view(controller).await?)),
-        Query::Balancer => json(&crate::placement::balancer::status::describe(controller).await?),
+        Query::Balancer => json(&crate::scheduler::balancer::status::describe(controller).await?),
         Query::GatewayMemory => json(&samples.gateways.memory_findings(&controller.image())),
         Query::Topics(query, page) => json(&lists::topics(
             &view(controller).await?,

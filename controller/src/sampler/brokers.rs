@@ -15,23 +15,10 @@ use futures::future::join_all;
 use tonic::{Response, Status};
 
 use crate::controller::Controller;
+use crate::sample::answer::{ANSWER_TIMEOUT, Answer, ClockOffset};
 
-pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A call that fails sooner was refused. No timeout is shorter.
 const LATE_AFTER: Duration = Duration::from_secs(1);
-
-/// Another process's wall clock, compared with this one.
-#[derive(Clone, Copy, Default)]
-pub(super) struct ClockOffset {
-    pub ahead_ms: i64,
-    pub round_trip_ms: u64,
-}
-
-pub(super) struct Answer {
-    pub broker_id: BrokerId,
-    pub sample: v1::BrokerSample,
-    pub clock: ClockOffset,
-}
 
 /// Also returns the brokers whose call ran out of time, as that of a busy broker does.
 pub(super) async fn take_samples(

@@ -8,8 +8,8 @@ use chronik_proto::v1::tier_admin_server::TierAdmin;
 use chronik_telemetry::rpc::server_step;
 use tonic::{Request, Response, Status};
 
+use crate::controller::lanes::{self, Kind};
 use crate::controller::{Controller, Route};
-use crate::lanes::{self, Kind};
 use crate::tier::{mount_topic, repair_bucket, restore_cluster};
 
 /// Each partition takes a few requests to the bucket.

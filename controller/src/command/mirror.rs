@@ -3,17 +3,13 @@
 //! Invariant: it names the state that it was planned on, and is `Outdated` if that has changed. A switch of any number
 //! of topics is one command, so no crash leaves some of them switched.
 
-use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::id::TopicId;
-use chronik_types::mirror::{Mirror, MirrorState};
+use chronik_types::mirror::{Mirror, MirrorState, MirrorTopic};
 use chronik_types::resource_configs::Configs;
 use serde::{Deserialize, Serialize};
-use tonic::Status;
 
-use super::Member;
-use crate::command::{Command, Outcome, PartitionsPlan, SetTopicConfigs, TopicPlan};
-use crate::controller::Controller;
-use crate::rpc::error;
+use crate::command::{Command, PartitionsPlan, SetTopicConfigs, TopicPlan};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -53,7 +49,7 @@ pub struct Step {
 }
 
 impl Step {
-    pub fn to(state: MirrorState, (topic, record): &Member) -> Self {
+    pub fn to(state: MirrorState, (topic, record): &(&Topic, MirrorTopic<'_>)) -> Self {
         Self {
             topic_id: topic.topic_id,
             epoch: Some(record.epoch),
@@ -79,33 +75,10 @@ impl Action {
             action: self,
         })
     }
-
-    /// ABORTED: another command came first.
-    pub async fn propose(
-        self,
-        controller: &Controller,
-        image: &ClusterImage,
-        name: &str,
-    ) -> Result<(), Status> {
-        match controller
-            .propose(self.planned_on(image, name))
-            .await
-            .map_err(error::proposal)?
-        {
-            Outcome::Done => Ok(()),
-            Outcome::Topics(results) if results.iter().all(Result::is_ok) => Ok(()),
-            Outcome::Topics(_) | Outcome::Outdated => Err(outdated()),
-            _ => Err(error::unexpected("ChangeMirror")),
-        }
-    }
 }
 
 /// The value of `MirrorCommand::expected` for this image.
 pub fn settings_of(image: &ClusterImage, name: &str) -> Configs {
     let mirror = image.facts.mirrors.get(name);
     mirror.map(|mirror| mirror.settings()).unwrap_or_default()
-}
-
-pub fn outdated() -> Status {
-    Status::aborted("another request has changed the mirror or its topics: try again")
 }

@@ -2,6 +2,9 @@
 //!
 //! Invariant: a decision names the state that it was planned on. If that has changed, nothing of it is applied.
 
+use std::collections::BTreeSet;
+
+use chronik_rest_types::BalancerMode;
 use chronik_types::cluster_image::{Controller, Partition};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::LeaderEpoch;
@@ -12,7 +15,6 @@ use chronik_types::resource_configs::Configs;
 use serde::{Deserialize, Serialize};
 
 use crate::command::PartitionAt;
-use crate::placement::policy::PolicyChange;
 
 /// In a `TopicRecovery`, the incarnation of a replica whose broker has no log of it.
 pub const NEW_INCARNATION: u64 = 0;
@@ -74,4 +76,12 @@ pub struct GroupRecovery {
     /// The configs when the plan was made.
     pub expected: Configs,
     pub configs: Configs,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PolicyChange {
+    pub mode: Option<BalancerMode>,
+    pub exclude: BTreeSet<TopicId>,
+    pub include: BTreeSet<TopicId>,
 }

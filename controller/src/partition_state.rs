@@ -2,11 +2,9 @@
 //! those of Kafka's kafka-topics, except that a partition without a majority of live
 //! replicas is offline: its leader commits nothing and has stepped down.
 
+use chronik_rest_types::PartitionState;
 use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
-use chronik_types::id::ReplicaId;
-
-use super::dto::PartitionState;
-use crate::placement::plan::preferred_leader;
+use chronik_types::id::{BrokerId, ReplicaId};
 
 pub fn is_in(
     image: &ClusterImage,
@@ -36,10 +34,16 @@ fn lacks_majority(image: &ClusterImage, partition: &Partition) -> bool {
     partition.reassignment.is_none() && live <= partition.replicas.len() / 2
 }
 
+/// The broker that should lead according to the assignment.
+pub fn preferred_leader(partition: &Partition) -> Option<BrokerId> {
+    match partition.active_reassignment() {
+        Some(moving) => moving.target.first().copied(),
+        None => partition.brokers().next(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use chronik_types::id::BrokerId;
-
     use super::*;
     use crate::testing::{broker_ids, broker_mut, configs, image, topic_mut};
     use PartitionState::{

@@ -10,13 +10,13 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use chronik_client::rpc::{self, Channel};
 use chronik_proto::v1::{self, PartitionError};
+use chronik_rest::error::ApiError;
 use chronik_types::cluster_image::{ClusterImage, Partition};
 use chronik_types::id::{BrokerId, RaftGroupId};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Response, Status};
 
-use super::error::ApiError;
 use crate::controller::Controller;
 
 /// For one call, and also for all its attempts: a call that timed out may still arrive, so it is not repeated.

@@ -1,7 +1,7 @@
 //! The balancer's metrics. Gauges show its last pass.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use chronik_rest_types::BalancerMode;
 use chronik_telemetry::metrics::on_scrape;
@@ -9,9 +9,8 @@ use chronik_types::cluster_image::ClusterImage;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 
-use super::status::LastPass;
 use crate::config::BalancerSettings;
-use crate::controller::now;
+use crate::placement::moves::LastPass;
 use crate::placement::plan::Task;
 use crate::placement::policy;
 
@@ -67,7 +66,7 @@ impl BalancerMetrics {
         });
     }
 
-    pub(super) fn passed(
+    pub(crate) fn passed(
         &self,
         image: &ClusterImage,
         settings: &BalancerSettings,
@@ -76,7 +75,11 @@ impl BalancerMetrics {
     ) {
         let mut values = self.0.lock();
         values.mode = Some(policy::mode(image, settings.default_mode));
-        values.is_paused = last.presence.scope(image, settings, now()).1.is_some();
+        values.is_paused = last
+            .presence
+            .scope(image, settings, Instant::now())
+            .1
+            .is_some();
         values.took = took;
         values.obstacles = Task::ALL.map(|task| {
             last.obstacles
@@ -86,7 +89,7 @@ impl BalancerMetrics {
         });
     }
 
-    pub(super) fn requested(&self, task: Task, count: usize) {
+    pub(crate) fn requested(&self, task: Task, count: usize) {
         self.0.lock().moves[task as usize] += count as u64;
     }
 }

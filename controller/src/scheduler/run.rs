@@ -17,10 +17,10 @@ use chronik_types::id::{BrokerId, RaftGroupId, TopicId};
 
 use super::balancer;
 use super::unsettled::Unsettled;
-use crate::admin::limits::off_thread;
 use crate::command::Command;
 use crate::config::BalancerSettings;
 use crate::controller::Controller;
+use crate::limits::off_thread;
 use crate::placement::plan::{
     Conditions, Scope, activations, drain_moves, has_live_majority, wanted_leaders,
 };

@@ -13,8 +13,8 @@ use chronik_telemetry::rpc::server_step;
 use chronik_types::cluster_level::ClusterLevel;
 use tonic::{Code, Request, Response, Status};
 
-use super::error;
 use crate::controller::{Controller, Route};
+use crate::error;
 use crate::security;
 
 /// The leader may have to finish other batches, or ask the other controllers.

@@ -1,14 +1,12 @@
 //! The numbers of the cluster, and of each broker and gateway that is registered now.
 
-use chronik_proto::v1;
 use chronik_rest_types as dto;
 use chronik_types::id::BrokerId;
 
-use super::View;
-use super::brokers::ClockOffset;
-use super::rates::{fsync_ms, rounded};
 use crate::controller::Controller;
-use crate::rest::convert;
+use crate::sample::View;
+use crate::sample::convert::process_usage;
+use crate::sample::rates::fsync_ms;
 
 pub(super) fn stats(controller: &Controller, view: &View) -> dto::Stats {
     let (image, sample) = (controller.image(), &view.sample);
@@ -51,24 +49,6 @@ pub(super) fn stats(controller: &Controller, view: &View) -> dto::Stats {
     }
 }
 
-pub(super) fn process_usage(
-    process: Option<v1::ProcessSample>,
-    clock: Option<ClockOffset>,
-    certificate_expiry_ms: Option<i64>,
-) -> dto::ProcessUsage {
-    let process = process.unwrap_or_default();
-    dto::ProcessUsage {
-        cpu_cores: process.cpu_cores.map(rounded),
-        memory_bytes: process.memory_bytes,
-        memory_budget_bytes: process.memory_budget_bytes,
-        open_files: process.open_files,
-        open_files_max: process.open_files_max,
-        clock_offset_ms: clock.map(|clock| clock.ahead_ms),
-        round_trip_ms: clock.map(|clock| clock.round_trip_ms),
-        certificate_expiry_ms,
-    }
-}
-
 fn broker(
     View { sample, rates }: &View,
     id: BrokerId,
@@ -90,7 +70,7 @@ fn broker(
             available_bytes: report.available_bytes,
             reserve_bytes: report.reserve_bytes,
         }),
-        wal_disk: report.wal_disk.map(convert::disk),
+        wal_disk: report.wal_disk.map(crate::sample::convert::disk),
         file_system: report.file_system.clone(),
         wal_file_system: report.wal_file_system.clone(),
         fsync_ms: rates

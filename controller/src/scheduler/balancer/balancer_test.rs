@@ -12,10 +12,10 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 use super::*;
+use crate::command::decision::PolicyChange;
 use crate::placement::plan::tests::{
     by_broker, by_group, cluster, complete, fence, request_move, rotated,
 };
-use crate::placement::policy::PolicyChange;
 use crate::testing::{broker_mut, topic_id};
 
 struct Scene {

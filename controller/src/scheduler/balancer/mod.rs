@@ -5,8 +5,6 @@
 
 #[cfg(test)]
 mod balancer_test;
-pub mod metrics;
-mod presence;
 pub mod status;
 mod traffic;
 
@@ -18,19 +16,19 @@ use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::resource_configs::ResourceKind;
 
-use super::plan::{self, Conditions, Move, Plan, Task};
-use super::policy;
 use super::run::pause_after_scan;
-use super::soundness::Fault;
-use super::standstill::NewReplica;
-use crate::admin::limits::off_thread;
 use crate::command::{Command, Outcome, ReassignmentChange};
 use crate::config::BalancerSettings;
 use crate::controller::Controller;
+use crate::limits::off_thread;
+use crate::placement::moves::LastPass;
+use crate::placement::plan::{self, Conditions, Move, Plan, Task};
+use crate::placement::policy;
+use crate::placement::presence::Presence;
+use crate::placement::standstill::NewReplica;
 use crate::raft::ProposeError;
 use crate::sample::Usage;
-use presence::Presence;
-use status::LastPass;
+use crate::sample::soundness::Fault;
 use traffic::Traffic;
 
 /// What lasts from one pass to the next.

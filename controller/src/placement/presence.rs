@@ -16,8 +16,8 @@ use chronik_types::id::BrokerId;
 use crate::config::BalancerSettings;
 use crate::placement::plan::Scope;
 use crate::placement::policy;
-use crate::placement::soundness::Fault;
 use crate::sample::Usage;
+use crate::sample::soundness::Fault;
 
 #[derive(Debug, Clone, Default)]
 pub struct Presence(BTreeMap<BrokerId, Seen>);

@@ -11,8 +11,8 @@ use chronik_telemetry::step::Step;
 use tonic::{Request, Response, Status};
 
 use crate::admin;
+use crate::controller::lanes::{self, Kind};
 use crate::controller::{Controller, Route};
-use crate::lanes::{self, Kind};
 
 #[derive(Clone)]
 pub struct AdminRpc {

@@ -1,25 +1,18 @@
 //! What the balancer is doing, for `GET /v1/balancer`. Only the leading controller has it.
 
-use chronik_rest_types::{Balancer, BalancerMoves, BalancerObstacle};
+use chronik_rest_types::{Balancer, BalancerMoves};
 use chronik_types::cluster_image::Partition;
 use chronik_types::id::TopicId;
 use chronik_types::resource_configs::Configs;
 use tonic::Status;
 
-use super::presence::Presence;
-use crate::admin::limits::off_thread;
 use crate::controller::{Controller, Role, now};
+use crate::limits::off_thread;
 use crate::placement::plan::Task;
 use crate::placement::policy::{self, LeaderRacks};
 
 /// Most excluded topics that the status names.
 const EXCLUDED_SHOWN: usize = 1_000;
-
-#[derive(Debug, Clone, Default)]
-pub struct LastPass {
-    pub(super) presence: Presence,
-    pub(super) obstacles: Vec<BalancerObstacle>,
-}
 
 pub async fn describe(controller: &Controller) -> Result<Balancer, Status> {
     if *controller.role().borrow() != Role::Leader {

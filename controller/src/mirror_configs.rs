@@ -7,7 +7,7 @@ use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::resource_configs::Configs;
 use chronik_types::topic_config::{self as config, InvalidConfig};
 
-use crate::admin::Refused;
+use crate::refused::Refused;
 
 pub const COPIED: [&str; 11] = [
     config::CLEANUP_POLICY,

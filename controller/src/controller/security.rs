@@ -1,0 +1,69 @@
+//! What a controller keeps for logins and for changes of users, ACLs and quotas.
+
+use std::sync::Arc;
+
+use chronik_oauth::Provider;
+use chronik_rest::sign_on::Flow;
+use chronik_security::audit::AuditLog;
+use chronik_security::credential::{Credential, ScramMechanism};
+use chronik_security::secret::Secret;
+use chronik_security::user::{Role, User};
+use tokio::sync::watch;
+
+use crate::config::{Config, SecuritySettings};
+use crate::controller::short_passwords;
+
+pub struct FirstAdmin {
+    /// `None` without the file.
+    pub(crate) configured: Option<(User, Secret)>,
+    /// While it is set, the administrator may be unable to log in here, so the controller is not ready.
+    pub is_pending: watch::Sender<bool>,
+}
+
+impl FirstAdmin {
+    pub fn new(settings: &SecuritySettings) -> Result<Self, String> {
+        let configured = settings.admin_password()?.map(|password| {
+            let user = User {
+                name: settings.admin_user.clone(),
+                role: Some(Role::Administer),
+                credentials: ScramMechanism::ALL
+                    .map(|one| Credential::from_password(one, &password))
+                    .into(),
+            };
+            (user, password)
+        });
+        Ok(Self {
+            is_pending: watch::Sender::new(configured.is_some()),
+            configured,
+        })
+    }
+}
+
+/// One per controller.
+pub struct Security {
+    pub audit: AuditLog,
+    pub first_admin: FirstAdmin,
+    pub short_passwords: short_passwords::ShortPasswords,
+    /// `None` without the table `[oauth]`.
+    pub provider: Option<Provider>,
+    /// `None` without the table `[sso]`.
+    pub sign_on: Option<Flow>,
+    /// Held from planning a batch until it is applied.
+    pub(crate) turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Security {
+    pub fn open(config: &Config) -> anyhow::Result<Self> {
+        let settings = &config.security;
+        let provider = Provider::open(&config.oauth).map_err(anyhow::Error::msg)?;
+        let sign_on = Flow::open(&config.sso, provider.as_ref(), &config.oauth);
+        Ok(Self {
+            audit: AuditLog::open(settings.audit_log.as_deref())?,
+            first_admin: FirstAdmin::new(settings).map_err(anyhow::Error::msg)?,
+            short_passwords: Default::default(),
+            provider,
+            sign_on: sign_on.map_err(anyhow::Error::msg)?,
+            turn: Arc::default(),
+        })
+    }
+}

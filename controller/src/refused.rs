@@ -1,0 +1,49 @@
+//! The refusal of one item of a request, with the error that Kafka clients get for it.
+
+use chronik_proto::v1;
+use chronik_service::config::shortened;
+
+use crate::command::TopicRefusal;
+use crate::limits;
+
+/// Why one topic, partition or broker of a request was refused.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refused {
+    pub error: v1::AdminError,
+    pub message: String,
+}
+
+impl Refused {
+    pub fn new(error: v1::AdminError, message: impl Into<String>) -> Self {
+        Self {
+            error,
+            message: shortened(&message.into(), limits::MESSAGE_BYTES_MAX),
+        }
+    }
+}
+
+impl From<TopicRefusal> for Refused {
+    fn from(refusal: TopicRefusal) -> Self {
+        use v1::AdminError as E;
+        match refusal {
+            TopicRefusal::NameExists => Self::new(E::TopicAlreadyExists, "the topic exists"),
+            TopicRefusal::NameCollides(other) => Self::new(
+                E::InvalidTopicName,
+                format!("the name collides with topic '{other}': '.' and '_' count as equal"),
+            ),
+            TopicRefusal::Unknown => Self::new(E::UnknownTopic, "there is no such topic"),
+            TopicRefusal::UnknownBroker(broker_id) => Self::new(
+                E::InvalidReplicaAssignment,
+                format!("broker {broker_id} is not registered"),
+            ),
+            TopicRefusal::BrokersWithoutTransactions => Self::new(
+                E::InvalidTopicName,
+                "some brokers do not support transactions; upgrade them, or unregister those that are gone",
+            ),
+            TopicRefusal::Changed => Self::new(
+                E::InvalidPartitions,
+                "another request changed the topic: try again",
+            ),
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Conversions that the sample and REST share.
+
+use chronik_proto::v1;
+use chronik_rest_types as dto;
+use chronik_types::cluster_image as image;
+use chronik_types::topic_config::tier::TierConfig;
+
+use crate::sample::answer::ClockOffset;
+use crate::sample::rates::rounded;
+
+pub(crate) fn process_usage(
+    process: Option<v1::ProcessSample>,
+    clock: Option<ClockOffset>,
+    certificate_expiry_ms: Option<i64>,
+) -> dto::ProcessUsage {
+    let process = process.unwrap_or_default();
+    dto::ProcessUsage {
+        cpu_cores: process.cpu_cores.map(rounded),
+        memory_bytes: process.memory_bytes,
+        memory_budget_bytes: process.memory_budget_bytes,
+        open_files: process.open_files,
+        open_files_max: process.open_files_max,
+        clock_offset_ms: clock.map(|clock| clock.ahead_ms),
+        round_trip_ms: clock.map(|clock| clock.round_trip_ms),
+        certificate_expiry_ms,
+    }
+}
+
+pub fn is_tiered(image: &image::ClusterImage, topic: &image::Topic) -> bool {
+    let tier = TierConfig::new(&image.configs_of(topic, None));
+    tier.is_enabled || tier.mount.is_some()
+}
+
+pub fn disk(disk: v1::DiskHealth) -> dto::Disk {
+    dto::Disk {
+        total_bytes: disk.total_bytes,
+        available_bytes: disk.available_bytes,
+        reserve_bytes: disk.reserve_bytes,
+    }
+}
