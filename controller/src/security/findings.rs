@@ -47,7 +47,8 @@ kinds! {
         "set security.admin-password-file and security.rest-login";
     GatewayRest "gateway-rest-login" "a gateway's REST port serves records without a login"
         "set security.rest-login on the gateway, or remove its rest-listen";
-    UnconfirmedUser "unconfirmed-user" "users, and roles of groups, that go back to a request without a login"
+    UnconfirmedUser "unconfirmed-user"
+        "users and roles of groups created without authentication, directly or through another such user"
         "as the administrator of security.admin-password-file, delete each, or set its password and role again";
     AnonymousListener "anonymous-listener" "clients connect without authentication"
         "move the clients to a listener with SASL or required certificates, then remove this one";

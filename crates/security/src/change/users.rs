@@ -55,7 +55,7 @@ impl Trust {
             .unwrap_or(Self::Anonymous)
     }
 
-    /// Whether it goes back to a request without a login.
+    /// Whether it was created without authentication, directly or through another such user.
     pub fn is_anonymous(self) -> bool {
         matches!(self, Self::Anonymous | Self::Open)
     }
