@@ -143,17 +143,6 @@ const BROKER_LAYERS: &[&str] = &["replica", "peers", "leadership"];
 /// Modules of the broker that import no other.
 const BROKER_BOTTOM: &[&str] = &["config", "metrics"];
 
-/// The circles that are left: a crate, and those of its top-level modules that are part of one. Lists only shrink.
-const CIRCLES: &[(&str, &str)] = &[
-    (
-        "gateway",
-        "address_report addresses admission authorization client_metrics config connection \
-         controller_client dispatch expansion first_leaders handlers leader_router listener \
-         memory metadata_cache metrics producer_ids quotas rest sample seats services \
-         share_sessions",
-    ),
-];
-
 fn packages() -> Vec<Value> {
     let output = Command::new(std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned()))
         .args([
@@ -306,10 +295,7 @@ fn top_level_modules_import_each_other_in_no_circle() {
         let name = package["name"].as_str().and_then(short).expect("a name");
         let manifest = Path::new(package["manifest_path"].as_str().expect("a path"));
         let graph = imports::graph(&manifest.with_file_name("src"));
-        let known = CIRCLES.iter().filter(|(of, _)| *of == name);
-        let known: Vec<&str> = known.flat_map(|(_, all)| all.split(' ')).collect();
-        let mut found = imports::in_circles(&graph);
-        found.retain(|module| !known.contains(module));
+        let found = imports::in_circles(&graph);
         assert!(
             found.is_empty(),
             "{name}: {found:?} are in a circle: {graph:?}"
