@@ -12,9 +12,12 @@ const OFFSETS_MAX: usize = 100_000;
 /// An export of several groups has the group in front. The lines of other groups are skipped.
 pub fn read(text: &str, group: &str) -> anyhow::Result<Vec<NewGroupOffset>> {
     let (mut offsets, mut has_groups) = (Vec::new(), None);
+    let text = text.replace("\r\n", "\n");
+    // A spreadsheet saves an empty row as its separators.
+    let is_filler = |c: char| c.is_whitespace() || matches!(c, ',' | ';');
     for (number, line) in (1..)
-        .zip(text.lines())
-        .filter(|(_, line)| !line.trim().is_empty())
+        .zip(text.split(['\n', '\r']))
+        .filter(|(_, line)| !line.chars().all(is_filler))
     {
         if offsets.is_empty()
             && line
@@ -118,9 +121,17 @@ mod tests {
     }
 
     #[test]
+    fn lines_may_end_with_cr_and_empty_rows_are_skipped() {
+        let offsets = read("t,0,5\r,,\rt,1,12\r", GROUP).unwrap();
+        let offsets = Vec::from_iter(offsets.iter().map(|one| (one.partition, one.offset)));
+        assert_eq!(offsets, [(0, 5), (1, 12)]);
+    }
+
+    #[test]
     fn a_broken_file_is_refused_with_its_line() {
         for (text, cause) in [
             ("t,0,1\nt,1,9E+15", "line 2"),
+            ("t,0,1\r\n\r\nt,1,", "line 3"),
             ("t;0;1,234", "line 1"),
             ("t,0,-1", "line 1"),
             ("t,0,1\nt,1,1,234", "line 2"),
