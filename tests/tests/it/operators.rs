@@ -136,7 +136,8 @@ fn a_result_that_cannot_be_written_fails_the_command(cluster: &Cluster) {
 
 fn a_generated_client_works_with_the_openapi_document(cluster: &Cluster) {
     let url = format!("http://{}", cluster.rest_addresses()[0]);
-    run_ok(&mut python("openapi.py", &[&url]), "", DEADLINE);
+    // The validator and the generator compute for over 10 s, on cores that other tests use too.
+    run_ok(&mut python("openapi.py", &[&url]), "", 5 * DEADLINE);
 }
 
 fn metrics_are_read_in_both_text_formats(cluster: &Cluster) {
