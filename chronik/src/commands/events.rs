@@ -35,7 +35,7 @@ pub struct EventsCommand {
     /// Show this many of the latest events. Default: 100, or all with --since.
     #[arg(long, short = 'n', value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
-    /// Only events since then: 2026-01-31T12:00:00Z, milliseconds since 1970, or an age such as 2h.
+    /// Only events since then: 2026-01-31T12:00:00Z, Unix time, or an age such as 2h.
     #[arg(long, value_name = "TIME", value_parser = units::parse_time, allow_hyphen_values = true)]
     since: Option<i64>,
     /// Only events of this category. Only administrators see those of security.

@@ -59,7 +59,7 @@ pub struct Consume {
         allow_negative_numbers = true
     )]
     offset: Option<i64>,
-    /// At this time: 2026-01-31T12:00:00Z, milliseconds since 1970, or an age such as 15m.
+    /// At this time: 2026-01-31T12:00:00Z, Unix time, or an age such as 15m.
     #[arg(long, group = "start", help_heading = "Start", value_name = "TIME")]
     #[arg(value_parser = units::parse_time, allow_hyphen_values = true)]
     since: Option<i64>,

@@ -106,11 +106,21 @@ impl Printer {
         Ok(text.into_bytes())
     }
 
+    /// Leaves out the parts of a record that are not printed.
     fn report_decoding(&mut self, records: &[FoundRecord]) {
-        for warning in records
-            .iter()
-            .filter_map(|record| parts(record).find_map(undecoded))
-        {
+        let prints = |piece: Piece| match &self.format {
+            Format::Template(Template(pieces)) => pieces.contains(&piece),
+            Format::Table | Format::Json => true,
+        };
+        let [key, value, headers] = [Piece::Key, Piece::Value, Piece::Headers].map(prints);
+        for record in records {
+            let of_headers = record.headers.iter().map(|header| (headers, &header.value));
+            let warning = [(key, &record.key), (value, &record.value)]
+                .into_iter()
+                .chain(of_headers)
+                .filter(|(is_printed, _)| *is_printed)
+                .find_map(|(_, bytes)| undecoded(bytes.as_ref()?));
+            let Some(warning) = warning else { continue };
             if self.undecoded_count == 0 {
                 output::note(&warning);
             }

@@ -54,7 +54,7 @@ pub struct ShowHistory {
     /// Of this group.
     #[arg(long, value_name = "ID", group = "subject")]
     group: Option<String>,
-    /// Only after this time: 2026-01-31T12:00:00Z, milliseconds since 1970, or an age such as 15m.
+    /// Only after this time: 2026-01-31T12:00:00Z, Unix time, or an age such as 15m.
     #[arg(long, value_name = "TIME", value_parser = units::parse_time, allow_hyphen_values = true)]
     since: Option<i64>,
     /// List each sample instead of charts.

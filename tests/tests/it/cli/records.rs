@@ -117,7 +117,7 @@ fn a_copy_equals_its_original(cluster: &Cluster, operator: &Operator) {
 fn filters_and_starts_select_records(operator: &Operator) {
     produce(
         operator,
-        "live -p 0 --key-separator = --time 1000",
+        "live -p 0 --key-separator = --time 1970-01-01T00:00:01Z",
         "a=one\nb=two\n",
     );
     produce(
@@ -157,6 +157,15 @@ fn filters_and_starts_select_records(operator: &Operator) {
         ),
         "live:0:3:2000:a:to=eu:4:four\n"
     );
+    for (format, warns) in [("%k", true), ("%v", false)] {
+        let read = operator.run(&format!(
+            "topic consume live --key-format int64 --format {format}"
+        ));
+        assert!(
+            read.success && read.stderr.contains("not decoded") == warns,
+            "{read:?}"
+        );
+    }
     operator.assert_fails("topic consume absent", "absent");
 }
 
