@@ -2,8 +2,10 @@
 //! lists the ports that show its health. They need no shell and no open port, only the right to the data folder.
 //!
 //! Invariant: the launcher removes `ready`, then takes `advertise`, and writes `ready` once clients are served. So an
-//! address that is still there while the cluster is healthy will never be taken.
+//! address that is still there while the cluster is healthy will never be taken. An address counts only while its
+//! sender holds a lock on the file, so one that an interrupted command left behind serves no later start.
 
+use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
@@ -50,7 +52,7 @@ pub async fn check_health(data_dir: &Path) -> anyhow::Result<()> {
 pub async fn take_address(data_dir: &Path) -> anyhow::Result<Advertised> {
     let file = data_dir.join(ADVERTISE);
     loop {
-        if let Some(text) = read(&file)? {
+        if let Some(text) = read_if_locked(&file)? {
             remove(&file)?;
             return Advertised::parse(text.trim())
                 .map_err(|why| anyhow!("{}: {why}", file.display()));
@@ -64,6 +66,7 @@ pub async fn send_address(data_dir: &Path, address: &Advertised) -> anyhow::Resu
     std::fs::create_dir_all(data_dir)
         .with_context(|| format!("cannot create {}; check --data-dir", data_dir.display()))?;
     write(data_dir, ADVERTISE, &address.to_string())?;
+    let _locked = lock(&data_dir.join(ADVERTISE))?;
     let deadline = Instant::now() + START_DEADLINE;
     let mut health = check_health(data_dir).await;
     while health.is_err() && Instant::now() < deadline {
@@ -82,6 +85,28 @@ pub async fn send_address(data_dir: &Path, address: &Advertised) -> anyhow::Resu
         "the cluster has its address already; start it again with --advertise later"
     );
     health
+}
+
+fn lock(file: &Path) -> anyhow::Result<File> {
+    let cannot = || format!("cannot lock {}", file.display());
+    let opened = File::options()
+        .write(true)
+        .open(file)
+        .with_context(cannot)?;
+    opened.lock().with_context(cannot)?;
+    Ok(opened)
+}
+
+fn read_if_locked(file: &Path) -> anyhow::Result<Option<String>> {
+    let text = File::open(file).and_then(|opened| match opened.try_lock_shared() {
+        Ok(()) => Ok(None),
+        Err(TryLockError::WouldBlock) => std::io::read_to_string(&opened).map(Some),
+        Err(TryLockError::Error(error)) => Err(error),
+    });
+    match text {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        text => text.with_context(|| format!("cannot read {}", file.display())),
+    }
 }
 
 fn read(file: &Path) -> anyhow::Result<Option<String>> {
@@ -109,6 +134,17 @@ fn remove(file: &Path) -> anyhow::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_address_whose_sender_has_ended_is_not_taken() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join(ADVERTISE);
+        assert_eq!(read_if_locked(&file).unwrap(), None);
+        write(folder.path(), ADVERTISE, "a:1").unwrap();
+        assert_eq!(read_if_locked(&file).unwrap(), None);
+        let _locked = lock(&file).unwrap();
+        assert_eq!(read_if_locked(&file).unwrap().as_deref(), Some("a:1"));
+    }
 
     #[tokio::test]
     async fn an_address_serves_one_start_and_a_second_one_is_refused() {
