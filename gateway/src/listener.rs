@@ -85,7 +85,7 @@ pub async fn bind_all(config: &Config, policies: &Policies) -> anyhow::Result<Ve
     for entry in config.listener_addresses().map_err(|why| anyhow!(why))? {
         let socket = TcpListener::bind(entry.listen)
             .await
-            .with_context(|| format!("cannot listen on {}; is it in use?", entry.listen))?;
+            .with_context(|| format!("cannot listen on {}", entry.listen))?;
         let bound = socket.local_addr()?;
         if !entry.authenticates() {
             warn_if_open(

@@ -279,6 +279,13 @@ fn configure(
             reach.listen_host()
         ));
     }
+    if reach.may_lack_listen() {
+        output::note(&format!(
+            "warning: clients get the host {}, but Kafka and the console listen only on {}; add --listen",
+            reach.advertised_host(),
+            reach.listen_host()
+        ));
+    }
     let secrets = layout
         .secure
         .then(|| Secrets::prepare(data_dir, reach.advertised_host()))

@@ -47,10 +47,14 @@ impl Advertise {
 
 impl Advertised {
     pub fn parse(text: &str) -> Result<Self, String> {
+        let invalid = || "expected HOST or HOST:PORT, such as localhost:19092".to_owned();
         let (host, port) = match (parse_host(text), Address::to_connect("", text)) {
             (Ok(host), _) => (host, None),
-            (_, Ok(address)) => (parse_host(address.host)?, Some(address.port)),
-            _ => return Err("expected HOST or HOST:PORT, such as localhost:19092".to_owned()),
+            (_, Ok(address)) => (
+                parse_host(address.host).map_err(|_| invalid())?,
+                Some(address.port),
+            ),
+            _ => return Err(invalid()),
         };
         if ip_of(&host).is_some_and(|ip| ip.is_unspecified()) {
             return Err(format!(
@@ -81,8 +85,12 @@ impl Reach {
     }
 
     pub fn leaves_loopback(&self) -> bool {
-        let host = self.listen_host();
-        host != "localhost" && !ip_of(host).is_some_and(|ip| ip.is_loopback())
+        !is_loopback(self.listen_host())
+    }
+
+    /// Whether clients get a host that leads to the listeners only through a proxy or tunnel.
+    pub fn may_lack_listen(&self) -> bool {
+        self.listen.is_none() && !is_loopback(self.advertised_host())
     }
 
     pub fn advertised_host(&self) -> &str {
@@ -107,10 +115,15 @@ pub fn parse_host(text: &str) -> Result<String, String> {
         Ok(_) => format!("[{text}]"),
         Err(_) => text.to_owned(),
     };
-    let is_valid = Address::to_connect("", &format!("{host}:1")).is_ok();
+    let is_port = text.parse::<u16>().is_ok();
+    let is_valid = !is_port && Address::to_connect("", &format!("{host}:1")).is_ok();
     is_valid
         .then_some(host)
         .ok_or_else(|| "expected a host without a port, such as 0.0.0.0".to_owned())
+}
+
+fn is_loopback(host: &str) -> bool {
+    host == "localhost" || ip_of(host).is_some_and(|ip| ip.is_loopback())
 }
 
 fn ip_of(host: &str) -> Option<IpAddr> {
@@ -151,5 +164,30 @@ mod tests {
             assert!(Advertise::parse(text).is_err(), "{text}");
         }
         assert!(parse_host("0.0.0.0:9092").is_err());
+    }
+
+    #[test]
+    fn a_port_is_not_taken_for_a_host() {
+        for text in ["19092", "19092:9092"] {
+            let why = Advertise::parse(text).unwrap_err();
+            assert!(why.contains("HOST:PORT"), "{why}");
+        }
+        assert!(parse_host("9092").is_err());
+    }
+
+    #[test]
+    fn another_host_without_listen_is_noticed() {
+        for (listen, advertise, expected) in [
+            (None, "kafka", true),
+            (None, "localhost:19092", false),
+            (Some("127.0.0.1"), "kafka", false),
+            (Some("0.0.0.0"), "kafka", false),
+        ] {
+            let reach = Reach {
+                listen: listen.map(str::to_owned),
+                advertised: Some(Advertised::parse(advertise).unwrap()),
+            };
+            assert_eq!(reach.may_lack_listen(), expected, "{reach:?}");
+        }
     }
 }
