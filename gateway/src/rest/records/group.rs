@@ -113,6 +113,9 @@ async fn fetch(
     group: &str,
     wanted: v1::TopicPartitions,
 ) -> Result<Vec<v1::CommittedOffset>, ErrorCode> {
+    // This may be the cluster's first group. Kafka clients get the topic through FindCoordinator.
+    let ensured = context.services.ensure_offsets_topic().await;
+    ensured.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
     let error_of = |answer: &v1::FetchOffsetsResponse| {
         let first = answer.groups.first();
         first.map_or(GroupError::NotCoordinator, v1::GroupOffsets::error)
