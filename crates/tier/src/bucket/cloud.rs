@@ -188,11 +188,17 @@ impl Server for Cloud {
                 paths.push(Ok(self.path(key)?));
             }
             let mut outcomes = store.delete_stream(stream::iter(paths).boxed());
+            let mut has_not_found = false;
             while let Some(outcome) = outcomes.next().await {
                 match outcome {
-                    Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
+                    Ok(_) => {}
+                    Err(object_store::Error::NotFound { .. }) => has_not_found = true,
                     Err(error) => return Err(failure("", &error)),
                 }
+            }
+            // The library drops the error code of each object. A listing fails if it is the bucket that is missing.
+            if has_not_found && let Some(key) = keys.first() {
+                self.page(key, None, None).await?;
             }
             Ok(())
         })

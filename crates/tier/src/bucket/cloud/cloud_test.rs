@@ -151,3 +151,54 @@ async fn errors_name_their_cause_and_no_secret() {
         );
     }
 }
+
+/// The answer to a deletion, with this status for its only object.
+fn deleted(id: &str, status: u16) -> String {
+    let body = format!("--b\r\ncontent-id: {id}\r\n\r\nHTTP/1.1 {status} Why\r\n\r\n\r\n--b--\r\n");
+    let kind = "content-type: multipart/mixed; boundary=b\r\nconnection:";
+    answer(202, &body).replace("connection:", kind)
+}
+
+#[tokio::test]
+async fn a_deletion_accepts_a_missing_object_but_no_missing_bucket_or_refusal() {
+    let platforms = [
+        (
+            Platform::Google,
+            ("GOOGLE_BEARER_TOKEN", "t"),
+            "<response-b+0>",
+            "<ListBucketResult></ListBucketResult>",
+            "NoSuchBucket",
+        ),
+        (
+            azure(),
+            ("AZURE_STORAGE_SAS_TOKEN", "sig=s"),
+            "0",
+            "<EnumerationResults><Blobs></Blobs></EnumerationResults>",
+            "ContainerNotFound",
+        ),
+    ];
+    for (platform, identity, id, empty, code) in platforms {
+        let (url, _requests) = serve(vec![
+            deleted(id, 404),
+            answer(200, empty),
+            deleted(id, 404),
+            answer(404, &format!("<Error><Code>{code}</Code></Error>")),
+            deleted(id, 403),
+            deleted(id, 503),
+        ]);
+        let bucket = cloud(platform, &url, &[identity]);
+        bucket.delete(vec!["k".to_owned()]).await.unwrap();
+        for (kind, cause) in [
+            ("refuses", code),
+            ("refuses", "403"),
+            ("unavailable", "503"),
+        ] {
+            let outcome = bucket.delete(vec!["k".to_owned()]).await;
+            let error = outcome.unwrap_err().to_string();
+            assert!(
+                error.contains(kind) && error.contains(cause),
+                "{kind} {cause}: {error}"
+            );
+        }
+    }
+}

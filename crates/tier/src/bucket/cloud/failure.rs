@@ -15,11 +15,9 @@ pub fn failure(key: &str, error: &object_store::Error) -> TierError {
         .find_map(|error| error.downcast_ref::<RetryError>());
     let Some(status) = request.and_then(RetryError::status) else {
         let why = one_line(&error.to_string());
-        return match error {
-            // Parts of the answer to a deletion of several objects.
-            object_store::Error::PermissionDenied { .. }
-            | object_store::Error::Unauthenticated { .. } => TierError::Refused(why),
-            _ => TierError::Unavailable(why),
+        return match status_of_part(error) {
+            None | Some(408 | 429 | 500..) => TierError::Unavailable(why),
+            Some(_) => TierError::Refused(why),
         };
     };
     let status = status.as_u16();
@@ -44,6 +42,19 @@ pub fn failure(key: &str, error: &object_store::Error) -> TierError {
         (501, _) => TierError::Refused(why),
         (408 | 429 | 500.., _) | (_, "BadDigest" | "RequestTimeout") => TierError::Unavailable(why),
         _ => TierError::Refused(why),
+    }
+}
+
+/// The status for one object in the answer to a deletion of several. Azure's is only at the end of the message.
+fn status_of_part(error: &object_store::Error) -> Option<u16> {
+    match error {
+        object_store::Error::Unauthenticated { .. } => Some(401),
+        object_store::Error::PermissionDenied { .. } => Some(403),
+        _ => {
+            let message = error.to_string();
+            let (_, status) = message.strip_suffix(')')?.rsplit_once("(code: ")?;
+            status.parse().ok()
+        }
     }
 }
 
