@@ -144,8 +144,12 @@ impl S3Server {
         );
     }
 
+    /// As on S3, the object may be missing already.
     pub fn delete(&self, key: &str) {
-        self.ok(&self.url(&format!("/{key}")), &["--request", "DELETE"]);
+        if let Err(why) = self.curl(&self.url(&format!("/{key}")), &["--request", "DELETE"]) {
+            let is_missing = self.platform != Platform::S3 && why.contains("error: 404");
+            assert!(is_missing, "deleting {key}: {why}");
+        }
     }
 
     fn create_bucket(&self) -> Result<(), String> {
