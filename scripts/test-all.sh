@@ -3,8 +3,8 @@
 # real Jaeger, the container images with the compose file, answers compared with those of a live Apache Kafka,
 # deliberately broken brokers that the consistency checker has to find, Kafka's own applications through kills, a
 # rolling restart, nine clients behind HAProxy, upgrades from earlier releases and back, the catch-up of a replica,
-# compaction, replication lag, and 10,000 partitions. Needs root for the container engine, and the git history for those
-# releases.
+# compaction, replication lag, the tier against emulators of Google and Azure, and 10,000 partitions. Needs root for the
+# container engine, and the git history for those releases.
 #
 # Long tests that hang are stopped, which counts as a failure.
 #
@@ -33,6 +33,7 @@ make_test() {
 
 stage "make test" make_test
 stage "portable form" check scripts/test-portable.sh
+stage "buckets at Google and Azure" check scripts/test-buckets.sh
 stage "more seeds of the simulation" cargo_tests env CHRONIK_SIMULATION_SEEDS=6..100 \
     cargo test --release --locked --workspace --test simulation seeds_keep
 stage "Kafka Streams and Kafka Connect" check scripts/install-test-tools.sh apps
