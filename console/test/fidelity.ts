@@ -205,7 +205,7 @@ await step("abort a transaction", async () => {
   const search = { path: { name: "samples" }, body: { limit: 1 } };
   while (!(await rest("POST /v1/topics/{name}/records/search", search)).open_transactions?.length);
   await visit("topics/samples");
-  await sees(/Partition 0: left out [\d,]+ offsets? from \d+ on/);
+  await sees(/Partition 0: left out [\d,]+ offsets? from offset \d+ on/);
   await main.getByRole("link", { name: "open transaction" }).click();
   producer.kill("SIGKILL");
   await button("Abort").click();

@@ -99,6 +99,7 @@ await step("keys and values have formats", async () => {
   await sees('{"page":"cart"}', row("4711"));
   await finds({ "Keys as": "", Key: "", "Values as": "json", Field: "value.page" }, []);
   await sees("Left out 1 record that could not be decoded");
+  await sees("Nothing found in the records that could be read.");
 });
 
 await step("partitions are filtered", async () => {

@@ -724,7 +724,8 @@ export interface components {
       | "memory-over-budget"
       | "broker-ports-unbound"
       | "oauth-keys-missing"
-      | "oauth-keys-outdated";
+      | "oauth-keys-outdated"
+      | "oauth-keys-unknown";
     ProcessUsage: {
       certificate_expiry_ms?: Int | null;
       clock_offset_ms?: Int | null;

@@ -45,7 +45,7 @@ function targetOf(values: Values): Api["NewOffsetReset"] {
 }
 
 function effect({ old_offset, new_offset }: Api["ResetPartition"]) {
-  if (old_offset == null) return null;
+  if (old_offset == null) return <Badge>new</Badge>;
   const shift = BigInt(new_offset) - BigInt(old_offset);
   if (shift > 0) return <Badge tone="warn">skips {count(shift)}</Badge>;
   return <Badge>{shift ? `repeats ${count(-shift)}` : "no change"}</Badge>;

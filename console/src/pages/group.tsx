@@ -8,7 +8,20 @@ import { link, useParams } from "../router";
 import { Charts } from "../ui/chart";
 import { Opens } from "../ui/dialog";
 import { Confirm } from "../ui/form";
-import { Badge, Bar, brokerLink, Facts, Heading, lagOf, Loaded, shown, Tabs, topicLink } from "../ui/parts";
+import {
+  Badge,
+  Bar,
+  brokerLink,
+  Facts,
+  Heading,
+  lagOf,
+  Loaded,
+  Notice,
+  shown,
+  Tabs,
+  topicLink,
+  WHY_INCOMPLETE,
+} from "../ui/parts";
 import { type Column, Filters, LongTable, SwitchFilter, TextFilter } from "../ui/table";
 import { CopyOffsets, DeleteOffsets, ResetOffsets } from "./group-offsets";
 import { groupState } from "./groups";
@@ -135,6 +148,9 @@ export function Group({ id }: { id: string }) {
                 Coordinator: brokerLink(group.coordinator),
               }}
             />
+            <Notice tone="warn">
+              {group.lag_incomplete && `The lag is incomplete. Possible causes: ${WHY_INCOMPLETE}`}
+            </Notice>
             {has("read") && <Charts of={{ group: id }} kinds={["lag", "consumed"]} />}
             <Tabs
               views={{

@@ -60,7 +60,12 @@ export function Partitions() {
       <Heading title="Partitions" />
       <Filters>
         <TextFilter label="Exact topic" param="topic" />
-        <ChoiceFilter label="Broker" param="broker" values={brokers.map((one) => String(one.broker_id))} />
+        <ChoiceFilter
+          label="Broker"
+          param="broker"
+          prefix="Broker "
+          values={brokers.map((one) => String(one.broker_id))}
+        />
         <ChoiceFilter label="State" param="state" values={STATES} />
         {!isNarrow && <SwitchFilter label="Internal topics" param="internal" />}
       </Filters>

@@ -15,8 +15,8 @@ function Waiting(open: Api["OpenTransaction"]) {
   const href = link(["transactions"], { search: id ?? undefined, state: id == null ? "Ongoing" : undefined });
   return (
     <p>
-      Partition {open.partition}: left out {plural(open.waiting_offsets, "offset")} from {exact(open.start_offset)} on,
-      behind {has("read") ? <a href={href}>{name}</a> : name}
+      Partition {open.partition}: left out {plural(open.waiting_offsets, "offset")} from offset{" "}
+      {exact(open.start_offset)} on, behind {has("read") ? <a href={href}>{name}</a> : name}
       {id == null && open.producer_id != null && ` of producer ${open.producer_id}`}.
     </p>
   );
@@ -45,10 +45,16 @@ export function LeftOut({ problems, openTransactions, undecoded, undecodedCause 
           </button>
         </Notice>
       )}
-      <Notice tone="warn">
-        {undecoded > 0 &&
-          `Left out ${plural(undecoded, "record")} that could not be decoded, and may match. ${undecodedCause ?? ""}`}
-      </Notice>
+      {undecoded > 0 && (
+        <Notice tone="warn">
+          <p>Left out {plural(undecoded, "record")} that could not be decoded, and may match.</p>
+          {undecodedCause && (
+            <p>
+              {undecoded > 1 ? "One cause" : "Cause"}: {undecodedCause}
+            </p>
+          )}
+        </Notice>
+      )}
     </>
   );
 }

@@ -11,6 +11,8 @@ const BLANK: Draft = { format: "text", text: "" };
 /** A change of these can lead to another partition. */
 const PLACING_FIELDS = /^(topic|key(-.+)?)$/;
 
+const JSON_FORMATS = ["registry", "msgpack", "cbor"];
+
 type Subject = Api["SubjectSchema"] | null;
 
 function SchemaFields({ label, name, schema }: { label: string; name: string; schema?: Subject }) {
@@ -22,7 +24,6 @@ function SchemaFields({ label, name, schema }: { label: string; name: string; sc
         type="number"
         min={0}
         placeholder="The topic's latest"
-        hint={`Write the ${name} as JSON`}
         defaultValue={schema?.id.toString()}
       />
       {schema?.messages.length !== 0 && (
@@ -59,7 +60,14 @@ function BytesField(props: BytesProps & { formats: Record<string, string>; onFor
   };
   return (
     <>
-      <Lines label={label} name={name} rows={rows} defaultValue={draft.text} disabled={format === "null"} />
+      <Lines
+        label={label}
+        name={name}
+        rows={rows}
+        defaultValue={draft.text}
+        placeholder={JSON_FORMATS.includes(format) ? "JSON" : undefined}
+        disabled={format === "null"}
+      />
       <Choice
         label={`${label} as`}
         name={`${name}-format`}

@@ -97,11 +97,12 @@ function columnsOf(open: (record: Found) => void): Column<Found>[] {
   ];
 }
 
-function whyEmpty({ activity, hasMore, scannedRecords, openTransactions }: Progress): string {
+function whyEmpty({ activity, hasMore, scannedRecords, openTransactions, undecoded, problems }: Progress): string {
   if (activity) return activity === "following" ? "Waiting for records…" : "Searching…";
   if (hasMore) return "Nothing found so far.";
-  if (scannedRecords) return "No record matches.";
-  return openTransactions.length ? "No records before the open transaction." : "No records.";
+  if (openTransactions.length || undecoded || problems.length)
+    return "Nothing found in the records that could be read.";
+  return scannedRecords ? "No record matches." : "No records.";
 }
 
 function Results({ topic }: { topic: string }) {
@@ -134,6 +135,7 @@ function Results({ topic }: { topic: string }) {
           {activity === "searching" && <button onClick={() => search.stop()}>Stop</button>}
           <button
             disabled={Boolean(params.until)}
+            title={params.until && "A search with an end cannot follow"}
             onClick={() => (follows ? search.stop() : void search.run("following"))}
           >
             {follows ? "Pause" : "Follow"}

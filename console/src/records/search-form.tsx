@@ -6,7 +6,7 @@ import { type Api, messageOf } from "../api/client";
 import { parseIds, parseInteger } from "../format";
 import { setParams, useParams } from "../router";
 import { parseTime } from "../time";
-import { Check, Choice, Field, valuesOf, type Values } from "../ui/form";
+import { Check, Choice, Field, Row, valuesOf, type Values } from "../ui/form";
 import { Notice } from "../ui/parts";
 import { TimeField } from "../ui/time-field";
 import { READ_FORMATS } from "./bytes";
@@ -16,7 +16,7 @@ import type { Formats } from "./whole";
 type Params = Record<string, string | undefined>;
 
 const STARTS = { newest: "Newest", oldest: "Oldest", time: "Time", offset: "Offset" };
-const ENDS = { "": "The end", time: "Time", offset: "Offset" };
+const ENDS = { "": "No limit", time: "Time", offset: "Offset" };
 const FORMATS = { "": "Automatic", ...READ_FORMATS };
 const FIELDS = "from offset until end_offset partitions text key header regex uncommitted key_format value_format";
 
@@ -54,6 +54,14 @@ function paramsOf(values: Values, conditionCount: number): Params {
     fields: conditions.filter(Boolean).join("\n"),
   };
 }
+
+/** A row of their own keeps them together when the form wraps. */
+const FormatChoices = () => (
+  <Row>
+    <Choice label="Keys as" name="key_format" options={FORMATS} />
+    <Choice label="Values as" name="value_format" options={FORMATS} />
+  </Row>
+);
 
 export function SearchForm() {
   const params = useParams();
@@ -95,11 +103,10 @@ export function SearchForm() {
           <TimeField key={`end-${params.end_time ?? ""}`} label="End time" name="end_time" initial={params.end_time} />
         )}
         <Field label="Partitions" placeholder="All" {...field("partitions")} />
-        <Choice label="Keys as" name="key_format" options={FORMATS} />
-        <Choice label="Values as" name="value_format" options={FORMATS} />
+        <FormatChoices />
       </div>
       <div class="row">
-        <Field label="Contains" type="search" placeholder="Text in key, value or headers" {...field("text")} />
+        <Field label="Contains" type="search" placeholder="In key, value or headers" {...field("text")} />
         <Field label="Key" placeholder="Exact key" {...field("key")} />
         <Field label="Header" placeholder="name=value" {...field("header")} />
         {conditions.map((text, at) => (
@@ -107,15 +114,18 @@ export function SearchForm() {
             key={at}
             label={at ? `Field ${at + 1}` : "Field"}
             name={`field-${at}`}
+            class="long"
             placeholder="value.total>100"
             defaultValue={text}
           />
         ))}
-        <button class="primary">Search</button>
       </div>
-      <div class="words">
+      <div class="filters">
         <Check label="Regular expression" name="regex" initial={Boolean(params.regex)} />
         <Check label="Also open and aborted transactions" name="uncommitted" initial={Boolean(params.uncommitted)} />
+        <div class="actions">
+          <button class="primary">Search</button>
+        </div>
       </div>
       <Notice tone="bad">{error}</Notice>
     </form>

@@ -34,7 +34,7 @@ function Branch({ node: { text, children }, path, onFilter }: Props & { node: No
       <button class="link" aria-expanded={shown > 0} onClick={() => setShown(shown ? 0 : PAGE_NODES)}>
         {name}
       </button>{" "}
-      <small>{plural(children.length, text === "[]" ? "item" : "field")}</small>
+      <small>({plural(children.length, text === "[]" ? "item" : "field")})</small>
       {shown > 0 && (
         <ul>
           {children.slice(0, shown).map((child, at) => (

@@ -1,7 +1,7 @@
 // Forms. The browser keeps the values, and an error leaves them in place.
 
 import type { InputHTMLAttributes, TargetedEvent } from "preact";
-import { useId, useRef, useState } from "preact/hooks";
+import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { messageOf } from "../api/client";
 import { refresh } from "../api/poll";
 import { closeDialog, Dialog, dialog, type DialogProps, toast } from "./dialog";
@@ -74,6 +74,11 @@ export function FormDialog({ submit, danger, disabled, action, onInput, children
     if (dialog.value === own) closeDialog();
     toast.set(done);
   });
+  const footer = useRef<HTMLElement>(null);
+  // In a tall dialog, the error and the buttons would be below the edge.
+  useLayoutEffect(() => {
+    if (error) footer.current?.scrollIntoView();
+  }, [error]);
   return (
     <Dialog {...frame}>
       <form
@@ -86,7 +91,7 @@ export function FormDialog({ submit, danger, disabled, action, onInput, children
       >
         {children}
         <Notice tone="bad">{error}</Notice>
-        <footer class="actions">
+        <footer ref={footer} class="actions">
           <button type="button" onClick={closeDialog}>
             {busy ? "Hide" : "Cancel"}
           </button>
@@ -151,7 +156,7 @@ export function Lines({
   label,
   hint,
   ...area
-}: Labelled & { rows: number; defaultValue?: string; disabled?: boolean }) {
+}: Labelled & { rows: number; defaultValue?: string; placeholder?: string; disabled?: boolean }) {
   const id = useId();
   return (
     <Frame {...{ id, label, hint }}>

@@ -130,10 +130,13 @@ export function Tabs({ views }: { views: Record<string, ComponentChildren> }) {
 /** Groups and transactions may have the empty id. */
 export const shown = (id: string) => visible(id.trim() ? id : JSON.stringify(id));
 
+export const WHY_INCOMPLETE =
+  "a broker did not answer or is older, an offset is beyond the end, a share group has not fetched yet, or ACLs hide a topic.";
+
 export function lagOf({ lag, lag_incomplete }: { lag?: Maybe; lag_incomplete?: boolean }) {
   if (!lag_incomplete) return count(lag);
   return (
-    <span title="A broker did not answer or is older, an offset is beyond the end, or ACLs hide a topic">
+    <span title={`Possible causes: ${WHY_INCOMPLETE}`}>
       <Badge tone="warn">incomplete</Badge> {count(lag)}
     </span>
   );

@@ -174,7 +174,8 @@ export function TextFilter({ label, param = "search" }: { label: string; param?:
   );
 }
 
-export function ChoiceFilter({ label, param, values }: { label: string; param: string; values: readonly string[] }) {
+export function ChoiceFilter(props: { label: string; param: string; values: readonly string[]; prefix?: string }) {
+  const { label, param, values, prefix } = props;
   return (
     <select
       aria-label={label}
@@ -183,7 +184,10 @@ export function ChoiceFilter({ label, param, values }: { label: string; param: s
     >
       <option value="">Any {label.toLowerCase()}</option>
       {values.map((value) => (
-        <option key={value}>{value}</option>
+        <option key={value} value={value}>
+          {prefix}
+          {value}
+        </option>
       ))}
     </select>
   );

@@ -5,13 +5,16 @@ import { preciseTime } from "../format";
 import { parseTime } from "../time";
 import { Field } from "./form";
 
+const FORMS = "A date, Unix time, or an age (1h30m)";
+
 const textOf = (ms: number) => preciseTime(ms).replace(/\.000$/, "");
 
 function hintOf(text: string): string {
   try {
-    return textOf(parseTime(text));
+    const result = textOf(parseTime(text));
+    return result === text ? FORMS : result;
   } catch {
-    return "A date, Unix time, or an age such as 1h30m";
+    return FORMS;
   }
 }
 
@@ -22,7 +25,7 @@ export function TimeField({ label, name, initial }: { label: string; name: strin
   return (
     <Field
       {...{ label, name, defaultValue }}
-      class="time"
+      class="long"
       hint={hintOf(text)}
       onInput={(event) => setText(event.currentTarget.value)}
       required
