@@ -96,13 +96,21 @@ impl Ports {
 
     /// Reserves the given port. Fails if a process listens on it.
     pub fn hold(&mut self, port: u16) -> io::Result<()> {
-        let socket = TcpSocket::new_v4()?;
-        // Otherwise connections of the last run in TIME_WAIT would make this fail.
-        socket.set_reuseaddr(true)?;
-        socket.bind(address(port))?;
-        self.held.push((port, socket));
+        // On macOS, 127.0.0.1 can be bound beside a server that listens on all addresses, such as Docker.
+        if !chronik_os::can_share_bound_port() {
+            bind((Ipv4Addr::UNSPECIFIED, port).into())?;
+        }
+        self.held.push((port, bind(address(port))?));
         Ok(())
     }
+}
+
+fn bind(address: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    // Otherwise connections of the last run in TIME_WAIT would make this fail.
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    Ok(socket)
 }
 
 #[cfg(test)]
