@@ -3,6 +3,7 @@
 //! Invariant: a complete line never waits for more input, and memory is bounded whatever the input is.
 
 use std::io::{BufRead as _, BufReader, Read};
+use std::ops::Range;
 
 use anyhow::{Context as _, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -10,12 +11,16 @@ use chronik_rest_types::{NEW_RECORDS_BYTES_MAX, NewRecord, RECORDS_MAX, RecordFo
 use clap::ValueEnum;
 
 use super::json_line;
+use crate::output::counted;
 use crate::text_file::without_mark;
+use crate::units;
 
 /// Keeps a batch below the default of `max.message.bytes`.
 const BATCH_BYTES_MAX: usize = 800 << 10;
 /// Leaves room for decoded JSON beside the record.
 const LINE_BYTES_MAX: usize = 2 * NEW_RECORDS_BYTES_MAX;
+/// As seconds, these are the years from 2001 to 2286. As milliseconds, they are all in early 1970.
+const LIKE_SECONDS: Range<i64> = 1_000_000_000..10_000_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum InputFormat {
@@ -44,6 +49,38 @@ pub struct Batch {
     pub input_bytes: usize,
     /// Why the input ends after these records.
     pub failure: Option<anyhow::Error>,
+}
+
+/// Counts the timestamps that look like seconds. They stay as they are, because an export must import exactly.
+#[derive(Default)]
+pub struct TimesInSeconds {
+    count: usize,
+    /// The first one's line and value.
+    first: Option<(u64, i64)>,
+}
+
+impl TimesInSeconds {
+    pub fn add(&mut self, records: &[Numbered]) {
+        for (line, record) in records {
+            if let Some(time) = record
+                .timestamp_ms
+                .filter(|time| LIKE_SECONDS.contains(time))
+            {
+                self.count += 1;
+                self.first.get_or_insert((*line, time));
+            }
+        }
+    }
+
+    pub fn warning(&self) -> Option<String> {
+        let (line, time) = self.first?;
+        Some(format!(
+            "warning: the timestamp_ms of {} looks like seconds, but is read as milliseconds: {time} in line {line} \
+             is {}; retention may delete such records at once",
+            counted(self.count, "record"),
+            units::exact_time(time)
+        ))
+    }
 }
 
 impl Parser {
@@ -207,6 +244,38 @@ mod tests {
     fn a_file_with_cr_line_ends_is_refused_and_does_not_become_one_record() {
         assert!(failure(&b"a::1\rb::2\r"[..]).contains("end with CR alone"));
         assert!(batches(&b"a::1\rb\n"[..])[0].failure.is_none());
+    }
+
+    #[test]
+    fn timestamps_in_seconds_are_kept_and_get_one_warning() {
+        let parser = Parser {
+            format: InputFormat::Json,
+            template: NewRecord::default(),
+            key_separator: None,
+            repartition: false,
+            key_format: None,
+            value_format: None,
+        };
+        let warning = |times: &[i64]| {
+            let (mut input, mut kept) = (String::new(), Vec::new());
+            for time in times {
+                input += &format!("{{\"timestamp_ms\":{time},\"value\":null}}\n");
+            }
+            let mut in_seconds = TimesInSeconds::default();
+            parser.run(input.as_bytes(), |batch| {
+                in_seconds.add(&batch.records);
+                kept.extend(batch.records.iter().filter_map(|one| one.1.timestamp_ms));
+                true
+            });
+            assert_eq!(kept, times);
+            in_seconds.warning()
+        };
+        assert_eq!(warning(&[-1, 0, 1_000, 1_798_588_801_000]), None);
+        assert_eq!(
+            warning(&[1_798_588_801_000, 1_798_588_801, 1_798_588_802]).unwrap(),
+            "warning: the timestamp_ms of 2 records looks like seconds, but is read as milliseconds: 1798588801 in \
+             line 2 is 1970-01-21T19:36:28.801Z; retention may delete such records at once"
+        );
     }
 
     #[test]

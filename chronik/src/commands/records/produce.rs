@@ -19,7 +19,7 @@ use reqwest::{Method, StatusCode};
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use super::input::{Batch, InputFormat, Numbered, Parser, text_in};
+use super::input::{Batch, InputFormat, Numbered, Parser, TimesInSeconds, text_in};
 use super::{PAUSE, gateways, header, record_format};
 use crate::access::{Access, OutputFormat};
 use crate::commands::cell;
@@ -141,6 +141,7 @@ struct Writer<'a> {
     /// Whether each record gets a line of output.
     lists_records: bool,
     written_count: usize,
+    in_seconds: TimesInSeconds,
 }
 
 impl Produce {
@@ -155,6 +156,7 @@ impl Produce {
             client: gateways(&self.access).await?,
             lists_records: is_one || is_typed || self.access.output == OutputFormat::Json,
             written_count: 0,
+            in_seconds: TimesInSeconds::default(),
         };
         if is_one {
             let refused = writer
@@ -167,7 +169,7 @@ impl Produce {
         }
         let input = text_file::open(&self.file)
             .with_context(|| format!("cannot read {}", self.file.display()))?;
-        let (sender, mut batches) = mpsc::channel::<Batch>(1);
+        let (sender, batches) = mpsc::channel::<Batch>(1);
         // Not a blocking task, for which the runtime would wait at its end.
         std::thread::spawn(move || parser.run(input, |batch| sender.blocking_send(batch).is_ok()));
         if is_typed {
@@ -187,19 +189,13 @@ impl Produce {
         } else {
             progress::bar(size)
         };
-        while let Some(batch) = batches.recv().await {
-            writer.write(batch.records).await?;
-            let written = counted(writer.written_count, "record");
-            if let Some(failure) = batch.failure {
-                return Err(writer.stopped(failure, 0));
-            }
-            bar.inc(batch.input_bytes as u64);
-            bar.set_message(format!(
-                "wrote {written}, {}/s",
-                units::bytes(bar.per_sec() as u64)
-            ));
-        }
+        let outcome = writer.write_all(batches, &bar).await;
         drop(bar);
+        // Also after a failure, because the records before it were written.
+        if let Some(warning) = writer.in_seconds.warning() {
+            output::note(&warning);
+        }
+        outcome?;
         if !writer.lists_records {
             output::print_line(&format!(
                 "wrote {}",
@@ -267,6 +263,30 @@ impl Produce {
 }
 
 impl Writer<'_> {
+    async fn write_all(
+        &mut self,
+        mut batches: mpsc::Receiver<Batch>,
+        bar: &ProgressBar,
+    ) -> anyhow::Result<()> {
+        while let Some(batch) = batches.recv().await {
+            // `--time` has a note of its own.
+            if self.flags.input == InputFormat::Json {
+                self.in_seconds.add(&batch.records);
+            }
+            self.write(batch.records).await?;
+            let written = counted(self.written_count, "record");
+            if let Some(failure) = batch.failure {
+                return Err(self.stopped(failure, 0));
+            }
+            bar.inc(batch.input_bytes as u64);
+            bar.set_message(format!(
+                "wrote {written}, {}/s",
+                units::bytes(bar.per_sec() as u64)
+            ));
+        }
+        Ok(())
+    }
+
     /// Refused records are sent again in halves. That fits a small `max.message.bytes`, and finds the line at fault.
     async fn write(&mut self, records: Vec<Numbered>) -> anyhow::Result<()> {
         let lines: Vec<_> = records.iter().map(|(line, _)| *line).collect();
