@@ -13,12 +13,12 @@ const OFFSETS_MAX: usize = 100_000;
 pub fn read(text: &str, group: &str) -> anyhow::Result<Vec<NewGroupOffset>> {
     let (mut offsets, mut has_groups) = (Vec::new(), None);
     let text = text.replace("\r\n", "\n");
-    // A spreadsheet saves an empty row as its separators.
+    // A spreadsheet saves empty cells at the end of a row, and empty rows, as their separators.
     let is_filler = |c: char| c.is_whitespace() || matches!(c, ',' | ';');
-    for (number, line) in (1..)
-        .zip(text.split(['\n', '\r']))
-        .filter(|(_, line)| !line.chars().all(is_filler))
-    {
+    let lines = text
+        .split(['\n', '\r'])
+        .map(|line| line.trim_end_matches(is_filler));
+    for (number, line) in (1..).zip(lines).filter(|(_, line)| !line.is_empty()) {
         if offsets.is_empty()
             && line
                 .to_lowercase()
@@ -56,7 +56,6 @@ pub fn write(partitions: &[ResetPartition]) -> String {
 
 fn read_line(line: &str) -> Option<(Option<String>, NewGroupOffset)> {
     // From the right, because only a group id can have separators in it.
-    let line = line.trim_end();
     let separator = line.chars().rfind(|c| matches!(c, ',' | ';' | '\t'));
     let mut fields = line.rsplitn(4, separator.unwrap_or(' ')).map(unquoted);
     let offset = fields.next()?.parse().ok().filter(|offset| *offset >= 0)?;
@@ -104,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn tabs_semicolons_and_blanks_separate_too() {
+    fn tabs_semicolons_and_blanks_separate_too_and_lines_may_end_with_separators() {
         let expected = [NewGroupOffset {
             topic: "t".to_owned(),
             partition: 1,
@@ -114,6 +113,9 @@ mod tests {
             "t\t1\t5\n",
             "Topic;Partition;Offset\nt;1;5",
             "t 1 5",
+            "Topic,Partition,Offset,\r\nt,1,5,\r\n",
+            "t;1;5;;\n",
+            "other,t,0,1,\n\"a,\"\"b\",t,1,5,",
             "a,\"b\tt\t1\t5\t",
         ] {
             assert_eq!(read(text, GROUP).unwrap(), expected, "{text}");
@@ -132,6 +134,7 @@ mod tests {
         for (text, cause) in [
             ("t,0,1\nt,1,9E+15", "line 2"),
             ("t,0,1\r\n\r\nt,1,", "line 3"),
+            ("t,0,1,\nt,1,,", "line 2"),
             ("t;0;1,234", "line 1"),
             ("t,0,-1", "line 1"),
             ("t,0,1\nt,1,1,234", "line 2"),
