@@ -33,6 +33,7 @@ pub mod system_calls;
 pub mod terminal;
 pub mod tools;
 pub mod traces;
+pub mod transactions;
 
 pub mod figures;
 pub mod turn;

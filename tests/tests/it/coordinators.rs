@@ -5,12 +5,11 @@ use std::time::Duration;
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::tools::{python, run_ok};
+use chronik_tests::transactions::{Producers, expect_committed};
 use chronik_tests::wait::{holds, wait_for};
 use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use reqwest::Method;
 use serde_json::{Value, json};
-
-use crate::transactions::{Producers, expect_committed};
 
 const DEADLINE: Duration = Duration::from_secs(120);
 

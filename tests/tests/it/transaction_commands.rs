@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::operator::Operator;
+use chronik_tests::transactions::{Producers, expect_committed};
 use chronik_tests::wait::{holds, wait_quietly_for};
 use reqwest::Method;
 use serde_json::json;
 
 use crate::group_commands::columns;
-use crate::transactions::{Producers, expect_committed};
 
 const DEADLINE: Duration = Duration::from_secs(90);
 const FIND: &str = "transaction find-hanging --idle-ms-min 0 --topic t";

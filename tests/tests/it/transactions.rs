@@ -7,67 +7,14 @@ use std::time::Duration;
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kafka_tools::KafkaTools;
 use chronik_tests::kcat::Kcat;
+use chronik_tests::mirror::{COMMITTED, UNCOMMITTED};
 use chronik_tests::process::{ProcessId, Talking};
-use chronik_tests::tools::{kafka_tool, python, run_franz_go, words};
+use chronik_tests::tools::{kafka_tool, run_franz_go, words};
+use chronik_tests::transactions::{Producers, expect_committed, read};
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(120);
-
-const COMMITTED: &str = "read_committed";
-const UNCOMMITTED: &str = "read_uncommitted";
-
-/// The values of a partition in their order, as a reader with this isolation level sees them.
-fn read(cluster: &Cluster, topic: &str, partition: u32, isolation: &str) -> Vec<String> {
-    let options = format!("-p {partition} -o beginning -X isolation.level={isolation}");
-    let output = Kcat::of(cluster, topic, DEADLINE).read(&options);
-    output.lines().map(str::to_owned).collect()
-}
-
-/// Waits until readers of committed records see exactly these values. The markers of a transaction may be written after
-/// its client has the answer.
-pub fn expect_committed<S: AsRef<str>>(
-    cluster: &Cluster,
-    topic: &str,
-    partition: u32,
-    expected: &[S],
-) {
-    let expected: Vec<&str> = expected.iter().map(AsRef::as_ref).collect();
-    wait_for(&format!("{topic}-{partition}"), DEADLINE, || {
-        let seen = read(cluster, topic, partition, COMMITTED);
-        let told = format!("{} values, the last is {:?}", seen.len(), seen.last());
-        holds(seen == expected, told)
-    });
-}
-
-/// Transactional producers of librdkafka in one process.
-pub struct Producers(Talking);
-
-impl Producers {
-    pub fn start(cluster: &Cluster) -> Producers {
-        let mut command = python("transactions.py", &[&cluster.bootstrap()]);
-        let log = cluster.file("transactions.log");
-        Producers(Talking::spawn("transactions.py", &mut command, &log))
-    }
-
-    /// Runs a command, and returns why it failed.
-    pub fn try_to(&mut self, command: &str) -> Result<(), String> {
-        self.0.say(&format!("{command}\n"));
-        let answer = self
-            .0
-            .wait_for_line(command, DEADLINE, |line| Some(line.to_owned()));
-        match answer.starts_with("ok ") {
-            true => Ok(()),
-            false => Err(answer),
-        }
-    }
-
-    pub fn run(&mut self, commands: &[&str]) {
-        for command in commands {
-            self.try_to(command).unwrap_or_else(|why| panic!("{why}"));
-        }
-    }
-}
 
 #[test]
 fn librdkafka_commits_aborts_and_is_fenced() {
@@ -106,7 +53,7 @@ fn librdkafka_commits_aborts_and_is_fenced() {
     producers.run(&["begin b", "send b t 0 kept-4", "commit b"]);
     let committed = ["kept-1", "kept-2", "kept-3", "kept-4"];
     expect_committed(&cluster, "t", 0, &committed);
-    producers.0.finish(DEADLINE);
+    producers.finish();
     cluster.leave();
 }
 
@@ -256,7 +203,7 @@ fn kafka_transactions_shows_transactions_and_aborts_one() {
     let arguments = words("abort --topic t --partition 0 --start-offset 0");
     kafka_transactions(&tools, &arguments);
     expect_committed(&cluster, "t", 0, &["kept"]);
-    producers.0.finish(DEADLINE);
+    producers.finish();
     cluster.assert_sound();
     cluster.stop();
 }

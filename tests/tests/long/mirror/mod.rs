@@ -9,6 +9,7 @@ mod logins;
 mod mistakes;
 mod moves;
 mod producers;
+mod restored;
 mod switching;
 mod sync;
 
