@@ -11,6 +11,7 @@ use chronik_tests::mirror::{
     Application, COMMITTED, DEADLINE, Log, UNCOMMITTED, assert_group_continues, assert_same,
     assert_takes_transactions, assert_within, kcat, quick, read, start_kafka,
 };
+use chronik_tests::operator::Operator;
 use chronik_tests::tools::words;
 use chronik_tests::wait::{holds, wait_quietly_for};
 
@@ -30,6 +31,16 @@ fn newest_by_key(log: &Log) -> BTreeMap<&str, &str> {
 
 fn has_aborted(log: &Log) -> bool {
     log.values().any(|record| record.contains("aborted"))
+}
+
+fn expect_mirror_mark(cluster: &Cluster, is_marked: bool) {
+    for line in ["topic list", "topic describe orders", "topic stats orders"] {
+        wait_quietly_for(&format!("the mark in `{line}`"), DEADLINE, || {
+            let shown = Operator::of(cluster).run(line).stdout;
+            let is_right = shown.contains("orders") && shown.contains("mirror:kafka") == is_marked;
+            holds(is_right, shown)
+        });
+    }
 }
 
 /// Kafka goes on compacting, so the copy also has records that Kafka has removed since.
@@ -70,6 +81,7 @@ fn the_guide_moves_transactions_a_compacted_topic_and_a_group_from_apache_kafka(
     assert!(guide.run("2. Copy").contains("caught up: 2 topics"));
     cluster.wait_until_spread();
     assert!(guide.run("3. Try it").contains("copying"));
+    expect_mirror_mark(&cluster, true);
     let refused = kcat(&new, "orders").try_write("", "too early\n");
     assert!(refused.stderr.contains("Invalid topic"), "{refused:?}");
 
@@ -88,6 +100,7 @@ fn the_guide_moves_transactions_a_compacted_topic_and_a_group_from_apache_kafka(
             .contains("writable here now: 2 topics")
     );
 
+    expect_mirror_mark(&cluster, false);
     let orders = kcat(&new, "orders");
     assert_same(&kcat(&old, "orders"), &orders);
     assert!(has_aborted(&read(&orders, UNCOMMITTED)));

@@ -27,7 +27,7 @@ fn a_plan_is_saved_checked_carried_out_and_undone() {
         );
     };
     let [plan, undo, even] =
-        ["plan", "undo", "even"].map(|name| cluster.file(name).display().to_string());
+        ["plan", "undo(1)", "even"].map(|name| cluster.file(name).display().to_string());
 
     text(
         &operator,
@@ -61,6 +61,9 @@ fn a_plan_is_saved_checked_carried_out_and_undone() {
     let line = format!("partition reassign --plan {plan} --save-undo {undo} --wait");
     let mut terminal = Terminal::run(operator.command(&line));
     assert!(terminal.succeeds(), "{}", terminal.shown());
+    terminal.wait_for(&format!(
+        "to move back: chronik partition reassign --plan '{undo}'"
+    ));
     terminal.wait_for("moved 2 partitions");
     assert_settled_on([[2, 3], [3, 2]]);
     let undone = operator.run(&format!("partition reassign --plan {undo} --wait"));

@@ -15,7 +15,10 @@ const RECORDS: u64 = 24_000;
 
 #[test]
 fn sealed_segments_leave_the_disks_and_are_read_from_the_bucket() {
-    let mut tiered = Tiered::start("tier-reading", &[]);
+    let mut tiered = Tiered::start(
+        "tier-reading",
+        &[("CHRONIK_CONTROLLER_SAMPLE_INTERVAL_MS", "1000")],
+    );
     let tools = KafkaTools::start(&tiered.cluster);
     // Large enough for an upload in parts.
     tiered.create("old", json!({"segment.bytes": (20 * MIB).to_string()}));
@@ -68,12 +71,40 @@ fn sealed_segments_leave_the_disks_and_are_read_from_the_bucket() {
         });
     }
     kafka_reads_the_objects(&tiered);
+    the_topic_is_listed_with_its_mark_and_its_whole_size(&tiered.operator());
     tiered.restart_brokers(&[]);
     let leader = tiered.wait_for_preferred_leader("old");
     consumers_share_downloads(&tiered);
     aborted_records_are_left_out(&tiered);
     a_follower_reads_the_bucket(&mut tiered, &leader);
     tiered.stop();
+}
+
+fn the_topic_is_listed_with_its_mark_and_its_whole_size(operator: &Operator) {
+    wait_for("a sample of the empty disks", DEADLINE, || {
+        let stats = operator.chronik("topic stats old");
+        holds(
+            stats["topics"][0]["size_bytes"]
+                .as_u64()
+                .is_some_and(|bytes| bytes < MIB),
+            stats,
+        )
+    });
+    wait_for("the size in the bucket", DEADLINE, || {
+        let shown = operator.run("topic stats old").stdout;
+        let row = shown
+            .lines()
+            .find(|row| row.starts_with("old "))
+            .unwrap_or_default();
+        let size = row.split_whitespace().nth(5).unwrap_or_default();
+        let mib = size
+            .strip_suffix("MiB")
+            .and_then(|mib| mib.parse::<f64>().ok());
+        let is_whole = mib.is_some_and(|mib| (23.0..25.0).contains(&mib));
+        holds(is_whole && row.contains("tiered"), &shown)
+    });
+    let listed = operator.run("topic list").output_of_success("topic list");
+    assert!(listed.contains("tiered"), "{listed}");
 }
 
 fn kafka_reads_the_objects(tiered: &Tiered) {
