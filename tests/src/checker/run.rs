@@ -147,7 +147,8 @@ impl std::fmt::Display for Outcome {
 
 /// Runs the checker once, and reports its progress to `say`.
 pub fn run(options: &Options, say: &dyn Fn(&str)) -> Outcome {
-    let _turn = Turn::shared();
+    // The clients write at a fixed rate, so a run that other tests slow down has even more to read back.
+    let _turn = Turn::alone();
     let began = Instant::now();
     let folder = tempfile::Builder::new()
         .prefix("chronik-checker-")
