@@ -61,6 +61,8 @@ impl CaughtUp {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::identity::NodeId;
 
