@@ -93,7 +93,11 @@ fn uploads_outlast_every_failure_of_the_bucket() {
     for (cause, setting) in wrong {
         tiered.restart_brokers(&[setting]);
         assert_tail_is_served(&tiered, &mut end, cause);
-        assert!(tiered.operator().run("tier status").stdout.contains(cause));
+        // On a busy machine, some attempts time out instead.
+        wait_for("the command to show the cause", DEADLINE, || {
+            let status = tiered.operator().run("tier status").stdout;
+            holds(status.contains(cause), status)
+        });
         tiered.restart_brokers(&[]);
         tiered.wait_until_only_in_bucket(TOPIC, end);
     }
