@@ -42,9 +42,15 @@ fn start(name: &str) -> (Cluster, Operator) {
     (cluster, operator)
 }
 
+/// The end of a partition is unknown while its leader is fenced or changes its epoch.
 fn progress(operator: &Operator, group: &str) -> Value {
-    let described = operator.chronik(&format!("group describe {group}"));
-    columns(&described["partitions"], "offset end_offset lag")
+    wait_for("the ends of the partitions", DEADLINE, || {
+        let described = operator.chronik(&format!("group describe {group}"));
+        let rows = &described["partitions"];
+        let mut each = rows.as_array().into_iter().flatten();
+        let is_known = each.all(|row| !row["end_offset"].is_null());
+        holds(is_known, rows).map(|()| columns(rows, "offset end_offset lag"))
+    })
 }
 
 fn wait_for_group(operator: &Operator, group: &str, expected: &Value) -> Value {

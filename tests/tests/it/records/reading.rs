@@ -120,13 +120,19 @@ fn only_committed_records_show_unless_asked_for() {
     let [first, aborted, _, open] = offsets(&all)[..] else {
         panic!("{all:?}")
     };
-    let stopped = Operator::of(&cluster).run("topic consume t --values");
     let warning =
         format!("the open transaction 'billing' holds back 1 offset from offset {open} on");
-    assert!(
-        stopped.success && stopped.stdout == "first\nsecond\n" && stopped.stderr.contains(&warning),
-        "{stopped:?}"
-    );
+    // The gateway leaves out the name if the broker is slow to answer.
+    wait_for("the name of the open transaction", DEADLINE, || {
+        let stopped = Operator::of(&cluster).run("topic consume t --values");
+        assert!(
+            stopped.success
+                && stopped.stdout == "first\nsecond\n"
+                && stopped.stderr.contains("holds back 1 offset"),
+            "{stopped:?}"
+        );
+        holds(stopped.stderr.contains(&warning), &stopped.stderr)
+    });
     for hidden in [first + 1, aborted, open] {
         assert_problem(&topic.get(&format!("/0/{hidden}")), 404, "no record");
     }
