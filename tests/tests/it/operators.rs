@@ -49,20 +49,22 @@ fn cluster_health_has_an_exit_code_and_reasons() {
     let rest = cluster.rest();
     rest.create_topic("orders", 3, 3, json!({"min.insync.replicas": "2"}));
     wait_for_problems(&cluster, &[]);
-    let output = chronik(&cluster, "cluster health").output();
-    let output = output.expect("the binary runs");
-    assert_eq!(output.stdout, b"healthy\n", "{output:?}");
+    // Each call asks the services again, and a slow one counts as a problem.
+    wait_for("the verdict as text", DEADLINE, || {
+        let output = chronik(&cluster, "cluster health").output();
+        let output = output.expect("the binary runs");
+        holds(output.stdout == b"healthy\n", format!("{output:?}"))
+    });
 
     cluster.kill_9("broker-2");
     wait_for_problems(&cluster, &["brokers-down", "partitions-under-replicated"]);
-    let output = chronik(&cluster, "cluster health").output();
-    let output = output.expect("the binary runs");
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(
-        said.contains("registered brokers that send no heartbeats: broker 2\n"),
-        "{said}"
-    );
-    assert!(said.contains("orders-0"), "{said}");
+    wait_for("the problems as text", DEADLINE, || {
+        let output = chronik(&cluster, "cluster health").output();
+        let output = output.expect("the binary runs");
+        let said = String::from_utf8_lossy(&output.stdout);
+        let down = "registered brokers that send no heartbeats: broker 2\n";
+        holds(said.contains(down) && said.contains("orders-0"), &said)
+    });
     cluster.kill_9("broker-3");
     let all = [
         "brokers-down",
@@ -77,13 +79,12 @@ fn cluster_health_has_an_exit_code_and_reasons() {
 
     cluster.kill_9("controller-3");
     wait_for_problems(&cluster, &["controllers-down"]);
-    let listed = Operator::of(&cluster).run("controller list").stdout;
-    let states = listed.lines().filter_map(|row| row.split(' ').next_back());
-    assert_eq!(
-        Vec::from_iter(states),
-        ["STATE", "up", "up", "down"],
-        "{listed}"
-    );
+    wait_for("the states of the controllers", DEADLINE, || {
+        let listed = Operator::of(&cluster).run("controller list").stdout;
+        let states = listed.lines().filter_map(|row| row.split(' ').next_back());
+        let states: Vec<&str> = states.collect();
+        holds(states == ["STATE", "up", "up", "down"], &listed)
+    });
     cluster.kill_9("controller-2");
     wait_for_problems(&cluster, &["no-controller-leader", "controllers-down"]);
     cluster.kill_9("controller-1");

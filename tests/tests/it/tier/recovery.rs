@@ -20,7 +20,8 @@ fn an_empty_broker_copies_only_what_the_bucket_lacks() {
     );
     write(&tiered.cluster, "long", 0, 22_000);
     let state = tiered.wait_until("long", "the uploads", |state| {
-        state["waiting_bytes"].as_u64() < Some(4 * MIB)
+        // Without an answer of the leader, no bytes count as waiting.
+        state["high_watermark"] == 22_000 && state["waiting_bytes"].as_u64() < Some(4 * MIB)
     });
     assert_eq!(state["local_start_offset"], 0);
     // In the end no replica has the first records.
@@ -72,7 +73,12 @@ fn a_cluster_whose_disks_are_all_lost_comes_back_from_the_bucket() {
     tiered.fill("cut", 0, 100);
     wait_for("the uploads", DEADLINE, || {
         let status = rest.get("/v1/tier?topic=orders")?;
-        holds(status["topics"][0]["waiting_bytes"] == 0, status)
+        // A partition whose leader does not answer counts as failing, with no waiting bytes.
+        let topic = &status["topics"][0];
+        holds(
+            topic["waiting_bytes"] == 0 && topic["failing_count"] == 0,
+            &status,
+        )
     });
     const DEFAULT: &str = "log.retention.ms=999999999";
     let of_brokers = ["--entity-type", "brokers", "--entity-default"];

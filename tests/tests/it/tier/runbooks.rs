@@ -187,7 +187,8 @@ fn a_job_skips_no_input_and_compacted_topics_come_back() {
     wait_for_backup(&tiered, r#""offset":100"#);
     for topic in ["output", "_schemas"] {
         tiered.wait_until(topic, "the upload", |state| {
-            state["bucket_end_offset"] == state["high_watermark"]
+            // Both are -1 without an answer of the leader.
+            state["high_watermark"] != -1 && state["bucket_end_offset"] == state["high_watermark"]
         });
     }
     tiered.fill("input", 100, 140);
