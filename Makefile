@@ -73,7 +73,7 @@ test-mirror: ## the migration guide against Apache Kafka, mirrors through faults
 test-portable: ## the storage's tests and the main job on Linux, with the portable form of the system's calls that macOS uses
 	scripts/test-portable.sh
 
-cross: ## compile and link for macOS and for Linux on arm64, and run the main job under QEMU; ARGS=macos does less
+cross: ## compile and link for macOS and for Linux on arm64; ARGS=macos does less
 	scripts/cross.sh $(ARGS)
 
 check: ## format and lints, without changing anything
