@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use chronik_proto::v1;
 use chronik_telemetry::metrics::{RaftMetrics, RpcKind};
-use chronik_types::id::BrokerId;
 use futures::future::join_all;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -178,17 +177,22 @@ async fn records_for_more_partitions_than_may_be_open_take_turns() {
     .await;
     create_topic(&controller, MANY as usize).await;
     preferred_leaders(&controller).await;
-    let leaders = controller
-        .image()
-        .topic_by_name("t")
-        .unwrap()
-        .partitions
-        .clone();
-    let write = leaders.iter().map(|partition| {
-        let leader = partition.leader.map(|BrokerId(id)| id).unwrap();
-        cluster.ask_to_produce_within(20 * SLOW, leader, partition.raft_group_id.0, "one")
-    });
-    let answers = join_all(write).await;
+    // The image can show the preferred leaders while later campaigns of the first election still run.
+    cluster.wait_for_quiet().await;
+    let write = async |group| {
+        let at_the_leader = async || {
+            for broker in BROKERS {
+                let answer = cluster.ask_to_produce_within(20 * SLOW, broker, group, "one");
+                match answer.await {
+                    v1::PartitionError::NotLeader => {}
+                    answer => return Some(answer),
+                }
+            }
+            None
+        };
+        wait_for("the leader answers", at_the_leader).await
+    };
+    let answers = join_all((1..=MANY).map(write)).await;
     assert_eq!(answers, [v1::PartitionError::None; MANY as usize]);
     let fits = |broker: &i32| cluster.open_instances(*broker) < OPEN_MAX;
     until("few instances stay open", || BROKERS.iter().all(fits)).await;
