@@ -1,9 +1,9 @@
-//! Builds a record batch as a producer sends it.
+//! Builds a record batch as a producer or a coordinator writes it.
 
 use std::io;
 
 use bytes::Bytes;
-use chronik_types::record_batch::{Compression, HEADER_SIZE};
+use chronik_types::record_batch::{Compression, HEADER_SIZE, TRANSACTIONAL};
 use chronik_types::varint::put_varint;
 
 use crate::edit::Header;
@@ -18,6 +18,9 @@ pub struct NewBatch {
     max_timestamp: i64,
     /// The producer's id and epoch.
     producer: Option<(i64, i16)>,
+    /// The bits besides those of the compression.
+    attributes: i16,
+    has_sequence: bool,
 }
 
 impl NewBatch {
@@ -51,7 +54,12 @@ impl NewBatch {
 
     /// Makes this the first batch of an idempotent producer in this epoch.
     pub fn set_producer(&mut self, id: i64, epoch: i16) {
-        self.producer = Some((id, epoch));
+        (self.producer, self.has_sequence) = (Some((id, epoch)), true);
+    }
+
+    /// Makes this a coordinator's batch in the producer's transaction. It has no sequence numbers.
+    pub fn set_transaction(&mut self, id: i64, epoch: i16) {
+        (self.producer, self.attributes) = (Some((id, epoch)), TRANSACTIONAL);
     }
 
     pub fn encode(self, compression: Compression) -> io::Result<Bytes> {
@@ -60,10 +68,10 @@ impl NewBatch {
         codec::compress(compression, None, &self.body, &mut out)?;
         i32::try_from(out.len()).map_err(io::Error::other)?;
         let header = NewHeader {
-            attributes: compression as i16,
+            attributes: compression as i16 | self.attributes,
             max_timestamp: self.max_timestamp,
             producer: self.producer,
-            base_sequence: if self.producer.is_some() { 0 } else { -1 },
+            base_sequence: if self.has_sequence { 0 } else { -1 },
             ..NewHeader::of(self.count, self.base_timestamp)
         };
         header.write(&mut out);

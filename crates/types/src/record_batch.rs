@@ -28,7 +28,7 @@ const MAGIC: i8 = 2;
 /// Bits of `attributes`.
 const COMPRESSION_MASK: i16 = 0x07;
 const LOG_APPEND_TIME: i16 = 0x08;
-const TRANSACTIONAL: i16 = 0x10;
+pub const TRANSACTIONAL: i16 = 0x10;
 const CONTROL: i16 = 0x20;
 const HAS_DELETE_HORIZON: i16 = 0x40;
 /// The bits that producers set. The others are for brokers, or have no meaning yet.

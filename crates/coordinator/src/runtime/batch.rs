@@ -4,15 +4,13 @@
 //! Invariant: any bytes decode to records or an error, and the memory for decoding is proportional to the size of the
 //! input.
 
-use bytes::{BufMut, Bytes, BytesMut};
-use chronik_records::NewHeader;
+use bytes::Bytes;
+use chronik_records::NewBatch;
 use chronik_types::epoch::ProducerEpoch;
 use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::{BatchHeader, Compression, HEADER_SIZE, InvalidBatch};
-use chronik_types::varint::{self, VARLONG_BYTES_MAX, put_varint};
-
-const TRANSACTIONAL: i16 = 0x10;
+use chronik_types::varint::{self, VARLONG_BYTES_MAX};
 
 /// A record's key and value. A record without a value is a tombstone.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,40 +74,15 @@ pub fn encode_from(
     records: &[Record],
     timestamp_ms: i64,
 ) -> Bytes {
-    let size: usize = records.iter().map(Record::size_bytes_max).sum();
-    let mut batch = BytesMut::with_capacity(HEADER_SIZE + size);
-    batch.put_bytes(0, HEADER_SIZE);
-    let mut body = BytesMut::new();
-    for (delta, record) in records.iter().enumerate() {
-        body.clear();
-        encode_record(&mut body, delta as i64, record);
-        put_varint(&mut batch, body.len() as i64);
-        batch.extend_from_slice(&body);
+    let mut batch = NewBatch::default();
+    if let Some((id, epoch)) = producer {
+        batch.set_transaction(id.0, epoch.0);
     }
-    let count = i32::try_from(records.len()).expect("a write is bounded far below 2^31 records");
-    let header = NewHeader {
-        attributes: producer.map_or(0, |_| TRANSACTIONAL),
-        producer: producer.map(|(id, epoch)| (id.0, epoch.0)),
-        ..NewHeader::of(count, timestamp_ms)
-    };
-    header.write(&mut batch);
-    batch.freeze()
-}
-
-fn encode_record(out: &mut BytesMut, offset_delta: i64, record: &Record) {
-    out.put_i8(0); // attributes
-    put_varint(out, 0); // timestamp delta
-    put_varint(out, offset_delta);
-    put_varint(out, record.key.len() as i64);
-    out.extend_from_slice(&record.key);
-    match &record.value {
-        Some(value) => {
-            put_varint(out, value.len() as i64);
-            out.extend_from_slice(value);
-        }
-        None => put_varint(out, -1),
+    for Record { key, value } in records {
+        batch.push(timestamp_ms, Some(&key[..]), value.as_deref(), &[]);
     }
-    put_varint(out, 0); // headers
+    let encoded = batch.encode(Compression::None);
+    encoded.expect("a write is bounded far below 2 GiB")
 }
 
 /// Decodes the batch at the front of `bytes`: its header, and its records with their offsets. Values share the batch's
@@ -204,6 +177,17 @@ mod tests {
             let (key, value) = (theirs.key.unwrap(), theirs.value);
             assert_eq!(Record { key, value }, written[at]);
         }
+    }
+
+    #[test]
+    fn a_batch_of_a_transaction_has_its_producer_and_no_sequence() {
+        let producer = Some((ProducerId(7), ProducerEpoch(3)));
+        let batch = encode_from(producer, &[record(b"k", None)], 0);
+        let read = RecordBatchDecoder::decode(&mut batch.clone()).unwrap();
+        let theirs = &read.records[0];
+        assert!(theirs.transactional);
+        assert_eq!((theirs.producer_id, theirs.producer_epoch), (7, 3));
+        assert_eq!(batch[53..57], (-1i32).to_be_bytes());
     }
 
     #[test]
