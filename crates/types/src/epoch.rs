@@ -4,37 +4,22 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-macro_rules! epoch {
-    ($(#[$doc:meta])* $name:ident($inner:ty)) => {
-        $(#[$doc])*
-        #[derive(
-            Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-        )]
-        #[serde(transparent)]
-        pub struct $name(pub $inner);
+use crate::id::number;
 
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                self.0.fmt(f)
-            }
-        }
-    };
-}
-
-epoch!(
+number!(
     /// Strictly higher for each new leader of a partition: its Raft term. 0 or more; -1 means
     /// "unknown" in the Kafka protocol.
     LeaderEpoch(i32)
 );
-epoch!(
+number!(
     /// Rises with every change that the controllers make to a partition.
     PartitionEpoch(i32)
 );
-epoch!(
+number!(
     /// Assigned when a broker registers. A request with a lower epoch comes from a fenced incarnation.
     BrokerEpoch(u64)
 );
-epoch!(
+number!(
     /// Epoch of an idempotent producer (KIP-98); a lower one is fenced.
     ProducerEpoch(i16)
 );

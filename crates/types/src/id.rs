@@ -5,7 +5,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-macro_rules! number_id {
+/// A number with a type of its own.
+macro_rules! number {
     ($(#[$doc:meta])* $name:ident($inner:ty)) => {
         $(#[$doc])*
         #[derive(
@@ -19,6 +20,13 @@ macro_rules! number_id {
                 self.0.fmt(f)
             }
         }
+    };
+}
+pub(crate) use number;
+
+macro_rules! number_id {
+    ($(#[$doc:meta])* $name:ident($inner:ty)) => {
+        number!($(#[$doc])* $name($inner));
 
         impl From<$inner> for $name {
             fn from(value: $inner) -> Self {
