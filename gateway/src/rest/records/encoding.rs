@@ -5,6 +5,7 @@
 use chronik_rest::error::ApiError;
 use chronik_rest_types::{RecordFormat as Format, SchemaChoice};
 use chronik_schemas::{Encoder, Misfit, Node, Registry, Source};
+use ciborium_ll::{Header, simple};
 use rmp::encode as msgpack;
 
 use super::formats;
@@ -162,26 +163,28 @@ fn put_msgpack(node: &Node, out: &mut Vec<u8>) -> Result<(), String> {
 
 fn put_cbor(node: &Node, out: &mut Vec<u8>) -> Result<(), String> {
     match node {
-        Node::Null => out.push(0xf6),
-        Node::Bool(value) => out.push(0xf4 + u8::from(*value)),
+        Node::Null => put_cbor_head(Header::Simple(simple::NULL), out),
+        Node::Bool(false) => put_cbor_head(Header::Simple(simple::FALSE), out),
+        Node::Bool(true) => put_cbor_head(Header::Simple(simple::TRUE), out),
         Node::Number(text) => match number(node, text)? {
-            Number::Unsigned(number) => put_cbor_head(0, number, out),
-            Number::Negative(number) => put_cbor_head(1, number.unsigned_abs() - 1, out),
+            Number::Unsigned(number) => put_cbor_head(Header::Positive(number), out),
+            Number::Negative(number) => put_cbor_head(Header::Negative(!number as u64), out),
+            // Always 64 bits, which `Header::Float` would shorten.
             Number::Float(number) => {
                 out.push(0xfb);
                 out.extend(number.to_be_bytes());
             }
         },
         Node::String(text) => {
-            put_cbor_head(3, text.len() as u64, out);
+            put_cbor_head(Header::Text(Some(text.len())), out);
             out.extend_from_slice(text.as_bytes());
         }
         Node::Array(items) => {
-            put_cbor_head(4, items.len() as u64, out);
+            put_cbor_head(Header::Array(Some(items.len())), out);
             items.iter().try_for_each(|item| put_cbor(item, out))?;
         }
         Node::Object(members) => {
-            put_cbor_head(5, members.len() as u64, out);
+            put_cbor_head(Header::Map(Some(members.len())), out);
             for (name, value) in members {
                 put_cbor(&Node::String(name.clone()), out)?;
                 put_cbor(value, out)?;
@@ -191,17 +194,13 @@ fn put_cbor(node: &Node, out: &mut Vec<u8>) -> Result<(), String> {
     Ok(())
 }
 
-/// A major type of RFC 8949 with its argument, in the shortest form.
-fn put_cbor_head(major: u8, argument: u64, out: &mut Vec<u8>) {
-    let (low_bits, size) = match argument {
-        0..24 => (argument as u8, 0),
-        24..0x100 => (24, 1),
-        0x100..0x1_0000 => (25, 2),
-        0x1_0000..0x1_0000_0000 => (26, 4),
-        _ => (27, 8),
-    };
-    out.push((major << 5) | low_bits);
-    out.extend_from_slice(&argument.to_be_bytes()[8 - size..]);
+fn put_cbor_head(header: Header, out: &mut Vec<u8>) {
+    let mut head = [0u8; 9];
+    let mut free = &mut head[..];
+    let pushed = ciborium_ll::Encoder::from(&mut free).push(header);
+    pushed.expect("a head has at most 9 bytes");
+    let size = 9 - free.len();
+    out.extend_from_slice(&head[..size]);
 }
 
 #[cfg(test)]
