@@ -47,8 +47,7 @@ pub async fn create_session(
     (cookie(&api, &request), identity(&api, &caller, &request))
 }
 
-/// Ends the session on all controllers and gateways, also for copies of its cookie. Below cluster level 3, it only
-/// removes the cookie from the browser.
+/// Ends the session on all controllers and gateways, also for copies of its cookie.
 #[utoipa::path(delete, path = "/v1/session", tag = "security", responses((status = 204)))]
 pub async fn delete_session(
     State(api): State<Api>,

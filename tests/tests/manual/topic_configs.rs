@@ -31,7 +31,6 @@ kafka-configs --bootstrap-server localhost:9092 --alter --entity-type brokers --
   for segments, compaction and local retention, where each replica uses its broker's.
 - Whether a topic is compacted never depends on a value for one broker, because all replicas must agree.
 - Internal topics take no defaults, except that of [`leader.racks`](replicas.md#leaders-in-preferred-racks).
-- While a default is set, brokers of [the preview](../CHANGELOG.md) cannot join.
 ";
 
 const OF_BROKERS: &str = "
