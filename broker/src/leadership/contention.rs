@@ -1,5 +1,6 @@
-//! Slows a group's campaigns down while its terms end without a leader. On an overloaded machine an election takes
-//! longer than the next candidate waits. Each campaign would then undo the last one, and add to the load.
+//! Delays a group's campaigns while an election runs that the driver did not start, and while its terms end without a
+//! leader. On an overloaded machine an election takes longer than the next candidate waits. Each campaign would then
+//! undo the last one, and add to the load.
 //!
 //! Invariant: while votes are fast, an ordinary failover is not delayed, also with one split vote.
 
@@ -15,6 +16,11 @@ const TERMS_WITHOUT_PAUSE: u32 = 2;
 /// Doubles with each further term. A random part of up to the same length is added.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const DOUBLINGS_MAX: u32 = 4;
+/// The least time for an election that another replica or a hand-over has started. Without it:
+/// 1. A stopping leader hands over to replica A, which asks replica B for its vote.
+/// 2. A and B now have no leader, and each may be the first candidate in its own view.
+/// 3. They campaign at once, and depose the winner of the hand-over.
+const FOREIGN_ELECTION: Duration = Duration::from_millis(400);
 
 /// The terms that one replica has seen since its group last had a leader.
 #[derive(Debug, Default)]
@@ -29,14 +35,17 @@ pub(super) struct Contention {
 impl Contention {
     /// Returns the time before which this replica starts no campaign, so that the election of this term can finish.
     /// Reports to `pace` how long an election took from the vote to the first entry, which is one round trip.
+    /// `is_own_campaign`: the vote is that of a campaign which the driver runs.
     pub(super) fn observe(
         &mut self,
         vote: HeldVote,
+        is_own_campaign: bool,
         has_leader: bool,
         pace: &Pace,
         now: Instant,
     ) -> Option<Instant> {
-        let is_new = std::mem::replace(&mut self.term, vote.term) != vote.term;
+        let last_term = std::mem::replace(&mut self.term, vote.term);
+        let is_new = last_term != vote.term;
         if is_new {
             self.undecided_since = (!vote.committed).then_some(now);
         } else if let Some(since) = self.undecided_since.take_if(|_| vote.committed) {
@@ -47,7 +56,12 @@ impl Contention {
         } else if is_new {
             let doublings = self.term_count.checked_sub(TERMS_WITHOUT_PAUSE);
             let least = doublings.map(|count| PAUSE_MIN * (1 << count.min(DOUBLINGS_MAX)));
-            let least = least.unwrap_or_default() + pace.round_trip(now) * 2;
+            let mut least = least.unwrap_or_default();
+            // The first vote that is seen may be from before a restart.
+            if last_term > 0 && !vote.committed && !is_own_campaign {
+                least = least.max(FOREIGN_ELECTION);
+            }
+            let least = least + pace.round_trip(now) * 2;
             let until = || now + rand::rng().random_range(least..least * 2);
             self.paused_until = (!least.is_zero()).then(until);
             self.term_count = self.term_count.saturating_add(1);
@@ -81,7 +95,8 @@ mod tests {
     #[test]
     fn pauses_grow_with_each_term_and_end_with_a_leader() {
         let (mut contention, pace, now) = (Contention::default(), Pace::default(), Instant::now());
-        let mut observe = |term, is_led| contention.observe(vote(term, is_led), is_led, &pace, now);
+        let mut observe =
+            |term, is_led| contention.observe(vote(term, is_led), true, is_led, &pace, now);
         for (term, least_ms) in (1..).zip([0, 0, 200, 400, 800, 1600, 3200, 3200]) {
             let until = observe(term, false);
             let pause_ms = until.map_or(0, |until| (until - now).as_millis());
@@ -93,14 +108,29 @@ mod tests {
     }
 
     #[test]
+    fn an_election_that_the_driver_did_not_start_gets_time_until_it_has_a_winner() {
+        let (mut contention, pace, now) = (Contention::default(), Pace::default(), Instant::now());
+        let mut observe =
+            |term, is_led| contention.observe(vote(term, is_led), false, is_led, &pace, now);
+        assert_eq!(observe(3, false), None, "a vote from before the start");
+        assert_eq!(observe(3, true), None);
+        let pause = observe(4, false).unwrap() - now;
+        assert!((FOREIGN_ELECTION..FOREIGN_ELECTION * 2).contains(&pause));
+        assert_eq!(observe(4, true), None);
+    }
+
+    #[test]
     fn after_slow_elections_in_other_groups_a_voter_lets_its_candidate_finish() {
         let (pace, began, took) = (Pace::default(), Instant::now(), Duration::from_secs(2));
         for mut other in [Contention::default(), Contention::default()] {
-            assert_eq!(other.observe(vote(1, false), false, &pace, began), None);
-            other.observe(vote(1, true), true, &pace, began + took);
+            assert_eq!(
+                other.observe(vote(1, false), false, false, &pace, began),
+                None
+            );
+            other.observe(vote(1, true), false, true, &pace, began + took);
         }
         let (mut contention, now) = (Contention::default(), began + took);
-        contention.observe(vote(1, false), false, &pace, now);
+        contention.observe(vote(1, false), false, false, &pace, now);
         assert!(contention.is_paused(now + took));
     }
 }

@@ -148,6 +148,31 @@ async fn a_campaign_blocked_by_a_rival_ends_and_the_next_uses_a_higher_term() {
     replica.shutdown().await;
 }
 
+/// Regression: the successor of a stopping broker campaigned again at once, so most hand-overs took several terms.
+#[tokio::test]
+async fn the_election_of_a_hand_over_is_not_interrupted_by_a_campaign() {
+    let folder = tempfile::tempdir().unwrap();
+    let stop = CancellationToken::new();
+    let (mut driver, _events) = Driver::new(options(stop.clone()));
+    let voters = [1, 2, 3].map(replica_on);
+    let storage = storage(folder.path());
+    let replica = open(&storage, &driver.options.peers, &voters).await;
+    replica.campaign(false).await.unwrap();
+    until("the first election", || held_vote(&replica).term == 1).await;
+    driver.links = links(&[(2, Up), (3, Up)]);
+    driver.group_event(opened(&voters, &replica));
+    assert!(driver.groups[&GROUP].due.unwrap() <= Instant::now());
+
+    // As in a hand-over, Raft starts this election without the driver.
+    replica.campaign(false).await.unwrap();
+    until("the next election", || held_vote(&replica).term == 2).await;
+    let began = Instant::now();
+    driver.task_event(TaskEvent::Leadership(GROUP));
+    assert!(driver.groups[&GROUP].due.unwrap() >= began + Duration::from_millis(400));
+    stop.cancel();
+    replica.shutdown().await;
+}
+
 #[tokio::test]
 async fn requested_hand_overs_are_considered_again_after_a_change_of_voters() {
     let folder = tempfile::tempdir().unwrap();

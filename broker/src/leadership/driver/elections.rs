@@ -255,9 +255,11 @@ impl Driver {
             _ => {}
         }
         group.leader_gone |= status.is_certainly_gone();
-        let paused_until = group
-            .contention
-            .observe(vote, has_leader(status), pace, now);
+        let is_own_campaign = group.running.is_some() && vote.voted_for == view.me;
+        let paused_until =
+            group
+                .contention
+                .observe(vote, is_own_campaign, has_leader(status), pace, now);
         let is_resting = || group.replica.engine().peek(|_| ()).is_none();
         if vote.voted_for == group.replica.replica_id() && is_resting() {
             group.contention.skip_round_trip();
