@@ -33,14 +33,23 @@ impl Allowance {
 
     /// Checks a figure against its goal. Lower is better.
     pub fn hold(self, what: &str, is: f64, goal: f64) {
+        if let Some(excess) = self.excess(what, is, goal) {
+            panic!("{excess}");
+        }
+    }
+
+    /// Like `hold`, but returns the failure.
+    pub fn excess(self, what: &str, is: f64, goal: f64) -> Option<String> {
         if is > goal {
             report(&format!("goal missed: {what}: {is:.3}, the goal is {goal}"));
         }
-        assert!(
-            is <= goal * self.0,
+        if is <= goal * self.0 {
+            return None;
+        }
+        Some(format!(
             "{what}: {is:.3}, the goal is {goal}, and {} times that is allowed",
             self.0
-        );
+        ))
     }
 }
 

@@ -17,6 +17,10 @@ import (
 
 const observeInterval = 250 * time.Millisecond
 
+// memberRetries last 3 s at the tests' backoff of 20 ms. The default of 20 retries is meant for a backoff of 250 ms to
+// 5 s, with which a member retries until its session ends. At 20 ms, it would give up on a coordinator after 0.4 s.
+const memberRetries = 150
+
 func (c *checker) newReader(kind string) int {
 	reader := int(c.nextReader.Add(1))
 	c.history.note("reader", `"r":%d,"kind":%s`, reader, quoted(kind))
@@ -168,10 +172,11 @@ func (c *checker) beOneMember(life context.Context, random *rand.Rand) {
 		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
 		kgo.SessionTimeout(6 * time.Second), kgo.HeartbeatInterval(500 * time.Millisecond), kgo.RebalanceTimeout(8 * time.Second),
 		kgo.OnPartitionsAssigned(noteAll("assign")), kgo.OnPartitionsRevoked(noteAll("revoke")), kgo.OnPartitionsLost(noteAll("revoke")),
-		kgo.Dialer(line.dial),
+		kgo.Dialer(line.dial), kgo.RequestRetries(memberRetries),
 	}
 	if random.Intn(2) == 0 {
 		options = append(options, kgo.ServerSideBalancer())
+		c.history.note("note", `"what":"consumer protocol: %d"`, reader)
 	}
 	client, err := c.client(options...)
 	if err != nil {

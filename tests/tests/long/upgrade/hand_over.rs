@@ -60,14 +60,16 @@ impl Upgrade {
 
         let id = self.fleet.rest().controller_leader(DEADLINE);
         let log = self.fleet.log(&leader).split_off(logged);
-        assert!(
-            log.contains(&format!("successor={id} handed_over=true")),
-            "{leader}: {log}"
-        );
+        if !log.contains(&format!("successor={id} handed_over=true")) {
+            self.fail(format!("{leader} did not hand over to {id}: {log}"));
+        }
         let successor = format!("controller-{id}");
         let index = followers.iter().position(|name| *name == successor);
         assert!(self.metric(&successor, TRANSFERS) > transfers[index.expect("a follower leads")]);
-        assert_eq!(self.metric(&successor, "raft_term"), term + 1.0);
+        let terms = self.metric(&successor, "raft_term") - term;
+        if terms != 1.0 {
+            self.fail(format!("the hand-over of {leader} took {terms} terms"));
+        }
         eprintln!("{leader} ({from:?}) handed over to {successor} ({to:?})");
     }
 
@@ -97,12 +99,14 @@ impl Upgrade {
             log.lines()
                 .any(|line| line.contains(text) && line.contains(&partition))
         };
-        assert!(
-            has("hand-over starts") && !has("hand-over failed"),
-            "{leader}: {log}"
-        );
+        if !has("hand-over starts") || has("hand-over failed") {
+            self.fail(format!("{leader} did not hand over {TOPIC}-0: {log}"));
+        }
         assert!(self.metric(&successor, TRANSFERS) > transfers);
-        assert_eq!(after.leader_epoch, before.leader_epoch + 1);
+        let epochs = after.leader_epoch - before.leader_epoch;
+        if epochs != 1 {
+            self.fail(format!("the hand-over of {leader} took {epochs} epochs"));
+        }
         eprintln!("{leader} ({from:?}) handed over to {successor} ({to:?})");
     }
 

@@ -1,5 +1,5 @@
 //! From each earlier release to this build and back, under the load and the judge of the consistency checker.
-//! `CHRONIK_CHECKER_SEED` repeats the order of the services.
+//! `CHRONIK_CHECKER_SEED` repeats the order of the services. A run continues after a failure, and lists all at its end.
 
 mod hand_over;
 mod kills;
@@ -11,6 +11,7 @@ pub mod release;
 mod wal_folder;
 
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use chronik_fuzz::Random;
@@ -43,15 +44,16 @@ struct Upgrade {
     random: Random,
     /// In the order of the last rolling restart.
     roles: [&'static str; 3],
+    failures: Vec<String>,
 }
 
 #[test]
 fn a_cluster_of_0_2_goes_up_and_back_under_load_until_it_is_finalized() {
     let _turn = Turn::alone();
     let mut upgrade = Upgrade::start(V0_2, seed_from_environment());
-    upgrade.hand_over_and_move("mixed");
-    upgrade.kill_leaders_of_mixed_groups();
-    upgrade.go_back_from_mixed("mixed, back");
+    upgrade.step("mixed", |run| run.hand_over_and_move("mixed"));
+    upgrade.step("kills", Upgrade::kill_leaders_of_mixed_groups);
+    upgrade.step("mixed, back", |run| run.go_back_from_mixed("mixed, back"));
     upgrade.go_up_and_back_until_finalized();
     upgrade.judge(&["mixed", "mixed, back", "up", "back", "up again", "finalize"]);
 }
@@ -106,22 +108,50 @@ impl Upgrade {
             workload,
             random,
             roles,
+            failures: Vec::new(),
         };
         upgrade.wait_until_served();
         upgrade
     }
 
     fn go_up_and_back_until_finalized(&mut self) {
-        self.roll("up", Current);
-        self.roll("back", self.previous);
+        self.step("up", |run| run.roll("up", Current));
+        self.step("back", |run| run.roll("back", run.previous));
         for release in [Current, self.previous] {
-            self.send_snapshot_to(release);
-            self.copy_segments_to(release);
-            self.crash_into(release, &self.fleet.names(""));
+            self.step("snapshot", |run| run.send_snapshot_to(release));
+            self.step("copy", |run| run.copy_segments_to(release));
+            let all = self.fleet.names("");
+            self.step("crash", |run| run.crash_into(release, &all));
         }
-        self.roll("up again", Current);
-        self.finalize();
-        self.assert_previous_release_is_refused();
+        self.step("up again", |run| run.roll("up again", Current));
+        self.step("finalize", |run| {
+            // A step that failed may have left some services behind.
+            for name in run.fleet.names("") {
+                run.ensure_release(Current, &name);
+            }
+            run.finalize();
+            run.assert_previous_release_is_refused();
+        });
+    }
+
+    /// Records a panic of `work` as a failure, and starts the services that it has left down.
+    fn step(&mut self, name: &str, work: impl FnOnce(&mut Self)) {
+        let Err(panic) = catch_unwind(AssertUnwindSafe(|| work(self))) else {
+            return;
+        };
+        let why = panic.downcast_ref::<String>().map(String::as_str);
+        let why = why.unwrap_or("see its panic");
+        self.fail(format!("the step '{name}' failed: {why}"));
+        for (service, release) in &self.releases {
+            self.fleet.install(service, &release.binary());
+        }
+        self.fleet.lift(DOWN);
+        self.fleet.settle();
+    }
+
+    fn fail(&mut self, failure: String) {
+        eprintln!("failure: {failure}");
+        self.failures.push(failure);
     }
 
     /// Stops one service after the other with SIGTERM, and starts it as `release`. Another role begins each time.
@@ -206,14 +236,18 @@ impl Upgrade {
 
     /// Reads everything back and judges the whole history. Clients must not have noticed the orderly phases.
     fn judge(mut self, orderly_phases: &[&str]) {
-        for command in ["healed", "finish", "readback after the upgrade"] {
-            self.workload.command(command);
-        }
-        self.assert_controllers_agree();
-        let rest = self.fleet.rest();
-        wait_quietly_for("a bucket without problems", DEADLINE, || {
-            let checked = rest.get("/v1/tier/check")?;
-            holds(checked["problems"] == json!([]), checked)
+        self.step("read back", |run| {
+            for command in ["healed", "finish", "readback after the upgrade"] {
+                run.workload.command(command);
+            }
+        });
+        self.step("agreement", |run| run.assert_controllers_agree());
+        self.step("bucket", |run| {
+            let rest = run.fleet.rest();
+            wait_quietly_for("a bucket without problems", DEADLINE, || {
+                let checked = rest.get("/v1/tier/check")?;
+                holds(checked["problems"] == json!([]), checked)
+            });
         });
         let history = self.workload.finish().expect("the history can be read");
         let (crashes, folder) = (self.fleet.crashes(), self.fleet.folder().to_owned());
@@ -223,18 +257,19 @@ impl Upgrade {
             "upgrade from {}: {verdict}",
             self.previous.version()
         ));
-        let phases: Vec<Phase> = orderly_phases
-            .iter()
-            .map(|name| Phase::of(&history, name))
-            .collect();
-        phases.iter().for_each(Phase::report);
-        assert!(
-            verdict.is_clean() && crashes.is_empty(),
-            "{verdict}{crashes:#?}"
-        );
-        phases.iter().for_each(Phase::assert_no_errors);
-        // Last, so that a slow machine hides no other failure.
-        phases.iter().for_each(Phase::hold_pause_to_its_goal);
+        let mut failures = self.failures;
+        if !verdict.is_clean() || !crashes.is_empty() {
+            failures.push(format!("{verdict}{crashes:#?}"));
+        }
+        for name in orderly_phases {
+            let Some(phase) = Phase::of(&history, name) else {
+                failures.push(format!("{name}: the phase did not end"));
+                continue;
+            };
+            phase.report();
+            failures.extend(phase.failures());
+        }
+        assert!(failures.is_empty(), "\n{}", failures.join("\n"));
         if std::env::var_os("CHRONIK_TEST_KEEP").is_none() {
             std::fs::remove_dir_all(folder).expect("the test's own folder");
         }

@@ -9,6 +9,9 @@ use chronik_tests::checker::history::{Event, Mode, Timed};
 use chronik_tests::figures::{Allowance, report};
 
 const PAUSE_GOAL_SECONDS: f64 = 1.0;
+/// A member that vanishes is removed after its session timeout of 6 s. The others notice that with their next
+/// heartbeat, and a pause of the coordinator may delay both.
+const REMOVAL_SECONDS: f64 = 10.0;
 
 #[derive(Default)]
 pub struct Phase {
@@ -18,16 +21,19 @@ pub struct Phase {
     /// The longest times from a send until its ack, and until the first consumer had the record.
     write_pause_seconds: f64,
     read_pause_seconds: f64,
+    /// When the send with the longest time until its ack began.
+    write_pause_at: f64,
     errors: Vec<String>,
     notices: Vec<String>,
 }
 
 impl Phase {
-    pub fn of(history: &[Timed], name: &str) -> Self {
+    /// `None` if the phase did not reach its end.
+    pub fn of(history: &[Timed], name: &str) -> Option<Self> {
         let seconds = |timed: &Timed| timed.micros as f64 / 1e6;
         let is_mark = |timed: &&Timed| matches!(&timed.event, Event::Note { what } if what == name);
         let marks: Vec<f64> = history.iter().filter(is_mark).map(seconds).collect();
-        let during = marks[0]..marks[1];
+        let during = *marks.first()?..*marks.get(1)?;
         let mut phase = Self {
             name: name.to_owned(),
             seconds: during.end - during.start,
@@ -35,8 +41,10 @@ impl Phase {
         };
         let (mut steady, mut unacked, mut unread) =
             (HashSet::new(), HashMap::new(), HashMap::new());
+        let mut protocols = Protocols::default();
         for timed in history {
             let now = seconds(timed);
+            protocols.follow(&timed.event, now);
             match &timed.event {
                 Event::Client {
                     client,
@@ -56,7 +64,9 @@ impl Phase {
                 } => {
                     if let Some(sent) = unacked.remove(&(partition, value)) {
                         phase.acked += 1;
-                        phase.write_pause_seconds = phase.write_pause_seconds.max(now - sent);
+                        if now - sent > phase.write_pause_seconds {
+                            (phase.write_pause_seconds, phase.write_pause_at) = (now - sent, sent);
+                        }
                     }
                 }
                 Event::Poll {
@@ -69,11 +79,12 @@ impl Phase {
                         phase.read_pause_seconds = phase.read_pause_seconds.max(now - sent);
                     }
                 }
-                Event::Error { why, .. } if during.contains(&now) => {
-                    if is_notice(why) {
-                        phase.notices.push(why.clone());
+                Event::Error { reader, why } if during.contains(&now) => {
+                    let line = format!("at {now:.3} s, reader {reader}: {why}");
+                    if is_notice(why) || protocols.explains(*reader, why, now) {
+                        phase.notices.push(line);
                     } else {
-                        phase.errors.push(format!("at {now:.3} s: {why}"));
+                        phase.errors.push(line);
                     }
                 }
                 _ => {}
@@ -81,19 +92,20 @@ impl Phase {
         }
         let failed = |(send, at): (_, f64)| format!("at {at:.3} s: no ack for {send:?}");
         phase.errors.extend(unacked.into_iter().map(failed));
-        phase
+        Some(phase)
     }
 
     pub fn report(&self) {
         report(&format!(
             "upgrade, {}: {:.0} s, {} writes, {} client errors, {} notices of franz-go; \
-             longest pause {:.3} s to the ack, {:.3} s to a consumer",
+             longest pause {:.3} s to the ack (at {:.1} s), {:.3} s to a consumer",
             self.name,
             self.seconds,
             self.acked,
             self.errors.len(),
             self.notices.len(),
             self.write_pause_seconds,
+            self.write_pause_at,
             self.read_pause_seconds
         ));
         for notice in &self.notices {
@@ -101,15 +113,63 @@ impl Phase {
         }
     }
 
-    pub fn assert_no_errors(&self) {
-        assert!(self.acked > 0, "{}: nothing was written", self.name);
-        assert!(self.errors.is_empty(), "{}: {:#?}", self.name, self.errors);
+    /// The client errors, and a pause that is longer than allowed.
+    pub fn failures(&self) -> Vec<String> {
+        let name = &self.name;
+        let errors = self.errors.iter().map(|error| format!("{name}: {error}"));
+        let mut failures: Vec<String> = errors.collect();
+        if self.acked == 0 {
+            failures.push(format!("{name}: nothing was written"));
+        }
+        let what = format!("upgrade, {name}: longest pause in seconds");
+        let pause = self.write_pause_seconds.max(self.read_pause_seconds);
+        failures.extend(Allowance::of_this_run().excess(&what, pause, PAUSE_GOAL_SECONDS));
+        failures
+    }
+}
+
+/// The checker's members come and go with either protocol, so their group changes between the two.
+#[derive(Default)]
+struct Protocols {
+    /// The members that use the consumer protocol, and those of them that still run.
+    consumers: HashSet<u32>,
+    running: HashSet<u32>,
+    /// When the last of them stopped, after which the group becomes classic.
+    last_gone_at: Option<f64>,
+    /// The classic members that have had their one error since then.
+    explained: HashSet<u32>,
+}
+
+impl Protocols {
+    fn follow(&mut self, event: &Event, now: f64) {
+        match event {
+            Event::Note { what } => {
+                if let Some(reader) = what.strip_prefix("consumer protocol: ") {
+                    let reader: u32 = reader.parse().expect("a reader's number");
+                    self.consumers.insert(reader);
+                    self.running.insert(reader);
+                }
+            }
+            Event::Gone { reader } => {
+                let was_running = self.running.remove(reader);
+                if was_running && self.running.is_empty() {
+                    self.last_gone_at = Some(now);
+                    self.explained.clear();
+                }
+            }
+            _ => {}
+        }
     }
 
-    pub fn hold_pause_to_its_goal(&self) {
-        let what = format!("upgrade, {}: longest pause in seconds", self.name);
-        let pause = self.write_pause_seconds.max(self.read_pause_seconds);
-        Allowance::of_this_run().hold(&what, pause, PAUSE_GOAL_SECONDS);
+    /// A group that becomes classic has one generation. A member with an earlier epoch gets ILLEGAL_GENERATION once,
+    /// and joins again. That needs no restart, and Apache Kafka does the same (`ClassicGroup.fromConsumerGroup`).
+    fn explains(&mut self, reader: u32, why: &str, now: f64) -> bool {
+        why.starts_with("unable to join group session: ILLEGAL_GENERATION")
+            && !self.consumers.contains(&reader)
+            && self
+                .last_gone_at
+                .is_some_and(|at| now - at < REMOVAL_SECONDS)
+            && self.explained.insert(reader)
     }
 }
 
