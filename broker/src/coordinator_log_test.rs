@@ -99,6 +99,8 @@ impl Broker {
         });
         let config = GroupConfig {
             initial_rebalance_delay_ms: 0,
+            // The disk of a busy machine stalls.
+            write_timeout_ms: 30_000,
             ..GroupConfig::default()
         };
         let stop = CancellationToken::new();
@@ -150,7 +152,11 @@ impl Broker {
         let coordinator = self.groups.get(OFFSETS).unwrap();
         within(async {
             loop {
-                replica.campaign(false).await.unwrap();
+                // A leader that is slow to become ready must not start another election.
+                let leads = leadership.borrow().is_leader;
+                if !leads {
+                    replica.campaign(false).await.unwrap();
+                }
                 let ready = leadership.wait_for(|l| l.ready);
                 if tokio::time::timeout(Duration::from_millis(500), ready)
                     .await

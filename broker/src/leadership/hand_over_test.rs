@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::hand_over::{HandOver, Successors, hand_over_all, hand_over_to};
 use crate::controller_client::ClusterView;
 use crate::peers::{LinkState, LinkTable};
-use crate::replica::Acks;
+use crate::replica::{Acks, Replica};
 use crate::testing::batches::value;
 use crate::testing::cluster::{Cluster, LIMIT};
 use crate::testing::values::links;
@@ -25,9 +25,18 @@ async fn cluster() -> Cluster {
     cluster
 }
 
+/// Reports slow elections to the leader, so that it sits out a stall of its successor.
+fn allow_for_stalls(leader: &Replica) {
+    let now = Instant::now();
+    for _ in 0..3 {
+        leader.pace().observe(now, now + Duration::from_secs(3));
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_has_the_log_takes_over() {
     let mut cluster = cluster().await;
+    allow_for_stalls(cluster.replica(0));
     let (leader, next) = (cluster.replica(0).clone(), cluster.nodes[1].id);
     assert_eq!(hand_over_to(&leader, &[next]).await, HandOver::Done);
     assert_eq!(leader.leadership().borrow().leader, Some(next));
@@ -39,6 +48,7 @@ async fn a_follower_that_has_the_log_takes_over() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resting_follower_takes_over_without_the_third_voter() {
     let mut cluster = cluster().await;
+    allow_for_stalls(cluster.replica(0));
     let (leader, next) = (cluster.replica(0).clone(), cluster.replica(1).clone());
     let (engine, unreachable) = (next.engine(), Default::default());
     let rests = async || {
@@ -150,12 +160,11 @@ fn successors_are_dead_when_all_refuse_connections() {
 /// While replicas are being moved, the new ones do not vote yet. A hand-over to one would fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopping_broker_hands_nothing_over_to_a_replica_without_a_vote() {
-    let mut cluster = cluster().await;
+    // Without a lease, the leader refuses the change of voters.
+    let mut cluster = Cluster::start_with_long_lease(3, 2).await;
+    assert_eq!(cluster.ack(0, value("a")).await, 0);
     let leader = cluster.replica(0).clone();
     let voters = BTreeSet::from([cluster.nodes[0].id, cluster.nodes[1].id]);
-    // Without a lease, the leader refuses the change.
-    let deadline = Instant::now() + LIMIT;
-    leader.renew_lease(deadline).await.unwrap();
     let raft = leader.raft().unwrap();
     raft.change_membership(voters, true).await.unwrap();
     drop(raft);
@@ -172,6 +181,7 @@ async fn a_stopping_broker_hands_nothing_over_to_a_replica_without_a_vote() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopping_broker_waits_for_a_follower_to_catch_up() {
     let mut cluster = cluster().await;
+    allow_for_stalls(cluster.replica(0));
     let (leader, behind) = (cluster.replica(0).clone(), cluster.nodes[1].id);
     cluster.router.cut(behind);
     for offset in 1..100 {

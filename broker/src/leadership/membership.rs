@@ -264,7 +264,7 @@ mod tests {
     /// Otherwise the driver would start the next change at once, again and again.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_change_that_is_not_committed_is_not_done() {
-        let mut cluster = Cluster::start(3, 2).await;
+        let mut cluster = Cluster::start_with_long_lease(3, 2).await;
         let leader = cluster.replica(0).clone();
         let learner = ReplicaId {
             broker_id: BrokerId(9),

@@ -40,6 +40,7 @@ use crate::replica::raft::config::{
     AppendAnswer, Batches, Entry, EntryData, EntryPayload, LeaderId, LogId, Rejection, TypeConfig,
     Vote,
 };
+use crate::testing::port::HeldPort;
 use crate::throttle::Throttle;
 
 const LINK_BYTES_MAX: usize = 64 << 20;

@@ -76,6 +76,17 @@ impl Cluster {
         Self::start_with(count, min_insync_replicas, timing()).await
     }
 
+    /// Like `start`, with a lease that outlasts the test. A leader that is cut off then appends records however late
+    /// they come. No other replica can be elected.
+    pub async fn start_with_long_lease(count: usize, min_insync_replicas: usize) -> Cluster {
+        let timing = RaftTiming {
+            heartbeat_interval: Duration::from_secs(60),
+            election_timeout_min: Duration::from_secs(200),
+            election_timeout_max: Duration::from_secs(300),
+        };
+        Self::start_with(count, min_insync_replicas, timing).await
+    }
+
     pub async fn start_with(
         count: usize,
         min_insync_replicas: usize,

@@ -5,6 +5,7 @@ pub mod cluster;
 mod cluster_test;
 pub mod fake_controller;
 pub mod fake_source;
+pub mod port;
 pub mod raft_log;
 pub mod values;
 pub mod wait;

@@ -202,20 +202,18 @@ async fn the_second_candidate_waits_less_as_groups_get_leaders() {
     driver.links = links(&[(2, Up), (3, Up)]);
     driver.leaderless = 10_000;
     let second = [2, 1, 3].map(replica_on);
+    let began = Instant::now();
     driver.group_event(opened(&second, &replica));
-    let waits = |driver: &Driver| {
-        let due = driver.groups[&GROUP].due.unwrap();
-        due.saturating_duration_since(Instant::now())
-    };
+    let due = |driver: &Driver| driver.groups[&GROUP].due.unwrap();
     driver.wait_less();
-    let long = Duration::from_secs(19);
-    assert!(waits(&driver) > long);
+    let late = began + Duration::from_secs(19);
+    assert!(due(&driver) > late);
     driver.leaderless = 6_000;
     driver.wait_less();
-    assert!(waits(&driver) > long, "most still have no leader");
+    assert!(due(&driver) > late, "most still have no leader");
     driver.leaderless = 1;
     driver.wait_less();
-    assert!(waits(&driver) < Duration::from_secs(2));
+    assert!(due(&driver) < Instant::now() + Duration::from_secs(2));
     stop.cancel();
     replica.shutdown().await;
 }

@@ -119,7 +119,8 @@ async fn a_connected_resting_leader_is_not_voted_out() {
         ..FakeReplica::new(replica(TWO))
     };
     let follower = two.groups.add(5, follower);
-    let node_three = node(three, None).await;
+    let port = HeldPort::bind();
+    let node_three = node(three, Some(port.address)).await;
     two.dial(three, node_three.address);
     let status = two.wait_for(three, LinkState::Up).await;
     let mut client = one.client(5, replica(TWO)).await;

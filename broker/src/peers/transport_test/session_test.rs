@@ -94,10 +94,8 @@ async fn a_replica_that_stops_ends_the_session() {
 
 #[tokio::test]
 async fn sessions_to_a_dead_peer_fail_only_when_they_send() {
-    let (one, two) = (node(ONE, None).await, node(TWO, None).await);
-    let address = two.address;
-    drop(two);
-    one.dial(TWO, address);
+    let (one, port) = (node(ONE, None).await, HeldPort::bind());
+    one.dial(TWO, port.address);
     one.wait_for(TWO, LinkState::Refused).await;
     let mut client = one.client(5, replica(TWO)).await;
     let (input, mut output) = session(&mut client).await;
@@ -109,7 +107,10 @@ async fn sessions_to_a_dead_peer_fail_only_when_they_send() {
 
 #[tokio::test]
 async fn a_broken_connection_ends_its_sessions_and_a_new_one_takes_over() {
-    let (one, two) = pair().await;
+    let port = HeldPort::bind();
+    let (one, two) = (node(ONE, None).await, node(TWO, Some(port.address)).await);
+    one.dial(TWO, port.address);
+    one.wait_for(TWO, LinkState::Up).await;
     let replica_two = two.groups.add(5, FakeReplica::new(replica(TWO)));
     replica_two.turns.forget_permits(1_000_000);
     let mut client = one.client(5, replica(TWO)).await;
@@ -118,14 +119,13 @@ async fn a_broken_connection_ends_its_sessions_and_a_new_one_takes_over() {
     assert!(futures::poll!(output.next()).is_pending());
     let before = one.wait_for(TWO, LinkState::Up).await;
 
-    let address = two.address;
     drop(two);
     let error = next(&mut output).await.unwrap_err();
     assert!(error.contains("broke"), "{error}");
     drop(output);
     one.wait_for(TWO, LinkState::Refused).await;
 
-    let two = node(TWO, Some(address)).await;
+    let two = node(TWO, Some(port.address)).await;
     two.groups.add(5, FakeReplica::new(replica(TWO)));
     let after = one.wait_for(TWO, LinkState::Up).await;
     assert_ne!(before.incarnation, after.incarnation);

@@ -13,7 +13,7 @@ use crate::testing::wait::{stays, until};
 
 #[tokio::test]
 async fn without_a_majority_writes_time_out_and_keep_their_order() {
-    let mut cluster = Cluster::start(3, 1).await;
+    let mut cluster = Cluster::start_with_long_lease(3, 1).await;
     assert_eq!(cluster.ack(0, value("a")).await, 0);
     cluster.router.cut(cluster.nodes[0].id);
     // acks=1 needs the leader's disk only.
@@ -48,7 +48,7 @@ async fn without_a_majority_writes_time_out_and_keep_their_order() {
 
 #[tokio::test]
 async fn a_partition_that_stands_still_gives_the_memory_of_its_clients_back() {
-    let mut cluster = Cluster::start(3, 1).await;
+    let mut cluster = Cluster::start_with_long_lease(3, 1).await;
     cluster.ack(0, value("a")).await;
     cluster.router.cut(cluster.nodes[0].id);
     let memory = Arc::new(Semaphore::new(3));
@@ -105,13 +105,10 @@ async fn the_first_batches_of_a_producer_keep_their_order_when_replicas_are_in_s
     ));
     cluster.state.send_modify(|state| state.isr = isr);
     // The producer sent it before it saw the error.
-    let behind = cluster.produce(0, batch(1), Acks::All, LIMIT).await;
+    let behind = cluster.refusal(0, batch(1)).await;
     assert!(matches!(
         behind,
-        Err(AppendError::Producer(ProducerError::OutOfOrderSequence {
-            expected: 0,
-            ..
-        }))
+        AppendError::Producer(ProducerError::OutOfOrderSequence { expected: 0, .. })
     ));
     for sequence in 0..2 {
         let appended = cluster.produce(0, batch(sequence), Acks::All, LIMIT).await;

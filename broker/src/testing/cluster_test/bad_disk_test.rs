@@ -14,6 +14,7 @@ use super::harness::{
     preferred_leaders, read_log, roll, until_others_lead,
 };
 use crate::replica::{Members, Replica};
+use crate::testing::batches::value;
 use crate::testing::fake_controller::FakeController;
 use crate::testing::wait::{stays, until, wait_for};
 
@@ -28,6 +29,7 @@ async fn start() -> (Cluster, FakeController) {
     all_registered(&controller).await;
     create_topic(&controller, 1).await;
     preferred_leaders(&controller).await;
+    cluster.until_replicas_run(GROUP).await;
     (cluster, controller)
 }
 
@@ -61,7 +63,8 @@ async fn a_follower_whose_disk_is_full_votes_for_the_next_leader() {
     until("broker 3 leads", leads).await;
     // It cannot commit anything, but serves what it knew to be committed.
     let all = wrote.len() - 1;
-    assert_eq!(cluster.earliest(THIRD, GROUP).await, Some(0));
+    let earliest = async || cluster.earliest(THIRD, GROUP).await;
+    assert_eq!(wait_for("broker 3 answers", earliest).await, 0);
     assert_eq!(cluster.read(THIRD, GROUP, all).await[..all], wrote[..all]);
 
     // With room again, the follower catches up and writes continue.
@@ -97,11 +100,9 @@ async fn a_leader_ends_its_session_to_a_removed_follower_whose_disk_is_full() {
 async fn assert_ends_session_to_full_disk(cause: impl AsyncFnOnce(&Replica)) {
     let (cluster, _controller) = start().await;
     cluster.produce(GROUP, "with room").await;
-    let full = cluster.started_replica_of(FULL, GROUP).await.log().clone();
-    until("broker 2 has the record", || {
-        full.log_end_offset() == Offset(1)
-    })
-    .await;
+    // No append from before the third replica ran may fail later.
+    let has_it = |id: &i32| cluster.replica_of(*id, GROUP).log().log_end_offset() == Offset(1);
+    until("every broker has the record", || BROKERS.iter().all(has_it)).await;
     cluster.fill_disk(FULL, RESERVE_BYTES / 4).await;
     let leader = cluster.replica_of(LEADER, GROUP);
     let appends = leader.metrics().rpc(RpcKind::Append);
@@ -144,8 +145,7 @@ async fn entries_in_flight_when_the_disks_fill_up_reach_all_replicas() {
     // So any two of them can continue, though they accept no new records.
     cluster.kill(LEADER);
     until_others_lead(&controller, LEADER).await;
-    let leader = first_leader(&controller).unwrap();
-    until_refused(&cluster, leader).await;
+    let leader = until_refused(&cluster, &controller).await;
     assert_eq!(cluster.read(leader, GROUP, wrote.len()).await, wrote);
     cluster.end();
 }
@@ -168,12 +168,14 @@ async fn a_leader_with_a_full_disk_hands_over_until_it_has_room() {
     cluster.end();
 }
 
-async fn until_refused(cluster: &Cluster, id: i32) {
+/// Returns the leader that refuses records.
+async fn until_refused(cluster: &Cluster, controller: &FakeController) -> i32 {
     wait_for("records are refused", async || {
+        let id = first_leader(controller)?;
         let answer = cluster.ask_to_produce(id, GROUP, "refused").await;
-        (answer == PartitionError::Storage).then_some(())
+        (answer == PartitionError::Storage).then_some(id)
     })
-    .await;
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -233,8 +235,10 @@ async fn a_broker_stops_after_a_failed_fsync_and_the_others_take_over() {
         after: 0,
         error: ErrorKind::Other,
     });
+    // The sync of the record before may still be due, and stop the broker first.
+    let (limit, batch) = (Duration::from_secs(2), value("not durable here"));
     let answer = cluster
-        .ask_to_produce(LEADER, GROUP, "not durable here")
+        .try_produce_batch(limit, LEADER, GROUP, batch, None)
         .await;
     let why = cluster.ended_by_itself(LEADER).await;
     assert!(why.contains("wal"), "{why}");
@@ -254,7 +258,7 @@ async fn a_broker_stops_after_a_failed_fsync_and_the_others_take_over() {
     // The other two replicas may have committed and acknowledged it.
     let kept = read.contains(&"not durable here".to_owned());
     assert!(
-        kept || answer != PartitionError::None,
+        kept || answer != Some(PartitionError::None),
         "an acknowledged record is lost"
     );
     assert_eq!(read.first().map(String::as_str), Some("before"));

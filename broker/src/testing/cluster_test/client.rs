@@ -21,8 +21,12 @@ const PRODUCE_LIMIT: Duration = Duration::from_secs(2);
 
 impl Cluster {
     pub async fn client(&self, id: i32) -> DataClient<Channel> {
+        self.try_client(id).await.expect("the broker runs")
+    }
+
+    async fn try_client(&self, id: i32) -> Option<DataClient<Channel>> {
         let address = format!("http://{}", self.brokers[&id].rpc_address);
-        DataClient::connect(address).await.unwrap()
+        DataClient::connect(address).await.ok()
     }
 
     /// Appends one record with acks=all at the partition's leader, and returns that broker.
@@ -74,14 +78,27 @@ impl Cluster {
         batch: Vec<u8>,
         confirmation: Option<v1::TransactionConfirmation>,
     ) -> v1::PartitionError {
+        let answer = self.try_produce_batch(limit, id, group, batch, confirmation);
+        answer.await.expect("the broker runs")
+    }
+
+    /// Like `produce_batch`. Returns `None` if the broker has stopped.
+    pub async fn try_produce_batch(
+        &self,
+        limit: Duration,
+        id: i32,
+        group: u64,
+        batch: Vec<u8>,
+        confirmation: Option<v1::TransactionConfirmation>,
+    ) -> Option<v1::PartitionError> {
         let mut request = produce(1, -1, group, batch);
         request.timeout_ms = limit.as_millis() as u32;
         request.partitions[0].confirmation = confirmation;
-        let mut client = self.client(id).await;
-        let responses = client.produce(left_open(request)).await;
-        match responses.unwrap().into_inner().next().await {
-            Some(Ok(response)) => response.partitions[0].error(),
-            _ => v1::PartitionError::TimedOut,
+        let mut client = self.try_client(id).await?;
+        let responses = client.produce(left_open(request)).await.ok()?;
+        match responses.into_inner().next().await {
+            Some(Ok(response)) => Some(response.partitions[0].error()),
+            _ => Some(v1::PartitionError::TimedOut),
         }
     }
 
@@ -114,9 +131,25 @@ impl Cluster {
         response.unwrap().unwrap().partitions.remove(0)
     }
 
-    /// All committed records of the partition, read from its leader.
+    /// All committed records of the partition, read from its leader. If the leadership has moved on from broker `id`,
+    /// this follows its hint, as a gateway does.
     pub async fn read(&self, id: i32, group: u64, at_least: usize) -> Vec<String> {
-        let partition = self.fetch(id, group, Duration::from_secs(2)).await;
+        let wait = Duration::from_secs(2);
+        let is_led =
+            |found: &v1::PartitionFetchResult| found.error() != v1::PartitionError::NotLeader;
+        let fetch = async || {
+            let found = self.fetch(id, group, wait).await;
+            if is_led(&found) {
+                return Some(found);
+            }
+            let next = found.leader?.broker_id;
+            let is_ready = self.find_replica(next, group)?.leadership().borrow().ready;
+            if !is_ready {
+                return None;
+            }
+            Some(self.fetch(next, group, wait).await).filter(is_led)
+        };
+        let partition = wait_for("the leader answers the fetch", fetch).await;
         assert_eq!(
             partition.error(),
             v1::PartitionError::None,

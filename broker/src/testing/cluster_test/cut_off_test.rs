@@ -8,6 +8,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::harness::{BROKERS, Cluster, all_in_sync, create_topic};
 use super::links::{Direction, both_directions};
+use crate::config::ReplicationSettings;
 use crate::testing::fake_controller::FakeController;
 use crate::testing::wait::{stays, until, wait_for};
 
@@ -21,18 +22,20 @@ struct Scene {
 
 const GROUP: u64 = 1;
 
+/// The silence after which brokers suspect each other, as outside of tests.
+fn usual_silence(settings: &mut ReplicationSettings) {
+    settings.peer_silence_ms = ReplicationSettings::default().peer_silence_ms;
+}
+
 async fn scene() -> Scene {
-    scene_of(Cluster::start().await).await
+    scene_of(Cluster::tuned(usual_silence).await).await
 }
 
 async fn scene_of((cluster, controller): (Cluster, FakeController)) -> Scene {
     // Do not move leadership to the preferred leader: only the links that a test cuts may move it.
     controller.keep_leaders();
     create_topic(&controller, 1).await;
-    // A new partition counts all its replicas as in sync, even one that its broker has not opened yet.
-    for id in BROKERS {
-        cluster.started_replica_of(id, GROUP).await;
-    }
+    cluster.until_replicas_run(GROUP).await;
     let leader = cluster.produce(GROUP, "one").await;
     let others = BROKERS.into_iter().filter(|id| *id != leader).collect();
     Scene {
@@ -92,8 +95,9 @@ impl Scene {
     }
 }
 
-/// An isolated leader steps down within this time: its lease, plus slack for a busy machine.
-const STEP_DOWN_BOUND: Duration = Duration::from_secs(10);
+/// An isolated leader steps down within this time: the longest silence under overload (8 s), its lease (3 s), and a
+/// stall.
+const STEP_DOWN_BOUND: Duration = Duration::from_secs(15);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_isolated_leader_acknowledges_nothing_and_steps_down() {
@@ -131,6 +135,7 @@ async fn an_isolated_leader_acknowledges_nothing_and_steps_down() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_isolated_leader_is_replaced_before_its_lease_ends() {
     let started = Cluster::tuned(|settings| {
+        usual_silence(settings);
         // Longer than any wait of these tests.
         settings.election_timeout_max_ms = 600_000;
     });
@@ -145,7 +150,7 @@ async fn an_isolated_leader_is_replaced_before_its_lease_ends() {
 /// Its broker is alive, so its followers would wait for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_raft_has_failed_is_replaced() {
-    let scene = scene().await;
+    let scene = scene_of(Cluster::start().await).await;
     wait_for("another broker leads", async || {
         // On a slow machine, it may be reopened and elected again.
         if scene.leads(scene.leader)
@@ -194,7 +199,9 @@ async fn a_leader_whose_messages_are_lost_is_replaced() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_only_loses_its_leader_causes_no_election() {
-    let scene = scene().await;
+    // As long as possible, so that the third broker sits out stalls. The cut link is closed after three times this.
+    let started = Cluster::tuned(|settings| settings.peer_silence_ms = 2_500);
+    let scene = scene_of(started.await).await;
     let (leader, follower) = (scene.leader, scene.others[0]);
     let term = scene.term(leader);
     let separated = both_directions(leader, &[follower]);

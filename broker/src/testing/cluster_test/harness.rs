@@ -1,4 +1,7 @@
 //! Runs three brokers, which a test can stop, kill, restart or give a full disk.
+//!
+//! Invariant: a stall of a few seconds makes no broker suspect another, unless the test sets a shorter silence. A
+//! killed broker is noticed at once, because its port refuses connections.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,9 +26,12 @@ use crate::peers::Peers;
 use crate::replica::Replica;
 use crate::replicas::WeakReplicas;
 use crate::testing::fake_controller::{FakeController, Serving};
+use crate::testing::port::HeldPort;
 use crate::testing::wait::{until, wait_for};
 
 const LIMIT: Duration = Duration::from_secs(40);
+/// Longer than a thread or a disk stalls on a busy machine.
+const STALL_MAX_MS: u64 = 7_000;
 pub const BROKERS: [i32; 3] = [1, 2, 3];
 /// `storage.reserve-bytes` of brokers on a [`FaultyDisk`].
 pub const RESERVE_BYTES: u64 = 64 << 20;
@@ -109,6 +115,8 @@ pub struct Cluster {
     controller: String,
     tune: fn(&mut ReplicationSettings),
     shards: usize,
+    /// Every RPC port that a broker has had. Its peers may dial it long after the broker has stopped.
+    ports: Vec<HeldPort>,
     /// `log.retention-check-interval-ms` of the brokers that start from now on.
     pub log_check_ms: Option<u64>,
     /// The links between brokers, which a test can cut.
@@ -164,6 +172,7 @@ impl Cluster {
             controller: serving.address.clone(),
             tune,
             shards,
+            ports: Vec::new(),
             log_check_ms: None,
             links: Links::default(),
             disks,
@@ -179,10 +188,16 @@ impl Cluster {
 
     /// `rpc_listen`: the broker's previous address, so that its peers find it without a controller.
     pub fn start_broker(&mut self, id: i32, rpc_listen: Option<SocketAddr>) {
+        let rpc_listen = rpc_listen.unwrap_or_else(|| {
+            let port = HeldPort::bind();
+            let address = port.address;
+            self.ports.push(port);
+            address
+        });
         let mut config = Config {
             broker_id: id,
             data_dir: self.folder.path().join(format!("broker-{id}")),
-            rpc_listen: rpc_listen.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 0))),
+            rpc_listen,
             http_listen: SocketAddr::from(([127, 0, 0, 1], 0)),
             controllers: vec![self.controller.clone()],
             worker_threads: self.shards,
@@ -199,6 +214,8 @@ impl Cluster {
             false => 0,
         };
         config.storage.reserve_bytes = Some(reserve_bytes);
+        config.replication.peer_silence_ms = STALL_MAX_MS;
+        config.replication.disk_stuck_ms = STALL_MAX_MS;
         (self.tune)(&mut config.replication);
         let mut host = Host {
             connector: Some(self.links.connector(id)),
@@ -253,8 +270,15 @@ impl Cluster {
         wait_for("the replica runs", async || self.find_replica(id, group)).await
     }
 
-    fn find_replica(&self, id: i32, group: u64) -> Option<Arc<Replica>> {
-        self.brokers[&id].replicas.get(RaftGroupId(group))
+    /// A new partition counts all its replicas as in sync, even one that its broker has not opened yet.
+    pub async fn until_replicas_run(&self, group: u64) {
+        for id in self.brokers.keys() {
+            self.started_replica_of(*id, group).await;
+        }
+    }
+
+    pub fn find_replica(&self, id: i32, group: u64) -> Option<Arc<Replica>> {
+        self.brokers.get(&id)?.replicas.get(RaftGroupId(group))
     }
 
     pub fn end(self) {

@@ -39,7 +39,7 @@ impl Cluster {
 
     async fn until_all_have(&self, records: &[&str]) {
         for id in self.brokers.keys() {
-            let replica = self.replica_of(*id, GROUP);
+            let replica = self.started_replica_of(*id, GROUP).await;
             let log = replica.log();
             until("the replica is complete and has all records", || {
                 replica.high_watermark() >= Offset(records.len() as i64)
@@ -100,6 +100,7 @@ async fn a_peer_remembers_enough_to_keep_a_disk_snapshot_from_voting() {
     cluster.disks.insert(2, snapshot);
     cluster.start_broker(2, Some(second));
     cluster.start_broker(3, Some(third));
+    cluster.until_replicas_run(GROUP).await;
     until("the log is marked", || {
         cluster.replica_of(2, GROUP).log().is_incomplete()
     })

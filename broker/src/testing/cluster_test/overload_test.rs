@@ -100,6 +100,7 @@ async fn slow_votes_and_appends_elect_leaders_for_resting_partitions() {
     controller.keep_leaders();
     cluster.links.delay_answers(SLOW);
     create_topic(&controller, PARTITIONS as usize).await;
+    cluster.until_replicas_run(1).await;
     let campaigns = cluster.campaigns();
     assert!(campaigns <= 6 * PARTITIONS, "{campaigns} campaigns");
 

@@ -120,6 +120,8 @@ async fn a_damaged_leader_hands_over_and_is_rebuilt() {
         leadership.borrow().ready
     })
     .await;
+    // Until it reports that, the image shows the leader from while it was down.
+    preferred_leaders(&controller).await;
     all_in_sync(&controller, "the restarted broker is in sync").await;
     damage(&cluster.files(DAMAGED, "log")[1], Damage::Flip);
     let others_lead = || others_lead(&controller.image(), DAMAGED);

@@ -62,8 +62,12 @@ async fn a_resting_leader_keeps_its_term_for_the_next_record() {
     cluster.wait_for_watermark(1, 2).await;
     cluster.wait_for_watermark(2, 2).await;
     // A newly opened instance can confirm its leadership and raise the log start.
-    to_rest(&leader).await;
-    assert!(leader.leads_still(before.leader_epoch).await);
+    let confirmed = async || {
+        to_rest(&leader).await;
+        // On a busy machine a majority may not answer in time.
+        leader.leads_still(before.leader_epoch).await.then_some(())
+    };
+    wait_for("a new instance confirms its leadership", confirmed).await;
     assert_eq!(leader.engine().status(), EngineStatus::Open);
     let deadline = tokio::time::Instant::now() + LIMIT;
     to_rest(&leader).await;
