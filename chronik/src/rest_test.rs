@@ -3,7 +3,7 @@
 use chronik_rest_types::CancelQuery;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 
 use super::*;
 
@@ -22,9 +22,13 @@ async fn server(answer: &'static str) -> String {
     format!("http://{address}")
 }
 
-async fn closed_port() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    format!("http://{}", listener.local_addr().unwrap())
+/// The URL of a port that refuses connections. The process keeps it, so that no other test gets it.
+fn closed_port() -> String {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let url = format!("http://{}", socket.local_addr().unwrap());
+    std::mem::forget(socket);
+    url
 }
 
 fn client(urls: &[String]) -> RestClient {
@@ -38,11 +42,7 @@ const EXISTS: &str =
 
 #[tokio::test]
 async fn the_next_controller_is_tried_if_one_is_down_or_knows_no_leader() {
-    let urls = [
-        closed_port().await,
-        server(NO_LEADER).await,
-        server(OK).await,
-    ];
+    let urls = [closed_port(), server(NO_LEADER).await, server(OK).await];
     let answer = client(&urls)
         .send::<Value>(Method::POST, "/x", &json!({}))
         .await
@@ -77,7 +77,7 @@ async fn a_write_that_got_no_answer_is_not_repeated() {
 
 #[tokio::test]
 async fn the_error_lists_every_failed_attempt() {
-    let urls = [closed_port().await, server(NO_LEADER).await];
+    let urls = [closed_port(), server(NO_LEADER).await];
     let error = client(&urls)
         .get::<Value>("/x")
         .await
@@ -88,7 +88,7 @@ async fn the_error_lists_every_failed_attempt() {
     }
     // The hint to check the address appears only if no controller answered at all.
     assert!(!error.contains("--rest-url"), "{error}");
-    let urls = [closed_port().await, closed_port().await];
+    let urls = [closed_port(), closed_port()];
     let error = client(&urls)
         .get::<Value>("/x")
         .await

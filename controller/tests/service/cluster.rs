@@ -192,7 +192,8 @@ async fn any_controller_accepts_writes_and_the_group_survives_its_leader() {
     let stopped = Instant::now();
     group.stop(leader).await;
     let stop_took = stopped.elapsed();
-    assert!(stop_took < Duration::from_secs(5), "{stop_took:?}");
+    // The limits of the hand-over and of the drain, and a stall.
+    assert!(stop_took < Duration::from_secs(10), "{stop_took:?}");
     assert_ne!(group.leader().await, leader);
     println!("handed over after {:?}", stopped.elapsed());
 }

@@ -13,7 +13,7 @@ use chronik_proto::{uuid_bytes, v1};
 use chronik_types::cluster_image::{ClusterImage, ImageChange};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
 use uuid::Uuid;
@@ -53,6 +53,8 @@ pub struct Group {
     controllers: Vec<Option<Running>>,
     /// Sockets of controllers that were never started.
     reserved: Vec<Option<Listeners>>,
+    /// Keep other tests off the ports of controllers that are down.
+    _ports: Vec<TcpSocket>,
     pub session_timeout_ms: u32,
     pub raft: RaftSettings,
     pub security: SecuritySettings,
@@ -79,9 +81,14 @@ impl Group {
     pub async fn unstarted(count: usize) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut addresses = Vec::new();
-        let mut listeners = Vec::new();
+        let (mut listeners, mut ports) = (Vec::new(), Vec::new());
         for id in (1..).take(count) {
-            let pair = free_listeners().await;
+            let (rpc, rest) = (hold_port(), hold_port());
+            let pair = Listeners {
+                rpc: bind(rpc.local_addr().unwrap().port()).await,
+                rest: bind(rest.local_addr().unwrap().port()).await,
+            };
+            ports.extend([rpc, rest]);
             addresses.push(ControllerAddress {
                 id,
                 rpc_address: pair.rpc.local_addr().unwrap().to_string(),
@@ -94,6 +101,7 @@ impl Group {
             addresses,
             controllers: (0..count).map(|_| None).collect(),
             reserved: listeners.into_iter().map(Some).collect(),
+            _ports: ports,
             session_timeout_ms: SESSION_TIMEOUT_MS,
             security: SecuritySettings::default(),
             bucket_url: None,
@@ -279,6 +287,14 @@ pub async fn free_listeners() -> Listeners {
         rpc: bind(0).await,
         rest: bind(0).await,
     }
+}
+
+/// Takes a free port without listening on it. Linux lets one listener at a time share it, because both reuse addresses.
+fn hold_port() -> TcpSocket {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket
 }
 
 async fn bind(port: u16) -> TcpListener {
@@ -496,8 +512,8 @@ impl Watcher {
 
 /// The address of the brokers that tests register: a port that this process holds, but does not listen on.
 pub fn refusing_address() -> String {
-    static SOCKET: std::sync::LazyLock<tokio::net::TcpSocket> = std::sync::LazyLock::new(|| {
-        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    static SOCKET: std::sync::LazyLock<TcpSocket> = std::sync::LazyLock::new(|| {
+        let socket = TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         socket
     });

@@ -7,10 +7,12 @@ use crate::common::{
     FakeBroker, Group, LEVEL_MAX, create, heartbeat, new_topic, registration, registration_with,
     report, until,
 };
+use chronik_controller::controller::Role;
 use chronik_proto::v1::sessions_client::SessionsClient;
 use chronik_proto::{uuid_bytes, v1};
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::id::BrokerId;
+use tokio::task::JoinHandle;
 use tonic::Code;
 use tonic::transport::Channel;
 use uuid::Uuid;
@@ -30,11 +32,19 @@ async fn is_fenced(
     answer.unwrap().into_inner().fenced
 }
 
+/// Sends the broker's heartbeats until the task is aborted. A write to a busy disk takes longer than a short session.
+fn keep_alive(broker: &FakeBroker) -> JoinHandle<()> {
+    let mut broker = broker.clone();
+    tokio::spawn(async move { broker.live(Duration::from_millis(100)).await })
+}
+
 #[tokio::test]
 async fn a_broker_without_heartbeats_is_fenced() {
     let group = Group::start_with(1, 900).await;
     let mut quiet = FakeBroker::register(&group, 0, 1).await;
+    let quiet_heart = keep_alive(&quiet);
     let mut lively = FakeBroker::register(&group, 0, 2).await;
+    let lively_heart = keep_alive(&lively);
     group.create_leaderless(0, new_topic("a", 1, 2)).await;
     let partition = topic_a(&group).partitions[0].clone();
     let results = quiet
@@ -46,10 +56,8 @@ async fn a_broker_without_heartbeats_is_fenced() {
     );
     let before = group.controller(0).node().status().last_log_index;
     let fenced = |image: &Arc<ClusterImage>| image.brokers[&BrokerId(1)].fenced;
-    let image = tokio::select! {
-        () = lively.live(Duration::from_millis(100)) => unreachable!(),
-        image = group.image(0, "fencing", fenced) => image,
-    };
+    quiet_heart.abort();
+    let image = group.image(0, "fencing", fenced).await;
     assert!(!image.brokers[&BrokerId(2)].fenced);
     let partition = &image.topic_by_name("a").unwrap().partitions[0];
     assert_eq!(
@@ -65,6 +73,7 @@ async fn a_broker_without_heartbeats_is_fenced() {
     // One fencing and the refused report: heartbeats do not reach the log.
     assert!(after <= before + 2, "{before} {after}");
 
+    lively_heart.abort();
     let request = v1::BrokerHeartbeatRequest {
         shutting_down: true,
         ..heartbeat(2, lively.broker_epoch, 0)
@@ -80,19 +89,30 @@ async fn a_broker_without_heartbeats_is_fenced() {
 async fn a_new_leader_gives_every_session_a_full_timeout() {
     let mut group = Group::start_with(3, 2400).await;
     let leader = group.leader().await;
-    FakeBroker::register(&group, leader, 1).await;
+    let heart = keep_alive(&FakeBroker::register(&group, leader, 1).await);
     let follower = group.follower_of(leader);
     group
         .image(follower, "broker", |i| i.brokers.contains_key(&BrokerId(1)))
         .await;
+    heart.abort();
+    // The last moment before the take-over, however late this test sees the new leader.
+    let mut before_take_over = Instant::now();
     group.kill(leader).await;
-    let next = group.leader().await;
-    let taken_over = Instant::now();
+    let leads = |index: &usize| *group.controller(*index).role().borrow() == Role::Leader;
+    let next = until("a new leader", async || {
+        let now = Instant::now();
+        let next = (0..3).filter(|index| *index != leader).find(leads);
+        if next.is_none() {
+            before_take_over = now;
+        }
+        next
+    })
+    .await;
     assert!(!group.controller(next).image().brokers[&BrokerId(1)].fenced);
     group
         .image(next, "fencing", |i| i.brokers[&BrokerId(1)].fenced)
         .await;
-    let after = taken_over.elapsed();
+    let after = before_take_over.elapsed();
     assert!(after > Duration::from_millis(2000), "{after:?}");
 }
 

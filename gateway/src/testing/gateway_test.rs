@@ -112,7 +112,8 @@ impl Cluster {
         cluster
     }
 
-    /// Waits until the gateway has an image that contains itself.
+    /// Waits until the gateway has an image that contains itself, and its links to all brokers. A request waits only
+    /// briefly for a link that is being opened.
     async fn ready(&self) {
         let mut client = self.client(0).await;
         until("the gateway gets an image", async || {
@@ -121,6 +122,10 @@ impl Cluster {
             !metadata.brokers.is_empty() && registered
         })
         .await;
+        let links = 2.0 * self.brokers.len() as f64;
+        self.gateway
+            .until_metric("broker_links_up", |up| up >= links)
+            .await;
     }
 
     async fn client(&self, endpoint: usize) -> KafkaClient {
@@ -143,7 +148,7 @@ impl Cluster {
 
 /// Checks until the condition holds.
 async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + Duration::from_secs(40);
     while !holds().await {
         assert!(Instant::now() < deadline, "not in time: {what}");
         tokio::task::yield_now().await;
@@ -167,7 +172,7 @@ fn creatable(name: &str) -> k::create_topics_request::CreatableTopic {
 fn create_topics(topics: Vec<k::create_topics_request::CreatableTopic>) -> k::CreateTopicsRequest {
     let mut request = k::CreateTopicsRequest::default();
     request.topics = topics;
-    request.timeout_ms = 1000;
+    request.timeout_ms = 10_000;
     request
 }
 

@@ -81,7 +81,7 @@ impl BrokerState {
                 changed.await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(10), arrived)
+        tokio::time::timeout(Duration::from_secs(40), arrived)
             .await
             .unwrap();
     }

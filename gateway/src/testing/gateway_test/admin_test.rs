@@ -225,7 +225,7 @@ async fn preferred_leaders_are_elected_and_unclean_elections_rejected() {
         let mut request = k::ElectLeadersRequest::default();
         request.election_type = election_type;
         request.topic_partitions = Some(vec![topic]);
-        request.timeout_ms = 1000;
+        request.timeout_ms = 10_000;
         let response = client.call(&request, version).await;
         let results = &response.replica_election_results[0].partition_result;
         let codes: Vec<i16> = results.iter().map(|result| result.error_code).collect();

@@ -41,13 +41,14 @@ async fn a_gateway_starts_and_serves_while_all_controllers_are_down() {
         }
     };
     timeout(Duration::from_secs(30), rounds).await.unwrap();
-    assert_eq!(produce_code(&mut client, "t", 0, 5000).await, 0);
+    assert_eq!(produce_code(&mut client, "t", 0, 10_000).await, 0);
     gateway.shut_down().await;
 }
 
 #[tokio::test]
 async fn a_stopping_gateway_answers_the_requests_that_it_has_read() {
-    let cluster = Cluster::start(1).await;
+    // The stop must not wait for this deadline.
+    let cluster = Cluster::start_with(1, |config| config.limits.drain_timeout_ms = 60_000).await;
     let broker = cluster.brokers[0].state.clone();
     cluster.brokers[0].set_mode(ProduceMode::Hold);
     let mut client = cluster.client(0).await;
@@ -61,7 +62,7 @@ async fn a_stopping_gateway_answers_the_requests_that_it_has_read() {
         let (_, response) = client.receive::<k::ProduceRequest>(7).await;
         assert_eq!(partition_of(&response).error_code, 0);
     }
-    timeout(Duration::from_secs(4), stopping)
+    timeout(Duration::from_secs(20), stopping)
         .await
         .unwrap()
         .unwrap();

@@ -183,14 +183,14 @@ async fn a_leader_hint_redirects_later_requests_and_metadata() {
     let leader = hint(2, 5);
     cluster.brokers[0].set_mode(ProduceMode::Refuse(PartitionError::NotLeader, Some(leader)));
     let mut client = cluster.client(0).await;
-    let response = client.call(&produce("t", 0, -1, 1000), 10).await;
+    let response = client.call(&produce("t", 0, -1, 10_000), 10).await;
     let partition = partition_of(&response);
     assert_eq!(partition.error_code, ErrorCode::NotLeaderOrFollower.code());
     let named = &partition.current_leader;
     assert_eq!((named.leader_id, named.leader_epoch), (2, 5));
     assert_eq!(response.node_endpoints[0].node_id, 2);
     until("the request goes to the new leader", async || {
-        produce_code(&mut cluster.client(0).await, "t", 0, 1000).await == 0
+        produce_code(&mut cluster.client(0).await, "t", 0, 10_000).await == 0
     })
     .await;
     assert_eq!(cluster.brokers[1].state.produced.lock().len(), 1);

@@ -59,7 +59,7 @@ async fn produce_works_in_every_version() {
     let topic_id = cluster.topic_id();
     let mut client = cluster.client(0).await;
     for version in 3..=13 {
-        let mut request = produce("t", 0, -1, 1000);
+        let mut request = produce("t", 0, -1, 10_000);
         if version >= 13 {
             request.topic_data[0].name = "".into();
             request.topic_data[0].topic_id = topic_id;
@@ -87,7 +87,7 @@ async fn applications_cannot_write_to_the_topics_of_coordinators() {
     let produced = &cluster.brokers[0].state.produced;
     assert!(produced.lock().is_empty());
     client.client_id = "__admin_client";
-    assert_eq!(produce_code(&mut client, topics[0], 0, 1000).await, 0);
+    assert_eq!(produce_code(&mut client, topics[0], 0, 10_000).await, 0);
 }
 
 #[tokio::test]
