@@ -11,7 +11,7 @@ use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::BatchHeader;
 
-use crate::replica::{Isolation, ReadError, ReadRequest, Replica, SourceEpochs};
+use crate::replica::{ReadError, Replica, SourceEpochs};
 
 /// `theirs` is the source's first batch from the last copied offset on. That offset had `epoch` when it was copied.
 pub async fn has_diverged(
@@ -54,20 +54,7 @@ pub async fn is_identical(
 
 /// None: compaction has removed it.
 async fn last_batch(replica: &Replica, end: Offset) -> Result<Option<BatchHeader>, ReadError> {
-    let last = end.plus(-1);
-    let batches = if !replica.is_cold(last) {
-        replica.read_committed_from(last, 1).await?
-    } else {
-        let request = ReadRequest {
-            offset: last,
-            max_bytes: 1,
-            current_leader_epoch: LeaderEpoch(-1),
-            last_fetched_epoch: LeaderEpoch(-1),
-            isolation: Isolation::ReadUncommitted,
-        };
-        let begun = replica.begin_read(&request, false).await?;
-        replica.read_cold(request, begun).await?.records
-    };
+    let batches = replica.read_batch_at(end.plus(-1)).await?;
     Ok(first_header(&batches)?.filter(|ours| ours.base_offset < end))
 }
 

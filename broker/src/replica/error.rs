@@ -98,6 +98,11 @@ pub enum AppendError {
          it too: restart the producer"
     )]
     SharedProducerId(ProducerId),
+    #[error(
+        "other records are stored under these sequence numbers of producer id {0}, which two producers may share: \
+         restart the producer"
+    )]
+    ReusedSequence(ProducerId),
 }
 
 impl AppendError {

@@ -46,8 +46,8 @@ pub(super) struct Gate {
     /// The answer to clients. None: they may write.
     pub refusal: Option<AppendError>,
     is_copy: bool,
-    /// Producers of two clusters may come here, and those that share an id would lose each other's batches as
-    /// duplicates. Below level 3, a restarted producer could get such an id again.
+    /// Producers of two clusters may come here. If they share an id, equal records of both pass for retries. Below
+    /// level 3, a restarted producer could get such an id again.
     needs_unique_ids: bool,
     high_watermark: Offset,
 }

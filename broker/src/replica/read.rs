@@ -331,6 +331,25 @@ impl Replica {
             .await
     }
 
+    /// The batch that has an applied offset, from the disk or the bucket. If compaction has removed it, a later batch
+    /// or none.
+    pub async fn read_batch_at(&self, offset: Offset) -> Result<Vec<Bytes>, ReadError> {
+        if !self.is_cold(offset) {
+            // The high watermark may be published a moment after the offset was applied.
+            let limit = self.high_watermark().max(offset.plus(1));
+            return self.read_below(limit, offset, 1).await;
+        }
+        let request = ReadRequest {
+            offset,
+            max_bytes: 1,
+            current_leader_epoch: NO_EPOCH,
+            last_fetched_epoch: NO_EPOCH,
+            isolation: Isolation::ReadUncommitted,
+        };
+        let begun = self.begin_read(&request, false).await?;
+        Ok(self.read_cold(request, begun).await?.records)
+    }
+
     async fn read_below(
         &self,
         limit: Offset,

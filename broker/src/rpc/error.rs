@@ -108,7 +108,9 @@ impl From<&AppendError> for WireError {
             }
             // No error makes an idempotent client fetch another id. After the errors about producers, clients only
             // raise their epoch and try again. On this one they fail the batch.
-            AppendError::SharedProducerId(_) => PartitionError::InvalidBatch,
+            AppendError::SharedProducerId(_) | AppendError::ReusedSequence(_) => {
+                PartitionError::InvalidBatch
+            }
             AppendError::TimestampsOfProducer => PartitionError::InvalidTimestamp,
             AppendError::Producer(ProducerError::InvalidTransactionState { .. }) => {
                 PartitionError::InvalidTransactionState

@@ -65,7 +65,7 @@ impl Sequence {
 pub enum Verdict {
     /// The batch continues the producer's sequence.
     Append,
-    /// The batch is already in the log, at this base offset.
+    /// A batch with the same sequence numbers was appended at this base offset.
     Duplicate(Offset),
 }
 

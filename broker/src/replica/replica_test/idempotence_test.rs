@@ -1,11 +1,15 @@
 //! Tests of idempotent producers: a retry is answered like the first attempt, and only a confirmed leader rejects a
 //! batch for good.
 
+use chronik_records::edit;
 use chronik_storage::producer_state::ProducerError;
+use chronik_types::id::ProducerId;
+use chronik_types::record_batch::{BatchHeader, Compression};
 
 use super::*;
 use crate::config::timing::RaftTiming;
 use crate::memory::producers::ProducerMemory;
+use crate::testing::batches::{Spec, batch, record_bytes};
 
 #[tokio::test]
 async fn a_retry_of_an_idempotent_batch_is_answered_with_its_first_offset() {
@@ -157,5 +161,59 @@ async fn a_leader_without_memory_for_producers_refuses_only_new_ones_and_forgets
     leader.state.expire_producers(i64::MAX);
     assert_eq!(memory.usage().used_bytes, 0);
     drop((leader, follower));
+    cluster.stop_all().await;
+}
+
+/// The producer's first batch, with one record.
+fn first_batch(producer_id: i64, timestamp: i64, value: &str) -> Vec<u8> {
+    let spec = Spec {
+        base_timestamp: timestamp,
+        max_timestamp: timestamp,
+        producer_id,
+        producer_epoch: 0,
+        base_sequence: 0,
+        ..Spec::default()
+    };
+    batch(spec, &record_bytes(&[(timestamp, value.as_bytes())]))
+}
+
+fn zipped(batch: Vec<u8>) -> Vec<u8> {
+    let header = BatchHeader::parse(&batch).unwrap();
+    let zipped = edit::rewritten(&header, &Bytes::from(batch), Compression::Gzip, None);
+    zipped.unwrap().to_vec()
+}
+
+#[tokio::test]
+async fn only_the_stored_records_are_acknowledged_as_a_retry() {
+    let mut cluster = Cluster::start(3, 2).await;
+    cluster
+        .state
+        .send_modify(|state| state.log_append_time = true);
+    for (offset, id) in [(0, 9), (1, ProducerId::LOWEST_UNIQUE.0)] {
+        let (ours, theirs) = (first_batch(id, 1_000, "a"), first_batch(id, 1_000, "b"));
+        for sent in [ours.clone(), first_batch(id, 2_000, "a"), zipped(ours)] {
+            assert_eq!(cluster.ack(0, sent).await, offset);
+        }
+        for sent in [theirs.clone(), zipped(theirs)] {
+            let refused = cluster.refusal(0, sent).await;
+            assert_eq!(refused, AppendError::ReusedSequence(ProducerId(id)));
+        }
+    }
+    assert_eq!(cluster.replica(0).high_watermark(), Offset(2));
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn without_the_stored_batch_only_a_unique_producer_id_proves_a_retry() {
+    let mut cluster = Cluster::start(3, 2).await;
+    let [old, unique] = [9, ProducerId::LOWEST_UNIQUE.0].map(|id| first_batch(id, 1_000, "a"));
+    assert_eq!(cluster.ack(0, old.clone()).await, 0);
+    assert_eq!(cluster.ack(0, unique.clone()).await, 1);
+    let leader = cluster.replica(0).clone();
+    let raised = leader.raise_log_start(None, Instant::now() + LIMIT).await;
+    assert_eq!(raised, Ok(Offset(2)));
+    assert_eq!(cluster.ack(0, unique).await, 1);
+    assert_eq!(cluster.refusal(0, old).await, AppendError::TimedOut);
+    assert_eq!(leader.high_watermark(), Offset(2));
     cluster.stop_all().await;
 }

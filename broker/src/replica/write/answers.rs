@@ -1,4 +1,5 @@
-//! Answers that need more than the leader's state: further replicas for acks=all, or a majority for a final refusal.
+//! Answers that need more than the leader's state: further replicas for acks=all, the stored batch for a retry, or a
+//! majority for a final refusal.
 //!
 //! Invariant: they wait in tasks of their own, so the proposer goes on meanwhile.
 
@@ -9,6 +10,7 @@ use chronik_types::offset::Offset;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, timeout_at};
 
+use super::duplicate::check_retry;
 use super::in_flight::InFlight;
 use super::queue::{Acks, Appended, Queued};
 use crate::replica::Replica;
@@ -36,27 +38,22 @@ pub async fn refuse(
     }
 }
 
-/// Answers a retry of a committed batch. With acks=all it waits until enough replicas have the batch, like the first
-/// attempt, which may have failed with `NotEnoughReplicasAfterAppend`.
-pub fn answer_duplicate(replica: &Arc<Replica>, mut queued: Queued, base_offset: Offset) {
-    let appended = Appended {
+/// Answers a batch with the sequence numbers of a committed one. With acks=all, a retry waits until enough replicas
+/// have the batch, like the first attempt, which may have failed with `NotEnoughReplicasAfterAppend`.
+pub async fn answer_duplicate(replica: Arc<Replica>, mut queued: Queued, base_offset: Offset) {
+    let (index, deadline) = (replica.state.applied_index(), queued.item.deadline);
+    let mut outcome =
+        check_retry(&replica, queued.item.records.clone(), base_offset, deadline).await;
+    queued.drop_records();
+    let (_, required) = replica.in_sync();
+    if outcome.is_ok() && queued.item.acks == Acks::All && required > replica.committed_count() {
+        let replicated = wait_until_replicated(&replica, index, deadline).await;
+        outcome = replicated.and_then(|()| is_in_sync(&replica));
+    }
+    queued.answer(outcome.map(|()| Appended {
         base_offset,
         log_append_time_ms: None,
-    };
-    let (_, required) = replica.in_sync();
-    if queued.item.acks != Acks::All || required <= replica.committed_count() {
-        return queued.answer(Ok(appended));
-    }
-    let index = replica.state.applied_index();
-    let (replica, deadline) = (replica.clone(), queued.item.deadline);
-    queued.drop_records();
-    tokio::spawn(async move {
-        let outcome = match wait_until_replicated(&replica, index, deadline).await {
-            Ok(()) => is_in_sync(&replica).map(|()| appended),
-            Err(error) => Err(error),
-        };
-        queued.answer(outcome);
-    });
+    }));
 }
 
 /// Answers acks=all once enough replicas have the entry. A majority already has it.

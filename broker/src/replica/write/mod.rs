@@ -5,6 +5,7 @@ pub(super) mod admission;
 pub(super) mod answers;
 pub(super) mod append;
 pub(super) mod contents;
+pub(super) mod duplicate;
 pub(super) mod in_flight;
 pub(super) mod pipeline;
 pub(super) mod proposal;

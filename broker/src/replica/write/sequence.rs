@@ -79,7 +79,7 @@ pub fn sequence(
         tokio::spawn(refuse(replica.clone(), *leadership, refused));
     }
     for (queued, base_offset) in duplicates {
-        answer_duplicate(replica, queued, base_offset);
+        tokio::spawn(answer_duplicate(replica.clone(), queued, base_offset));
     }
     later
 }

@@ -5,6 +5,9 @@
 //! sends the batch at once. If the transaction is not open in the partition yet, its leader refuses the batch. Then the
 //! gateway asks the coordinator, and sends the batch again.
 //!
+//! Two producers can share an id from Apache Kafka or release 0.2, so an open transaction may be the other one's.
+//! For such an id, the gateway asks before a connection's first batch for a partition in every version.
+//!
 //! Invariant: a batch is sent again only if the connection has no other unanswered batch for the partition, and no
 //! earlier batch failed. So it overtakes nothing, and nothing overtakes it.
 
@@ -32,10 +35,10 @@ pub struct Unconfirmed {
 }
 
 impl Delivery {
-    /// Has new partitions added to the transaction, if requests of this version do that.
+    /// Has new partitions added to the transaction if requests of this version do that, or verified for an old id.
     pub async fn add_new_partitions(&mut self, by_broker: &mut ByBroker) {
         if let Some(transaction) = self.transaction.take() {
-            if !transaction.is_verified() {
+            if !transaction.is_verified() || !transaction.producer.0.is_unique() {
                 // Boxed, so that other requests do not need more memory for it.
                 Box::pin(self.add_partitions(&transaction, by_broker)).await;
             }
@@ -74,7 +77,9 @@ impl Delivery {
                     continue;
                 }
                 if new.contains(&one.place) {
-                    one.confirmation = Some(transaction.confirming.confirmation(NO_MARKER));
+                    if !transaction.is_verified() {
+                        one.confirmation = Some(transaction.confirming.confirmation(NO_MARKER));
+                    }
                     let raft_group_id = self.slot(one.place).raft_group_id;
                     self.producing.added.insert(producer, raft_group_id);
                 }

@@ -9,7 +9,7 @@ use crate::testing::{numbered_batch, transactional_batch};
 fn transactional(partition: i32, epoch: i16, sequence: i32) -> k::ProduceRequest {
     let mut request = produce("t", partition, -1, 10_000);
     request.transactional_id = Some(ID.into());
-    let records = transactional_batch(7, epoch, sequence);
+    let records = transactional_batch(ProducerId::LOWEST_UNIQUE.0, epoch, sequence);
     request.topic_data[0].partition_data[0].records = Some(records);
     request
 }
@@ -121,6 +121,28 @@ async fn batches_of_old_clients_are_verified_without_changing_their_order() {
         cluster.confirmations(),
         [None, Some(Some(42)), None, None, None, None]
     );
+}
+
+#[tokio::test]
+async fn an_old_producer_id_joins_no_open_transaction_unless_its_coordinator_confirms_it() {
+    let cluster = Cluster::with_coordinators().await;
+    cluster.add(0);
+    let of_old_id = |sequence| {
+        let mut request = transactional(0, 3, sequence);
+        request.topic_data[0].partition_data[0].records = Some(transactional_batch(7, 3, sequence));
+        request
+    };
+    // The leader takes every batch, as if a transaction of that id were open.
+    let mut owner = cluster.client(0).await;
+    for sequence in 0..2 {
+        assert_eq!(code(&mut owner, &of_old_id(sequence), 11).await, 0);
+    }
+    assert_eq!(cluster.coordinated().1, 1);
+    let mut other = cluster.client(0).await;
+    cluster.refuse([TransactionError::InvalidProducerId]);
+    let unmapped = ErrorCode::InvalidProducerIdMapping.code();
+    assert_eq!(code(&mut other, &of_old_id(2), 11).await, unmapped);
+    assert_eq!(cluster.confirmations(), [None, None]);
 }
 
 #[tokio::test]

@@ -1,0 +1,89 @@
+//! Compares a batch with the stored one that has the same producer id, epoch and sequence numbers.
+//!
+//! Two producers can share an id from Apache Kafka or release 0.2, and some clients use sequence numbers again after a
+//! failure. Only keys and values are compared: on a retry, KafkaJS and Sarama set new timestamps, and Sarama's
+//! interceptors may add headers again.
+//!
+//! Invariant: a batch is never acknowledged if the log has other records in its place.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io;
+
+use bytes::Bytes;
+use chronik_records::{Limit, edit};
+use chronik_types::offset::Offset;
+use chronik_types::record_batch::{BatchHeader, Compression, HEADER_SIZE};
+use tokio::time::{Instant, timeout_at};
+
+use super::contents::memory_to_decode;
+use crate::disk::blocking;
+use crate::replica::{AppendError, Replica};
+
+/// Succeeds if `sent` is a retry of the applied batch at `base_offset`.
+pub async fn check_retry(
+    replica: &Replica,
+    sent: Bytes,
+    base_offset: Offset,
+    deadline: Instant,
+) -> Result<(), AppendError> {
+    let header = BatchHeader::parse(&sent)?;
+    let is_unique = header.producer_id.is_unique();
+    // The numbers are proof enough for an id that only one producer has, so its retries need no bucket.
+    if is_unique && replica.is_cold(base_offset) {
+        return Ok(());
+    }
+    let compared = timeout_at(deadline, is_stored(replica, header, sent, base_offset));
+    match compared.await.ok().flatten() {
+        Some(true) => Ok(()),
+        Some(false) => Err(AppendError::ReusedSequence(header.producer_id)),
+        None if is_unique => Ok(()),
+        // It may be a retry, or the batch of another producer.
+        None => Err(AppendError::TimedOut),
+    }
+}
+
+/// None: the stored batch cannot be read, or retention or compaction has removed records of it.
+async fn is_stored(
+    replica: &Replica,
+    header: BatchHeader,
+    sent: Bytes,
+    base_offset: Offset,
+) -> Option<bool> {
+    let last_offset = base_offset.plus(header.last_offset_delta.into());
+    let read = replica.read_batch_at(last_offset).await.ok()?;
+    let stored = read.into_iter().next()?;
+    let stored_header = BatchHeader::parse(&stored).ok()?;
+    if stored_header.base_offset != base_offset || stored_header.record_count != header.record_count
+    {
+        return None;
+    }
+    if stored_header.is_transactional() != header.is_transactional() {
+        return Some(false);
+    }
+    let compressions = (header.compression(), stored_header.compression());
+    if compressions.0 == compressions.1
+        && sent[HEADER_SIZE..header.size_bytes()] == stored[HEADER_SIZE..stored_header.size_bytes()]
+    {
+        return Some(true);
+    }
+    let memory = match compressions {
+        (Ok(Compression::None), Ok(Compression::None)) => None,
+        _ => Some(memory_to_decode(replica.log(), Limit::WIDEST.memory_bytes()).await),
+    };
+    let compare = blocking::run(replica.log(), move |_| {
+        let _memory = memory;
+        Some(digest(&header, &sent).ok()? == digest(&stored_header, &stored).ok()?)
+    });
+    compare.await.ok()?
+}
+
+/// A hash of the keys and values, so that only one batch is decompressed at a time.
+fn digest(header: &BatchHeader, batch: &Bytes) -> io::Result<u64> {
+    let body = edit::body_of(header, batch)?;
+    let (mut left, mut hasher) = (&body[..], DefaultHasher::new());
+    for _ in 0..header.record_count {
+        let record = edit::take_record(header, &mut left)?;
+        (record.key, record.value).hash(&mut hasher);
+    }
+    Ok(hasher.finish())
+}
