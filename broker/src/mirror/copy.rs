@@ -83,6 +83,22 @@ impl Answer {
             && starts.any(|start| start < stable_end)
     }
 
+    /// For an answer that begins at the oldest open transaction. Mounted batches are at the start of a source's log, so
+    /// this batch shows whether any open transaction may have lost its marker, however far the copy is past that place.
+    pub fn check_unmounted(&self, leader_epoch: LeaderEpoch) {
+        let (failure, detail) = match BatchHeader::parse(&self.records.batches) {
+            Ok(first) if is_mounted(&first) => (MirrorFailure::MarkerMissing, MOUNTED.to_owned()),
+            Ok(_) => {
+                self.led.progress.lock().unmounted_in = Some(leader_epoch);
+                return;
+            }
+            // Other partitions have filled the answer.
+            Err(_) if self.records.batches.is_empty() => return,
+            Err(error) => (MirrorFailure::Broken, error.to_string()),
+        };
+        self.source.suspect(&self.led, failure, Some(&detail));
+    }
+
     /// For an answer that begins at the last copied offset.
     pub async fn verify_and_copy(mut self, leader_epoch: LeaderEpoch) -> Result<(), AppendError> {
         if self.led.copying() != Some((self.entry, self.end)) || !self.take_overlap().await {
@@ -150,11 +166,6 @@ impl Answer {
                 return false;
             }
         };
-        if is_mounted(&first) && !led.replica.open_transactions().is_empty() {
-            self.source
-                .suspect(&led, MirrorFailure::MarkerMissing, Some(MOUNTED));
-            return false;
-        }
         let epoch = self.entry.source_epochs.last(self.end);
         match has_diverged(&led.replica, self.end, epoch, &first).await {
             Ok(false) => {}
@@ -208,6 +219,10 @@ impl Answer {
         if checked.is_compacted && self.may_have_missed_tombstones() {
             self.led.progress.lock().verdict = Some(MirrorFailure::Overtaken);
             return Ok(());
+        }
+        // An open transaction may have lost its marker among the deleted offsets, so its records there go first.
+        if !self.led.replica.open_transactions().is_empty() {
+            self.raise_start(start.min(self.end)).await?;
         }
         let flaw = self.append(checked).await?;
         if start <= self.end {

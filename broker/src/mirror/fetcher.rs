@@ -2,7 +2,7 @@
 //!
 //! Invariant: a partition is fetched from its committed end, and not while it appends. One that is slow or has errors
 //! is left out for a while, so it does not hold up the others. After a change of leaders or a failed fetch, nothing is
-//! taken until the last copied batch has been compared with the source's.
+//! taken until the source has shown the first batch of the oldest open transaction, and then the last copied batch.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,6 +39,8 @@ struct Asked {
     end: Offset,
     leader_epoch: LeaderEpoch,
     must_verify: bool,
+    /// The request is for the first batch of the oldest open transaction.
+    is_for_open: bool,
 }
 
 /// Runs until it is aborted.
@@ -96,9 +98,17 @@ fn choose(routes: &[Route], round: usize, now: Instant) -> (Vec<Asked>, Vec<Fetc
         let skip_to = progress.skip_to.filter(|start| *start > end);
         // Records that either log has deleted cannot be compared, and are not served any longer.
         let start = led.replica.log_start_offset();
-        let must_verify = progress.verified_in != Some(*leader_epoch)
-            && start.max(progress.skip_to.unwrap_or(start)) < end;
-        let offset = if !entry.phase.fetches() || must_verify && !progress.is_source_short {
+        let start = start.max(progress.skip_to.unwrap_or(start));
+        let must_verify = progress.verified_in != Some(*leader_epoch) && start < end;
+        let looks_back = must_verify && !progress.is_source_short;
+        let mut first_open = None;
+        if looks_back && entry.phase.fetches() && progress.unmounted_in != Some(*leader_epoch) {
+            let open = led.replica.open_transactions();
+            first_open = open.iter().filter_map(|one| one.transaction_start).min();
+        }
+        let offset = if let Some(first_open) = first_open {
+            first_open.max(start)
+        } else if !entry.phase.fetches() || looks_back {
             end.plus(-1)
         } else {
             skip_to.unwrap_or(end)
@@ -119,6 +129,7 @@ fn choose(routes: &[Route], round: usize, now: Instant) -> (Vec<Asked>, Vec<Fetc
                 end,
                 leader_epoch: *leader_epoch,
                 must_verify,
+                is_for_open: first_open.is_some(),
             },
             position,
         ))
@@ -142,6 +153,7 @@ fn take(
         end,
         leader_epoch,
         must_verify,
+        is_for_open,
     } = asked;
     // The partition has moved on during the fetch.
     if led.copying() != Some((entry, end)) {
@@ -167,6 +179,7 @@ fn take(
             led.progress.lock().is_source_short = true;
             source.postpone(&led, &"the source has fewer records than the copy");
         }
+        Fetched::Records(records) if is_for_open => answer(records).check_unmounted(leader_epoch),
         Fetched::Records(_) if must_verify && fetch_offset == end => {
             led.progress.lock().is_source_short = false;
         }
@@ -193,6 +206,7 @@ fn take(
         }
         Fetched::Failed(error) => {
             led.progress.lock().verified_in = None;
+            led.progress.lock().unmounted_in = None;
             source.postpone(&led, &error);
         }
     }

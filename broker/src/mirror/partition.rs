@@ -167,13 +167,16 @@ impl Led {
                     let copy = entry
                         .filter(|_| is_copy)
                         .map(|entry| seen.update(entry, end));
-                    let mut next = next_entry(goal, copy, end, replica.open_transactions().len());
+                    let open_count = replica.open_transactions().len();
+                    let mut next = next_entry(goal, copy, end, open_count);
                     // Records without an entry come from the bucket, which does not say when they were up to date.
                     if entry.is_none() && next.phase == MirrorPhase::Copying {
                         next.synced_ms = 0;
                     }
                     let is_truncated = next.phase == MirrorPhase::Failed(MirrorFailure::Truncated);
-                    self.is_rechecking.store(is_truncated, Ordering::Release);
+                    // Below level 3, a lost marker is stored as a truncation, and no recheck shows that it is back.
+                    self.is_rechecking
+                        .store(is_truncated && open_count == 0, Ordering::Release);
                     next
                 };
             replica.publish_mirror(&self.leadership, next).await?;

@@ -30,6 +30,8 @@ pub struct Progress {
     pub skip_to: Option<Offset>,
     /// The source's leader epoch in which its log was found to continue this one.
     pub verified_in: Option<LeaderEpoch>,
+    /// The source's leader epoch in which it was found to have mounted no record of a transaction that is open here.
+    pub unmounted_in: Option<LeaderEpoch>,
     /// The source's high watermark is below this log's end, so there is no batch to compare yet.
     pub is_source_short: bool,
     /// The source's leader epoch and last stable offset in the last answer. That offset counts with the same leader's
@@ -55,6 +57,7 @@ impl Default for Progress {
             synced_ms: 0,
             skip_to: None,
             verified_in: None,
+            unmounted_in: None,
             is_source_short: false,
             heard_stable_end: (None, Offset::ZERO),
             source_stable_end: Offset::ZERO,

@@ -329,7 +329,7 @@ async fn a_copy_that_stopped_before_a_mounted_transaction_goes_on_once_its_sourc
 }
 
 #[tokio::test]
-async fn below_level_3_a_missing_marker_is_stored_as_a_truncation() {
+async fn below_level_3_a_missing_marker_is_stored_as_a_truncation_that_no_retry_ends() {
     let test = Test::start(1, &[1]).await;
     test.log(0, |log| {
         log.append(0, transactional(7, 0, 0, 2));
@@ -337,6 +337,51 @@ async fn below_level_3_a_missing_marker_is_stored_as_a_truncation() {
     });
     test.set_state(MirrorState::Copying);
     test.fails(0, "truncated").await;
+    test.log(0, |log| {
+        log.append(2, transactional(7, 0, 2, 1));
+        log.append(3, marker(true));
+    });
+    test.set_state(MirrorState::Copying);
+    test.fails(0, "truncated").await;
+    assert!(test.contents(0, 0).await.is_empty());
+    test.cluster.end();
+}
+
+#[tokio::test]
+async fn a_copy_that_is_past_a_lost_marker_takes_no_later_one() {
+    let mut test = Test::start(2, &[1]).await;
+    test.finalize().await;
+    let fill = |partition, first_epoch| {
+        test.log(partition, |log| {
+            *log = Log {
+                epoch: first_epoch,
+                ..Log::default()
+            };
+            log.append(0, transactional(7, 0, 0, 2));
+            log.epoch = 5;
+            log.append(2, value("after the recovery"));
+        });
+    };
+    (0..2).for_each(|partition| fill(partition, 5));
+    test.set_state(MirrorState::Copying);
+    for partition in 0..2 {
+        test.catches_up(partition).await;
+    }
+    // Release 0.2 has copied the mounted transaction of the first partition. The second has lost nothing.
+    fill(0, -1);
+    test.cluster.stop_in_order(1).await;
+    for partition in 0..2 {
+        test.log(partition, |log| {
+            log.append(3, transactional(7, 0, 2, 1));
+            log.append(4, marker(true));
+            log.stable_end = 5;
+        });
+    }
+    test.cluster.start_broker(1, None);
+    test.fails(0, "outcome is unknown").await;
+    assert!(test.contents(0, 0).await.is_empty());
+    test.catches_up(1).await;
+    assert_eq!(test.contents(1, 0).await, test.source_contents(1));
     test.cluster.end();
 }
 
