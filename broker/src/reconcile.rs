@@ -20,6 +20,7 @@ use std::time::Duration;
 use chronik_storage::Storage;
 use chronik_telemetry::step::Step;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
+use chronik_types::incarnation::have_same_lock;
 use futures::StreamExt;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -171,6 +172,12 @@ impl Reconciler {
     pub async fn reconcile(&mut self, view: &ClusterView) -> bool {
         let options = &self.options;
         let trust = trust(view, options.broker_id, options.incarnation);
+        let registered = view.image.brokers.get(&options.broker_id);
+        let is_other = registered.is_some_and(|broker| {
+            have_same_lock(broker.incarnation_id, options.incarnation) == Some(false)
+        });
+        let is_other_registered = &options.upkeep.is_other_registered;
+        is_other_registered.send_if_modified(|was| std::mem::replace(was, is_other) != is_other);
         let outdated = self.before_restores.follow(&view.image).await;
         let change = self.assignment.apply(&view.image, outdated);
         options

@@ -239,6 +239,7 @@ impl Parts {
                 metrics: metrics.raft.clone(),
                 traffic: metrics.traffic.clone(),
                 pace: Arc::default(),
+                is_other_registered: watch::Sender::new(false),
                 instances: memory.instances.clone(),
             },
             data_dir: config.data_dir.clone(),

@@ -67,4 +67,11 @@ impl Replica {
     pub fn applied_voters(&self) -> BTreeSet<ReplicaId> {
         self.state.voters()
     }
+
+    /// Whether the same replica may lead elsewhere. An only voter also elects itself on a copy of its broker's folder,
+    /// which looks like the folder after a reboot. Only the broker's registration decides between them.
+    pub fn may_be_clone(&self) -> bool {
+        let is_other_registered = *self.state.is_other_registered.borrow();
+        is_other_registered && self.applied_voters().len() <= 1
+    }
 }

@@ -99,6 +99,9 @@ impl Replica {
     /// The local state is not enough: a leader whose Raft waits for its disk acts as the leader for a while after
     /// another replica was elected.
     pub async fn leads_still(&self, leader_epoch: LeaderEpoch) -> bool {
+        if self.may_be_clone() {
+            return false;
+        }
         let Some(raft) = self.leading_raft().await else {
             return false;
         };

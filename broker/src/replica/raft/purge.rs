@@ -16,7 +16,7 @@ use chronik_types::id::RaftGroupId;
 use openraft::RaftMetrics;
 use openraft::errors::Fatal;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use super::config::{Raft, TypeConfig};
 use super::log_store;
@@ -55,6 +55,8 @@ pub struct Upkeep {
     pub metrics: Arc<metrics::RaftMetrics>,
     pub traffic: TopicTraffic,
     pub pace: Arc<Pace>,
+    /// Set by `reconcile` while the process that is registered as this broker has the lock of another data folder.
+    pub is_other_registered: watch::Sender<bool>,
     pub instances: Instances,
 }
 
@@ -72,6 +74,7 @@ impl Default for Upkeep {
             metrics: Arc::default(),
             traffic: TopicTraffic::default(),
             pace: Arc::default(),
+            is_other_registered: watch::Sender::new(false),
             instances: Instances::default(),
         }
     }

@@ -73,6 +73,7 @@ pub struct ReplicaState {
     /// A copy of the applied one, which reads get without waiting for `applied`.
     tier: Mutex<Option<TierState>>,
     pub tier_reads: Option<Arc<TierReads>>,
+    pub is_other_registered: watch::Receiver<bool>,
     pub compaction_turn: tokio::sync::Mutex<()>,
     pub metrics: Arc<RaftMetrics>,
 }
@@ -98,6 +99,7 @@ impl ReplicaState {
             traces: Arc::default(),
             tier: Mutex::new(applied.tier),
             tier_reads: upkeep.tier_reads.clone(),
+            is_other_registered: upkeep.is_other_registered.subscribe(),
             metrics: upkeep.metrics.clone(),
             producer_memory: upkeep.producer_memory.clone(),
             producers_held: Mutex::new(upkeep.producer_memory.part()),

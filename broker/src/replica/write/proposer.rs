@@ -47,6 +47,7 @@ async fn wait_until_ready(replica: &Arc<Replica>, items: &mut Vec<Queued>) -> Op
         let settled = receiver.wait_for(|l| !l.is_leader || l.ready).await;
         settled.map(|leadership| *leadership).unwrap_or_default()
     };
+    let settled = async { unless_clone(replica, settled.await).await };
     let put_back = || replica.queue.put_back(std::mem::take(items));
     let leadership = progress(replica, Instant::now(), settled, put_back).await;
     if leadership.ready {
@@ -58,4 +59,22 @@ async fn wait_until_ready(replica: &Arc<Replica>, items: &mut Vec<Queued>) -> Op
     }
     replica.queue.fail_all(&error);
     None
+}
+
+/// Returns `leadership` once no other process can have it too, or no leadership if it ends before.
+async fn unless_clone(replica: &Replica, leadership: Leadership) -> Leadership {
+    if !leadership.ready || !replica.may_be_clone() {
+        return leadership;
+    }
+    let partition = replica.log().name();
+    tracing::info!(%partition, "records wait for the registration of this broker, which may be a clone");
+    let mut is_other = replica.state.is_other_registered.clone();
+    let mut current = replica.state.leadership.subscribe();
+    let registered = async { is_other.wait_for(|is_other| !*is_other).await.is_ok() };
+    let ended = async { drop(current.wait_for(|now| *now != leadership).await) };
+    tokio::select! {
+        biased;
+        () = ended => Leadership::default(),
+        true = registered => leadership,
+    }
 }

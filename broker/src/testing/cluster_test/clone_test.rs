@@ -1,6 +1,12 @@
 //! A broker that learns of another process with its id.
 
+use std::time::Duration;
+
+use chronik_proto::v1::PartitionError;
 use chronik_types::id::BrokerId;
+use chronik_types::incarnation::under_lock;
+use chronik_types::offset::Offset;
+use uuid::Uuid;
 
 use super::harness::{Cluster, all_registered};
 use crate::testing::wait::until;
@@ -23,5 +29,32 @@ async fn a_clone_stops_and_its_folder_is_not_started_again() {
     assert_eq!(claim().unwrap_err().to_string(), error);
     std::fs::remove_file(folder.join("cloned")).unwrap();
     claim().unwrap();
+    cluster.end();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_only_replica_takes_no_record_while_another_folder_is_registered() {
+    let (cluster, controller) = Cluster::start().await;
+    all_registered(&controller).await;
+    controller.create_topic("single", 1, &[1]);
+    cluster.produce_at(&[1], 1, "before").await;
+    let register = |process: Uuid| {
+        controller.change(|image| {
+            let broker = image.brokers.get_mut(&BrokerId(1)).unwrap();
+            std::mem::replace(&mut broker.incarnation_id, process)
+        })
+    };
+    // A clone finds this in the image that was copied with its folder.
+    let own = register(under_lock("the original"));
+    let replica = cluster.replica_of(1, 1);
+    until("the broker has the image", || replica.may_be_clone()).await;
+    let answer = cluster.ask_to_produce_within(Duration::from_millis(300), 1, 1, "held");
+    assert_ne!(answer.await, PartitionError::None);
+    assert_eq!(replica.log().log_end_offset(), Offset(1));
+    drop(replica);
+
+    // An earlier process on the same folder holds nothing up.
+    register(Uuid::from_u64_pair(own.as_u64_pair().0, 0));
+    cluster.produce_at(&[1], 1, "after").await;
     cluster.end();
 }
