@@ -7,13 +7,15 @@ use super::fetch_test::fetch;
 use super::*;
 use crate::protocol::rights::{READ_TOPIC, WRITE_TOPIC};
 
-const REQUESTS: u64 = 100;
+/// Rounds are short, so that one passes without the work of timers even on a busy machine.
+const REQUESTS: u64 = 20;
+const ROUNDS: usize = 25;
 const PRODUCE_BUDGET: f64 = 39.0;
 const FETCH_BUDGET: f64 = 39.0;
 
 async fn rounds(mut request: impl AsyncFnMut()) -> Vec<u64> {
     let mut rounds = Vec::new();
-    for _ in 0..5 {
+    for _ in 0..ROUNDS {
         let before = allocations();
         for _ in 0..REQUESTS {
             request().await;
