@@ -40,6 +40,8 @@ pub struct Memory {
     pub fetch: Pool,
     /// The threads of those reads.
     pub readers: DiskReaders,
+    /// The partitions that fetch sessions watch.
+    pub sessions: Pool,
     /// Reads from the disk for Raft instances that open or apply entries.
     pub replay: Pool,
     pub mirror: Pool,
@@ -65,6 +67,7 @@ impl Memory {
             link_bytes: share(16, 64),
             fetch: Pool::new(share(8, 512)),
             readers: DiskReaders::default(),
+            sessions: Pool::new(share(32, 256)),
             replay: Pool::new(share(32, 64)),
             mirror: Pool::new(share(16, 256)),
             // Large, because a full one refuses producers until others expire, and an empty one costs nothing.
@@ -99,6 +102,7 @@ impl Memory {
                 },
                 self.produce.usage(),
                 self.fetch.usage("fetch"),
+                self.sessions.usage("sessions"),
                 self.replay.usage("replay"),
                 self.mirror.usage("mirror"),
                 self.producers.usage(),

@@ -115,12 +115,14 @@ impl Replicas {
 
     /// For `reconcile`: adds a replica, and returns the one that it replaces.
     pub fn insert(&self, group: RaftGroupId, replica: Arc<Replica>) -> Option<Arc<Replica>> {
-        self.by_group.write().insert(group, replica)
+        let replaced = self.by_group.write().insert(group, replica);
+        replaced.inspect(|replica| replica.watermark().wake_all())
     }
 
-    /// For `reconcile`: removes a replica. Requests that still hold it finish normally.
+    /// For `reconcile`: removes a replica. Requests that still hold it finish normally, and long polls read again.
     pub fn remove(&self, group: RaftGroupId) -> Option<Arc<Replica>> {
-        self.by_group.write().remove(&group)
+        let removed = self.by_group.write().remove(&group);
+        removed.inspect(|replica| replica.watermark().wake_all())
     }
 }
 

@@ -6,20 +6,23 @@
 //! and a repeated or late request is refused. A session that is dropped costs its client one full request.
 //! Only the principal that began a session can use or end it.
 
-use std::collections::{HashMap, HashSet};
+pub mod at_brokers;
+
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chronik_security::principal::Principal;
 use parking_lot::{Mutex, MutexGuard};
 
+use self::at_brokers::BrokerSessions;
 use crate::error::ErrorCode;
 use crate::protocol::fetch::{FetchResponse, PartitionFetched};
 use crate::protocol::produce::TopicKey;
 
 /// A gateway accepts as many connections by default.
 const SESSIONS_MAX: usize = 10_000;
-/// Most partitions in all sessions together: about 40 MB.
+/// Most partitions in all sessions together: about 70 MB, with the copies of what the brokers keep.
 const PARTITIONS_MAX: usize = 500_000;
 /// A new session may replace one that was not used for this long, or a smaller one that
 /// began this long ago (Kafka's rule).
@@ -61,6 +64,8 @@ pub struct SessionRequest {
 #[derive(Debug)]
 pub struct Fetch {
     pub partitions: Arc<Vec<WantedPartition>>,
+    /// `None` unless the fetch continues a session. Many clients that begin one never use it.
+    pub at_brokers: Option<BrokerSessions>,
     kind: Kind,
 }
 
@@ -87,6 +92,7 @@ struct Session {
     epoch: i32,
     uses_topic_ids: bool,
     partitions: Arc<Vec<WantedPartition>>,
+    at_brokers: BrokerSessions,
     began: Instant,
     used: Instant,
 }
@@ -138,7 +144,11 @@ impl FetchSessions {
 
     /// Determines which partitions a request is about.
     pub fn begin(&self, request: SessionRequest, now: Instant) -> Result<Fetch, ErrorCode> {
-        let fetch = |partitions, kind| Fetch { partitions, kind };
+        let fetch = |partitions, at_brokers, kind| Fetch {
+            partitions,
+            at_brokers,
+            kind,
+        };
         if matches!(request.epoch, INITIAL_EPOCH | FINAL_EPOCH) {
             if request.session_id != 0 {
                 let mut sessions = self.lock();
@@ -154,7 +164,7 @@ impl FetchSessions {
                 },
                 _ => Kind::Sessionless,
             };
-            return Ok(fetch(Arc::new(request.partitions), kind));
+            return Ok(fetch(Arc::new(request.partitions), None, kind));
         }
         let mut sessions = self.lock();
         let session = sessions.of(&request);
@@ -171,8 +181,9 @@ impl FetchSessions {
             session_id: request.session_id,
             epoch: session.epoch,
         };
+        let at_brokers = Some(session.at_brokers.clone());
         if request.partitions.is_empty() && request.forgotten.is_empty() {
-            return Ok(fetch(session.partitions.clone(), kind));
+            return Ok(fetch(session.partitions.clone(), at_brokers, kind));
         }
         let before = session.partitions.len();
         let partitions = Arc::make_mut(&mut session.partitions);
@@ -181,13 +192,13 @@ impl FetchSessions {
         sessions.partition_count = sessions.partition_count - before + partitions.len();
         if partitions.is_empty() {
             sessions.remove(request.session_id);
-            return Ok(fetch(partitions, Kind::Sessionless));
+            return Ok(fetch(partitions, None, Kind::Sessionless));
         }
         if sessions.partition_count > sessions.partitions_max {
             sessions.remove(request.session_id);
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
-        Ok(fetch(partitions, kind))
+        Ok(fetch(partitions, at_brokers, kind))
     }
 
     /// Turns an answer about all partitions of `fetch`, in their order, into the one that the client gets.
@@ -195,6 +206,7 @@ impl FetchSessions {
         let Fetch {
             mut partitions,
             kind,
+            ..
         } = fetch;
         match kind {
             Kind::Sessionless => {}
@@ -216,6 +228,7 @@ impl FetchSessions {
                     epoch: next_epoch(INITIAL_EPOCH),
                     uses_topic_ids,
                     partitions: Arc::new(partitions.collect()),
+                    at_brokers: BrokerSessions::default(),
                     began: now,
                     used: now,
                 };
@@ -312,8 +325,15 @@ fn change(
     forgotten: &[(TopicKey, i32)],
 ) {
     let key = |partition: &WantedPartition| (partition.topic.clone(), partition.index);
-    let places = partitions.iter().map(key).zip(0..);
-    let mut places: HashMap<(TopicKey, i32), usize> = places.collect();
+    // Most requests name few partitions, and it is cheaper to compare indexes than to hash all keys.
+    let indexes = changed.iter().map(|partition| partition.index);
+    let indexes: BTreeSet<i32> = indexes.chain(forgotten.iter().map(|key| key.1)).collect();
+    let mut places: HashMap<(TopicKey, i32), usize> = HashMap::new();
+    for (place, partition) in partitions.iter().enumerate() {
+        if indexes.contains(&partition.index) {
+            places.insert(key(partition), place);
+        }
+    }
     for mut partition in changed {
         let next = partitions.len();
         let place = *places.entry(key(&partition)).or_insert(next);
@@ -325,7 +345,7 @@ fn change(
             None => partitions.push(partition),
         }
     }
-    let gone: HashSet<usize> = forgotten
+    let gone: BTreeSet<usize> = forgotten
         .iter()
         .filter_map(|key| places.get(key).copied())
         .collect();

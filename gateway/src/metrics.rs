@@ -36,6 +36,7 @@ pub const BYTES_OUT: &str = "chronik_gateway_sent_bytes";
 pub const PRODUCE_ERRORS: &str = "chronik_gateway_produce_partition_errors";
 pub const FETCH_ERRORS: &str = "chronik_gateway_fetch_partition_errors";
 pub const FETCH_DROPPED_BYTES: &str = "chronik_gateway_fetch_dropped_bytes";
+pub const FULL_FETCHES: &str = "chronik_gateway_full_fetches";
 pub const FOLLOWER_READS: &str = "chronik_gateway_follower_reads";
 pub const CLIENT_METRICS_PUSHES: &str = "chronik_gateway_client_metrics_pushes";
 pub const CLIENT_METRICS_BYTES: &str = "chronik_gateway_client_metrics_bytes";
@@ -107,6 +108,7 @@ pub struct Metrics {
     pub produce_errors: Family<ErrorLabels, Counter>,
     pub fetch_errors: Family<ErrorLabels, Counter>,
     pub fetch_dropped_bytes: Counter,
+    pub full_fetches: Counter,
     pub follower_reads: Counter,
     pub acls: AclMetrics,
     pub records: records::RecordMetrics,
@@ -150,6 +152,7 @@ impl Metrics {
             produce_errors: Family::default(),
             fetch_errors: Family::default(),
             fetch_dropped_bytes: Counter::default(),
+            full_fetches: Counter::default(),
             follower_reads: Counter::default(),
             acls: AclMetrics::new(registry),
             records: records::RecordMetrics::new(registry),
@@ -246,6 +249,11 @@ impl Metrics {
             FETCH_DROPPED_BYTES,
             "Bytes of records from brokers that did not fit into their client's fetch",
             self.fetch_dropped_bytes.clone(),
+        );
+        registry.register(
+            FULL_FETCHES,
+            "Requests that named all partitions of a client's fetch session, because the broker kept none",
+            self.full_fetches.clone(),
         );
         registry.register(
             FOLLOWER_READS,

@@ -59,6 +59,7 @@ pub struct DataService {
     fetch_memory: Pool,
     readers: DiskReaders,
     gateways: turns::Gateways,
+    sessions: fetch::Sessions,
     shares: Arc<SharePartitions>,
 }
 
@@ -77,6 +78,7 @@ impl DataService {
             fetch_memory: memory.fetch.clone(),
             readers: memory.readers.clone(),
             gateways: turns::Gateways::default(),
+            sessions: fetch::Sessions::new(memory.sessions.clone()),
             links,
             storage,
             folder,
@@ -234,7 +236,7 @@ impl Data for DataService {
             readers: self.readers.clone(),
         };
         let shares = share::ShareSessions::new(self.shares.clone(), self.replicas.clone());
-        let session = fetch::FetchSession::new(source, shares);
+        let session = fetch::FetchStream::new(source, self.sessions.clone(), shares);
         let answers = Exchange::new(request.into_inner(), session);
         if link.is_none() {
             return Ok(Response::new(Box::pin(answers)));

@@ -60,7 +60,8 @@ pub async fn handle(
         Some(decided) => decided.map_err(|_| ErrorCode::TopicAuthorizationFailed),
         None => resolve::authorize(&context, READ_TOPIC, snapshot, key),
     });
-    retrieval.run(&context.origin.fetch_place).await;
+    let at_brokers = fetch.at_brokers.clone();
+    retrieval.run(&context.origin.fetch_place, at_brokers).await;
     let last = &context.origin.last_fetched_bytes;
     last.store(retrieval.largest_answer_bytes(), Ordering::Relaxed);
     let large = &context.origin.fetched_large_batches;

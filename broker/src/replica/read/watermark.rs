@@ -2,6 +2,7 @@
 //!
 //! Invariant: neither decreases, and the last stable offset is never above the high watermark. A waiter that registers
 //! before it reads either offset is woken whenever that one advances, so a long poll needs no timer to check again.
+//! A watcher of many partitions also learns which of them have changed.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -54,7 +55,29 @@ pub struct Watermark {
     last_stable_offset: AtomicI64,
     waiter_count: AtomicUsize,
     next_waiter: AtomicU64,
-    waiters: Mutex<HashMap<u64, (Isolation, Arc<Notify>)>>,
+    waiters: Mutex<HashMap<u64, Waiter>>,
+}
+
+#[derive(Debug)]
+enum Waiter {
+    /// Woken by every advance of one end.
+    Reader(Isolation, Arc<Notify>),
+    /// Gets this key at the next change of any kind, and is removed then. So an abandoned watcher costs nothing more.
+    Watcher(u64, Arc<Changes>),
+}
+
+/// The keys of the partitions that have changed since their watcher last asked. Owned by a fetch session.
+#[derive(Debug, Default)]
+pub struct Changes {
+    keys: Mutex<Vec<u64>>,
+    /// Notified after each new key.
+    pub notify: Arc<Notify>,
+}
+
+impl Changes {
+    pub fn take(&self) -> Vec<u64> {
+        std::mem::take(&mut *self.keys.lock())
+    }
 }
 
 impl Watermark {
@@ -77,7 +100,8 @@ impl Watermark {
         }
     }
 
-    /// Moves the ends up and wakes those who wait for them; lower values change nothing.
+    /// Moves the ends up and wakes those who wait for them; lower values change nothing. Watchers are woken in any
+    /// case, because an entry without records may have moved the log start.
     pub fn advance(&self, to: Ends) {
         assert!(
             (Offset::ZERO..=to.high_watermark).contains(&to.last_stable_offset),
@@ -86,15 +110,13 @@ impl Watermark {
         let raise = |end: &AtomicI64, to: Offset| end.fetch_max(to.0, Ordering::SeqCst) < to.0;
         let has_more = raise(&self.high_watermark, to.high_watermark);
         let has_more_stable = raise(&self.last_stable_offset, to.last_stable_offset);
-        if has_more || has_more_stable {
-            self.wake(|isolation| match isolation {
-                Isolation::ReadUncommitted => has_more,
-                Isolation::ReadCommitted => has_more_stable,
-            });
-        }
+        self.wake(|isolation| match isolation {
+            Isolation::ReadUncommitted => has_more,
+            Isolation::ReadCommitted => has_more_stable,
+        });
     }
 
-    /// Wakes all waiters without changing an end, after a leadership change.
+    /// Wakes all waiters without changing an end, after a leadership change or the removal of the replica.
     pub fn wake_all(&self) {
         self.wake(|_| true);
     }
@@ -106,21 +128,41 @@ impl Watermark {
     fn wake(&self, is_wanted: impl Fn(Isolation) -> bool) {
         // No wake-up is lost: a waiter first raises the count and then reads the ends, while `advance` first stores
         // the ends and then reads the count. At least one of them sees the other's change.
-        if self.has_waiters() {
-            for (isolation, waiter) in self.waiters().values() {
-                if is_wanted(*isolation) {
-                    waiter.notify_one();
-                }
-            }
+        if !self.has_waiters() {
+            return;
         }
+        let mut waiters = self.waiters();
+        waiters.retain(|_, waiter| match waiter {
+            Waiter::Reader(isolation, notify) => {
+                if is_wanted(*isolation) {
+                    notify.notify_one();
+                }
+                true
+            }
+            Waiter::Watcher(key, changes) => {
+                changes.keys.lock().push(*key);
+                changes.notify.notify_one();
+                false
+            }
+        });
+        self.waiter_count.store(waiters.len(), Ordering::SeqCst);
     }
 
     /// Notifies `waiter` of every advance of the end that `isolation` names, until the registration is dropped. A
     /// waiter may be registered with many partitions.
     pub fn register(self: &Arc<Self>, isolation: Isolation, waiter: Arc<Notify>) -> Registration {
+        self.add(Waiter::Reader(isolation, waiter))
+    }
+
+    /// Adds `key` to `changes` once: at the next applied entry or change of leadership. Call it before each read.
+    pub fn watch(self: &Arc<Self>, key: u64, changes: Arc<Changes>) -> Registration {
+        self.add(Waiter::Watcher(key, changes))
+    }
+
+    fn add(self: &Arc<Self>, waiter: Waiter) -> Registration {
         let id = self.next_waiter.fetch_add(1, Ordering::Relaxed);
         let mut waiters = self.waiters();
-        waiters.insert(id, (isolation, waiter));
+        waiters.insert(id, waiter);
         self.waiter_count.store(waiters.len(), Ordering::SeqCst);
         drop(waiters);
         Registration {
@@ -129,12 +171,12 @@ impl Watermark {
         }
     }
 
-    fn waiters(&self) -> MutexGuard<'_, HashMap<u64, (Isolation, Arc<Notify>)>> {
+    fn waiters(&self) -> MutexGuard<'_, HashMap<u64, Waiter>> {
         self.waiters.lock()
     }
 }
 
-/// Keeps a waiter registered; owned by the long poll.
+/// Keeps a waiter registered; owned by the long poll or its session.
 #[derive(Debug)]
 pub struct Registration {
     watermark: Arc<Watermark>,
@@ -195,6 +237,16 @@ mod tests {
         assert!(woken.is_ok());
         drop(registrations);
         assert_eq!((a.waiters().len(), b.waiters().len()), (0, 0));
+    }
+
+    #[test]
+    fn a_watcher_gets_its_key_once_even_if_the_ends_stay() {
+        let (watermark, changes) = (Arc::new(Watermark::default()), Arc::new(Changes::default()));
+        let _watch = watermark.watch(7, changes.clone());
+        watermark.advance(ends(0, 0));
+        watermark.advance(ends(1, 1));
+        assert!(changes.notify.notified().now_or_never().is_some());
+        assert_eq!((changes.take(), watermark.has_waiters()), (vec![7], false));
     }
 
     #[test]

@@ -2,10 +2,11 @@
 //!
 //! Invariant: a fetch is answered when it has `min_bytes`, when it has to leave records behind, when a partition has an
 //! error, when the gateway asks to finish it, or at `max_wait`, whichever comes first. It reads again only after
-//! something changed. A partition that is read from the bucket neither delays the others nor ends their wait with its
-//! errors.
+//! something changed, and in a session only the partitions that did. A partition that is read from the bucket neither
+//! delays the others nor ends their wait with its errors.
 
 mod attempt;
+mod session;
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -24,6 +25,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use self::attempt::Attempt;
+use self::session::Session;
+pub use self::session::Sessions;
 use super::StreamSession;
 use super::share::ShareSessions;
 use crate::disk::readers::DiskReaders;
@@ -41,8 +44,9 @@ pub(super) const MAX_WAIT_MAX: Duration = Duration::from_secs(300);
 pub(super) const MAX_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// One gateway's fetch stream.
-pub struct FetchSession {
+pub struct FetchStream {
     source: Source,
+    sessions: Sessions,
     running: HashMap<u64, Arc<Signal>>,
     shares: ShareSessions,
 }
@@ -68,23 +72,23 @@ impl Source {
 }
 
 /// Wakes one fetch.
-#[derive(Default)]
 struct Signal {
     notify: Arc<Notify>,
     finish: AtomicBool,
 }
 
-impl FetchSession {
-    pub fn new(source: Source, shares: ShareSessions) -> FetchSession {
-        FetchSession {
+impl FetchStream {
+    pub fn new(source: Source, sessions: Sessions, shares: ShareSessions) -> FetchStream {
+        FetchStream {
             source,
+            sessions,
             running: HashMap::new(),
             shares,
         }
     }
 }
 
-impl StreamSession for FetchSession {
+impl StreamSession for FetchStream {
     type Request = v1::FetchRequest;
     type Response = v1::FetchResponse;
     type Answer = Pin<Box<dyn Future<Output = v1::FetchResponse> + Send>>;
@@ -92,11 +96,17 @@ impl StreamSession for FetchSession {
     fn start(&mut self, request: v1::FetchRequest) -> Option<Self::Answer> {
         let request_id = request.request_id;
         match request.kind {
-            Some(v1::fetch_request::Kind::Start(start)) => {
-                let signal = Arc::new(Signal::default());
+            Some(v1::fetch_request::Kind::Start(mut start)) => {
+                let session = self
+                    .sessions
+                    .open(&mut start, &self.source.links, Instant::now());
+                let signal = Arc::new(Signal {
+                    notify: session.as_ref().map(Session::notify).unwrap_or_default(),
+                    finish: AtomicBool::new(false),
+                });
                 self.running.insert(request_id, signal.clone());
                 let source = self.source.clone();
-                Some(Box::pin(fetch(source, request_id, start, signal)))
+                Some(Box::pin(fetch(source, request_id, start, session, signal)))
             }
             Some(v1::fetch_request::Kind::Finish(v1::FetchFinish {})) => {
                 // The fetch may have been answered before this request arrived.
@@ -133,7 +143,8 @@ impl StreamSession for FetchSession {
 async fn fetch(
     source: Source,
     request_id: u64,
-    start: v1::FetchStart,
+    mut start: v1::FetchStart,
+    mut session: Option<Session>,
     signal: Arc<Signal>,
 ) -> v1::FetchResponse {
     let context = TraceContext::parse(&start.traceparent);
@@ -141,20 +152,30 @@ async fn fetch(
     let max_wait = Duration::from_millis(start.max_wait_ms.into()).min(MAX_WAIT_MAX);
     let deadline = Instant::now() + max_wait;
     let mut registrations: Vec<Registration> = Vec::new();
+    let is_empty = session.is_none() && start.partitions.is_empty();
     loop {
+        if let Some(session) = &mut session {
+            start.partitions = session.due(&source.replicas, Instant::now());
+        }
         let mut attempt = Attempt::new(&source, &start);
         attempt.share_out().await;
-        let now = Instant::now();
-        if attempt.is_enough() || signal.finish.load(Ordering::SeqCst) || now >= deadline {
-            let partitions = attempt.answer().await;
-            count_fetched(&source.replicas, &partitions);
-            return v1::FetchResponse {
+        let is_over = signal.finish.load(Ordering::SeqCst) || Instant::now() >= deadline;
+        if is_empty || is_over || attempt.is_enough() {
+            let mut response = v1::FetchResponse {
                 request_id,
-                partitions,
+                partitions: attempt.answer().await,
                 ..Default::default()
             };
+            count_fetched(&source.replicas, &response.partitions);
+            if let Some(mut session) = session {
+                session.keep_news(&mut response.partitions);
+                response.session_id = session.store(Instant::now());
+            }
+            return response;
         }
-        if registrations.is_empty() {
+        if let Some(session) = &mut session {
+            session.settle(attempt.results());
+        } else if registrations.is_empty() {
             // Most fetches return records at once and need no registration. Read again after registering: an advance
             // since the last read has not woken this fetch.
             registrations = register(&source.replicas, &start, &signal);

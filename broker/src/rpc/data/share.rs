@@ -74,6 +74,7 @@ impl ShareSessions {
                 request_id,
                 partitions: Vec::new(),
                 piece: Vec::new(),
+                session_id: Default::default(),
                 share: Some(v1::ShareResponse {
                     lock_duration_ms: u32::try_from(lock_duration.as_millis()).unwrap_or(u32::MAX),
                     partitions: results.collect(),

@@ -119,7 +119,7 @@ impl Cluster {
             }],
             traceparent: String::new(),
             knows_aborted: true,
-            first_batch_max_bytes: None,
+            ..Default::default()
         };
         let request = v1::FetchRequest {
             request_id: 1,

@@ -10,6 +10,7 @@
 //! memory only for clients that use it (`fetch_memory`).
 
 mod answer;
+mod sessions;
 mod shares;
 
 use std::collections::{BTreeMap, HashMap};
@@ -28,6 +29,7 @@ use self::shares::Share;
 use crate::error::{CallError, ErrorCode};
 use crate::fetch_memory::{FetchShare, QueuePlace};
 use crate::fetch_sessions::WantedPartition;
+use crate::fetch_sessions::at_brokers::{BrokerSession, BrokerSessions};
 use crate::handlers::resolve;
 use crate::leader_router::{Answer, BULK_BYTES, BrokerLink, FetchTraffic, Way};
 use crate::metadata_cache::Snapshot;
@@ -73,6 +75,14 @@ struct Wanted {
     withheld_bytes: usize,
 }
 
+/// The request to one broker.
+struct Asked {
+    broker_id: BrokerId,
+    /// Positions in `wanted`.
+    places: Vec<usize>,
+    session: Option<BrokerSession>,
+}
+
 pub struct Retrieval<'a> {
     services: &'a Services,
     snapshot: Arc<Snapshot>,
@@ -81,6 +91,9 @@ pub struct Retrieval<'a> {
     wanted: Vec<Wanted>,
     /// Position in `wanted`, by Raft group.
     by_group: HashMap<u64, usize>,
+    /// Only in the first round. Later ones name their partitions, and leave the sessions as they are.
+    sessions: Option<BrokerSessions>,
+    has_lost_session: bool,
     memory: FetchShare,
     /// The size up to which a broker's answer in this round needs no further memory.
     covered_bytes: usize,
@@ -107,6 +120,8 @@ impl<'a> Retrieval<'a> {
             topics: Vec::new(),
             wanted: Vec::new(),
             by_group: HashMap::new(),
+            sessions: None,
+            has_lost_session: false,
             memory,
             covered_bytes: 0,
             received_bytes: 0,
@@ -125,6 +140,8 @@ impl<'a> Retrieval<'a> {
         partitions: &[WantedPartition],
         authorize: impl Fn(&Snapshot, &TopicKey) -> Result<(), ErrorCode>,
     ) {
+        self.wanted.reserve(partitions.len());
+        self.by_group.reserve(partitions.len());
         for topic in partitions.chunk_by(|a, b| a.topic == b.topic) {
             let key = &topic[0].topic;
             let known = authorize(&self.snapshot, key)
@@ -221,11 +238,16 @@ impl<'a> Retrieval<'a> {
 
     /// Requests the partitions from brokers until each has the answer of a replica that can serve it, or until the
     /// rounds are used up.
-    pub async fn run(&mut self, place: &QueuePlace) {
+    pub async fn run(&mut self, place: &QueuePlace, sessions: Option<BrokerSessions>) {
         let deadline = Instant::now() + self.reading.max_wait;
+        self.sessions = sessions;
         for round in 1..=ROUNDS_MAX {
             let left = deadline.saturating_duration_since(Instant::now());
             self.round(left).await;
+            if std::mem::take(&mut self.has_lost_session) {
+                Box::pin(self.repeat_in_full(deadline)).await;
+            }
+            self.sessions = None;
             if self.wanted.iter().any(|one| one.withheld_bytes > 0) {
                 Box::pin(self.fetch_withheld(place, deadline)).await;
             }
@@ -276,11 +298,20 @@ impl<'a> Retrieval<'a> {
         // If the brokers have enough together, at least one has its share.
         let min_bytes = self.reading.min_bytes.div_ceil(broker_count);
         let mut pending = Vec::with_capacity(by_broker.len());
-        for (link, places, withheld) in by_broker.into_values() {
-            let begun = self.begin(&link, &places, wait, min_bytes, share(withheld));
+        let mut kept = self.sessions.as_ref().map(BrokerSessions::take);
+        for (broker_id, (link, places, withheld)) in by_broker {
+            let session = kept
+                .as_mut()
+                .and_then(|kept| self.session(kept.remove(&broker_id), places.len()));
+            let mut asked = Asked {
+                broker_id,
+                places,
+                session,
+            };
+            let begun = self.begin(&link, &mut asked, wait, min_bytes, share(withheld));
             match timeout_at(deadline, begun).await {
-                Ok(Ok(answer)) => pending.push((places, answer)),
-                Ok(Err(_)) | Err(_) => self.fail(&places),
+                Ok(Ok(answer)) => pending.push((asked, answer)),
+                Ok(Err(_)) | Err(_) => self.fail(&asked.places),
             }
         }
         self.collect(pending, deadline).await;
@@ -290,25 +321,25 @@ impl<'a> Retrieval<'a> {
     async fn begin(
         &self,
         link: &BrokerLink,
-        places: &[usize],
+        asked: &mut Asked,
         wait: Duration,
         min_bytes: usize,
         share: Share,
     ) -> Result<Answer<FetchTraffic>, CallError> {
         let in_32_bits = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        let start = v1::FetchStart {
+        let mut start = v1::FetchStart {
             max_wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
             // The broker must not wait for more than it may send. It sends whole batches, so it may stop below the
             // limit.
             min_bytes: in_32_bits(min_bytes.min(share.max_bytes.div_ceil(2).max(1))),
             max_bytes: in_32_bits(share.max_bytes),
             read_committed: self.reading.read_committed,
-            partitions: places.iter().map(|at| self.wanted[*at].ask).collect(),
+            partitions: asked.places.iter().map(|at| self.wanted[*at].ask).collect(),
             traceparent: self.traceparent.clone(),
             knows_aborted: true,
             first_batch_max_bytes: Some(in_32_bits(share.first_batch_max_bytes)),
+            ..Default::default()
         };
-        let size = places.len().saturating_mul(size_of::<v1::PartitionFetch>());
         let is_bulk = self.reading.last_bytes >= BULK_BYTES;
         // On the shard of its partition, a long poll is woken without a second thread. Other fetches are spread.
         let raft_group_id = match &start.partitions[..] {
@@ -320,6 +351,15 @@ impl<'a> Retrieval<'a> {
             raft_group_id,
             is_bulk,
         };
+        if let Some(session) = &mut asked.session {
+            session.shorten(&mut start);
+        }
+        let size = match &start.session {
+            Some(change) => {
+                size_of_val(&change.partitions[..]) + size_of_val(&change.forgotten[..])
+            }
+            None => size_of_val(&start.partitions[..]),
+        };
         link.fetch
             .begin(way, size, |request_id| v1::FetchRequest {
                 request_id,
@@ -329,26 +369,22 @@ impl<'a> Retrieval<'a> {
     }
 
     /// Waits for the first broker's answer, ends the long polls at the others, and collects what all of them have.
-    async fn collect(
-        &mut self,
-        pending: Vec<(Vec<usize>, Answer<FetchTraffic>)>,
-        deadline: Instant,
-    ) {
+    async fn collect(&mut self, pending: Vec<(Asked, Answer<FetchTraffic>)>, deadline: Instant) {
         let polls = Vec::from_iter(pending.iter().map(|(_, answer)| answer.finisher()));
-        let asked = pending.iter().flat_map(|(places, _)| places);
+        let asked = pending.iter().flat_map(|(one, _)| &one.places);
         let asked: Vec<usize> = asked.copied().collect();
         // Partitions that no answer mentions stay failed.
         self.fail(&asked);
         let mut answers: FuturesUnordered<_> = pending
             .into_iter()
             .enumerate()
-            .map(|(number, (_, mut answer))| async move { (number, answer.wait().await) })
+            .map(|(number, (one, mut answer))| async move { (number, one, answer.wait().await) })
             .collect();
         let last_deadline = deadline + BUSY_MAX;
         let mut check_at = deadline - GRACE / 2;
         let mut is_first = true;
         loop {
-            let (number, outcome) = match timeout_at(check_at, answers.next()).await {
+            let (number, one, outcome) = match timeout_at(check_at, answers.next()).await {
                 Ok(Some(answer)) => answer,
                 Ok(None) => return,
                 Err(_) => {
@@ -366,6 +402,7 @@ impl<'a> Retrieval<'a> {
                 }
             };
             if let Ok(response) = outcome {
+                self.take_unchanged(one, &response);
                 self.take_answers(response);
             }
             if std::mem::take(&mut is_first) {

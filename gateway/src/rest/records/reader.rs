@@ -170,6 +170,7 @@ impl Reader<'_> {
                 // So the broker removes aborted records.
                 knows_aborted: false,
                 first_batch_max_bytes,
+                ..Default::default()
             };
             let way = Way {
                 is_bulk: true,

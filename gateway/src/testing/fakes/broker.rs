@@ -50,6 +50,8 @@ pub struct BrokerState {
     /// Records that fetches return, by Raft group.
     pub records: Mutex<HashMap<u64, Bytes>>,
     pub fetches: Mutex<Vec<v1::FetchStart>>,
+    /// The partitions of one fetch session; empty if there is none. `None`: as releases before 0.3, which keep none.
+    pub session: Mutex<Option<Vec<v1::PartitionFetch>>>,
     /// As in release 0.1, and in reads from the bucket.
     pub ignores_first_batch_max: Mutex<bool>,
     /// The partitions of all share requests.

@@ -30,6 +30,7 @@ const TESTS: [(&str, &[&str]); 6] = [
         "chronik_gateway_",
         &[
             "gateway/src/testing/gateway_test/addresses_test.rs",
+            "gateway/src/testing/gateway_test/fetch_session_test.rs",
             "gateway/src/testing/gateway_test/fetch_test.rs",
             "gateway/src/testing/gateway_test/listeners_test.rs",
             "gateway/src/testing/gateway_test/listeners_test/sasl_test.rs",

@@ -108,10 +108,12 @@ impl<'a> Attempt<'a> {
     }
 
     pub fn is_enough(&self) -> bool {
-        self.urgent
-            || self.has_backlog
-            || self.partitions.is_empty()
-            || self.bytes >= self.start.min_bytes as usize
+        self.urgent || self.has_backlog || self.bytes >= self.start.min_bytes as usize
+    }
+
+    /// In the order of the request, and without the records that are still on the disk.
+    pub fn results(&self) -> &[v1::PartitionFetchResult] {
+        &self.partitions
     }
 
     /// Drops all else: a long poll holds no memory.

@@ -103,6 +103,27 @@ impl BrokerService {
         }
     }
 
+    /// Gives `start` all partitions of its session, and returns those that it has named itself. `None`: no session.
+    fn in_session(&self, start: &mut v1::FetchStart) -> Option<Vec<v1::PartitionFetch>> {
+        let mut session = self.state.session.lock();
+        let kept = session.as_mut()?;
+        if start.begins_session {
+            kept.clone_from(&start.partitions);
+            return Some(kept.clone());
+        }
+        let change = start.session.take().filter(|_| !kept.is_empty())?;
+        kept.retain(|one| !change.forgotten.contains(&one.raft_group_id));
+        for ask in &change.partitions {
+            let group = ask.raft_group_id;
+            match kept.iter().position(|one| one.raft_group_id == group) {
+                Some(place) => kept[place] = *ask,
+                None => kept.push(*ask),
+            }
+        }
+        start.partitions.clone_from(kept);
+        Some(change.partitions)
+    }
+
     fn shared(&self, request_id: u64, request: v1::ShareRequest) -> v1::FetchResponse {
         let records = self.state.records.lock();
         let partitions = request.partitions.iter().map(|p| {
@@ -216,8 +237,9 @@ impl v1::data_server::Data for BrokerService {
                     v1::fetch_request::Kind::Share(share) => {
                         let _ = sender.send(Ok(service.shared(id, share))).await;
                     }
-                    v1::fetch_request::Kind::Start(start) => {
+                    v1::fetch_request::Kind::Start(mut start) => {
                         service.state.fetches.lock().push(start.clone());
+                        let changed = service.in_session(&mut start);
                         let finish = CancellationToken::new();
                         polls.insert(id, finish.clone());
                         let (service, sender) = (service.clone(), sender.clone());
@@ -226,13 +248,21 @@ impl v1::data_server::Data for BrokerService {
                             if is_held {
                                 service.state.released.cancelled().await;
                             }
-                            let answer = service.fetched(id, &start);
+                            let mut answer = service.fetched(id, &start);
                             let is_new = |p: &v1::PartitionFetchResult| {
                                 p.error() != PartitionError::None
                                     || !p.records.is_empty()
                                     || p.withheld_bytes > 0
                             };
-                            if !answer.partitions.iter().any(is_new) {
+                            if let Some(changed) = changed {
+                                answer.session_id = "id".into();
+                                answer.partitions.retain(|p| {
+                                    let group = p.raft_group_id;
+                                    is_new(p) || changed.iter().any(|c| c.raft_group_id == group)
+                                });
+                            }
+                            if !start.partitions.is_empty() && !answer.partitions.iter().any(is_new)
+                            {
                                 let wait = Duration::from_millis(u64::from(start.max_wait_ms));
                                 let _ = tokio::time::timeout(wait, finish.cancelled()).await;
                             }
