@@ -114,6 +114,9 @@ func (p *producer) awaitTurn(started time.Time, number int) time.Time {
 	if p.rate == 0 {
 		return time.Now()
 	}
+	if p.round > 1 {
+		number -= number % p.round
+	}
 	due := started.Add(time.Duration(number*p.producers+p.id) * time.Second / time.Duration(p.rate))
 	for wait := time.Until(due); wait > 0; wait = time.Until(due) {
 		if p.producers > 1 {

@@ -32,6 +32,7 @@ type options struct {
 	batchBytes  int
 	inARow      int
 	apart       int
+	round       int
 	fetchBytes  int
 	duration    time.Duration
 	timeout     time.Duration
@@ -78,6 +79,7 @@ func measureRecords() (figures, error) {
 	flag.IntVar(&o.batchBytes, "batch-bytes", 1_000_012, "limit of a batch")
 	flag.IntVar(&o.inARow, "in-a-row", 1, "records that go to one partition before the next has its turn")
 	flag.IntVar(&o.apart, "apart", 1, "each producer starts this many partitions after the one before")
+	flag.IntVar(&o.round, "round", 1, "with -rate: records of a producer that are due at the same time")
 	flag.DurationVar(&o.duration, "duration", 0, "send no more records after this long; 0: send all")
 	reads := flag.Bool("read", true, "read the records back; otherwise that is left to the command read")
 	o.defineFlags()

@@ -1,0 +1,65 @@
+"""Small records over few and over many active partitions: CPU time, messages between brokers, and write calls.
+
+Records go to the partitions in turn, and at most one round of them is in flight. So each is a Raft entry of its own,
+also on a slow machine. Brokers have the default memory budget.
+"""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from clusters import Cluster
+from counting import Count, chronik, load, metric, proc_io
+
+FEW, WIDE, MANY = 12, 1_000, 4_000
+
+
+class Cost(NamedTuple):
+    """Of one record, in the whole cluster."""
+
+    cpu_microseconds: float
+    appends: float
+    heartbeats: float
+    write_calls: float
+
+
+def cost(cluster: Cluster, partitions: int, *, rate: int, per_round: int, records: int) -> Cost:
+    def write(count: int) -> float:
+        flags = {"partitions": partitions, "records": count, "rate": rate, "round": per_round, "in_flight": per_round}
+        figures = load(cluster, "records", topic, size=256, linger="2ms", read=False, **flags)
+        return figures["cluster_cpu_seconds"]
+
+    def counters() -> list[float]:
+        return [
+            metric(cluster, "broker", "chronik_broker_raft_rpc_calls_total", kind="append"),
+            metric(cluster, "broker", "chronik_broker_raft_rpc_calls_total", kind="heartbeat"),
+            proc_io(cluster.pids, "syscw"),
+        ]
+
+    topic = f"load-{partitions}"
+    load(cluster, "create", topic, partitions=partitions)
+    # Each partition gets a leader and its files. The pace leaves the leases as old as they are in the measurement.
+    write(max(partitions, rate))
+    before = counters()
+    cpu_seconds = write(records)
+    used = (after - then for after, then in zip(counters(), before, strict=True))
+    return Cost(*(total / records for total in (cpu_seconds * 1e6, *used)))
+
+
+def measure() -> Iterator[Count]:
+    with chronik() as cluster:
+        few = cost(cluster, FEW, rate=480, per_round=12, records=MANY)
+        yield Count(f"CPU microseconds per record, {FEW} partitions", few.cpu_microseconds)
+        many = cost(cluster, MANY, rate=480, per_round=12, records=2 * MANY)
+        of_many = f"per record, {MANY:,} partitions"
+        yield Count(f"CPU microseconds {of_many}", many.cpu_microseconds)
+        yield Count(f"CPU {of_many}, over that of {FEW}", many.cpu_microseconds / few.cpu_microseconds, at_most=1.5)
+        # One for each follower. Rounding leaves out the few appends of leaders that move.
+        yield Count(f"appends {of_many}", round(many.appends, 1), at_most=2)
+        yield Count(f"heartbeats {of_many}", many.heartbeats)
+        open_replicas = metric(cluster, "broker", "chronik_broker_replicas_open") / len(cluster.broker_pids)
+        yield Count(f"open Raft instances per broker, {MANY:,} partitions", open_replicas)
+    with chronik() as cluster:
+        wide = cost(cluster, WIDE, rate=3_000, per_round=300, records=15_000)
+        of_wide = f"per record, rounds of 300 to {WIDE:,} partitions"
+        yield Count(f"write calls {of_wide}", wide.write_calls, at_most=2)
+        yield Count(f"CPU microseconds {of_wide}", wide.cpu_microseconds)
