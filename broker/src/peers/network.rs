@@ -48,8 +48,9 @@ use crate::throttle::Ticket;
 /// Delay between two attempts to replicate to a replica that does not answer, and its upper limit.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
-/// openraft does not report that it has closed a session, so the session checks that itself.
-const OBSOLETE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// openraft does not report that it has closed a session, so the session checks that itself, this long after a change
+/// of its group. The last answers may arrive meanwhile.
+const OBSOLETE_CHECK_DELAY: Duration = Duration::from_secs(1);
 
 type AppendResult = Result<AppendAnswer, RPCError<TypeConfig>>;
 
@@ -180,21 +181,26 @@ impl NetStreamAppend<TypeConfig> for ReplicaClient {
     }
 }
 
-/// Waits until the sender no longer replicates to the receiver in the current term.
+/// Waits until the sender no longer replicates to the receiver in the current term. A stable group needs no timer.
 async fn until_obsolete(peers: &Peers, route: Route) {
     let sender = || peers.groups().replica(route.group);
     let Some(began) = sender().map(|own| own.vote().leader_id) else {
         return std::future::pending().await;
     };
     loop {
-        sleep(OBSOLETE_CHECK_INTERVAL).await;
-        let progress = sender()
+        sleep(OBSOLETE_CHECK_DELAY).await;
+        // Before the check, so that no change is missed.
+        let Some(change) = sender().map(|own| own.engine().next_role_change()) else {
+            return;
+        };
+        let replicates = sender()
             .filter(|own| own.vote().leader_id == began)
-            .and_then(|own| own.engine().progress());
-        let mut followers = progress.iter().flat_map(|progress| &progress.followers);
-        if !followers.any(|follower| follower.replica == route.to) {
+            .and_then(|own| own.engine().progress())
+            .is_some_and(|progress| progress.followers.iter().any(|one| one.replica == route.to));
+        if !replicates {
             return;
         }
+        change.await;
     }
 }
 

@@ -7,6 +7,7 @@ mod leader_test;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::stream::StreamExt;
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::mpsc;
@@ -78,6 +79,18 @@ async fn a_resting_follower_keeps_its_state_and_opens_for_the_next_append() {
     cluster.stop_all().await;
     assert_eq!(follower.engine().status(), EngineStatus::Closed);
     assert!(matches!(follower.wake().await, Err(WakeError::Closed)));
+}
+
+#[tokio::test]
+async fn a_leaders_records_are_no_role_change_but_stepping_down_is() {
+    let mut cluster = with_one_record().await;
+    let leader = cluster.replica(0).clone();
+    let mut change = Box::pin(leader.engine().next_role_change());
+    cluster.ack(0, value("b")).await;
+    assert!(change.as_mut().now_or_never().is_none());
+    leader.engine().step_down().await;
+    timeout(LIMIT, change).await.unwrap();
+    cluster.stop_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

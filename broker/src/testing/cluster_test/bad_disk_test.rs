@@ -109,7 +109,7 @@ async fn assert_ends_session_to_full_disk(cause: impl AsyncFnOnce(&Replica)) {
     let (sent, failed) = (appends.calls.get(), appends.errors.get());
     cluster.produce(GROUP, "held back").await;
     until("it is sent to both", || appends.calls.get() >= sent + 2).await;
-    // Longer than the session takes to check twice whether it is obsolete.
+    // Longer than the session takes to check whether it is obsolete.
     stays("the session goes on", Duration::from_millis(2500), || {
         appends.errors.get() == failed
     })

@@ -7,6 +7,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -45,6 +46,26 @@ impl Engine {
         match &self.lock().seat {
             Seat::Open(running) => Some(read(&running.raft)),
             _ => None,
+        }
+    }
+
+    /// Completes once the open instance closes, or its role, vote or members differ from those at this call. A
+    /// follower's also completes at each message of its leader. Without an instance, it completes at once. It is no use
+    /// of the instance.
+    pub fn next_role_change(&self) -> impl Future<Output = ()> + Send + use<> {
+        let watched = match &self.lock().seat {
+            Seat::Open(running) => {
+                let mut metrics = running.raft.server_metrics();
+                drop(metrics.borrow_and_update());
+                Some((metrics, running.closing.clone()))
+            }
+            _ => None,
+        };
+        async move {
+            if let Some((mut metrics, closing)) = watched {
+                // An instance that closes waits for its sessions, and reports the end only afterwards.
+                let _ = closing.run_until_cancelled(metrics.changed()).await;
+            }
         }
     }
 
