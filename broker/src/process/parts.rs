@@ -47,6 +47,7 @@ use crate::process::gauges::ReplicaGauges;
 use crate::reconcile::{ReconcileOptions, Reconciler};
 use crate::replica::Upkeep;
 use crate::replica::copy_progress::CopiesInProgress;
+use crate::replica::raft::completions::Completions;
 use crate::replica::raft::config::raft_config;
 use crate::replicas::Replicas;
 use crate::rpc::health::HealthService;
@@ -230,6 +231,7 @@ impl Parts {
             upkeep: Upkeep {
                 peer_disks: None,
                 shards: shards.clone(),
+                completions: Completions::default(),
                 wanted: Some(wanted),
                 keep_bytes: config.log.raft_keep_bytes,
                 replay_memory: memory.replay.clone(),

@@ -255,6 +255,7 @@ impl Replica {
         let topic_id = partition.borrow().log.place.topic_id;
         let traffic = upkeep.traffic.counters_of(topic_id);
         let shard = upkeep.shards.of(log.group_id().0);
+        let inbox = upkeep.completions.inbox_of(&shard);
         let (replay_memory, log_waits) = (upkeep.replay_memory.clone(), upkeep.log_waits.clone());
         let peer_disks = upkeep.peer_disks.clone();
         let (pace, instances) = (upkeep.pace.clone(), upkeep.instances.clone());
@@ -270,7 +271,8 @@ impl Replica {
                 replay_memory.clone(),
                 log_waits.clone(),
                 closing,
-            );
+            )
+            .with_inbox(inbox.clone());
             let state_machine = StateMachine::new(raft_state.clone()).telling(ended);
             let network = network.clone();
             let config = raft_config.clone();

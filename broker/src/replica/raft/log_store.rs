@@ -26,6 +26,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::codec;
+use super::completions::Inbox;
 use super::config::{
     Batches, Entry, EntryData, LogId, REPLICATION_READ_SIZE_MAX, TypeConfig, Vote,
 };
@@ -51,6 +52,8 @@ pub struct LogStore {
     log_waits: Waits,
     /// Cancelled when the instance that uses this store is being closed: appends then stop waiting for memory.
     closing: CancellationToken,
+    /// Without one, the WAL thread itself reports each durable append.
+    inbox: Option<Arc<Inbox>>,
 }
 
 /// The last entry that was purged from the Raft log.
@@ -105,7 +108,15 @@ impl LogStore {
             replay_memory,
             log_waits,
             closing,
+            inbox: None,
         }
+    }
+
+    /// Reports durable appends on the shard of `inbox`.
+    #[must_use]
+    pub fn with_inbox(mut self, inbox: Arc<Inbox>) -> LogStore {
+        self.inbox = Some(inbox);
+        self
     }
 
     fn purged(&self) -> Option<LogId> {
@@ -215,10 +226,11 @@ impl LogStore {
         let mut backoff = Backoff::new(MEMORY_RETRY_MIN, MEMORY_RETRY_MAX);
         let mut warn_at = Instant::now() + MEMORY_WARN_INTERVAL;
         loop {
-            match self
-                .log
-                .append(entries.clone(), self::callback(&when_durable))
-            {
+            let on_durable = match self.inbox.clone() {
+                Some(inbox) => inbox.forward(callback(&when_durable)),
+                None => callback(&when_durable),
+            };
+            match self.log.append(entries.clone(), on_durable) {
                 Ok(()) => return Ok(()),
                 Err(error @ StorageError::Overloaded { .. }) => {
                     if Instant::now() >= warn_at {

@@ -4,6 +4,7 @@ pub(super) mod absences;
 pub mod append_session;
 pub(super) mod applied;
 pub mod codec;
+pub mod completions;
 pub mod config;
 pub mod engine;
 #[cfg(test)]

@@ -18,6 +18,7 @@ use openraft::errors::Fatal;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, watch};
 
+use super::completions::Completions;
 use super::config::{Raft, TypeConfig};
 use super::log_store;
 use crate::memory::instances::Instances;
@@ -40,6 +41,7 @@ const REMEMBERED_AT_REST_MAX: u64 = 16;
 #[derive(Debug, Clone)]
 pub struct Upkeep {
     pub shards: Shards,
+    pub completions: Completions,
     /// None: there is no upkeep (tests).
     pub wanted: Option<mpsc::UnboundedSender<RaftGroupId>>,
     /// Bytes of entries that Raft keeps for followers that are slightly behind.
@@ -64,6 +66,7 @@ impl Default for Upkeep {
     fn default() -> Self {
         Upkeep {
             shards: Shards::default(),
+            completions: Completions::default(),
             wanted: None,
             keep_bytes: 64 * 1024 * 1024,
             replay_memory: Pool::new(usize::MAX),

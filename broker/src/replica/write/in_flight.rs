@@ -164,7 +164,7 @@ impl Pending {
         bytes
     }
 
-    /// Called from the WAL thread when the entry is on the leader's disk.
+    /// Called when the entry is on the leader's disk.
     pub(in crate::replica) fn durable(self) {
         self.0.reach(Stage::Durable);
         #[cfg(feature = "sabotage")]
