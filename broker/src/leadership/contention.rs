@@ -74,6 +74,10 @@ impl Contention {
         self.undecided_since = None;
     }
 
+    pub(super) fn end_pause(&mut self) {
+        self.paused_until = None;
+    }
+
     pub(super) fn is_paused(&self, now: Instant) -> bool {
         self.paused_until.is_some_and(|until| now < until)
     }

@@ -15,9 +15,9 @@ use uuid::Uuid;
 use super::*;
 use crate::config::timing::{LinkTiming, RaftTiming};
 use crate::leadership::campaign::held_vote;
-use crate::peers::LinkState::Up;
+use crate::peers::LinkState::{Refused, Up};
 use crate::peers::PeersOptions;
-use crate::replica::raft::config::raft_config;
+use crate::replica::raft::config::{Vote, raft_config};
 use crate::replica::{LogConfig, PartitionState, RecordConfig, ReplicaOptions, Upkeep};
 use crate::testing::values::{links, replica_on};
 use crate::testing::wait::until;
@@ -169,6 +169,30 @@ async fn the_election_of_a_hand_over_is_not_interrupted_by_a_campaign() {
     let began = Instant::now();
     driver.task_event(TaskEvent::Leadership(GROUP));
     assert!(driver.groups[&GROUP].due.unwrap() >= began + Duration::from_millis(400));
+    stop.cancel();
+    replica.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_voter_does_not_wait_for_the_election_of_a_dead_candidate() {
+    let folder = tempfile::tempdir().unwrap();
+    let stop = CancellationToken::new();
+    let (mut driver, _events) = Driver::new(options(stop.clone()));
+    let voters = [1, 2, 3].map(replica_on);
+    let storage = storage(folder.path());
+    let replica = open(&storage, &driver.options.peers, &voters).await;
+    replica.engine().outvoted(Vote::new(1, voters[1])).await;
+    driver.links = links(&[(2, Up), (3, Up)]);
+    driver.group_event(opened(&voters, &replica));
+    replica.engine().outvoted(Vote::new(2, voters[1])).await;
+    let began = Instant::now();
+    driver.task_event(TaskEvent::Leadership(GROUP));
+    assert!(driver.groups[&GROUP].due.unwrap() >= began + Duration::from_millis(400));
+
+    driver.links = links(&[(2, Refused), (3, Up)]);
+    driver.evaluate(GROUP);
+    let group = &driver.groups[&GROUP];
+    assert!(group.due.unwrap() <= Instant::now() && !group.contention.is_paused(began));
     stop.cancel();
     replica.shutdown().await;
 }

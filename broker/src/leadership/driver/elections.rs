@@ -22,7 +22,7 @@ use crate::leadership::rest_election::{Campaign, Election, elect_at_rest};
 use crate::leadership::{
     GroupView, LeaderStatus, World, campaign_delay, leader_status, reaches_majority, slowdown,
 };
-use crate::peers::{LinkTable, Nudge};
+use crate::peers::{LinkState, LinkTable, Nudge};
 use crate::replica::Members;
 
 /// How long to wait for a campaign before the next attempt is considered.
@@ -256,10 +256,15 @@ impl Driver {
         }
         group.leader_gone |= status.is_certainly_gone();
         let is_own_campaign = group.running.is_some() && vote.voted_for == view.me;
-        let paused_until =
+        let mut paused_until =
             group
                 .contention
                 .observe(vote, is_own_campaign, has_leader(status), pace, now);
+        // The election of a dead candidate cannot finish.
+        if self.links.status(vote.voted_for.broker_id).state == LinkState::Refused {
+            group.contention.end_pause();
+            paused_until = None;
+        }
         let is_resting = || group.replica.engine().peek(|_| ()).is_none();
         if vote.voted_for == group.replica.replica_id() && is_resting() {
             group.contention.skip_round_trip();
