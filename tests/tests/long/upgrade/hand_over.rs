@@ -1,7 +1,8 @@
 //! Leaders and replicas that pass from one release to the other, while clients write.
 //!
 //! Invariant: an election does not count as a hand-over. The old leader must have logged one, and its successor must
-//! have received the request and lead in the very next term.
+//! have received the request and lead in the very next term. Only a campaign of a 0.2 broker excuses further terms:
+//! those brokers do not wait for the election of a hand-over.
 
 use chronik_tests::checker::workload::TOPICS;
 use chronik_tests::rest::Rest;
@@ -90,6 +91,7 @@ impl Upgrade {
             self.metric(&successor, TRANSFERS),
             self.fleet.log(&leader).len(),
         );
+        let campaigns = self.campaigns_of_previous_release(&replicas);
         let after = self.reassign(TOPIC, &replicas);
         self.wait_until_served();
 
@@ -104,10 +106,18 @@ impl Upgrade {
         }
         assert!(self.metric(&successor, TRANSFERS) > transfers);
         let epochs = after.leader_epoch - before.leader_epoch;
-        if epochs != 1 {
+        let is_disturbed = self.campaigns_of_previous_release(&replicas) > campaigns;
+        if epochs < 1 || (epochs > 1 && !is_disturbed) {
             self.fail(format!("the hand-over of {leader} took {epochs} epochs"));
         }
-        eprintln!("{leader} ({from:?}) handed over to {successor} ({to:?})");
+        eprintln!("{leader} ({from:?}) handed over to {successor} ({to:?}) in {epochs} epochs");
+    }
+
+    /// Campaigns that the drivers have started. The election of a hand-over is not among them.
+    fn campaigns_of_previous_release(&self, brokers: &[i64]) -> f64 {
+        let names = brokers.iter().map(|id| broker(*id));
+        let old = names.filter(|name| self.releases[name] != Current);
+        old.map(|name| self.metric(&name, "campaigns_total")).sum()
     }
 
     fn move_follower(&mut self) {
