@@ -75,6 +75,8 @@ pub struct ReplicaState {
     pub tier_reads: Option<Arc<TierReads>>,
     pub is_other_registered: watch::Receiver<bool>,
     pub compaction_turn: tokio::sync::Mutex<()>,
+    /// Held while a retry is compared with the stored batch.
+    pub retry_turn: tokio::sync::Mutex<()>,
     pub metrics: Arc<RaftMetrics>,
 }
 
@@ -104,6 +106,7 @@ impl ReplicaState {
             producer_memory: upkeep.producer_memory.clone(),
             producers_held: Mutex::new(upkeep.producer_memory.part()),
             compaction_turn: tokio::sync::Mutex::default(),
+            retry_turn: tokio::sync::Mutex::default(),
             marks: PurgeMarks::new(log.group_id(), upkeep),
             copies: Copies::default(),
             rebuilding: Rebuilding::default(),

@@ -33,7 +33,7 @@ pub async fn check_retry(
         return Ok(());
     }
     let compared = timeout_at(deadline, is_stored(replica, header, sent, base_offset));
-    match compared.await.ok().flatten() {
+    match compared.await.map_err(|_| AppendError::TimedOut)? {
         Some(true) => Ok(()),
         Some(false) => Err(AppendError::ReusedSequence(header.producer_id)),
         None if is_unique => Ok(()),
@@ -42,19 +42,21 @@ pub async fn check_retry(
     }
 }
 
-/// None: the stored batch cannot be read, or retention or compaction has removed records of it.
+/// None: the stored batch cannot be read, or retention or compaction has removed all its records.
 async fn is_stored(
     replica: &Replica,
     header: BatchHeader,
     sent: Bytes,
     base_offset: Offset,
 ) -> Option<bool> {
+    // A stored batch may be far larger than the request, whose memory is all that is counted.
+    let _turn = replica.state.retry_turn.lock().await;
     let last_offset = base_offset.plus(header.last_offset_delta.into());
     let read = replica.read_batch_at(last_offset).await.ok()?;
     let stored = read.into_iter().next()?;
     let stored_header = BatchHeader::parse(&stored).ok()?;
-    if stored_header.base_offset != base_offset || stored_header.record_count != header.record_count
-    {
+    let place = (stored_header.base_offset, stored_header.last_offset_delta);
+    if place != (base_offset, header.last_offset_delta) || stored_header.record_count == 0 {
         return None;
     }
     if stored_header.is_transactional() != header.is_transactional() {
@@ -72,18 +74,62 @@ async fn is_stored(
     };
     let compare = blocking::run(replica.log(), move |_| {
         let _memory = memory;
-        Some(digest(&header, &sent).ok()? == digest(&stored_header, &stored).ok()?)
+        has_same_records((&header, &sent), (&stored_header, &stored)).ok()
     });
     compare.await.ok()?
 }
 
-/// A hash of the keys and values, so that only one batch is decompressed at a time.
-fn digest(header: &BatchHeader, batch: &Bytes) -> io::Result<u64> {
+/// Compares the records that compaction has left in `stored`. Both batches have the same last offset delta.
+fn has_same_records(
+    sent: (&BatchHeader, &Bytes),
+    stored: (&BatchHeader, &Bytes),
+) -> io::Result<bool> {
+    let mut is_kept = vec![false; sent.0.last_offset_delta as usize + 1];
+    let of_stored = digest(stored, |at| {
+        is_kept[at] = true;
+        true
+    })?;
+    Ok(of_stored == digest(sent, |at| is_kept[at])?)
+}
+
+/// A hash of the keys and values at the wanted offset deltas, so that only one batch is decompressed at a time.
+fn digest(
+    (header, batch): (&BatchHeader, &Bytes),
+    mut is_wanted: impl FnMut(usize) -> bool,
+) -> io::Result<u64> {
     let body = edit::body_of(header, batch)?;
     let (mut left, mut hasher) = (&body[..], DefaultHasher::new());
     for _ in 0..header.record_count {
         let record = edit::take_record(header, &mut left)?;
-        (record.key, record.value).hash(&mut hasher);
+        if is_wanted(record.offset_delta as usize) {
+            (record.key, record.value).hash(&mut hasher);
+        }
     }
     Ok(hasher.finish())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::batches::with_records;
+
+    #[test]
+    fn a_compacted_batch_is_compared_by_the_records_that_are_left() {
+        let batch = |values: [&str; 3]| {
+            let batch = with_records(&values.map(|value| (1_000, value.as_bytes())));
+            (BatchHeader::parse(&batch).unwrap(), Bytes::from(batch))
+        };
+        let (header, whole) = batch(["a", "b", "c"]);
+        let records = edit::records_of(&header, &whole[HEADER_SIZE..]).unwrap();
+        let filtered = edit::filter(&header, &whole, &records, &[false, true, false], None);
+        let Ok(edit::Filtered::Part(stored)) = filtered else {
+            panic!("compaction has left no part of the batch");
+        };
+        let stored_header = BatchHeader::parse(&stored).unwrap();
+        for (values, is_same) in [(["a", "b", "c"], true), (["b", "a", "c"], false)] {
+            let (header, sent) = batch(values);
+            let compared = has_same_records((&header, &sent), (&stored_header, &stored));
+            assert_eq!(compared.unwrap(), is_same);
+        }
+    }
 }
