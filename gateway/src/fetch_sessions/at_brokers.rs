@@ -35,6 +35,15 @@ impl BrokerSessions {
     pub fn put(&self, broker_id: BrokerId, session: BrokerSession) {
         self.0.lock().insert(broker_id, session);
     }
+
+    /// Keeps only their ids, so that the next request to each broker is full and replaces its session. Otherwise a
+    /// client that leaves out a broker's partitions now and then would fill that broker's pool with abandoned sessions.
+    pub fn put_unused(&self, unused: BTreeMap<BrokerId, BrokerSession>) {
+        for (broker_id, mut session) in unused {
+            session.partitions = Vec::new();
+            self.put(broker_id, session);
+        }
+    }
 }
 
 impl BrokerSession {
@@ -44,8 +53,9 @@ impl BrokerSession {
 
     /// Turns a full request into the next one of this session.
     pub fn shorten(&mut self, start: &mut v1::FetchStart) {
-        if !self.has_begun() {
+        if self.partitions.is_empty() {
             start.begins_session = true;
+            start.replaced_session_id = std::mem::take(&mut self.id);
             self.partitions = start.partitions.iter().map(|ask| (*ask, None)).collect();
             return;
         }
@@ -164,6 +174,20 @@ mod tests {
         check(&[(2, 5), (3, 0), (1, 0)], &[1], &[(1, 0)]);
         check(&[(2, 5), (1, 0), (4, 0)], &[3], &[(4, 0)]);
         check(&[(2, 5), (5, 0), (4, 0)], &[1, 4], &[(5, 0), (4, 0)]);
+    }
+
+    #[test]
+    fn a_session_that_a_fetch_has_not_used_is_replaced() {
+        let (sessions, mut session) = (BrokerSessions::default(), BrokerSession::default());
+        shorten(&mut session, &[(1, 0), (2, 0)]);
+        answer(&mut session, &[]);
+        sessions.put(BrokerId(1), session);
+        sessions.put_unused(sessions.take());
+        let mut session = sessions.take().remove(&BrokerId(1)).unwrap();
+        let mut start = v1::FetchStart::default();
+        session.shorten(&mut start);
+        assert!(start.begins_session && start.session.is_none() && !session.has_begun());
+        assert_eq!(&start.replaced_session_id[..], b"id");
     }
 
     #[test]

@@ -314,6 +314,9 @@ impl<'a> Retrieval<'a> {
                 Ok(Err(_)) | Err(_) => self.fail(&asked.places),
             }
         }
+        if let Some((sessions, unused)) = self.sessions.as_ref().zip(kept) {
+            sessions.put_unused(unused);
+        }
         self.collect(pending, deadline).await;
         self.memory.set(self.received_bytes);
     }

@@ -25,7 +25,7 @@ use crate::replicas::Replicas;
 /// Estimates, with the maps and the watch at the replica.
 const SESSION_BYTES: usize = 2048;
 const PARTITION_BYTES: usize = 384;
-/// A session that no fetch has used for this long is dropped.
+/// A session that was not used for this long is dropped when the broker gets its next fetch.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// All partitions are due this often, for changes that wake no fetch, such as a topic that becomes a mirror.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -99,13 +99,13 @@ impl Sessions {
         self.drop_idle(now);
         let mut watched = match start.session.take() {
             Some(change) => {
-                let id = u128::from_be_bytes(change.session_id[..].try_into().ok()?);
-                let (_, mut watched) = self.stored.lock().by_id.remove(&id)?;
+                let mut watched = self.take(&change.session_id)?;
                 watched.forget(&change.forgotten);
                 watched.set(&change.partitions)?;
                 watched
             }
             None if start.begins_session => {
+                drop(self.take(&start.replaced_session_id));
                 let mut watched = Watched {
                     slots: BTreeMap::new(),
                     places: HashMap::new(),
@@ -131,6 +131,12 @@ impl Sessions {
             watched,
             stored: self.stored.clone(),
         })
+    }
+
+    fn take(&self, id: &[u8]) -> Option<Watched> {
+        let id = u128::from_be_bytes(id.try_into().ok()?);
+        let (_, watched) = self.stored.lock().by_id.remove(&id)?;
+        Some(watched)
     }
 
     fn drop_idle(&self, now: Instant) {

@@ -62,7 +62,7 @@ impl Retrieval<'_> {
     pub(super) async fn repeat_in_full(&mut self, deadline: Instant) {
         // Only full requests are sure to be answered.
         if let Some(sessions) = &self.sessions {
-            sessions.take();
+            sessions.put_unused(sessions.take());
         }
         let has_news = self.has_news();
         for wanted in &mut self.wanted {

@@ -169,7 +169,13 @@ async fn sessions_stay_within_their_memory_and_idle_ones_give_it_back() {
     assert!(fixture.resume(&id, &[], &[4]).is_none());
     assert_eq!(fixture.sessions.memory.used_bytes(), 0);
 
-    let id = fixture.begin(&[1, 2]).unwrap().store(fixture.now);
+    let replacement = v1::FetchStart {
+        begins_session: true,
+        replaced_session_id: fixture.begin(&[1, 2]).unwrap().store(fixture.now),
+        partitions: asks(&[3, 4]),
+        ..Default::default()
+    };
+    let id = fixture.open(replacement).unwrap().store(fixture.now);
     fixture.now += 2 * IDLE_MAX;
     assert!(fixture.begin(&[1]).is_some());
     assert!(fixture.resume(&id, &[], &[]).is_none());
