@@ -122,6 +122,8 @@ fn wal_records(level: ClusterLevel) -> Lines {
         group: GROUP,
         segment: segment(0).id(),
         position: 3,
+        is_name_durable: true,
+        creates_file: false,
         committed_next: 4,
         entries: entries(),
     };

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
@@ -294,7 +294,7 @@ impl Owner {
         let dir = config.dir.clone();
         let (wal_dir, partitions) = (dir.join("wal"), dir.join("partitions"));
         let guard = take_folder(&*disk, &dir, &[&wal_dir, &partitions])?;
-        let checkpoint =
+        let (checkpoint, checkpoint_level) =
             recovery::open_checkpoint(&*disk, &dir, &wal_dir, &partitions, config.level.get())?;
         let storage_id = checkpoint.storage_id;
         let wal_folder = WalFolder::open(&disk, &config, storage_id, checkpoint.wal)?;
@@ -312,13 +312,21 @@ impl Owner {
             config.unsynced_files_max,
         );
         let recovered = recovery::recover(&config, &files, &wal_files, checkpoint)?;
-        let quiet = QuietWatch::new(recovered.logs.values().any(|log| log.prewritten_next > 0));
+        let quiet = QuietWatch::new(
+            recovered
+                .logs
+                .values()
+                .any(|log| !log.prewritten.is_empty()),
+        );
 
         let first_generation = recovered.first_generation();
         let poison = Arc::new(Poison::default());
         let prewriter = Prewriter::new(disk.clone(), partitions, poison.clone(), is_driven);
         let core = Arc::new(Core {
             level: config.level.clone(),
+            checkpoint_level: RecordedLevel::at(checkpoint_level),
+            has_asked_for_checkpoint: AtomicBool::new(false),
+            has_written_wal: AtomicBool::new(false),
             prewriter: Arc::new(prewriter),
             prewrite_from_bytes: config.prewrite_from_bytes,
             missed: missed_prewrites(&config),
@@ -380,7 +388,6 @@ impl Owner {
             spacing: Spacing::new(&config),
             flush_threads: flush_threads(is_driven),
             driven_wal: None,
-            checkpoint_level: RecordedLevel::default(),
             under_way: None,
             quiet,
         };
@@ -485,6 +492,7 @@ fn when_wal_grows(core: &Arc<Core>, files: &Arc<WalFiles>, max: usize) -> Box<dy
 
 fn when_wal_is_synced(core: Arc<Core>) -> Box<dyn Fn(u64) + Send> {
     Box::new(move |next_frame| {
+        core.has_written_wal.store(true, Ordering::Release);
         if core.wal_end.advance(next_frame) {
             core.signals.tick_later();
         }

@@ -129,6 +129,16 @@ impl Checkpoint {
         replace_file(disk, dir, NAME, &self.encode(level))
     }
 
+    /// The level that the checkpoint file in `dir` needs. Call this after `read` has checked the file.
+    pub fn level_in(disk: &dyn Disk, dir: &Path) -> Result<ClusterLevel, OpenError> {
+        let path = dir.join(NAME);
+        let version = disk
+            .open(&path, false)
+            .and_then(|file| file.read_exact_at(1, MAGIC.len() as u64))
+            .map_err(|e| OpenError::io("cannot read", &path, e))?;
+        Ok(Format::Checkpoint.level_of(version[0]))
+    }
+
     /// Reads the checkpoint of the storage in `dir`; `None` if none was ever written.
     pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Self>, OpenError> {
         let path = dir.join(NAME);

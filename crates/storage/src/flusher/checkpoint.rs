@@ -74,7 +74,7 @@ impl Flusher {
     /// Begins a checkpoint that names the present segments of this log.
     pub(super) fn begin_checkpoint_of(&mut self, log: &Arc<Log>) -> &mut UnderWay {
         // Release 0.2 has to be stopped by the checkpoint file before it reads the record.
-        if self.checkpoint_level.get() < ClusterLevel::V0_3 {
+        if self.core.checkpoint_level.get() < ClusterLevel::V0_3 {
             return self.begin_checkpoint(self.oldest_wal_file());
         }
         let (mut state, mut dirty) = (log.lock(), DirtyFiles::default());
@@ -212,7 +212,7 @@ impl Flusher {
     fn write_file(&self, checkpoint: &Checkpoint, logs: &[Arc<Log>]) -> Result<(), StorageError> {
         let level = self.core.level.get();
         checkpoint.write(&*self.disk, &self.dir, level)?;
-        self.checkpoint_level.raise(level);
+        self.core.checkpoint_level.raise(level);
         Counters::add(&self.core.counters.checkpoints, 1);
         for (log, group) in logs.iter().zip(&checkpoint.groups) {
             let mut state = log.lock();

@@ -64,19 +64,23 @@ impl Flusher {
     /// Returns whether there was anything to flush.
     fn flush_some(&self, log: &Arc<Log>) -> Result<bool, StorageError> {
         let now_ms = now_ms();
-        let (mut appender, entries, next) = {
+        let (mut appender, entries, next, _pause) = {
             let mut state = log.lock();
             if state.is_deleted || state.flushed_next >= state.ready_next {
                 return Ok(false);
             }
             // Entries that are purged and below the log start need no segment.
-            if state.segments.is_empty() && state.has_to_trim() {
+            if state.may_drop_entries() {
                 state.trim(Some(&self.core.memory));
                 return Ok(true);
             }
             // Only this thread changes the flushed part, so its end stays the same without the lock.
             let appender = state.appender(&self.core.files, log.group, now_ms);
-            (appender, ready_entries(&state), state.flushed_next)
+            let entries = ready_entries(&state);
+            let pause = state
+                .flush_begins_file(&entries)
+                .then(|| log.pause_prewrites());
+            (appender, entries, state.flushed_next, pause)
         };
         self.announce_files()?;
         let appended = entries
@@ -109,7 +113,9 @@ impl Flusher {
             let is_begun = |id: &SegmentId| {
                 // Other files of this generation belong to the log, or a reader still uses them.
                 let is_new = id.generation == generation && id.base_offset >= next_offset;
-                is_new && state.segments.iter().all(|segment| segment.id() != *id)
+                is_new
+                    && !state.has_taken_prewrites(*id)
+                    && state.segments.iter().all(|segment| segment.id() != *id)
             };
             ids.map(|(id, _)| id).filter(is_begun).collect()
         };
@@ -134,7 +140,7 @@ impl Flusher {
         let Some(kind) = kind.filter(|_| source.kind() == ErrorKind::NotFound) else {
             return Ok(false);
         };
-        self.end_prewrites(log)?;
+        let _pause = self.end_prewrites(log)?;
         let mut state = log.lock();
         if let Some(last) = state.segments.last_mut() {
             last.is_sealed = active.log_bytes > 0;

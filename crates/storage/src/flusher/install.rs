@@ -9,6 +9,8 @@
 //! 4. delete the old log's files                        new log; old files are removed
 //! ```
 
+use std::collections::BTreeSet;
+
 use super::Flusher;
 use crate::error::StorageError;
 use crate::memory::size_of;
@@ -22,6 +24,8 @@ impl Flusher {
         self.core.poison.check()?;
         let InstallRequest { log, content } = request;
         let body = content.encode_alone(self.core.level.get());
+        // Until the record is durable, the new files have to match their description.
+        let _pause = log.pause_prewrites();
         let (answer, old) = {
             let mut state = log.lock();
             if state.is_deleted {
@@ -29,7 +33,8 @@ impl Flusher {
                 return Err(StorageError::Deleted(log.group));
             }
             self.release_memory(&mut state);
-            let old: Vec<SegmentId> = state.segments.iter().map(|s| s.id()).collect();
+            let mut old: BTreeSet<SegmentId> = state.segments.iter().map(|s| s.id()).collect();
+            old.extend(state.prewritten.iter().map(|one| one.segment));
             let new = content.into_state(state.segment_bytes);
             let was_damaged = state.damage().is_some();
             state.replace_content(new);

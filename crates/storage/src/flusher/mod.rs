@@ -26,7 +26,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chronik_types::cluster_level::RecordedLevel;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -65,8 +64,6 @@ pub struct Flusher {
     /// The WAL writer, if it has no thread of its own. The flusher then runs it whenever it waits
     /// for the WAL, and starts no threads.
     pub driven_wal: Option<Arc<Mutex<WalWriter>>>,
-    /// The level at which this process last wrote the checkpoint file.
-    pub checkpoint_level: RecordedLevel,
     pub under_way: Option<UnderWay>,
     pub quiet: QuietWatch,
 }

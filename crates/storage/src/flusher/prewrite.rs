@@ -12,43 +12,59 @@ use std::io::ErrorKind;
 
 use super::Flusher;
 use crate::error::StorageError;
-use crate::partition_log::Log;
+use crate::partition_log::{Log, PrewritePause};
 use crate::segment::FileKind;
 
 impl Flusher {
-    /// Afterwards, the active segment's file ends where the segment does, and takes no prewrites until the next
-    /// checkpoint.
-    pub(super) fn end_prewrites(&self, log: &Log) -> Result<(), StorageError> {
-        let (active, answers) = {
+    /// Afterwards, the log's files end where their segments do, and take no prewrites until the result is dropped.
+    /// Below cluster level 3, that lasts until the next checkpoint.
+    pub(super) fn end_prewrites<'a>(
+        &self,
+        log: &'a Log,
+    ) -> Result<PrewritePause<'a>, StorageError> {
+        let pause = log.pause_prewrites();
+        let answers = {
             let mut state = log.lock();
             state.prewrite_segment = None;
-            let is_used = state.prewritten_next > 0 && !state.is_deleted;
-            let Some(active) = state.segments.last().copied().filter(|_| is_used) else {
-                return Ok(());
-            };
-            if !state.has_prewritten() {
-                (active, Vec::new())
-            } else {
+            if state.prewritten.is_empty() || state.is_deleted {
+                return Ok(pause);
+            }
+            if state.has_prewritten() {
                 self.check_room_in_wal(state.pinned_bytes())?;
-                (active, self.append_again(log.group, &state))
+                self.append_again(log.group, &state)
+            } else {
+                Vec::new()
             }
         };
         for answer in answers {
             self.wait_for(answer)?;
         }
-        {
+        let prewritten = {
             let mut state = log.lock();
-            state.prewritten_next = 0;
+            // A prewrite that was under way may have set it again.
+            state.prewrite_segment = None;
             state.forget_prewritten(0);
-        }
-        match self.core.files.cut(log.group, &active) {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                let path = self.core.files.path(log.group, active.id(), FileKind::Log);
-                Err(StorageError::io("cannot truncate", &path, error))
+            std::mem::take(&mut state.prewritten)
+        };
+        for id in prewritten.into_iter().map(|one| one.segment) {
+            let segment = log
+                .lock()
+                .segments
+                .iter()
+                .rfind(|one| one.id() == id)
+                .copied();
+            let log_bytes = segment.map_or(0, |segment| segment.log_bytes);
+            match self.core.files.cut(log.group, id, log_bytes) {
+                Ok(()) => log.lock().has_new_files |= log_bytes == 0,
+                // A missing file is reported when it is read or written.
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) => {
+                    let path = self.core.files.path(log.group, id, FileKind::Log);
+                    return Err(StorageError::io("cannot truncate", &path, error));
+                }
             }
-            // A missing file is reported when it is read or written.
-            _ => Ok(()),
         }
+        Ok(pause)
     }
 
     /// The WAL would wait for room, and only this thread can make some.

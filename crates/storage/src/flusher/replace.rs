@@ -76,9 +76,7 @@ impl Flusher {
             // The active segment is among them, and must not grow meanwhile.
             self.checkpoint_now(self.oldest_wal_file(), false)?;
         }
-        if has_last {
-            self.end_prewrites(log)?;
-        }
+        let _pause = has_last.then(|| self.end_prewrites(log)).transpose()?;
         let record = Record::replace(log.group, &replacement.encode(self.core.level.get()));
         // Only this thread changes the list of segments, so it stays the same while the WAL is written.
         let answer = self.push(record, false);

@@ -83,12 +83,13 @@ impl Flusher {
         let extra =
             (2 * self.spacing.relocated_bytes as u64).div_ceil(self.wal_files.file_size_bytes());
         let is_wal_long = live.len() > self.spacing.wal_files_max + extra as usize;
-        if !is_wal_long && !self.core.missed.is_due() {
+        let is_outdated = self.core.is_checkpoint_outdated();
+        if !is_wal_long && !is_outdated && !self.core.missed.is_due() {
             return Ok(());
         }
         let backlog = self.backlog();
         self.core.missed.set_due_bytes(backlog.price_bytes);
-        if is_wal_long && self.may_stretch(live.len(), &backlog) {
+        if is_wal_long && !is_outdated && self.may_stretch(live.len(), &backlog) {
             self.wal_files.set_stretched(true);
         } else if is_wal_long {
             let first_kept = live[live.len() - (self.spacing.wal_files_max / 2).max(1)];
@@ -96,7 +97,7 @@ impl Flusher {
             self.empty_files_before(first_kept, RELOCATE_BELOW_BYTES)?;
             self.spacing.recycled_at_bytes = used_bytes;
             self.begin_checkpoint(first_kept);
-        } else if self.core.missed.is_due() {
+        } else if is_outdated || self.core.missed.is_due() {
             self.flush_missed()?;
             self.begin_checkpoint(live[0]);
         }

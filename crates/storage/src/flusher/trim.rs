@@ -12,6 +12,15 @@ impl Flusher {
     pub(super) fn trim(&self, log: &Arc<Log>) -> Result<(), StorageError> {
         self.core.poison.check()?;
         self.delete_below_start(log);
+        // Entries at the start of a file with prewrites can only be deleted as part of their segment.
+        let needs_segment = {
+            let state = log.lock();
+            state.segments.is_empty() && !state.prewritten.is_empty() && state.has_to_trim()
+        };
+        if needs_segment {
+            self.flush(log)?;
+            self.delete_below_start(log);
+        }
         // Only now, since this takes room in the WAL.
         let is_last_left = {
             let state = log.lock();
@@ -21,14 +30,14 @@ impl Flusher {
                 .is_some_and(|last| state.is_below_start(last))
         };
         if is_last_left {
-            self.end_prewrites(log)?;
+            let _pause = self.end_prewrites(log)?;
             self.delete_below_start(log);
         }
         Ok(())
     }
 
     fn delete_below_start(&self, log: &Log) {
-        let gone = {
+        let (gone, _pause) = {
             let mut state = log.lock();
             state.is_trim_queued = false;
             if !state.has_to_trim() {
@@ -44,7 +53,9 @@ impl Flusher {
             if state.forget_damage() {
                 self.core.damage.notify();
             }
-            gone
+            // After a segment without batches, the next one has the same name.
+            let pause = state.segments.is_empty().then(|| log.pause_prewrites());
+            (gone, pause)
         };
         for segment in gone {
             self.core.files.remove(log.group, segment.id());
@@ -68,7 +79,7 @@ impl Flusher {
     pub(super) fn roll(&self, log: &Arc<Log>) -> Result<(), StorageError> {
         self.core.poison.check()?;
         self.flush(log)?;
-        self.end_prewrites(log)?;
+        let _pause = self.end_prewrites(log)?;
         let mut state = log.lock();
         // An empty segment stays active: its successor would have the same name.
         if let Some(last) = state.segments.last_mut().filter(|last| last.log_bytes > 0) {

@@ -28,6 +28,12 @@ use crate::wal::{Done, Prewriter, Record, WalEnd, WalQueue};
 
 pub struct Core {
     pub level: RecordedLevel,
+    /// The checkpoint file is at least of this level.
+    pub checkpoint_level: RecordedLevel,
+    /// An append has asked for a checkpoint at cluster level 3.
+    pub has_asked_for_checkpoint: AtomicBool,
+    /// A frame of the WAL has become durable since the start.
+    pub has_written_wal: AtomicBool,
     pub files: OpenFiles,
     pub wal: Arc<WalQueue>,
     pub wal_end: WalEnd,

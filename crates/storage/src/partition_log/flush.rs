@@ -8,7 +8,7 @@ use chronik_types::id::RaftGroupId;
 use super::state::LogState;
 use crate::segment::appender::Appender;
 use crate::segment::open_files::OpenFiles;
-use crate::segment::{FileKind, Segment, SegmentId};
+use crate::segment::{FileKind, Prewritten, Segment, SegmentId};
 
 impl LogState {
     /// Continues the active segment, or starts a new one.
@@ -18,22 +18,27 @@ impl LogState {
         group: RaftGroupId,
         now_ms: i64,
     ) -> Appender<'a> {
-        let segment = self.active_segment().unwrap_or_else(|| {
-            let id = SegmentId {
-                base_offset: self.flushed_offset(),
-                generation: self.generation,
-            };
-            Segment::new(id, self.flushed_next, now_ms)
-        });
         Appender::new(
             files,
             group,
             self.segment_bytes,
-            self.prewritten_next,
-            segment,
+            self.prewritten.clone(),
+            self.segment_to_fill(now_ms),
             self.generation,
             now_ms,
         )
+    }
+
+    /// The active segment, or the one that the next flush starts.
+    pub(super) fn segment_to_fill(&self, now_ms: i64) -> Segment {
+        self.active_segment().unwrap_or_else(|| {
+            let base_offset = self.flushed_offset();
+            let id = Prewritten::segment_at(&self.prewritten, base_offset).unwrap_or(SegmentId {
+                base_offset,
+                generation: self.generation,
+            });
+            Segment::new(id, self.flushed_next, now_ms)
+        })
     }
 
     /// Takes the segments of an appender that has written the entries below `next`. Returns their bytes in memory.
@@ -48,6 +53,9 @@ impl LogState {
             |kind| !had_file(kind) && segments.first().is_some_and(|s| s.file_bytes(kind) > 0);
         let has_new_files = segments.len() > 1 || FileKind::ALL.into_iter().any(has_new_file);
         self.has_new_files |= has_new_files;
+        for sealed in segments.iter().filter(|segment| segment.is_sealed) {
+            self.prewritten.retain(|one| one.segment != sealed.id());
+        }
         self.segments.truncate(active_at);
         self.segments.extend(segments);
         let first_new = self.flushed_next;

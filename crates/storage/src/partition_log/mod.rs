@@ -23,14 +23,14 @@ mod write;
 
 pub use damage::DamageChanges;
 pub use located::{Located, single_batches};
-pub use prewrite::MissedPrewrites;
+pub use prewrite::{MissedPrewrites, PrewritePause};
 pub use replacement::{Origin, Replacement};
 pub use segments::{SegmentState, SegmentSummary};
 pub use transactions::{AbortedTransaction, Transactions};
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use chronik_types::cluster_level::RecordedLevel;
@@ -58,6 +58,8 @@ pub struct Log {
     pub core: Arc<Core>,
     pub group: RaftGroupId,
     state: Mutex<LogState>,
+    /// How many `PrewritePause`s exist.
+    prewrite_pauses: AtomicUsize,
 }
 
 impl Log {
@@ -79,6 +81,7 @@ impl Log {
             core,
             group,
             state: Mutex::new(state),
+            prewrite_pauses: AtomicUsize::new(0),
         }
     }
 
@@ -366,11 +369,7 @@ impl PartitionLog {
 
     /// From now on, segments of this log are sealed at this size.
     pub fn set_segment_bytes(&self, segment_bytes: u64) {
-        let mut state = self.log.lock();
-        if std::mem::replace(&mut state.segment_bytes, segment_bytes) != segment_bytes {
-            // A flush that is under way may seal the segment by the old size.
-            state.prewrite_segment = None;
-        }
+        self.log.lock().segment_bytes = segment_bytes;
     }
 
     /// Entries of `range`, at least one if there is any, then up to `max_bytes`. May read the disk.

@@ -7,15 +7,41 @@
 //!
 //! The flusher later fills the gaps, and moves the segment's end. Invariant: while the WAL may need the bytes of a
 //! prewritten entry, nothing overwrites or removes them:
-//! - Only the last segment of the last checkpoint takes them, so recovery knows the file, and its name is durable.
-//! - The segment is not sealed, replaced or deleted before `prewritten_next`, except after `Flusher::end_prewrites`.
+//! - Only the segment that the next flush writes to takes them. The reference names it, so recovery begins it at the
+//!   same offset. Below cluster level 3, it must be the last segment of the last checkpoint.
+//! - The segment is not sealed, replaced or deleted before they are flushed, except after `Flusher::end_prewrites`.
+//! - Nothing is prewritten while the flusher begins, seals or removes such a segment (`PrewritePause`).
 //! - Nothing is prewritten while a truncation is not durable, since a crash would bring the old entries back.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use chronik_types::cluster_level::ClusterLevel;
+
+use super::Log;
 use super::core::Core;
 use super::state::{LogState, TailEntry};
-use crate::segment::{Segment, SegmentId};
+use crate::segment::{Prewritten, Segment, SegmentId};
+use crate::wal::Prewrite;
+
+/// A segment with room for fewer prewrites does not pay for the fsyncs of its name.
+const PREWRITES_PER_SEGMENT_MIN: u64 = 16;
+
+/// While one exists, all appends of its log go to the WAL. Earlier prewrites may still be under way.
+pub struct PrewritePause<'a>(&'a AtomicUsize);
+
+impl Drop for PrewritePause<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
+impl Log {
+    /// Holds for appends that lock the state after this call.
+    pub fn pause_prewrites(&self) -> PrewritePause<'_> {
+        self.prewrite_pauses.fetch_add(1, Ordering::AcqRel);
+        PrewritePause(&self.prewrite_pauses)
+    }
+}
 
 /// Bytes of large appends that went through the WAL only because no checkpoint names their segment.
 pub struct MissedPrewrites {
@@ -61,21 +87,49 @@ impl MissedPrewrites {
     }
 }
 
+impl Core {
+    /// Whether a start after a crash would keep and find a segment that only the WAL names.
+    fn recovers_new_segments(&self) -> bool {
+        // Release 0.2 would delete its file, so the checkpoint file has to stop that release first.
+        if self.checkpoint_level.get() < ClusterLevel::V0_3 {
+            return false;
+        }
+        // After a clean stop, a start looks for unknown files only if the WAL has grown.
+        self.has_written_wal.load(Ordering::Acquire)
+    }
+
+    /// Whether the checkpoint file is still that of a level without prewrites into new segments.
+    pub fn is_checkpoint_outdated(&self) -> bool {
+        self.checkpoint_level.get() < ClusterLevel::V0_3 && self.level.get() >= ClusterLevel::V0_3
+    }
+}
+
 impl LogState {
-    /// The segment and position for the batches of `entries`, which are appended next. `None`: they go to the WAL.
-    pub fn prewrite_place(
-        &mut self,
-        entries: &[TailEntry],
-        core: &Core,
-    ) -> Option<(SegmentId, u64)> {
+    /// Where the batches of `entries` go, which are appended next. `None`: they go to the WAL.
+    pub fn plan_prewrite(&mut self, entries: &[TailEntry], log: &Log) -> Option<Prewrite> {
+        let core = &log.core;
+        // Not only for large appends, so that it is done before the first of them.
+        if core.is_checkpoint_outdated()
+            && !core.has_asked_for_checkpoint.swap(true, Ordering::AcqRel)
+        {
+            core.signals.checkpoint_if_due();
+        }
         let size = batch_bytes(entries.iter());
-        if size < core.prewrite_threshold_bytes() as u64 || !self.pending_truncations.is_empty() {
+        let threshold_bytes = core.prewrite_threshold_bytes() as u64;
+        if size < threshold_bytes
+            || !self.pending_truncations.is_empty()
+            || log.prewrite_pauses.load(Ordering::Acquire) > 0
+        {
             return None;
         }
-        let active = self.segments.last();
-        let Some(active) =
-            active.filter(|active| !active.is_sealed && Some(active.id()) == self.prewrite_segment)
-        else {
+        let segment = self.segment_to_fill(0);
+        let is_name_durable = self.prewrite_segment == Some(segment.id());
+        // Recovery would set aside the file of a log that the WAL does not have yet.
+        let is_log_durable = self.durable_next > self.first_index || self.durable_purged.is_some();
+        let may_be_new = core.recovers_new_segments()
+            && is_log_durable
+            && self.segment_bytes / PREWRITES_PER_SEGMENT_MIN >= threshold_bytes;
+        if !is_name_durable && !may_be_new {
             if self.segment_bytes >= core.missed.segment_bytes_min {
                 self.has_missed_prewrite = true;
                 if core.missed.add(size) {
@@ -83,22 +137,67 @@ impl LogState {
                 }
             }
             return None;
-        };
-        let position = self.position_in(active, self.next_index());
+        }
+        let position = self.position_in(&segment, self.next_index());
         let next_offset = entries.iter().map(|entry| entry.next_offset).max()?;
-        let fits = active.may_grow_to(position + size, next_offset, self.segment_bytes);
-        fits.then_some((active.id(), position))
+        let is_last = self
+            .prewritten
+            .iter()
+            .all(|one| one.segment == segment.id());
+        let fits = segment.may_grow_to(position + size, next_offset, self.segment_bytes);
+        (is_last && fits).then(|| Prewrite {
+            group: log.group,
+            segment: segment.id(),
+            position,
+            is_name_durable,
+            creates_file: !is_name_durable && segment.log_bytes == 0,
+            committed_next: self.committed_next,
+            entries: entries.iter().map(|one| one.entry.clone()).collect(),
+        })
     }
 
-    /// Where an unflushed entry will lie if all entries before it go to the active segment.
-    fn position_in(&self, active: &Segment, index: u64) -> u64 {
+    /// Where an unflushed entry will lie if all entries before it go to this segment.
+    fn position_in(&self, segment: &Segment, index: u64) -> u64 {
         let [from, to] = [self.flushed_next, index].map(|index| (index - self.tail_first) as usize);
-        active.log_bytes + batch_bytes(self.tail.range(from..to))
+        segment.log_bytes + batch_bytes(self.tail.range(from..to))
     }
 
-    /// Whether the WAL may refer to bytes behind the end of the active segment.
+    /// Whether a flush of these entries may begin a log file. It empties that file, and may have sealed the one before.
+    pub fn flush_begins_file(&self, entries: &[TailEntry]) -> bool {
+        let segment = self.segment_to_fill(0);
+        let log_bytes = segment.log_bytes + batch_bytes(entries.iter());
+        let next_offset = entries
+            .last()
+            .map_or(segment.next_offset, |last| last.next_offset);
+        (segment.log_bytes == 0 && !self.has_taken_prewrites(segment.id()))
+            || !segment.may_grow_to(log_bytes, next_offset, self.segment_bytes)
+    }
+
+    pub fn has_taken_prewrites(&self, segment: SegmentId) -> bool {
+        self.prewritten.iter().any(|one| one.segment == segment)
+    }
+
+    /// Whether the WAL may refer to bytes that are in no segment yet.
     pub fn has_prewritten(&self) -> bool {
-        self.prewritten_next > self.flushed_next
+        self.prewritten
+            .iter()
+            .any(|one| one.next_index > self.flushed_next)
+    }
+
+    /// The WAL refers to entry `index` in this segment. Call this in the order of the log.
+    pub fn note_prewritten(&mut self, segment: SegmentId, index: u64) {
+        self.prewritten.pop_if(|last| last.segment == segment);
+        self.prewritten.push(Prewritten {
+            segment,
+            next_index: index + 1,
+        });
+    }
+
+    /// No crash brings back the entries from `next` on.
+    pub fn truncate_prewritten(&mut self, next: u64) {
+        for one in &mut self.prewritten {
+            one.next_index = one.next_index.min(next);
+        }
     }
 
     /// The flusher has to write the entries from `index` on, after all.

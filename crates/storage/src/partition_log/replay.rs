@@ -363,15 +363,20 @@ impl Replay {
         }
         state.durable_purged = state.purged;
         state.durable_log_start = state.log_start;
+        let mut locations = self.locations;
+        for at in &locations {
+            if let BatchFile::Prewritten(id) = at.file {
+                state.note_prewritten(id, at.index);
+                state.generation = state.generation.max(id.generation);
+            }
+        }
         state.next_generation = state
             .segments
             .iter()
             .map(|segment| segment.generation)
             .fold(state.generation, u32::max)
             .saturating_add(1);
-        let mut locations = self.locations;
-        let last = locations.iter().rfind(|at| at.is_prewritten());
-        state.prewritten_next = last.map_or(0, |last| last.index + 1);
+        state.forget_deleted_prewrites();
         let has_leftovers = !state.trim(None).is_empty();
         locations.retain(|at| at.index >= state.flushed_next);
         Ok(Replayed {

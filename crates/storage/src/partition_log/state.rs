@@ -22,7 +22,7 @@ use super::damage::DamagedSegment;
 use super::pins::Pins;
 use crate::entry::{LogEntry, Purged, ReplicaState, TermStart};
 use crate::memory::size_of;
-use crate::segment::{Segment, SegmentId};
+use crate::segment::{Prewritten, Segment, SegmentId};
 
 /// An entry in memory.
 #[derive(Debug, Clone)]
@@ -30,7 +30,7 @@ pub struct TailEntry {
     pub entry: LogEntry,
     /// Log end offset after it.
     pub next_offset: Offset,
-    /// Once it is durable, its batches are in the active segment's file.
+    /// Once it is durable, its batches are in its segment's file.
     pub is_prewritten: bool,
 }
 
@@ -45,12 +45,12 @@ pub struct LogState {
     pub recorded_next: u64,
     /// File names were created or removed, and the directory is not fsynced yet.
     pub has_new_files: bool,
-    /// The segment that takes prewrites, as long as it is the last one.
+    /// A segment whose log file has a durable name. Below cluster level 3, the last checkpoint names it.
     pub prewrite_segment: Option<SegmentId>,
     /// A large append went through the WAL because the last checkpoint does not name the active segment.
     pub has_missed_prewrite: bool,
-    /// Index after the last prewritten entry that a crash could bring back; 0 if none was prewritten.
-    pub prewritten_next: u64,
+    /// The unsealed segments that have taken prewrites, in order. Only recovery finds more than one.
+    pub prewritten: Vec<Prewritten>,
     pub tail: VecDeque<TailEntry>,
     pub tail_first: u64,
     /// Log end offset before the first entry of the tail.

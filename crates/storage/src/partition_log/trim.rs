@@ -4,9 +4,11 @@
 //! crash the same data is removed, whether its files are still there or not. Only the flusher does this, like all
 //! changes to segments.
 
+use chronik_types::offset::Offset;
+
 use super::state::LogState;
 use crate::memory::{Memory, size_of};
-use crate::segment::Segment;
+use crate::segment::{Prewritten, Segment};
 
 impl LogState {
     /// Whether anything should be removed.
@@ -18,14 +20,37 @@ impl LogState {
             }
     }
 
+    /// Whether `trim` would drop entries that are in no segment.
+    pub fn may_drop_entries(&self) -> bool {
+        self.segments.is_empty() && self.dropped_next() > self.flushed_next
+    }
+
+    /// For recovery, before `trim`: forgets the prewrites of segments that may have been deleted before the crash.
+    pub fn forget_deleted_prewrites(&mut self) {
+        let droppable_next = self.droppable_next();
+        self.prewritten
+            .retain(|one| one.next_index > droppable_next);
+        // A segment without batches may have been deleted, and begun again under the same name.
+        let is_begun_again = |last: &Segment| {
+            last.log_bytes == 0 && self.is_below_start(last) && self.has_taken_prewrites(last.id())
+        };
+        if self.segments.last().is_some_and(is_begun_again) {
+            self.segments.pop();
+        }
+    }
+
     /// Removes what is durably below the log start and purged. Returns the segments whose files
     /// must be deleted. `memory` is `None` during recovery, which accounts for the logs at its end.
     pub fn trim(&mut self, memory: Option<&Memory>) -> Vec<Segment> {
         let count = self.segments.iter().take_while(|s| self.may_go(s)).count();
         let gone: Vec<Segment> = self.segments.drain(..count).collect();
+        for id in gone.iter().map(Segment::id) {
+            self.prewritten.retain(|one| one.segment != id);
+            self.prewrite_segment.take_if(|named| *named == id);
+        }
         if self.segments.is_empty() {
             // These entries were never written to a segment, and never will be.
-            let next = self.droppable_next();
+            let next = self.dropped_next();
             if next > self.flushed_next {
                 let bytes = self.set_flushed(next);
                 memory.inspect(|memory| memory.flushed(bytes));
@@ -41,8 +66,10 @@ impl LogState {
 
     /// The active segment stays as long as the WAL refers to entries behind its end.
     fn may_go(&self, segment: &Segment) -> bool {
-        let is_last = self.segments.last().map(Segment::id) == Some(segment.id());
-        self.is_below_start(segment) && !(is_last && self.prewritten_next > self.droppable_next())
+        let is_needed = |one: &Prewritten| {
+            one.segment == segment.id() && one.next_index > self.droppable_next()
+        };
+        self.is_below_start(segment) && !self.prewritten.iter().any(is_needed)
     }
 
     /// Whether all of the segment is durably below the log start and purged.
@@ -53,11 +80,22 @@ impl LogState {
 
     /// Entries below this index that are in no segment need never be written to one.
     fn droppable_next(&self) -> u64 {
+        self.purged_next_below(self.durable_log_start)
+    }
+
+    /// Like `droppable_next`, but a segment with prewritten entries must begin where its name says.
+    fn dropped_next(&self) -> u64 {
+        let bases = self.prewritten.iter().map(|one| one.segment.base_offset);
+        self.purged_next_below(bases.fold(self.durable_log_start, Ord::min))
+    }
+
+    /// Index after the unflushed entries that are durably purged, and end at or below `offset`.
+    fn purged_next_below(&self, offset: Offset) -> u64 {
         let purged_next = self.durable_purged.map_or(0, |purged| purged.index + 1);
         let end = purged_next.min(self.ready_next);
         let is_below = |index: &u64| {
             self.get(*index)
-                .is_some_and(|entry| entry.next_offset <= self.durable_log_start)
+                .is_some_and(|entry| entry.next_offset <= offset)
         };
         let below = (self.flushed_next..end).take_while(is_below).count();
         self.flushed_next + below as u64

@@ -68,14 +68,7 @@ impl PartitionLog {
         }
         let entries = prepared.iter().map(|prepared| &prepared.entry);
         let record = Record::entries(self.log.group, false, state.committed_next, entries);
-        let place = state.prewrite_place(&prepared, core);
-        let prewrite = place.map(|(segment, position)| Prewrite {
-            group: self.log.group,
-            segment,
-            position,
-            committed_next: state.committed_next,
-            entries: prepared.iter().map(|one| one.entry.clone()).collect(),
-        });
+        let prewrite = state.plan_prewrite(&prepared, &self.log);
         let first = state.next_index();
         let mut next_offset = state.log_end_offset();
         let now_ms = now_ms();
@@ -84,9 +77,11 @@ impl PartitionLog {
                 Payload::Batches { .. } => next_offset = entry.next_offset,
                 _ => entry.next_offset = next_offset,
             }
-            if prewrite.is_some() && entry.entry.batches().is_some() {
+            if let Some(prewrite) = &prewrite
+                && entry.entry.batches().is_some()
+            {
                 entry.is_prewritten = true;
-                state.prewritten_next = entry.entry.index + 1;
+                state.note_prewritten(prewrite.segment, entry.entry.index);
             }
             state.push(entry, now_ms);
         }
@@ -95,7 +90,7 @@ impl PartitionLog {
         let done = self.when_durable(
             state.incarnation,
             first..next,
-            prewrite.is_some(),
+            prewrite.as_ref(),
             on_durable,
         );
         reservation.push_append(record, prewrite, done);
@@ -111,16 +106,22 @@ impl PartitionLog {
         &self,
         incarnation: u64,
         entries: Range<u64>,
-        is_prewrite: bool,
+        prewrite: Option<&Prewrite>,
         on_durable: OnDurable,
     ) -> Done {
         let log = self.log.clone();
+        let is_prewrite = prewrite.is_some();
+        let new_name = prewrite
+            .filter(|one| !one.is_name_durable)
+            .map(|one| one.segment);
         Box::new(move |written| {
             let written = written.map(|written| {
                 let mut state = log.lock();
                 if !state.is_deleted && state.incarnation == incarnation {
                     if is_prewrite && !written.is_prewritten {
                         state.forget_prewritten(entries.start);
+                    } else if new_name.is_some() {
+                        state.prewrite_segment = new_name;
                     }
                     state.made_durable(entries.start, entries.end, written.file_sequence);
                     log.advance_ready(state);
@@ -249,7 +250,7 @@ impl PartitionLog {
             if state.incarnation == incarnation {
                 state.pending_truncations.pop_front();
                 if written.is_ok() {
-                    state.prewritten_next = state.prewritten_next.min(next);
+                    state.truncate_prewritten(next);
                 }
             }
             drop(state);

@@ -15,7 +15,7 @@ use super::set_aside::SetAside;
 use crate::disk::Disk;
 use crate::error::{OpenError, StorageError};
 use crate::flusher::remove_dirs;
-use crate::partition_log::replay::{BatchFile, Replayed};
+use crate::partition_log::replay::{BatchFile, Location, Replayed};
 use crate::segment::{FileKind, Segment, SegmentId, dir_of, file_name, parse_file_name};
 use crate::transfer::{find_left, is_description};
 use crate::unfinished::BegunCopy;
@@ -93,21 +93,26 @@ impl CleanUp<'_> {
         let segments = &log.state.segments;
         let at = segments.binary_search_by_key(&id, Segment::id);
         let recorded = at.map_or(0, |at| segments[at].file_bytes(kind));
-        if recorded == 0 {
+        let is_prewritten = kind == FileKind::Log && log.state.has_taken_prewrites(id);
+        if recorded == 0 && !is_prewritten {
             // If files of the log are missing, this one may have replaced them.
             return self.remove(group, path, kind, log.state.damage().is_none());
         }
         let file = self.disk.open(path, false)?;
         let mut expected = recorded;
         if kind == FileKind::Log && file.size()? > recorded {
-            let last = log
-                .locations
-                .iter()
-                .rfind(|at| at.file == BatchFile::Prewritten(id));
-            expected = last.map_or(recorded, |last| last.end().max(recorded));
+            let mut replayed = recorded + log.batch_bytes();
+            let is_here = |at: &Location| at.file == BatchFile::Prewritten(id);
+            if let Some(last) = log.locations.iter().rposition(is_here) {
+                expected = log.locations[last].end().max(recorded);
+                let later = log
+                    .locations
+                    .range(last + 1..)
+                    .map(|at| u64::from(at.length));
+                replayed = expected + later.sum::<u64>();
+            }
             if self.has_lost_frames {
-                self.set_aside
-                    .copy_end(group, path, recorded + log.batch_bytes())?;
+                self.set_aside.copy_end(group, path, replayed)?;
             }
         }
         if file.size()? > expected {
@@ -160,7 +165,8 @@ pub fn find_missing(
                 state.note_damage(*group, segment.id(), &error);
                 // Seal the last segment: nothing may be written behind a hole. But prewritten entries have to stay
                 // in it.
-                let may_seal = !state.has_prewritten();
+                let active = state.active_segment();
+                let may_seal = active.is_some_and(|active| !state.has_taken_prewrites(active.id()));
                 if let Some(last) = state
                     .segments
                     .last_mut()

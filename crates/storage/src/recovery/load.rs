@@ -22,7 +22,7 @@ use crate::partition_log::FLUSH_FROM_BYTES;
 use crate::partition_log::replay::{BatchFile, Location, Replayed};
 use crate::partition_log::state::LogState;
 use crate::segment::open_files::OpenFiles;
-use crate::segment::{FileKind, SegmentId, dir_of};
+use crate::segment::{FileKind, Prewritten, SegmentId, dir_of};
 use crate::wal::files::path_of;
 
 pub struct Loader<'a> {
@@ -83,6 +83,12 @@ impl<'a> Loader<'a> {
             .last()
             .map(|active| (active.id(), active.log_bytes));
         for at in &log.locations {
+            let payload = log.state.get(at.index).map(|one| &one.entry.payload);
+            if let Some(Payload::Batches { base_offset, .. }) = payload
+                && let Some(id) = Prewritten::segment_at(&log.state.prewritten, *base_offset)
+            {
+                end = Some((id, 0));
+            }
             if let BatchFile::Prewritten(id) = at.file
                 && end != Some((id, at.position))
             {
@@ -228,7 +234,7 @@ impl<'a> Loader<'a> {
         copied.map_err(|e| OpenError::io("cannot set aside the end of", &path, e))?;
         let old_end = state.log_end_offset();
         state.cut(at.index);
-        state.prewritten_next = at.index;
+        state.truncate_prewritten(at.index);
         tracing::error!(
             raft_group_id = %group,
             file = %path.display(),

@@ -56,16 +56,17 @@ impl Recovered {
     }
 }
 
-/// Reads the checkpoint of the storage in `dir`; creates it if the directory is new.
+/// Reads the checkpoint of the storage in `dir`; creates it if the directory is new. Also returns a level that
+/// this file and all later ones have at least.
 pub fn open_checkpoint(
     disk: &dyn Disk,
     dir: &Path,
     wal_dir: &Path,
     partitions: &Path,
     level: ClusterLevel,
-) -> Result<Checkpoint, OpenError> {
+) -> Result<(Checkpoint, ClusterLevel), OpenError> {
     if let Some(checkpoint) = Checkpoint::read(disk, dir)? {
-        return Ok(checkpoint);
+        return Ok((checkpoint, Checkpoint::level_in(disk, dir)?.min(level)));
     }
     for used in [wal_dir, partitions] {
         let names = disk
@@ -93,7 +94,7 @@ pub fn open_checkpoint(
         groups: Vec::new(),
     };
     checkpoint.write(disk, dir, level)?;
-    Ok(checkpoint)
+    Ok((checkpoint, level))
 }
 
 /// Recovers all logs, and cleans up the disk to match them.

@@ -13,7 +13,7 @@ use chronik_types::record_batch::batches;
 use super::indexer::Indexer;
 use super::open_files::OpenFiles;
 use super::sidecar::Place;
-use super::{FileKind, Segment, SegmentId, dir_of, marker_index, sidecar};
+use super::{FileKind, Prewritten, Segment, SegmentId, dir_of, marker_index, sidecar};
 use crate::disk::write_back_filled;
 use crate::entry::{LogEntry, Payload};
 use crate::error::{CANNOT_SYNC, StorageError};
@@ -23,8 +23,8 @@ pub struct Appender<'a> {
     files: &'a OpenFiles,
     group: RaftGroupId,
     segment_bytes: u64,
-    /// Entries below this index stay in the first segment, whatever its size.
-    prewritten_next: u64,
+    /// These segments begin at their offsets, and keep their entries whatever their size.
+    prewritten: Vec<Prewritten>,
     generation: u32,
     now_ms: i64,
     /// The segment that is being written, including what is buffered.
@@ -47,7 +47,7 @@ impl<'a> Appender<'a> {
         files: &'a OpenFiles,
         group: RaftGroupId,
         segment_bytes: u64,
-        prewritten_next: u64,
+        prewritten: Vec<Prewritten>,
         segment: Segment,
         generation: u32,
         now_ms: i64,
@@ -56,7 +56,7 @@ impl<'a> Appender<'a> {
             files,
             group,
             segment_bytes,
-            prewritten_next,
+            prewritten,
             generation,
             now_ms,
             segment,
@@ -75,12 +75,15 @@ impl<'a> Appender<'a> {
         let size = entry.batches().map_or(0, |bytes| bytes.len() as u64);
         if self.must_roll(size, entry) {
             self.write()?;
-            let cut = self.files.cut(self.group, &self.segment);
-            cut.map_err(|e| self.failed(FileKind::Log, e))?;
-            let id = SegmentId {
+            let (old, log_bytes) = (self.segment.id(), self.segment.log_bytes);
+            if log_bytes > 0 {
+                let cut = self.files.cut(self.group, old, log_bytes);
+                cut.map_err(|e| self.failed(FileKind::Log, e))?;
+            }
+            let id = self.prewritten_successor().unwrap_or(SegmentId {
                 base_offset: self.segment.next_offset,
                 generation: self.generation,
-            };
+            });
             let next = Segment::new(id, entry.index, self.now_ms);
             self.segment.is_sealed = true;
             self.done.push(std::mem::replace(&mut self.segment, next));
@@ -143,7 +146,21 @@ impl<'a> Appender<'a> {
         let fits = self
             .segment
             .may_grow_to(log_bytes, *next_offset, self.segment_bytes);
-        self.segment.log_bytes > 0 && entry.index >= self.prewritten_next && !fits
+        let must_stay = self
+            .own_prewrites()
+            .is_some_and(|own| entry.index < own.next_index);
+        self.prewritten_successor().is_some() || (self.segment.log_bytes > 0 && !must_stay && !fits)
+    }
+
+    fn own_prewrites(&self) -> Option<&Prewritten> {
+        let id = self.segment.id();
+        self.prewritten.iter().find(|one| one.segment == id)
+    }
+
+    /// Another segment with prewritten entries that begins where this one ends now.
+    fn prewritten_successor(&self) -> Option<SegmentId> {
+        Prewritten::segment_at(&self.prewritten, self.segment.next_offset)
+            .filter(|id| *id != self.segment.id())
     }
 
     /// Adds the batches of an entry to the indexes, and returns their largest timestamp and leader epoch.
@@ -200,9 +217,11 @@ impl<'a> Appender<'a> {
             return Ok(());
         }
         let id = self.segment.id();
+        let is_first = self.written.file_bytes(kind) == 0;
+        let has_prewrites = kind == FileKind::Log && self.own_prewrites().is_some();
         let write = || -> io::Result<_> {
-            let file = self.files.open(self.group, id, kind, position == 0)?;
-            if position == 0 && file.size()? > 0 {
+            let file = self.files.open(self.group, id, kind, is_first)?;
+            if position == 0 && !has_prewrites && file.size()? > 0 {
                 // Left by a crash before this part of the log was checkpointed.
                 file.set_size(0)?;
             }

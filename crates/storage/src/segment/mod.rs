@@ -81,6 +81,23 @@ pub struct SegmentId {
     pub generation: u32,
 }
 
+/// A segment whose log file has prewritten entries, or had some that were truncated. The file may exist before the
+/// segment is part of its log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Prewritten {
+    pub segment: SegmentId,
+    /// Index after the last of these entries that a crash could bring back.
+    pub next_index: u64,
+}
+
+impl Prewritten {
+    /// The segment among `all` that begins at this offset.
+    pub fn segment_at(all: &[Prewritten], base_offset: Offset) -> Option<SegmentId> {
+        let mut ids = all.iter().map(|one| one.segment);
+        ids.find(|id| id.base_offset == base_offset)
+    }
+}
+
 /// Metadata of a segment. Ranges of offsets and indexes are half-open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Segment {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use chronik_types::id::RaftGroupId;
 use parking_lot::Mutex;
 
-use super::{FileKind, Segment, SegmentId, dir_of, file_name};
+use super::{FileKind, SegmentId, dir_of, file_name};
 use crate::disk::{Disk, DiskFile};
 
 type Key = (RaftGroupId, SegmentId, FileKind);
@@ -121,34 +121,31 @@ impl OpenFiles {
     }
 
     /// Cuts the log file at the segment's end. Behind it are prewritten entries that went elsewhere or were truncated.
-    pub fn cut(&self, group: RaftGroupId, segment: &Segment) -> io::Result<()> {
-        let file = self.open(group, segment.id(), FileKind::Log, false)?;
-        match file.size()? > segment.log_bytes {
-            true => file
-                .set_size(segment.log_bytes)
-                .and_then(|()| file.sync_data()),
+    /// A segment without batches has no such file.
+    pub fn cut(&self, group: RaftGroupId, id: SegmentId, log_bytes: u64) -> io::Result<()> {
+        if log_bytes == 0 {
+            let key = (group, id, FileKind::Log);
+            self.inner.lock().retain(|other| *other != key);
+            return self.disk.remove_file(&self.path(group, id, FileKind::Log));
+        }
+        let file = self.open(group, id, FileKind::Log, false)?;
+        match file.size()? > log_bytes {
+            true => file.set_size(log_bytes).and_then(|()| file.sync_data()),
             false => Ok(()),
         }
     }
 
     /// Drops the files of a deleted log from the cache.
     pub fn forget(&self, group: RaftGroupId) {
-        let mut inner = self.inner.lock();
-        inner.files.retain(|key, _| key.0 != group);
-        inner.unsynced.retain(|key, _| key.0 != group);
-        inner.order.retain(|key| key.0 != group);
+        self.inner.lock().retain(|key| key.0 != group);
     }
 
     /// Removes the files of a segment that has left its log. If a file cannot be removed, the next
     /// start does it, since no log refers to it.
     pub fn remove(&self, group: RaftGroupId, id: SegmentId) {
-        {
-            let mut inner = self.inner.lock();
-            let is_other = |key: &Key| (key.0, key.1) != (group, id);
-            inner.files.retain(|key, _| is_other(key));
-            inner.unsynced.retain(|key, _| is_other(key));
-            inner.order.retain(is_other);
-        }
+        self.inner
+            .lock()
+            .retain(|key| (key.0, key.1) != (group, id));
         for kind in FileKind::ALL {
             let path = self.path(group, id, kind);
             match self.disk.remove_file(&path) {
@@ -162,6 +159,12 @@ impl OpenFiles {
 }
 
 impl Inner {
+    fn retain(&mut self, stays: impl Fn(&Key) -> bool) {
+        self.files.retain(|key, _| stays(key));
+        self.unsynced.retain(|key, _| stays(key));
+        self.order.retain(stays);
+    }
+
     /// Drops the oldest file that was not used since the last time it was considered.
     fn make_room(&mut self, files_max: usize) {
         while self.files.len() >= files_max {

@@ -1,11 +1,12 @@
 //! The prewrite thread: writes large appends straight to their place in the active segment, so that the WAL only has to
 //! refer to them. `partition_log::prewrite` decides which appends these are.
 //!
-//! Invariant: the batches are fsynced before the frame that refers to them is written. So a valid frame never refers
-//! to bytes that did not reach the disk.
+//! Invariant: the batches and the name of their file are fsynced before the frame that refers to them is written. So a
+//! valid frame never refers to bytes that did not reach the disk.
 
+use std::collections::BTreeSet;
 use std::io::IoSlice;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -37,6 +38,10 @@ pub struct Prewrite {
     pub group: RaftGroupId,
     pub segment: SegmentId,
     pub position: u64,
+    /// Otherwise the directories above the file are synced, too.
+    pub is_name_durable: bool,
+    /// The segment has no batches yet, so a missing file is no damage.
+    pub creates_file: bool,
     pub committed_next: u64,
     pub entries: Vec<LogEntry>,
 }
@@ -135,23 +140,32 @@ impl Prewriter {
     /// Makes prewrites durable, and replaces their records by references. An item that cannot be prewritten keeps its
     /// whole record, and loses its `prewrite`.
     fn write(&self, part: &mut Part) -> Result<(), StorageError> {
-        let mut files = Vec::new();
+        let (mut files, mut dirs) = (Vec::new(), BTreeSet::<PathBuf>::new());
         let mut bytes = 0;
         for (_, item) in part {
             let Some(prewrite) = &item.prewrite else {
                 continue;
             };
-            let name = file_name(prewrite.segment, FileKind::Log);
-            let path = dir_of(&self.partitions, prewrite.group).join(name);
+            let dir = dir_of(&self.partitions, prewrite.group);
             // Computes the checksums, which also brings the batches into the processor's cache.
             let record = Record::prewritten(prewrite);
-            match self.write_one(prewrite, path, &mut files)? {
-                Some(size) => (item.record, bytes) = (record, bytes + size),
+            match self.write_one(prewrite, &dir, &mut files)? {
+                Some(size) => {
+                    if !prewrite.is_name_durable {
+                        dirs.extend([dir, self.partitions.clone()]);
+                    }
+                    (item.record, bytes) = (record, bytes + size);
+                }
                 None => item.prewrite = None,
             }
         }
         if !files.is_empty() {
             self.sync(&files)?;
+        }
+        for dir in dirs.iter().rev() {
+            self.disk
+                .sync_dir(dir)
+                .map_err(|e| StorageError::io(CANNOT_SYNC, dir, e))?;
         }
         self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
@@ -172,14 +186,18 @@ impl Prewriter {
     fn write_one(
         &self,
         prewrite: &Prewrite,
-        path: PathBuf,
+        dir: &Path,
         files: &mut Vec<NamedFile>,
     ) -> Result<Option<u64>, StorageError> {
+        let path = dir.join(file_name(prewrite.segment, FileKind::Log));
+        if prewrite.creates_file && self.disk.create_dir_all(dir).is_err() {
+            return Ok(None);
+        }
         let open = files.iter().position(|(open, _)| *open == path);
         let file = match open {
             Some(at) => files[at].1.clone(),
             // Not the flusher's handle: a handle reports a failed write-back only once, and both have to learn of it.
-            None => match self.disk.open(&path, false) {
+            None => match self.disk.open(&path, prewrite.creates_file) {
                 Ok(file) => file,
                 Err(_) => return Ok(None),
             },

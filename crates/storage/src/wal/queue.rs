@@ -356,6 +356,8 @@ mod tests {
                 generation: 0,
             },
             position: 0,
+            is_name_durable: true,
+            creates_file: false,
             committed_next: 0,
             entries: Vec::new(),
         });

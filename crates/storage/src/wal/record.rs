@@ -126,6 +126,7 @@ impl Record {
             mut position,
             committed_next,
             ref entries,
+            ..
         } = *prewrite;
         let mut record = Record::start_entries(KIND_APPEND, group, committed_next, entries.len());
         for entry in entries {

@@ -74,7 +74,7 @@ fn assert_whole(storage: &Storage, confirmed: usize) -> usize {
 }
 
 #[test]
-fn from_level_3_on_compactions_write_one_checkpoint_after_a_start() {
+fn from_level_3_on_compactions_need_only_one_checkpoint() {
     let (disk, level) = (FaultyDisk::new(), RecordedLevel::at(ClusterLevel::V0_2));
     let storage = open_at(&disk, &level);
     let log = storage.open_log(group(1)).unwrap();

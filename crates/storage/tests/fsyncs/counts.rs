@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use chronik_storage::{Driver, PartitionLog, Storage, StorageConfig};
+use chronik_types::cluster_level::ClusterLevel;
 
 use crate::common::*;
 use crate::hollow::HollowDisk;
@@ -124,7 +125,7 @@ fn the_wal_is_bounded_by_its_setting_the_free_space_and_the_memory_of_a_start() 
 }
 
 #[test]
-fn a_new_topic_is_written_once_after_its_first_megabytes() {
+fn below_level_3_a_new_topic_is_written_once_after_its_first_megabytes() {
     let mut load = Load::new(12, StorageConfig::default(), HollowDisk::default());
     (0..20).for_each(|_| load.round(500_000));
     let stats = load.storage.stats();
@@ -133,6 +134,24 @@ fn a_new_topic_is_written_once_after_its_first_megabytes() {
         "{stats:?}"
     );
     assert_eq!(stats.checkpoints, 1);
+}
+
+#[test]
+fn new_topics_and_new_segments_are_written_once() {
+    // The second load fills three segments.
+    for (logs, rounds) in [(100, 4), (1, 60)] {
+        let config = StorageConfig {
+            segment_bytes: 16 << 20,
+            ..StorageConfig::default()
+        };
+        let mut load = Load::new(logs, config, HollowDisk::default());
+        load.storage.level().raise(ClusterLevel::V0_3);
+        // In the place of Raft's first entries.
+        load.round(1);
+        (0..rounds).for_each(|_| load.round(750_000));
+        let stats = load.storage.stats();
+        assert!(stats.prewritten_bytes >= load.bytes / 10 * 9, "{stats:?}");
+    }
 }
 
 #[test]

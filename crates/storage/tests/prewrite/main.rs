@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "tests may panic")]
 
+#[path = "../common/mod.rs"]
 mod common;
+mod new_segments;
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -10,6 +12,7 @@ use std::sync::Arc;
 
 use chronik_faulty_disk::{FaultyDisk, Operation};
 use chronik_storage::{LogEntry, PartitionLog, Payload, Storage, StorageConfig, StorageError};
+use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
 use chronik_types::offset::Offset;
 use common::*;
 
@@ -24,8 +27,10 @@ struct Bench {
     written: Vec<LogEntry>,
 }
 
+/// At this level, only a segment that the checkpoint names takes prewrites.
 fn config() -> StorageConfig {
     StorageConfig {
+        level: RecordedLevel::at(ClusterLevel::V0_2),
         segment_bytes: 1 << 20,
         wal_file_size_bytes: 16 << 10,
         prewrite_from_bytes: 1_000,

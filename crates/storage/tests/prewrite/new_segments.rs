@@ -1,0 +1,191 @@
+//! From cluster level 3 on, segments take prewrites before any checkpoint names them.
+
+use super::*;
+
+/// Has room for 12 large entries.
+const SEGMENT_BYTES: u64 = 20_000;
+
+/// The WAL is never recycled, so no checkpoint names a segment.
+fn level_3() -> StorageConfig {
+    StorageConfig {
+        level: RecordedLevel::at(ClusterLevel::V0_3),
+        segment_bytes: SEGMENT_BYTES,
+        wal_files_max: 100,
+        ..config()
+    }
+}
+
+/// Continues the log that is on the disk, with a small entry.
+fn open_on(disk: FaultyDisk, config: StorageConfig) -> Bench {
+    let storage = Storage::open(config, Arc::new(disk.clone())).unwrap();
+    let log = storage.open_log(group(1)).unwrap();
+    let mut bench = Bench {
+        written: entries(&log),
+        disk,
+        storage,
+        log,
+    };
+    bench.append(1, SMALL).unwrap();
+    bench
+}
+
+fn new_topic() -> Bench {
+    open_on(FaultyDisk::new(), level_3())
+}
+
+fn append_once(bench: &mut Bench) {
+    let before = bench.prewritten();
+    bench.append(1, LARGE).unwrap();
+    assert!(bench.prewritten() > before);
+}
+
+/// Returns what a start finds, which must be neither damaged nor set aside.
+fn found_whole(disk: &FaultyDisk, config: StorageConfig) -> Vec<LogEntry> {
+    let (storage, _driver) = Storage::open_driven(config, Arc::new(disk.clone())).unwrap();
+    let log = storage.open_log(group(1)).unwrap();
+    assert!(!log.is_damaged() && !log.is_incomplete());
+    assert_eq!(storage.set_aside().file_count(), 0);
+    entries(&log)
+}
+
+#[test]
+fn a_new_log_and_a_rolled_one_take_prewrites_at_once() {
+    let mut bench = new_topic();
+    for _ in 0..3 {
+        append_once(&mut bench);
+        assert!(!bench.in_wal(bench.written.last().unwrap()));
+        bench.assert_survives();
+        bench.append(1, SMALL).unwrap();
+        append_once(&mut bench);
+        bench.flush();
+        bench.log.roll().unwrap();
+        bench.assert_plain();
+        bench.assert_survives();
+    }
+    assert_eq!(log_files(&bench.disk, 1).len(), 3);
+    assert_eq!(bench.storage.stats().checkpoints, 0);
+}
+
+#[test]
+fn power_can_fail_at_every_call_while_segments_begin() {
+    // Begins a segment in each of three ways: as the first one, on request, and by size.
+    let run = |bench: &mut Bench| -> Result<(), StorageError> {
+        for (step, size) in [LARGE, SMALL, LARGE, 17_000, LARGE, LARGE, LARGE]
+            .into_iter()
+            .enumerate()
+        {
+            bench.append(1, size)?;
+            let last = next_index(&bench.log) - 1;
+            bench.log.set_committed(last);
+            match step {
+                1 => bench.log.roll()?,
+                4.. => drop(bench.log.export(last)?),
+                _ => {}
+            }
+        }
+        Ok(())
+    };
+    for calls in 0.. {
+        let mut bench = new_topic();
+        bench.disk.fail_power_after(calls);
+        let is_done = run(&mut bench).is_ok();
+        for seed in 0..3 {
+            // With little memory, the start writes the segments itself.
+            let tight = StorageConfig {
+                memory_max_bytes: if seed == 2 { 20_000 } else { 1 << 20 },
+                ..level_3()
+            };
+            let disk = lose_power(&bench.disk.copy(), seed);
+            let found = found_whole(&disk, tight);
+            assert!(found.starts_with(&bench.written), "{calls}, {seed}");
+            assert!(found.len() <= bench.written.len() + 1);
+            if seed == 2 {
+                let mut next = open_on(lose_power(&disk, seed), level_3());
+                assert!(next.written.starts_with(&found));
+                next.append(1, LARGE).unwrap();
+                next.flush();
+                next.assert_plain();
+                assert!(found_whole(&lose_power(&next.disk, 0), level_3()) == next.written);
+            }
+        }
+        if is_done {
+            assert_eq!(log_files(&bench.disk, 1).len(), 3);
+            assert!(bench.prewritten() > 17_000 + 4 * LARGE as u64);
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_start_keeps_the_files_that_are_needed_after_older_segments_were_deleted() {
+    let mut bench = new_topic();
+    append_once(&mut bench);
+    bench.flush();
+    bench.log.roll().unwrap();
+    append_once(&mut bench);
+    let (last, end) = (next_index(&bench.log) - 1, bench.log.log_end_offset());
+    bench.log.set_committed(last);
+    bench.written.clear();
+    append_once(&mut bench);
+    // The log now starts within a file that no flush has begun.
+    bench.log.save_replica_state(last, "state".into());
+    purge(&bench.log, last).unwrap();
+    set_log_start(&bench.log, end).unwrap();
+    bench.assert_survives();
+    eventually("all segments are deleted", || {
+        log_files(&bench.disk, 1).is_empty()
+    });
+    for seed in 0..4 {
+        assert!(found_whole(&lose_power(&bench.disk.copy(), seed), level_3()) == bench.written);
+    }
+}
+
+#[test]
+fn the_file_of_truncated_entries_does_not_outlive_a_stop() {
+    let mut bench = new_topic();
+    append_once(&mut bench);
+    bench.truncate_last();
+    let crashed = lose_power(&bench.disk.copy(), 1);
+    assert_eq!(found_whole(&crashed, level_3()), bench.written);
+    bench.storage.close().unwrap();
+    for disk in [&crashed, &bench.disk] {
+        assert!(log_files(disk, 1).is_empty());
+    }
+}
+
+#[test]
+fn a_failed_fsync_of_a_folder_confirms_nothing() {
+    let mut bench = new_topic();
+    // The first fsync is that of the file.
+    inject(
+        &bench.disk,
+        Operation::Sync,
+        "partitions",
+        1,
+        ErrorKind::Other,
+    );
+    let failed = bench.append(1, LARGE).unwrap_err();
+    assert!(matches!(failed, StorageError::Poisoned { .. }), "{failed}");
+    bench.assert_survives();
+}
+
+#[test]
+fn a_new_segment_takes_no_prewrite_until_the_checkpoint_stops_release_0_2() {
+    let config = StorageConfig {
+        level: RecordedLevel::at(ClusterLevel::V0_2),
+        ..level_3()
+    };
+    let mut bench = open_on(FaultyDisk::new(), config);
+    bench.storage.level().raise(ClusterLevel::V0_3);
+    bench.disk.stall_syncs(Some("checkpoint"));
+    let appended = bench.append(1, LARGE);
+    let prewritten = bench.prewritten();
+    bench.disk.stall_syncs(None);
+    assert!(appended.is_ok() && prewritten == 0);
+    eventually("the checkpoint is written", || {
+        bench.storage.stats().checkpoints > 0
+    });
+    assert_eq!(bench.disk.content(&in_dir("checkpoint")).unwrap()[7], 4);
+    append_once(&mut bench);
+    bench.assert_survives();
+}
