@@ -11,6 +11,7 @@ use std::sync::Arc;
 use chronik_types::id::RaftGroupId;
 use parking_lot::Mutex;
 
+use super::buffers::Buffers;
 use super::{FileKind, SegmentId, dir_of, file_name};
 use crate::disk::{Disk, DiskFile};
 
@@ -23,6 +24,7 @@ pub struct OpenFiles {
     files_max: usize,
     unsynced_max: usize,
     inner: Mutex<Inner>,
+    pub(super) buffers: Buffers,
 }
 
 #[derive(Default)]
@@ -53,6 +55,7 @@ impl OpenFiles {
             files_max: files_max.max(4),
             unsynced_max,
             inner: Mutex::default(),
+            buffers: Buffers::default(),
         }
     }
 
