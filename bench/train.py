@@ -1,11 +1,19 @@
 #!/usr/bin/env python3
-"""The load that `scripts/build.sh` profiles. Code that it never runs is optimised for size, not for speed."""
+"""The load that `scripts/build.sh` profiles. Code that it never runs is optimised for size, not for speed.
 
+It needs only Go, Python and the program itself: a folder is the bucket, and another Chronik is the mirror's source.
+"""
+
+import json
 import signal
+import subprocess
+import time
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import driver
-from clusters import Setup, running
+from clusters import BIN, Cluster, Setup, running
+from counting import load as run_load
 from records import Load
 
 RECORDS = [
@@ -23,18 +31,66 @@ OTHERS: list[tuple[str, dict[str, Any]]] = [
     ("transactions", {"partitions": PARTITIONS, "size": 100, "producers": 4, "transactions": 100}),
     *(("groups", {"protocol": name, "groups": 100, "changed": 5, "steady": "3s"}) for name in ("classic", "consumer")),
 ]
+# With TLS on all connections, and a login.
+SECURE_RECORDS = [Load(5_000, size=256, producers=32, linger="0s", in_flight=1), Load(100_000, groups=1)]
+COPIED_RECORDS = 100_000
+# So that records leave the disks within seconds.
+TIER_SETTINGS = {
+    "CHRONIK_BROKER_TIER__UPLOAD_AFTER_MS": "1000",
+    "CHRONIK_BROKER_TIER__CHECK_INTERVAL_MS": "500",
+    "CHRONIK_BROKER_LOG__RETENTION_CHECK_INTERVAL_MS": "1000",
+}
+UPLOAD_DEADLINE_SECONDS = 300
+
+
+def run_all(cluster: Cluster, loads: list[Load], others: list[tuple[str, dict[str, Any]]]) -> None:
+    for number, (command, flags) in enumerate([*(("records", load._asdict()) for load in loads), *others]):
+        topic = f"training-{number}"
+        run_load(cluster, "create", topic, partitions=flags.get("partitions", PARTITIONS))
+        run_load(cluster, command, topic, **flags)
+
+
+def operate(secure: Cluster, line: str) -> str:
+    """Runs a command of `chronik` as the administrator."""
+    profile = secure.folder / "data" / "profile.toml"
+    return subprocess.check_output([BIN / "chronik", *line.split(), "--profile", profile], text=True)
+
+
+def use_tier(secure: Cluster) -> None:
+    """Uploads a topic, and reads it from the bucket."""
+    configs = "--config remote.storage.enable=true --config local.retention.ms=1"
+    operate(secure, f"topic create tiered --partitions {PARTITIONS} {configs}")
+    run_load(secure, "records", "tiered", partitions=PARTITIONS, records=COPIED_RECORDS, read=False)
+    deadline = time.monotonic() + UPLOAD_DEADLINE_SECONDS
+    while True:
+        partitions = json.loads(operate(secure, "tier status tiered --output json"))["topics"][0]["partitions"]
+        if sum(one.get("local_start_offset") or 0 for one in partitions) >= COPIED_RECORDS:
+            break
+        if time.monotonic() > deadline:
+            raise SystemExit(f"records are still on the disks after {UPLOAD_DEADLINE_SECONDS} s: {partitions}")
+        time.sleep(0.5)
+    run_load(secure, "read", "tiered", records=COPIED_RECORDS)
+
+
+def use_mirror(source: Cluster, secure: Cluster) -> None:
+    """Copies a backlog, and reads the copy."""
+    run_load(source, "create", "mirrored", partitions=PARTITIONS)
+    run_load(source, "records", "mirrored", partitions=PARTITIONS, records=COPIED_RECORDS, read=False)
+    operate(secure, f"mirror create training --source {source.bootstrap} --topics mirrored")
+    run_load(secure, "read", "mirrored", records=COPIED_RECORDS)
 
 
 def main() -> None:
-    # So that the cluster is stopped, as after Ctrl-C.
+    # So that the clusters are stopped, as after Ctrl-C.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     driver.build()
-    with running("chronik", Setup()) as cluster:
-        for number, (command, flags) in enumerate([*(("records", load._asdict()) for load in RECORDS), *OTHERS]):
-            topic = f"training-{number}"
-            driver.create_topic(cluster, topic, flags.get("partitions", PARTITIONS))
-            if not driver.run(cluster, command, topic, **flags).is_sound:
-                raise SystemExit(f"the check of this load has failed: {command} {flags}")
+    with running("chronik", Setup()) as plain, TemporaryDirectory(prefix="chronik-bucket-") as bucket:
+        run_all(plain, RECORDS, OTHERS)
+        flags = ["--secure", "--controllers=1", f"--bucket=file://{bucket}"]
+        with running("chronik", Setup(chronik_flags=flags, chronik_environment=TIER_SETTINGS)) as secure:
+            run_all(secure, SECURE_RECORDS, [])
+            use_tier(secure)
+            use_mirror(plain, secure)
 
 
 if __name__ == "__main__":
