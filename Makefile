@@ -86,33 +86,31 @@ check: ## format and lints, without changing anything
 audit: ## dependencies: licences, sources and known vulnerabilities; fetches RustSec's database
 	scripts/audit.sh
 
-bench: ## load against Chronik and Apache Kafka, side by side, every record read back; ARGS="--help" lists the scenarios
+bench: ## Chronik beside Apache Kafka, as a table and a plot; at most 27 minutes after the build; ARGS="--help" lists the rows
 	scripts/install-test-tools.sh
-	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/compare.py $(ARGS)
+	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/run.py $(ARGS)
 
-bench-goals: ## the goals for speed beside Apache Kafka, as a table and a plot; at most 15 minutes after the build
-	scripts/install-test-tools.sh
-	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/goals.py $(ARGS)
+bench-goals: bench ## the same as bench
 
 bench-counts: ## figures that hardly depend on the machine: round trips, fsyncs, disk reads, threads; ARGS="--help" lists them
 	scripts/install-test-tools.sh
-	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/count.py $(ARGS)
+	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/run.py counts $(ARGS)
 
 bench-lists: ## REST lists and idle load with 10,000 partitions and 1,000 groups
-	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/lists.py $(ARGS)
+	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/run.py counts lists $(ARGS)
 
-bench-mirror: ## a mirror beside MirrorMaker 2: MB/s, CPU per MB and lag; under 3 minutes after the build
+bench-mirror: ## a mirror beside MirrorMaker 2: MB/s, CPU per MB and lag
 	scripts/install-test-tools.sh
 	scripts/install-test-tools.sh apps
-	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/mirror.py $(ARGS)
+	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/run.py mirror $(ARGS)
 
 bench-scale: ## three controllers with 100 simulated brokers and 200,000 partitions: stalls, memory, cost of a change
 	cargo build --release --locked --workspace --bin chronik --bin chronik-scale
 	CHRONIK_BIN_DIR=$(abspath $(TARGET))/release $(TARGET)/release/chronik-scale $(ARGS)
 
-bench-security: ## the cost of TLS beside Apache Kafka's, and of 10,000 ACLs; ARGS=--quick takes under 4 minutes
+bench-security: ## the cost of TLS beside Apache Kafka's, and of 10,000 ACLs; ARGS=--quick halves the loads and leaves the JVMs cold
 	scripts/install-test-tools.sh
-	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/security.py $(ARGS)
+	folder=$$(scripts/build.sh) && CHRONIK_BIN_DIR=$$folder python3 bench/run.py security $(ARGS)
 
 packages: ## tarball, Debian package and container images, into target/packages
 	scripts/packages.sh

@@ -1,4 +1,4 @@
-"""Clusters of three brokers on this machine, of Chronik or of Apache Kafka, and what their processes use."""
+"""Local clusters of Chronik or Apache Kafka and what their processes use, and clusters that already run."""
 
 import json
 import os
@@ -10,7 +10,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -23,12 +23,42 @@ CACHE = Path(os.environ.get("CHRONIK_TEST_CACHE", Path.home() / ".cache" / "chro
 BIN = Path(os.environ.get("CHRONIK_BIN_DIR", ROOT / "target" / "release"))
 PROGRAM = ROOT / "target" / "bench" / "load"
 RAM_DISK = Path("/dev/shm")
-QUIET_DEADLINE_SECONDS = 300
 BUSY_MS_FIELD = 9
 # A disk is steady once no fsync has stalled for this long.
 STEADY_SECONDS = 2.5
 STALL_SECONDS = 0.02
 STEADY_DEADLINE_SECONDS = 60
+MEMORY_GIB = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
+# Kafka's manual has heaps of 6 GiB. Here three brokers share a machine, and most of it must be left to the page cache.
+KAFKA_HEAP = f"{min(6, max(1, int(MEMORY_GIB / 8)))}G"
+JVM_FLAGS = [
+    # From Kafka's manual and its start script. With smaller regions, G1 treats each large batch as a humongous object.
+    "-server",
+    "-XX:+UseG1GC",
+    "-XX:MaxGCPauseMillis=20",
+    "-XX:InitiatingHeapOccupancyPercent=35",
+    "-XX:G1HeapRegionSize=16M",
+    "-XX:MetaspaceSize=96m",
+    "-XX:MinMetaspaceFreeRatio=50",
+    "-XX:MaxMetaspaceFreeRatio=80",
+    "-XX:+ExplicitGCInvokesConcurrent",
+    "-XX:MaxInlineLevel=15",
+    # No run pays for the first use of the heap's pages, or waits for the write-back of the JVM's statistics file.
+    "-XX:+AlwaysPreTouch",
+    "-XX:+PerfDisableSharedMem",
+    # The CPU time of a thread that has ended cannot be read.
+    "-XX:-UseDynamicNumberOfCompilerThreads",
+]
+# Network and I/O threads keep their defaults, 3 and 8 for each broker.
+KAFKA_TUNING = [
+    "num.replica.fetchers=2",
+    # The kernel sizes the buffers, as it does for Chronik. The defaults fix them at 100 and 64 KiB.
+    "socket.send.buffer.bytes=-1",
+    "socket.receive.buffer.bytes=-1",
+    "replica.socket.receive.buffer.bytes=-1",
+    # A transaction that follows another one at once would wait 20 ms for that one's markers.
+    "add.partitions.to.txn.retry.backoff.ms=5",
+]
 
 
 @dataclass(frozen=True)
@@ -36,7 +66,7 @@ class Setup:
     """What all clusters of a report have in common."""
 
     kafka_libs: Path = CACHE / "kafka" / "libs"
-    kafka_heap: str = "1G"
+    kafka_heap: str = KAFKA_HEAP
     kafka_settings: Sequence[str] = ()
     keep: bool = False
     chronik_flags: Sequence[str] = ()
@@ -60,10 +90,16 @@ class Setup:
 class Cluster:
     """A cluster in a folder of its own. `pids` are the processes whose CPU time and memory are counted."""
 
+    is_local = True
+    has_jvm = False
+
     def __init__(self, folder: Path, setup: Setup) -> None:
         self.folder = folder
         self.setup = setup
+        self.connections = 0
         self.bootstrap = ""
+        # The flags of bench/load for TLS and a login.
+        self.access: dict[str, object] = {}
         self.rest_address = ""
         self.children: list[subprocess.Popen[bytes]] = []
         self.pids: list[int] = []
@@ -75,7 +111,26 @@ class Cluster:
 
     def start(self, connections: int) -> None:
         """Returns when clients can connect, up to so many of them."""
+        started, self.connections = time.monotonic(), connections
+        self.start_processes()
+        if self.setup.between_brokers is not None:
+            self.shape(brokers=self.setup.between_brokers)
+        name, seconds = type(self).__name__.lower(), time.monotonic() - started
+        print(f"{name} is up after {seconds:.1f} s, with {self.memory_mib():.0f} MiB", file=sys.stderr)
+
+    def start_processes(self) -> None:
         raise NotImplementedError
+
+    def renew(self) -> None:
+        """Replaces the cluster with a new, empty one."""
+        self.stop()
+        if self.setup.keep:
+            self.folder = Path(tempfile.mkdtemp(prefix=f"{self.folder.name}-", dir=self.folder.parent))
+        else:
+            shutil.rmtree(self.folder)
+            self.folder.mkdir(mode=0o700)
+        self.children, self.relay = [], None
+        self.start(self.connections)
 
     def advertise(self, ports: list[int], spare: list[int]) -> list[int]:
         """The ports to advertise for brokers that listen on `ports`. A relay takes the spare ones."""
@@ -91,43 +146,41 @@ class Cluster:
         self.relay.shape(dict.fromkeys(self.broker_pids, brokers) | dict.fromkeys(self.gateway_pids, gateways))
 
     def cpu_seconds(self) -> float:
-        return sum(cpu_seconds_in(Path(f"/proc/{pid}/stat").read_text()) for pid in self.pids)
+        return cpu_seconds(self.pids)
+
+    def compilers(self) -> Iterator[Path]:
+        """The folders in /proc of the threads that compile in the JVMs."""
+        for task in (task for pid in self.pids if self.has_jvm for task in Path(f"/proc/{pid}/task").iterdir()):
+            # The thread may have ended.
+            with suppress(OSError):
+                if "CompilerThre" in (task / "comm").read_text():
+                    yield task
 
     def compiler_seconds(self) -> float:
         """The part of the CPU time that JVMs have spent on compiling. It hardly grows once they are warm."""
-        total = 0.0
-        for path in (path for pid in self.pids for path in Path(f"/proc/{pid}/task").glob("*/stat")):
-            # The thread may have ended.
-            with suppress(OSError):
-                stat = path.read_text()
-                total += cpu_seconds_in(stat) if "CompilerThre" in stat else 0
-        return total
+        return sum(int((task / "schedstat").read_text().split()[0]) / 1e9 for task in self.compilers())
 
-    def wait_until_quiet(self) -> None:
-        """A JVM goes on compiling after its load has ended. That would slow down the next run, on any cluster."""
-        for _ in range(QUIET_DEADLINE_SECONDS):
-            if not (before := self.compiler_seconds()):
-                return
-            time.sleep(1)
-            if self.compiler_seconds() - before < 0.05:
-                return
-        raise SystemExit(f"the JVMs still compile after {QUIET_DEADLINE_SECONDS} s without load")
+    @contextmanager
+    def compilers_first(self) -> Iterator[None]:
+        """JVMs get warm sooner if their compilers do not wait for a core. Without root, this changes nothing."""
+        usual = {int(task.name): os.getpriority(os.PRIO_PROCESS, int(task.name)) for task in self.compilers()}
+
+        def shift(steps: int) -> None:
+            for thread, priority in usual.items():
+                with suppress(OSError):
+                    os.setpriority(os.PRIO_PROCESS, thread, priority + steps)
+
+        shift(-5)
+        try:
+            yield
+        finally:
+            shift(0)
 
     def disk_busy_seconds(self) -> float:
         """How long the disk has had requests, from any process. Always 0 on a file system without a single device."""
         device = self.folder.stat().st_dev
         stat = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
         return int(stat.read_text().split()[BUSY_MS_FIELD]) / 1e3 if stat.exists() else 0
-
-    def wait_for_disk(self) -> None:
-        """Otherwise a run shares the disk with the writes that earlier ones have left, and with their discards."""
-        os.sync()
-        for _ in range(QUIET_DEADLINE_SECONDS):
-            before = self.disk_busy_seconds()
-            time.sleep(1)
-            if self.disk_busy_seconds() - before < 0.05:
-                return
-        print(f"warning: the disk is still busy after {QUIET_DEADLINE_SECONDS} s without load", file=sys.stderr)
 
     def wait_for_steady_disk(self, seconds_max: float = STEADY_DEADLINE_SECONDS) -> None:
         """An idle disk may still stall. Some virtual machines stop it while they return freed memory to their host."""
@@ -172,12 +225,26 @@ class Cluster:
             self.relay.stop()
 
 
+class Given(Cluster):
+    """A cluster of any kind that already runs. Only its address is known, so all counters of processes are 0."""
+
+    is_local = False
+
+    def __init__(self, bootstrap: str, access: Mapping[str, object]) -> None:
+        super().__init__(Path(os.devnull), Setup())
+        self.bootstrap, self.access = bootstrap, dict(access)
+
+    def renew(self) -> None:
+        raise SystemExit(f"the cluster at {self.bootstrap} does not serve a small load")
+
+
 class Kafka(Cluster):
-    """Each process is a broker and a controller."""
+    """Each process is a broker and a controller, which takes less of a shared machine than six JVMs."""
 
     CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qk"
+    has_jvm = True
 
-    def start(self, connections: int) -> None:
+    def start_processes(self) -> None:
         # Apache Kafka has no limit for connections by default.
         nodes = self.setup.kafka_nodes
         ports = free_ports(3 * nodes)
@@ -201,6 +268,7 @@ class Kafka(Cluster):
                 # The files of one run are gone before the next one, as in Chronik. Brokers poll at this interval.
                 "log.segment.delete.delay.ms=200",
                 "log.initial.task.delay.ms=0",
+                *KAFKA_TUNING,
                 *self.setup.kafka_settings,
             ]
             self.start_node(node, settings)
@@ -215,17 +283,21 @@ class Kafka(Cluster):
         storage = [*self.setup.java("-XX:TieredStopAtLevel=1"), "kafka.tools.StorageTool"]
         subprocess.run([*storage, "format", "-t", self.CLUSTER_ID, "-c", config], check=True, stdout=subprocess.DEVNULL)
         heap = self.setup.kafka_heap
-        # The CPU time of a thread that has ended cannot be read.
-        keep_compilers = "-XX:-UseDynamicNumberOfCompilerThreads"
-        java = self.setup.java(f"-Xmx{heap}", f"-Xms{heap}", "-server", "-XX:+UseG1GC", keep_compilers)
+        java = self.setup.java(f"-Xmx{heap}", f"-Xms{heap}", *JVM_FLAGS)
         with (self.folder / f"kafka-{node}.log").open("w") as log:
             self.children.append(subprocess.Popen([*java, "kafka.Kafka", config], stdout=log, stderr=log))
+
+    def stop(self) -> None:
+        # In an orderly stop, the last node would wait for the controllers that have gone.
+        for child in self.children:
+            child.kill()
+        super().stop()
 
 
 class Chronik(Cluster):
     """`chronik dev`: three controllers, three brokers and one gateway."""
 
-    def start(self, connections: int) -> None:
+    def start_processes(self) -> None:
         program = (self.setup.chronik_folder / "chronik").absolute()
         flags = ["--kafka-port", "0", "--rest-port", "0", "--brokers", str(self.setup.chronik_brokers)]
         if self.setup.between_brokers is not None or self.setup.broker_prefix:
@@ -234,7 +306,7 @@ class Chronik(Cluster):
         with (self.folder / "dev.log").open("w") as log:
             launcher = subprocess.Popen(
                 [program, "dev", "--data-dir", self.folder / "data", *flags, "--json", *self.setup.chronik_flags],
-                env={**environment, "CHRONIK_GATEWAY_LIMITS__MAX_CONNECTIONS": str(connections)},
+                env={**environment, "CHRONIK_GATEWAY_LIMITS__MAX_CONNECTIONS": str(self.connections)},
                 stdout=subprocess.PIPE,
                 stderr=log,
             )
@@ -249,6 +321,9 @@ class Chronik(Cluster):
         self.gateway_pids = [one["pid"] for one in ready["processes"] if one["name"].startswith("gateway")]
         self.broker_pids = [one["pid"] for one in ready["processes"] if one["name"].startswith("broker")]
         self.processes = ready["processes"]
+        data = self.folder / "data"
+        if (password := data / "admin.password").exists():
+            self.access = {"ca_file": data / "certs" / "ca.crt", "user": "admin", "password_file": password}
 
     def write_wrappers(self, program: Path) -> str:
         """A folder of scripts through which `chronik dev` starts each broker with a command of its own."""
@@ -280,13 +355,8 @@ SYSTEMS: dict[str, type[Cluster]] = {"kafka": Kafka, "chronik": Chronik}
 def running(system: str, setup: Setup, connections: int = 10_000) -> Iterator[Cluster]:
     """A new cluster of this system. It is stopped and deleted afterwards."""
     cluster = SYSTEMS[system](Path(tempfile.mkdtemp(prefix=f"chronik-bench-{system}-", dir=setup.parent)), setup)
-    started = time.monotonic()
     try:
         cluster.start(connections)
-        if setup.between_brokers is not None:
-            cluster.shape(brokers=setup.between_brokers)
-        seconds = time.monotonic() - started
-        print(f"{system} is up after {seconds:.1f} s, with {cluster.memory_mib():.0f} MiB", file=sys.stderr)
         yield cluster
     finally:
         cluster.stop()
@@ -296,10 +366,9 @@ def running(system: str, setup: Setup, connections: int = 10_000) -> Iterator[Cl
             shutil.rmtree(cluster.folder, ignore_errors=True)
 
 
-def cpu_seconds_in(stat: str) -> float:
-    """User and system time in the file `stat` of a process or a thread."""
-    fields = stat.rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+def cpu_seconds(pids: Iterable[int]) -> float:
+    """From Linux's CPU clock of each process. The ticks in /proc are too coarse for a difference of a few percent."""
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
 
 
 def free_ports(count: int) -> list[int]:

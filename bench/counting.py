@@ -77,9 +77,6 @@ def load(cluster: Cluster, command: str, topic: str, **flags: object) -> Figures
 def load_with_events(
     cluster: Cluster, command: str, topic: str, flags: Mapping[str, object], on_event: Callable[[str], None]
 ) -> Figures:
-    data = cluster.folder / "data"
-    if (password := data / "admin.password").exists():
-        flags = {"ca_file": data / "certs" / "ca.crt", "user": "admin", "password_file": password, **flags}
     run = driver.run_with_events(cluster, command, topic, flags, on_event)
     if not run.is_sound:
         raise SystemExit(f"records of {topic} were lost, duplicated, reordered or changed: {run.figures}")

@@ -61,7 +61,7 @@ def create_topic(cluster: Cluster, name: str, partitions: int) -> None:
 
 
 def command_line(cluster: Cluster, command: str, topic: str, flags: Mapping[str, object]) -> list[str]:
-    named = [f"-{name.replace('_', '-')}={value}" for name, value in flags.items()]
+    named = [f"-{name.replace('_', '-')}={value}" for name, value in {**cluster.access, **flags}.items()]
     return [str(PROGRAM), command, "-brokers", cluster.bootstrap, "-topic", topic, *named]
 
 
@@ -81,22 +81,30 @@ def run_with_events(
     used_at = {"begin": Used.so_far(cluster)}
     figures: dict[str, float] = {}
     with subprocess.Popen(command_line(cluster, command, topic, flags), stdout=subprocess.PIPE) as load:
-        for line in load.stdout or []:
-            printed = json.loads(line)
-            if "event" in printed:
-                used_at[printed["event"]] = Used.so_far(cluster)
-                on_event(printed["event"])
-            else:
-                figures = printed
+        try:
+            for line in load.stdout or []:
+                printed = json.loads(line)
+                if "event" in printed:
+                    used_at[printed["event"]] = Used.so_far(cluster)
+                    on_event(printed["event"])
+                else:
+                    figures = printed
+        except BaseException:
+            load.kill()
+            raise
     if load.returncode not in (0, UNSOUND) or not figures:
-        raise SystemExit(f"the load against {topic} failed with exit code {load.returncode}")
+        raise SystemExit(f"`load {command}` of {topic} failed with exit code {load.returncode}")
+    if not cluster.is_local:
+        return Run(figures, load.returncode == 0)
     at_end = used_at.get("end") or Used.so_far(cluster)
     during, after = at_end.since(used_at["begin"]), Used.so_far(cluster).since(at_end)
     figures["cluster_read_bytes"] = after.read_bytes
     figures["read_idle_percent"] = after.percent(after.idle)
     figures["cluster_written_bytes"] = during.written_bytes
     figures["cluster_cpu_seconds"] = during.cpu
-    figures["compiler_percent"] = 100 * during.compiler / during.cpu if during.cpu else 0
+    if cluster.has_jvm:
+        figures["compiler_seconds"] = during.compiler
+        figures["compiler_percent"] = 100 * during.compiler / during.cpu if during.cpu else 0
     figures["idle_percent"] = during.percent(during.idle)
     figures["disk_busy_percent"] = during.percent(during.disk_busy)
     figures["cluster_memory_mib"] = cluster.memory_mib()

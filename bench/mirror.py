@@ -1,26 +1,29 @@
-#!/usr/bin/env python3
-"""Copies topics from Apache Kafka to Chronik, with a mirror and with MirrorMaker 2, and compares the two.
+"""The row of `make bench-mirror`: topics are copied from Apache Kafka to Chronik, by a mirror and by MirrorMaker 2.
 
 Both use the same two clusters, in turns, and every copy is read back. The peak is the rate at which a backlog is
 copied. The lag is the time from when a record was due at its producer until a consumer of the copy has it.
 """
 
-import argparse
 import os
 import signal
 import subprocess
-import sys
 import time
-from contextlib import closing
-from pathlib import Path
-from statistics import median
+from argparse import Namespace
+from contextlib import ExitStack, closing
+from dataclasses import replace
 
 import driver
-from clusters import BIN, CACHE, ROOT, Cluster, Setup, running
-from security import Figures, cpu_seconds
+from clusters import BIN, CACHE, JVM_FLAGS, Cluster, Setup, running
+from counting import Figures, load, load_with_events
+from report import JIT, Goal
+from rounds import Row, Stage
+from trials import Trials
 
 RECORD_BYTES = 1024
-ROUNDS_MIN = 3
+RECORDS = 400_000
+# The copy of a smaller backlog can end before its start is seen.
+RECORDS_MIN = 50_000
+LAG_SECONDS = 8
 TOPIC_DEADLINE_SECONDS = 120
 APPLICATIONS = Setup(kafka_libs=CACHE / "applications" / "libs")
 SOURCE = Setup(kafka_nodes=1, kafka_settings=["offsets.topic.replication.factor=1", "auto.create.topics.enable=false"])
@@ -51,15 +54,13 @@ target.session.timeout.ms = 60000
 """
 
 
-class Copier:
+class Copier(Trials):
     """Copies topics whose names begin with its prefix. `own` has its processes beside the two clusters."""
 
-    title = ""
-    prefix = ""
-
-    def __init__(self, source: Cluster, target: Cluster) -> None:
+    def __init__(self, name: str, prefix: str, source: Cluster, target: Cluster) -> None:
+        super().__init__(name, target)
+        self.prefix = prefix
         self.source = source
-        self.target = target
         self.own = Cluster(target.folder, APPLICATIONS)
 
     def prepare(self, topic: str) -> None:
@@ -71,26 +72,23 @@ class Copier:
         raise NotImplementedError
 
     def remove(self, topic: str) -> None:
-        for cluster in (self.source, self.target):
+        for cluster in (self.source, self.cluster):
             driver.run(cluster, "delete", topic)
 
     def wait_for_copy(self, topic: str) -> None:
         deadline = time.monotonic() + TOPIC_DEADLINE_SECONDS
         while topic not in subprocess.check_output(self.chronik("topic list"), text=True).split():
             if time.monotonic() > deadline:
-                raise SystemExit(f"{self.title} has not created {topic} after {TOPIC_DEADLINE_SECONDS} s")
+                raise SystemExit(f"{self.name} has not created {topic} after {TOPIC_DEADLINE_SECONDS} s")
             time.sleep(0.2)
         # Leaders are elected and tasks start only now, which no run should measure.
         time.sleep(1.5)
 
     def chronik(self, line: str) -> list[str]:
-        return [str(BIN / "chronik"), *line.split(), "--rest-url", self.target.rest_address]
+        return [str(BIN / "chronik"), *line.split(), "--rest-url", self.cluster.rest_address]
 
 
 class Mirror(Copier):
-    title = "chronik mirror"
-    prefix = "mirror"
-
     def start(self, topic: str) -> None:
         create = self.chronik(f"mirror create {topic} --source {self.source.bootstrap} --topics {topic}")
         self.creation = subprocess.Popen(create, stdout=subprocess.DEVNULL)
@@ -104,19 +102,16 @@ class Mirror(Copier):
 class MirrorMaker(Copier):
     """One process for all runs, so that its JVM gets warm. It is suspended when it is not its turn."""
 
-    title = "MirrorMaker 2"
-    prefix = "maker"
-
     def __init__(self, source: Cluster, target: Cluster) -> None:
-        super().__init__(source, target)
+        super().__init__("MirrorMaker 2", "maker", source, target)
         config = target.folder / "mirror-maker.properties"
         servers = f"source.bootstrap.servers = {source.bootstrap}\ntarget.bootstrap.servers = {target.bootstrap}\n"
         config.write_text(MIRROR_MAKER + servers)
-        java = APPLICATIONS.java("-Xms1G", "-Xmx1G", "-XX:+UseG1GC", "-XX:-UseDynamicNumberOfCompilerThreads")
+        java = APPLICATIONS.java("-Xms1G", "-Xmx1G", *JVM_FLAGS)
         with (target.folder / "mirror-maker.log").open("w") as log:
             main_class = "org.apache.kafka.connect.mirror.MirrorMaker"
             self.process = subprocess.Popen([*java, main_class, config], stdout=log, stderr=log)
-        self.own.pids = [self.process.pid]
+        self.own.pids, self.own.has_jvm = [self.process.pid], True
 
     def prepare(self, topic: str) -> None:
         super().prepare(topic)
@@ -136,118 +131,55 @@ class MirrorMaker(Copier):
         self.process.wait()
 
 
-def checked(run: driver.Run, topic: str) -> Figures:
-    if not run.is_sound:
-        raise SystemExit(f"records of {topic} were lost, duplicated, reordered or changed, so there is no report")
-    return run.figures
-
-
-def copy_backlog(copier: Copier, number: int, records: int) -> Figures:
-    topic = f"{copier.prefix}-{number}"
-    parts = {"source": copier.source, "target": copier.target, "copier's own process": copier.own}
-    used: dict[str, Figures] = {}
+def copy_backlog(copier: Copier) -> Figures:
+    topic, records = f"{copier.prefix}-{next(copier.numbers)}", max(RECORDS_MIN, round(RECORDS * copier.factor))
+    parts = (copier.source, copier.cluster, copier.own)
+    used: dict[str, tuple[float, float, float]] = {}
 
     def note(event: str) -> None:
-        used[event] = {name: cpu_seconds(part.pids) - part.compiler_seconds() for name, part in parts.items()}
-        used[event]["JIT"] = sum(part.compiler_seconds() for part in parts.values())
+        total = sum(part.cpu_seconds() - part.compiler_seconds() for part in parts)
+        used[event] = total, copier.own.cpu_seconds(), copier.own.compiler_seconds()
         if event == "watching":
             copier.start(topic)
 
     copier.prepare(topic)
-    checked(driver.run(copier.source, "records", topic, records=records), topic)
+    load(copier.source, "records", topic, records=records)
     os.sync()
-    copy = checked(driver.run_with_events(copier.target, "copy", topic, {"records": records}, note), topic)
-    memory = copier.target.memory_mib() + copier.own.memory_mib()
+    copy = load_with_events(copier.cluster, "copy", topic, {"records": records}, note)
+    memory = copier.cluster.memory_mib() + copier.own.memory_mib()
     copier.remove(topic)
-    cpu = {name: 1e3 * (used["end"][name] - before) / copy["mb"] for name, before in used["begin"].items()}
-    figures = {
-        "peak MB/s": copy["mb_per_second"],
-        "CPU ms/MB": sum(cpu[name] for name in parts),
-        **{f"of that, the {name}": cpu[name] for name in parts},
-        "not counted: JIT ms/MB": cpu["JIT"],
-        "MiB of target and copier": memory,
-    }
-    print(f"{topic}: {figures['peak MB/s']:.0f} MB/s, {figures['CPU ms/MB']:.1f} CPU ms/MB", file=sys.stderr)
-    return figures
+    total, own, compiler = (end - begin for begin, end in zip(used["begin"], used["end"], strict=True))
+    figures = {"mb_per_second": copy["mb_per_second"], "cpu_ms_per_mb": 1e3 * total / copy["mb"], "memory_mib": memory}
+    return figures | ({JIT: 100 * compiler / own} if own else {})
 
 
-def measure_lag(copier: Copier, mb_per_second: float, seconds: float) -> Figures:
-    topic, rate = f"{copier.prefix}-lag", int(mb_per_second * 1e6 / RECORD_BYTES)
+def copy_and_follow(copier: Copier) -> Figures:
+    """The lag is measured at half of the peak."""
+    peak = copy_backlog(copier)
+    topic, rate = f"{copier.prefix}-{next(copier.numbers)}", int(peak["mb_per_second"] / 2 * 1e6 / RECORD_BYTES)
     copier.prepare(topic)
     copier.start(topic)
     copier.wait_for_copy(topic)
-    copier.target.wait_for_steady_disk()
-    load = {"records": int(rate * seconds), "rate": rate, "groups": 1, "read_from": copier.target.bootstrap}
-    figures = checked(driver.run(copier.source, "records", topic, timeout="2m", **load), topic)
+    copier.settle(steady=True)
+    flags = {"records": max(1, int(rate * LAG_SECONDS * copier.factor)), "rate": rate, "groups": 1, "timeout": "2m"}
+    figures = load(copier.source, "records", topic, read_from=copier.cluster.bootstrap, **flags)
     copier.remove(topic)
-    return {
-        "at half of its peak: MB/s": figures["mb_per_second"],
-        "lag p50 ms": figures["tail_p50_ms"],
-        "lag p99 ms": figures["tail_p99_ms"],
-    }
+    return peak | {"lag_p50_ms": figures["tail_p50_ms"], "lag_p99_ms": figures["tail_p99_ms"]}
 
 
-def compare(copiers: tuple[Copier, Copier], deadline: float, args: argparse.Namespace) -> str:
-    """Runs rounds until the deadline. The first third of them is the warm-up."""
-    rounds: list[list[Figures]] = []
-    while len(rounds) < ROUNDS_MIN or time.monotonic() < deadline:
-        rounds.append([copy_backlog(copier, len(rounds), args.records) for copier in copiers])
-    rounds = rounds[len(rounds) // 3 :]
-    columns = [{name: median(one[at][name] for one in rounds) for name in rounds[0][at]} for at in (0, 1)]
-    for copier, column in zip(copiers, columns, strict=True):
-        column |= measure_lag(copier, column["peak MB/s"] / 2, args.lag_seconds)
-    lines = [
-        f"| Medians of {len(rounds)} rounds | {copiers[0].title} | {copiers[1].title} | ratio |",
-        "| --- " * 4 + "|",
-    ]
-    for name, theirs in columns[0].items():
-        ours = columns[1][name]
-        ratio = f"{ours / theirs:.2f}x" if ours and theirs else "-"
-        lines.append(f"| {name} | {theirs:,.1f} | {ours:,.1f} | {ratio} |")
-    return "\n".join(lines) + "\n"
-
-
-def arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(
-        description=__doc__.split("\n")[0],
-        epilog="CHRONIK_BIN_DIR names the folder of the program `chronik`.",
-        formatter_class=argparse.ArgumentDefaultsHelpFormatter,
-    )
-    add = parser.add_argument
-    add("--seconds", type=float, default=100, help=f"no round begins after this time; at least {ROUNDS_MIN} run")
-    add("--records", type=int, default=400_000, help="of each backlog")
-    add("--lag-seconds", type=float, default=8, help="duration of the load at half of the peak")
-    add("--output", type=Path, default=ROOT / "target" / "bench", help="folder of the report")
-    return parser.parse_args()
-
-
-def main() -> None:
-    args = arguments()
-    deadline = time.monotonic() + args.seconds
-    if not (BIN / "chronik").is_file():
-        raise SystemExit(f"no program `chronik` in {BIN}: set CHRONIK_BIN_DIR")
-    jar = next(APPLICATIONS.kafka_libs.glob("connect-mirror-[0-9]*.jar"), None)
-    if not jar:
+def copiers(stack: ExitStack, args: Namespace) -> list[Copier]:
+    if not any(APPLICATIONS.kafka_libs.glob("connect-mirror-[0-9]*.jar")):
         raise SystemExit(f"no MirrorMaker 2 in {APPLICATIONS.kafka_libs}: run scripts/install-test-tools.sh apps")
-    # So that the clusters are stopped, as after Ctrl-C.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    driver.build()
-    version = subprocess.check_output([BIN / "chronik", "--version"], text=True).strip()
-    text = (
-        f"- {version}; Apache Kafka and MirrorMaker 2 of {jar.stem.rpartition('-')[2]}\n"
-        f"- {os.cpu_count()} cores for everything; from one broker of Kafka to three of Chronik, with three replicas\n"
-        f"- backlogs of {args.records:,} records of 1 KiB in 6 partitions, not compressed\n\n"
-    )
-    with (
-        running("kafka", SOURCE) as source,
-        running("chronik", TARGET) as target,
-        closing(MirrorMaker(source, target)) as maker,
-    ):
-        text += compare((maker, Mirror(source, target)), deadline, args)
-    print(text, end="")
-    args.output.mkdir(parents=True, exist_ok=True)
-    (args.output / "mirror.md").write_text(text, encoding="utf-8")
+    source = stack.enter_context(running("kafka", replace(SOURCE, kafka_heap=args.kafka_heap)))
+    target = stack.enter_context(running("chronik", TARGET))
+    return [Mirror("Mirror", "mirror", source, target), stack.enter_context(closing(MirrorMaker(source, target)))]
 
 
-if __name__ == "__main__":
-    main()
+GOALS = [
+    Goal("peak: MB/s", "mb_per_second", at_least=1),
+    Goal("CPU ms per MB", "cpu_ms_per_mb", at_most=0.5),
+    Goal("target and copier: MiB", "memory_mib"),
+    Goal("lag: p50 ms", "lag_p50_ms"),
+    Goal("lag: p99 ms", "lag_p99_ms"),
+]
+ROWS = {"mirror": Row(Stage(copiers), copy_and_follow, 200, GOALS)}

@@ -1,180 +1,332 @@
-"""The runs behind the goals. Each puts one load on one cluster for a few seconds, and reads all its records back."""
+"""The runs behind the rows. Each puts one load on one cluster for a few seconds, and reads all its records back."""
 
 import os
+import secrets
+import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import wait
 from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
-from statistics import mean
+from statistics import harmonic_mean
 
+import driver
 from clusters import Cluster
-from counting import Figures, evict_files, load, opened, started
-from records import SCENARIOS, Load, scale
-from security import cpu_seconds
+from counting import Figures, load, load_with_events, opened, started
+from records import Load, scale
 
 BACKLOG = Load(1_000_000)
-# Three replicas of it, and Chronik's WALs, fit into 12 GB.
-BULK_BYTES_MAX = 2e9
-SINGLE_SECONDS = 5
-SMALL_SECONDS = 3
-IDLE_SECONDS = 12
-TIMEOUT = "60s"
+# A run writes at most this much, and a topic that has the second amount is not used again. With three replicas on
+# both sides, and Chronik's WALs, that fits into DISK_BYTES.
+BULK_BYTES_MAX = 1.5e9
+KEPT_BYTES_MAX = 0.4e9
+DISK_BYTES = 15e9
+SINGLE_RATE = 1_000
+SINGLE_SECONDS = 6
+SMALL_SECONDS = 5
+IDLE_SECONDS = 10
+TIMEOUT_SECONDS = 60
+TOPIC_TIMEOUT = "180s"
+HEALTH_TIMEOUT = "20s"
+
+# The rates at which a p99 is tried, in records per second. Each is 1.41 times the one before.
+RATES = [round(125 * 2 ** (step / 2)) for step in range(29)]
+FIRST_STEP = RATES.index(1_000)
+P99_MS_MAX = 100
+PROBE_SECONDS = 4
+# A later search starts at the result of the one before.
+FIRST_PROBES_MAX, LATER_PROBES_MAX = 7, 4
+
 LOOK_SECONDS = 0.25
-# Below this share of a core and of the disk's time, a cluster is at rest.
-QUIET_SHARE = 0.15
+# Below this share of the cores' and the disk's time, the machine is at rest.
+QUIET_SHARE = 0.2
 QUIET_SECONDS_MAX = 4
 STEADY_SECONDS_MAX = 5
 DELETION_SECONDS_MAX = 30
 LEFT_BYTES_MAX = 50e6
-WARM_UP_SHARE = 0.4
 
 
 class Trials:
-    """The runs on one cluster. `factor` multiplies their times and sizes."""
+    """One side of a comparison: a cluster, and the topics that runs have created in it.
 
-    def __init__(self, cluster: Cluster, factor: float) -> None:
+    `factor` multiplies the times and sizes of runs.
+    """
+
+    def __init__(self, name: str, cluster: Cluster) -> None:
+        self.name = name
         self.cluster = cluster
-        self.factor = factor
+        self.factor = 1.0
+        self.partitions_max = sys.maxsize
         self.is_warming_up = False
-        # The kinds of load that have run, each named by its figure.
-        self.warm_for: set[str] = set()
-        self.names = (f"load-{number}" for number in count())
-        # Records per second in the latest runs, from which later loads are sized.
-        self.peak_rate = 0.0
-        self.small_rate = 1_000.0
-        self.backlog = scale(BACKLOG, factor)
-        self.has_backlog = False
+        self.has_idled = False
+        # All sides of the comparison, with this one.
+        self.sides: Sequence[Trials] = [self]
+        self.on_event: Callable[[str], None] = lambda _: None
+        self.prefix = f"bench-{secrets.token_hex(6)}"
+        self.numbers = count()
+        # The bytes written to each topic that may exist.
+        self.topics: dict[str, float] = {}
+        # Topics that the runs of a row share, by their partitions.
+        self.kept: dict[int, str] = {}
+        # Rates of earlier runs, from which later ones are sized.
+        self.rates: dict[str, float] = {}
 
     def idle(self) -> Figures:
+        if self.has_idled:
+            self.cluster.renew()
+        self.has_idled = True
         time.sleep(IDLE_SECONDS * self.factor)
         return {"cluster_memory_mib": self.cluster.memory_mib()}
 
-    def bulk(self, scenario: str, seconds: float, fsync: bool = False) -> Figures:
-        factor = self.factor * (WARM_UP_SHARE if self.is_warming_up else 1)
-        shape = SCENARIOS[scenario]
-        shape = scale(shape._replace(records=round(BULK_BYTES_MAX / shape.size)), factor)
-        with self.topic(shape, fsync) as topic:
+    def bulk(self, partitions: int = 12, seconds: float = 5, fsync: bool = False, keep: bool = False) -> Figures:
+        shape = scale(Load(round(BULK_BYTES_MAX / 1024), partitions=self.at_most(partitions)), self.factor)
+        with self.topic(shape.partitions, fsync, keep) as topic:
             self.settle()
-            figures = self.write(topic, shape, duration=f"{seconds * factor:f}s")
-        if scenario == "throughput" and not fsync:
-            self.peak_rate = figures["records_per_second"]
+            figures = self.write(topic, shape, duration=f"{seconds * self.factor:f}s")
+        if partitions == 12 and not fsync and not self.is_warming_up:
+            self.rates["bulk"] = figures["records_per_second"]
+        return figures
+
+    def sized(self, kind: str, first_count: int, figure: str, run: Callable[[int], Figures]) -> Figures:
+        """Runs a load that ends by a count, for about SMALL_SECONDS. A short run finds the rate first."""
+        if kind not in self.rates:
+            self.rates[kind] = run(max(1, round(first_count * self.factor)))[figure]
+        self.settle()
+        figures = run(max(1, round(self.rates[kind] * SMALL_SECONDS * self.factor)))
+        self.rates[kind] = figures[figure]
         return figures
 
     def small_producers(self) -> Figures:
-        shape = scale(SCENARIOS["32-producers"]._replace(records=round(self.small_rate * SMALL_SECONDS)), self.factor)
-        with self.topic(shape) as topic:
-            self.settle()
-            figures = self.write(topic, shape)
-        self.small_rate = figures["records_per_second"]
-        return figures
+        def run(records: int) -> Figures:
+            return self.write(topic, Load(max(32, records), size=256, producers=32, linger="0s", in_flight=1))
+
+        with self.topic(12, keep=True) as topic:
+            return self.sized("small", 2_000, "records_per_second", run)
+
+    def transactions(self, producers: int = 1) -> Figures:
+        def run(total: int) -> Figures:
+            each = max(1, total // producers)
+            flags = {"partitions": 6, "size": 100, "producers": producers, "transactions": each, "resume": True}
+            return self.run("transactions", topic, **flags)
+
+        with self.topic(6, keep=True) as topic:
+            return self.sized(f"transactions of {producers}", 40, "transactions_per_second", run)
 
     def single(self) -> Figures:
-        shape = self.single_records()
-        with self.topic(shape) as topic:
-            self.settle()
-            return self.write(topic, shape)
+        with self.topic(12, keep=True) as topic:
+            self.settle(steady=True)
+            return self.write(topic, self.single_records())
+
+    def single_records(self) -> Load:
+        return scale(Load(SINGLE_RATE * SINGLE_SECONDS, rate=SINGLE_RATE, linger="0s"), self.factor)
 
     def beside_bulk(self) -> Figures:
-        if not self.peak_rate:
-            self.bulk("throughput", SINGLE_SECONDS)
-        rate, shape = round(self.peak_rate / 2), self.single_records()
+        """Both sides get the same bulk load: half of what the slower one can take."""
+        for side in self.sides:
+            if "bulk" not in side.rates:
+                side.bulk()
         # It outlasts the single records, so that they do not meet its reading back.
-        other = Load(round(rate * (SINGLE_SECONDS * self.factor + 0.5)), rate=rate)
-        other = other._replace(records=min(other.records, round(BULK_BYTES_MAX / other.size)))
-        # The large topic is deleted first, or the wait for the files of the small one would time out.
-        with self.topic(shape) as topic, self.topic(other) as other_topic:
+        seconds = SINGLE_SECONDS * self.factor + 1.5
+        peak = min(side.rates["bulk"] for side in self.sides)
+        rate = max(1, round(min(peak / 2, BULK_BYTES_MAX / 1024 / seconds)))
+        with self.topic(12, keep=True) as topic, self.topic(12) as other:
             self.settle(steady=True)
-            bulk = started(self.cluster, "records", other_topic, **other._asdict(), timeout=TIMEOUT)
-            return self.write(topic, shape) | {"other_mb_per_second": bulk.result()["mb_per_second"]}
-
-    def beside_reader(self) -> Figures:
-        shape, backlog = self.single_records(), self.segments()
-        evict_files(backlog)
-        with self.topic(shape) as topic:
-            self.settle(steady=True)
-            single = started(self.cluster, "records", topic, **shape._asdict(), timeout=TIMEOUT)
-            reads = [self.read_backlog()]
-            while not single.done():
-                evict_files(backlog)
-                reads.append(self.read_backlog())
-            return single.result() | {"other_mb_per_second": mean(read["read_mb_per_second"] for read in reads)}
-
-    def read_from_disk(self) -> Figures:
-        evict_files(self.segments())
-        self.settle()
-        return self.read_backlog()
+            shape = Load(round(rate * seconds), rate=rate)
+            bulk = started(self.cluster, "records", other, **shape._asdict(), resume=True, timeout=self.timeout())
+            try:
+                figures = self.write(topic, self.single_records())
+            finally:
+                wait([bulk])
+            return figures | {"other_mb_per_second": bulk.result()["mb_per_second"]}
 
     def read_from_cache(self) -> Figures:
+        shape = scale(BACKLOG, self.factor)
+        if shape.partitions not in self.kept:
+            self.kept[shape.partitions] = self.create(shape.partitions)
+            self.write(self.kept[shape.partitions], shape, read=False)
         with Path(os.devnull).open("wb") as nowhere:
             for file in opened(self.segments()):
                 while os.sendfile(nowhere.fileno(), file, None, 1 << 30):
                     pass
         self.settle()
-        return self.read_backlog()
+        before = self.cluster.read_bytes()
+        reads = [self.run("read", self.kept[shape.partitions], records=shape.records) for _ in range(2)]
+        return compiler_share(reads) | {
+            "read_mb_per_second": harmonic_mean([read["read_mb_per_second"] for read in reads]),
+            "read_factor": (self.cluster.read_bytes() - before) / sum(1e6 * read["mb"] for read in reads),
+        }
 
-    def single_records(self) -> Load:
-        shape = SCENARIOS["latency"]
-        return scale(shape._replace(records=shape.rate * SINGLE_SECONDS), self.factor)
+    def followed(self, partitions: int, rate: int, seconds: float = PROBE_SECONDS) -> Figures:
+        """Small records at a fixed rate. One consumer of all partitions reads and checks them meanwhile."""
+        shape = scale(Load(round(rate * seconds), 256, self.at_most(partitions), rate=rate), self.factor)
+        with self.topic(shape.partitions, keep=True) as topic:
+            self.settle(seconds_max=QUIET_SECONDS_MAX / 2)
+            return self.write(topic, shape, follow=True, read=False)
+
+    def highest_rate(self, partitions: int) -> Figures:
+        """The highest of RATES at which acknowledgements and the consumer hold the p99, or 0 if the lowest fails."""
+        probes: dict[int, Figures] = {}
+
+        def p99(step: int) -> float:
+            return max(probes[step]["ack_p99_ms"], probes[step]["tail_p99_ms"])
+
+        def holds(step: int) -> bool:
+            probes[step] = self.followed(partitions, RATES[step])
+            print(f"  {self.name}: {RATES[step]:,} records/s, p99 {p99(step):,.0f} ms", file=sys.stderr)
+            return p99(step) < P99_MS_MAX
+
+        if "step" in self.rates:
+            best = search(holds, round(self.rates["step"]), 1, LATER_PROBES_MAX)
+        else:
+            # Not judged: the first records of a new topic meet the work that its creation has left.
+            self.followed(partitions, RATES[FIRST_STEP])
+            best = search(holds, FIRST_STEP, 2, FIRST_PROBES_MAX)
+        self.rates["step"] = best or 0
+        rate = 0 if best is None else RATES[best]
+        return compiler_share(list(probes.values())) | {"held_rate": rate, "held_p99_ms": p99(best or 0)}
+
+    def groups(self, protocol: str) -> Figures:
+        size = min(1, self.factor)
+        groups = max(1, round(1_000 * size))
+        flags = {"groups": groups, "members": 10, "changed": max(1, groups // 10), "steady": f"{max(4, 30 * size):f}s"}
+        with self.topic(30) as topic:
+            figures = self.run("groups", topic, protocol=protocol, timeout="10m", **flags)
+        return figures | {"cpu_us_per_heartbeat": 1e6 * own_cpu_seconds(figures) / max(1, figures["heartbeats"])}
+
+    def mix(self) -> Figures:
+        """A little of every load. A JVM compiles only the branches that it has seen, and starts again at a new one."""
+        self.is_warming_up = True
+        try:
+            runs = [self.bulk(100, 1.5), self.bulk(seconds=1, fsync=True), self.bulk(seconds=2)]
+            runs += [self.followed(200, 2_000), self.transactions(8), self.transactions()]
+            runs += [self.small_producers(), self.single()]
+            self.release()
+        finally:
+            self.is_warming_up = False
+        return compiler_share(runs)
+
+    def at_most(self, partitions: int) -> int:
+        return min(partitions, self.partitions_max)
+
+    def timeout(self) -> str:
+        return f"{TIMEOUT_SECONDS * max(1, self.factor):f}s"
+
+    def run(self, command: str, topic: str, **flags: object) -> Figures:
+        return load_with_events(self.cluster, command, topic, {"timeout": self.timeout(), **flags}, self.on_event)
 
     def write(self, topic: str, shape: Load, **flags: object) -> Figures:
-        figures = load(self.cluster, "records", topic, **shape._asdict(), timeout=TIMEOUT, **flags)
-        return figures | {"cpu_ms_per_mb": 1e3 * figures["cluster_cpu_seconds"] / figures["mb"]}
-
-    def keep_backlog(self, is_needed: bool) -> None:
-        """Writes or deletes the topic that readers catch up on."""
-        if is_needed and not self.has_backlog:
-            load(self.cluster, "create", "backlog", partitions=self.backlog.partitions)
-            self.write("backlog", self.backlog, read=False)
-        elif self.has_backlog and not is_needed:
-            self.delete("backlog", other_bytes=0)
-        self.has_backlog = is_needed
-
-    def read_backlog(self) -> Figures:
-        before, shape = self.cluster.read_bytes(), self.backlog
-        figures = load(self.cluster, "read", "backlog", records=shape.records, size=shape.size, timeout=TIMEOUT)
-        figures["cpu_ms_per_mb"] = 1e3 * figures["cluster_cpu_seconds"] / figures["mb"]
-        return figures | {"read_factor": (self.cluster.read_bytes() - before) / (1e6 * figures["mb"])}
+        figures = self.run("records", topic, **shape._asdict(), resume=True, **flags)
+        self.topics[topic] += 1e6 * figures["mb"]
+        if self.cluster.is_local:
+            figures["cpu_ms_per_mb"] = 1e3 * own_cpu_seconds(figures) / figures["mb"]
+        return figures
 
     @contextmanager
-    def topic(self, shape: Load, fsync: bool = False) -> Iterator[str]:
-        name, before = next(self.names), self.stored_bytes()
-        load(self.cluster, "create", name, partitions=shape.partitions, fsync=fsync, prime=True)
+    def topic(self, partitions: int, fsync: bool = False, keep: bool = False) -> Iterator[str]:
+        """A new topic, or with `keep` that of the row's earlier runs. After a failure, `release` deletes it."""
+        name = (self.kept.pop(partitions, None) if keep else None) or self.create(partitions, fsync=fsync)
         yield name
-        self.delete(name, before)
+        if keep and self.topics[name] < KEPT_BYTES_MAX:
+            self.kept[partitions] = name
+        else:
+            self.delete(name)
 
-    def delete(self, topic: str, other_bytes: int) -> None:
+    def create(self, partitions: int, timeout: str = TOPIC_TIMEOUT, **flags: object) -> str:
+        name = f"{self.prefix}-{next(self.numbers)}"
+        self.topics[name] = 0
+        load(self.cluster, "create", name, partitions=partitions, timeout=timeout, **flags)
+        return name
+
+    def delete(self, topic: str, timeout: str = TOPIC_TIMEOUT) -> None:
         """Returns when the topic's files are gone, so that the next run has their room."""
-        load(self.cluster, "delete", topic)
+        load(self.cluster, "delete", topic, timeout=timeout)
+        del self.topics[topic]
+        # Three replicas, and up to as much again for the headers of small records.
+        left = 6 * sum(self.topics.values()) + LEFT_BYTES_MAX
         deadline = time.monotonic() + DELETION_SECONDS_MAX
-        while self.stored_bytes() > other_bytes + LEFT_BYTES_MAX and time.monotonic() < deadline:
+        while sum(self.segments().values()) > left and time.monotonic() < deadline:
             time.sleep(LOOK_SECONDS)
 
+    def release(self, timeout: str = TOPIC_TIMEOUT) -> None:
+        """Deletes the topics that this object has created, and no others."""
+        self.kept.clear()
+        for topic in list(self.topics):
+            self.delete(topic, timeout)
+
+    def recover(self) -> bool:
+        """After a failure, keeps a cluster that still serves, and replaces any other. Returns whether it is new."""
+        try:
+            if any(child.poll() is not None for child in self.cluster.children):
+                raise SystemExit("a process has ended")
+            self.release(HEALTH_TIMEOUT)
+            topic = self.create(12, HEALTH_TIMEOUT)
+            self.write(topic, Load(1_000), timeout=HEALTH_TIMEOUT)
+            self.delete(topic, HEALTH_TIMEOUT)
+        except (Exception, SystemExit) as failure:
+            print(f"{self.name} is not healthy: {failure}", file=sys.stderr)
+            self.cluster.renew()
+            self.topics.clear()
+            return True
+        return False
+
     def segments(self) -> dict[Path, int]:
-        """The sizes of all files with records. Both systems name them by their first offset."""
+        """The sizes of all files with records of topics. Both systems name them by their first offset."""
         sizes = {}
         for folder, _, names in os.walk(self.cluster.folder):
+            if Path(folder).name.startswith("__"):
+                continue
             for path in (Path(folder, name) for name in names if name.endswith(".log") and name[0].isdigit()):
                 with suppress(FileNotFoundError):
                     sizes[path] = path.stat().st_size
         return sizes
 
-    def stored_bytes(self) -> int:
-        return sum(self.segments().values())
-
-    def settle(self, steady: bool = False) -> None:
-        """Waits a little for what earlier runs have left to do: compiling, write-back and discards."""
-        if self.is_warming_up:
+    def settle(self, steady: bool = False, seconds_max: float = QUIET_SECONDS_MAX) -> None:
+        """Waits a little for what earlier runs of any side have left to do: compiling, write-back and discards."""
+        if self.is_warming_up or not self.cluster.is_local:
             return
         os.sync()
-        deadline = time.monotonic() + QUIET_SECONDS_MAX * self.factor
+        deadline = time.monotonic() + seconds_max * self.factor
         while time.monotonic() < deadline:
-            before = self.busy_seconds()
+            idle, disk = driver.idle_seconds(), self.cluster.disk_busy_seconds()
             time.sleep(LOOK_SECONDS)
-            if self.busy_seconds() - before < QUIET_SHARE * LOOK_SECONDS:
+            busy = LOOK_SECONDS - (driver.idle_seconds() - idle), self.cluster.disk_busy_seconds() - disk
+            if max(busy) < QUIET_SHARE * LOOK_SECONDS:
                 break
-        if steady:
-            self.cluster.wait_for_steady_disk(STEADY_SECONDS_MAX * self.factor)
+        if steady and self.factor >= 1:
+            self.cluster.wait_for_steady_disk(STEADY_SECONDS_MAX)
 
-    def busy_seconds(self) -> float:
-        return cpu_seconds(self.cluster.pids) + self.cluster.disk_busy_seconds()
+
+def own_cpu_seconds(figures: Figures) -> float:
+    """The cluster's CPU time in a run, without that of a JVM's compilers."""
+    return figures["cluster_cpu_seconds"] - figures.get("compiler_seconds", 0)
+
+
+def compiler_share(runs: Sequence[Figures]) -> Figures:
+    """The compilers' share of the CPU time of several runs, if they ran on JVMs."""
+    if "compiler_seconds" not in runs[0]:
+        return {}
+    compiler, total = (sum(run[name] for run in runs) for name in ("compiler_seconds", "cluster_cpu_seconds"))
+    return {"compiler_percent": 100 * compiler / total}
+
+
+def search(holds: Callable[[int], bool], step: int, stride: int, probes_max: int) -> int | None:
+    """The highest index of RATES that was seen to hold. None only if the lowest was tried, and has failed."""
+    held, failed = -1, len(RATES)
+    for left in reversed(range(probes_max)):
+        if held < 0 and not left:
+            step = 0
+        if holds(step):
+            held = step
+        else:
+            failed = step
+        if failed - held == 1:
+            break
+        if failed == len(RATES):
+            step = min(held + stride, failed - 1)
+        elif held < 0:
+            step = max(failed - stride, 0)
+        else:
+            step = (held + failed) // 2
+        stride = min(2 * stride, 4)
+    return held if held >= 0 else None

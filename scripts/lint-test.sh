@@ -29,7 +29,7 @@ refuses() {
 
 write bench/load/go.mod 'module load\n\ngo 1.22'
 write bench/load/good.go 'package load'
-refuses ruff tests/new.py 'imported but unused' 'import os' bench/report.py
+refuses ruff tests/new.py 'imported but unused' 'import os' bench/train.py
 refuses mypy new.py '[assignment]' 'count: int = "one"' tests/new.py
 refuses gofmt bench/load/new_test.go new_test.go 'package   load' bench/load/main.go
 refuses vet bench/load/new.go self-assignment 'package load\n\nfunc F(a int) { a = a }' bench/load/main.go

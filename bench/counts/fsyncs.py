@@ -7,9 +7,8 @@ from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
 
-from clusters import CACHE, Cluster
+from clusters import CACHE, Cluster, cpu_seconds
 from counting import Count, Figures, chronik, load, thread_seconds
-from security import cpu_seconds
 
 ROUNDS = 8
 IN_FLIGHT_BYTES = 8_000_000

@@ -6,9 +6,8 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from statistics import median
 
-from clusters import Cluster
+from clusters import Cluster, cpu_seconds
 from counting import Count, chronik, load, load_with_events, thread_seconds
-from security import cpu_seconds
 
 SHARDS = (1, 4)
 ROUNDS = 6

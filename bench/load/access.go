@@ -1,4 +1,4 @@
-// TLS and login for the commands `create`, `delete`, `records`, `read` and `probe`.
+// TLS and login for all commands but `groups`, `copy` and `relay`.
 
 package main
 

@@ -23,9 +23,13 @@ type readResult struct {
 }
 
 func newReader(o options, more ...kgo.Opt) (*kgo.Client, error) {
+	partitions := kgo.ConsumeTopics(o.topic)
+	if o.starts != nil {
+		partitions = kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{o.topic: o.starts})
+	}
 	return o.newClient(append(more,
 		kgo.SeedBrokers(strings.Split(cmp.Or(o.readFrom, o.brokers), ",")...),
-		kgo.ConsumeTopics(o.topic),
+		partitions,
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.FetchMaxBytes(int32(cmp.Or(o.fetchBytes, defaultFetchBytes))),
 	)...)
@@ -66,7 +70,7 @@ func readBack(o options, r *readResult, more ...kgo.Opt) error {
 	return err
 }
 
-// tails are consumer groups of one member each that read while the producers write.
+// tails are consumers that read while the producers write. Each has a group of its own, or none.
 type tails struct {
 	running sync.WaitGroup
 	lock    sync.Mutex
@@ -79,6 +83,13 @@ type tails struct {
 // startTails returns when every group has its partitions.
 func startTails(ctx context.Context, o options, producers []*producer) (*tails, error) {
 	t := &tails{}
+	if o.follow {
+		client, err := newFollower(ctx, o)
+		if err != nil {
+			return nil, err
+		}
+		t.running.Go(func() { t.follow(ctx, o, client, producers) })
+	}
 	assigned := make(chan struct{}, o.groups)
 	for group := range o.groups {
 		report := sync.OnceFunc(func() { assigned <- struct{}{} })
@@ -98,6 +109,23 @@ func startTails(ctx context.Context, o options, producers []*producer) (*tails, 
 		}
 	}
 	return t, nil
+}
+
+// newFollower returns a consumer that has read the primers of every partition, so its fetch sessions are complete.
+func newFollower(ctx context.Context, o options) (*kgo.Client, error) {
+	client, err := newReader(o)
+	if err != nil {
+		return nil, err
+	}
+	for primers := 0; primers < o.partitions*o.producers; {
+		fetches := client.PollFetches(ctx)
+		if err := fetches.Err(); err != nil {
+			client.Close()
+			return nil, fmt.Errorf("reading the primers of %s: %w", o.topic, err)
+		}
+		primers += fetches.NumRecords()
+	}
+	return client, nil
 }
 
 func (t *tails) follow(ctx context.Context, o options, client *kgo.Client, producers []*producer) {

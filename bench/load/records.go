@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 type options struct {
@@ -36,6 +38,10 @@ type options struct {
 	fetchBytes  int
 	duration    time.Duration
 	timeout     time.Duration
+	resume      bool
+	follow      bool
+	// Where readers start in each partition. If nil, they read the whole topic.
+	starts map[int32]kgo.Offset
 }
 
 // share is the number of records that a producer sends.
@@ -81,6 +87,8 @@ func measureRecords() (figures, error) {
 	flag.IntVar(&o.apart, "apart", 1, "each producer starts this many partitions after the one before")
 	flag.IntVar(&o.round, "round", 1, "with -rate: records of a producer that are due at the same time")
 	flag.DurationVar(&o.duration, "duration", 0, "send no more records after this long; 0: send all")
+	flag.BoolVar(&o.resume, "resume", false, "skip the records that the topic has; each producer first primes all partitions")
+	flag.BoolVar(&o.follow, "follow", false, "one consumer without a group reads meanwhile; needs -resume")
 	reads := flag.Bool("read", true, "read the records back; otherwise that is left to the command read")
 	o.defineFlags()
 	flag.Parse()
@@ -93,8 +101,14 @@ func measureRecords() (figures, error) {
 	if o.acks != -1 && o.acks != 1 {
 		return nil, errors.New("-acks must be -1 or 1")
 	}
-	if o.duration > 0 && (o.producers > 1 || o.groups > 0) {
-		return nil, errors.New("-duration needs one producer and no groups")
+	if o.duration > 0 && (o.producers > 1 || o.groups > 0 || o.follow) {
+		return nil, errors.New("-duration needs one producer, and no consumer that reads meanwhile")
+	}
+	if o.resume && o.groups > 0 || o.follow && !o.resume {
+		return nil, errors.New("-follow needs -resume, and -groups cannot have it")
+	}
+	if err := o.findStarts(); err != nil {
+		return nil, err
 	}
 	r := &result{}
 	if err := produce(o, r); err != nil {
@@ -118,6 +132,11 @@ func produce(o options, r *result) error {
 		}
 		defer p.client.Close()
 		producers = append(producers, p)
+		if o.resume {
+			if err := prime(ctx, p.client, o); err != nil {
+				return fmt.Errorf("priming %s: %w", o.topic, err)
+			}
+		}
 	}
 	tails, err := startTails(ctx, o, producers)
 	if err != nil {

@@ -37,9 +37,10 @@ func changeTopic(change func(context.Context, *kgo.Client, options) error) func(
 		flag.IntVar(&o.replicas, "replicas", 3, "replication factor of a new topic")
 		flag.BoolVar(&o.fsync, "fsync", false, "give a new topic flush.messages=1: an fsync before each ack")
 		flag.BoolVar(&o.prime, "prime", false, "write a record that readers skip to each partition of a new topic")
+		flag.DurationVar(&o.timeout, "timeout", topicTimeout, "time limit")
 		o.defineFlags()
 		flag.Parse()
-		ctx, cancel := context.WithTimeout(context.Background(), topicTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), o.timeout)
 		defer cancel()
 		client, err := o.newClient(kgo.SeedBrokers(strings.Split(o.brokers, ",")...), kgo.MetadataMinAge(retryDelay),
 			kgo.RecordPartitioner(kgo.ManualPartitioner()))
@@ -107,6 +108,39 @@ func areLeadersReady(ctx context.Context, client *kgo.Client, o options) bool {
 
 // sumOfEnds adds up the end offsets of a topic. It is complete if every partition has answered.
 func sumOfEnds(ctx context.Context, client *kgo.Client, o options) (sum int, isComplete bool) {
+	ends := endsOf(ctx, client, o)
+	for _, end := range ends {
+		sum += int(end)
+	}
+	return sum, len(ends) == o.partitions
+}
+
+// findStarts makes the readers of a run with -resume start at the present end of each partition.
+func (o *options) findStarts() error {
+	if !o.resume {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), o.timeout)
+	defer cancel()
+	client, err := o.newClient(kgo.SeedBrokers(strings.Split(o.brokers, ",")...), kgo.MetadataMinAge(retryDelay))
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	for ; ctx.Err() == nil; time.Sleep(retryDelay) {
+		if ends := endsOf(ctx, client, *o); len(ends) == o.partitions {
+			o.starts = map[int32]kgo.Offset{}
+			for partition, end := range ends {
+				o.starts[partition] = kgo.NewOffset().At(end)
+			}
+			return nil
+		}
+	}
+	return fmt.Errorf("asking for the end offsets of %s: %w", o.topic, ctx.Err())
+}
+
+// endsOf returns the end offset of each partition that has answered.
+func endsOf(ctx context.Context, client *kgo.Client, o options) map[int32]int64 {
 	topic := kmsg.ListOffsetsRequestTopic{Topic: o.topic}
 	for number := range o.partitions {
 		partition := kmsg.NewListOffsetsRequestTopicPartition()
@@ -117,18 +151,17 @@ func sumOfEnds(ctx context.Context, client *kgo.Client, o options) (sum int, isC
 	request.Topics = append(request.Topics, topic)
 	response, err := request.RequestWith(ctx, client)
 	if err != nil {
-		return 0, false
+		return nil
 	}
-	ready := 0
+	ends := map[int32]int64{}
 	for _, topic := range response.Topics {
 		for _, partition := range topic.Partitions {
 			if partition.ErrorCode == 0 {
-				ready++
-				sum += int(partition.Offset)
+				ends[partition.Partition] = partition.Offset
 			}
 		}
 	}
-	return sum, ready == o.partitions
+	return ends
 }
 
 func deleteTopic(ctx context.Context, client *kgo.Client, o options) error {

@@ -55,11 +55,16 @@ func measureTransactions() (figures, error) {
 	count := flag.Int("transactions", 1000, "transactions per producer")
 	each := flag.Int("records-each", 100, "records per transaction")
 	older := flag.Bool("older-protocol", false, "add partitions by AddPartitionsToTxn, as clients before KIP-890 do")
+	flag.BoolVar(&o.resume, "resume", false, "the topic may have records: skip them")
+	o.defineFlags()
 	flag.Parse()
 	if o.size < headerSize || min(o.producers, o.partitions, *count, *each) < 1 {
 		return nil, errors.New("-size must be at least 16, the other counts at least 1")
 	}
 	o.records = o.producers * (unmeasured + *count) * *each
+	if err := o.findStarts(); err != nil {
+		return nil, err
+	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), o.timeout)
 	defer cancel()
@@ -110,7 +115,7 @@ func transactionalClient(ctx context.Context, o options, id int, older bool) (*k
 	if older {
 		settings = append(settings, kgo.MaxVersions(kversion.V3_9_0()))
 	}
-	client, err := kgo.NewClient(settings...)
+	client, err := o.newClient(settings...)
 	if err != nil {
 		return nil, err
 	}

@@ -1,26 +1,27 @@
-#!/usr/bin/env python3
-"""Measures the lists of the REST API, and the idle cluster, with many partitions and groups.
+"""The lists of the REST API, and the idle cluster, with many partitions and groups.
 
 Each group has an offset in every partition of one topic. Lists are fetched whole, from a controller that has to ask its
-leader. The exit code is 1 if a goal is missed.
+leader.
 """
 
-import argparse
 import json
-import os
-import signal
 import socket
 import struct
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from http.client import HTTPConnection
-from statistics import median
 from typing import Any
 
-from clusters import BIN, Cluster, Setup, running
+from clusters import Cluster, Setup, running
+from counting import Count
 
+TOPICS = 100
+PARTITIONS = 100
+GROUPS = 1_000
+ROUNDS = 3
+IDLE_SECONDS = 30
 LIST_GOAL_MS = 300
 IDLE_GOAL_PERCENT = 10
 DEADLINE_SECONDS = 120
@@ -94,33 +95,33 @@ def commit(bootstrap: str, group: str, topic: str, partitions: int) -> bool:
     return not any(error for _, error in struct.iter_unpack(">ih", answer[-6 * partitions :]))
 
 
-def fill(cluster: Cluster, address: str, args: argparse.Namespace) -> None:
+def fill(cluster: Cluster, address: str) -> None:
     def create_topic(number: int) -> None:
-        topic = {"name": f"topic-{number}", "partition_count": args.partitions, "replication_factor": 3}
+        topic = {"name": f"topic-{number}", "partition_count": PARTITIONS, "replication_factor": 3}
         request(address, "/v1/topics", {**topic, "timeout_ms": 60_000})
 
     def create_group(number: int) -> None:
-        group, topic = f"group-{number}", f"topic-{number % args.topics}"
-        wait_for(f"a commit of {group}", lambda: commit(cluster.bootstrap, group, topic, args.partitions))
+        group, topic = f"group-{number}", f"topic-{number % TOPICS}"
+        wait_for(f"a commit of {group}", lambda: commit(cluster.bootstrap, group, topic, PARTITIONS))
 
     def has_all_lags() -> bool:
-        return bool([group["lag"] for group in get(address, "/v1/groups")["groups"]] == [0] * args.groups)
+        return bool([group["lag"] for group in get(address, "/v1/groups")["groups"]] == [0] * GROUPS)
 
     def rests(topic: str) -> bool:
         partitions = get(address, f"/v1/topics/{topic}/offsets")["partitions"]
         return all(replica["resting"] for partition in partitions for replica in partition["replicas"])
 
     with ThreadPoolExecutor(4) as pool:
-        list(pool.map(create_topic, range(args.topics)))
-        list(pool.map(create_group, range(args.groups)))
+        list(pool.map(create_topic, range(TOPICS)))
+        list(pool.map(create_group, range(GROUPS)))
     wait_for("a healthy cluster", lambda: get(address, "/v1/cluster/health")["healthy"])
     wait_for("the lag of all groups", has_all_lags)
     wait_for("replicas to rest", lambda: all(rests(topic["name"]) for topic in get(address, "/v1/topics")["topics"]))
 
 
-def measure_list(address: str, path: str, rounds: int) -> bool:
-    times, answer = [], b""
-    for _ in range(rounds):
+def slowest(address: str, path: str) -> Count:
+    times = []
+    for _ in range(ROUNDS):
         time.sleep(SAMPLE_AGE_SECONDS if path in SAMPLED else 0)
         began, oldest_ms = time.monotonic(), (time.time() - SAMPLE_AGE_SECONDS) * 1000
         answer = request(address, path)
@@ -128,52 +129,20 @@ def measure_list(address: str, path: str, rounds: int) -> bool:
         while path in SAMPLED and json.loads(answer)["sampled_at_ms"] < oldest_ms:
             answer = request(address, path)
         times.append((time.monotonic() - began) * 1000)
-    print(f"| `{path}` | {len(answer) / 1024:,.0f} | {median(times):.0f} | {max(times):.0f} |", flush=True)
-    return max(times) <= LIST_GOAL_MS
+    return Count(f"`{path}`: slowest answer, ms", max(times), at_most=LIST_GOAL_MS)
 
 
-def measure_idle(cluster: Cluster, seconds: int) -> bool:
-    before = cluster.cpu_seconds()
-    time.sleep(seconds)
-    percent = (cluster.cpu_seconds() - before) / seconds * 100
-    print(f"\nIdle: {percent:.1f}% of a core and {cluster.memory_mib():.0f} MiB for {len(cluster.pids)} processes")
-    return percent < IDLE_GOAL_PERCENT
-
-
-def arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
-    parser.add_argument("--topics", type=int, default=100, help="topics, with three replicas")
-    parser.add_argument("--partitions", type=int, default=100, help="partitions of each topic")
-    parser.add_argument("--groups", type=int, default=1000, help="groups, without members")
-    parser.add_argument("--rounds", type=int, default=3, help="requests for each list")
-    parser.add_argument("--idle-seconds", type=int, default=30, help="how long the idle cluster is measured")
-    args = parser.parse_args()
-    if min(vars(args).values()) < 1:
-        parser.error("each number must be 1 or more")
-    return args
-
-
-def main() -> None:
-    args = arguments()
-    if not (BIN / "chronik").is_file():
-        raise SystemExit(f"no program `chronik` in {BIN}: set CHRONIK_BIN_DIR")
-    # So that the cluster is stopped, as after Ctrl-C.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    print(f"{args.topics * args.partitions:,} partitions, {args.groups:,} groups, {os.cpu_count()} cores\n", flush=True)
+def measure() -> Iterator[Count]:
     setup = Setup(chronik_environment={"CHRONIK_BROKER_REPLICATION__REST_AFTER_MS": "5000"})
     with running("chronik", setup) as cluster:
         address = cluster.rest_address
-        fill(cluster, address, args)
+        fill(cluster, address)
         by_role = {one["is_leader"]: one["rest_address"] for one in get(address, "/v1/controllers")["controllers"]}
-        print("| Route | KiB | Median, ms | Slowest, ms |\n| --- | --- | --- | --- |")
-        missed = [path for path in SAMPLED + OTHERS if not measure_list(by_role[False], path, args.rounds)]
-        if not measure_list(by_role[True], "/metrics", args.rounds):
-            missed.append("/metrics")
-        if not measure_idle(cluster, args.idle_seconds):
-            missed.append("idle")
-    if missed:
-        raise SystemExit(f"goals missed ({LIST_GOAL_MS} ms, {IDLE_GOAL_PERCENT}%): {', '.join(missed)}")
-
-
-if __name__ == "__main__":
-    main()
+        for path in SAMPLED + OTHERS:
+            yield slowest(by_role[False], path)
+        yield slowest(by_role[True], "/metrics")
+        before = cluster.cpu_seconds()
+        time.sleep(IDLE_SECONDS)
+        percent = (cluster.cpu_seconds() - before) / IDLE_SECONDS * 100
+        yield Count("idle: percent of a core", percent, at_most=IDLE_GOAL_PERCENT)
+        yield Count("idle: MiB", cluster.memory_mib())

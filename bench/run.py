@@ -1,0 +1,232 @@
+#!/usr/bin/env python3
+"""Runs the benchmarks. docs/benchmarks.md has their method.
+
+  bench/run.py [FLAG...]             Chronik beside Apache Kafka, beside another build, or two given clusters
+  bench/run.py security [FLAG...]    the cost of TLS and of ACLs
+  bench/run.py mirror [FLAG...]      a mirror beside MirrorMaker 2
+  bench/run.py counts [SUBJECT...]   figures that hardly depend on the machine
+
+CHRONIK_BIN_DIR names the folder of the program `chronik`. The exit code is 1 if a row fails or a count misses its goal.
+"""
+
+import argparse
+import importlib
+import os
+import pkgutil
+import platform
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+import traceback
+from collections.abc import Callable, Collection, Mapping
+from pathlib import Path
+
+import driver
+import mirror
+import rows
+import security
+from clusters import BIN, MEMORY_GIB, RAM_DISK, ROOT, SYSTEMS, Setup
+from counting import rounded
+from report import JIT_PERCENT_MAX, ROUNDS_MIN, Report, table, table_line
+from rounds import Row, Session, planned_seconds
+from trials import DISK_BYTES
+
+SUITES = {"security": security.ROWS, "mirror": mirror.ROWS}
+SECONDS = 27 * 60
+OUTPUT = ROOT / "target" / "bench"
+FORMER_NAMES = {"throughput": "bulk", "latency": "single"}
+# Flags that change the defaults of others.
+PRESETS: dict[str, dict[str, object]] = {
+    "against": {"rows": ["32-producers", "single", "bulk"], "scale": 0.3},
+    "long": {"rounds": 5, "scale": 2},
+    "quick": {"scale": 0.5, "attempts": 1, "warm_up_seconds": 0},
+    "smoke": {"rounds": 1, "scale": 0.03, "attempts": 1, "partitions_max": 100, "kafka_heap": "512M"},
+}
+
+
+def some_of(known: Collection[str]) -> Callable[[str], list[str]]:
+    """A parser for a comma-separated list of these names."""
+
+    def parse(text: str) -> list[str]:
+        names = [FORMER_NAMES.get(name, name) for name in text.split(",")]
+        if not set(names) <= set(known):
+            raise argparse.ArgumentTypeError(f"choose from {','.join(known)}")
+        return names
+
+    return parse
+
+
+def arguments(suite: str, known: Mapping[str, Row], words: list[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    usual = [name for name, row in known.items() if row.is_default]
+    others = [name for name in known if name not in usual]
+    listed = f"default: {', '.join(usual)}" + (f"; also: {', '.join(others)}" if others else "")
+    add = parser.add_argument
+    add("--rows", "--scenarios", "--parts", type=some_of(known), default=usual, help=listed)
+    add("--merge", action="store_true", help="keep the other rows of the earlier results")
+    add("--rounds", type=int, default=ROUNDS_MIN, help="of each row; default: %(default)s")
+    add("--scale", type=float, default=1, help="multiplies the time and the size of each run")
+    add("--seconds", type=float, help=f"ends the whole run; default: {SECONDS}, or more for more rounds, scale or rows")
+    add("--warm-up-seconds", type=float, default=280, help="at most, before the first row; default: %(default)s")
+    add("--max-jit", type=float, default=JIT_PERCENT_MAX, help="JVMs are cold above this %% of compiling; at most 10")
+    add("--attempts", type=int, default=10, help="of a run whose JVMs are cold; default: %(default)s")
+    add("--long", action="store_true", help="--rounds 5 --scale 2")
+    add("--quick", action="store_true", help="--scale 0.5 --attempts 1 --warm-up-seconds 0")
+    add("--smoke", action="store_true", help="only tries the rows: one tiny round, with at most 100 partitions")
+    add("--kafka-heap", default=Setup.kafka_heap, help="of each broker; default: %(default)s")
+    add("--output", type=Path, default=OUTPUT, help="folder of the report")
+    parser.set_defaults(partitions_max=sys.maxsize, first=None, second=None, against=None, ram_disk=False)
+    parser.set_defaults(kafka_libs=Setup.kafka_libs, systems=list(SYSTEMS))
+    if not suite:
+        add_cluster_flags(parser)
+    for name, defaults in PRESETS.items():
+        if getattr(parser.parse_args(words), name):
+            parser.set_defaults(**defaults)
+    args = parser.parse_args(words)
+    if not all(value is None or value > 0 for value in (args.scale, args.rounds, args.attempts, args.seconds)):
+        parser.error("--scale, --rounds, --attempts and --seconds must be above 0")
+    if not 0 <= args.max_jit <= JIT_PERCENT_MAX:
+        parser.error(f"--max-jit must be from 0 to {JIT_PERCENT_MAX}")
+    if args.first or args.second:
+        if not (args.first and args.second) or args.first_name == args.second_name:
+            parser.error("--first and --second need each other, and different names")
+        if args.against or variations(args):
+            parser.error("flags for local clusters do not apply to --first and --second")
+        if args.first_user and not args.first_password_file or args.second_user and not args.second_password_file:
+            parser.error("a user needs a password file")
+    return args
+
+
+def add_cluster_flags(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument_group("clusters on this machine").add_argument
+    add("--against", type=Path, metavar="FOLDER", help="its `chronik` takes Kafka's place, by default in three rows")
+    add("--systems", type=some_of(SYSTEMS), default=list(SYSTEMS), help="default: chronik,kafka")
+    add("--kafka-libs", type=Path, default=Setup.kafka_libs, help="folder of Apache Kafka's jars")
+    add("--kafka-setting", action="append", default=[], metavar="NAME=VALUE", help="for its brokers; may be repeated")
+    add("--kafka-fsync", action="store_true", help="Kafka fsyncs before each ack in all rows, as Chronik does")
+    add("--ram-disk", action="store_true", help=f"both keep their data in {RAM_DISK}")
+    add("--round-trip-ms", type=float, default=0.0, help="added between the brokers of both, by a relay")
+    add("--keep", action="store_true", help="keep data and logs")
+    add = parser.add_argument_group("two clusters of any kind that already run").add_argument
+    for which in ("first", "second"):
+        add(f"--{which}", metavar="HOST:PORT,...", help="its bootstrap addresses")
+        add(f"--{which}-name", metavar="NAME", default=which.title(), help="its column in the report")
+        add(f"--{which}-ca-file", metavar="FILE", type=Path, help="connect with TLS, and trust this PEM file")
+        add(f"--{which}-user", metavar="USER", help="log in with SCRAM-SHA-512")
+        add(f"--{which}-password-file", metavar="FILE", type=Path, help="has that user's password")
+
+
+def variations(args: argparse.Namespace) -> list[str]:
+    """The flags that make local clusters differ from those for which the goals are set."""
+    flags = {name: vars(args).get(name) for name in ("kafka_setting", "kafka_fsync", "ram_disk", "round_trip_ms")}
+    found = [f"--{name.replace('_', '-')} {value}".removesuffix(" True") for name, value in flags.items() if value]
+    return found if set(args.systems) == set(SYSTEMS) else [*found, f"--systems {args.systems[0]}"]
+
+
+def first_line(*command: str | Path) -> str:
+    return subprocess.check_output(command, text=True).split("\n")[0]
+
+
+def program_version(folder: Path) -> str:
+    if not (folder / "chronik").is_file():
+        raise SystemExit(f"no program `chronik` in {folder}: check CHRONIK_BIN_DIR and --against")
+    return first_line(folder / "chronik", "--version")
+
+
+def method(args: argparse.Namespace) -> list[str]:
+    """What a reader needs to repeat the run. Fails if a program is missing."""
+    facts = (line.partition(":") for line in Path("/proc/cpuinfo").read_text().splitlines())
+    model = next((value.strip() for name, _, value in facts if name.strip() == "model name"), platform.machine())
+    machine = f"{os.cpu_count()} cores of {model} and {MEMORY_GIB:.0f} GiB"
+    if args.first:
+        lines = [f"{args.first_name}: {args.first}; {args.second_name}: {args.second}", f"Clients have {machine}."]
+    else:
+        programs = program_version(BIN)
+        if args.against:
+            programs = f"This: {programs} in {BIN}; other: {program_version(args.against)} in {args.against}"
+        elif "kafka" in args.systems:
+            if not (jar := next(args.kafka_libs.glob("kafka_2.13-*.jar"), None)):
+                raise SystemExit(f"no Apache Kafka in {args.kafka_libs}: run scripts/install-test-tools.sh")
+            java = " ".join(first_line("java", "--version").split()[:2])
+            programs += f"; Apache Kafka {jar.stem.partition('-')[2]} on {java}, with heaps of {args.kafka_heap}"
+        lines = [programs, f"Clusters and clients share {machine}."]
+    flags = [*variations(args), *(["--smoke"] if args.smoke else [])]
+    flags += [f"--scale {args.scale:g}"] if args.scale != 1 else []
+    return [*lines, f"Flags: {' '.join(flags)}"] if flags else lines
+
+
+def check_disk(args: argparse.Namespace) -> None:
+    folder = RAM_DISK if args.ram_disk else tempfile.gettempdir()
+    if (free := shutil.disk_usage(folder).free) < (needed := DISK_BYTES * args.scale):
+        raise SystemExit(
+            f"these loads need {needed / 1e9:.1f} GB, and {folder} has {free / 1e9:.1f} GB free: "
+            "set TMPDIR to another disk, or lower --scale"
+        )
+
+
+def compare(suite: str, words: list[str]) -> bool:
+    known = SUITES.get(suite, rows.ROWS)
+    args = arguments(suite, known, words)
+    chosen = {name: row for name, row in known.items() if name in args.rows}
+    planned = planned_seconds(list(chosen.values()), args) + args.warm_up_seconds
+    args.seconds = args.seconds or (SECONDS if planned < SECONDS else 1.5 * planned)
+    name = suite or ("given" if args.first else "against" if args.against else "report")
+    has_goals = name in ("report", "mirror") and not variations(args)
+    report = Report(args.output / name, method(args), has_goals, args.max_jit)
+    if not args.first:
+        check_disk(args)
+    report.begin(args.merge)
+    driver.build()
+    Session(chosen, args, report).measure_all()
+    print(report.markdown(), end="")
+    print(f"the report is in {report.path}.md, .svg and .json", file=sys.stderr)
+    return not any(report.results[name].failure for name in chosen)
+
+
+def count(words: list[str]) -> bool:
+    """Each module in bench/counts is a subject, and has a function `measure`."""
+    known = [module.name for module in pkgutil.iter_modules([str(ROOT / "bench" / "counts")])]
+    parser = argparse.ArgumentParser(prog="run.py counts", description="Figures that hardly depend on the machine.")
+    parser.add_argument("subjects", nargs="*", help=f"default: {' '.join(known)}")
+    parser.add_argument("--output", type=Path, default=OUTPUT, help="folder of counts.md")
+    args = parser.parse_args(words)
+    if unknown := [name for name in args.subjects if name not in known]:
+        parser.error(f"no subject {unknown[0]}: choose from {', '.join(known)}")
+    program_version(BIN)
+    driver.build()
+    args.output.mkdir(parents=True, exist_ok=True)
+    all_met = True
+    with (args.output / "counts.md").open("w", encoding="utf-8") as report:
+
+        def add(text: str) -> None:
+            for file in (sys.stdout, report):
+                print(text, file=file, flush=True)
+
+        add(table(["Subject", "Count", "Result", "Goal"], []))
+        for name in args.subjects or known:
+            began = time.monotonic()
+            try:
+                for one in importlib.import_module(f"counts.{name}").measure():
+                    add(table_line([name, one.what, rounded(one.value), one.goal()]))
+                    all_met &= one.is_met()
+            except (Exception, SystemExit):
+                traceback.print_exc()
+                add(table_line([name, "the measurement has failed", "", ""]))
+                all_met = False
+            print(f"{name} took {time.monotonic() - began:.0f} s", file=sys.stderr)
+    return all_met
+
+
+def main() -> None:
+    # So that the clusters are stopped, as after Ctrl-C.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    words = sys.argv[1:]
+    suite = words.pop(0) if words and words[0] in (*SUITES, "counts") else ""
+    sys.exit(0 if (count(words) if suite == "counts" else compare(suite, words)) else 1)
+
+
+if __name__ == "__main__":
+    main()
