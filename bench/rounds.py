@@ -5,16 +5,18 @@ import sys
 import time
 import traceback
 from argparse import Namespace
-from collections.abc import Callable, Mapping, Sequence
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
+from itertools import cycle
 from typing import Any, NamedTuple
 
 from counting import Figures, rounded
 from report import JIT, Goal, Report, Result
-from trials import HEALTH_TIMEOUT, Trials
+from trials import HEALTH_TIMEOUT, MIX, Trials
 
-# The warm-up ends early below this share of the compilers, in percent.
-WARM_PERCENT = 4
+# The warm-up ends early once the compilers have had less than this percentage in each of its loads.
+WARM_PERCENT = 6
 # For stopping the clusters and deleting their files.
 STOP_SECONDS = 45
 SHOWN = ["ack_p50_ms", "idle_percent", "disk_busy_percent", JIT]
@@ -37,6 +39,8 @@ class Row(NamedTuple):
     # Why it cannot run against given addresses.
     needs: str = ""
     is_default: bool = True
+    # Whether what it leaves behind would disturb the rows before it, if they ran again.
+    disturbs: bool = False
 
 
 class OutOfTime(BaseException):
@@ -69,16 +73,29 @@ class Session:
         with self.clusters:
             signal.setitimer(signal.ITIMER_REAL, self.end - time.monotonic())
             try:
-                for at, name in enumerate(self.rows):
-                    self.try_row(name, list(self.rows.values())[at:])
+                for name, rows_left in self.schedule():
+                    self.try_row(name, rows_left)
             except OutOfTime:
                 self.say("the time is over: raise --seconds, or run the missing --rows with --merge")
             finally:
                 signal.setitimer(signal.ITIMER_REAL, 0)
                 self.report.save()
 
+    def schedule(self) -> Iterator[tuple[str, list[Row]]]:
+        """Each row, with those that are left. A cold row gets a second turn if time allows, with warmer JVMs."""
+        names, rows = list(self.rows), list(self.rows.values())
+        calm = next((at for at, row in enumerate(rows) if row.disturbs), len(rows))
+        yield from ((names[at], rows[at:]) for at in range(calm))
+        for name in names[: calm - 1 if calm else 0]:
+            rows_left = [self.rows[name], *rows[calm:]]
+            is_cold = self.report.results[name].jit_percent() > self.args.max_jit and self.args.attempts > 1
+            if is_cold and self.rows[name].stage is self.stage and self.spare_seconds(rows_left) > 0:
+                yield name, rows_left
+        yield from ((names[at], rows[at:]) for at in range(calm, len(rows)))
+
     def try_row(self, name: str, rows_left: Sequence[Row]) -> None:
-        row, result = self.rows[name], self.report.results[name]
+        row = self.rows[name]
+        result = self.report.results[name] = Result(row.goals, failure="the run ended before it")
         if row.needs and self.args.first:
             result.failure, result.omission = "", f"it needs {row.needs}"
             return
@@ -124,19 +141,25 @@ class Session:
 
     def warm_up(self, side: Trials, seconds: float) -> None:
         """A given cluster may have JVMs whose compilers cannot be seen, so it gets the whole time."""
-        deadline, pass_seconds = time.monotonic() + seconds, 0.0
-        with side.cluster.compilers_first():
-            while (began := time.monotonic()) + pass_seconds / 2 < deadline:
-                try:
-                    figures = side.mix()
-                except (Exception, SystemExit):
-                    traceback.print_exc()
-                    side.recover()
-                    continue
-                self.say(f"warm-up, {side.name}", figures)
-                if figures.get(JIT, 100) < WARM_PERCENT:
-                    return
-                pass_seconds = time.monotonic() - began
+        deadline = time.monotonic() + seconds
+        shares: deque[float] = deque([100] * len(MIX), len(MIX))
+        side.is_warming_up = True
+        try:
+            with side.cluster.compilers_first():
+                for name, run in cycle(MIX.items()):
+                    if time.monotonic() >= deadline or max(shares) < WARM_PERCENT:
+                        break
+                    try:
+                        figures = run(side)
+                    except (Exception, SystemExit):
+                        traceback.print_exc()
+                        side.recover()
+                    else:
+                        self.say(f"warm-up, {side.name}, {name}", figures)
+                        shares.append(figures.get(JIT, 100))
+            side.release()
+        finally:
+            side.is_warming_up = False
 
     def measure(self, name: str, result: Result, spare_seconds: float) -> None:
         row = self.rows[name]

@@ -194,18 +194,6 @@ class Trials:
             figures = self.run("groups", topic, protocol=protocol, timeout="10m", **flags)
         return figures | {"cpu_us_per_heartbeat": 1e6 * own_cpu_seconds(figures) / max(1, figures["heartbeats"])}
 
-    def mix(self) -> Figures:
-        """A little of every load. A JVM compiles only the branches that it has seen, and starts again at a new one."""
-        self.is_warming_up = True
-        try:
-            runs = [self.bulk(100, 1.5), self.bulk(seconds=1, fsync=True), self.bulk(seconds=2)]
-            runs += [self.followed(200, 2_000), self.transactions(8), self.transactions()]
-            runs += [self.small_producers(), self.single()]
-            self.release()
-        finally:
-            self.is_warming_up = False
-        return compiler_share(runs)
-
     def at_most(self, partitions: int) -> int:
         return min(partitions, self.partitions_max)
 
@@ -295,6 +283,19 @@ class Trials:
                 break
         if steady and self.factor >= 1:
             self.cluster.wait_for_steady_disk(STEADY_SECONDS_MAX)
+
+
+# The warm-up. A JVM compiles only the branches that it has seen, and compiles a method again when it meets a new one.
+MIX: dict[str, Callable[[Trials], Figures]] = {
+    "100 partitions": lambda side: side.bulk(100, seconds=1.5),
+    "fsync": lambda side: side.bulk(seconds=1, fsync=True),
+    "bulk": lambda side: side.bulk(seconds=2),
+    "a consumer of 200 partitions": lambda side: side.followed(200, 2_000),
+    "transactions of 8 producers": lambda side: side.transactions(8),
+    "transactions": Trials.transactions,
+    "32 producers": Trials.small_producers,
+    "single records": Trials.single,
+}
 
 
 def own_cpu_seconds(figures: Figures) -> float:

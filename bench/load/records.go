@@ -7,6 +7,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"os"
 	"sync"
 	"time"
 
@@ -124,6 +125,11 @@ func measureRecords() (figures, error) {
 func produce(o options, r *result) error {
 	ctx, cancel := context.WithTimeout(context.Background(), o.timeout)
 	defer cancel()
+	// An idempotent client never gives up a record that it has sent, whatever its context says.
+	defer time.AfterFunc(o.timeout+5*time.Second, func() {
+		fmt.Fprintf(os.Stderr, "load: records to %s are not acknowledged after %s\n", o.topic, o.timeout)
+		os.Exit(1)
+	}).Stop()
 	var producers []*producer
 	for id := range o.producers {
 		p, err := newProducer(ctx, o, id)
