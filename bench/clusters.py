@@ -200,10 +200,6 @@ class Cluster:
         """Resident memory. Pages that processes share, such as those of the program, count once."""
         return self.total("smaps_rollup", "Pss:") / 1024
 
-    def written_bytes(self) -> int:
-        """What the processes have written to files. The kernel may still have to write some of it to the disk."""
-        return self.total("io", "write_bytes:")
-
     def read_bytes(self) -> int:
         """What the processes have read from the disk, and not from the page cache."""
         return self.total("io", "read_bytes:")

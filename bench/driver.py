@@ -28,14 +28,12 @@ class Used(NamedTuple):
     elapsed: float
     cpu: float
     compiler: float
-    written_bytes: float
-    read_bytes: float
     idle: float
     disk_busy: float
 
     @classmethod
     def so_far(cls, cluster: Cluster) -> "Used":
-        of_cluster = cluster.cpu_seconds(), cluster.compiler_seconds(), cluster.written_bytes(), cluster.read_bytes()
+        of_cluster = cluster.cpu_seconds(), cluster.compiler_seconds()
         return cls(time.monotonic(), *of_cluster, idle_seconds(), cluster.disk_busy_seconds())
 
     def since(self, before: "Used") -> "Used":
@@ -56,10 +54,6 @@ def build() -> None:
     subprocess.run(["go", "build", "-o", PROGRAM, "."], cwd=ROOT / "bench" / "load", check=True)
 
 
-def create_topic(cluster: Cluster, name: str, partitions: int) -> None:
-    run(cluster, "create", name, partitions=partitions)
-
-
 def command_line(cluster: Cluster, command: str, topic: str, flags: Mapping[str, object]) -> list[str]:
     named = [f"-{name.replace('_', '-')}={value}" for name, value in {**cluster.access, **flags}.items()]
     return [str(PROGRAM), command, "-brokers", cluster.bootstrap, "-topic", topic, *named]
@@ -73,10 +67,9 @@ def run(cluster: Cluster, command: str, topic: str, **flags: object) -> Run:
 def run_with_events(
     cluster: Cluster, command: str, topic: str, flags: Mapping[str, object], on_event: Callable[[str], None]
 ) -> Run:
-    """Runs a command of the program, and adds the cluster's CPU time, writes and memory to its figures.
+    """Runs a command of the program. For a local cluster, adds its CPU time and memory to the figures.
 
-    CPU time and writes are those between the events `begin` and `end`, or of the whole run if the command prints none.
-    Reads are those after `end`.
+    Times are those between the events `begin` and `end`, or of the whole run if the command prints none.
     """
     used_at = {"begin": Used.so_far(cluster)}
     figures: dict[str, float] = {}
@@ -96,11 +89,7 @@ def run_with_events(
         raise SystemExit(f"`load {command}` of {topic} failed with exit code {load.returncode}")
     if not cluster.is_local:
         return Run(figures, load.returncode == 0)
-    at_end = used_at.get("end") or Used.so_far(cluster)
-    during, after = at_end.since(used_at["begin"]), Used.so_far(cluster).since(at_end)
-    figures["cluster_read_bytes"] = after.read_bytes
-    figures["read_idle_percent"] = after.percent(after.idle)
-    figures["cluster_written_bytes"] = during.written_bytes
+    during = (used_at.get("end") or Used.so_far(cluster)).since(used_at["begin"])
     figures["cluster_cpu_seconds"] = during.cpu
     if cluster.has_jvm:
         figures["compiler_seconds"] = during.compiler

@@ -105,10 +105,17 @@ ROWS = {
     "1-partition": Row(PAIR, partial(Trials.bulk, partitions=1), 65, bulk("1 partition", 1)),
     "read-cache": Row(PAIR, Trials.read_from_cache, 70, [READ], "local files, to load them into the page cache"),
     "100-partitions": Row(PAIR, partial(Trials.bulk, partitions=100), 75, bulk("100 partitions", 0.75)),
-    "1000-partitions": Row(PAIR, partial(Trials.bulk, partitions=1_000, keep=True), 130, bulk("1,000 partitions", 3), disturbs=True),
+    "1000-partitions": Row(
+        PAIR, partial(Trials.bulk, partitions=1_000, keep=True), 130, bulk("1,000 partitions", 3), disturbs=True
+    ),
     "4000-partitions": Row(PAIR, partial(Trials.highest_rate, partitions=4_000), 330, [WIDE], disturbs=True),
     "grow-10000-partitions": Row(
-        PAIR, partial(Trials.followed, partitions=10_000, rate=2_000, seconds=10), 600, WIDEST, is_default=False, disturbs=True
+        PAIR,
+        partial(Trials.followed, partitions=10_000, rate=2_000, seconds=10),
+        600,
+        WIDEST,
+        is_default=False,
+        disturbs=True,
     ),
     "classic-groups": groups("classic"),
     "consumer-groups": groups("consumer"),

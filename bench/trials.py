@@ -36,7 +36,7 @@ FIRST_STEP = RATES.index(1_000)
 P99_MS_MAX = 100
 PROBE_SECONDS = 4
 # A later search starts at the result of the one before.
-FIRST_PROBES_MAX, LATER_PROBES_MAX = 7, 4
+FIRST_PROBES_MAX, LATER_PROBES_MAX = 7, 5
 
 LOOK_SECONDS = 0.25
 # Below this share of the cores' and the disk's time, the machine is at rest.
