@@ -363,6 +363,7 @@ impl Owner {
             core.damage.notify();
         }
 
+        let first_frame = recovered.position.next_frame;
         let mut writer = WalWriter::new(
             wal_files.clone(),
             core.wal.clone(),
@@ -372,7 +373,7 @@ impl Owner {
             recovered.position,
             WalHooks {
                 on_growth: when_wal_grows(&core, &wal_files, config.wal_files_max),
-                on_synced: when_wal_is_synced(core.clone()),
+                on_synced: when_wal_is_synced(core.clone(), first_frame),
                 on_written: when_wal_is_written(core.clone(), wal_files.clone(), budget.clone()),
             },
         );
@@ -490,9 +491,11 @@ fn when_wal_grows(core: &Arc<Core>, files: &Arc<WalFiles>, max: usize) -> Box<dy
     })
 }
 
-fn when_wal_is_synced(core: Arc<Core>) -> Box<dyn Fn(u64) + Send> {
+fn when_wal_is_synced(core: Arc<Core>, first_frame: u64) -> Box<dyn Fn(u64) + Send> {
     Box::new(move |next_frame| {
-        core.has_written_wal.store(true, Ordering::Release);
+        // The start reports the frames that it has found, too.
+        core.has_written_wal
+            .store(next_frame > first_frame, Ordering::Release);
         if core.wal_end.advance(next_frame) {
             core.signals.tick_later();
         }

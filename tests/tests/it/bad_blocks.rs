@@ -26,8 +26,7 @@ fn with_prewrites(name: &str, options: Options, replicas: u32) -> (Cluster, u64)
         cluster.rest().wait_until_healthy(topic, DEADLINE);
     }
     write(&cluster, "other", 0, 2);
-    // A checkpoint comes after about 12 batches, and names the segment if the broker knows of a commit by then. The
-    // rest is too little for a second one.
+    // Prewrites begin after the first checkpoint. The batches after it are too few for a second one.
     let mut count = 0;
     for batches in [1, 1, 18] {
         write_full_batches(&cluster, "large", count, batches * BATCH_RECORDS);

@@ -105,7 +105,7 @@ fn large_batches_are_written_once_and_survive_kill_9() {
         let bytes: u64 = line.unwrap().parse().unwrap();
         (bytes, log_files::size(cluster, "broker-1"))
     };
-    // Until the first checkpoint, everything goes through the WAL.
+    // Meanwhile the first spare WAL files are filled with zeroes.
     numbered::write_full_batches(&cluster, "once", 0, RECORDS);
     let before = written(&cluster);
     numbered::write_full_batches(&cluster, "once", RECORDS, RECORDS);

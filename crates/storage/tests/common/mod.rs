@@ -85,10 +85,12 @@ pub fn new_log() -> (FaultyDisk, Storage, PartitionLog) {
 }
 
 /// Opens a storage with so little memory that entries are evicted and refused all the time. It has
-/// the default number of WAL files, so that recycling keeps more than one.
+/// the default number of WAL files, so that recycling keeps more than one. Its segments are just large enough to take
+/// prewrites from their start.
 pub fn open_tight(disk: &FaultyDisk) -> Result<Storage, OpenError> {
     let config = StorageConfig {
         memory_max_bytes: 20_000,
+        segment_bytes: 6_500,
         wal_files_max: StorageConfig::default().wal_files_max,
         ..small_config()
     };

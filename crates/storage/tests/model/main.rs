@@ -234,6 +234,17 @@ fn script(seed: u64) -> Vec<Op> {
 }
 
 #[test]
+fn the_logs_of_the_model_take_prewrites_that_no_checkpoint_names() {
+    let mut world = World::new(FaultyDisk::new());
+    for size in [0, 800] {
+        world.apply(&Op::Append(1, vec![(5, size)]));
+        world.apply(&Op::Wait);
+    }
+    let stats = world.storage.as_ref().unwrap().stats();
+    assert!(stats.prewritten_bytes > 0 && stats.checkpoints == 0);
+}
+
+#[test]
 fn power_can_fail_at_every_step() {
     let mut failures = 0;
     for seed in 0..3 {

@@ -15,16 +15,20 @@ fn level_3() -> StorageConfig {
     }
 }
 
-/// Continues the log that is on the disk, with a small entry.
-fn open_on(disk: FaultyDisk, config: StorageConfig) -> Bench {
+fn start_on(disk: FaultyDisk, config: StorageConfig) -> Bench {
     let storage = Storage::open(config, Arc::new(disk.clone())).unwrap();
     let log = storage.open_log(group(1)).unwrap();
-    let mut bench = Bench {
+    Bench {
         written: entries(&log),
         disk,
         storage,
         log,
-    };
+    }
+}
+
+/// Continues the log that is on the disk, with a small entry.
+fn open_on(disk: FaultyDisk, config: StorageConfig) -> Bench {
+    let mut bench = start_on(disk, config);
     bench.append(1, SMALL).unwrap();
     bench
 }
@@ -151,6 +155,18 @@ fn the_file_of_truncated_entries_does_not_outlive_a_stop() {
     for disk in [&crashed, &bench.disk] {
         assert!(log_files(disk, 1).is_empty());
     }
+}
+
+#[test]
+fn after_a_clean_stop_no_file_is_created_before_the_wal_has_grown() {
+    let closed = new_topic();
+    closed.storage.close().unwrap();
+    let mut bench = start_on(closed.disk.crash_copy(), level_3());
+    // A start after a crash at this point would not look for the file.
+    bench.append(1, LARGE).unwrap();
+    assert!(log_files(&bench.disk, 1).is_empty());
+    append_once(&mut bench);
+    bench.assert_survives();
 }
 
 #[test]
