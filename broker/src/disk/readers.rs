@@ -52,28 +52,18 @@ impl DiskReaders {
         registry.register(AHEAD_BYTES, help, self.ahead_bytes.clone());
     }
 
-    /// The result of `Located::read` for each. What follows them is loaded while the answer travels, unless it is in
-    /// the page cache.
-    pub async fn read(&self, all: Vec<Arc<Located>>) -> Vec<Option<Vec<Bytes>>> {
-        let bytes: u64 = all.iter().map(|one| one.size_bytes() as u64).sum();
-        let results = self.map(all, |one| {
-            let runs = one.read()?;
-            let is_cold = one.size_bytes() >= AHEAD_MIN_BYTES && one.needs_read_ahead();
-            Some((runs, is_cold.then_some(one)))
-        });
-        let (mut read, mut cold) = (Vec::new(), Vec::<Arc<Located>>::new());
-        for result in results.await {
-            let (runs, ahead) = result.unzip();
-            read.push(runs);
-            cold.extend(ahead.flatten());
-        }
-        self.read_bytes.inc_by(bytes);
-        if !cold.is_empty()
+    /// The result of `Located::read` for each. What follows them is loaded while the answer travels.
+    pub async fn read(&self, mut all: Vec<Arc<Located>>) -> Vec<Option<Vec<Bytes>>> {
+        let read = self.map(all.clone(), |one| one.read()).await;
+        self.read_bytes
+            .inc_by(all.iter().map(|one| one.size_bytes() as u64).sum());
+        all.retain(|one| one.size_bytes() >= AHEAD_MIN_BYTES);
+        if !all.is_empty()
             && let Ok(permit) = self.ahead.clone().try_acquire_owned()
         {
             let counter = self.ahead_bytes.clone();
             spawn_blocking(move || {
-                counter.inc_by(cold.iter().map(|one| one.read_ahead()).sum());
+                counter.inc_by(all.iter().map(|one| one.read_ahead()).sum());
                 drop(permit);
             });
         }

@@ -3,7 +3,6 @@
 //! Invariant: a call during which the power fails may or may not have taken effect.
 
 use std::io::{self, IoSlice};
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -207,10 +206,6 @@ impl DiskFile for FaultyFile {
         let size = inode.data.len();
         inode.synced.resize(size, 0);
         Ok(())
-    }
-
-    fn is_cached(&self, _bytes: Range<u64>) -> bool {
-        !self.disk.inner.lock().is_cold
     }
 
     fn size(&self) -> io::Result<u64> {

@@ -67,7 +67,6 @@ struct Inner {
     changing_calls: usize,
     syncs: usize,
     read_bytes: u64,
-    is_cold: bool,
 }
 
 #[derive(Clone, Default)]
@@ -155,11 +154,6 @@ impl FaultyDisk {
 
     pub fn read_bytes(&self) -> u64 {
         self.inner.lock().read_bytes
-    }
-
-    /// From now on, no bytes count as being in the page cache. Until then, all do.
-    pub fn make_cold(&self) {
-        self.inner.lock().is_cold = true;
     }
 
     /// Returns the disk as it is after a power failure; all handles on this one fail from now on.

@@ -123,13 +123,10 @@ async fn a_fetch_reads_only_what_it_delivers_whatever_its_limits() {
         broker.metric("chronik_broker_fetch_segment_bytes_total"),
         total
     );
-    let ahead = "chronik_broker_fetch_read_ahead_bytes_total";
-    assert_eq!(broker.metric(ahead), 0, "all was in the page cache");
-    broker.cluster.make_disk_cold(0);
-    broker
-        .fetch(from(&[0; PARTITIONS], BATCH_BYTES, BATCH_BYTES))
-        .await;
-    until("it has read ahead", || broker.metric(ahead) > 0).await;
+    until("it has read ahead", || {
+        broker.metric("chronik_broker_fetch_read_ahead_bytes_total") > 0
+    })
+    .await;
     until("the memory is free", || {
         broker.memory.fetch.used_bytes() == 0
     })

@@ -26,11 +26,6 @@ impl Cluster {
         self.nodes[n].disk.read_bytes()
     }
 
-    /// From now on, none of a node's files is in the page cache.
-    pub fn make_disk_cold(&self, n: usize) {
-        self.nodes[n].disk.make_cold();
-    }
-
     /// Opens a replica, and lets others reach it.
     pub fn open_replica(
         &self,

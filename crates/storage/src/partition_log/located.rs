@@ -4,23 +4,17 @@
 //! Invariant: the result is that of `PartitionLog::read`, or `None`. Then only `read` can say whether the log has
 //! changed or is damaged.
 
-use std::ops::Range;
-use std::sync::Arc;
-
 use bytes::Bytes;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::batches;
 
 use super::PartitionLog;
-use crate::disk::DiskFile;
 use crate::error::StorageError;
 use crate::segment::FileKind;
 use crate::segment::span::{Found, Span};
 
 /// One read from a file, unless a batch is larger. It is checked while it is in the processor's cache.
 const SPAN_MAX_BYTES: usize = 1 << 20;
-/// If so much at the end of a range is in the page cache, the rest counts as cached, too.
-const PROBE_BYTES: u64 = 64 << 10;
 
 /// The batches of a read, at least one. It does not keep their segments from being deleted.
 pub struct Located {
@@ -124,38 +118,26 @@ impl Located {
         Some(runs)
     }
 
-    /// Whether `read_ahead` would load anything. Only the last pages are looked up, since all would cost as much as it.
-    pub fn needs_read_ahead(&self) -> bool {
-        self.following().is_some_and(|(file, bytes)| {
-            let from = bytes.end.saturating_sub(PROBE_BYTES).max(bytes.start);
-            !file.is_cached(from..bytes.end)
-        })
-    }
-
     /// Starts to load as many bytes again into the page cache, as far as the segment goes. Returns their number.
     pub fn read_ahead(&self) -> u64 {
-        self.following().map_or(0, |(file, bytes)| {
-            let size = bytes.end - bytes.start;
-            file.read_ahead(bytes);
-            size
-        })
-    }
-
-    /// The bytes that the next read will probably want from the disk, if there are any.
-    fn following(&self) -> Option<(Arc<dyn DiskFile>, Range<u64>)> {
-        let last = self.spans.last()?;
+        let Some(last) = self
+            .spans
+            .last()
+            .filter(|_| self.log.is_only_on_disk(self.next_offset))
+        else {
+            return 0;
+        };
         let (log, from) = (&self.log.log, last.positions.end);
         let size = (self.size_bytes as u64).min(last.segment.log_bytes - from);
-        if size == 0 || !self.log.is_only_on_disk(self.next_offset) {
-            return None;
-        }
         // The next read meets the error itself.
         let file = log
             .core
             .files
-            .open(log.group, last.segment.id(), FileKind::Log, false)
-            .ok()?;
-        Some((file, from..from + size))
+            .open(log.group, last.segment.id(), FileKind::Log, false);
+        file.map_or(0, |file| {
+            file.read_ahead(from..from + size);
+            size
+        })
     }
 
     fn add_tail(&mut self, tail: Vec<Bytes>, left: usize) {

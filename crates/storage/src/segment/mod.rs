@@ -16,7 +16,6 @@
 //! work without them. No two segments of a log have the same base offset and generation.
 
 pub mod appender;
-mod buffers;
 pub mod indexer;
 pub mod lookup;
 pub mod marker_index;

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use chronik_types::id::RaftGroupId;
 use parking_lot::Mutex;
 
-use super::buffers::Buffers;
 use super::{FileKind, SegmentId, dir_of, file_name};
 use crate::disk::{Disk, DiskFile};
 
@@ -24,7 +23,6 @@ pub struct OpenFiles {
     files_max: usize,
     unsynced_max: usize,
     inner: Mutex<Inner>,
-    pub(super) buffers: Buffers,
 }
 
 #[derive(Default)]
@@ -55,7 +53,6 @@ impl OpenFiles {
             files_max: files_max.max(4),
             unsynced_max,
             inner: Mutex::default(),
-            buffers: Buffers::default(),
         }
     }
 

@@ -169,11 +169,7 @@ impl SegmentView<'_> {
             .files
             .open(self.group, self.segment.id(), FileKind::Log, false)
             .ok()?;
-        let mut rest = self
-            .files
-            .buffers
-            .read(&*file, span.size_bytes(), position)
-            .ok()?;
+        let mut rest = Bytes::from(file.read_exact_at(span.size_bytes(), position).ok()?);
         let (mut slots, mut checked) = (Slots::new(*self, span.slot), 0);
         while position < span.positions.end {
             let (number, slot, _) = slots.next().ok()??;
