@@ -1,5 +1,6 @@
 """Bulk data: how much of a new topic is written twice, and what cached reads cost the broker."""
 
+import time
 from collections.abc import Iterator
 from statistics import median
 
@@ -14,13 +15,22 @@ ROUNDS = 5
 BROKER = {"storage.memory-max-bytes": 32 << 20}
 
 
+def prewritten_bytes(cluster: Cluster) -> float:
+    """The broker publishes this counter once a second, so it is read until it stands still for longer."""
+    last = None
+    while (now := metric(cluster, "broker", "chronik_broker_prewritten_bytes_total")) != last:
+        last = now
+        time.sleep(1.5)
+    return now
+
+
 def percent_through_wal(cluster: Cluster, topic: str, partitions: int) -> float:
     """Fills a new topic with batches of one record."""
     batches = {"size": BATCH_BYTES, "batch_bytes": BATCH_BYTES + 1_000, "in_flight": 12, "in_a_row": 1}
     load(cluster, "create", topic, partitions=partitions, replicas=1)
-    before = metric(cluster, "broker", "chronik_broker_prewritten_bytes_total")
+    before = prewritten_bytes(cluster)
     load(cluster, "records", topic, partitions=partitions, records=BATCHES, read=False, **batches)
-    prewritten = metric(cluster, "broker", "chronik_broker_prewritten_bytes_total") - before
+    prewritten = prewritten_bytes(cluster) - before
     return max(0, 100 - 100 * prewritten / (BATCHES * BATCH_BYTES))
 
 
