@@ -20,7 +20,7 @@ BACKLOG = Load(1_000_000)
 # A run writes at most this much, and a topic that has the second amount is not used again. With three replicas on
 # both sides, and Chronik's WALs, that fits into DISK_BYTES.
 BULK_BYTES_MAX = 1.5e9
-KEPT_BYTES_MAX = 0.4e9
+KEPT_BYTES_MAX = 1e9
 DISK_BYTES = 15e9
 SINGLE_RATE = 1_000
 SINGLE_SECONDS = 6
