@@ -171,9 +171,10 @@ class Session:
                     began = time.monotonic()
                     run = figures[side.name] = row.run(side)
                     self.say(f"{name}, round {number}, {side.name}", run, *(goal.figure for goal in row.goals))
-                    if run.get(JIT, 0) <= self.args.max_jit or attempt == self.args.attempts or spare_seconds <= 0:
+                    took = time.monotonic() - began
+                    if run.get(JIT, 0) <= self.args.max_jit or attempt == self.args.attempts or spare_seconds < took:
                         break
-                    spare_seconds -= time.monotonic() - began
+                    spare_seconds -= took
                     self.say(f"{name} is repeated, since the JVMs of {side.name} were cold")
             result.rounds.append([figures[side] for side in result.sides])
             self.report.save()

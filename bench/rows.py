@@ -108,7 +108,7 @@ ROWS = {
     "1000-partitions": Row(
         PAIR, partial(Trials.bulk, partitions=1_000, keep=True), 130, bulk("1,000 partitions", 3), disturbs=True
     ),
-    "4000-partitions": Row(PAIR, partial(Trials.highest_rate, partitions=4_000), 330, [WIDE], disturbs=True),
+    "4000-partitions": Row(PAIR, partial(Trials.highest_rate, partitions=4_000), 370, [WIDE], disturbs=True),
     "grow-10000-partitions": Row(
         PAIR,
         partial(Trials.followed, partitions=10_000, rate=2_000, seconds=10),

@@ -76,7 +76,9 @@ def arguments(suite: str, known: Mapping[str, Row], words: list[str]) -> argpars
     add("--long", action="store_true", help="--rounds 5 --scale 2")
     add("--quick", action="store_true", help="--scale 0.5 --attempts 1 --warm-up-seconds 0")
     add("--smoke", action="store_true", help="only tries the rows: one tiny round, with at most 100 partitions")
-    add("--kafka-heap", default=Setup.kafka_heap, help="of each broker; default: %(default)s")
+    # The rows of security run six JVMs at once, and each touches its whole heap.
+    heap = "512M" if suite == "security" else Setup.kafka_heap
+    add("--kafka-heap", default=heap, help="of each broker; default: %(default)s")
     add("--output", type=Path, default=OUTPUT, help="folder of the report")
     parser.set_defaults(partitions_max=sys.maxsize, first=None, second=None, against=None, ram_disk=False)
     parser.set_defaults(kafka_libs=Setup.kafka_libs, systems=list(SYSTEMS))

@@ -25,13 +25,16 @@ DISK_BYTES = 15e9
 SINGLE_RATE = 1_000
 SINGLE_SECONDS = 6
 SMALL_SECONDS = 5
+TRANSACTION_RECORDS = 100
 IDLE_SECONDS = 10
 TIMEOUT_SECONDS = 60
+MANY_PARTITIONS, FIRST_WRITE_SECONDS = 1_000, 180
 TOPIC_TIMEOUT = "180s"
 HEALTH_TIMEOUT = "20s"
 
-# The rates at which a p99 is tried, in records per second. Each is 1.41 times the one before.
-RATES = [round(125 * 2 ** (step / 2)) for step in range(29)]
+# The rates at which a p99 is tried, in records per second. Each is 1.41 times the one before, and two steps are
+# exactly a doubling, so that rounding cannot miss a goal of 2x.
+RATES = [(125, 177)[step % 2] * 2 ** (step // 2) for step in range(29)]
 FIRST_STEP = RATES.index(1_000)
 P99_MS_MAX = 100
 PROBE_SECONDS = 4
@@ -44,7 +47,8 @@ QUIET_SHARE = 0.2
 QUIET_SECONDS_MAX = 4
 STEADY_SECONDS_MAX = 5
 DELETION_SECONDS_MAX = 30
-LEFT_BYTES_MAX = 50e6
+# For Chronik's internal topics, whose files look like all others.
+LEFT_BYTES_MAX = 150e6
 
 
 class Trials:
@@ -65,7 +69,7 @@ class Trials:
         self.on_event: Callable[[str], None] = lambda _: None
         self.prefix = f"bench-{secrets.token_hex(6)}"
         self.numbers = count()
-        # The bytes written to each topic that may exist.
+        # The bytes written to each topic that may exist. `delete` would wait in vain for any that are missing here.
         self.topics: dict[str, float] = {}
         # Topics that the runs of a row share, by their partitions.
         self.kept: dict[int, str] = {}
@@ -108,7 +112,9 @@ class Trials:
         def run(total: int) -> Figures:
             each = max(1, total // producers)
             flags = {"partitions": 6, "size": 100, "producers": producers, "transactions": each, "resume": True}
-            return self.run("transactions", topic, **flags)
+            figures = self.run("transactions", topic, records_each=TRANSACTION_RECORDS, **flags)
+            self.topics[topic] += figures["transactions"] * TRANSACTION_RECORDS * flags["size"]
+            return figures
 
         with self.topic(6, keep=True) as topic:
             return self.sized(f"transactions of {producers}", 40, "transactions_per_second", run)
@@ -127,7 +133,7 @@ class Trials:
             if "bulk" not in side.rates:
                 side.bulk()
         # It outlasts the single records, so that they do not meet its reading back.
-        seconds = SINGLE_SECONDS * self.factor + 1.5
+        seconds = SINGLE_SECONDS * self.factor + 2.5
         peak = min(side.rates["bulk"] for side in self.sides)
         rate = max(1, round(min(peak / 2, BULK_BYTES_MAX / 1024 / seconds)))
         with self.topic(12, keep=True) as topic, self.topic(12) as other:
@@ -197,13 +203,16 @@ class Trials:
     def at_most(self, partitions: int) -> int:
         return min(partitions, self.partitions_max)
 
-    def timeout(self) -> str:
-        return f"{TIMEOUT_SECONDS * max(1, self.factor):f}s"
+    def timeout(self, seconds: float = TIMEOUT_SECONDS) -> str:
+        return f"{seconds * max(1, self.factor):f}s"
 
     def run(self, command: str, topic: str, **flags: object) -> Figures:
         return load_with_events(self.cluster, command, topic, {"timeout": self.timeout(), **flags}, self.on_event)
 
     def write(self, topic: str, shape: Load, **flags: object) -> Figures:
+        if shape.partitions >= MANY_PARTITIONS and not self.topics[topic]:
+            # `create` waits only for leaders. The first records also wait until all followers have their files.
+            flags.setdefault("timeout", self.timeout(FIRST_WRITE_SECONDS))
         figures = self.run("records", topic, **shape._asdict(), resume=True, **flags)
         self.topics[topic] += 1e6 * figures["mb"]
         if self.cluster.is_local:
