@@ -299,6 +299,8 @@ pub fn examples() -> Registry {
     let metrics = Metrics::new(&mut registry);
     metrics.acls.add_examples();
     metrics.listeners.add_examples(&mut registry);
+    metrics.streams.clients(0, "producer");
+    metrics.streams.requests("fetch", false);
     let error = ErrorLabels { error: 0 };
     metrics.produce_errors.get_or_create(&error).inc();
     metrics.fetch_errors.get_or_create(&error).inc();

@@ -181,6 +181,7 @@ pub fn metric_examples() -> Registry {
     let mut registry = Registry::default();
     BrokerMetrics::register(&mut registry);
     ReplicaGauges::register_examples(&mut registry);
+    crate::disk::readers::DiskReaders::default().register(&mut registry);
     crate::metrics::disks::register_examples(&mut registry);
     TierMetrics::examples(&mut registry);
     crate::mirror::metrics::register_examples(&mut registry);

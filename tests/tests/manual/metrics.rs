@@ -5,6 +5,7 @@ mod coverage;
 use std::collections::BTreeMap;
 
 use chronik_service::memory::{Budget, Pool};
+use chronik_service::shards::Shards;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 
@@ -105,7 +106,9 @@ fn describe(metric: &Metric) -> String {
     ))
 }
 
-fn registries() -> [(&'static str, Registry); 5] {
+fn registries() -> [(&'static str, Registry); 6] {
+    let mut of_shards = Registry::default();
+    Shards::default().register(&mut of_shards);
     let mut of_tokens = Registry::default();
     chronik_oauth::register(&mut of_tokens, None);
     let mut common = chronik_service::http::common_metrics();
@@ -116,6 +119,7 @@ fn registries() -> [(&'static str, Registry); 5] {
     [
         ("All services", common),
         ("Controller and gateway", of_tokens),
+        ("Broker and gateway", of_shards),
         (
             "Controller",
             chronik_controller::metrics::Metrics::examples(),

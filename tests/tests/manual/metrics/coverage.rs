@@ -57,6 +57,7 @@ const TESTS: [(&str, &[&str]); 6] = [
             "controller/tests/service/reach.rs",
             "crates/client/src/names/names_test.rs",
             "crates/oauth/src/provider_test.rs",
+            "crates/service/src/shards.rs",
             "tests/tests/it/balancer.rs",
             "tests/tests/it/client_metrics.rs",
             "tests/tests/it/connections.rs",
