@@ -35,7 +35,7 @@ pub use self::before_restores::EarlierImages;
 use self::deletions::Deletions;
 pub use self::holdings::HoldingsRequest;
 use self::open::{close_one, open_logs, open_one};
-use self::plan::{Logs, Plan, Trust, plan, trust};
+use self::plan::{Logs, Opened, Plan, Trust, plan, trust};
 use crate::controller_client::{ClusterView, ControllerClient};
 use crate::leadership::{Assigned, GroupEvent};
 use crate::peers::Peers;
@@ -383,7 +383,11 @@ impl Reconciler {
             match result {
                 Ok(state) => {
                     count += 1;
-                    self.logs.insert(group, Some(wanted.replica_id.incarnation));
+                    let last = Opened {
+                        incarnation: wanted.replica_id.incarnation,
+                        revision: self.assignment.groups().image().revision,
+                    };
+                    self.logs.insert(group, Some(last));
                     let running = RunningReplica {
                         replica_id: wanted.replica_id,
                         assigned: wanted.assigned,

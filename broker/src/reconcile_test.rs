@@ -62,7 +62,11 @@ fn check(
         .iter()
         .map(|(group, id)| (RaftGroupId(*group), *id))
         .collect();
-    let log = |group| (group, running.get(&group).map(|id| id.incarnation));
+    let opened = |id: &ReplicaId| Opened {
+        incarnation: id.incarnation,
+        revision: id.incarnation,
+    };
+    let log = |group| (group, running.get(&group).map(opened));
     let on_disk = groups(on_disk).into_iter().map(log).collect();
     let mut index = GroupIndex::default();
     index.follow(image);
@@ -208,6 +212,29 @@ fn a_moved_log_stays_until_its_replacement_serves() {
         check(&image, &[], &[7], Trust::Full).delete,
         [(RaftGroupId(7), MOVED)]
     );
+}
+
+#[test]
+fn a_forgotten_replica_that_was_recovered_is_deleted_after_a_move() {
+    let mut image = image(&[(7, &[replica(2, 130)])]);
+    image.restores.push(Restore {
+        backup_revision: 10,
+        revision: 100,
+    });
+    elect(&mut image, 1);
+    let mut index = GroupIndex::default();
+    index.follow(&image);
+    let deleted = |revision| {
+        let opened = Opened {
+            incarnation: 20,
+            revision,
+        };
+        let logs = [(RaftGroupId(7), Some(opened))].into();
+        let (wanted, running) = (BTreeMap::new(), HashMap::new());
+        plan(&index, &wanted, &running, &logs, Trust::Full).delete
+    };
+    assert_eq!(deleted(25), []);
+    assert_eq!(deleted(110), [(RaftGroupId(7), MOVED)]);
 }
 
 #[test]

@@ -18,8 +18,15 @@ use crate::controller_client::ClusterView;
 pub const TOPIC_DELETED: &str = "the topic was deleted";
 pub const MOVED: &str = "the replica has moved to another broker";
 
-/// The logs on disk, each with the incarnation of the last replica that this process ran on it.
-pub type Logs = BTreeMap<RaftGroupId, Option<u64>>;
+/// The logs on disk, each with the last replica that this process ran on it.
+pub type Logs = BTreeMap<RaftGroupId, Option<Opened>>;
+
+#[derive(Debug, Clone, Copy)]
+pub struct Opened {
+    pub incarnation: u64,
+    /// Of the image that assigned it. `topic recover` assigns a forgotten replica again, with its old incarnation.
+    pub revision: u64,
+}
 
 /// What to do in one pass, in this order.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -133,10 +140,13 @@ fn reason_to_delete(
     image: &ClusterImage,
     group: RaftGroupId,
     partition: Option<&Partition>,
-    incarnation: Option<u64>,
+    opened: Option<Opened>,
 ) -> Option<&'static str> {
     // The replica was assigned in the history that led to this image, so a command has removed it since.
-    let was_removed = incarnation.is_some_and(|incarnation| !image.is_forgotten(incarnation));
+    let was_removed = opened.is_some_and(|opened| {
+        !image.is_forgotten(opened.incarnation) || !image.is_forgotten(opened.revision)
+    });
+    let incarnation = opened.map(|opened| opened.incarnation);
     let Some(partition) = partition else {
         // Below that level, deletions are not recorded, but no other command removes a Raft group.
         let was_seen = was_removed && image.level() < ClusterLevel::V0_2;
