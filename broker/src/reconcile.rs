@@ -383,9 +383,11 @@ impl Reconciler {
             match result {
                 Ok(state) => {
                     count += 1;
+                    let image = self.assignment.groups().image();
                     let last = Opened {
                         incarnation: wanted.replica_id.incarnation,
-                        revision: self.assignment.groups().image().revision,
+                        revision: image.revision,
+                        leadership: image.leadership_at(image.revision),
                     };
                     self.logs.insert(group, Some(last));
                     let running = RunningReplica {

@@ -65,6 +65,7 @@ fn check(
     let opened = |id: &ReplicaId| Opened {
         incarnation: id.incarnation,
         revision: id.incarnation,
+        leadership: image.leadership_at(id.incarnation),
     };
     let log = |group| (group, running.get(&group).map(opened));
     let on_disk = groups(on_disk).into_iter().map(log).collect();
@@ -222,19 +223,24 @@ fn a_forgotten_replica_that_was_recovered_is_deleted_after_a_move() {
         revision: 100,
     });
     elect(&mut image, 1);
+    image.revision = 140;
+    let [ours, other] = [1, 2].map(Uuid::from_u128);
+    image.set_fact(Fact::Leadership(100, Some(ours)));
     let mut index = GroupIndex::default();
     index.follow(&image);
-    let deleted = |revision| {
+    let deleted = |revision, leadership| {
         let opened = Opened {
             incarnation: 20,
             revision,
+            leadership,
         };
         let logs = [(RaftGroupId(7), Some(opened))].into();
         let (wanted, running) = (BTreeMap::new(), HashMap::new());
         plan(&index, &wanted, &running, &logs, Trust::Full).delete
     };
-    assert_eq!(deleted(25), []);
-    assert_eq!(deleted(110), [(RaftGroupId(7), MOVED)]);
+    assert_eq!(deleted(25, Uuid::nil()), []);
+    assert_eq!(deleted(110, other), []);
+    assert_eq!(deleted(110, ours), [(RaftGroupId(7), MOVED)]);
 }
 
 #[test]

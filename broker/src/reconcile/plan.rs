@@ -26,6 +26,8 @@ pub struct Opened {
     pub incarnation: u64,
     /// Of the image that assigned it. `topic recover` assigns a forgotten replica again, with its old incarnation.
     pub revision: u64,
+    /// Names the history of that revision.
+    pub leadership: Uuid,
 }
 
 /// What to do in one pass, in this order.
@@ -144,7 +146,8 @@ fn reason_to_delete(
 ) -> Option<&'static str> {
     // The replica was assigned in the history that led to this image, so a command has removed it since.
     let was_removed = opened.is_some_and(|opened| {
-        !image.is_forgotten(opened.incarnation) || !image.is_forgotten(opened.revision)
+        !image.has_diverged_from(opened.revision, opened.leadership)
+            && (!image.is_forgotten(opened.incarnation) || !image.is_forgotten(opened.revision))
     });
     let incarnation = opened.map(|opened| opened.incarnation);
     let Some(partition) = partition else {
