@@ -4,7 +4,8 @@
 //! failure. Only keys and values are compared: on a retry, KafkaJS and Sarama set new timestamps, and Sarama's
 //! interceptors may add headers again.
 //!
-//! Invariant: a batch is never acknowledged if the log has other records in its place.
+//! Invariant: a batch is never acknowledged if it differs from the stored one. Without that comparison, only a batch
+//! with a unique producer id is acknowledged.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
