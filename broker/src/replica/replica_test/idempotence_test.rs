@@ -9,6 +9,8 @@ use chronik_types::record_batch::{BatchHeader, Compression};
 use super::*;
 use crate::config::timing::RaftTiming;
 use crate::memory::producers::ProducerMemory;
+use crate::replica::memory_to_decode;
+use crate::replica::write::duplicate::check_retry;
 use crate::testing::batches::{Spec, batch, record_bytes};
 
 #[tokio::test]
@@ -215,5 +217,29 @@ async fn without_the_stored_batch_only_a_unique_producer_id_proves_a_retry() {
     assert_eq!(cluster.ack(0, unique).await, 1);
     assert_eq!(cluster.refusal(0, old).await, AppendError::TimedOut);
     assert_eq!(leader.high_watermark(), Offset(2));
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn a_retry_waits_for_memory_until_its_deadline_and_holds_up_no_other() {
+    let mut cluster = Cluster::start(3, 2).await;
+    let ours = first_batch(ProducerId::LOWEST_UNIQUE.0, 1_000, "a");
+    assert_eq!(cluster.ack(0, ours.clone()).await, 0);
+    let leader = cluster.replica(0).clone();
+    let retry = |sent: Vec<u8>, limit: Duration| {
+        check_retry(&leader, sent.into(), Offset(0), Instant::now() + limit)
+    };
+    let all_memory = memory_to_decode(leader.log(), 1 << 40).await;
+    let late = retry(zipped(ours.clone()), Duration::ZERO).await;
+    assert_eq!(late, Err(AppendError::TimedOut));
+
+    let mut waiting = Box::pin(retry(zipped(ours.clone()), LIMIT));
+    tokio::select! {
+        biased;
+        early = &mut waiting => panic!("answered without memory: {early:?}"),
+        plain = retry(ours, LIMIT) => assert_eq!(plain, Ok(())),
+    }
+    drop(all_memory);
+    assert_eq!(waiting.await, Ok(()));
     cluster.stop_all().await;
 }

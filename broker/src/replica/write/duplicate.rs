@@ -4,9 +4,10 @@
 //! failure. Only keys and values are compared: on a retry, KafkaJS and Sarama set new timestamps, and Sarama's
 //! interceptors may add headers again.
 //!
-//! Invariant: a batch is never acknowledged if it differs from the stored one. Without that comparison, only a batch
-//! with a unique producer id is acknowledged.
+//! Invariant: a batch is never acknowledged if it differs from the stored one, or if that cannot be read. Once the
+//! stored batch has left the disk, a unique producer id is proof enough.
 
+use std::fmt::Display;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 
@@ -15,10 +16,11 @@ use chronik_records::{Limit, edit};
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::{BatchHeader, Compression, HEADER_SIZE};
 use tokio::time::{Instant, timeout_at};
+use tracing::debug;
 
 use super::contents::memory_to_decode;
 use crate::disk::blocking;
-use crate::replica::{AppendError, Replica};
+use crate::replica::{AppendError, ReadError, Replica};
 
 /// Succeeds if `sent` is a retry of the applied batch at `base_offset`.
 pub async fn check_retry(
@@ -34,7 +36,7 @@ pub async fn check_retry(
         return Ok(());
     }
     let compared = timeout_at(deadline, is_stored(replica, header, sent, base_offset));
-    match compared.await.map_err(|_| AppendError::TimedOut)? {
+    match compared.await.map_err(|_| AppendError::TimedOut)?? {
         Some(true) => Ok(()),
         Some(false) => Err(AppendError::ReusedSequence(header.producer_id)),
         None if is_unique => Ok(()),
@@ -43,41 +45,78 @@ pub async fn check_retry(
     }
 }
 
-/// None: the stored batch cannot be read, or retention or compaction has removed all its records.
+/// None: retention or compaction has removed all records of the stored batch.
 async fn is_stored(
     replica: &Replica,
     header: BatchHeader,
     sent: Bytes,
     base_offset: Offset,
-) -> Option<bool> {
-    // A stored batch may be far larger than the request, whose memory is all that is counted.
-    let _turn = replica.state.retry_turn.lock().await;
+) -> Result<Option<bool>, AppendError> {
     let last_offset = base_offset.plus(header.last_offset_delta.into());
-    let read = replica.read_batch_at(last_offset).await.ok()?;
-    let stored = read.into_iter().next()?;
-    let stored_header = BatchHeader::parse(&stored).ok()?;
-    let place = (stored_header.base_offset, stored_header.last_offset_delta);
-    if place != (base_offset, header.last_offset_delta) || stored_header.record_count == 0 {
-        return None;
+    let memory_bytes = Limit::WIDEST.memory_bytes();
+    loop {
+        // A stored batch may be far larger than the request, whose memory is all that is counted.
+        let turn = replica.state.retry_turn.lock().await;
+        let read = replica.read_batch_at(last_offset).await;
+        let Some((stored_header, stored)) = batch_at(read, base_offset, last_offset)? else {
+            return Ok(None);
+        };
+        if stored_header.is_transactional() != header.is_transactional() {
+            return Ok(Some(false));
+        }
+        let compressions = (header.compression(), stored_header.compression());
+        if compressions.0 == compressions.1
+            && sent[HEADER_SIZE..header.size_bytes()]
+                == stored[HEADER_SIZE..stored_header.size_bytes()]
+        {
+            return Ok(Some(true));
+        }
+        let memory = match compressions {
+            (Ok(Compression::None), Ok(Compression::None)) => Ok(None),
+            _ => replica.log().hold_to_decode(memory_bytes).map(Some),
+        };
+        let Ok(memory) = memory else {
+            // The turn would hold up the partition's other retries meanwhile. The memory is not kept either: it would
+            // hold up all decoding of the broker during the next read.
+            drop((turn, stored));
+            drop(memory_to_decode(replica.log(), memory_bytes).await);
+            continue;
+        };
+        let compare = blocking::run(replica.log(), move |_| {
+            let _memory = memory;
+            has_same_records((&header, &sent), (&stored_header, &stored))
+        });
+        let is_same = compare.await.map_err(unreadable)?.map_err(unreadable)?;
+        return Ok(Some(is_same));
     }
-    if stored_header.is_transactional() != header.is_transactional() {
-        return Some(false);
-    }
-    let compressions = (header.compression(), stored_header.compression());
-    if compressions.0 == compressions.1
-        && sent[HEADER_SIZE..header.size_bytes()] == stored[HEADER_SIZE..stored_header.size_bytes()]
-    {
-        return Some(true);
-    }
-    let memory = match compressions {
-        (Ok(Compression::None), Ok(Compression::None)) => None,
-        _ => Some(memory_to_decode(replica.log(), Limit::WIDEST.memory_bytes()).await),
+}
+
+/// The batch with exactly these offsets. None: all its records are deleted.
+fn batch_at(
+    read: Result<Vec<Bytes>, ReadError>,
+    base_offset: Offset,
+    last_offset: Offset,
+) -> Result<Option<(BatchHeader, Bytes)>, AppendError> {
+    let batches = match read {
+        Err(ReadError::OffsetOutOfRange {
+            log_start_offset, ..
+        }) if last_offset < log_start_offset => return Ok(None),
+        read => read.map_err(unreadable)?,
     };
-    let compare = blocking::run(replica.log(), move |_| {
-        let _memory = memory;
-        has_same_records((&header, &sent), (&stored_header, &stored)).ok()
-    });
-    compare.await.ok()?
+    let Some(batch) = batches.into_iter().next() else {
+        return Ok(None);
+    };
+    let header = BatchHeader::parse(&batch).map_err(unreadable)?;
+    let is_there = header.base_offset == base_offset
+        && base_offset.plus(header.last_offset_delta.into()) == last_offset
+        && header.record_count > 0;
+    Ok(is_there.then_some((header, batch)))
+}
+
+/// The records may be in the log, so the outcome is unknown. Producers try again.
+fn unreadable(error: impl Display) -> AppendError {
+    debug!(%error, "cannot compare a retry with the stored batch");
+    AppendError::TimedOut
 }
 
 /// Compares the records that compaction has left in `stored`. Both batches have the same last offset delta.
@@ -113,6 +152,28 @@ fn digest(
 mod tests {
     use super::*;
     use crate::testing::batches::with_records;
+
+    #[test]
+    fn a_batch_that_cannot_be_read_does_not_count_as_deleted() {
+        let is_found = |read| batch_at(read, Offset(5), Offset(5)).map(|found| found.is_some());
+        let outside = |start, end| ReadError::OffsetOutOfRange {
+            offset: Offset(5),
+            log_start_offset: Offset(start),
+            log_end_offset: Offset(end),
+        };
+        for deleted in [Ok(Vec::new()), Err(outside(6, 9))] {
+            assert_eq!(is_found(deleted), Ok(false));
+        }
+        for failed in [
+            Err(ReadError::Storage("I/O error".to_owned())),
+            Err(ReadError::Corrupt("wrong checksum".to_owned())),
+            Err(ReadError::Tier("no answer".to_owned())),
+            Err(outside(0, 4)),
+            Ok(vec![Bytes::from_static(b"no batch")]),
+        ] {
+            assert_eq!(is_found(failed), Err(AppendError::TimedOut));
+        }
+    }
 
     #[test]
     fn a_compacted_batch_is_compared_by_the_records_that_are_left() {
