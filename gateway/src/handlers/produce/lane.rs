@@ -27,6 +27,8 @@ const REFUSALS_MAX: u8 = 10;
 pub struct Lane {
     state: State,
     unanswered: usize,
+    /// A batch of this producer has failed, and requests have followed without a pause since.
+    failed_producer: Option<ProducerId>,
     /// The node that the client takes for the leader: it acknowledged the last batch that `is_pinned`.
     node_id: Option<BrokerId>,
 }
@@ -98,11 +100,12 @@ impl Lane {
         step
     }
 
-    /// Removes the oldest request, because its answer is about to be sent to the client.
-    pub fn leave(&mut self, request: &Request, code: ErrorCode) {
+    /// Removes the oldest request, because its answer is about to be sent to the client. Returns the code to send.
+    pub fn leave(&mut self, request: &Request, code: ErrorCode) -> ErrorCode {
         self.unanswered -= 1;
+        let code = self.withhold_success(request, code);
         if matches!(self.state, State::Failed { .. }) {
-            return;
+            return code;
         }
         if let (ErrorCode::None, true, Ok(route)) = (code, request.is_pinned, request.route) {
             self.node_id = Some(route.node_id);
@@ -116,6 +119,7 @@ impl Lane {
         } else if self.unanswered == 0 {
             self.state = State::Idle;
         }
+        code
     }
 
     pub fn unanswered(&self) -> usize {
@@ -133,6 +137,23 @@ impl Lane {
     /// Whether a new lane would act in the same way.
     pub fn is_blank(&self) -> bool {
         self.unanswered == 0 && self.state == State::Idle && self.node_id.is_none()
+    }
+
+    /// librdkafka counts a failed batch as written once the next one is acknowledged. But if two producers share an id,
+    /// the next one may have continued the other's sequence. So the client has to send both again.
+    fn withhold_success(&mut self, request: &Request, mut code: ErrorCode) -> ErrorCode {
+        let producer_id = request.position.map(|position| position.producer_id);
+        if let Some(shared) = producer_id.filter(|id| !id.is_unique()) {
+            if code != ErrorCode::None {
+                self.failed_producer = Some(shared);
+            } else if self.failed_producer == Some(shared) {
+                code = ErrorCode::RequestTimedOut;
+            }
+        }
+        if self.unanswered == 0 {
+            self.failed_producer = None;
+        }
+        code
     }
 
     fn decide(&mut self, request: &Request) -> Step {

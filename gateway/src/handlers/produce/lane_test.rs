@@ -238,11 +238,11 @@ impl World {
     fn write_answer(&mut self) {
         let connection = &mut self.connection;
         if let Some(&(record, request, number)) = connection.taken.front()
-            && let Some(code) = self.outcomes[number]
+            && let Some(mut code) = self.outcomes[number]
         {
             connection.taken.pop_front();
             if self.address != Address::Unguarded {
-                connection.lane.leave(&request, code);
+                code = connection.lane.leave(&request, code);
             }
             connection.answers.push_back((record, code));
         }
@@ -365,6 +365,35 @@ fn what_follows_a_failure_depends_on_the_error_and_the_batch() {
         lane.leave(&failed, code);
         let step = lane.enter(&request(next, leader_epoch));
         assert_eq!(step, expected, "{code:?}, then {next:?}");
+    }
+}
+
+#[test]
+fn no_batch_of_a_shared_producer_id_is_acknowledged_behind_a_failed_one() {
+    use ErrorCode::{OutOfOrderSequenceNumber, RequestTimedOut};
+    let (shared, unique) = (ProducerId(7), ProducerId::LOWEST_UNIQUE);
+    for (producer_id, failure, expected) in [
+        (shared, RequestTimedOut, RequestTimedOut),
+        (shared, OutOfOrderSequenceNumber, RequestTimedOut),
+        (unique, RequestTimedOut, ErrorCode::None),
+    ] {
+        let batches = [0, 1].map(|sequence| {
+            let at = Position {
+                producer_id,
+                ..position(0, sequence)
+            };
+            request(Some(at), Some(1))
+        });
+        let mut lane = Lane::default();
+        for batch in &batches {
+            assert!(matches!(lane.enter(batch), Step::Send { .. }));
+        }
+        assert_eq!(lane.leave(&batches[0], failure), failure);
+        assert_eq!(lane.leave(&batches[1], ErrorCode::None), expected);
+        if failure == RequestTimedOut {
+            assert!(matches!(lane.enter(&batches[0]), Step::Send { .. }));
+            assert_eq!(lane.leave(&batches[0], ErrorCode::None), ErrorCode::None);
+        }
     }
 }
 

@@ -52,13 +52,13 @@ impl Lanes {
         step
     }
 
-    /// Removes a request, because its answer is about to be sent to the client.
-    pub fn leave(&self, key: &Key, request: &Request, code: ErrorCode) {
+    /// Removes a request, because its answer is about to be sent to the client. Returns the code to send.
+    pub fn leave(&self, key: &Key, request: &Request, code: ErrorCode) -> ErrorCode {
         let mut table = self.table.lock();
         let entry = table
             .get_mut(key)
             .expect("a lane stays while requests are unanswered");
-        entry.lane.leave(request, code);
+        let code = entry.lane.leave(request, code);
         entry.is_flowing =
             code == ErrorCode::None && (entry.is_awaited || entry.lane.unanswered() > 0);
         if entry.is_awaited {
@@ -66,6 +66,7 @@ impl Lanes {
         } else if entry.lane.is_blank() {
             table.remove(key);
         }
+        code
     }
 
     /// Waits until no request is unanswered.

@@ -94,13 +94,17 @@ impl Delivery {
                 let Slot { entered, error, .. } = *self.slot(place);
                 let Some(request) = entered else { continue };
                 let lanes = &self.producing.lanes;
-                lanes.leave(&self.key(place), &request, error);
+                let answer = lanes.leave(&self.key(place), &request, error);
                 // Ending the connection now saves the client the attempt that its lane would refuse.
                 if request.position.is_none() && self.is_retried_here(place, error) {
                     lanes.end.cancel();
                 }
                 if error == ErrorCode::NotLeaderOrFollower {
                     self.name_leader(place);
+                }
+                if answer != error {
+                    self.fail(place, answer);
+                    self.slot(place).response.base_offset = -1;
                 }
             }
         }
