@@ -20,7 +20,7 @@ use super::findings::Severity::{Blocker, Delay, Warning};
 use super::groups::Purpose;
 use super::patterns::Patterns;
 use super::source::{Ends, Source};
-use super::stop::{GROUP_AHEAD, HELD, Switch, answer, dry_answer};
+use super::stop::{GROUP_AHEAD, HELD, Switch, add_unfinalized, answer, dry_answer};
 use super::survey::{Survey, partition_name};
 use super::sync::{failure, follow};
 use super::{Member, find, groups, member, members};
@@ -150,6 +150,7 @@ async fn prepare(
     if !findings.blocks() {
         add_missing(&survey.image, switch.name, &metadata, &mut findings);
     }
+    add_unfinalized(&survey.image, Blocker, &mut findings);
     let purpose = if switch.dry_run {
         Purpose::DryRun
     } else {

@@ -11,12 +11,13 @@ use chronik_rest_types as dto;
 use chronik_types::backoff::Backoff;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::mirror::{Mirror, MirrorState};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 use super::findings::Severity::{Info, Warning};
-use super::findings::{Findings, blockers};
+use super::findings::{Findings, Severity, blockers};
 use super::patterns::{self, Patterns};
 use super::survey::Survey;
 use super::{Member, find, member, members};
@@ -118,6 +119,7 @@ impl<'a> Switch<'a> {
         let before = self.topics(&self.survey().await);
         let mut findings = Findings::default();
         self.add_unsynced(&before, &mut findings);
+        add_unfinalized(&self.controller.image(), Warning, &mut findings);
         if self.dry_run {
             add_losses(&before, &mut findings);
             return Ok(dry_answer(&findings, before));
@@ -203,6 +205,15 @@ impl<'a> Switch<'a> {
         );
         findings.add(Warning, "last-sync", message, "");
         add_left_behind(&last.findings, findings);
+    }
+}
+
+/// Only from level 3 on does a switched topic refuse the producer ids that two clusters give out (decision 0062).
+pub(super) fn add_unfinalized(image: &ClusterImage, severity: Severity, findings: &mut Findings) {
+    if image.level() < ClusterLevel::V0_3 {
+        let message = "producers of the two clusters may share an id and lose records: upgrade all services here and \
+                       run `chronik cluster upgrade finalize` before clients move here";
+        findings.add(severity, "not-finalized", message, "");
     }
 }
 

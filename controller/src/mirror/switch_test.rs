@@ -1,6 +1,7 @@
 //! Tests of what a switch answers for, and of what a reversal does to a mirror that exists.
 
 use chronik_kafka_client::{Metadata, PartitionMetadata, TopicMetadata};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::mirror::Mirror;
 
 use super::findings::Findings;
@@ -61,6 +62,20 @@ fn a_source_in_use_is_ready_unless_something_would_be_left_behind() {
         findings.add(Blocker, "source-moving", "", "t1-0");
         findings.add(severity, kind, "", "t1");
         assert_eq!(promote::while_in_use(findings).outcome, expected, "{kind}");
+    }
+}
+
+#[test]
+fn a_planned_switch_is_blocked_until_the_upgrade_is_finalized() {
+    let mut image = (*with_topics(1).image).clone();
+    for (level, expected) in [
+        (ClusterLevel::V0_2, "blocked"),
+        (ClusterLevel::V0_3, "ready"),
+    ] {
+        image.set_level(level);
+        let mut findings = Findings::default();
+        stop::add_unfinalized(&image, Blocker, &mut findings);
+        assert_eq!(promote::while_in_use(findings).outcome, expected);
     }
 }
 
