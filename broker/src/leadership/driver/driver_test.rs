@@ -90,6 +90,39 @@ pub fn options(stop: CancellationToken) -> DriverOptions {
     }
 }
 
+/// Broker 1's replica of a group with three voters.
+struct Setup {
+    replica: Arc<Replica>,
+    voters: [ReplicaId; 3],
+    stop: CancellationToken,
+    _storage: Storage,
+    _folder: tempfile::TempDir,
+}
+
+impl Setup {
+    /// The driver does not have the group yet.
+    async fn start() -> (Self, Driver, mpsc::UnboundedReceiver<TaskEvent>) {
+        let folder = tempfile::tempdir().unwrap();
+        let stop = CancellationToken::new();
+        let (driver, events) = Driver::new(options(stop.clone()));
+        let voters = [1, 2, 3].map(replica_on);
+        let storage = storage(folder.path());
+        let setup = Self {
+            replica: open(&storage, &driver.options.peers, &voters).await,
+            voters,
+            stop,
+            _storage: storage,
+            _folder: folder,
+        };
+        (setup, driver, events)
+    }
+
+    async fn stop(&self) {
+        self.stop.cancel();
+        self.replica.shutdown().await;
+    }
+}
+
 fn opened(in_order: &[ReplicaId], replica: &Arc<Replica>) -> GroupEvent {
     let assigned = Assigned {
         group: GROUP,
@@ -108,20 +141,16 @@ fn opened(in_order: &[ReplicaId], replica: &Arc<Replica>) -> GroupEvent {
 /// ahead. The partition had no leader for 20 seconds.
 #[tokio::test]
 async fn a_campaign_blocked_by_a_rival_ends_and_the_next_uses_a_higher_term() {
-    let folder = tempfile::tempdir().unwrap();
-    let stop = CancellationToken::new();
-    let (mut driver, mut events) = Driver::new(options(stop.clone()));
-    let voters = [1, 2, 3].map(replica_on);
-    let storage = storage(folder.path());
-    let replica = open(&storage, &driver.options.peers, &voters).await;
+    let (setup, mut driver, mut events) = Setup::start().await;
+    let (replica, voters) = (&setup.replica, setup.voters);
     replica.campaign(false).await.unwrap();
-    until("the first election", || held_vote(&replica).term == 1).await;
-    driver.group_event(opened(&voters, &replica));
+    until("the first election", || held_vote(replica).term == 1).await;
+    driver.group_event(opened(&voters, replica));
     let nudge = |term| Nudge { group: GROUP, term };
     // Broker 2 is connected, broker 3 is not.
     driver.links = links(&[(2, Up)]);
     driver.nudged(nudge(1));
-    until("the replica campaigns", || held_vote(&replica).term == 2).await;
+    until("the replica campaigns", || held_vote(replica).term == 2).await;
     let running = driver.groups[&GROUP].running.clone().unwrap();
 
     driver.nudged(nudge(1));
@@ -132,8 +161,8 @@ async fn a_campaign_blocked_by_a_rival_ends_and_the_next_uses_a_higher_term() {
         let event = events.recv().await.unwrap();
         driver.task_event(event);
     }
-    until("it outbids the rival", || held_vote(&replica).term > 5).await;
-    assert_eq!(held_vote(&replica).term, 6);
+    until("it outbids the rival", || held_vote(replica).term > 5).await;
+    assert_eq!(held_vote(replica).term, 6);
 
     // With both other brokers connected, the rival may win without this replica, and gets a moment to do so.
     driver.links = links(&[(2, Up), (3, Up)]);
@@ -144,46 +173,36 @@ async fn a_campaign_blocked_by_a_rival_ends_and_the_next_uses_a_higher_term() {
     }
     let group = &driver.groups[&GROUP];
     assert!(group.rival_term == Some(20) && group.due.is_some() && !group.campaigning);
-    stop.cancel();
-    replica.shutdown().await;
+    setup.stop().await;
 }
 
 /// Regression: the successor of a stopping broker campaigned again at once, so most hand-overs took several terms.
 #[tokio::test]
 async fn the_election_of_a_hand_over_is_not_interrupted_by_a_campaign() {
-    let folder = tempfile::tempdir().unwrap();
-    let stop = CancellationToken::new();
-    let (mut driver, _events) = Driver::new(options(stop.clone()));
-    let voters = [1, 2, 3].map(replica_on);
-    let storage = storage(folder.path());
-    let replica = open(&storage, &driver.options.peers, &voters).await;
+    let (setup, mut driver, _events) = Setup::start().await;
+    let (replica, voters) = (&setup.replica, setup.voters);
     replica.campaign(false).await.unwrap();
-    until("the first election", || held_vote(&replica).term == 1).await;
+    until("the first election", || held_vote(replica).term == 1).await;
     driver.links = links(&[(2, Up), (3, Up)]);
-    driver.group_event(opened(&voters, &replica));
+    driver.group_event(opened(&voters, replica));
     assert!(driver.groups[&GROUP].due.unwrap() <= Instant::now());
 
     // As in a hand-over, Raft starts this election without the driver.
     replica.campaign(false).await.unwrap();
-    until("the next election", || held_vote(&replica).term == 2).await;
+    until("the next election", || held_vote(replica).term == 2).await;
     let began = Instant::now();
     driver.task_event(TaskEvent::Leadership(GROUP));
     assert!(driver.groups[&GROUP].due.unwrap() >= began + Duration::from_millis(400));
-    stop.cancel();
-    replica.shutdown().await;
+    setup.stop().await;
 }
 
 #[tokio::test]
 async fn a_voter_does_not_wait_for_the_election_of_a_dead_candidate() {
-    let folder = tempfile::tempdir().unwrap();
-    let stop = CancellationToken::new();
-    let (mut driver, _events) = Driver::new(options(stop.clone()));
-    let voters = [1, 2, 3].map(replica_on);
-    let storage = storage(folder.path());
-    let replica = open(&storage, &driver.options.peers, &voters).await;
+    let (setup, mut driver, _events) = Setup::start().await;
+    let (replica, voters) = (&setup.replica, setup.voters);
     replica.engine().outvoted(Vote::new(1, voters[1])).await;
     driver.links = links(&[(2, Up), (3, Up)]);
-    driver.group_event(opened(&voters, &replica));
+    driver.group_event(opened(&voters, replica));
     replica.engine().outvoted(Vote::new(2, voters[1])).await;
     let began = Instant::now();
     driver.task_event(TaskEvent::Leadership(GROUP));
@@ -193,41 +212,31 @@ async fn a_voter_does_not_wait_for_the_election_of_a_dead_candidate() {
     driver.evaluate(GROUP);
     let group = &driver.groups[&GROUP];
     assert!(group.due.unwrap() <= Instant::now() && !group.contention.is_paused(began));
-    stop.cancel();
-    replica.shutdown().await;
+    setup.stop().await;
 }
 
 #[tokio::test]
 async fn requested_hand_overs_are_considered_again_after_a_change_of_voters() {
-    let folder = tempfile::tempdir().unwrap();
-    let stop = CancellationToken::new();
-    let (mut driver, _events) = Driver::new(options(stop.clone()));
-    let voters = [1, 2, 3].map(replica_on);
-    let storage = storage(folder.path());
-    let replica = open(&storage, &driver.options.peers, &voters).await;
-    driver.group_event(opened(&voters, &replica));
+    let (setup, mut driver, _events) = Setup::start().await;
+    let (replica, voters) = (&setup.replica, setup.voters);
+    driver.group_event(opened(&voters, replica));
     driver.next_hand_back = None;
     driver.task_event(TaskEvent::VotersChanged(GROUP));
     assert!(driver.next_hand_back.is_some());
-    stop.cancel();
-    replica.shutdown().await;
+    setup.stop().await;
 }
 
 /// Regression: one of 10,000 partitions had no leader for 20 seconds, because its first candidate did not campaign.
 #[tokio::test]
 async fn the_second_candidate_waits_less_as_groups_get_leaders() {
-    let folder = tempfile::tempdir().unwrap();
-    let stop = CancellationToken::new();
-    let (mut driver, _events) = Driver::new(options(stop.clone()));
+    let (setup, mut driver, _events) = Setup::start().await;
+    let replica = &setup.replica;
     driver.options.timing = CampaignTiming::new(Duration::from_millis(50));
-    let voters = [1, 2, 3].map(replica_on);
-    let storage = storage(folder.path());
-    let replica = open(&storage, &driver.options.peers, &voters).await;
     driver.links = links(&[(2, Up), (3, Up)]);
     driver.leaderless = 10_000;
     let second = [2, 1, 3].map(replica_on);
     let began = Instant::now();
-    driver.group_event(opened(&second, &replica));
+    driver.group_event(opened(&second, replica));
     let due = |driver: &Driver| driver.groups[&GROUP].due.unwrap();
     driver.wait_less();
     let late = began + Duration::from_secs(19);
@@ -238,6 +247,5 @@ async fn the_second_candidate_waits_less_as_groups_get_leaders() {
     driver.leaderless = 1;
     driver.wait_less();
     assert!(due(&driver) < Instant::now() + Duration::from_secs(2));
-    stop.cancel();
-    replica.shutdown().await;
+    setup.stop().await;
 }
