@@ -167,7 +167,9 @@ fn settings_of(program: &str, file: &Path, table: &str, names: &mut Vec<String>)
         (None, None) => {
             names.push(table.to_owned());
             // It may be a list of tables.
-            settings_of(program, file, &format!("{table}[]"), names);
+            if told.contains("must be a list") {
+                settings_of(program, file, &format!("{table}[]"), names);
+            }
         }
     }
 }
