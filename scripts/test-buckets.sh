@@ -13,10 +13,11 @@ set -uo pipefail
 
 stage "test tools" check scripts/install-test-tools.sh
 stage "emulators" check scripts/install-test-tools.sh buckets
-stage "build" check linted 3600 build --bins --test it
+stage "build" check linted 3600 build --bins --test it --test long
 for platform in "$@"; do
     export CHRONIK_TEST_BUCKET=$platform
-    stage "the tier with $platform://" cargo_tests linted 1800 test --test it -- tier:: --skip tier::servers:: \
+    stage "the tier with $platform://" cargo_tests linted 1800 test --no-fail-fast --test it --test long -- \
+        tier:: bucket:: --skip tier::servers:: --skip tier::the_tier_is_measured \
         --test-threads="${CHRONIK_TEST_THREADS:-2}"
 done
 summary

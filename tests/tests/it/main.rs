@@ -59,7 +59,6 @@ mod overload;
 mod paused;
 mod paused_leader;
 mod pipelined;
-mod placement_cli;
 mod reassignment;
 mod record_batches;
 mod records;

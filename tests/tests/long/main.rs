@@ -1,17 +1,19 @@
 //! Tests that only `make test-all` runs: a real Jaeger, a live Apache Kafka, containers, applications through kills,
-//! and long measurements.
+//! crash loops and restores of the tier, and long measurements.
 
 mod addresses;
 mod applications;
 mod balancer;
 mod benchmark;
 mod broken_build;
+mod bucket;
 mod catch_up;
 mod cloned_broker;
 mod combined;
 mod compaction;
 mod console;
 mod containers;
+mod copies;
 mod discovery;
 mod failover;
 mod figures;
@@ -22,6 +24,7 @@ mod login_flood;
 mod memory;
 mod mirror;
 mod packages;
+mod placement_cli;
 mod replication_lag;
 mod rolling;
 mod scale;
@@ -32,4 +35,5 @@ mod sites;
 mod soundness;
 mod tier;
 mod tracing;
+mod transactions;
 mod upgrade;

@@ -1,35 +1,16 @@
-//! A bucket that fails: the cause is reported, the tail of the log is served, and nothing is lost.
-
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+//! A bucket that fails: the cause is reported, consumers wait, and nothing is lost.
 
 use chronik_tests::ledger::produce;
 use chronik_tests::log_files::available;
 use chronik_tests::process::Talking;
-use chronik_tests::s3::relay::{Request, error};
+use chronik_tests::s3::relay::Request;
 use chronik_tests::tools::{kcat, words};
-use jiff::{SignedDuration, Timestamp};
 
 use super::*;
 
 const TOPIC: &str = "shaky";
 const STEP: u64 = 100;
 const SHORT_TIMEOUT: (&str, &str) = ("CHRONIK_BROKER_BUCKET__REQUEST_TIMEOUT_MS", "700");
-
-type Fault = fn(&Request) -> Vec<u8>;
-
-/// Asserts that new records are written and read while uploads fail with this cause, and that they stay on the disk.
-fn assert_tail_is_served(tiered: &Tiered, end: &mut u64, cause: &str) {
-    write(&tiered.cluster, TOPIC, *end, STEP);
-    let state = tiered.wait_for_failure(TOPIC, cause);
-    assert!(
-        state["local_start_offset"] == *end && state["waiting_bytes"].as_u64() > Some(0),
-        "{state}"
-    );
-    let tail = tiered.kcat(TOPIC).read(&format!("-o {end} -f ."));
-    assert_eq!(tail.len() as u64, STEP);
-    *end += STEP;
-}
 
 /// A consumer from the beginning, which prints offsets.
 fn start_consumer(tiered: &Tiered, count: u64) -> Talking {
@@ -42,139 +23,6 @@ fn start_consumer(tiered: &Tiered, count: u64) -> Talking {
 
 fn offsets(range: std::ops::Range<u64>) -> Vec<String> {
     range.map(|offset| offset.to_string()).collect()
-}
-
-#[test]
-fn uploads_outlast_every_failure_of_the_bucket() {
-    let mut tiered = Tiered::start("tier-uploads", &[AT_ONCE, SHORT_TIMEOUT]);
-    tiered.create(TOPIC, json!({}));
-    let mut end = STEP;
-    tiered.fill(TOPIC, 0, end);
-    let platform = Platform::chosen();
-    let faults: [(&str, Fault); 5] = [
-        ("503 SlowDown", |_| error(503, "SlowDown", "")),
-        ("500 InternalError", |_| error(500, "InternalError", "")),
-        ("no answer within", Request::hang),
-        ("reset", Request::reset),
-        // The relay compares the checksum.
-        ("BadDigest", Request::forward_damaged),
-    ];
-    for (cause, fault) in faults {
-        // Uploads to Azure carry no checksum.
-        if (platform, cause) == (Platform::Azure, "BadDigest") {
-            continue;
-        }
-        tiered.relay.set(fault);
-        assert_tail_is_served(&tiered, &mut end, cause);
-        tiered.relay.heal();
-        tiered.wait_until_only_in_bucket(TOPIC, end);
-    }
-    answers_to_writes_are_lost(&tiered, &mut end);
-    if platform == Platform::S3 {
-        clocks_differ(&tiered, &mut end);
-    }
-    let url = platform.url("absent");
-    let absent = ("CHRONIK_BROKER_BUCKET__URL", url.as_str());
-    let wrong = match platform {
-        Platform::S3 => vec![
-            ("SignatureDoesNotMatch", ("AWS_SECRET_ACCESS_KEY", "wrong")),
-            ("NoSuchBucket", absent),
-        ],
-        // Its emulator checks no credentials.
-        Platform::Google => vec![("NoSuchBucket", absent)],
-        Platform::Azure => vec![
-            (
-                "AuthorizationFailure",
-                ("AZURE_STORAGE_ACCOUNT_KEY", "d3Jvbmc="),
-            ),
-            ("ContainerNotFound", absent),
-        ],
-    };
-    for (cause, setting) in wrong {
-        tiered.restart_brokers(&[setting]);
-        assert_tail_is_served(&tiered, &mut end, cause);
-        // On a busy machine, some attempts time out instead.
-        wait_for("the command to show the cause", DEADLINE, || {
-            let status = tiered.operator().run("tier status").stdout;
-            holds(status.contains(cause), status)
-        });
-        tiered.restart_brokers(&[]);
-        tiered.wait_until_only_in_bucket(TOPIC, end);
-    }
-    // The emulator of Google lists all objects at once.
-    if platform != Platform::Google {
-        orphans_fill_several_pages(&tiered);
-    }
-    tiered.assert_whole(TOPIC, end);
-    tiered.stop();
-}
-
-/// The server does every write, but the broker gets only every second answer.
-fn answers_to_writes_are_lost(tiered: &Tiered, end: &mut u64) {
-    let writes = Arc::new(AtomicUsize::new(0));
-    let counter = writes.clone();
-    tiered.relay.set(move |request| {
-        let (answer, is_write) = (
-            request.forward(),
-            request.is("PUT", "/topics/") || request.is("POST", "uploadId"),
-        );
-        match is_write && counter.fetch_add(1, Ordering::Relaxed).is_multiple_of(2) {
-            true => request.reset(),
-            false => answer,
-        }
-    });
-    tiered.fill(TOPIC, *end, *end + STEP);
-    *end += STEP;
-    assert!(
-        writes.load(Ordering::Relaxed) >= 4,
-        "the segment and the manifest were each written twice"
-    );
-}
-
-/// The relay's clock is ten minutes ahead, and it tolerates five.
-fn clocks_differ(tiered: &Tiered, end: &mut u64) {
-    let refused = Arc::new(AtomicBool::new(false));
-    let noted = refused.clone();
-    tiered.relay.set(move |request| {
-        let now = Timestamp::now() + SignedDuration::from_mins(10);
-        let date = now
-            .strftime("date: %a, %d %b %Y %H:%M:%S GMT\r\n")
-            .to_string();
-        let oldest = (now - SignedDuration::from_mins(5))
-            .strftime("%Y%m%dT%H%M%SZ")
-            .to_string();
-        if request.header("x-amz-date") < Some(&oldest) {
-            noted.store(true, Ordering::Relaxed);
-            return error(403, "RequestTimeTooSkewed", &date);
-        }
-        request.forward()
-    });
-    tiered.fill(TOPIC, *end, *end + STEP);
-    *end += STEP;
-    assert!(refused.load(Ordering::Relaxed));
-    tiered.relay.heal();
-}
-
-fn orphans_fill_several_pages(tiered: &Tiered) {
-    // The random part of a name begins with the tag of its writer.
-    let segment = tiered.segments(TOPIC).remove(0);
-    let tag = &segment.rsplit_once('-').expect("a name").1[..8];
-    // No cleaning until all are there.
-    tiered.relay.set(|_| error(503, "SlowDown", ""));
-    tiered.s3.put(
-        &format!("{}{:020}-{tag}0000[1000-2100].log", tiered.prefix(TOPIC), 7),
-        b"orphan",
-    );
-    let paged = Arc::new(AtomicBool::new(false));
-    let noted = paged.clone();
-    tiered.relay.set(move |request| {
-        let is_next_page = request.is("GET", "continuation-token") || request.is("GET", "&marker=");
-        noted.fetch_or(is_next_page, Ordering::Relaxed);
-        request.forward()
-    });
-    wait_for("a second page", DEADLINE, || {
-        holds(paged.load(Ordering::Relaxed), "none")
-    });
 }
 
 #[test]

@@ -61,7 +61,6 @@ const TESTS: [(&str, &[&str]); 6] = [
             "tests/tests/it/balancer.rs",
             "tests/tests/it/client_metrics.rs",
             "tests/tests/it/connections.rs",
-            "tests/tests/it/copies.rs",
             "tests/tests/it/damage.rs",
             "tests/tests/it/follower_reads.rs",
             "tests/tests/it/gateway_rest.rs",
@@ -75,6 +74,7 @@ const TESTS: [(&str, &[&str]); 6] = [
             "tests/tests/it/security/listeners.rs",
             "tests/tests/it/security/services.rs",
             "tests/tests/it/tier/keeping/compacted.rs",
+            "tests/tests/long/copies.rs",
         ],
     ),
 ];

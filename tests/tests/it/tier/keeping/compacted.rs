@@ -1,5 +1,8 @@
 //! Compacted topics are backed up without any config, and come back at their offsets.
 
+use chronik_tests::s3::relay::error;
+use chronik_tests::tiered::delete_records;
+
 use super::*;
 
 const TOPIC: &str = "_schemas";
