@@ -22,8 +22,8 @@ run: ## build, then run a whole cluster on this machine (Ctrl-C stops it)
 test: ## what every change must pass
 	scripts/test.sh
 
-test-all: ## test, and what takes longer: Jaeger, images, Kafka, broken brokers, Streams and Connect, rolling restart, 10,000 partitions
-	scripts/test-all.sh
+test-all: ## test, and what takes longer: Jaeger, images, Kafka, broken brokers, Streams and Connect, rolling restart, 10,000 partitions; ARGS="long|checker" runs the parts that match
+	scripts/test-all.sh '$(ARGS)'
 
 figures: ## what test-all only watches, held to its goals: 10,000 partitions, catch-up, compaction, replication lag, the S3 tier; wants a quiet machine
 	scripts/figures.sh

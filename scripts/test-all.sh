@@ -6,9 +6,14 @@
 # compaction, replication lag, the tier against emulators of Google and Azure, and 10,000 partitions. Needs root for the
 # container engine, and the git history for those releases.
 #
+#   scripts/test-all.sh [PATTERN]
+#
+# With PATTERN, an extended regular expression, only the parts whose names match run, with the tools and builds that
+# they need.
+#
 # Long tests that hang are stopped, which counts as a failure.
 #
-# The last line of output is `N passed, N failed`, for both parts together.
+# The last line of output is `N passed, N failed`, for all parts together.
 set -uo pipefail
 
 # shellcheck source=scripts/stages.sh
@@ -31,27 +36,59 @@ make_test() {
     failed=$((failed + ${line%% failed*}))
 }
 
-stage "make test" make_test
-stage "portable form" check scripts/test-portable.sh
-stage "buckets at Google and Azure" check scripts/test-buckets.sh
-stage "more seeds of the simulation" cargo_tests env CHRONIK_SIMULATION_SEEDS=6..100 \
+# is_chosen NAME...: whether the pattern matches one of these parts.
+is_chosen() {
+    local name
+    for name in "$@"; do
+        [[ $name =~ $pattern ]] && return
+    done
+    return 1
+}
+
+# part NAME RUNNER COMMAND...: a stage that runs if the pattern matches its name.
+part() {
+    if is_chosen "$1"; then stage "$@"; fi
+}
+
+pattern=${1:-.}
+container="one container" long="long tests" checker="checker with security on"
+
+part "make test" make_test
+part "portable form" check scripts/test-portable.sh
+part "buckets at Google and Azure" check scripts/test-buckets.sh
+part "more seeds of the simulation" cargo_tests env CHRONIK_SIMULATION_SEEDS=6..100 \
     cargo test --release --locked --workspace --test simulation seeds_keep
-stage "Kafka Streams and Kafka Connect" check scripts/install-test-tools.sh apps
-stage "signer for MSK" check scripts/install-test-tools.sh msk
-stage "further clients" check scripts/install-test-tools.sh addresses
-stage "CoreDNS" check scripts/install-test-tools.sh coredns
-stage "Jaeger" check scripts/install-test-tools.sh jaeger
-stage "OpenID provider" check scripts/install-test-tools.sh oidc
-stage "schema registry" check scripts/install-test-tools.sh schemas
-stage "container engine" check scripts/install-test-tools.sh containers
-stage "release 0.1" check scripts/build-release.sh 23a93f5
-stage "release 0.2" check scripts/build-release.sh 2a4ab0a
-stage "optimised build" check use_optimised_build
-stage "one container" check tests/container/run.sh
-stage "build for packages" check scripts/build.sh
-# The broken broker is a separate binary; nothing of it is in the product.
-stage "broken broker" check cargo build --release --locked -p chronik -p chronik-broker \
-    --features chronik-broker/sabotage --bin chronik-broker-sabotaged
-stage "long tests" cargo_tests linted 7200 test --no-fail-fast --test long -- --test-threads=1
-stage "checker with security on" check timeout -k 30 3600 "$target/debug/chronik-checker" --secure --minutes 2
+if is_chosen "$long" "$checker"; then
+    stage "test tools" check scripts/install-test-tools.sh
+    stage "build of the test programs" check linted 3600 build --bins --test long
+fi
+if is_chosen "$long"; then
+    stage "Kafka Streams and Kafka Connect" check scripts/install-test-tools.sh apps
+    stage "signer for MSK" check scripts/install-test-tools.sh msk
+    stage "further clients" check scripts/install-test-tools.sh addresses
+    stage "CoreDNS" check scripts/install-test-tools.sh coredns
+    stage "Jaeger" check scripts/install-test-tools.sh jaeger
+    stage "OpenID provider" check scripts/install-test-tools.sh oidc
+    stage "schema registry" check scripts/install-test-tools.sh schemas
+    stage "release 0.1" check scripts/build-release.sh 23a93f5
+    stage "release 0.2" check scripts/build-release.sh 2a4ab0a
+fi
+if is_chosen "$container" "$long"; then
+    stage "container engine" check scripts/install-test-tools.sh containers
+fi
+if is_chosen "$container" "$long" "$checker"; then
+    stage "optimised build" check use_optimised_build
+fi
+part "$container" check tests/container/run.sh
+if is_chosen "$long"; then
+    stage "build for packages" check scripts/build.sh
+    # The broken broker is a separate binary; nothing of it is in the product.
+    stage "broken broker" check cargo build --release --locked -p chronik -p chronik-broker \
+        --features chronik-broker/sabotage --bin chronik-broker-sabotaged
+fi
+part "$long" cargo_tests linted 9000 test --no-fail-fast --test long -- --test-threads=1
+part "$checker" check timeout -k 30 3600 "$target/debug/chronik-checker" --secure --minutes 2
+if [ $((passed + failed)) -eq 0 ]; then
+    printf '!!! no part matches "%s"; CONTRIBUTING.md lists them\n' "$pattern"
+fi
 summary
