@@ -35,7 +35,7 @@ pub use self::before_restores::EarlierImages;
 use self::deletions::Deletions;
 pub use self::holdings::HoldingsRequest;
 use self::open::{close_one, open_logs, open_one};
-use self::plan::{Logs, Opened, Plan, Trust, plan, trust};
+use self::plan::{Logs, Opened, Plan, Trust, note_adopted, plan, trust};
 use crate::controller_client::{ClusterView, ControllerClient};
 use crate::leadership::{Assigned, GroupEvent};
 use crate::peers::Peers;
@@ -179,6 +179,9 @@ impl Reconciler {
         let is_other_registered = &options.upkeep.is_other_registered;
         is_other_registered.send_if_modified(|was| std::mem::replace(was, is_other) != is_other);
         let outdated = self.before_restores.follow(&view.image).await;
+        if view.image.restored_at() != self.assignment.groups().image().restored_at() {
+            self.done = None;
+        }
         let change = self.assignment.apply(&view.image, outdated);
         options
             .peers
@@ -191,6 +194,9 @@ impl Reconciler {
             return true;
         }
         self.done = None;
+        if trust == Trust::Full {
+            note_adopted(&view.image, self.assignment.wanted(), &mut self.logs);
+        }
         let running = self
             .running
             .iter()

@@ -244,6 +244,40 @@ fn a_forgotten_replica_that_was_recovered_is_deleted_after_a_move() {
 }
 
 #[test]
+fn a_forgotten_replica_that_was_adopted_is_deleted_after_a_move() {
+    let restored = |replicas: &[ReplicaId], revision| {
+        let mut image = image(&[(7, replicas), (8, &[replica(2, 5)])]);
+        image.restores.push(Restore {
+            backup_revision: 10,
+            revision: 100,
+        });
+        image.revision = revision;
+        elect(&mut image, 1);
+        image
+    };
+    // Both were opened after the backup. The registration adopts only the first.
+    let opened = Opened {
+        incarnation: 20,
+        revision: 25,
+        leadership: Uuid::nil(),
+    };
+    let mut logs: Logs = [7, 8].map(|id| (RaftGroupId(id), Some(opened))).into();
+    let adopted = restored(&[replica(1, 20), replica(2, 5)], 110);
+    note_adopted(&adopted, &wanted(&adopted, BrokerId(1)), &mut logs);
+    let mut index = GroupIndex::default();
+    index.follow(&restored(&[replica(3, 120), replica(2, 5)], 130));
+    let moved = plan(
+        &index,
+        &BTreeMap::new(),
+        &HashMap::new(),
+        &logs,
+        Trust::Full,
+    );
+    assert_eq!(moved.delete, [(RaftGroupId(7), MOVED)]);
+    assert_eq!(moved.kept, [RaftGroupId(8)].into());
+}
+
+#[test]
 fn the_only_replica_does_not_start_again_at_offset_zero() {
     let mut image = image(&[(7, &[replica(1, 9)])]);
     assert_eq!(check(&image, &[], &[], Trust::Full).open, groups(&[7]));

@@ -70,6 +70,22 @@ pub fn trust(view: &ClusterView, broker_id: BrokerId, incarnation: Uuid) -> Trus
     }
 }
 
+/// A registration after a restore adopts forgotten replicas, which keep running. Records that this history assigns
+/// them, so that a later move deletes their logs. Only for a fully trusted image.
+pub fn note_adopted(image: &ClusterImage, wanted: &BTreeMap<RaftGroupId, Wanted>, logs: &mut Logs) {
+    for (group, opened) in logs {
+        if let Some(opened) = opened
+            && image.is_forgotten(opened.revision)
+            && wanted
+                .get(group)
+                .is_some_and(|wanted| wanted.replica_id.incarnation == opened.incarnation)
+        {
+            opened.revision = image.revision;
+            opened.leadership = image.leadership_at(image.revision);
+        }
+    }
+}
+
 /// Compares what should run with what runs and what is on disk.
 pub fn plan(
     groups: &GroupIndex,
