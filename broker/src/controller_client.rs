@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use chronik_client::names::Names;
 use chronik_client::{
-    CALL_TIMEOUT, Joins, Member, Registered, SecurityReporter, Session, SessionThread, Sessions,
-    rpc,
+    CALL_TIMEOUT, COUNTER_HEADER, Joins, LAST_EPOCH_HEADER, Member, Registered, SecurityReporter,
+    Session, SessionThread, Sessions, is_clone_refusal, rpc, with_number,
 };
 use chronik_proto::v1;
 use chronik_service::tls::ProcessTls;
@@ -22,7 +22,7 @@ use chronik_types::id::{BrokerId, RaftGroupId};
 use chronik_types::members::MemberId;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tonic::{Response, Status};
+use tonic::Status;
 use tracing::info;
 use uuid::Uuid;
 
@@ -92,6 +92,10 @@ struct Broker {
     view: watch::Receiver<ClusterView>,
     /// The last revision that `reconcile` has fully applied.
     acted_revision: Arc<AtomicU64>,
+    /// Of the last session of this process; 0 before the first.
+    last_epoch: Arc<AtomicU64>,
+    /// Rises by random steps, so that of two copies of this process one falls behind.
+    counter: Arc<AtomicU64>,
     cloned: CancellationToken,
 }
 
@@ -126,6 +130,8 @@ impl ControllerClient {
             saved_incarnations: Arc::new(saved),
             view: client.view(),
             acted_revision: Arc::default(),
+            last_epoch: Arc::default(),
+            counter: Arc::new(AtomicU64::new(1)),
             cloned: CancellationToken::new(),
         };
         Ok(Self {
@@ -159,7 +165,8 @@ impl ControllerClient {
         self.broker.registration.clone()
     }
 
-    /// Cancelled once another process is known to run as this broker, if this one has logs. It never registers then.
+    /// Cancelled once another process is known to run as this broker, if this one has logs or has had a session. It
+    /// never registers then.
     pub fn cloned(&self) -> CancellationToken {
         self.broker.cloned.clone()
     }
@@ -266,13 +273,16 @@ impl Member for Broker {
             level_max: ClusterLevel::TOP.0,
             build: Some(chronik_client::own_build()),
         };
-        let has_logs = !request.held_replicas.is_empty();
+        let last_epoch = self.last_epoch.load(Ordering::Relaxed);
+        let has_served = last_epoch > 0 || !request.held_replicas.is_empty();
+        let request = with_number(request, LAST_EPOCH_HEADER, last_epoch);
         let answer = controller.register_broker(request).await;
-        if has_logs && answer.as_ref().is_err_and(chronik_client::is_clone_refusal) {
+        if has_served && answer.as_ref().is_err_and(is_clone_refusal) {
             self.cloned.cancel();
         }
         let answer = answer?.into_inner();
         let (broker_id, broker_epoch) = (broker.broker_id.0, answer.broker_epoch);
+        self.last_epoch.store(broker_epoch, Ordering::Relaxed);
         info!(broker_id, broker_epoch, "broker registered");
         Ok(Registered {
             session: BrokerEpoch(broker_epoch),
@@ -300,8 +310,19 @@ impl Member for Broker {
             level_max: ClusterLevel::TOP.0,
             build: Some(chronik_client::own_build()),
         };
+        let counter = self.counter.load(Ordering::Relaxed);
+        let request = with_number(request, COUNTER_HEADER, counter);
         let answer = controller.broker_heartbeat(request).await;
-        answer.map(Response::into_inner).map(|beat| !beat.fenced)
+        if answer.as_ref().is_err_and(is_clone_refusal) {
+            self.cloned.cancel();
+        }
+        let is_live = !answer?.into_inner().fenced;
+        // Only an accepted heartbeat counts, or a copy that is cut off would overtake the process that serves.
+        if is_live {
+            let step = 1 + (Uuid::new_v4().as_u64_pair().1 & 0xffff);
+            self.counter.fetch_add(step, Ordering::Relaxed);
+        }
+        Ok(is_live)
     }
 }
 

@@ -190,6 +190,8 @@ impl Running {
     /// Runs until `stop` is cancelled, then shuts down cleanly. If something fails, it stops at once with an error.
     pub async fn run_until(mut self, stop: CancellationToken) -> anyhow::Result<()> {
         let (failed, cloned) = (self.storage.failed(), self.client.cloned());
+        let resumed = self.peers.folder().resumed();
+        let cloned = cloned.run_until_cancelled(resumed.cancelled());
         // The folder of a broker that was down during `finalize` still has the old level.
         let mut view = self.client.view();
         let outdated = async move {
@@ -209,7 +211,7 @@ impl Running {
                 self.abort();
                 anyhow::bail!("the cluster is at level {level}, which needs a later release")
             }
-            () = cloned.cancelled() => {
+            _ = cloned => {
                 // Both would lead the partitions that have one replica, and acknowledge different records.
                 self.abort();
                 Err(crate::disk::folder_owner::mark_cloned(&self.data_dir, self.broker_id))

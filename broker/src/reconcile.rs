@@ -17,6 +17,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use chronik_storage::Storage;
 use chronik_telemetry::step::Step;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
@@ -98,6 +99,20 @@ pub struct Reconciler {
 
 impl Reconciler {
     pub fn new(options: ReconcileOptions) -> anyhow::Result<Self> {
+        let saved = options.client.view().borrow().image.clone();
+        let own = options.client.registration();
+        // A copy of a whole disk looks like the disk after a reboot. At another address, the original may still work
+        // with some of the peers.
+        if saved.brokers.get(&options.broker_id).is_some_and(|last| {
+            last.rpc_address != own.rpc_address
+                && have_same_lock(last.incarnation_id, options.incarnation) == Some(false)
+        }) {
+            warn!(
+                "data folder has moved and may be a copy: its replicas are compared with the others"
+            );
+            let marked = options.storage.mark_all_incomplete();
+            marked.context("cannot mark the logs of a moved data folder")?;
+        }
         let groups = options.storage.group_ids().into_iter();
         Ok(Self {
             assignment: Assignment::new(options.broker_id),

@@ -31,6 +31,8 @@ pub struct Liveness {
     lost_ids: HashMap<GatewaySession, Instant>,
     /// Refused processes by their incarnation ids, while the session lasts that keeps them out.
     refused: HashMap<Uuid, Refused>,
+    /// The process of each broker, and the highest counter of its heartbeats in any of its sessions.
+    counters: HashMap<BrokerId, (Uuid, u64)>,
 }
 
 #[derive(Debug)]
@@ -58,6 +60,7 @@ impl Liveness {
             last_renewal: None,
             lost_ids: HashMap::new(),
             refused: HashMap::new(),
+            counters: HashMap::new(),
             pulse_due: None,
         }
     }
@@ -116,6 +119,17 @@ impl Liveness {
             refused.renewal_count = HEARTBEATS_OF_PROOF.min(refused.renewal_count + 1);
         }
         refused.renewal_count == HEARTBEATS_OF_PROOF
+    }
+
+    /// Notes the counter of a heartbeat; 0 is none. Returns `false` if a higher one has arrived. A process waits for
+    /// no answer to its older heartbeats, so only a copy of its memory can receive such a refusal.
+    pub fn count_heartbeat(&mut self, broker_id: BrokerId, process: Uuid, counter: u64) -> bool {
+        let highest = self.counters.entry(broker_id).or_insert((process, counter));
+        let is_highest = highest.0 != process || highest.1 <= counter;
+        if is_highest {
+            *highest = (process, counter);
+        }
+        is_highest || counter == 0
     }
 
     pub fn renew_gateway(&mut self, session: &GatewaySession, now: Instant) {

@@ -2,6 +2,7 @@
 //!
 //! Invariant: the WAL position of a folder never falls. Peers return the last one that they heard in their hello, so a
 //! broker that was started on an older copy of its folder marks its logs before it exchanges a vote with such a peer.
+//! A process that was resumed from a snapshot of its memory stops instead.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +11,7 @@ use chronik_storage::Storage;
 use chronik_types::id::BrokerId;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use tracing::error;
 use uuid::Uuid;
 
@@ -21,6 +23,9 @@ pub struct DataFolder {
     /// The WAL position with which this process started.
     start_position: u64,
     heard: Mutex<BTreeMap<BrokerId, v1::FolderPosition>>,
+    /// The last position that this process has sent to each peer in an answer.
+    reported: Mutex<BTreeMap<BrokerId, u64>>,
+    resumed: CancellationToken,
     is_full: watch::Sender<bool>,
     is_stale: watch::Sender<bool>,
 }
@@ -33,6 +38,8 @@ impl DataFolder {
         DataFolder {
             start_position: storage.wal_position(),
             heard: Mutex::new(heard.collect()),
+            reported: Mutex::default(),
+            resumed: CancellationToken::new(),
             is_full: watch::Sender::new(storage.is_full()),
             is_stale: watch::Sender::new(false),
             storage: Some(storage),
@@ -67,6 +74,19 @@ impl DataFolder {
         self.storage.as_ref().map_or(0, Storage::wal_position)
     }
 
+    /// Cancelled when a peer has proved that a copy of this process, with its memory, has written more.
+    pub(crate) fn resumed(&self) -> CancellationToken {
+        self.resumed.clone()
+    }
+
+    /// The WAL position. Call it before an answer with that position, or an earlier one, is sent to `peer`.
+    pub(crate) fn report(&self, peer: BrokerId) -> u64 {
+        let mut reported = self.reported.lock();
+        let position = self.wal_position();
+        reported.insert(peer, position);
+        position
+    }
+
     /// The folder's part of a hello to `peer`.
     pub(crate) fn hello(&self, peer: BrokerId) -> Option<v1::FolderHello> {
         let storage = self.storage.as_ref()?;
@@ -78,8 +98,8 @@ impl DataFolder {
         })
     }
 
-    /// Compares the folder with what the peer heard from an earlier process than this one, `incarnation`. False: the
-    /// folder is stale and could not be marked, so the connection must not be used.
+    /// Compares the folder with what the peer has heard. `incarnation` is this process. False: the connection must not
+    /// be used, because this process is a copy, or the folder is stale and could not be marked.
     pub(crate) fn check(&self, hello: &v1::PeerHello, incarnation: Uuid) -> bool {
         let heard = hello
             .folder
@@ -88,10 +108,17 @@ impl DataFolder {
         let (Some(storage), Some(heard)) = (&self.storage, heard) else {
             return true;
         };
+        let peer = BrokerId(hello.broker_id);
+        if heard.incarnation_id == uuid_bytes(incarnation) {
+            let reported = self.reported.lock().get(&peer).copied();
+            if reported.unwrap_or(0) < heard.wal_position {
+                self.resumed.cancel();
+            }
+            return !self.resumed.is_cancelled();
+        }
         let is_stale = heard.storage_id == uuid_bytes(storage.storage_id())
-            && heard.incarnation_id != uuid_bytes(incarnation)
             && heard.wal_position > self.start_position;
-        !is_stale || self.found_stale(BrokerId(hello.broker_id))
+        !is_stale || self.found_stale(peer)
     }
 
     /// Marks all logs as incomplete, and returns whether they are. Blocks for a write, but only once: a folder loses
@@ -129,6 +156,14 @@ impl DataFolder {
             wal_position: folder.wal_position,
         };
         self.heard().insert(peer, position);
+    }
+
+    /// Makes the next hello to `peer` prove that its folder is stale. Returns `false` if the last hello did so already.
+    pub(crate) fn declare_stale(&self, peer: BrokerId) -> bool {
+        self.heard().get_mut(&peer).is_some_and(|heard| {
+            heard.incarnation_id = Default::default();
+            std::mem::replace(&mut heard.wal_position, u64::MAX) != u64::MAX
+        })
     }
 
     /// Records the position in a pong.

@@ -55,13 +55,19 @@ enum DialError {
     NoHello,
     #[error("two connections reached different processes")]
     OtherProcess,
+    #[error("two processes have answered as that broker: stop one for good, and restart the other")]
+    Replaced,
+    #[error("the peer is back on an earlier data folder, and must mark its logs first")]
+    ReplacedFolder,
     #[error("a connection's task ended: {0}")]
     Task(#[from] tokio::task::JoinError),
     #[error("no frames for {0:?}")]
     Silent(Duration),
     #[error("this broker's disk is stuck")]
     DiskStuck,
-    #[error("this broker's data folder is stale and cannot be marked")]
+    #[error(
+        "this broker is a copy of another process, or its data folder is stale and cannot be marked"
+    )]
     StaleFolder,
 }
 
@@ -234,6 +240,39 @@ mod tests {
             let opened = (address == "open").then_some(frames);
             Box::pin(async { opened.ok_or(ConnectError::Refused) })
         }
+    }
+
+    #[test]
+    fn a_link_never_returns_to_a_process_after_one_with_another_folder() {
+        let link = Link::new(
+            BrokerId(2),
+            watch::Sender::default(),
+            Arc::default(),
+            1 << 20,
+            Default::default(),
+        );
+        let [original, clone] = ["a", "b"].map(chronik_types::incarnation::under_lock);
+        for process in [original, original, clone] {
+            assert!(!link.was_replaced(original));
+            link.connected(&[], process, false);
+        }
+        link.set_state(LinkState::Refused);
+        assert!(link.was_replaced(original) && link.is_clone(original));
+        assert!(!link.was_replaced(clone) && !link.is_clone(clone));
+
+        // A restart on the original folder is accepted after a hello that has declared it stale.
+        let restarted = chronik_types::incarnation::under_lock("a");
+        assert!(!link.was_replaced(restarted) && link.has_replaced_folder(restarted));
+        link.greeted(&v1::PeerHello {
+            broker_id: 2,
+            folder: Some(v1::FolderHello::default()),
+            ..Default::default()
+        });
+        assert!(link.folder.declare_stale(BrokerId(2)));
+        assert!(!link.folder.declare_stale(BrokerId(2)));
+        assert_eq!(link.folder.positions().positions[0].wal_position, u64::MAX);
+        link.connected(&[], restarted, false);
+        assert!(!link.has_replaced_folder(restarted) && link.was_replaced(clone));
     }
 
     #[tokio::test]

@@ -100,6 +100,10 @@ async fn serve(peers: Peers, mut inbound: Frames, queue: Arc<FrameQueue>) {
                         return;
                     }
                 };
+                // The link may have reached another process since the hello.
+                if inbound_peer.as_ref().is_some_and(InboundPeer::is_clone) {
+                    return;
+                }
                 silence.frame_arrived(Instant::now());
                 for message in frame.messages {
                     let Some(message) = message.message else { continue };
@@ -108,8 +112,6 @@ async fn serve(peers: Peers, mut inbound: Frames, queue: Arc<FrameQueue>) {
                             Some(peer) => inbound_peer = Some(peer),
                             None => return,
                         },
-                        // The registered process may have been silent at the hello.
-                        Some(peer) if matches!(message, Message::Ping(_)) && peer.is_clone() => return,
                         Some(peer) => if let Err(error) = peer.receive(message, &mut requests) {
                             warn!(peer = peer.broker.0, %error, "peer stream closed: invalid message");
                             return;
@@ -169,6 +171,7 @@ fn hello(peers: &Peers, message: Message, queue: &Arc<FrameQueue>) -> Option<Inb
         shard_count: peers.inner.connector.shard_count() as u32,
         connection: hello.connection,
     };
+    peers.folder().report(broker);
     queue.push_control(Message::Hello(answer)).ok()?;
     Some(InboundPeer {
         peers: peers.clone(),
@@ -231,7 +234,7 @@ impl InboundPeer {
                 let pong = v1::PeerPong {
                     sequence: ping.sequence,
                     unreached: self.peers.reports_unreachable(self.broker),
-                    wal_position: self.peers.folder().wal_position(),
+                    wal_position: self.peers.folder().report(self.broker),
                     is_disk_full: self.peers.folder().is_full(),
                 };
                 let _ = self.queue.push_control(Message::Pong(pong));
@@ -278,6 +281,7 @@ impl InboundPeer {
         self.sessions.insert(id, sender);
         let answers = Answers {
             peers: self.peers.clone(),
+            link: self.link.clone(),
             broker: self.broker,
             incarnation: self.incarnation,
             queue: self.queue.clone(),
@@ -330,6 +334,7 @@ impl InboundPeer {
 /// Sends Raft's results of one session to the peer.
 struct Answers {
     peers: Peers,
+    link: Arc<Link>,
     broker: BrokerId,
     incarnation: Uuid,
     queue: Arc<FrameQueue>,
@@ -347,6 +352,10 @@ impl Answers {
                 Ok(result) => result,
                 Err(Stopped(why)) => return self.error(session_id, &why),
             };
+            // Its successor may have asked for the end of this log before the entries arrived.
+            if self.link.is_clone(self.incarnation) {
+                return self.error(session_id, "another process has that broker id");
+            }
             if !recorded && result.is_ok() {
                 recorded = true;
                 let (broker, incarnation) = (self.broker, self.incarnation);

@@ -60,10 +60,10 @@ impl LinkStatus {
         self.state == LinkState::Up
     }
 
-    /// Whether `process` is a clone: the one that answers at the peer's registered address has another folder's lock.
+    /// Whether `process` is a clone: the one that last answered at the peer's registered address has another folder's
+    /// lock. Silence changes nothing, so this broker never works with two processes of one peer.
     pub fn is_clone(&self, process: Uuid) -> bool {
-        let registered = self.incarnation.filter(|_| self.is_answered());
-        registered.and_then(|id| have_same_lock(id, process)) == Some(false)
+        self.incarnation.and_then(|id| have_same_lock(id, process)) == Some(false)
     }
 
     /// Whether the peer answers this broker.
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_is_a_clone_while_another_one_answers_at_the_registered_address() {
+    fn a_process_is_a_clone_if_another_one_answered_last_at_the_registered_address() {
         let [registered, restarted, clone] =
             ["a", "a", "b"].map(chronik_types::incarnation::under_lock);
         let status = |state| LinkStatus {
@@ -133,7 +133,9 @@ mod tests {
         assert!(status(LinkState::Up).is_clone(clone));
         assert!(!status(LinkState::Up).is_clone(registered));
         assert!(!status(LinkState::Up).is_clone(restarted));
-        assert!(!status(LinkState::Refused).is_clone(clone));
+        assert!(status(LinkState::Silent).is_clone(clone));
+        assert!(status(LinkState::Refused).is_clone(clone));
+        assert!(!LinkStatus::UNKNOWN.is_clone(clone));
     }
 
     #[test]

@@ -8,7 +8,7 @@ mod gateways;
 use std::pin::Pin;
 use std::time::Duration;
 
-use chronik_client::{as_clone_refusal, rpc};
+use chronik_client::{COUNTER_HEADER, LAST_EPOCH_HEADER, as_clone_refusal, number_in, rpc};
 use chronik_proto::v1::sessions_server::Sessions;
 use chronik_proto::{uuid, v1};
 use chronik_types::epoch::{BrokerEpoch, LeaderEpoch, PartitionEpoch};
@@ -48,6 +48,7 @@ impl SessionsRpc {
 
     async fn register_broker_here(
         &self,
+        last_epoch: u64,
         request: v1::RegisterBrokerRequest,
     ) -> Result<v1::RegisterBrokerResponse, Status> {
         let _admission = self.controller.admission().read().await;
@@ -75,12 +76,21 @@ impl SessionsRpc {
         check_length("rack", request.rack.as_deref().unwrap_or("none"))?;
         let incarnation_id =
             uuid("incarnation_id", &request.incarnation_id).map_err(error::invalid)?;
+        let other = image.brokers.get(&broker_id);
+        let other = other.filter(|holder| holder.incarnation_id != incarnation_id);
+        let same_lock =
+            other.and_then(|holder| have_same_lock(holder.incarnation_id, incarnation_id));
+        // This process has run both before and after the registration of the other one.
+        let was_replaced =
+            other.is_some_and(|holder| (1..holder.broker_epoch.0).contains(&last_epoch));
+        if was_replaced && same_lock == Some(false) {
+            return Err(refuse_clone(broker_id));
+        }
         // Only a proof that the registered process has ended cuts its session short. Before 0.3, that is its port.
-        if let Some(holder) = image.brokers.get(&broker_id)
+        // A copy of a machine's memory names the same lock, so that is no proof about a later process.
+        if let Some(holder) = other
             && !holder.fenced
-            && holder.incarnation_id != incarnation_id
-            && !have_same_lock(holder.incarnation_id, incarnation_id)
-                .unwrap_or(holder.rpc_address == request.rpc_address)
+            && (was_replaced || !same_lock.unwrap_or(holder.rpc_address == request.rpc_address))
         {
             let refusal = Status::already_exists(format!(
                 "broker id {broker_id} is in use by another process with another data folder, or with a copy of \
@@ -165,6 +175,7 @@ impl SessionsRpc {
 
     async fn broker_heartbeat_here(
         &self,
+        counter: u64,
         request: v1::BrokerHeartbeatRequest,
     ) -> Result<v1::BrokerHeartbeatResponse, Status> {
         self.controller.metrics().broker_heartbeat();
@@ -177,6 +188,15 @@ impl SessionsRpc {
         let image = self.controller.image();
         let broker = image.brokers.get(&session.broker_id);
         let live = broker.is_some_and(|b| !b.fenced && b.broker_epoch == session.broker_epoch);
+        if let Some(broker) = broker.filter(|_| live)
+            && !self.controller.liveness().count_heartbeat(
+                broker.broker_id,
+                broker.incarnation_id,
+                counter,
+            )
+        {
+            return Err(refuse_clone(broker.broker_id));
+        }
         if live && request.shutting_down {
             let command = Command::FenceBrokers {
                 brokers: vec![session],
@@ -259,6 +279,12 @@ impl SessionsRpc {
     }
 }
 
+fn refuse_clone(broker_id: BrokerId) -> Status {
+    as_clone_refusal(Status::already_exists(format!(
+        "another process has run as broker {broker_id} at the same time"
+    )))
+}
+
 /// The broker would take the markers of transactions for data.
 fn without_transactions() -> Status {
     Status::failed_precondition(
@@ -304,9 +330,10 @@ fn outcome_to_wire(outcome: ReportOutcome) -> v1::partition_report_result::Outco
 
 type Answer<'b, T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send + 'b>>;
 
-/// Defines the handler of one call: runs it here if this controller leads, else forwards it to the leader.
+/// Defines the handler of one call: runs it here if this controller leads, else forwards it to the leader. With a
+/// header, the number in it is the first argument.
 macro_rules! decided_by_leader {
-    ($name:ident, $here:ident, $request:ty, $response:ty) => {
+    ($name:ident, $here:ident, $request:ty, $response:ty $(, $header:ident)?) => {
         // What `async_trait` generates for an `async fn`; it does not look into macros.
         fn $name<'a, 'b>(&'a self, request: Request<$request>) -> Answer<'b, $response>
         where
@@ -316,7 +343,7 @@ macro_rules! decided_by_leader {
             Box::pin(async move {
                 match self.controller.route(&request, Duration::ZERO).await? {
                     Route::Local => {
-                        let response = self.$here(request.into_inner()).await?;
+                        let response = self.$here($(number_in(&request, $header),)? request.into_inner()).await?;
                         Ok(self.controller.respond(response))
                     }
                     Route::Remote(remote) => {
@@ -338,13 +365,15 @@ impl Sessions for SessionsRpc {
         register_broker,
         register_broker_here,
         v1::RegisterBrokerRequest,
-        v1::RegisterBrokerResponse
+        v1::RegisterBrokerResponse,
+        LAST_EPOCH_HEADER
     );
     decided_by_leader!(
         broker_heartbeat,
         broker_heartbeat_here,
         v1::BrokerHeartbeatRequest,
-        v1::BrokerHeartbeatResponse
+        v1::BrokerHeartbeatResponse,
+        COUNTER_HEADER
     );
     decided_by_leader!(
         report_partitions,

@@ -1,6 +1,7 @@
 //! Controllers from before a restore, controllers that are behind their brokers, ids with a gap, and clones.
 
 use axum::http::Method;
+use chronik_client::{COUNTER_HEADER, LAST_EPOCH_HEADER, is_clone_refusal, with_number};
 use chronik_controller::backup::restore;
 use chronik_controller::config::Config;
 use chronik_controller::controller::Role;
@@ -294,6 +295,58 @@ async fn a_refusal_says_when_the_registered_broker_has_run_at_the_same_time() {
     for is_proven in [false, false, true] {
         sessions.broker_heartbeat(beat()).await.unwrap();
         let refusal = sessions.register_broker(clone.clone()).await.unwrap_err();
-        assert_eq!(chronik_client::is_clone_refusal(&refusal), is_proven);
+        assert_eq!(is_clone_refusal(&refusal), is_proven);
+    }
+}
+
+#[tokio::test]
+async fn a_process_that_was_replaced_never_registers_again() {
+    let group = Group::start(1).await;
+    group.leader().await;
+    let mut sessions = group.sessions(0);
+    let process = |lock| registration(1, under_lock(lock), Uuid::from_u128(3));
+    let (original, mut epochs) = (process("original"), Vec::new());
+    for request in [original.clone(), process("copy")] {
+        let session = sessions.register_broker(request).await.unwrap();
+        let epoch = session.into_inner().broker_epoch;
+        let leaving = v1::BrokerHeartbeatRequest {
+            shutting_down: true,
+            ..heartbeat(1, epoch, 0)
+        };
+        sessions.broker_heartbeat(leaving).await.unwrap();
+        epochs.push(epoch);
+    }
+    let again = with_number(original, LAST_EPOCH_HEADER, epochs[0]);
+    let refusal = sessions.register_broker(again).await.unwrap_err();
+    assert!(is_clone_refusal(&refusal));
+
+    // After a snapshot with memory, a restart on one machine names the lock of the process on the other.
+    let (first, restarted) = (process("original"), process("original"));
+    let session = sessions.register_broker(first.clone()).await.unwrap();
+    sessions.register_broker(restarted).await.unwrap();
+    let again = with_number(first, LAST_EPOCH_HEADER, session.get_ref().broker_epoch);
+    let refusal = sessions.register_broker(again).await.unwrap_err();
+    assert_eq!(refusal.code(), Code::AlreadyExists);
+}
+
+#[tokio::test]
+async fn of_two_processes_in_one_session_the_one_with_the_lower_counter_is_refused() {
+    let group = Group::start(1).await;
+    group.leader().await;
+    let mut sessions = group.sessions(0);
+    // The second process is a restart, which counts from the beginning.
+    for _ in 0..2 {
+        let process = registration(1, under_lock("original"), Uuid::from_u128(3));
+        let session = sessions.register_broker(process).await.unwrap();
+        for (counter, is_clone) in [(5, false), (5, false), (9, false), (0, false), (7, true)] {
+            let beat = heartbeat(1, session.get_ref().broker_epoch, 0);
+            let beat = with_number(beat, COUNTER_HEADER, counter);
+            let refusal = sessions.broker_heartbeat(beat).await.err();
+            assert_eq!(
+                refusal.as_ref().is_some_and(is_clone_refusal),
+                is_clone,
+                "{counter}"
+            );
+        }
     }
 }

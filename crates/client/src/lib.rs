@@ -41,7 +41,10 @@ pub use memory_health::memory_health;
 pub use process_sample::ProcessSampler;
 use rpc::{ClusterIdentity, OwnCluster};
 pub use security_report::SecurityReporter;
-pub use session::{Member, Registered, Session, Sessions, as_clone_refusal, is_clone_refusal};
+pub use session::{
+    COUNTER_HEADER, LAST_EPOCH_HEADER, Member, Registered, Session, Sessions, as_clone_refusal,
+    is_clone_refusal, number_in, with_number,
+};
 use session_thread::SessionPlace;
 pub use session_thread::SessionThread;
 

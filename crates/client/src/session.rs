@@ -11,8 +11,8 @@ use chronik_telemetry::log_limit::Reminder;
 use chronik_types::backoff::Backoff;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::Status;
 use tonic::metadata::MetadataValue;
+use tonic::{Request, Status};
 use tracing::{error, info, warn};
 
 use crate::rpc::{self, TracedChannel};
@@ -26,6 +26,10 @@ const HEARTBEAT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// Marks the refusal of a process that has run at the same time as the registered one.
 const CLONE_HEADER: &str = "chronik-clone";
+/// In a broker's registration: the epoch of the last session of the same process.
+pub const LAST_EPOCH_HEADER: &str = "chronik-last-epoch";
+/// In a broker's heartbeat: a number that the process raises by a random step after each answer.
+pub const COUNTER_HEADER: &str = "chronik-counter";
 
 /// The client for calls of a session.
 pub type Sessions = SessionsClient<TracedChannel>;
@@ -185,6 +189,20 @@ pub fn as_clone_refusal(mut refusal: Status) -> Status {
 
 pub fn is_clone_refusal(refusal: &Status) -> bool {
     refusal.metadata().contains_key(CLONE_HEADER)
+}
+
+pub fn with_number<T>(message: T, header: &'static str, number: u64) -> Request<T> {
+    let mut request = Request::new(message);
+    let value = MetadataValue::from(number);
+    request.metadata_mut().insert(header, value);
+    request
+}
+
+/// 0 from releases before 0.3, which do not send the header.
+pub fn number_in<T>(request: &Request<T>, header: &'static str) -> u64 {
+    let value = request.metadata().get(header);
+    let number = value.and_then(|value| value.to_str().ok()?.parse().ok());
+    number.unwrap_or(0)
 }
 
 /// Calls one controller after the other until one has registered the member.

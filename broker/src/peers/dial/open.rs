@@ -129,11 +129,19 @@ impl Attempt<'_> {
         if hello.broker_id != self.ends.to.0 {
             return Err(DialError::WrongBroker(hello.broker_id));
         }
+        let process = chronik_proto::uuid("incarnation_id", &hello.incarnation_id)
+            .map_err(|_| DialError::NoHello)?;
+        if self.link.was_replaced(process) {
+            return Err(DialError::Replaced);
+        }
+        if self.link.has_replaced_folder(process) && self.link.folder.declare_stale(self.ends.to) {
+            return Err(DialError::ReplacedFolder);
+        }
         if !self.link.folder.check(hello, self.ends.incarnation) {
             return Err(DialError::StaleFolder);
         }
         self.link.greeted(hello);
-        chronik_proto::uuid("incarnation_id", &hello.incarnation_id).map_err(|_| DialError::NoHello)
+        Ok(process)
     }
 
     async fn in_time<T>(

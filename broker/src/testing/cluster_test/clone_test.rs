@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chronik_proto::v1::PartitionError;
+use chronik_proto::v1::{self, PartitionError};
 use chronik_types::id::BrokerId;
 use chronik_types::incarnation::under_lock;
 use chronik_types::offset::Offset;
@@ -56,5 +56,33 @@ async fn an_only_replica_takes_no_record_while_another_folder_is_registered() {
     // An earlier process on the same folder holds nothing up.
     register(Uuid::from_u64_pair(own.as_u64_pair().0, 0));
     cluster.produce_at(&[1], 1, "after").await;
+    cluster.end();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_process_stops_if_a_peer_has_heard_more_from_it_than_it_has_sent() {
+    let (mut cluster, controller) = Cluster::start().await;
+    all_registered(&controller).await;
+    let process = controller.image().brokers[&BrokerId(1)].incarnation_id;
+    let hello = |wal_position| v1::PeerHello {
+        broker_id: 9,
+        folder: Some(v1::FolderHello {
+            last_heard: Some(v1::FolderPosition {
+                incarnation_id: chronik_proto::uuid_bytes(process),
+                wal_position,
+                ..Default::default()
+            }),
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    {
+        let folder = cluster.brokers[&1].peers.folder();
+        let sent = folder.report(BrokerId(9));
+        assert!(folder.check(&hello(sent), process));
+        assert!(!folder.check(&hello(sent + 1), process));
+    }
+    let error = cluster.ended_by_itself(1).await;
+    assert!(error.contains("broker-1/cloned"), "{error}");
     cluster.end();
 }
