@@ -105,9 +105,20 @@ impl TransactionsService {
             version: asked.transaction_version,
             image_revision: asked.image_revision,
         };
-        self.coordinator_now(asked.raft_group_id, asked.arrived_ms)?
-            .ask(|table, now_ms| table.add_partitions(&request, now_ms))
-            .await
+        let coordinator = self.coordinator_now(asked.raft_group_id, asked.arrived_ms)?;
+        let marked = match request.verify_only {
+            true => None,
+            false => {
+                coordinator
+                    .wait_for_markers(&request.transactional_id)
+                    .await
+            }
+        };
+        // The request may have become late while it waited.
+        if self.is_late(asked.arrived_ms) {
+            return Err(TransactionError::Late);
+        }
+        coordinator.add_partitions(&request, marked).await
     }
 
     async fn try_end(

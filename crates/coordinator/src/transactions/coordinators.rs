@@ -2,22 +2,28 @@
 //! whose replica leads serve requests.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::RaftGroupId;
 use chronik_types::topic_name::TRANSACTION_STATE;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use super::add_partitions::AddPartitions;
 use super::config::TransactionConfig;
-use super::endings::{Endings, Unmarked};
+use super::endings::{Endings, Marked, Unmarked};
 use super::error::TransactionError;
 use super::markers::{MarkerTransport, Markers};
 use super::table::{Answer, TransactionTable};
 use super::transaction::{Partitions, Transaction};
 use crate::runtime::hosted::{Hosted, LocalReplicas};
 use crate::runtime::log::CoordinatorLog;
-use crate::runtime::{Clock, Coordinator, CoordinatorError, CoordinatorOptions, Decision};
+use crate::runtime::{Clock, Coordinator, CoordinatorError, CoordinatorOptions, Decision, Step};
+
+/// How long a request waits for the markers of the previous transaction. Gateways stop asking again after this time.
+const MARKERS_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// The coordinator of the transactional ids of one partition. Cheap to clone.
 #[derive(Clone)]
@@ -40,6 +46,35 @@ impl TransactionCoordinator {
         decide: impl FnOnce(&TransactionTable, i64) -> Answer<T>,
     ) -> Result<T, TransactionError> {
         self.coordinator.ask(decide).await?
+    }
+
+    /// Waits a short time for the markers of the id's previous transaction. None: none was missing, or one still is.
+    pub async fn wait_for_markers(&self, transactional_id: &str) -> Option<Marked> {
+        let marked = self.unmarked.wait(transactional_id)?;
+        timeout(MARKERS_WAIT_MAX, marked).await.ok()?.ok()
+    }
+
+    /// Answers with the partitions that are not in the transaction. With `marked`, it first completes the previous
+    /// transaction, in the same round of the log.
+    pub async fn add_partitions(
+        &self,
+        request: &AddPartitions,
+        marked: Option<Marked>,
+    ) -> Result<Partitions, TransactionError> {
+        let decided_at = marked.as_ref().map(|marked| marked.decided_at);
+        let add = |table: &mut TransactionTable, step: &mut Step<'_>| {
+            let now_ms = step.now.wall_ms;
+            if let Some(decided_at) = decided_at {
+                let complete = table.complete(&request.transactional_id, decided_at, now_ms);
+                step.write(table, complete.records)?;
+            }
+            let Decision { records, answer } = table.add_partitions(request, now_ms);
+            step.write(table, records)?;
+            Ok::<_, CoordinatorError>(answer)
+        };
+        let answer = self.coordinator.run_confirmed(add).await;
+        drop(marked);
+        answer??
     }
 
     pub async fn describe(&self, transactional_id: &str) -> Result<Described, TransactionError> {
@@ -65,6 +100,15 @@ impl TransactionCoordinator {
     #[cfg(test)]
     pub fn unmarked(&self, transactional_id: &str) -> Option<Partitions> {
         self.unmarked.get(transactional_id)
+    }
+
+    /// Like `wait_for_markers`, for tests that must not depend on time.
+    #[cfg(test)]
+    pub fn wait_without_limit(
+        &self,
+        transactional_id: &str,
+    ) -> Option<tokio::sync::oneshot::Receiver<Marked>> {
+        self.unmarked.wait(transactional_id)
     }
 
     /// All transactional ids, without their partitions.

@@ -19,6 +19,7 @@ use chronik_types::offset::Offset;
 use futures::StreamExt;
 use futures::stream::{self, FuturesUnordered};
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
 use super::markers::{CALL_TIMEOUT, Markers};
@@ -42,10 +43,27 @@ const ATTEMPTS_REPORTED: usize = 20;
 /// The answer to a marker that does not name the producer's last one.
 const NAMES_ANOTHER: PartitionError = PartitionError::TransactionUnconfirmed;
 
-/// The partitions without a marker, by transactional id, while a coordinator leads. The offset is that of the decision.
-type ById = HashMap<Arc<str>, (Offset, Partitions)>;
+/// The transactions that are being ended, by transactional id, while a coordinator leads.
+type ById = HashMap<Arc<str>, Marking>;
 
-/// For operators, who look for the cause when a transaction does not end.
+#[derive(Debug)]
+struct Marking {
+    decided_at: Offset,
+    /// Those without a marker.
+    partitions: Partitions,
+    /// Requests of the producer's next transaction.
+    waiting: Vec<oneshot::Sender<Marked>>,
+}
+
+/// Proof that each partition of a transaction has its marker. Its holder may complete the transaction. The coordinator
+/// does that itself once all proofs are dropped.
+#[derive(Debug)]
+pub struct Marked {
+    pub(super) decided_at: Offset,
+    _held: mpsc::Sender<()>,
+}
+
+/// For operators, who look for the cause when a transaction does not end, and for requests that wait for its end.
 #[derive(Debug, Clone, Default)]
 pub struct Unmarked(Arc<Mutex<ById>>);
 
@@ -56,11 +74,34 @@ impl Unmarked {
 
     pub fn get(&self, transactional_id: &str) -> Option<Partitions> {
         let all = self.lock();
-        all.get(transactional_id).map(|(_, topics)| topics.clone())
+        all.get(transactional_id).map(|one| one.partitions.clone())
+    }
+
+    /// Begins to wait for the markers of the id's transaction. None: no marker is missing.
+    pub fn wait(&self, transactional_id: &str) -> Option<oneshot::Receiver<Marked>> {
+        let mut all = self.lock();
+        let marking = all.get_mut(transactional_id)?;
+        if marking.partitions.is_empty() {
+            return None;
+        }
+        let (sender, marked) = oneshot::channel();
+        marking.waiting.retain(|other| !other.is_closed());
+        marking.waiting.push(sender);
+        Some(marked)
+    }
+
+    fn take_waiting(&self, transactional_id: &str) -> Vec<oneshot::Sender<Marked>> {
+        let mut all = self.lock();
+        let marking = all.get_mut(transactional_id);
+        marking.map_or_else(Vec::new, |one| std::mem::take(&mut one.waiting))
     }
 
     fn add(&self, ending: &Ending) {
-        let unmarked = (ending.decided_at, ending.partitions.clone());
+        let unmarked = Marking {
+            decided_at: ending.decided_at,
+            partitions: ending.partitions.clone(),
+            waiting: Vec::new(),
+        };
         self.lock()
             .insert(ending.transactional_id.clone(), unmarked);
     }
@@ -69,16 +110,17 @@ impl Unmarked {
     fn remove(&self, ending: &Ending) {
         let mut all = self.lock();
         let known = all.get(&ending.transactional_id);
-        if known.is_some_and(|(decided_at, _)| *decided_at == ending.decided_at) {
+        if known.is_some_and(|known| known.decided_at == ending.decided_at) {
             all.remove(&ending.transactional_id);
         }
     }
 
     fn marked(&self, transactional_id: &str, topic: &str, partition: i32) {
         let mut all = self.lock();
-        let Some((_, topics)) = all.get_mut(transactional_id) else {
+        let Some(marking) = all.get_mut(transactional_id) else {
             return;
         };
+        let topics = &mut marking.partitions;
         if let Some(partitions) = topics.get_mut(topic) {
             partitions.remove(&partition);
             if partitions.is_empty() {
@@ -158,8 +200,32 @@ impl Endings {
                 self.unmarked.marked(id, &topic, partition);
             })
             .await;
-        self.complete(ending).await;
+        if !self.is_completed_by_next(ending).await {
+            self.complete(ending).await;
+        }
         self.unmarked.remove(ending);
+    }
+
+    /// Lets the requests that wait for the markers complete the transaction, which saves them a round of the log.
+    /// Returns whether one of them has.
+    async fn is_completed_by_next(&self, ending: &Ending) -> bool {
+        let waiting = self.unmarked.take_waiting(&ending.transactional_id);
+        if waiting.is_empty() {
+            return false;
+        }
+        let decided_at = ending.decided_at;
+        let (held, mut released) = mpsc::channel(1);
+        for request in waiting {
+            // The request may have stopped waiting.
+            let _ = request.send(Marked {
+                decided_at,
+                _held: held.clone(),
+            });
+        }
+        drop(held);
+        released.recv().await;
+        let left = |table: &TransactionTable| table.next_ending(decided_at, decided_at.plus(1));
+        matches!(self.coordinator.peek(left), Ok(None))
     }
 
     /// Returns when the partition has the marker, or is deleted.

@@ -17,6 +17,7 @@ use uuid::Uuid;
 use super::add_partitions::AddPartitions;
 use super::coordinators::TransactionCoordinator;
 use super::end::EndTransaction;
+use super::endings::Marked;
 use super::init_producer::InitProducer;
 use super::markers::MarkerTransport;
 use super::table::TransactionTable;
@@ -179,6 +180,16 @@ impl Node {
         within(add.ask(|table, now_ms| table.add_partitions(&request, now_ms))).await
     }
 
+    /// Commits the first transaction, and waits for its markers as the next one would.
+    async fn commit_and_wait(&self, leaders: &Leaders) -> Marked {
+        assert_eq!(self.commit().await, Ok(second()));
+        let coordinator = self.get();
+        until("markers are due", || coordinator.unmarked(ID).is_some()).await;
+        let marked = coordinator.wait_without_limit(ID).unwrap();
+        leaders.permits.add_permits(MANY);
+        within(marked).await.unwrap()
+    }
+
     async fn commit(&self) -> Result<Producer, TransactionError> {
         commit(self.get()).await
     }
@@ -263,6 +274,39 @@ async fn a_transaction_is_complete_when_each_partition_has_its_marker() {
     check_committed(&node, &leaders).await;
     let written = leaders.written.lock();
     assert!(written.iter().all(|marker| marker.coordinator_epoch == 4));
+}
+
+#[tokio::test]
+async fn the_next_transaction_completes_the_one_before_it() {
+    let leaders = Leaders::new(0);
+    let node = Node::leading(MemoryLog::new(), 1, &leaders).await;
+    node.begin().await;
+    let marked = node.commit_and_wait(&leaders).await;
+    assert_eq!(leaders.marked(), BTreeSet::from([1, 2]));
+    assert_eq!(node.status().await, Status::PrepareCommit);
+    let request = AddPartitions {
+        transactional_id: ID.to_owned(),
+        producer: second(),
+        partitions: Partitions::from([("t".to_owned(), BTreeSet::from([1]))]),
+        verify_only: false,
+        version: 2,
+        image_revision: 1,
+    };
+    let added = within(node.get().add_partitions(&request, Some(marked))).await;
+    assert_eq!(added, Ok(Partitions::new()));
+    let next = node.fail_over(2, &leaders).await;
+    let described = within(next.get().describe(ID)).await.unwrap();
+    assert_eq!(described.transaction.status, Status::Ongoing);
+    assert_eq!(described.partitions, request.partitions);
+}
+
+#[tokio::test]
+async fn a_transaction_completes_although_the_next_one_gives_up() {
+    let leaders = Leaders::new(0);
+    let node = Node::leading(MemoryLog::new(), 1, &leaders).await;
+    node.begin().await;
+    drop(node.commit_and_wait(&leaders).await);
+    check_committed(&node, &leaders).await;
 }
 
 /// The producer's next transaction has the same epoch, so a copy of a marker that arrives late would end it.
