@@ -27,7 +27,7 @@ const REFUSALS_MAX: u8 = 10;
 pub struct Lane {
     state: State,
     unanswered: usize,
-    /// A batch of this producer has failed, and requests have followed without a pause since.
+    /// This producer has to send a batch again, and requests have followed without a pause since.
     failed_producer: Option<ProducerId>,
     /// The node that the client takes for the leader: it acknowledged the last batch that `is_pinned`.
     node_id: Option<BrokerId>,
@@ -140,13 +140,14 @@ impl Lane {
     }
 
     /// librdkafka counts a failed batch as written once the next one is acknowledged. But if two producers share an id,
-    /// the next one may have continued the other's sequence. So the client has to send both again.
+    /// the next one may have continued the other's sequence. So the client has to send both again. After a final error,
+    /// it drops the failed batch and renumbers the unacknowledged ones, so a stored one would be stored twice.
     fn withhold_success(&mut self, request: &Request, mut code: ErrorCode) -> ErrorCode {
         let producer_id = request.position.map(|position| position.producer_id);
         if let Some(shared) = producer_id.filter(|id| !id.is_unique()) {
-            if code != ErrorCode::None {
+            if request.can_be_overtaken(code) || code == ErrorCode::OutOfOrderSequenceNumber {
                 self.failed_producer = Some(shared);
-            } else if self.failed_producer == Some(shared) {
+            } else if code == ErrorCode::None && self.failed_producer == Some(shared) {
                 code = ErrorCode::RequestTimedOut;
             }
         }

@@ -83,6 +83,7 @@ struct Connection {
 struct World {
     address: Address,
     is_idempotent: bool,
+    producer_id: ProducerId,
     partition: Partition,
     /// The number of each broker's stream, and what is on it.
     streams: [(u64, VecDeque<Batch>); BROKERS],
@@ -101,6 +102,7 @@ impl World {
         let mut world = Self {
             address,
             is_idempotent,
+            producer_id: [ProducerId(7), ProducerId::LOWEST_UNIQUE][seed as usize % 2],
             partition: Partition::default(),
             streams: [0, 1, 2].map(|number| (number, VecDeque::new())),
             outcomes: Vec::new(),
@@ -197,7 +199,10 @@ impl World {
             leader_epoch: (broker == leader).then_some(epoch),
         };
         let request = Request {
-            position: self.is_idempotent.then_some(position(0, record)),
+            position: self.is_idempotent.then_some(Position {
+                producer_id: self.producer_id,
+                ..position(0, record)
+            }),
             is_acks_all: true,
             route: match self.has_no_route {
                 true => Err(ErrorCode::LeaderNotAvailable),
@@ -369,12 +374,14 @@ fn what_follows_a_failure_depends_on_the_error_and_the_batch() {
 }
 
 #[test]
-fn no_batch_of_a_shared_producer_id_is_acknowledged_behind_a_failed_one() {
+fn no_batch_of_a_shared_producer_id_is_acknowledged_behind_one_that_is_sent_again() {
     use ErrorCode::{OutOfOrderSequenceNumber, RequestTimedOut};
     let (shared, unique) = (ProducerId(7), ProducerId::LOWEST_UNIQUE);
     for (producer_id, failure, expected) in [
         (shared, RequestTimedOut, RequestTimedOut),
         (shared, OutOfOrderSequenceNumber, RequestTimedOut),
+        (shared, ErrorCode::MessageTooLarge, ErrorCode::None),
+        (shared, ErrorCode::InvalidRecord, ErrorCode::None),
         (unique, RequestTimedOut, ErrorCode::None),
     ] {
         let batches = [0, 1].map(|sequence| {
