@@ -8,10 +8,10 @@
 # output is `N passed, N failed`.
 set -euo pipefail
 
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
-target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+# shellcheck source=scripts/stages.sh
+. "$(dirname "${BASH_SOURCE[0]}")/stages.sh"
 
 scripts/install-test-tools.sh suites
-cargo build --release --locked -p chronik
-cargo build --release --locked --workspace --bin chronik-client-suites
-CHRONIK_BIN_DIR=${CHRONIK_BIN_DIR:-$target/release} exec "$target/release/chronik-client-suites" "$@"
+use_optimised_build
+linted 3600 build --bin chronik-client-suites
+exec "$target/debug/chronik-client-suites" "$@"

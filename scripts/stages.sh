@@ -1,5 +1,5 @@
 # Runs the stages of a test script, and reports the time of each and the passed and failed tests of all together.
-# Sourced by the test scripts and figures.sh, which then run in the root folder of the project.
+# Sourced by the test scripts, client-suite.sh and figures.sh, which then run in the root folder of the project.
 # shellcheck shell=bash
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -69,10 +69,11 @@ linted() {
         timeout -k 30 "$1" cargo "$2" --locked --workspace "${@:3}"
 }
 
-# Builds the optimised program, which all later stages run. For tests that measure, or that move gigabytes.
+# Builds the optimised program, unless one was given. All later stages run it. For tests that measure, or that move
+# gigabytes.
 use_optimised_build() {
     CHRONIK_BIN_DIR=${given_bin_dir:-$target/release}
-    cargo build --release --locked -p chronik
+    [ -n "$given_bin_dir" ] || cargo build --release --locked -p chronik
 }
 
 summary() {

@@ -56,8 +56,8 @@ container="one container" long="long tests" checker="checker with security on"
 part "make test" make_test
 part "portable form" check scripts/test-portable.sh
 part "buckets at Google and Azure" check scripts/test-buckets.sh
-part "more seeds of the simulation" cargo_tests env CHRONIK_SIMULATION_SEEDS=6..100 \
-    cargo test --release --locked --workspace --test simulation seeds_keep
+CHRONIK_SIMULATION_SEEDS=6..100 part "more seeds of the simulation" cargo_tests \
+    linted 3600 test --test simulation seeds_keep
 if is_chosen "$long" "$checker"; then
     stage "test tools" check scripts/install-test-tools.sh
     stage "build of the test programs" check linted 3600 build --bins --test long
