@@ -124,6 +124,7 @@ fn wal_records(level: ClusterLevel) -> Lines {
         position: 3,
         is_name_durable: true,
         creates_file: false,
+        has_readers: false,
         committed_next: 4,
         entries: entries(),
     };

@@ -12,7 +12,8 @@ use std::sync::Arc;
 
 use chronik_faulty_disk::FaultyDisk;
 use chronik_storage::disk::RealDisk;
-use chronik_storage::{Storage, StorageConfig};
+use chronik_storage::{LogEntry, PartitionLog, Storage, StorageConfig, StorageError};
+use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::HEADER_SIZE;
 use common::*;
@@ -66,6 +67,57 @@ fn open_in(dir: &Path) -> Storage {
         ..StorageConfig::default()
     };
     Storage::open(config, Arc::new(RealDisk)).unwrap()
+}
+
+fn open_prewriting(dir: &Path) -> (Storage, PartitionLog) {
+    let config = StorageConfig {
+        dir: dir.to_owned(),
+        level: RecordedLevel::at(ClusterLevel::TOP),
+        wal_file_size_bytes: 4 << 20,
+        prewrite_from_bytes: 1000,
+        scrub_bytes_per_second: 0,
+        ..StorageConfig::default()
+    };
+    let storage = Storage::open(config, Arc::new(RealDisk)).unwrap();
+    let log = storage.open_log(group(1)).unwrap();
+    (storage, log)
+}
+
+/// Appends entries of `size` until one is prewritten, and returns whether all of it is in the page cache.
+fn is_prewrite_cached(
+    dir: &Path,
+    storage: &Storage,
+    size: usize,
+    append: impl Fn(&PartitionLog, Vec<LogEntry>) -> Result<(), StorageError>,
+) -> bool {
+    let log = storage.open_log(group(1)).unwrap();
+    let (before, body) = (storage.stats().prewritten_bytes, vec![7; size]);
+    eventually("an entry is prewritten", || {
+        let index = log.last_entry_id().map_or(0, |(index, _)| index + 1);
+        append(&log, vec![data(index, 1, log.log_end_offset().0, &body)]).unwrap();
+        storage.stats().prewritten_bytes > before
+    });
+    let last_file = fs::read_dir(dir.join("partitions"))
+        .unwrap()
+        .flat_map(|folder| fs::read_dir(folder.unwrap().path()).unwrap())
+        .map(|entry| entry.unwrap().path())
+        .filter(|path| path.extension().is_some_and(|end| end == "log"))
+        .max();
+    let file = File::open(last_file.unwrap()).unwrap();
+    let end = file.metadata().unwrap().len();
+    chronik_os::is_cached(&file, end - size as u64..end)
+}
+
+#[test]
+fn prewrites_stay_cached_for_a_consumer_that_reads_the_files() {
+    let folder = tempfile::tempdir().unwrap();
+    let (storage, log) = open_prewriting(folder.path());
+    append(&log, vec![data(0, 1, 0, b"first")]).unwrap();
+    log.set_committed(0);
+    storage.close().unwrap();
+    let (storage, log) = open_prewriting(folder.path());
+    assert!(log.locate(Offset(0), Offset(1), 1000).is_some());
+    assert!(is_prewrite_cached(folder.path(), &storage, 500_000, append));
 }
 
 #[test]

@@ -39,7 +39,7 @@ impl PartitionLog {
         while found.next_offset < limit && (found.spans.is_empty() || found.size_bytes < max_bytes)
         {
             let (from, left) = (found.next_offset, max_bytes - found.size_bytes);
-            let state = self.log.lock();
+            let mut state = self.log.lock();
             if from < state.log_start {
                 return None;
             }
@@ -48,6 +48,7 @@ impl PartitionLog {
                 found.add_tail(self.read_cached(from, limit, left)?, left);
                 break;
             }
+            state.note_read_from_files();
             let segment = state.segment_of_offset(from)?;
             drop(state);
             match self

@@ -151,9 +151,15 @@ impl LogState {
             position,
             is_name_durable,
             creates_file: !is_name_durable && segment.log_bytes == 0,
+            has_readers: self.segment_at_last_read == Some(segment.id()),
             committed_next: self.committed_next,
             entries: entries.iter().map(|one| one.entry.clone()).collect(),
         })
+    }
+
+    /// A reader is behind the entries in memory, so the rest of the active segment belongs in the page cache.
+    pub(super) fn note_read_from_files(&mut self) {
+        self.segment_at_last_read = Some(self.segment_to_fill(0).id());
     }
 
     /// Where an unflushed entry will lie if all entries before it go to this segment.

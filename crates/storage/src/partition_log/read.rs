@@ -152,7 +152,7 @@ impl Log {
         let mut cursor = range.start;
         loop {
             let (segment, end) = {
-                let state = self.lock();
+                let mut state = self.lock();
                 self.check_usable(&state)?;
                 let end = range.end.min(state.next_index());
                 if cursor >= end {
@@ -168,6 +168,7 @@ impl Log {
                     state.tail_entries(cursor..end, max_bytes, &mut size, &mut out);
                     return Ok(out);
                 }
+                state.note_read_from_files();
                 let segment = state.segment_of_index(cursor);
                 (
                     segment.expect("entries below the tail are in segments"),

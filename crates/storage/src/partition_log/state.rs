@@ -47,6 +47,8 @@ pub struct LogState {
     pub has_new_files: bool,
     /// A segment whose log file has a durable name. Below cluster level 3, the last checkpoint names it.
     pub prewrite_segment: Option<SegmentId>,
+    /// The segment that was being filled when a consumer or Raft last read this log from its files.
+    pub segment_at_last_read: Option<SegmentId>,
     /// A large append went through the WAL because the last checkpoint does not name the active segment.
     pub has_missed_prewrite: bool,
     /// The unsealed segments that have taken prewrites, in order. Only recovery finds more than one.

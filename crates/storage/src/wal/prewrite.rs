@@ -42,6 +42,8 @@ pub struct Prewrite {
     pub is_name_durable: bool,
     /// The segment has no batches yet, so a missing file is no damage.
     pub creates_file: bool,
+    /// The log was read from its files while this segment was being filled, so the batches stay in the page cache.
+    pub has_readers: bool,
     pub committed_next: u64,
     pub entries: Vec<LogEntry>,
 }

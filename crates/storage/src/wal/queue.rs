@@ -358,6 +358,7 @@ mod tests {
             position: 0,
             is_name_durable: true,
             creates_file: false,
+            has_readers: false,
             committed_next: 0,
             entries: Vec::new(),
         });
