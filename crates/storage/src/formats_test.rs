@@ -122,6 +122,7 @@ fn wal_records(level: ClusterLevel) -> Lines {
         group: GROUP,
         segment: segment(0).id(),
         position: 3,
+        is_replicated: false,
         is_name_durable: true,
         creates_file: false,
         has_readers: false,

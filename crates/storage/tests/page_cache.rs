@@ -177,6 +177,30 @@ fn only_consumers_fill_the_page_cache() {
 }
 
 #[test]
+fn a_follower_drops_its_prewrites_from_the_page_cache() {
+    const SIZE: usize = 50_000;
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path();
+    // Nothing is dropped on a RAM disk, in the portable form, or if a page is larger than the entry.
+    fs::write(dir.join("probe"), [7; SIZE]).unwrap();
+    let probe = File::open(dir.join("probe")).unwrap();
+    probe.sync_all().unwrap();
+    chronik_os::evict(&probe, 0..SIZE as u64 - 1);
+    let can_evict = !chronik_os::is_cached(&probe, 0..SIZE as u64);
+    fs::remove_file(dir.join("probe")).unwrap();
+
+    let (storage, _log) = open_prewriting(dir);
+    assert!(is_prewrite_cached(dir, &storage, SIZE, append));
+    let replicate = |log: &PartitionLog, entries: Vec<LogEntry>| {
+        let (done, receiver) = callback();
+        log.append_as(entries, true, done)?;
+        answer(&receiver)
+    };
+    let is_cached = is_prewrite_cached(dir, &storage, SIZE, replicate);
+    assert!(!(is_cached && can_evict));
+}
+
+#[test]
 fn located_batches_are_those_of_a_read_and_little_else_is_read() {
     let disk = FaultyDisk::new();
     let open = || {

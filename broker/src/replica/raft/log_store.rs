@@ -222,6 +222,8 @@ impl LogStore {
         entries: Vec<LogEntry>,
         when_durable: WhenDurable,
     ) -> io::Result<()> {
+        // Batches that were proposed here have a proposer.
+        let is_replicated = when_durable.pending.is_empty();
         let when_durable = Arc::new(Mutex::new(Some(when_durable)));
         let mut backoff = Backoff::new(MEMORY_RETRY_MIN, MEMORY_RETRY_MAX);
         let mut warn_at = Instant::now() + MEMORY_WARN_INTERVAL;
@@ -230,7 +232,10 @@ impl LogStore {
                 Some(inbox) => inbox.forward(callback(&when_durable)),
                 None => callback(&when_durable),
             };
-            match self.log.append(entries.clone(), on_durable) {
+            match self
+                .log
+                .append_as(entries.clone(), is_replicated, on_durable)
+            {
                 Ok(()) => return Ok(()),
                 Err(error @ StorageError::Overloaded { .. }) => {
                     if Instant::now() >= warn_at {

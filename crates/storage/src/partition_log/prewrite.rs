@@ -106,7 +106,12 @@ impl Core {
 
 impl LogState {
     /// Where the batches of `entries` go, which are appended next. `None`: they go to the WAL.
-    pub fn plan_prewrite(&mut self, entries: &[TailEntry], log: &Log) -> Option<Prewrite> {
+    pub fn plan_prewrite(
+        &mut self,
+        entries: &[TailEntry],
+        log: &Log,
+        is_replicated: bool,
+    ) -> Option<Prewrite> {
         let core = &log.core;
         // Not only for large appends, so that it is done before the first of them.
         if core.is_checkpoint_outdated()
@@ -149,6 +154,7 @@ impl LogState {
             group: log.group,
             segment: segment.id(),
             position,
+            is_replicated,
             is_name_durable,
             creates_file: !is_name_durable && segment.log_bytes == 0,
             has_readers: self.segment_at_last_read == Some(segment.id()),

@@ -36,6 +36,16 @@ impl PartitionLog {
         entries: Vec<LogEntry>,
         on_durable: OnDurable,
     ) -> Result<(), StorageError> {
+        self.append_as(entries, false, on_durable)
+    }
+
+    /// Like `append`. With `is_replicated`, the entries come from the leader, and need not stay in the page cache.
+    pub fn append_as(
+        &self,
+        entries: Vec<LogEntry>,
+        is_replicated: bool,
+        on_durable: OnDurable,
+    ) -> Result<(), StorageError> {
         let core = &self.log.core;
         core.poison.check()?;
         let bytes: usize = entries.iter().map(size_of).sum();
@@ -68,7 +78,7 @@ impl PartitionLog {
         }
         let entries = prepared.iter().map(|prepared| &prepared.entry);
         let record = Record::entries(self.log.group, false, state.committed_next, entries);
-        let prewrite = state.plan_prewrite(&prepared, &self.log);
+        let prewrite = state.plan_prewrite(&prepared, &self.log, is_replicated);
         let first = state.next_index();
         let mut next_offset = state.log_end_offset();
         let now_ms = now_ms();

@@ -38,6 +38,8 @@ pub struct Prewrite {
     pub group: RaftGroupId,
     pub segment: SegmentId,
     pub position: u64,
+    /// The entries come from the leader, which also serves most of their readers.
+    pub is_replicated: bool,
     /// Otherwise the directories above the file are synced, too.
     pub is_name_durable: bool,
     /// The segment has no batches yet, so a missing file is no damage.
@@ -144,7 +146,7 @@ impl Prewriter {
     fn write(&self, part: &mut Part) -> Result<(), StorageError> {
         let (mut files, mut dirs) = (Vec::new(), BTreeSet::<PathBuf>::new());
         let mut bytes = 0;
-        for (_, item) in part {
+        for (_, item) in part.iter_mut() {
             let Some(prewrite) = &item.prewrite else {
                 continue;
             };
@@ -163,6 +165,7 @@ impl Prewriter {
         }
         if !files.is_empty() {
             self.sync(&files)?;
+            self.evict_replicated(part, &files);
         }
         for dir in dirs.iter().rev() {
             self.disk
@@ -171,6 +174,20 @@ impl Prewriter {
         }
         self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Call this after the fsync. The kernel then reuses the pages, instead of taking those of records that are read.
+    fn evict_replicated(&self, part: &Part, files: &[NamedFile]) {
+        let prewrites = part.iter().filter_map(|(_, item)| item.prewrite.as_ref());
+        for prewrite in prewrites.filter(|one| one.is_replicated && !one.has_readers) {
+            let name = file_name(prewrite.segment, FileKind::Log);
+            let path = dir_of(&self.partitions, prewrite.group).join(name);
+            if let Some((_, file)) = files.iter().find(|(open, _)| *open == path) {
+                // Linux keeps partial pages, except at the end of the file. The next write would have to read that one.
+                let size = prewrite.size_bytes().saturating_sub(1);
+                file.evict(prewrite.position..prewrite.position + size);
+            }
+        }
     }
 
     fn sync(&self, files: &[NamedFile]) -> Result<(), StorageError> {

@@ -356,6 +356,7 @@ mod tests {
                 generation: 0,
             },
             position: 0,
+            is_replicated: false,
             is_name_durable: true,
             creates_file: false,
             has_readers: false,

@@ -198,7 +198,9 @@ impl Engine {
         };
         let entries = async {
             match appends {
-                true => durably(|on_durable| self.log.append(new_entries, on_durable)).await,
+                true => {
+                    durably(|on_durable| self.log.append_as(new_entries, true, on_durable)).await
+                }
                 false => Ok(()),
             }
         };
