@@ -273,6 +273,13 @@ mod tests {
         assert_eq!(link.folder.positions().positions[0].wal_position, u64::MAX);
         link.connected(&[], restarted, false);
         assert!(!link.has_replaced_folder(restarted) && link.was_replaced(clone));
+
+        // A folder is declared stale only once, also if a release that names no lock has run in between.
+        let upgraded = chronik_types::incarnation::under_lock("b");
+        link.connected(&[], Uuid::new_v4(), false);
+        assert!(link.has_replaced_folder(upgraded));
+        link.connected(&[], upgraded, false);
+        assert!(!link.has_replaced_folder(upgraded));
     }
 
     #[tokio::test]

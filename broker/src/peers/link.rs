@@ -150,10 +150,10 @@ impl Link {
             self.session_window.store(Arc::new(SessionWindow::FIXED));
         }
         let last = self.table.borrow().status(self.peer);
-        if last.is_clone(incarnation) {
+        {
             let mut replaced = self.replaced.lock();
             replaced.retain(|one| have_same_lock(*one, incarnation) != Some(true));
-            replaced.extend(last.incarnation);
+            replaced.extend(last.incarnation.filter(|_| last.is_clone(incarnation)));
         }
         self.replace_connections(connections.to_vec());
         self.publish(|status| {
