@@ -83,6 +83,13 @@ fn open_prewriting(dir: &Path) -> (Storage, PartitionLog) {
     (storage, log)
 }
 
+/// Appends as a follower does.
+fn replicate(log: &PartitionLog, entries: Vec<LogEntry>) -> Result<(), StorageError> {
+    let (done, receiver) = callback();
+    log.append_as(entries, true, done)?;
+    answer(&receiver)
+}
+
 /// Appends entries of `size` until one is prewritten, and returns whether all of it is in the page cache.
 fn is_prewrite_cached(
     dir: &Path,
@@ -117,7 +124,8 @@ fn prewrites_stay_cached_for_a_consumer_that_reads_the_files() {
     storage.close().unwrap();
     let (storage, log) = open_prewriting(folder.path());
     assert!(log.locate(Offset(0), Offset(1), 1000).is_some());
-    assert!(is_prewrite_cached(folder.path(), &storage, 500_000, append));
+    let is_cached = is_prewrite_cached(folder.path(), &storage, 500_000, replicate);
+    assert!(is_cached);
 }
 
 #[test]
@@ -191,11 +199,6 @@ fn a_follower_drops_its_prewrites_from_the_page_cache() {
 
     let (storage, _log) = open_prewriting(dir);
     assert!(is_prewrite_cached(dir, &storage, SIZE, append));
-    let replicate = |log: &PartitionLog, entries: Vec<LogEntry>| {
-        let (done, receiver) = callback();
-        log.append_as(entries, true, done)?;
-        answer(&receiver)
-    };
     let is_cached = is_prewrite_cached(dir, &storage, SIZE, replicate);
     assert!(!(is_cached && can_evict));
 }
