@@ -119,7 +119,8 @@ fn is_prewrite_cached(
 fn prewrites_stay_cached_for_a_consumer_that_reads_the_files() {
     let folder = tempfile::tempdir().unwrap();
     let (storage, log) = open_prewriting(folder.path());
-    append(&log, vec![data(0, 1, 0, b"first")]).unwrap();
+    // A small entry would stay in the WAL.
+    append(&log, vec![data(0, 1, 0, &vec![7; 500_000])]).unwrap();
     log.set_committed(0);
     storage.close().unwrap();
     let (storage, log) = open_prewriting(folder.path());
