@@ -15,7 +15,7 @@ help: ## show this list
 
 run: ## build, then run a whole cluster on this machine (Ctrl-C stops it)
 	@scripts/system-packages.sh run
-	@test -x $(TARGET)/debug/chronik || echo "The first build takes about 9 minutes on two cores."
+	@test -x $(TARGET)/debug/chronik || echo "The first build takes a while."
 	cargo build -p chronik
 	@exec $(TARGET)/debug/chronik dev $(ARGS)
 
