@@ -116,9 +116,12 @@ class Load:
         lost -= set(stored.items())
         assert not lost, f"{len(lost)} records are lost, the first is {min(lost)}"
         latest: dict[tuple[int, bytes], float] = defaultdict(float)
+        offsets: dict[tuple[int, bytes], int] = {}
         for (partition, offset), value in sorted(stored.items()):
             producer, sent = value.split()
-            assert float(sent) > latest[partition, producer], f"{partition}@{offset} is repeated or out of order"
+            first = offsets.setdefault((partition, value), offset)
+            assert first == offset, f"{partition}@{offset} repeats offset {first}: {value!r}"
+            assert float(sent) > latest[partition, producer], f"{partition}@{offset} is out of order: {value!r}"
             latest[partition, producer] = float(sent)
 
 
