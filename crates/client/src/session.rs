@@ -28,7 +28,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(5);
 const CLONE_HEADER: &str = "chronik-clone";
 /// In a broker's registration: the epoch of the last session of the same process.
 pub const LAST_EPOCH_HEADER: &str = "chronik-last-epoch";
-/// In a broker's heartbeat: a number that the process raises by a random step after each answer.
+/// In a broker's heartbeat: a number that the process raises by a random step after each accepted heartbeat.
 pub const COUNTER_HEADER: &str = "chronik-counter";
 
 /// The client for calls of a session.
