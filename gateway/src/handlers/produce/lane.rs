@@ -2,7 +2,7 @@
 //! has no clock, and knows nothing about the client.
 //!
 //! Invariants: all unanswered requests that were sent are on one stream, and bound to one leader epoch. After a failure
-//! that a later request could overtake, the only request that is sent is the failed batch itself.
+//! that a later request could overtake, no later batch of that producer epoch is sent before the failed one.
 
 use chronik_types::epoch::ProducerEpoch;
 use chronik_types::id::{BrokerId, ProducerId};
@@ -27,8 +27,6 @@ const REFUSALS_MAX: u8 = 10;
 pub struct Lane {
     state: State,
     unanswered: usize,
-    /// This producer has to send a batch again, and requests have followed without a pause since.
-    failed_producer: Option<ProducerId>,
     /// The node that the client takes for the leader: it acknowledged the last batch that `is_pinned`.
     node_id: Option<BrokerId>,
 }
@@ -40,7 +38,8 @@ enum State {
     Sending(Route),
     /// The gateway has refused a request, and the client has not been sent that answer yet.
     Failing(ErrorCode),
-    /// The client has been sent an error. `position` is that of the earliest batch that failed.
+    /// The client has been sent an error. `position` is that of the earliest batch that failed, and `code` is the
+    /// error for those behind it.
     Failed {
         code: ErrorCode,
         position: Option<Position>,
@@ -103,9 +102,8 @@ impl Lane {
     /// Removes the oldest request, because its answer is about to be sent to the client. Returns the code to send.
     pub fn leave(&mut self, request: &Request, code: ErrorCode) -> ErrorCode {
         self.unanswered -= 1;
-        let code = self.withhold_success(request, code);
-        if matches!(self.state, State::Failed { .. }) {
-            return code;
+        if let State::Failed { code: refusal, .. } = self.state {
+            return request.answer_behind_failure(code, refusal);
         }
         if let (ErrorCode::None, true, Ok(route)) = (code, request.is_pinned, request.route) {
             self.node_id = Some(route.node_id);
@@ -139,28 +137,11 @@ impl Lane {
         self.unanswered == 0 && self.state == State::Idle && self.node_id.is_none()
     }
 
-    /// librdkafka counts a failed batch as written once the next one is acknowledged. But if two producers share an id,
-    /// the next one may have continued the other's sequence. So the client has to send both again. After a final error,
-    /// it drops the failed batch and renumbers the unacknowledged ones, so a stored one would be stored twice.
-    fn withhold_success(&mut self, request: &Request, mut code: ErrorCode) -> ErrorCode {
-        let producer_id = request.position.map(|position| position.producer_id);
-        if let Some(shared) = producer_id.filter(|id| !id.is_unique()) {
-            if request.can_be_overtaken(code) || code == ErrorCode::OutOfOrderSequenceNumber {
-                self.failed_producer = Some(shared);
-            } else if code == ErrorCode::None && self.failed_producer == Some(shared) {
-                code = ErrorCode::RequestTimedOut;
-            }
-        }
-        if self.unanswered == 0 {
-            self.failed_producer = None;
-        }
-        code
-    }
-
     fn decide(&mut self, request: &Request) -> Step {
         match (&mut self.state, request.route) {
             (State::Failing(code), _) => Step::Refuse(refusal_after(*code)),
-            (State::Failed { code, .. }, Err(_)) => Step::Refuse(*code),
+            // The cause may have changed, and be final: a transaction can time out while its batch is retried.
+            (State::Failed { .. }, Err(code)) => Step::Refuse(code),
             (State::Failed { position, .. }, Ok(route)) if request.resumes(*position) => {
                 self.send_first(request, route)
             }
@@ -220,14 +201,36 @@ impl Request {
             | ErrorCode::NotEnoughReplicas
             | ErrorCode::NotEnoughReplicasAfterAppend
             | ErrorCode::ConcurrentTransactions => self.position.is_some(),
+            // The next batch could continue the sequence of another producer.
+            ErrorCode::OutOfOrderSequenceNumber => self.may_share_producer_id(),
             _ => false,
         }
     }
 
-    /// Whether this is the batch that failed, or its producer has started again with a new epoch.
+    /// The answer for a request whose predecessor has failed. `refusal` makes the client send it again.
+    fn answer_behind_failure(&self, code: ErrorCode, refusal: ErrorCode) -> ErrorCode {
+        match code {
+            // The gap is the failed batch. librdkafka would start a new epoch, and renumber the unacknowledged batches
+            // of all partitions. Those that are stored already would be stored twice.
+            ErrorCode::OutOfOrderSequenceNumber => refusal,
+            // librdkafka counts a failed batch as written once the next one is acknowledged. But if two producers share
+            // an id, the next one may have continued the other's sequence.
+            ErrorCode::None if self.may_share_producer_id() => ErrorCode::RequestTimedOut,
+            code => code,
+        }
+    }
+
+    fn may_share_producer_id(&self) -> bool {
+        self.position.is_some_and(|at| !at.producer_id.is_unique())
+    }
+
+    /// Whether this is the batch that failed or an earlier one, or its producer has started again with a new epoch.
     fn resumes(&self, failed: Option<Position>) -> bool {
         self.position.zip(failed).is_some_and(|(next, failed)| {
-            next == failed || next.producer_id == failed.producer_id && next.epoch > failed.epoch
+            // Sequence numbers wrap around after `i32::MAX`.
+            let is_later = failed.sequence.wrapping_sub(next.sequence) & i32::MAX > i32::MAX / 2;
+            next.producer_id == failed.producer_id
+                && (next.epoch > failed.epoch || next.epoch == failed.epoch && !is_later)
         })
     }
 }
@@ -247,7 +250,9 @@ impl Position {
 /// The error for the requests behind a failed one. They were certainly not appended.
 fn refusal_after(code: ErrorCode) -> ErrorCode {
     match code {
-        ErrorCode::RequestTimedOut => ErrorCode::NotLeaderOrFollower,
+        ErrorCode::RequestTimedOut | ErrorCode::OutOfOrderSequenceNumber => {
+            ErrorCode::NotLeaderOrFollower
+        }
         ErrorCode::NotEnoughReplicasAfterAppend => ErrorCode::NotEnoughReplicas,
         code => code,
     }

@@ -90,6 +90,10 @@ struct World {
     outcomes: Vec<Option<ErrorCode>>,
     known_to_gateway: (usize, i32),
     has_no_route: bool,
+    /// The brokers refuse every batch for the moment.
+    lacks_replicas: bool,
+    /// The producer was sent OUT_OF_ORDER_SEQUENCE_NUMBER, although it has skipped no batch.
+    saw_gap: bool,
     connection: Connection,
     acknowledged: Vec<bool>,
     next_record: i32,
@@ -108,6 +112,8 @@ impl World {
             outcomes: Vec::new(),
             known_to_gateway: (0, 0),
             has_no_route: false,
+            lacks_replicas: false,
+            saw_gap: false,
             connection: Connection::default(),
             acknowledged: vec![false; RECORDS as usize],
             next_record: 0,
@@ -121,6 +127,7 @@ impl World {
                 2..4 if step < STEPS => world.break_stream(broker),
                 4 if step < STEPS => world.time_out(),
                 5..7 => world.has_no_route = step < STEPS && broker == 0,
+                7 => world.lacks_replicas = step < STEPS && broker == 0 && is_idempotent,
                 0..10 => world.known_to_gateway = world.partition.leader,
                 10..25 => world.produce(),
                 25..40 => world.read_request(),
@@ -235,7 +242,11 @@ impl World {
 
     fn append(&mut self, broker: usize) {
         if let Some(batch) = self.streams[broker].1.pop_front() {
-            let code = self.partition.append(broker, &batch);
+            // As in the broker, the first batch of a producer is not overtaken (`refusals.rs`).
+            let code = match self.lacks_replicas && !self.partition.log.is_empty() {
+                true => ErrorCode::NotEnoughReplicas,
+                false => self.partition.append(broker, &batch),
+            };
             self.outcomes[batch.number].get_or_insert(code);
         }
     }
@@ -259,6 +270,7 @@ impl World {
             connection.in_flight -= 1;
             self.acknowledged[record as usize] |= code == ErrorCode::None;
             self.is_backing_off |= code != ErrorCode::None;
+            self.saw_gap |= code == ErrorCode::OutOfOrderSequenceNumber;
         } else if connection.is_ending && connection.taken.is_empty() {
             let broker = connection.broker;
             self.connect(broker);
@@ -297,6 +309,7 @@ fn records_arrive_in_order_at_every_kind_of_address() {
             let world = World::run(seed, address, is_idempotent);
             let case = format!("{address:?}, seed {seed}, idempotent: {is_idempotent}");
             assert_eq!(world.first_unacknowledged(), RECORDS, "stuck: {case}");
+            assert!(!world.saw_gap, "{case}");
             assert!(
                 world.has_all_in_order(),
                 "{case}: {:?}",
@@ -401,6 +414,60 @@ fn no_batch_of_a_shared_producer_id_is_acknowledged_behind_one_that_is_sent_agai
             assert!(matches!(lane.enter(&batches[0]), Step::Send { .. }));
             assert_eq!(lane.leave(&batches[0], ErrorCode::None), ErrorCode::None);
         }
+    }
+}
+
+#[test]
+fn a_gap_is_reported_only_if_no_earlier_batch_has_failed() {
+    use ErrorCode::{MessageTooLarge, NotEnoughReplicas, RequestTimedOut};
+    let gap = ErrorCode::OutOfOrderSequenceNumber;
+    let batches = [0, 1].map(|sequence| {
+        let at = Position {
+            producer_id: ProducerId::LOWEST_UNIQUE,
+            ..position(0, sequence)
+        };
+        request(Some(at), Some(1))
+    });
+    for (first, expected) in [
+        (NOT_LEADER, NOT_LEADER),
+        (RequestTimedOut, NOT_LEADER),
+        (NotEnoughReplicas, NotEnoughReplicas),
+        // The client does not send the first batch again.
+        (MessageTooLarge, gap),
+        (ErrorCode::None, gap),
+        (gap, gap),
+    ] {
+        let mut lane = Lane::default();
+        for batch in &batches {
+            assert!(matches!(lane.enter(batch), Step::Send { .. }));
+        }
+        assert_eq!(lane.leave(&batches[0], first), first);
+        assert_eq!(lane.leave(&batches[1], gap), expected, "{first:?}");
+    }
+}
+
+#[test]
+fn after_a_gap_no_later_batch_of_a_shared_producer_id_is_sent() {
+    let (send, refuse) = (
+        Step::Send { leader_epoch: None },
+        Step::RefuseAndEnd(NOT_LEADER),
+    );
+    for (refused, next, expected) in [
+        (5, position(0, 6), refuse),
+        (5, position(0, 5), send),
+        (5, position(0, 1), send),
+        (5, position(1, 0), send),
+        (i32::MAX, position(0, 0), refuse),
+        (0, position(0, i32::MAX), send),
+    ] {
+        let (mut lane, failed) = (
+            Lane::default(),
+            request(Some(position(0, refused)), Some(1)),
+        );
+        lane.enter(&failed);
+        lane.leave(&failed, ErrorCode::OutOfOrderSequenceNumber);
+        let step = lane.enter(&request(Some(next), Some(1)));
+        assert_eq!(step, expected, "{refused}, then {next:?}");
     }
 }
 

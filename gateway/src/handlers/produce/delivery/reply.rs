@@ -99,12 +99,13 @@ impl Delivery {
                 if request.position.is_none() && self.is_retried_here(place, error) {
                     lanes.end.cancel();
                 }
-                if error == ErrorCode::NotLeaderOrFollower {
+                if answer == ErrorCode::NotLeaderOrFollower {
                     self.name_leader(place);
                 }
                 if answer != error {
                     self.fail(place, answer);
-                    self.slot(place).response.base_offset = -1;
+                    let response = &mut self.slot(place).response;
+                    (response.base_offset, response.error_message) = (-1, None);
                 }
             }
         }

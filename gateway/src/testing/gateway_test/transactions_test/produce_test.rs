@@ -216,6 +216,21 @@ async fn no_batch_overtakes_one_that_the_coordinator_has_refused() {
 }
 
 #[tokio::test]
+async fn a_producer_that_retries_a_batch_learns_that_its_transaction_has_timed_out() {
+    let cluster = Cluster::with_coordinators().await;
+    let mut client = cluster.client(0).await;
+    for (error, expected) in [
+        (TransactionError::Loading, ErrorCode::NotEnoughReplicas),
+        (TransactionError::Fenced, ErrorCode::InvalidProducerEpoch),
+    ] {
+        cluster.refuse([error]);
+        let seen = code(&mut client, &transactional(0, 3, 0), 12).await;
+        assert_eq!(seen, expected.code(), "{error:?}");
+    }
+    assert_eq!(code(&mut client, &transactional(0, 4, 0), 12).await, 0);
+}
+
+#[tokio::test]
 async fn transactional_requests_that_make_no_sense_get_kafkas_errors() {
     let cluster = Cluster::with_coordinators().await;
     let mut client = cluster.client(0).await;
