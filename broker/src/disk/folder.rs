@@ -15,6 +15,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::error;
 use uuid::Uuid;
 
+use super::peer_processes::PeerProcesses;
+
 /// This broker's data folder, and the last positions of its peers' folders. One per process. The default has no
 /// storage, and reports nothing.
 #[derive(Default)]
@@ -25,6 +27,7 @@ pub struct DataFolder {
     heard: Mutex<BTreeMap<BrokerId, v1::FolderPosition>>,
     /// The last position that this process has sent to each peer in an answer.
     reported: Mutex<BTreeMap<BrokerId, u64>>,
+    pub(crate) peer_processes: PeerProcesses,
     resumed: CancellationToken,
     is_full: watch::Sender<bool>,
     is_stale: watch::Sender<bool>,
@@ -32,13 +35,18 @@ pub struct DataFolder {
 
 impl DataFolder {
     /// Call it before anything is written. `heard` is what `positions` returned in the previous process.
-    pub fn new(storage: Storage, heard: v1::FolderPositions) -> DataFolder {
+    pub fn new(
+        storage: Storage,
+        heard: v1::FolderPositions,
+        peer_processes: PeerProcesses,
+    ) -> DataFolder {
         let heard = heard.positions.into_iter();
         let heard = heard.map(|position| (BrokerId(position.broker_id), position));
         DataFolder {
             start_position: storage.wal_position(),
             heard: Mutex::new(heard.collect()),
             reported: Mutex::default(),
+            peer_processes,
             resumed: CancellationToken::new(),
             is_full: watch::Sender::new(storage.is_full()),
             is_stale: watch::Sender::new(false),
@@ -158,12 +166,20 @@ impl DataFolder {
         self.heard().insert(peer, position);
     }
 
-    /// Makes the next hello to `peer` prove that its folder is stale. Returns `false` if the last hello did so already.
-    pub(crate) fn declare_stale(&self, peer: BrokerId) -> bool {
-        self.heard().get_mut(&peer).is_some_and(|heard| {
-            heard.incarnation_id = Default::default();
-            std::mem::replace(&mut heard.wal_position, u64::MAX) != u64::MAX
-        })
+    /// Makes the next hello to the sender of `answer` prove that its folder is stale. Returns `false` if the last hello
+    /// did so already.
+    pub(crate) fn declare_stale(&self, answer: &v1::PeerHello) -> bool {
+        let Some(folder) = &answer.folder else {
+            return false;
+        };
+        let stale = v1::FolderPosition {
+            broker_id: answer.broker_id,
+            storage_id: folder.storage_id.clone(),
+            incarnation_id: Default::default(),
+            wal_position: u64::MAX,
+        };
+        let peer = BrokerId(answer.broker_id);
+        self.heard().insert(peer, stale.clone()) != Some(stale)
     }
 
     /// Records the position in a pong.
@@ -175,5 +191,24 @@ impl DataFolder {
 
     fn heard(&self) -> MutexGuard<'_, BTreeMap<BrokerId, v1::FolderPosition>> {
         self.heard.lock()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_is_declared_stale_only_once() {
+        let folder = DataFolder::default();
+        let answer = v1::PeerHello {
+            broker_id: 2,
+            folder: Some(v1::FolderHello::default()),
+            ..Default::default()
+        };
+        assert!(folder.declare_stale(&answer) && !folder.declare_stale(&answer));
+        folder.answered(&answer);
+        assert!(folder.declare_stale(&answer) && !folder.declare_stale(&answer));
+        assert_eq!(folder.positions().positions[0].wal_position, u64::MAX);
     }
 }

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use crate::disk::folder::DataFolder;
+use crate::disk::peer_processes::PeerProcesses;
 use crate::metrics::BrokerMetrics;
 
 /// Contains its own creation time, which a copy of the file does not keep.
@@ -54,10 +55,10 @@ impl FolderWatch {
         {
             debug!(%error, "copies of this data folder cannot be recognized");
         }
-        let heard = load_positions(dir)?;
+        let (heard, processes) = (load_positions(dir)?, PeerProcesses::load(dir)?);
         Ok(FolderWatch {
             dir: dir.to_owned(),
-            folder: Arc::new(DataFolder::new(storage.clone(), heard)),
+            folder: Arc::new(DataFolder::new(storage.clone(), heard, processes)),
             storage,
         })
     }
@@ -105,6 +106,7 @@ impl FolderWatch {
         let mut save_at = Instant::now();
         while !stop.is_cancelled() {
             stop.run_until_cancelled(sleep(CHECK_INTERVAL)).await;
+            self.folder.peer_processes.repeat_failed_save().await;
             let positions = self.folder.positions();
             if positions != saved && (stop.is_cancelled() || Instant::now() >= save_at) {
                 save_at = Instant::now() + SAVE_INTERVAL;

@@ -5,5 +5,6 @@ pub mod file_system;
 pub mod folder;
 pub(super) mod folder_owner;
 pub mod folder_watch;
+pub mod peer_processes;
 pub mod readers;
 pub mod watch;

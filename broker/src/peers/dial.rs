@@ -59,6 +59,10 @@ enum DialError {
     Replaced,
     #[error("the peer is back on an earlier data folder, and must mark its logs first")]
     ReplacedFolder,
+    #[error(
+        "the peer refuses this process until it has reached it at this broker's registered address"
+    )]
+    OtherFolderKnown,
     #[error("a connection's task ended: {0}")]
     Task(#[from] tokio::task::JoinError),
     #[error("no frames for {0:?}")]
@@ -240,46 +244,6 @@ mod tests {
             let opened = (address == "open").then_some(frames);
             Box::pin(async { opened.ok_or(ConnectError::Refused) })
         }
-    }
-
-    #[test]
-    fn a_link_never_returns_to_a_process_after_one_with_another_folder() {
-        let link = Link::new(
-            BrokerId(2),
-            watch::Sender::default(),
-            Arc::default(),
-            1 << 20,
-            Default::default(),
-        );
-        let [original, clone] = ["a", "b"].map(chronik_types::incarnation::under_lock);
-        for process in [original, original, clone] {
-            assert!(!link.was_replaced(original));
-            link.connected(&[], process, false);
-        }
-        link.set_state(LinkState::Refused);
-        assert!(link.was_replaced(original) && link.is_clone(original));
-        assert!(!link.was_replaced(clone) && !link.is_clone(clone));
-
-        // A restart on the original folder is accepted after a hello that has declared it stale.
-        let restarted = chronik_types::incarnation::under_lock("a");
-        assert!(!link.was_replaced(restarted) && link.has_replaced_folder(restarted));
-        link.greeted(&v1::PeerHello {
-            broker_id: 2,
-            folder: Some(v1::FolderHello::default()),
-            ..Default::default()
-        });
-        assert!(link.folder.declare_stale(BrokerId(2)));
-        assert!(!link.folder.declare_stale(BrokerId(2)));
-        assert_eq!(link.folder.positions().positions[0].wal_position, u64::MAX);
-        link.connected(&[], restarted, false);
-        assert!(!link.has_replaced_folder(restarted) && link.was_replaced(clone));
-
-        // A folder is declared stale only once, also if a release that names no lock has run in between.
-        let upgraded = chronik_types::incarnation::under_lock("b");
-        link.connected(&[], Uuid::new_v4(), false);
-        assert!(link.has_replaced_folder(upgraded));
-        link.connected(&[], upgraded, false);
-        assert!(!link.has_replaced_folder(upgraded));
     }
 
     #[tokio::test]

@@ -11,7 +11,6 @@ use chronik_proto::v1;
 use chronik_service::memory::Pool;
 use chronik_service::shards::shard_of;
 use chronik_types::id::BrokerId;
-use chronik_types::incarnation::have_same_lock;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -57,8 +56,6 @@ pub struct Link {
     /// Since when the peer has not answered, while it is dialled.
     unanswered_since: Mutex<Option<Instant>>,
     last_pong: Mutex<Option<SystemTime>>,
-    /// Processes after which the link has reached one with another folder.
-    replaced: Mutex<Vec<Uuid>>,
 }
 
 impl Link {
@@ -80,7 +77,6 @@ impl Link {
             folder,
             unanswered_since: Mutex::default(),
             last_pong: Mutex::default(),
-            replaced: Mutex::default(),
         })
     }
 
@@ -149,12 +145,6 @@ impl Link {
         } else {
             self.session_window.store(Arc::new(SessionWindow::FIXED));
         }
-        let last = self.table.borrow().status(self.peer);
-        {
-            let mut replaced = self.replaced.lock();
-            replaced.retain(|one| have_same_lock(*one, incarnation) != Some(true));
-            replaced.extend(last.incarnation.filter(|_| last.is_clone(incarnation)));
-        }
         self.replace_connections(connections.to_vec());
         self.publish(|status| {
             status.state = LinkState::Up;
@@ -188,23 +178,9 @@ impl Link {
         self.publish(|status| status.state = state);
     }
 
-    /// A clone has the Raft ids of the peer, and could vote a second time.
+    /// Whether `process` has another folder than the last one at the peer's address.
     pub(super) fn is_clone(&self, process: Uuid) -> bool {
-        self.table.borrow().status(self.peer).is_clone(process)
-    }
-
-    /// Such a process lacks the votes and entries of its successor, although its replicas count as complete.
-    pub(super) fn was_replaced(&self, process: Uuid) -> bool {
-        self.replaced.lock().contains(&process)
-    }
-
-    /// Whether `process` runs on the folder of one that was replaced. Its WAL position then says nothing about what it
-    /// lacks, because both folders have been written since the copy.
-    pub(super) fn has_replaced_folder(&self, process: Uuid) -> bool {
-        let replaced = self.replaced.lock();
-        replaced
-            .iter()
-            .any(|one| have_same_lock(*one, process) == Some(true))
+        self.folder.peer_processes.is_clone(self.peer, process)
     }
 
     /// The peer's own stream delivers messages, and the peer gets answers on it.

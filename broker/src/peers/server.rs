@@ -100,7 +100,7 @@ async fn serve(peers: Peers, mut inbound: Frames, queue: Arc<FrameQueue>) {
                         return;
                     }
                 };
-                // The link may have reached another process since the hello.
+                // The link may have reached another process since the hello, which comes in a frame of its own.
                 if inbound_peer.as_ref().is_some_and(InboundPeer::is_clone) {
                     return;
                 }
@@ -153,15 +153,16 @@ fn hello(peers: &Peers, message: Message, queue: &Arc<FrameQueue>) -> Option<Inb
     let incarnation = chronik_proto::uuid("incarnation_id", &hello.incarnation_id).ok()?;
     let broker = BrokerId(hello.broker_id);
     let link = peers.known_link(broker)?;
-    if link.is_clone(incarnation) {
-        debug!(
-            peer = broker.0,
-            "peer stream closed: another process has that broker id"
-        );
-        return None;
-    }
     if !peers.folder().check(&hello, peers.incarnation()) {
         return None;
+    }
+    // It is answered all the same. After both brokers have rebooted, each must reach the other to accept it.
+    let is_refused = link.is_clone(incarnation);
+    if is_refused {
+        debug!(
+            peer = broker.0,
+            "peer stream refused: another process has that broker id"
+        );
     }
     let answer = v1::PeerHello {
         broker_id: peers.broker_id().0,
@@ -170,6 +171,7 @@ fn hello(peers: &Peers, message: Message, queue: &Arc<FrameQueue>) -> Option<Inb
         folder: peers.folder().hello(BrokerId(hello.broker_id)),
         shard_count: peers.inner.connector.shard_count() as u32,
         connection: hello.connection,
+        is_refused,
     };
     peers.folder().report(broker);
     queue.push_control(Message::Hello(answer)).ok()?;

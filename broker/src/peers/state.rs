@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chronik_types::id::{BrokerId, ReplicaId};
-use chronik_types::incarnation::have_same_lock;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -60,12 +59,6 @@ impl LinkStatus {
         self.state == LinkState::Up
     }
 
-    /// Whether `process` is a clone: the one that last answered at the peer's registered address has another folder's
-    /// lock. Silence changes nothing, so this broker never works with two processes of one peer.
-    pub fn is_clone(&self, process: Uuid) -> bool {
-        self.incarnation.and_then(|id| have_same_lock(id, process)) == Some(false)
-    }
-
     /// Whether the peer answers this broker.
     pub fn is_answered(&self) -> bool {
         matches!(self.state, LinkState::Up | LinkState::OneWay)
@@ -119,23 +112,6 @@ mod tests {
         let voters = (1..=followers.len() as i32 + 1).map(replica_on).collect();
         let (_, table) = watch::channel(LinkTable(links.collect()));
         table.prevent_majority(BrokerId(1), &voters)
-    }
-
-    #[test]
-    fn a_process_is_a_clone_if_another_one_answered_last_at_the_registered_address() {
-        let [registered, restarted, clone] =
-            ["a", "a", "b"].map(chronik_types::incarnation::under_lock);
-        let status = |state| LinkStatus {
-            state,
-            incarnation: Some(registered),
-            ..LinkStatus::UNKNOWN
-        };
-        assert!(status(LinkState::Up).is_clone(clone));
-        assert!(!status(LinkState::Up).is_clone(registered));
-        assert!(!status(LinkState::Up).is_clone(restarted));
-        assert!(status(LinkState::Silent).is_clone(clone));
-        assert!(status(LinkState::Refused).is_clone(clone));
-        assert!(!LinkStatus::UNKNOWN.is_clone(clone));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Tests of the transport: two instances over loopback, with fake replicas.
 
+mod clone_test;
 mod request_test;
 mod session_test;
 mod shards_test;
@@ -235,6 +236,17 @@ async fn node_with(
     shards: Shards,
     connector: Arc<dyn Connector>,
 ) -> Node {
+    let process = (Uuid::new_v4(), Arc::default());
+    node_of(broker_id, address, shards, connector, process).await
+}
+
+async fn node_of(
+    broker_id: BrokerId,
+    address: Option<SocketAddr>,
+    shards: Shards,
+    connector: Arc<dyn Connector>,
+    (incarnation, folder): (Uuid, Arc<DataFolder>),
+) -> Node {
     let address = address.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 0)));
     let listener = TcpListener::bind(address).await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -244,7 +256,7 @@ async fn node_with(
     let options = PeersOptions {
         link_bytes: LINK_BYTES_MAX,
         broker_id,
-        incarnation: Uuid::new_v4(),
+        incarnation,
         timing: LinkTiming::default(),
         groups: groups.clone(),
         behind: behind_sender,
@@ -254,7 +266,7 @@ async fn node_with(
         is_disk_stuck: watch::channel(false).1,
         stop: stop.clone(),
     };
-    let (peers, nudged) = Peers::with_connector(options, connector, Arc::default());
+    let (peers, nudged) = Peers::with_connector(options, connector, folder);
     let server = rpc::serve_on_shards(
         listener,
         Routes::new(peers.service()),

@@ -152,7 +152,11 @@ impl Boot {
         let watch = DiskWatch::new(self.storage.clone(), stuck_after, Gauge::default());
         let is_disk_stuck = watch.is_stuck();
         tokio::spawn(watch.run(end.clone()));
-        let folder = Arc::new(DataFolder::new(self.storage.clone(), Default::default()));
+        let folder = Arc::new(DataFolder::new(
+            self.storage.clone(),
+            Default::default(),
+            Default::default(),
+        ));
         tokio::spawn(watch_space(self.storage.clone(), folder.clone()));
         let (behind, requests) = mpsc::channel(4);
         let (storage, replicas) = (self.storage.clone(), self.replicas.clone());

@@ -55,6 +55,11 @@ impl Attempt<'_> {
         let mut connections = Connections::default();
         let (inbound, hello) = self.in_time(self.open(&mut connections, 0)).await?;
         let incarnation = self.accept_hello(&hello)?;
+        let processes = &self.link.folder.peer_processes;
+        processes.reached(self.ends.to, incarnation).await;
+        if hello.is_refused {
+            return Err(DialError::OtherFolderKnown);
+        }
         let readers = self
             .in_time(self.open_others(&mut connections, &hello))
             .await?;
@@ -109,6 +114,7 @@ impl Attempt<'_> {
             folder: self.link.folder.hello(self.ends.to),
             shard_count: self.connector.shard_count() as u32,
             connection: connections.0.len() as u32,
+            is_refused: false,
         }));
         connections.0.push(Connection::new(self.ends.to, queue));
         let connect =
@@ -131,13 +137,14 @@ impl Attempt<'_> {
         }
         let process = chronik_proto::uuid("incarnation_id", &hello.incarnation_id)
             .map_err(|_| DialError::NoHello)?;
-        if self.link.was_replaced(process) {
+        let (folder, peer) = (&self.link.folder, self.ends.to);
+        if folder.peer_processes.was_replaced(peer, process) {
             return Err(DialError::Replaced);
         }
-        if self.link.has_replaced_folder(process) && self.link.folder.declare_stale(self.ends.to) {
+        if folder.peer_processes.has_replaced_folder(peer, process) && folder.declare_stale(hello) {
             return Err(DialError::ReplacedFolder);
         }
-        if !self.link.folder.check(hello, self.ends.incarnation) {
+        if !folder.check(hello, self.ends.incarnation) {
             return Err(DialError::StaleFolder);
         }
         self.link.greeted(hello);

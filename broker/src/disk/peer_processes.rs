@@ -1,0 +1,222 @@
+//! The processes that this broker has reached at its peers' addresses: the last one on each of their data folders.
+//!
+//! Invariant: a process on another folder is saved before this broker works with it. So even after a restart, the
+//! broker never returns to the process that it has replaced (decision 0063).
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use chronik_types::id::BrokerId;
+use chronik_types::incarnation::have_same_lock;
+use parking_lot::RwLock;
+use tracing::warn;
+use uuid::Uuid;
+
+/// One line for each peer: its id, and its processes.
+const FILE: &str = "peer-processes";
+/// For one peer. Every reboot adds one.
+const PROCESSES_MAX: usize = 64;
+
+/// Oldest first. The last one has replaced the others.
+type ByPeer = BTreeMap<BrokerId, Vec<Uuid>>;
+
+/// One per process. The default saves nothing.
+#[derive(Default)]
+pub struct PeerProcesses {
+    dir: Option<PathBuf>,
+    known: Arc<RwLock<ByPeer>>,
+    /// Held during a change. It contains whether the last save has failed.
+    is_unsaved: Arc<tokio::sync::Mutex<bool>>,
+}
+
+impl PeerProcesses {
+    /// Blocks on the disk.
+    pub fn load(dir: &Path) -> anyhow::Result<PeerProcesses> {
+        let path = dir.join(FILE);
+        let known = match std::fs::read_to_string(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(ByPeer::new()),
+            read => read.map_err(Into::into).and_then(|text| parse(&text)),
+        };
+        let known = known.with_context(|| {
+            format!(
+                "{} is unreadable; you may delete it, unless a broker runs beside a copy of its data folder",
+                path.display()
+            )
+        })?;
+        Ok(PeerProcesses {
+            dir: Some(dir.to_owned()),
+            known: Arc::new(RwLock::new(known)),
+            is_unsaved: Default::default(),
+        })
+    }
+
+    /// Records that `process` has answered at the peer's address. A full disk does not prevent that.
+    pub async fn reached(&self, peer: BrokerId, process: Uuid) {
+        if self.last(peer) != Some(process) {
+            let change = |known: &mut ByPeer| replace_last(known.entry(peer).or_default(), process);
+            self.save(change).await;
+        }
+    }
+
+    pub async fn repeat_failed_save(&self) {
+        if *self.is_unsaved.lock().await {
+            self.save(|_| {}).await;
+        }
+    }
+
+    /// Whether the last process at the peer's address has another folder. `process` then has the same Raft ids, and
+    /// could vote a second time. Silence changes nothing.
+    pub fn is_clone(&self, peer: BrokerId, process: Uuid) -> bool {
+        let last = self.last(peer);
+        last.is_some_and(|last| have_same_lock(last, process) == Some(false))
+    }
+
+    /// Such a process lacks the votes and entries of its successor, although its replicas count as complete.
+    pub fn was_replaced(&self, peer: BrokerId, process: Uuid) -> bool {
+        self.any_replaced(peer, |one| one == process)
+    }
+
+    /// Whether `process` runs on the folder of one that was replaced. Its WAL position then says nothing about what it
+    /// lacks, because both folders have been written since the copy.
+    pub fn has_replaced_folder(&self, peer: BrokerId, process: Uuid) -> bool {
+        self.any_replaced(peer, |one| have_same_lock(one, process) == Some(true))
+    }
+
+    fn last(&self, peer: BrokerId) -> Option<Uuid> {
+        self.known.read().get(&peer)?.last().copied()
+    }
+
+    /// The change takes effect after the write, also if the caller is cancelled meanwhile.
+    async fn save(&self, change: impl FnOnce(&mut ByPeer)) {
+        let mut is_unsaved = self.is_unsaved.clone().lock_owned().await;
+        let (known, mut changed) = (self.known.clone(), self.known.read().clone());
+        change(&mut changed);
+        let Some(dir) = self.dir.clone() else {
+            *known.write() = changed;
+            return;
+        };
+        let write = move || {
+            let saved = chronik_client::replace_file(&dir, FILE, to_text(&changed).as_bytes());
+            if let (Err(error), false) = (&saved, *is_unsaved) {
+                warn!(%error, "cannot save the processes of the peers, will retry");
+            }
+            *is_unsaved = saved.is_err();
+            *known.write() = changed;
+        };
+        // It fails only when the process stops.
+        let _ = tokio::task::spawn_blocking(write).await;
+    }
+
+    fn any_replaced(&self, peer: BrokerId, matches: impl Fn(Uuid) -> bool) -> bool {
+        let known = self.known.read();
+        let replaced = known.get(&peer).and_then(|all| all.split_last());
+        replaced.is_some_and(|(_, replaced)| replaced.iter().copied().any(matches))
+    }
+}
+
+/// The last process counts as replaced only if it certainly had another folder.
+fn replace_last(processes: &mut Vec<Uuid>, process: Uuid) {
+    let last = processes.pop();
+    processes.retain(|one| have_same_lock(*one, process) != Some(true));
+    processes.extend(last.filter(|last| have_same_lock(*last, process) == Some(false)));
+    processes.push(process);
+    processes.drain(..processes.len().saturating_sub(PROCESSES_MAX));
+}
+
+fn to_text(known: &ByPeer) -> String {
+    let mut text = String::new();
+    for (peer, processes) in known {
+        let processes = Vec::from_iter(processes.iter().map(Uuid::to_string));
+        let _ = writeln!(text, "{peer} {}", processes.join(" "));
+    }
+    text
+}
+
+fn parse(text: &str) -> anyhow::Result<ByPeer> {
+    let peer = |line: &str| {
+        let (peer, processes) = line.split_once(' ').context("a line names no process")?;
+        let processes: Result<_, _> = processes.split(' ').map(Uuid::parse_str).collect();
+        Ok((BrokerId(peer.parse()?), processes?))
+    };
+    text.lines().map(peer).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use chronik_types::incarnation::under_lock;
+
+    use super::*;
+
+    const PEER: BrokerId = BrokerId(2);
+
+    #[tokio::test]
+    async fn a_replaced_process_is_remembered_through_restarts() {
+        let dir = tempfile::tempdir().unwrap();
+        let restart = || PeerProcesses::load(dir.path()).unwrap();
+        let [original, restarted, copy] = ["a", "a", "b"].map(under_lock);
+        assert!(!restart().is_clone(PEER, copy));
+        restart().reached(PEER, original).await;
+        assert!(restart().is_clone(PEER, copy) && !restart().is_clone(PEER, restarted));
+
+        restart().reached(PEER, copy).await;
+        let known = restart();
+        assert!(known.was_replaced(PEER, original) && known.is_clone(PEER, original));
+        assert!(!known.was_replaced(PEER, copy) && !known.is_clone(PEER, copy));
+        assert!(!known.was_replaced(PEER, restarted) && known.has_replaced_folder(PEER, restarted));
+        assert!(!known.is_clone(BrokerId(3), original));
+
+        known.reached(PEER, restarted).await;
+        assert!(!restart().has_replaced_folder(PEER, restarted));
+        assert!(restart().was_replaced(PEER, copy));
+    }
+
+    #[tokio::test]
+    async fn a_release_that_names_no_lock_is_no_clone_and_hides_no_replaced_folder() {
+        let known = PeerProcesses::default();
+        let [original, upgraded, copy] = ["a", "a", "b"].map(under_lock);
+        for process in [original, copy, Uuid::new_v4()] {
+            known.reached(PEER, process).await;
+        }
+        assert!(!known.is_clone(PEER, upgraded) && known.has_replaced_folder(PEER, upgraded));
+        known.reached(PEER, upgraded).await;
+        assert!(!known.is_clone(PEER, Uuid::new_v4()));
+        assert!(!known.has_replaced_folder(PEER, upgraded));
+    }
+
+    #[tokio::test]
+    async fn a_failed_save_is_repeated() {
+        let dir = tempfile::tempdir().unwrap();
+        let restart = || PeerProcesses::load(dir.path()).unwrap();
+        let (known, [original, copy]) = (restart(), ["a", "b"].map(under_lock));
+        let obstacle = dir.path().join(format!("{FILE}.new"));
+        std::fs::create_dir(&obstacle).unwrap();
+        known.reached(PEER, original).await;
+        assert!(known.is_clone(PEER, copy) && !restart().is_clone(PEER, copy));
+        std::fs::remove_dir(&obstacle).unwrap();
+        known.repeat_failed_save().await;
+        assert!(restart().is_clone(PEER, copy));
+    }
+
+    #[test]
+    fn reboots_add_only_so_many_processes() {
+        let mut processes = Vec::new();
+        for boot in 0..2 * PROCESSES_MAX {
+            replace_last(&mut processes, under_lock(&boot.to_string()));
+        }
+        assert_eq!(processes.len(), PROCESSES_MAX);
+    }
+
+    #[test]
+    fn an_unreadable_file_does_not_count_as_missing() {
+        let dir = tempfile::tempdir().unwrap();
+        for damaged in [&b"2\n"[..], b"2 0123\n", b"\xff"] {
+            std::fs::write(dir.path().join(FILE), damaged).unwrap();
+            let error = PeerProcesses::load(dir.path()).err().unwrap().to_string();
+            assert!(error.contains("peer-processes is unreadable"), "{error}");
+        }
+    }
+}
