@@ -31,7 +31,10 @@ impl Replica {
 
     /// Forgets the producers that were idle for `producer.id.expiration.ms`.
     pub fn expire_producers(&self, configs: &ResourceConfigs, now_ms: i64) {
-        self.queue.refusals.expire(Instant::now());
+        self.state.with_producers(|producers| {
+            let refusals = &self.queue.refusals;
+            refusals.expire(Instant::now(), |id| producers.knows(id));
+        });
         if self.producer_count() > 0 {
             let brokers = self.state.voters().into_iter().map(|voter| voter.broker_id);
             let expiration_ms = configs.producer_expiration_ms(brokers);

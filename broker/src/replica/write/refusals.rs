@@ -52,9 +52,10 @@ impl Refusals {
             return;
         }
         if known.is_none() && refusals.len() >= PRODUCERS_MAX {
-            refusals.retain(|_, refused| !refused.is_over(now));
-            if refusals.len() >= PRODUCERS_MAX {
-                return;
+            // The batch that could overtake a refused one follows it closely, so the newest refusals matter most.
+            let mut oldest = Vec::from_iter(refusals.iter().map(|(id, refused)| (refused.at, *id)));
+            for (_, id) in oldest.select_nth_unstable(PRODUCERS_MAX / 10).0 {
+                refusals.remove(id);
             }
         }
         let refused = Refused {
@@ -65,10 +66,16 @@ impl Refusals {
         refusals.insert(batch.producer_id, refused);
     }
 
-    /// Frees the memory of refusals whose producers have not come back.
-    pub fn expire(&self, now: Instant) {
+    /// For a producer whose order the partition's state keeps. Its refusal would otherwise outlast that state, and
+    /// reject a later batch.
+    pub fn forget(&self, producer_id: ProducerId) {
+        self.lock().remove(&producer_id);
+    }
+
+    /// Forgets the producers that have not come back, and those that the partition has learned of from another leader.
+    pub fn expire(&self, now: Instant, is_known: impl Fn(ProducerId) -> bool) {
         let mut refusals = self.lock();
-        refusals.retain(|_, refused| !refused.is_over(now));
+        refusals.retain(|id, refused| !refused.is_over(now) && !is_known(*id));
         refusals.shrink_to_fit();
     }
 
@@ -120,18 +127,31 @@ mod tests {
     }
 
     #[test]
+    fn a_refusal_does_not_outlast_the_state_of_its_producer() {
+        let (refusals, now) = (Refusals::default(), Instant::now());
+        refusals.note(&batch(0, 4), now);
+        refusals.expire(now, |_| false);
+        assert!(refusals.check(&batch(0, 9), now).is_err());
+        refusals.expire(now, |_| true);
+        assert_eq!(refusals.check(&batch(0, 9), now), Ok(()));
+        refusals.note(&batch(0, 10), now);
+        refusals.forget(ProducerId(7));
+        assert_eq!(refusals.check(&batch(0, 15), now), Ok(()));
+    }
+
+    #[test]
     fn the_number_of_remembered_producers_is_bounded() {
-        let refusals = Refusals::default();
+        let (refusals, now) = (Refusals::default(), Instant::now());
         for id in 0..2 * PRODUCERS_MAX as i64 {
-            let batch = Sequence {
+            let of_producer = |first| Sequence {
                 producer_id: ProducerId(id),
-                ..batch(0, 0)
+                ..batch(0, first)
             };
-            refusals.note(&batch, Instant::now());
+            refusals.note(&of_producer(0), now);
+            assert!(refusals.check(&of_producer(1), now).is_err());
+            assert!(refusals.lock().len() <= PRODUCERS_MAX);
         }
-        refusals.expire(Instant::now());
-        assert_eq!(refusals.lock().len(), PRODUCERS_MAX);
-        refusals.expire(Instant::now() + REMEMBERED_FOR);
+        refusals.expire(now + REMEMBERED_FOR, |_| false);
         assert_eq!(refusals.lock().capacity(), 0);
     }
 }

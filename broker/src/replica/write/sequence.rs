@@ -93,7 +93,9 @@ fn stage(
 ) -> Result<StagedVerdict, ProducerError> {
     match source {
         Source::Producer(batch, confirmation) => {
-            if !producers.knows(batch.producer_id) && !staging.knows(batch.producer_id) {
+            if producers.knows(batch.producer_id) {
+                replica.queue.refusals.forget(batch.producer_id);
+            } else if !staging.knows(batch.producer_id) {
                 // A coordinator's batch has a request that waits for it, and no producer that repeats it.
                 // Below level 3, an operator could not lower the expiration of producers.
                 if batch.is_numbered() && replica.log().level().get() >= ClusterLevel::V0_3 {
