@@ -343,7 +343,7 @@ macro_rules! decided_by_leader {
             Box::pin(async move {
                 match self.controller.route(&request, Duration::ZERO).await? {
                     Route::Local => {
-                        let response = self.$here($(number_in(&request, $header),)? request.into_inner()).await?;
+                        let response = self.$here($(number_in(&request, $header)?,)? request.into_inner()).await?;
                         Ok(self.controller.respond(response))
                     }
                     Route::Remote(remote) => {

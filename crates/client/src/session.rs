@@ -199,10 +199,12 @@ pub fn with_number<T>(message: T, header: &'static str, number: u64) -> Request<
 }
 
 /// 0 from releases before 0.3, which do not send the header.
-pub fn number_in<T>(request: &Request<T>, header: &'static str) -> u64 {
-    let value = request.metadata().get(header);
-    let number = value.and_then(|value| value.to_str().ok()?.parse().ok());
-    number.unwrap_or(0)
+pub fn number_in<T>(request: &Request<T>, header: &'static str) -> Result<u64, Status> {
+    let Some(value) = request.metadata().get(header) else {
+        return Ok(0);
+    };
+    let number = value.to_str().ok().and_then(|text| text.parse().ok());
+    number.ok_or_else(|| Status::invalid_argument(format!("the header {header} is not a number")))
 }
 
 /// Calls one controller after the other until one has registered the member.
