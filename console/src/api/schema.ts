@@ -711,6 +711,7 @@ export interface components {
       | "partitions-too-few-replicas"
       | "partitions-two-replicas"
       | "files-set-aside"
+      | "mirrors-stalled"
       | "mirrors-failed"
       | "mirrors-incomplete"
       | "healing-blocked"

@@ -26,7 +26,9 @@ const STALLED_SECONDS: f64 = 30.0;
 /// The mirrors' part of the cluster's health.
 #[derive(Debug, Default)]
 pub struct Health {
-    /// Partitions, with the reasons.
+    /// Partitions that should copy and do not, with the reasons.
+    pub stalled: Vec<String>,
+    /// Those of them that need an operator's command to continue.
     pub failed: Vec<String>,
     /// Mirrors and partitions, with the causes.
     pub incomplete: Vec<String>,
@@ -110,10 +112,13 @@ pub async fn health(controller: &Controller) -> Health {
                 .reason
                 .map(|reason| format!("{}-{}: {reason}", topic.name, one.partition));
             if one.state == FAILED {
-                health.failed.extend(line);
+                health.failed.extend(line.clone());
             } else if is_copying && one.lag_seconds.is_none_or(|lag| lag > STALLED_SECONDS) {
-                health.incomplete.extend(line);
+                health.incomplete.extend(line.clone());
+            } else {
+                continue;
             }
+            health.stalled.extend(line);
         }
     }
     health

@@ -33,8 +33,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Whether the cluster works as it should.
 ///
 /// Healthy means that every partition takes writes and has all its replicas in sync, every registered broker and every
-/// controller is up and reports no problem, and there are gateways, which reach the brokers. The status is 200
-/// also if the cluster is not healthy.
+/// controller is up and reports no problem, there are gateways, which reach the brokers, and mirrors advance. The
+/// status is 200 also if the cluster is not healthy.
 #[utoipa::path(get, path = "/v1/cluster/health", tag = "cluster",
     responses((status = 200, body = dto::ClusterHealth)))]
 pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth> {
@@ -42,14 +42,14 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
         controllers::problems(&api),
         Survey::take(&api.controller),
         super::recovery::problems(&api.controller),
-        super::mirrors::warnings(&api),
+        super::mirrors::health(&api),
         super::balancer::warnings(&api),
         crate::tier::health::findings(&api.controller),
         Findings::of_gateways(&api.controller),
         gateways::reports(&api.controller),
         oauth_keys::reports(&api.controller)
     );
-    let (keys, keys_unknown) = keys;
+    let ((keys, keys_unknown), (stalled, mirrors)) = (keys, mirrors);
     let memory = memory.with_brokers(&survey);
     problems.extend(member_problems(&survey.image));
     problems.extend(brokers::problems(&survey));
@@ -59,6 +59,7 @@ pub async fn describe_health(State(api): State<Api>) -> Json<dto::ClusterHealth>
     problems.extend(oauth_keys::missing(&keys));
     problems.extend(partition_problems(&survey));
     problems.extend(unaccounted);
+    problems.extend(stalled);
     let mut warnings = Vec::from_iter(too_few_replicas(&survey.image));
     warnings.extend(two_replicas(&survey.image));
     warnings.extend(upgrade_not_finalized(&survey.image));

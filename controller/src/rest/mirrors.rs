@@ -197,9 +197,14 @@ pub async fn check_mirror_source(
     answer(&api, Ask::Check(request)).await
 }
 
-/// Only warnings: trouble at a source must not hold up what waits for this cluster's health, such as a restart.
-pub async fn warnings(api: &Api) -> Vec<dto::HealthProblem> {
+/// A problem and warnings. The warnings also name the stalled partitions, because programs for 0.2 look for them there.
+pub async fn health(api: &Api) -> (Option<dto::HealthProblem>, Vec<dto::HealthProblem>) {
     let health = status::health(&api.controller).await;
+    let stalled = problem(
+        ProblemKind::MirrorsStalled,
+        "mirror partitions that do not advance",
+        &health.stalled,
+    );
     let failed = problem(
         ProblemKind::MirrorsFailed,
         "mirror partitions that copy nothing more",
@@ -210,7 +215,7 @@ pub async fn warnings(api: &Api) -> Vec<dto::HealthProblem> {
         "mirrors do not copy everything",
         &health.incomplete,
     );
-    failed.into_iter().chain(incomplete).collect()
+    (stalled, failed.into_iter().chain(incomplete).collect())
 }
 
 async fn described(

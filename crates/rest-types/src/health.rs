@@ -67,6 +67,7 @@ pub enum ProblemKind {
     PartitionsTooFewReplicas,
     PartitionsTwoReplicas,
     FilesSetAside,
+    MirrorsStalled,
     MirrorsFailed,
     MirrorsIncomplete,
     HealingBlocked,

@@ -95,7 +95,9 @@ fn advice(kind: ProblemKind) -> &'static str {
         HealingBlocked | ReliefBlocked | DrainBlocked => {
             "`chronik balancer status` has the causes."
         }
-        MirrorsFailed | MirrorsIncomplete => "`chronik mirror describe NAME` has the causes.",
+        MirrorsStalled | MirrorsFailed | MirrorsIncomplete => {
+            "`chronik mirror describe NAME` has the causes."
+        }
         TierFailing | BackupsFailing => {
             "Check the bucket and its credentials. `chronik tier status` has the errors."
         }

@@ -91,7 +91,13 @@ fn copy_through_faults(east: &mut Cluster, west: &mut Cluster, network: &Network
             "mirror_lag_seconds > 5; mirror_last_contact_seconds > 5",
         );
         assert!(!read(&orders(west), COMMITTED).is_empty());
+        wait_quietly_for("health to report the mirror", DEADLINE, || {
+            let health = west.rest().get("/v1/cluster/health")?;
+            let is_reported = health["problems"][0]["kind"] == "mirrors-stalled";
+            holds(is_reported && health["healthy"] == false, &health)
+        });
         network.lift(OUTAGE);
+        run(west, "cluster health --wait 2m");
     }
     writer.stop_after(0);
     assert_catches_up(east, west);
