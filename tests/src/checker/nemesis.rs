@@ -11,13 +11,12 @@ use super::fleet::Fleet;
 use super::mistakes::{Aftermath, Incident, Mistake};
 use super::network::{Effect, Rule};
 use super::schedule::{Fault, Step};
+use super::strike::TURN_DEADLINE;
 use super::workload::{BURST_TOPIC, Workload};
 use crate::wait::{measure_over, within};
 
 /// Time between two checks of the schedule, the processes and the workload.
 const TICK: Duration = Duration::from_millis(20);
-/// How long to wait for a restarted broker before the next one goes down. Other faults may delay it.
-const TURN_DEADLINE: Duration = Duration::from_secs(10);
 const READY_DEADLINE: Duration = Duration::from_secs(60);
 /// Time limit for all replicas, refilled ones included, to be in sync after healing.
 pub(super) const WHOLE_DEADLINE: Duration = Duration::from_secs(90);
@@ -264,18 +263,12 @@ impl<'a> Nemesis<'a> {
         let began = Instant::now();
         // Active faults could delay an orderly stop or a start until they end.
         self.end_all();
-        let names = self.fleet.names("broker");
-        for name in &names {
-            down(self.fleet, name);
+        let names = self.fleet.restart_in_turn(number, pause, |fleet, name| {
+            down(fleet, name);
             self.workload
                 .note(&format!("fault {number}: {name} is down"));
-            measure_over(pause);
-            self.fleet.lift(number);
-            self.fleet.settle();
-            // If it is not ready in time, `heal` reports it.
-            let _ = self.fleet.wait_until_ready(name, TURN_DEADLINE);
-        }
+        });
         self.in_turn += began.elapsed();
-        names.join(", ")
+        names
     }
 }

@@ -1,5 +1,7 @@
 //! The faults that need only a fleet, and no clients. Each lasts until its number is lifted.
 
+use std::time::Duration;
+
 use reqwest::Method;
 use serde_json::json;
 
@@ -8,6 +10,10 @@ use super::fleet::Fleet;
 use super::network::{Effect, Rule};
 use super::schedule::{Direction, Fault, Scope, Target};
 use super::workload::TOPICS;
+use crate::wait::measure_over;
+
+/// How long to wait for a restarted broker before the next one goes down. Other faults may delay it.
+pub(super) const TURN_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Converts a partition's number across all topics to its topic and partition.
 fn place(mut number: usize) -> Result<(&'static str, usize), String> {
@@ -56,6 +62,25 @@ impl Fleet {
                 Ok(hit)
             }
         }
+    }
+
+    /// Takes the brokers down one by one, and starts each again after `pause`. Returns their names.
+    pub(super) fn restart_in_turn(
+        &mut self,
+        number: usize,
+        pause: Duration,
+        mut down: impl FnMut(&mut Fleet, &str),
+    ) -> String {
+        let names = self.names("broker");
+        for name in &names {
+            down(self, name);
+            measure_over(pause);
+            self.lift(number);
+            self.settle();
+            // If it is not ready in time, a later check reports it.
+            let _ = self.wait_until_ready(name, TURN_DEADLINE);
+        }
+        names.join(", ")
     }
 
     /// Requests a reassignment that replaces one replica of a partition by a replica on another broker.

@@ -6,9 +6,12 @@ use std::time::Duration;
 use super::Finding;
 use super::episode::{Episode, LARGE, MIRROR};
 use super::site::HELD;
+use crate::checker::fleet::Fleet;
 use crate::checker::judge::Kind;
 use crate::checker::mistakes::folders::QUIET;
-use crate::checker::schedule::{Direction, Extent, Family, Fault, Scope, Target, covering_plan};
+use crate::checker::schedule::{
+    Direction, Extent, Family, Fault, Scope, Step, Target, covering_plan,
+};
 use crate::wait::{holds, measure_over, quietly_within};
 
 const FAMILIES: [Family; 6] = [
@@ -46,8 +49,23 @@ impl Episode<'_> {
         self.write_during(|this| {
             for (index, step) in large.iter().enumerate() {
                 for (site, step) in this.sites.iter_mut().zip([Some(step), small.get(index)]) {
-                    if let Some(fault) = step.map(|step| &step.fault) {
-                        let hit = site.fleet.strike(HELD, fault, true);
+                    if let Some(Step {
+                        fault, begin, end, ..
+                    }) = step
+                    {
+                        let hit = match fault {
+                            Fault::KillInTurn => {
+                                let kill = |fleet: &mut Fleet, name: &str| {
+                                    fleet.kill(HELD, &[name.to_owned()])
+                                };
+                                Ok(site.fleet.restart_in_turn(
+                                    HELD,
+                                    end.saturating_sub(*begin),
+                                    kill,
+                                ))
+                            }
+                            _ => site.fleet.strike(HELD, fault, true),
+                        };
                         (this.say)(&format!("  in {}: {fault:?}: {hit:?}", site.name));
                     }
                 }
