@@ -10,6 +10,7 @@ use chronik_controller::controller::Controller;
 use chronik_controller::metrics::Metrics;
 use chronik_controller::rest;
 use chronik_service::http::Health;
+use chronik_types::cluster_image::TWO_REPLICAS;
 use serde_json::{Value, json};
 use tower::ServiceExt;
 
@@ -133,6 +134,7 @@ async fn topics_are_managed_through_any_controller() {
         let (status, created) = call(&router, Method::POST, "/v1/topics", topic).await;
         assert_eq!(status, StatusCode::CREATED);
         assert_eq!(created["partition_count"], 2);
+        assert!(created["warnings"].is_null(), "{created}");
         let refused = refusal(&router, Method::POST, "/v1/topics", topic).await;
         assert_eq!(refused, "409 topic-already-exists");
         let bad = r#"{"name":"a/b"}"#;
@@ -179,6 +181,12 @@ async fn topics_are_managed_through_any_controller() {
         assert_eq!(refused, "404 unknown-topic");
         let refused = refusal(&router, Method::DELETE, "/v1/topics/t", "").await;
         assert_eq!(refused, "404 unknown-topic");
+
+        FakeBroker::register(&group, leader, 2).await;
+        let pair = r#"{"name":"pair","assignments":[[1,2]]}"#;
+        let (status, created) = call(&router, Method::POST, "/v1/topics", pair).await;
+        assert_eq!(status, StatusCode::CREATED, "{created}");
+        assert_eq!(created["warnings"], json!([TWO_REPLICAS]));
     };
     tokio::select! {
         () = broker.lead_all(images) => panic!("the broker ended"),

@@ -133,8 +133,8 @@ pub fn assert_enforced(cluster: &mut Cluster) {
     cluster.expect_metrics(GATEWAY, "quota_throttled_total > 0");
 }
 
-/// Gives the mirror the new address of its source. It must continue where it was, and its topic can be promoted.
-pub fn assert_mirror_continues(cluster: &Cluster, source: &Cluster) {
+/// Gives the mirror the new address of its source.
+pub fn point_mirror_at(cluster: &Cluster, source: &Cluster) {
     let change = json!({"source": source.kafka(), "credentials": ""});
     let answer = cluster
         .rest()
@@ -143,6 +143,11 @@ pub fn assert_mirror_continues(cluster: &Cluster, source: &Cluster) {
         answer.as_ref().is_some_and(|answer| answer.status == 200),
         "{answer:?}"
     );
+}
+
+/// The mirror must continue where it was, and its topic can be promoted.
+pub fn assert_mirror_continues(cluster: &Cluster, source: &Cluster) {
+    point_mirror_at(cluster, source);
     copy(cluster, source, "after the upgrade\n");
     Operator::of(cluster).chronik("mirror promote standby --yes");
     cluster.wait_until_spread();

@@ -23,6 +23,7 @@ mod kept_logs;
 mod login_flood;
 mod memory;
 mod mirror;
+mod old_backup;
 mod packages;
 mod placement_cli;
 mod replication_lag;

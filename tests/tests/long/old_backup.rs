@@ -1,0 +1,180 @@
+//! Controllers that are restored from an old backup lose no records, if the operator follows docs/controllers.md.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use chronik_tests::cluster::{Cluster, Options};
+use chronik_tests::kcat::Kcat;
+use chronik_tests::log_files;
+use chronik_tests::numbered::{read, write};
+use chronik_tests::operator::Operator;
+use chronik_tests::wait::{holds, wait_for};
+use serde_json::{Value, json};
+
+const DEADLINE: Duration = Duration::from_secs(90);
+
+#[test]
+fn a_partition_whose_majority_moved_after_the_backup_comes_back_with_all_records() {
+    let options = Options {
+        brokers: 5,
+        ..Options::one_controller()
+    };
+    let mut cluster = Cluster::start_with("backup-before-move", options);
+    let operator = Operator::of(&cluster);
+    create(&cluster, "orders", json!({}));
+    write(&cluster, "orders", 0, 300);
+    let backup = back_up(&cluster);
+    operator.chronik("partition reassign orders:0=1,4,5");
+    wait_until_led_by_first(&cluster, "orders", [1, 4, 5]);
+    write(&cluster, "orders", 300, 300);
+
+    // These two stay down until brokers 4 and 5 have closed their replicas. Otherwise the partition could move back
+    // by itself, if 2 and 3 happened to register first.
+    for broker in ["broker-2", "broker-3"] {
+        wait_for(&format!("{broker} to delete its log"), DEADLINE, || {
+            let left = log_files::folders(&cluster, broker);
+            holds(left.is_empty(), format!("{left:?}"))
+        });
+        cluster.stop_service(broker);
+    }
+    cluster.restore_controller(&backup);
+    wait_for_plan(&cluster, Deletions::Paused, &[2, 3]);
+    cluster.expect_metrics("broker", "logs_kept = 2");
+    cluster.start_service("broker-2");
+    cluster.start_service("broker-3");
+
+    let plan = wait_for_plan(&cluster, Deletions::Paused, &[]);
+    assert_eq!(plan["topics"][0]["name"], "orders", "{plan}");
+    assert_eq!(plan["topics"][0]["moved_count"], 1, "{plan}");
+    recover_all(&cluster);
+    wait_until_led_by_first(&cluster, "orders", [1, 4, 5]);
+    write(&cluster, "orders", 600, 10);
+    assert_has_all(&cluster, "orders", 610);
+    wait_until_cluster_is_healthy(&cluster);
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+#[test]
+fn a_leader_with_an_empty_disk_applies_no_retention_until_an_operator_decides() {
+    let settings = [("RETENTION_CHECK_INTERVAL_MS", "100")];
+    let mut cluster = Cluster::with_log_settings("backup-and-empty-disk", &settings);
+    let operator = Operator::of(&cluster);
+    let topics = ["raised", "given-up", "unchanged"];
+    for topic in topics {
+        create(&cluster, topic, json!({"retention.ms": "1"}));
+    }
+    let backup = back_up(&cluster);
+    operator.chronik("topic alter-config raised --set retention.ms=-1");
+    operator.chronik("topic alter-config given-up --set retention.ms=-1");
+    // No record may be written before the brokers have the new retention.
+    wait_for_plan(&cluster, Deletions::Running, &[]);
+    write(&cluster, "raised", 0, 300);
+
+    cluster.kill_9("broker-1");
+    std::fs::remove_dir_all(cluster.data_dir().join("broker-1")).expect("the folder exists");
+    cluster.restore_controller(&backup);
+    wait_for_plan(&cluster, Deletions::Paused, &[1]);
+    // This broker never sees the metadata from before the restore.
+    cluster.start_service("broker-1");
+    for topic in topics {
+        wait_until_led_by_first(&cluster, topic, [1, 2, 3]);
+    }
+    write(&cluster, "raised", 300, 10);
+    write(&cluster, "unchanged", 0, 300);
+
+    // The decision about one topic shows that retention runs on broker 1, and spares the other topics.
+    operator.chronik("topic recover given-up --keep-restored --yes");
+    wait_for_retention_checks(&cluster, "given-up", 0);
+    assert_has_all(&cluster, "raised", 310);
+    assert_has_all(&cluster, "unchanged", 300);
+    let health = cluster.rest().get("/v1/cluster/health").expect("an answer");
+    let warnings = health["warnings"].to_string();
+    assert!(warnings.contains("deletions-paused"), "{health}");
+
+    recover_all(&cluster);
+    wait_until_deleted(&cluster, "unchanged", 300);
+    wait_for_retention_checks(&cluster, "unchanged", 300);
+    assert_has_all(&cluster, "raised", 310);
+    wait_until_cluster_is_healthy(&cluster);
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Deletions {
+    Running,
+    Paused,
+}
+
+/// Creates a topic with one partition on brokers 1, 2 and 3.
+fn create(cluster: &Cluster, topic: &str, configs: Value) {
+    let body = json!({"name": topic, "assignments": [[1, 2, 3]], "configs": configs});
+    cluster.rest().create_topic_in_the_end(&body, DEADLINE);
+    wait_until_led_by_first(cluster, topic, [1, 2, 3]);
+}
+
+fn back_up(cluster: &Cluster) -> PathBuf {
+    let file = cluster.file("metadata.backup");
+    Operator::of(cluster).chronik(&format!("cluster backup --to {}", file.display()));
+    file
+}
+
+/// Takes the steps that docs/recover.md lists for the time after a restore.
+fn recover_all(cluster: &Cluster) {
+    let operator = Operator::of(cluster);
+    operator.chronik("topic recover --all --yes");
+    operator.chronik("group recover --all --yes");
+}
+
+/// Returns the plan of `topic recover`. A broker answers for it only when it has acted on the newest metadata.
+fn wait_for_plan(cluster: &Cluster, deletions: Deletions, unreachable: &[i32]) -> Value {
+    wait_for("the brokers to answer for the plan", DEADLINE, || {
+        let plan = cluster.rest().get("/v1/recovery/topics")?;
+        let is_paused = deletions == Deletions::Paused;
+        holds(plan["deletions_paused"] == is_paused, &plan)?;
+        holds(plan["unreachable_brokers"] == json!(unreachable), &plan).map(|()| plan)
+    })
+}
+
+/// Waits until the partition has exactly these replicas, all are in sync, and the first one leads.
+fn wait_until_led_by_first(cluster: &Cluster, topic: &str, replicas: [i64; 3]) {
+    wait_for(&format!("{topic} to be on {replicas:?}"), DEADLINE, || {
+        let partition = cluster.rest().partition(topic, 0)?;
+        let is_placed = partition.replicas == replicas && partition.leader == Some(replicas[0]);
+        holds(
+            is_placed && partition.is_healthy(),
+            format!("{partition:?}"),
+        )
+    });
+}
+
+/// Waits until the leader of `topic` has checked the retention of all its partitions. `topic` must end at `end_offset`,
+/// and delete its records at once.
+fn wait_for_retention_checks(cluster: &Cluster, topic: &str, end_offset: u32) {
+    // A change of the configs can cause the first deletion. The second one needs a periodic check, which covers all
+    // partitions, and the third one needs the next check.
+    for offset in end_offset..end_offset + 3 {
+        write(cluster, topic, u64::from(offset), 1);
+        wait_until_deleted(cluster, topic, offset + 1);
+    }
+}
+
+fn wait_until_deleted(cluster: &Cluster, topic: &str, end_offset: u32) {
+    wait_for(&format!("the retention of {topic}"), DEADLINE, || {
+        let start = Kcat::of(cluster, topic, DEADLINE).offset_at(-2)?;
+        holds(start == i64::from(end_offset), start)
+    });
+}
+
+fn wait_until_cluster_is_healthy(cluster: &Cluster) {
+    wait_for("a healthy cluster without a pause", DEADLINE, || {
+        let health = cluster.rest().get("/v1/cluster/health")?;
+        let is_paused = health["warnings"].to_string().contains("deletions-paused");
+        holds(health["healthy"] == true && !is_paused, &health)
+    });
+}
+
+fn assert_has_all(cluster: &Cluster, topic: &str, count: u64) {
+    assert_eq!(read(cluster, topic), Vec::from_iter(0..count), "{topic}");
+}
