@@ -15,6 +15,7 @@ mod console;
 mod containers;
 mod copies;
 mod discovery;
+mod failed_lane;
 mod failover;
 mod figures;
 mod import;
