@@ -39,7 +39,7 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type MembershipEdit = openraft::ChangeMembers<ReplicaId, ()>;
     type Payload = EntryPayload;
     type Entry = openraft::alias::DefaultEntryOf<Self>;
-    type AsyncRuntime = super::runtime::Runtime;
+    type AsyncRuntime = openraft::impls::TokioRuntime;
     type Responder<T>
         = openraft::impls::OneshotResponder<Self, T>
     where

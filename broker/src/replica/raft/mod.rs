@@ -11,7 +11,6 @@ pub mod engine;
 mod engine_test;
 pub(super) mod instances;
 pub(super) mod lease;
-mod light_watch;
 pub mod log_store;
 #[cfg(test)]
 mod log_store_test;
@@ -19,7 +18,6 @@ pub(super) mod members;
 pub(super) mod pace;
 pub mod purge;
 pub(crate) mod read_memory;
-mod runtime;
 pub mod state_machine;
 pub(super) mod traces;
 pub(crate) mod voting;
