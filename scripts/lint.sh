@@ -38,10 +38,11 @@ check_python_types() {
     mypy --strict --allow-untyped-calls --follow-imports=silent --no-error-summary --cache-dir "$cache/mypy" "$1"
 }
 
-# go vet reads whole packages, so its findings in exempt files are dropped.
+# go vet reads whole packages, so its findings in exempt files are dropped. With the flag of the clients' build, it
+# reuses their compiled dependencies.
 vet_package() {
     local output old
-    output=$(cd "$1" && go vet . 2>&1) && return
+    output=$(cd "$1" && go vet -trimpath . 2>&1) && return
     old=$(sed -n "s|^$1/\(.*\)|^(\\\\./)?\1:[0-9]|p" "$exempt")
     ! grep -vE -e '^(#|go: downloading)' -e "${old:-^#}" <<<"$output"
 }
