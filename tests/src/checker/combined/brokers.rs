@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Finding;
 use super::episode::{Episode, LARGE, MIRROR};
-use super::site::HELD;
+use super::site::{HELD, Site};
 use crate::checker::fleet::Fleet;
 use crate::checker::judge::Kind;
 use crate::checker::mistakes::folders::QUIET;
@@ -185,6 +185,10 @@ impl Episode<'_> {
             if problems.iter().any(|kind| kind == "partitions-offline") {
                 site.run(&format!("partition recover --all --yes{flag}"));
             }
+            if problems == ["mirrors-stalled"] {
+                // The next round tries again.
+                let _ = delete_failed_copies(site);
+            }
             site.delete_kept_logs(problems);
         })?;
         if at == self.source {
@@ -199,15 +203,7 @@ impl Episode<'_> {
         standby.backups.clear();
         standby.insist(|| {
             let waited = standby.run(&format!("mirror wait {MIRROR}"));
-            let copies = standby.get(&format!("/v1/mirrors/{MIRROR}/topics"))?;
-            for copy in copies["topics"].as_array().into_iter().flatten() {
-                if copy["progress"]["failed_count"].as_u64() > Some(0) {
-                    standby.run(&format!(
-                        "topic delete {}",
-                        copy["name"].as_str().unwrap_or_default()
-                    ));
-                }
-            }
+            delete_failed_copies(standby)?;
             holds(waited.success, waited.stderr)
         })
     }
@@ -223,4 +219,15 @@ impl Episode<'_> {
         site.fleet.wait_until_ready(&broker, site.patience)?;
         site.until_healthy().map(|()| (broker, copy))
     }
+}
+
+fn delete_failed_copies(standby: &Site) -> Result<(), String> {
+    let copies = standby.get(&format!("/v1/mirrors/{MIRROR}/topics"))?;
+    for copy in copies["topics"].as_array().into_iter().flatten() {
+        if copy["progress"]["failed_count"].as_u64() > Some(0) {
+            let name = copy["name"].as_str().unwrap_or_default();
+            standby.run(&format!("topic delete {name}"));
+        }
+    }
+    Ok(())
 }

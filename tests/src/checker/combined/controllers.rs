@@ -150,7 +150,6 @@ impl Episode<'_> {
         measure_over(UNNOTICED / 2);
         self.jolt();
         recover(&self.sites[at])?;
-        self.sites[1 - at].until_healthy()?;
         if at == self.source {
             // The copies of topics that were out of service may have failed meanwhile.
             let standby = self.standby();
@@ -162,6 +161,7 @@ impl Episode<'_> {
                 holds(waited.success, waited.stderr)
             })?;
         }
+        self.sites[1 - at].until_healthy()?;
         Ok(lost)
     }
 }
