@@ -166,20 +166,21 @@ impl DataFolder {
         self.heard().insert(peer, position);
     }
 
-    /// Makes the next hello to the sender of `answer` prove that its folder is stale. Returns `false` if the last hello
-    /// did so already.
+    /// Makes the next hello to the sender of `answer` prove that its folder is stale, unless its successor is known to
+    /// have had other storage, such as an empty folder. Returns `false` if the last hello did so already.
     pub(crate) fn declare_stale(&self, answer: &v1::PeerHello) -> bool {
         let Some(folder) = &answer.folder else {
             return false;
         };
-        let stale = v1::FolderPosition {
+        let unknown = v1::FolderPosition {
             broker_id: answer.broker_id,
             storage_id: folder.storage_id.clone(),
-            incarnation_id: Default::default(),
-            wal_position: u64::MAX,
+            ..Default::default()
         };
-        let peer = BrokerId(answer.broker_id);
-        self.heard().insert(peer, stale.clone()) != Some(stale)
+        let mut all = self.heard();
+        let heard = all.entry(BrokerId(answer.broker_id)).or_insert(unknown);
+        heard.incarnation_id = Default::default();
+        std::mem::replace(&mut heard.wal_position, u64::MAX) != u64::MAX
     }
 
     /// Records the position in a pong.
@@ -198,17 +199,30 @@ impl DataFolder {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_folder_is_declared_stale_only_once() {
-        let folder = DataFolder::default();
-        let answer = v1::PeerHello {
+    fn answer_of(storage_id: Uuid) -> v1::PeerHello {
+        v1::PeerHello {
             broker_id: 2,
-            folder: Some(v1::FolderHello::default()),
+            folder: Some(v1::FolderHello {
+                storage_id: uuid_bytes(storage_id),
+                ..Default::default()
+            }),
             ..Default::default()
-        };
-        assert!(folder.declare_stale(&answer) && !folder.declare_stale(&answer));
-        folder.answered(&answer);
-        assert!(folder.declare_stale(&answer) && !folder.declare_stale(&answer));
-        assert_eq!(folder.positions().positions[0].wal_position, u64::MAX);
+        }
+    }
+
+    #[test]
+    fn the_storage_of_the_successor_is_declared_stale_once() {
+        let (real, empty) = (Uuid::new_v4(), Uuid::new_v4());
+        for (successor, stale) in [(None, real), (Some(real), real), (Some(empty), empty)] {
+            let (folder, answer) = (DataFolder::default(), answer_of(real));
+            if let Some(successor) = successor {
+                folder.answered(&answer_of(successor));
+            }
+            assert!(folder.declare_stale(&answer));
+            assert!(!folder.declare_stale(&answer));
+            let declared = folder.positions().positions.remove(0);
+            assert_eq!(declared.storage_id, uuid_bytes(stale));
+            assert_eq!(declared.wal_position, u64::MAX);
+        }
     }
 }
