@@ -31,16 +31,17 @@ impl Replica {
 
     /// Forgets the producers that were idle for `producer.id.expiration.ms`.
     pub fn expire_producers(&self, configs: &ResourceConfigs, now_ms: i64) {
-        self.state.with_producers(|producers| {
-            let refusals = &self.queue.refusals;
-            refusals.expire(Instant::now(), |id| producers.knows(id));
-        });
         if self.producer_count() > 0 {
             let brokers = self.state.voters().into_iter().map(|voter| voter.broker_id);
             let expiration_ms = configs.producer_expiration_ms(brokers);
             self.state
                 .expire_producers(now_ms.saturating_sub(expiration_ms));
         }
+        // This comes second, because a producer that was just forgotten needs its refusal.
+        self.state.with_producers(|producers| {
+            let refusals = &self.queue.refusals;
+            refusals.expire(Instant::now(), |id| producers.knows(id));
+        });
     }
 
     pub fn producer_count(&self) -> usize {
