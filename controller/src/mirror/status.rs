@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::findings::blockers;
 use super::stop::GROUP_AHEAD;
-use super::survey::{FAILED, Survey, progress};
+use super::survey::{FAILED, SILENT, Survey, progress};
 use super::{Ask, ask, members};
 use crate::controller::Controller;
 use crate::mirror_syncs::LastSync;
@@ -26,9 +26,9 @@ const STALLED_SECONDS: f64 = 30.0;
 /// The mirrors' part of the cluster's health.
 #[derive(Debug, Default)]
 pub struct Health {
-    /// Partitions that should copy and do not, with the reasons.
+    /// Partitions that have failed, or whose fetches keep failing, with the reasons.
     pub stalled: Vec<String>,
-    /// Those of them that need an operator's command to continue.
+    /// Those of them that have failed.
     pub failed: Vec<String>,
     /// Mirrors and partitions, with the causes.
     pub incomplete: Vec<String>,
@@ -108,20 +108,28 @@ pub async fn health(controller: &Controller) -> Health {
         }
         let is_copying = topic.state == MirrorState::Copying.name();
         for one in topic.partitions {
+            let is_stalled = one.state == FAILED || is_copying && keeps_failing(&one);
             let line = one
                 .reason
                 .map(|reason| format!("{}-{}: {reason}", topic.name, one.partition));
-            if one.state == FAILED {
-                health.failed.extend(line.clone());
-            } else if is_copying && one.lag_seconds.is_none_or(|lag| lag > STALLED_SECONDS) {
-                health.incomplete.extend(line.clone());
-            } else {
-                continue;
+            if is_stalled {
+                health.stalled.extend(line.clone());
             }
-            health.stalled.extend(line);
+            if one.state == FAILED {
+                health.failed.extend(line);
+            } else if is_copying && one.lag_seconds.is_none_or(|lag| lag > STALLED_SECONDS) {
+                health.incomplete.extend(line);
+            }
         }
     }
     health
+}
+
+/// Whether the last attempt has failed, and the source has not answered for a while.
+fn keeps_failing(partition: &dto::MirrorPartition) -> bool {
+    let silent_seconds = partition.contact_seconds.or(partition.lag_seconds);
+    partition.reason.as_ref().is_some_and(|why| why != SILENT)
+        && silent_seconds.is_none_or(|seconds| seconds > STALLED_SECONDS)
 }
 
 /// Empty if no leader answers.
@@ -133,4 +141,27 @@ async fn syncs(controller: &Controller) -> BTreeMap<String, LastSync> {
     response
         .and_then(|response| serde_json::from_str(&response.get_ref().answer).ok())
         .unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neither_one_failed_fetch_nor_a_silence_alone_is_a_stall() {
+        for (reason, contact_seconds, expected) in [
+            (Some("refused"), 31.0, true),
+            (Some("refused"), 1.0, false),
+            (Some(SILENT), 3600.0, false),
+            (None, 1.0, false),
+        ] {
+            let partition = dto::MirrorPartition {
+                reason: reason.map(str::to_owned),
+                contact_seconds: Some(contact_seconds),
+                lag_seconds: Some(3600.0),
+                ..Default::default()
+            };
+            assert_eq!(keeps_failing(&partition), expected, "{reason:?}");
+        }
+    }
 }
