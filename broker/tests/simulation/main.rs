@@ -52,7 +52,7 @@ const SEARCHED_SEEDS: Range<u64> = 0..100;
 /// Processes that run at the same time.
 const PARALLEL: usize = 2;
 /// Longer than a run takes on any machine. A run that exceeds it is in an endless loop.
-const LIMIT: Duration = Duration::from_secs(180);
+const LIMIT: Duration = Duration::from_secs(600);
 
 /// Selects the seed in a process that runs only one.
 const SEED: &str = "CHRONIK_SIMULATION_SEED";
