@@ -108,9 +108,7 @@ install_venv() {
             [ "$(id -u)" = 0 ] && apt_install python3-venv
             python3 -m venv "$folder" || fail "python3 has no venv module: install python3-venv"
         }
-        # Python compiles the few modules that are imported.
-        retry "$folder/bin/pip" install --quiet --disable-pip-version-check --no-compile -r "$2" ||
-            fail "pip could not fetch $2"
+        retry "$folder/bin/pip" install --quiet --disable-pip-version-check -r "$2" || fail "pip could not fetch $2"
         stamp "$1" "$hash"
     fi
 }
