@@ -26,7 +26,7 @@ pub enum ClusterCommand {
     ///
     /// Healthy means: all controllers are up and have a leader; all registered brokers are up; at least one gateway is
     /// registered; every partition takes writes, and all its replicas are in sync; no disk is full, stuck or damaged;
-    /// brokers reach each other; uploads to the bucket succeed; mirrors advance. Warnings do not change the exit code.
+    /// brokers reach each other; uploads to the bucket succeed; no mirror fails. Warnings do not change the exit code.
     ///
     /// Exit codes: 0 healthy; 1 not healthy (the problems are printed), or no controller answered; 64 usage error.
     Health(Check),

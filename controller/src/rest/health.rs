@@ -33,7 +33,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Whether the cluster works as it should.
 ///
 /// Healthy means that every partition takes writes and has all its replicas in sync, every registered broker and every
-/// controller is up and reports no problem, there are gateways, which reach the brokers, and mirrors advance. The
+/// controller is up and reports no problem, there are gateways, which reach the brokers, and no mirror fails. The
 /// status is 200 also if the cluster is not healthy.
 #[utoipa::path(get, path = "/v1/cluster/health", tag = "cluster",
     responses((status = 200, body = dto::ClusterHealth)))]
