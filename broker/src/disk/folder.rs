@@ -166,21 +166,22 @@ impl DataFolder {
         self.heard().insert(peer, position);
     }
 
-    /// Makes the next hello to the sender of `answer` prove that its folder is stale, unless its successor is known to
-    /// have had other storage, such as an empty folder. Returns `false` if the last hello did so already.
-    pub(crate) fn declare_stale(&self, answer: &v1::PeerHello) -> bool {
+    /// Makes the next hello to the sender of `answer` prove that its folder is stale, unless its only successor is
+    /// known to have had other storage, such as an empty folder. Returns `false` if the last hello did so already.
+    pub(crate) fn declare_stale(&self, answer: &v1::PeerHello, successor_count: usize) -> bool {
         let Some(folder) = &answer.folder else {
             return false;
         };
-        let unknown = v1::FolderPosition {
+        let (mut heard, peer) = (self.heard(), BrokerId(answer.broker_id));
+        let successor = heard.get(&peer).filter(|_| successor_count == 1);
+        let storage_id = successor.map_or(&folder.storage_id, |one| &one.storage_id);
+        let stale = v1::FolderPosition {
             broker_id: answer.broker_id,
-            storage_id: folder.storage_id.clone(),
-            ..Default::default()
+            storage_id: storage_id.clone(),
+            incarnation_id: Default::default(),
+            wal_position: u64::MAX,
         };
-        let mut all = self.heard();
-        let heard = all.entry(BrokerId(answer.broker_id)).or_insert(unknown);
-        heard.incarnation_id = Default::default();
-        std::mem::replace(&mut heard.wal_position, u64::MAX) != u64::MAX
+        heard.insert(peer, stale.clone()) != Some(stale)
     }
 
     /// Records the position in a pong.
@@ -211,15 +212,21 @@ mod tests {
     }
 
     #[test]
-    fn the_storage_of_the_successor_is_declared_stale_once() {
+    fn the_storage_of_the_only_successor_is_declared_stale_once() {
         let (real, empty) = (Uuid::new_v4(), Uuid::new_v4());
-        for (successor, stale) in [(None, real), (Some(real), real), (Some(empty), empty)] {
+        for (successor, count, stale) in [
+            (None, 1, real),
+            (Some(real), 1, real),
+            (Some(empty), 1, empty),
+            // A copy may have run before the empty folder.
+            (Some(empty), 2, real),
+        ] {
             let (folder, answer) = (DataFolder::default(), answer_of(real));
             if let Some(successor) = successor {
                 folder.answered(&answer_of(successor));
             }
-            assert!(folder.declare_stale(&answer));
-            assert!(!folder.declare_stale(&answer));
+            assert!(folder.declare_stale(&answer, count));
+            assert!(!folder.declare_stale(&answer, count));
             let declared = folder.positions().positions.remove(0);
             assert_eq!(declared.storage_id, uuid_bytes(stale));
             assert_eq!(declared.wal_position, u64::MAX);

@@ -77,13 +77,13 @@ impl PeerProcesses {
 
     /// Such a process lacks the votes and entries of its successor, although its replicas count as complete.
     pub fn was_replaced(&self, peer: BrokerId, process: Uuid) -> bool {
-        self.any_replaced(peer, |one| one == process)
+        self.count_after(peer, |one| one == process) > 0
     }
 
-    /// Whether `process` runs on the folder of one that was replaced. Its WAL position then says nothing about what it
-    /// lacks, because both folders have been written since the copy.
-    pub fn has_replaced_folder(&self, peer: BrokerId, process: Uuid) -> bool {
-        self.any_replaced(peer, |one| have_same_lock(one, process) == Some(true))
+    /// How many other folders have run at the peer's address since that of `process`. If there are any, its WAL
+    /// position says nothing about what it lacks, because both folders have been written since the copy.
+    pub fn successor_count(&self, peer: BrokerId, process: Uuid) -> usize {
+        self.count_after(peer, |one| have_same_lock(one, process) == Some(true))
     }
 
     fn last(&self, peer: BrokerId) -> Option<Uuid> {
@@ -111,10 +111,11 @@ impl PeerProcesses {
         let _ = tokio::task::spawn_blocking(write).await;
     }
 
-    fn any_replaced(&self, peer: BrokerId, matches: impl Fn(Uuid) -> bool) -> bool {
+    /// The number of processes after the one that matches, or 0 if none does.
+    fn count_after(&self, peer: BrokerId, matches: impl Fn(Uuid) -> bool) -> usize {
         let known = self.known.read();
-        let replaced = known.get(&peer).and_then(|all| all.split_last());
-        replaced.is_some_and(|(_, replaced)| replaced.iter().copied().any(matches))
+        let newest_first = known.get(&peer).into_iter().flatten().rev();
+        newest_first.copied().position(matches).unwrap_or(0)
     }
 }
 
@@ -166,11 +167,12 @@ mod tests {
         let known = restart();
         assert!(known.was_replaced(PEER, original) && known.is_clone(PEER, original));
         assert!(!known.was_replaced(PEER, copy) && !known.is_clone(PEER, copy));
-        assert!(!known.was_replaced(PEER, restarted) && known.has_replaced_folder(PEER, restarted));
+        assert!(!known.was_replaced(PEER, restarted));
+        assert_eq!(known.successor_count(PEER, restarted), 1);
         assert!(!known.is_clone(BrokerId(3), original));
 
         known.reached(PEER, restarted).await;
-        assert!(!restart().has_replaced_folder(PEER, restarted));
+        assert_eq!(restart().successor_count(PEER, restarted), 0);
         assert!(restart().was_replaced(PEER, copy));
     }
 
@@ -181,10 +183,11 @@ mod tests {
         for process in [original, copy, Uuid::new_v4()] {
             known.reached(PEER, process).await;
         }
-        assert!(!known.is_clone(PEER, upgraded) && known.has_replaced_folder(PEER, upgraded));
+        assert!(!known.is_clone(PEER, upgraded));
+        assert_eq!(known.successor_count(PEER, upgraded), 2);
         known.reached(PEER, upgraded).await;
         assert!(!known.is_clone(PEER, Uuid::new_v4()));
-        assert!(!known.has_replaced_folder(PEER, upgraded));
+        assert_eq!(known.successor_count(PEER, upgraded), 0);
     }
 
     #[tokio::test]

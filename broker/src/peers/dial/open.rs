@@ -141,7 +141,8 @@ impl Attempt<'_> {
         if folder.peer_processes.was_replaced(peer, process) {
             return Err(DialError::Replaced);
         }
-        if folder.peer_processes.has_replaced_folder(peer, process) && folder.declare_stale(hello) {
+        let successor_count = folder.peer_processes.successor_count(peer, process);
+        if successor_count > 0 && folder.declare_stale(hello, successor_count) {
             return Err(DialError::ReplacedFolder);
         }
         if !folder.check(hello, self.ends.incarnation) {
