@@ -93,9 +93,8 @@ fn stage(
 ) -> Result<StagedVerdict, ProducerError> {
     match source {
         Source::Producer(batch, confirmation) => {
-            if producers.knows(batch.producer_id) {
-                replica.queue.refusals.forget(batch.producer_id);
-            } else if !staging.knows(batch.producer_id) {
+            let is_known = producers.knows(batch.producer_id);
+            if !is_known && !staging.knows(batch.producer_id) {
                 // A coordinator's batch has a request that waits for it, and no producer that repeats it.
                 // Below level 3, an operator could not lower the expiration of producers.
                 if batch.is_numbered() && replica.log().level().get() >= ClusterLevel::V0_3 {
@@ -103,7 +102,11 @@ fn stage(
                 }
                 replica.queue.refusals.check(batch, Instant::now())?;
             }
-            staging.check(producers, batch, *confirmation)
+            let verdict = staging.check(producers, batch, *confirmation)?;
+            if is_known {
+                replica.queue.refusals.forget(batch.producer_id);
+            }
+            Ok(verdict)
         }
         Source::Coordinator(marker) => staging.check_marker(producers, marker),
         Source::Unknown | Source::Mirror { .. } => Ok(StagedVerdict::Append),
