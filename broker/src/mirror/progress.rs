@@ -42,6 +42,8 @@ pub struct Progress {
     pub source_stable_end: Offset,
     /// Why the last attempt has failed.
     pub problem: Option<String>,
+    /// The first and the last failed attempt since one has succeeded.
+    failures: Option<(Instant, Instant)>,
     suspicion: Option<(MirrorFailure, Instant, u32)>,
     /// A failure that is certain, and has yet to be committed.
     pub verdict: Option<MirrorFailure>,
@@ -62,6 +64,7 @@ impl Default for Progress {
             heard_stable_end: (None, Offset::ZERO),
             source_stable_end: Offset::ZERO,
             problem: None,
+            failures: None,
             suspicion: None,
             verdict: None,
             retry_at: None,
@@ -114,13 +117,21 @@ impl Progress {
     pub fn succeeded(&mut self, is_conclusive: bool) {
         if is_conclusive || self.suspicion.is_none() {
             (self.problem, self.suspicion, self.retry_at) = (None, None, None);
+            self.failures = None;
             self.backoff.reset();
         }
     }
 
     pub fn postpone(&mut self, problem: String, now: Instant) {
         self.problem = Some(problem);
+        self.failures = Some((self.failures.map_or(now, |(first, _)| first), now));
         self.retry_at = Some(now + self.backoff.next_delay());
+    }
+
+    /// How long all attempts have failed. The wait for the next one does not count: a rate limit may cause it.
+    pub fn failing_ms(&self) -> u64 {
+        self.failures
+            .map_or(0, |(first, last)| (last - first).as_millis() as u64)
     }
 
     /// Notes a fault, which may come from a broker with old metadata or from the network. It is certain once it has
@@ -207,6 +218,21 @@ mod tests {
             progress.update(MirrorEntry::default(), Offset(8));
             assert_eq!(progress.source_stable_end, Offset::ZERO);
         }
+    }
+
+    #[test]
+    fn attempts_count_as_failing_until_one_succeeds_even_if_the_source_answers() {
+        let (mut progress, start) = (Progress::default(), Instant::now());
+        let fail_at = |progress: &mut Progress, seconds| {
+            progress.heard(Offset(1), Offset(1), 1);
+            progress.postpone(String::new(), start + Duration::from_secs(seconds));
+            progress.failing_ms()
+        };
+        assert_eq!(fail_at(&mut progress, 100), 0);
+        assert_eq!(fail_at(&mut progress, 140), 40_000);
+        progress.succeeded(true);
+        assert_eq!(progress.failing_ms(), 0);
+        assert_eq!(fail_at(&mut progress, 200), 0);
     }
 
     #[test]

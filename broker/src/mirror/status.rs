@@ -110,6 +110,7 @@ pub(super) fn describe(replica: &Replica, led: Option<&Led>) -> Option<v1::Mirro
         },
         contact_age_ms: had_contact.then(|| age_ms(entry.contact_ms, now_ms)),
         reason,
+        failing_ms: led.map_or(0, |led| led.progress.lock().failing_ms()),
         lost_offset_count: entry.lost_offset_count,
         copied_end_offset: copied_end.0,
         open_transaction_count: open_count,

@@ -13,20 +13,22 @@ use tokio::time::timeout;
 
 use super::findings::blockers;
 use super::stop::GROUP_AHEAD;
-use super::survey::{FAILED, SILENT, Survey, progress};
+use super::survey::{FAILED, Survey, progress};
 use super::{Ask, ask, members};
 use crate::controller::Controller;
 use crate::mirror_syncs::LastSync;
 
 /// A broker or controller that takes longer is a problem of its own.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// A partition whose fetches fail is reported once it is this far behind, or if that is unknown.
-const STALLED_SECONDS: f64 = 30.0;
+/// A partition has stalled once its attempts to copy have failed for so long.
+const STALLED_MS: u64 = 30_000;
+/// A partition with a problem causes a warning once it is this far behind, or if that is unknown.
+const BEHIND_SECONDS: f64 = 30.0;
 
 /// The mirrors' part of the cluster's health.
 #[derive(Debug, Default)]
 pub struct Health {
-    /// Partitions that have failed, or whose fetches keep failing, with the reasons.
+    /// Partitions that have failed, or whose attempts keep failing, with the reasons.
     pub stalled: Vec<String>,
     /// Those of them that have failed.
     pub failed: Vec<String>,
@@ -97,18 +99,21 @@ pub async fn health(controller: &Controller) -> Health {
             health.incomplete.push(line);
         }
     }
-    for topic in active
+    let members = active
         .iter()
-        .flat_map(|mirror| survey.topics(&members(&survey.image, &mirror.name)))
-    {
+        .flat_map(|mirror| members(&survey.image, &mirror.name));
+    let members = Vec::from_iter(members);
+    for ((known, _), topic) in members.iter().zip(survey.topics(&members)) {
         if topic.state == MirrorState::Held.name() {
             health
                 .incomplete
                 .push(format!("{}: read-only for a reversal", topic.name));
         }
         let is_copying = topic.state == MirrorState::Copying.name();
-        for one in topic.partitions {
-            let is_stalled = one.state == FAILED || is_copying && keeps_failing(&one);
+        for (partition, one) in known.partitions.iter().zip(topic.partitions) {
+            let report = survey.report(partition);
+            let keeps_failing = report.is_some_and(|report| report.failing_ms > STALLED_MS);
+            let is_stalled = one.state == FAILED || is_copying && keeps_failing;
             let line = one
                 .reason
                 .map(|reason| format!("{}-{}: {reason}", topic.name, one.partition));
@@ -117,19 +122,12 @@ pub async fn health(controller: &Controller) -> Health {
             }
             if one.state == FAILED {
                 health.failed.extend(line);
-            } else if is_copying && one.lag_seconds.is_none_or(|lag| lag > STALLED_SECONDS) {
+            } else if is_copying && one.lag_seconds.is_none_or(|lag| lag > BEHIND_SECONDS) {
                 health.incomplete.extend(line);
             }
         }
     }
     health
-}
-
-/// Whether the last attempt has failed, and the source has not answered for a while.
-fn keeps_failing(partition: &dto::MirrorPartition) -> bool {
-    let silent_seconds = partition.contact_seconds.or(partition.lag_seconds);
-    partition.reason.as_ref().is_some_and(|why| why != SILENT)
-        && silent_seconds.is_none_or(|seconds| seconds > STALLED_SECONDS)
 }
 
 /// Empty if no leader answers.
@@ -141,27 +139,4 @@ async fn syncs(controller: &Controller) -> BTreeMap<String, LastSync> {
     response
         .and_then(|response| serde_json::from_str(&response.get_ref().answer).ok())
         .unwrap_or_default()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn neither_one_failed_fetch_nor_a_silence_alone_is_a_stall() {
-        for (reason, contact_seconds, expected) in [
-            (Some("refused"), 31.0, true),
-            (Some("refused"), 1.0, false),
-            (Some(SILENT), 3600.0, false),
-            (None, 1.0, false),
-        ] {
-            let partition = dto::MirrorPartition {
-                reason: reason.map(str::to_owned),
-                contact_seconds: Some(contact_seconds),
-                lag_seconds: Some(3600.0),
-                ..Default::default()
-            };
-            assert_eq!(keeps_failing(&partition), expected, "{reason:?}");
-        }
-    }
 }

@@ -21,8 +21,6 @@ const STARTING: &str = "starting";
 const UNKNOWN: &str = "unknown";
 /// An idle source answers several times a second.
 const SILENCE_MAX_MS: u64 = 30_000;
-/// Not certainly a fault: a new leader of an idle partition and a low rate limit look the same.
-pub const SILENT: &str = "nothing arrives from the source";
 const FORGOTTEN: &str = "the controllers' backup lacks a switch of this topic, so nothing is copied: run \
                          `chronik topic recover`";
 
@@ -161,7 +159,7 @@ fn note_standstill(image: &ClusterImage, record: &MirrorTopic, report: &mut v1::
         report.phase = MirrorPhase::Failed.into();
         report.reason = FORGOTTEN.to_owned();
     } else if is_silent && report.reason.is_empty() {
-        report.reason = SILENT.to_owned();
+        report.reason = "nothing arrives from the source".to_owned();
     }
     // An old end of the source shows that records are missing, but not that none is.
     if is_forgotten || is_silent {
