@@ -54,7 +54,7 @@ fn cluster() -> State {
     state
 }
 
-/// The state after `chronik-controller restore`, once a leader has resumed from it.
+/// The state after `chronik controller restore`, once a leader has resumed from it.
 fn restored(backup: &State, floor: u64) -> State {
     let mut dump = StateDump::from(backup);
     dump.pending_restore = Some(PendingRestore {

@@ -24,7 +24,7 @@ pub(super) const BACKUPS_MAX: usize = 2;
 /// A client that reads nothing for this long is disconnected, so that others get their turn.
 const STALL_MAX: Duration = Duration::from_secs(30);
 
-/// All metadata of the cluster as one SQLite file, for `chronik-controller restore`.
+/// All metadata of the cluster as one SQLite file, for `chronik controller restore`.
 ///
 /// The file holds what this controller has applied at one revision. The header `chronik-revision` names it.
 #[utoipa::path(get, path = "/v1/cluster/backup", tag = "cluster",
