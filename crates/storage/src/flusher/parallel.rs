@@ -1,4 +1,6 @@
 //! Spreads a long list of flushes or fsyncs over threads that last as long as the list.
+//!
+//! It does not use the workers of the WAL, whose threads stay and so cannot run jobs that borrow, as these do.
 
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicUsize, Ordering};
