@@ -54,7 +54,6 @@ const EDGES: &[(&str, &[&str])] = &[
             "rest-types",
             "security",
             "tier",
-            "tls",
             "types",
             "service",
             "telemetry",
