@@ -16,7 +16,7 @@ command -v cargo >/dev/null || {
 # macOS has a `cc` even without a compiler. Its bash 3.2 must be able to run this script up to here.
 if [ "$(uname -s)" = Darwin ]; then
     if [ "${1:-}" != run ]; then
-        echo "make test needs Linux; see docs/platforms.md" >&2
+        echo "make test needs Linux; see docs/install.md" >&2
         exit 1
     fi
     xcode-select --print-path >/dev/null 2>&1 && exit

@@ -36,7 +36,7 @@ jobs:
       - run: .ci/run
       - run: make test-portable
 
-  # The end-to-end tests need Linux on x86-64; see docs/platforms.md.
+  # The end-to-end tests need Linux on x86-64; see docs/install.md.
   platforms:
     if: github.event_name != 'schedule'
     strategy:

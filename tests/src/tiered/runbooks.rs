@@ -1,4 +1,4 @@
-//! Steps for the tests of the runbooks in docs/restore.md, on small clusters that share a bucket.
+//! Steps for the tests of the runbooks in docs/recover.md, on small clusters that share a bucket.
 
 use serde_json::json;
 

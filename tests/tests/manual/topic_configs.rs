@@ -16,7 +16,7 @@ chronik topic create orders --config retention.ms=86400000
 chronik topic alter-config orders --set min.insync.replicas=2 --delete retention.ms
 ```
 
-`kafka-configs` sets them, too. [How long records stay](retention.md) explains retention and compaction.
+`kafka-configs` sets them, too. [How it works](how-it-works.md#retention) explains retention and compaction.
 
 ## Defaults
 

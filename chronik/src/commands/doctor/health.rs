@@ -105,7 +105,7 @@ fn advice(kind: ProblemKind) -> &'static str {
             "Check the identity provider, and `oauth.jwks-url` with its CA and token (docs/logins.md#tokens)."
         }
         OauthKeysUnknown => "Check that all controllers answer, and ask again.",
-        ObjectsKept => "See `chronik tier check`, and docs/restore.md before you purge any.",
+        ObjectsKept => "See `chronik tier check`, and docs/recover.md before you purge any.",
         UpgradeNotFinalized => "Once you need no way back, run `chronik cluster upgrade finalize`.",
         MemoryPoolsStalled => {
             "Repair other problems first: work that cannot finish keeps its memory. If there is none, raise \

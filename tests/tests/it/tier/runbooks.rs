@@ -1,4 +1,4 @@
-//! The runbooks of docs/restore.md, on small clusters that share a bucket.
+//! The runbooks of docs/recover.md, on small clusters that share a bucket.
 
 use chronik_tests::s3::relay::error;
 use chronik_tests::tiered::runbooks::{

@@ -1,4 +1,4 @@
-//! The runbooks of docs/restore.md for a drill that goes wrong, and for an exactly-once job.
+//! The runbooks of docs/recover.md for a drill that goes wrong, and for an exactly-once job.
 
 use chronik_tests::tiered::runbooks::{
     PRODUCTION, copy, found_as_production, kill_services, production, refuse_writes, small,
