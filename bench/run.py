@@ -43,7 +43,14 @@ PRESETS: dict[str, dict[str, object]] = {
     "against": {"rows": ["32-producers", "single", "bulk"], "scale": 0.3},
     "long": {"rounds": 5, "scale": 2},
     "quick": {"scale": 0.5, "attempts": 1, "warm_up_seconds": 0},
-    "smoke": {"rounds": 1, "scale": 0.03, "attempts": 1, "partitions_max": 100, "kafka_heap": "512M"},
+    "smoke": {
+        "rounds": 1,
+        "scale": 0.03,
+        "attempts": 1,
+        "warm_up_seconds": 0,
+        "partitions_max": 100,
+        "kafka_heap": "512M",
+    },
 }
 
 
@@ -75,9 +82,8 @@ def arguments(suite: str, known: Mapping[str, Row], words: list[str]) -> argpars
     add("--attempts", type=int, default=10, help="of a run whose JVMs are cold; default: %(default)s")
     add("--long", action="store_true", help="--rounds 5 --scale 2")
     add("--quick", action="store_true", help="--scale 0.5 --attempts 1 --warm-up-seconds 0")
-    add("--smoke", action="store_true", help="only tries the rows: one tiny round, with at most 100 partitions")
-    # The rows of security run six JVMs at once, and each touches its whole heap.
-    heap = "512M" if suite == "security" else Setup.kafka_heap
+    add("--smoke", action="store_true", help="only tries the rows: one tiny round, no warm-up, at most 100 partitions")
+    heap = security.KAFKA_HEAP if suite == "security" else Setup.kafka_heap
     add("--kafka-heap", default=heap, help="of each broker; default: %(default)s")
     add("--output", type=Path, default=OUTPUT, help="folder of the report")
     parser.set_defaults(partitions_max=sys.maxsize, first=None, second=None, against=None, ram_disk=False)

@@ -1,4 +1,8 @@
-"""The rows of `make bench-security`: two clusters that differ only in TLS, or only in their ACLs."""
+"""The rows of `make bench-security`. Each compares two clusters.
+
+Kafka's differ only in TLS. Chronik's differ in `--secure`, which adds SCRAM logins and authorization to TLS. In the row
+for ACLs both are secure: one has the ACLs, and the other has none and allows everyone.
+"""
 
 import base64
 import json
@@ -14,7 +18,7 @@ from http.client import HTTPSConnection
 from itertools import count, islice
 from pathlib import Path
 
-from clusters import Cluster, Setup, cpu_seconds, running
+from clusters import MEMORY_GIB, Cluster, Setup, cpu_seconds, running
 from counting import Figures
 from records import Load, scale
 from report import Goal
@@ -28,6 +32,9 @@ TOPIC_PREFIX = "team-7.billing."
 BULK = Load(200_000)
 # Each record is a request. With more partitions, handshakes of more connections would hide part of the difference.
 SMALL = Load(20_000, size=256, partitions=1, producers=16, linger="0s", in_flight=1)
+# Six JVMs run at once, and each touches its whole heap. Together they get up to half of the memory, but 1 GiB each at
+# least: G1 needs enough of its 16 MiB regions.
+KAFKA_HEAP = f"{min(6, max(1, round(MEMORY_GIB) // 12))}G"
 SECURE = Setup(chronik_flags=["--secure"])
 
 
