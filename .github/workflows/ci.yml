@@ -33,6 +33,12 @@ jobs:
       # The tests install system packages only as root.
       - run: sudo apt-get update && sudo apt-get install --yes kcat python3-venv
       - run: rustup toolchain install
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cargo/registry
+            target/debug
+          key: cargo-${{ runner.os }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'rust-toolchain.toml') }}
       - run: .ci/run
       - run: make test-portable
 
