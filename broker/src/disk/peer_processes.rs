@@ -184,7 +184,7 @@ mod tests {
             known.reached(PEER, process).await;
         }
         assert!(!known.is_clone(PEER, upgraded));
-        assert_eq!(known.successor_count(PEER, upgraded), 2);
+        assert_eq!(known.successor_count(PEER, upgraded), 1);
         known.reached(PEER, upgraded).await;
         assert!(!known.is_clone(PEER, Uuid::new_v4()));
         assert_eq!(known.successor_count(PEER, upgraded), 0);
