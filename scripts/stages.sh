@@ -11,6 +11,7 @@ export CHRONIK_BIN_DIR=${given_bin_dir:-$target/debug}
 
 passed=0
 failed=0
+failures=()
 times=()
 started=$SECONDS
 
@@ -23,6 +24,21 @@ stage() {
     times+=("$(printf '%5d s  %s' $((SECONDS - began)) "$name")")
 }
 
+# fail COUNT TEXT: counts failures, and reports them now and in the summary.
+fail() {
+    failed=$((failed + $1))
+    failures+=("$2")
+    printf '!!! %s\n' "$2"
+}
+
+# Prints the start of each failed test's panic in a log of cargo test.
+panics_in() {
+    awk '/^---- .* stdout ----$/ { name = $2; print name; left = 0 }
+        /^(failures:$|test result: |note: run with )/ { left = 0 }
+        name != "" && /^thread .* panicked at / { sub(/.* panicked /, ""); name = ""; left = 4 }
+        left-- > 0 && NF { print "    " substr($0, 1, 200) }' "$1"
+}
+
 # check NAME COMMAND...: a command that counts as one test.
 check() {
     local name=$1
@@ -30,8 +46,7 @@ check() {
     if "$@"; then
         passed=$((passed + 1))
     else
-        failed=$((failed + 1))
-        printf '!!! %s failed\n' "$name"
+        fail 1 "$name failed"
     fi
 }
 
@@ -44,22 +59,17 @@ cargo_tests() {
     status=${PIPESTATUS[0]}
     # "test result: ok. 12 passed; 0 failed; 0 ignored; ..."
     counts=$(awk '/^test result: / { p += $4; f += $6; i += $8; n++ } END { print p+0, f+0, i+0, n+0 }' "$log")
-    rm -f "$log"
     # shellcheck disable=SC2086
     set -- $counts
     passed=$((passed + $1))
-    failed=$((failed + $2))
-    if [ "$3" -gt 0 ]; then
-        failed=$((failed + $3))
-        printf '!!! %s: %d tests were ignored, which counts as failed\n' "$name" "$3"
-    fi
+    [ "$2" -eq 0 ] || fail "$2" "$name: $2 failed"$'\n'"$(panics_in "$log")"
+    rm -f "$log"
+    [ "$3" -eq 0 ] || fail "$3" "$name: $3 tests were ignored, which counts as failed"
     if [ "$1" -eq 0 ] && [ "$2" -eq 0 ]; then
-        failed=$((failed + 1))
-        printf '!!! %s: no test ran\n' "$name"
+        fail 1 "$name: no test ran"
     elif [ "$status" -ne 0 ] && [ "$2" -eq 0 ]; then
         # A test binary that did not compile or was killed prints no counts.
-        failed=$((failed + 1))
-        printf '!!! %s failed with exit code %d\n' "$name" "$status"
+        fail 1 "$name failed with exit code $status"
     fi
 }
 
@@ -80,6 +90,7 @@ summary() {
     printf '\n=== times\n'
     printf '%s\n' "${times[@]}"
     printf '%5d s  total\n\n' $((SECONDS - started))
+    [ "${#failures[@]}" -eq 0 ] || printf '%s\n' '=== failures' "${failures[@]}" ''
     printf '%d passed, %d failed\n' "$passed" "$failed"
     [ "$failed" -eq 0 ] && [ "$passed" -gt 0 ]
 }

@@ -27,13 +27,12 @@ make_test() {
     line=$(grep -E '^[0-9]+ passed, [0-9]+ failed$' "$log" | tail -n 1)
     rm -f "$log"
     if [ -z "$line" ]; then
-        failed=$((failed + 1))
-        printf '!!! make test did not finish\n'
+        fail 1 "make test did not finish"
         return
     fi
     passed=$((passed + ${line%% passed*}))
     line=${line##*, }
-    failed=$((failed + ${line%% failed*}))
+    [ "$line" = "0 failed" ] || fail "${line% failed}" "make test: $line"
 }
 
 # is_chosen NAME...: whether the pattern matches one of these parts.
