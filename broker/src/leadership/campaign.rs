@@ -73,22 +73,22 @@ pub async fn outbid(replica: &Replica, rival: u64) -> u64 {
     own.saturating_add(elections)
 }
 
-/// Starts an ordinary election, with a pre-vote if `ask_first` is set.
+/// Starts an ordinary election, which begins with a pre-vote.
 ///
 /// Raft sends no pre-vote while the lease of the last leader runs, although the links already show that this leader is
 /// unreachable. Only a hand-over ends the lease early. So this replica gives itself one that names the old leader as
 /// the successor, which starts no campaign.
-pub async fn elect(replica: &Replica, ask_first: bool) {
+pub async fn elect(replica: &Replica) {
     let Ok(raft) = replica.wake().await else {
         return;
     };
     let vote = raft.server_metrics().borrow_watched().vote;
     let old_leader = vote.leader_id.voted_for;
-    if ask_first && old_leader != replica.replica_id() {
+    if old_leader != replica.replica_id() {
         let request = TransferLeaderRequest::new(vote, old_leader, None);
         let _ = raft.handle_transfer_leader(request).await;
     }
-    let _ = raft.trigger().elect(ask_first).await;
+    let _ = raft.trigger().elect(true).await;
 }
 
 /// Asks the other voters to take over, because this replica's Raft cannot run. If it led until then, they still

@@ -36,8 +36,10 @@ pub enum Campaign {
     Outbid(u64),
     /// The last leader is certainly gone, so its lease is ignored.
     TakeOver,
-    /// An ordinary election, with a pre-vote if `ask_first` is set (dissertation, section 9.6).
-    Elect { ask_first: bool },
+    /// An ordinary election, which begins with a pre-vote (dissertation, section 9.6). So a new partition takes no term
+    /// while its other replicas are still opening, and its first leader epoch is 1. librdkafka depends on that: after a
+    /// topic is created again, it ignores leaders whose epoch is lower than in the deleted topic.
+    Elect,
 }
 
 /// How an election without Raft ended.
@@ -62,7 +64,7 @@ pub async fn elect_at_rest(
     let network = peers.network(replica.group_id(), replica.replica_id());
     let rival = match campaign {
         Campaign::Outbid(rival) => rival,
-        Campaign::TakeOver | Campaign::Elect { .. } => 0,
+        Campaign::TakeOver | Campaign::Elect => 0,
     };
     let engine = replica.engine();
     let held = replica.vote();
@@ -71,7 +73,7 @@ pub async fn elect_at_rest(
         false if replica.vote() != held => Election::Lost,
         false => Election::NeedsRaft,
     };
-    if campaign == (Campaign::Elect { ask_first: true }) {
+    if campaign == Campaign::Elect {
         let candidacy = match timeout(STEP_TIMEOUT, engine.candidacy(rival)).await {
             Ok(Some(candidacy)) => candidacy,
             Ok(None) => return no_election(),

@@ -137,6 +137,19 @@ fn opened(in_order: &[ReplicaId], replica: &Arc<Replica>) -> GroupEvent {
     GroupEvent::Opened(assigned, replica.clone())
 }
 
+/// Regression: new partitions began with leader epoch 1 or 2, depending on which of their replicas opened first.
+#[tokio::test]
+async fn a_new_replica_takes_no_term_until_a_majority_answers() {
+    let (setup, mut driver, mut events) = Setup::start().await;
+    driver.links = links(&[(2, Up), (3, Up)]);
+    driver.group_event(opened(&setup.voters, &setup.replica));
+    driver.timers(Instant::now());
+    assert!(driver.groups[&GROUP].running.is_some());
+    while !matches!(events.recv().await.unwrap(), TaskEvent::Campaigned(..)) {}
+    assert_eq!(held_vote(&setup.replica).term, 0);
+    setup.stop().await;
+}
+
 /// Regression: two replicas forced elections against each other, and the one with the shorter log was always a term
 /// ahead. The partition had no leader for 20 seconds.
 #[tokio::test]

@@ -413,10 +413,7 @@ impl Driver {
             let how = match rival_term {
                 Some(rival) => Campaign::Outbid(rival),
                 None if by_force => Campaign::TakeOver,
-                // A replica that never voted campaigns in term 1, which cannot depose a leader: skip the pre-vote.
-                None => Campaign::Elect {
-                    ask_first: held.term > 0,
-                },
+                None => Campaign::Elect,
             };
             match elect_at_rest(&peers, &replica, how, limit).await {
                 Election::Won => return won(),
@@ -435,7 +432,7 @@ impl Driver {
                     own_epoch = own_epoch.max(LeaderEpoch::try_from(taken).unwrap_or(own_epoch));
                 }
                 Campaign::TakeOver => take_over(&replica, limit.min(CAMPAIGN_TIMEOUT)).await,
-                Campaign::Elect { ask_first } => elect(&replica, ask_first).await,
+                Campaign::Elect => elect(&replica).await,
             }
             let decided = leadership.wait_for(|current| {
                 // The first new term is this campaign's own. A later one is a rival's, so this campaign is lost.

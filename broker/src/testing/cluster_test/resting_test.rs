@@ -145,9 +145,8 @@ async fn a_resting_candidate_learns_a_higher_term_from_its_pre_vote() {
     let taken = cluster.replica_of(ahead, 1).engine().stand(20).await;
     assert_eq!(taken.unwrap().vote.leader_id.term, 21);
     let replica = cluster.replica_of(asking, 1);
-    let campaign = Campaign::Elect { ask_first: true };
     let peers = &cluster.brokers[&asking].peers;
-    let outcome = elect_at_rest(peers, &replica, campaign, Duration::from_secs(20)).await;
+    let outcome = elect_at_rest(peers, &replica, Campaign::Elect, Duration::from_secs(20)).await;
     assert_eq!(outcome, Election::Lost);
     assert!(replica.vote().leader_id.term >= 21, "{}", replica.vote());
     let next = cluster.produce(1, "two").await;
