@@ -1,8 +1,10 @@
 //! A rate limit that many streams share.
 //!
-//! Invariant: over any period no more bytes pass than the rate allows, plus one chunk per stream.
+//! Invariant: over any period no more bytes pass than the rate allows, plus one chunk per stream, or two if the
+//! stream counts the time in which its chunks travel.
 
 use std::num::NonZeroU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use chronik_types::id::BrokerId;
@@ -19,7 +21,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 /// (`chronik cluster set --reassignment-bytes-per-second`), and a config that kafka-reassign-partitions sets.
 #[derive(Debug)]
 pub struct Throttle {
-    bytes_per_second: Option<NonZeroU64>,
+    /// 0: no limit.
+    bytes_per_second: AtomicU64,
     in_image: Option<ImageRates>,
     account: Mutex<Account>,
 }
@@ -48,7 +51,7 @@ impl ImageRates {
 #[derive(Debug)]
 struct Account {
     passed: f64,
-    /// Never more than `passed`, so an unused rate does not accumulate.
+    /// What exceeds `passed` is unused rate. The next charge discards it, so it does not accumulate.
     paid: f64,
     as_of: Instant,
 }
@@ -78,7 +81,7 @@ impl Throttle {
     /// A throttle that ignores the rates in the image.
     pub fn of(bytes_per_second: Option<NonZeroU64>) -> Self {
         Throttle {
-            bytes_per_second,
+            bytes_per_second: AtomicU64::new(bytes_per_second.map_or(0, NonZeroU64::get)),
             in_image: None,
             account: Mutex::new(Account {
                 passed: 0.0,
@@ -91,12 +94,29 @@ impl Throttle {
     /// The current rate in bytes per second; `None` means no limit.
     pub fn rate(&self) -> Option<NonZeroU64> {
         let in_image = self.in_image.as_ref().and_then(ImageRates::lowest);
-        self.bytes_per_second.into_iter().chain(in_image).min()
+        let own = NonZeroU64::new(self.bytes_per_second.load(Ordering::Relaxed));
+        own.into_iter().chain(in_image).min()
+    }
+
+    /// Changes the throttle's own rate. Bytes that are not paid for yet are paid at the new one.
+    pub fn set_rate(&self, bytes_per_second: Option<NonZeroU64>) {
+        let _settled = self.settle(self.rate());
+        let own = bytes_per_second.map_or(0, NonZeroU64::get);
+        self.bytes_per_second.store(own, Ordering::Relaxed);
     }
 
     /// Records bytes that have passed.
     pub fn charge(&self, bytes: usize) -> Ticket {
-        let mut account = self.settle(self.rate());
+        self.charge_after(Duration::ZERO, bytes)
+    }
+
+    /// Records bytes that took `travel` to arrive. The rate that was unused in that time pays for them, so that a
+    /// distant sender reaches the rate too.
+    pub fn charge_after(&self, travel: Duration, bytes: usize) -> Ticket {
+        let rate = self.rate();
+        let mut account = self.settle(rate);
+        let unused_max = rate.map_or(0.0, |rate| bytes_in(travel, rate));
+        account.paid = account.paid.min(account.passed + unused_max);
         account.passed += bytes as f64;
         Ticket(account.passed)
     }
@@ -113,7 +133,13 @@ impl Throttle {
 
     /// Records bytes that have passed and waits until they are paid for. Call this before more bytes pass.
     pub async fn passed(&self, bytes: usize) {
-        let ticket = self.charge(bytes);
+        self.charge(bytes);
+        self.paid().await;
+    }
+
+    /// Waits until all bytes that have passed so far are paid for.
+    pub async fn paid(&self) {
+        let ticket = Ticket(self.account.lock().passed);
         while let Some(wait) = self.wait(ticket) {
             sleep(wait).await;
         }
@@ -124,11 +150,14 @@ impl Throttle {
         let mut account = self.account.lock();
         let now = Instant::now();
         let time = now.saturating_duration_since(account.as_of);
-        let paid = rate.map_or(f64::INFINITY, |rate| time.as_secs_f64() * rate.get() as f64);
-        account.paid = (account.paid + paid).min(account.passed);
+        account.paid = rate.map_or(account.passed, |rate| account.paid + bytes_in(time, rate));
         account.as_of = now;
         account
     }
+}
+
+fn bytes_in(time: Duration, rate: NonZeroU64) -> f64 {
+    time.as_secs_f64() * rate.get() as f64
 }
 
 #[cfg(test)]
@@ -215,6 +244,36 @@ mod tests {
             "{:?}",
             began.elapsed()
         );
+    }
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    fn hours_owed(throttle: &Throttle) -> f64 {
+        let account = throttle.settle(throttle.rate());
+        ((account.passed - account.paid) / bytes_in(HOUR, throttle.rate().unwrap())).round()
+    }
+
+    #[test]
+    fn debts_add_up_and_follow_the_own_rate() {
+        let throttle = Throttle::of(NonZeroU64::new(1));
+        throttle.charge(2 * 3600);
+        let ticket = throttle.charge(5 * 3600);
+        throttle.account.lock().as_of -= HOUR;
+        throttle.set_rate(NonZeroU64::new(3));
+        assert_eq!(hours_owed(&throttle), 2.0);
+        throttle.set_rate(None);
+        assert_eq!(throttle.wait(ticket), None);
+    }
+
+    #[test]
+    fn unused_rate_counts_once_and_only_while_bytes_travel() {
+        for (travel, hours) in [(Duration::ZERO, 10.0), (2 * HOUR, 8.0)] {
+            let throttle = Throttle::of(NonZeroU64::new(1));
+            throttle.account.lock().as_of -= 24 * HOUR;
+            throttle.charge_after(travel, 5 * 3600);
+            throttle.charge_after(travel, 5 * 3600);
+            assert_eq!(hours_owed(&throttle), hours);
+        }
     }
 
     #[tokio::test]

@@ -50,7 +50,7 @@ pub async fn run(
     routes: watch::Receiver<Vec<Route>>,
 ) {
     for round in 0.. {
-        source.rate.paid().await;
+        source.throttle.paid().await;
         let (began, asked_ms) = (Instant::now(), now_ms());
         let (asked, positions, is_complete) = choose(&routes.borrow(), round, began);
         if asked.is_empty() {
@@ -73,7 +73,7 @@ pub async fn run(
             }
             jobs.extend(take(&source, asked, position.offset, asked_ms, fetched));
         }
-        source.rate.charge(bytes, began);
+        source.throttle.charge_after(began.elapsed(), bytes);
         // Jobs that take longer go on by themselves.
         let _ = timeout(APPEND_WAIT, join_all(jobs)).await;
         let has_backlog = ends

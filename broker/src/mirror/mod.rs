@@ -13,7 +13,6 @@ mod fetcher;
 pub mod metrics;
 mod partition;
 mod progress;
-mod rate;
 mod source;
 mod status;
 mod supervisor;

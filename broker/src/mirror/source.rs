@@ -18,9 +18,9 @@ use tracing::info;
 use super::fetcher::{self, Route};
 use super::metrics::Counters;
 use super::partition::Led;
-use super::rate::Rate;
 use crate::config::mirror::MirrorSettings;
 use crate::replica::MirrorFailure;
+use crate::throttle::Throttle;
 
 /// Without errors, metadata is read this often.
 const METADATA_INTERVAL: Duration = Duration::from_secs(30);
@@ -29,7 +29,8 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// What the tasks of one mirror share. It lives while the image has the mirror.
 pub struct Source {
     pub counters: Counters,
-    pub rate: Rate,
+    /// This broker's share of the mirror's rate limit.
+    pub throttle: Throttle,
     settings: MirrorSettings,
     memory: Pool,
     partitions: Mutex<Vec<Arc<Led>>>,
@@ -45,7 +46,7 @@ impl Source {
     pub fn new(settings: MirrorSettings, memory: Pool) -> Source {
         Source {
             counters: Counters::default(),
-            rate: Rate::default(),
+            throttle: Throttle::of(None),
             settings,
             memory,
             partitions: Mutex::default(),
@@ -71,8 +72,8 @@ impl Source {
     /// Small enough for the answers of all fetchers to fit into memory, and for an even flow under a rate limit.
     pub fn fetch_max_bytes(&self) -> usize {
         let by_rate = self
-            .rate
-            .get()
+            .throttle
+            .rate()
             .and_then(|rate| usize::try_from(rate.get() / 2).ok());
         let for_all = self.memory.size_bytes().min(by_rate.unwrap_or(usize::MAX));
         (for_all / self.fetcher_count.load(Ordering::Relaxed).max(1))

@@ -234,7 +234,7 @@ impl Supervisor {
             let share = |rate: u64| {
                 rate.saturating_mul(partitions.len() as u64) / started.copying_count.max(1)
             };
-            started.source.rate.set(
+            started.source.throttle.set_rate(
                 started
                     .mirror
                     .bytes_per_second
