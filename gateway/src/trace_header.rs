@@ -3,12 +3,12 @@
 //! Invariant: never reads beyond the batch and never fails. Records that cannot be read have no header.
 
 use bytes::Bytes;
+use chronik_records::edit::take_record;
 use chronik_types::record_batch::{BatchHeader, Compression, HEADER_SIZE};
-use chronik_types::varint::{VARLONG_BYTES_MAX, get_varint};
 
 const HEADER: &[u8] = b"traceparent";
 /// Most headers of a record that are searched.
-const HEADERS_MAX: i64 = 64;
+const HEADERS_MAX: usize = 64;
 
 /// The value of the first record's `traceparent` header. `None` for compressed batches.
 pub fn traceparent_of(records: &Bytes) -> Option<&str> {
@@ -16,41 +16,10 @@ pub fn traceparent_of(records: &Bytes) -> Option<&str> {
     if header.compression() != Ok(Compression::None) || header.record_count < 1 {
         return None;
     }
-    let mut rest = records.get(HEADER_SIZE..header.size_bytes())?;
-    varint(&mut rest)?; // record length
-    take(&mut rest, 1)?; // attributes
-    varint(&mut rest)?; // timestamp delta
-    varint(&mut rest)?; // offset delta
-    field(&mut rest)?; // key
-    field(&mut rest)?; // value
-    let count = varint(&mut rest)?;
-    for _ in 0..count.min(HEADERS_MAX) {
-        let key = field(&mut rest)?;
-        let value = field(&mut rest)?;
-        if key == HEADER {
-            return std::str::from_utf8(value).ok();
-        }
-    }
-    None
-}
-
-/// A field with its length; a null field counts as empty.
-fn field<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    match varint(rest)? {
-        -1 => Some(&[]),
-        length => take(rest, usize::try_from(length).ok()?),
-    }
-}
-
-fn take<'a>(rest: &mut &'a [u8], count: usize) -> Option<&'a [u8]> {
-    let (taken, left) = rest.split_at_checked(count)?;
-    *rest = left;
-    Some(taken)
-}
-
-/// A zigzag varint.
-fn varint(rest: &mut &[u8]) -> Option<i64> {
-    get_varint(rest, VARLONG_BYTES_MAX).ok()
+    let mut body = records.get(HEADER_SIZE..header.size_bytes())?;
+    let first = take_record(&header, &mut body).ok()?;
+    let mut headers = first.headers().take(HEADERS_MAX);
+    std::str::from_utf8(headers.find(|one| one.name == HEADER)?.value?).ok()
 }
 
 #[cfg(test)]

@@ -6,11 +6,11 @@
 
 use bytes::Bytes;
 use chronik_records::NewBatch;
+use chronik_records::edit::take_record;
 use chronik_types::epoch::ProducerEpoch;
 use chronik_types::id::ProducerId;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::{BatchHeader, Compression, HEADER_SIZE, InvalidBatch};
-use chronik_types::varint::{self, VARLONG_BYTES_MAX};
 
 /// A record's key and value. A record without a value is a tombstone.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -97,44 +97,17 @@ pub fn decode(bytes: &Bytes) -> Result<(BatchHeader, Vec<(Offset, Record)>), Unr
         Compression::None => {}
         other => return Err(UnreadableBatch::Compressed(other)),
     }
-    let mut body = bytes.slice(HEADER_SIZE..header.size_bytes());
+    let mut body = &bytes[HEADER_SIZE..header.size_bytes()];
     let mut records = Vec::new();
     for record in 0..header.record_count {
-        let malformed = UnreadableBatch::MalformedRecord { record };
-        let decoded = decode_record(&mut body).ok_or(malformed)?;
-        records.push((header.base_offset.plus(decoded.0), decoded.1));
+        let malformed = |_| UnreadableBatch::MalformedRecord { record };
+        let read = take_record(&header, &mut body).map_err(malformed)?;
+        let offset = header.base_offset.plus(i64::from(read.offset_delta));
+        let key = bytes.slice_ref(read.key.unwrap_or_default());
+        let value = read.value.map(|value| bytes.slice_ref(value));
+        records.push((offset, Record { key, value }));
     }
     Ok((header, records))
-}
-
-fn decode_record(body: &mut Bytes) -> Option<(i64, Record)> {
-    let length = usize::try_from(get_varint(body)?).ok()?;
-    if length > body.len() {
-        return None;
-    }
-    let mut record = body.split_to(length);
-    take(&mut record, 1)?; // attributes
-    get_varint(&mut record)?; // timestamp delta
-    let offset_delta = get_varint(&mut record)?;
-    let key = nullable(&mut record)?.unwrap_or_default();
-    let value = nullable(&mut record)?;
-    // Headers are ignored.
-    (offset_delta >= 0).then_some((offset_delta, Record { key, value }))
-}
-
-fn nullable(bytes: &mut Bytes) -> Option<Option<Bytes>> {
-    match get_varint(bytes)? {
-        -1 => Some(None),
-        length => take(bytes, usize::try_from(length).ok()?).map(Some),
-    }
-}
-
-fn take(bytes: &mut Bytes, length: usize) -> Option<Bytes> {
-    (length <= bytes.len()).then(|| bytes.split_to(length))
-}
-
-fn get_varint(bytes: &mut Bytes) -> Option<i64> {
-    varint::get_varint(bytes, VARLONG_BYTES_MAX).ok()
 }
 
 #[cfg(test)]
