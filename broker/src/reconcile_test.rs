@@ -195,7 +195,7 @@ fn elect(image: &mut ClusterImage, leader_epoch: i32) {
 #[test]
 fn a_log_is_deleted_by_a_recorded_deletion_and_not_by_absence() {
     let mut image = image(&[]);
-    image.set_level(ClusterLevel::V0_2);
+    image.set_fact(Fact::Level(ClusterLevel::V0_2));
     for fact in image.record_deleted(groups(&[9])) {
         image.set_fact(fact);
     }

@@ -125,15 +125,16 @@ pub async fn start(config: Config, console: Console) -> anyhow::Result<Running> 
             config.rpc_listen, config.rest_listen
         )
     })?;
-    Box::pin(start_parts(config, listeners, console)).await
+    start_on(config, listeners, console).await
 }
 
 /// Starts a controller on bound sockets. Boxed, so that its code is compiled with this crate, not with every caller.
 pub fn start_on(
     config: Config,
     listeners: Listeners,
+    console: Console,
 ) -> BoxFuture<'static, anyhow::Result<Running>> {
-    Box::pin(start_parts(config, listeners, Console::default()))
+    Box::pin(start_parts(config, listeners, console))
 }
 
 async fn start_parts(

@@ -191,6 +191,8 @@ fn store_image(view: &ClusterView, cache: &MetadataCache, metrics: &Metrics) {
 
 #[cfg(test)]
 mod tests {
+    use chronik_types::facts::Fact;
+
     use super::*;
 
     #[test]
@@ -211,7 +213,7 @@ mod tests {
             (saved.cluster_id, saved.revision) = ("ours".to_owned(), 9);
             store_saved_image(&view, acls, &cache, &metrics);
             assert_eq!(cache.load().is_known(), is_used);
-            Arc::make_mut(&mut view.image).set_level(ClusterLevel::V0_2);
+            Arc::make_mut(&mut view.image).set_fact(Fact::Level(ClusterLevel::V0_2));
             store_saved_image(&view, acls, &cache, &metrics);
             assert_eq!(cache.load().image, view.image);
         }

@@ -147,7 +147,7 @@ fn an_image_with_an_unreadable_fact_is_refused() {
 fn a_resource_of_an_unknown_kind_is_refused_unless_the_level_stops_the_process() {
     let read_at = |level| {
         let mut image = sample();
-        image.set_level(level);
+        image.set_fact(Fact::Level(level));
         let mut wire = v1::ClusterImage::from(&image);
         wire.resources.push(v1::Resource {
             kind: 9999,

@@ -49,7 +49,7 @@ pub fn item(records: Vec<u8>, acks: Acks, deadline: Instant) -> ProduceItem {
 pub struct Node {
     pub id: ReplicaId,
     disk: FaultyDisk,
-    storage: Option<Storage>,
+    pub storage: Option<Storage>,
     replica: Option<Arc<Replica>>,
 }
 

@@ -260,6 +260,7 @@ fn canonical(name: &str, value: &str) -> Result<String, Refused> {
 mod tests {
     use std::collections::BTreeMap;
 
+    use chronik_types::facts::Fact;
     use v1::config_change::Operation;
 
     use super::*;
@@ -355,7 +356,7 @@ mod tests {
             &[(LEADER_RACKS, "a")],
             "upgrade finalize",
         );
-        image.set_level(ClusterLevel::V0_2);
+        image.set_fact(Fact::Level(ClusterLevel::V0_2));
         assert_refused(&image, "1", &[(LEADER_RACKS, "a")], "for all brokers");
         let new = [
             (broker_config::PRODUCER_ID_EXPIRATION_MS, "3600000"),
@@ -365,7 +366,7 @@ mod tests {
         for one in new {
             assert_refused(&image, ALL_BROKERS, &[one], "needs cluster level 3");
         }
-        image.set_level(ClusterLevel::V0_3);
+        image.set_fact(Fact::Level(ClusterLevel::V0_3));
         assert_eq!(check_broker(&image, ALL_BROKERS, &configs(&new)), Ok(()));
         assert_eq!(check_broker(&image, "1", &configs(&new[..2])), Ok(()));
         assert_refused(&image, "1", &new, "clients connect to gateways");

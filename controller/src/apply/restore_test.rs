@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use chronik_types::cluster_image::{ClusterImage, ImageChange, Restore, Topic};
 use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::facts::Fact;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use uuid::Uuid;
 
@@ -128,7 +129,7 @@ fn numbers_rise_with_each_of_several_restores_within_minutes() {
     let as_in_0_1 = restored(&restored(&oldest, FLOOR), FLOOR + MINUTE);
     assert_eq!(numbers(as_in_0_1), [FLOOR + (1 << 32); 3]);
 
-    Arc::make_mut(&mut oldest.image).set_level(ClusterLevel::V0_2);
+    Arc::make_mut(&mut oldest.image).set_fact(Fact::Level(ClusterLevel::V0_2));
     let newer = restored(&oldest, FLOOR);
     for (minutes, backup) in (1..).zip([&newer, &newer, &oldest]) {
         let now = FLOOR + minutes * MINUTE;
@@ -183,7 +184,7 @@ fn brokers_report_the_replicas_that_they_hold() {
 fn a_restore_pauses_deletions_until_an_operator_decides() {
     let mut backup = cluster();
     assert!(restored(&backup, FLOOR).image.paused_topics().is_empty());
-    Arc::make_mut(&mut backup.image).set_level(ClusterLevel::V0_3);
+    Arc::make_mut(&mut backup.image).set_fact(Fact::Level(ClusterLevel::V0_3));
     let mut state = restored(&backup, FLOOR);
     assert_eq!(state.image.paused_topics().len(), 2);
     for (decision, left) in [
@@ -199,7 +200,7 @@ fn a_restore_pauses_deletions_until_an_operator_decides() {
 #[test]
 fn a_topic_that_is_recovered_without_a_broker_stays_paused_and_open_to_its_newer_configs() {
     let mut backup = cluster();
-    Arc::make_mut(&mut backup.image).set_level(ClusterLevel::V0_3);
+    Arc::make_mut(&mut backup.image).set_fact(Fact::Level(ClusterLevel::V0_3));
     let held_by = |broker_id: i32, later: u64, retention: &str| {
         let mut topic = Topic::clone(&backup.image.topics[&topic_id(1)]);
         topic.configs = configs(&[("retention.ms", retention)]);
@@ -238,7 +239,7 @@ fn a_topic_that_is_recovered_without_a_broker_stays_paused_and_open_to_its_newer
 #[test]
 fn a_move_stays_forgotten_while_its_old_leader_has_no_majority() {
     let mut backup = cluster();
-    Arc::make_mut(&mut backup.image).set_level(ClusterLevel::V0_3);
+    Arc::make_mut(&mut backup.image).set_fact(Fact::Level(ClusterLevel::V0_3));
     let mut state = restored(&backup, FLOOR);
     register(&mut state, 1, None);
     let epoch = partition(&state).partition_epoch;

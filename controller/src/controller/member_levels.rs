@@ -174,6 +174,8 @@ pub(crate) fn processes(
 
 #[cfg(test)]
 mod tests {
+    use chronik_types::facts::Fact;
+
     use super::*;
 
     #[test]
@@ -182,7 +184,7 @@ mod tests {
         levels
             .admit(&image, Uuid::nil(), Support::reported(0, None))
             .unwrap();
-        image.set_level(ClusterLevel::V0_2);
+        image.set_fact(Fact::Level(ClusterLevel::V0_2));
         let refused = levels
             .admit(&image, Uuid::nil(), Support::reported(0, None))
             .unwrap_err();

@@ -2,6 +2,7 @@
 
 use chronik_kafka_client::{Metadata, PartitionMetadata, TopicMetadata};
 use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::facts::Fact;
 use chronik_types::mirror::Mirror;
 
 use super::findings::Findings;
@@ -72,7 +73,7 @@ fn a_planned_switch_is_blocked_until_the_upgrade_is_finalized() {
         (ClusterLevel::V0_2, "blocked"),
         (ClusterLevel::V0_3, "ready"),
     ] {
-        image.set_level(level);
+        image.set_fact(Fact::Level(level));
         let mut findings = Findings::default();
         stop::add_unfinalized(&image, Blocker, &mut findings);
         assert_eq!(promote::while_in_use(findings).outcome, expected);

@@ -9,6 +9,7 @@ use chronik_security::change::{Actor, Batch, Change, UserChange};
 use chronik_security::credential::{Credential, ScramMechanism};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::facts::Fact;
 use chronik_types::id::BrokerId;
 use openraft::EntryPayload;
 use prost::Message;
@@ -118,7 +119,7 @@ fn security_batch(random: &mut Random) -> Vec<u8> {
 /// Plans twice, so that what the batch has stored is also read.
 fn read_security_batch(input: &[u8]) {
     let mut image = ClusterImage::default();
-    image.set_level(ClusterLevel::TOP);
+    image.set_fact(Fact::Level(ClusterLevel::TOP));
     if let Some(batch) = str::from_utf8(input).ok().and_then(Batch::decode) {
         for resource in batch.plan(&image).resources {
             image.resource_configs.set(resource);

@@ -124,6 +124,7 @@ mod tests {
     use chronik_security::credential::{Credential, ScramMechanism};
     use chronik_types::cluster_image::ClusterImage;
     use chronik_types::cluster_level::ClusterLevel;
+    use chronik_types::facts::Fact;
 
     use super::*;
 
@@ -136,7 +137,7 @@ mod tests {
         };
         let batch = Batch::new(Actor::controller(), vec![change]);
         let mut image = ClusterImage::default();
-        image.set_level(ClusterLevel::TOP);
+        image.set_fact(Fact::Level(ClusterLevel::TOP));
         let resources = batch.plan(&image).resources;
         image.resource_configs.set(resources[0].clone());
         let command = Command::ChangeSecurity {

@@ -131,13 +131,15 @@ impl Soundness {
 
 #[cfg(test)]
 mod tests {
+    use chronik_types::facts::Fact;
+
     use super::*;
     use crate::testing::{broker_mut, image};
 
     /// The faults of three brokers after samples, each with its second and the brokers that answered.
     fn faults_after(samples: &[(u64, &[i32])]) -> Faults {
         let (mut image, start) = (image(3, &[]), Instant::now());
-        image.set_level(ClusterLevel::V0_2);
+        image.set_fact(Fact::Level(ClusterLevel::V0_2));
         let mut soundness = Soundness::default();
         for (second, ids) in samples {
             let answers = ids.iter().map(|id| (BrokerId(*id), None)).collect();
@@ -159,7 +161,7 @@ mod tests {
     #[test]
     fn a_busy_broker_stays_sound() {
         let (mut image, start) = (image(2, &[]), Instant::now());
-        image.set_level(ClusterLevel::V0_2);
+        image.set_fact(Fact::Level(ClusterLevel::V0_2));
         let answers = BTreeMap::from([(BrokerId(1), None)]);
         let mut soundness = Soundness::default();
         for second in [0, 10, 600] {

@@ -37,7 +37,7 @@ fn secured_image() -> ClusterImage {
 
 fn secured_at(level: ClusterLevel) -> ClusterImage {
     let mut image = ClusterImage::default();
-    image.set_level(level);
+    image.set_fact(Fact::Level(level));
     image.set_fact(Fact::SecurityRevision(7));
     with_user(
         image,
@@ -148,7 +148,7 @@ fn an_upgraded_cluster_must_say_how_its_users_with_roles_log_in() {
         "tool",
         without_password,
     );
-    image.set_level(ClusterLevel::TOP);
+    image.set_fact(Fact::Level(ClusterLevel::TOP));
     assert_eq!(
         kinds(&image, Some(secured_report())),
         "/role-by-name undecided-logins"
@@ -177,7 +177,7 @@ fn credentials_that_may_be_of_two_passwords_are_found() {
         logins: None,
     };
     let mut image = with_user(secured_at(ClusterLevel::V0_2), admin(), "tool", create);
-    image.set_level(ClusterLevel::TOP);
+    image.set_fact(Fact::Level(ClusterLevel::TOP));
     assert!(finds(&image));
     let set_again = UserChange::Update {
         role: RoleChange::Keep,

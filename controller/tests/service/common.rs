@@ -10,6 +10,7 @@ use chronik_proto::v1::admin_client::AdminClient;
 use chronik_proto::v1::sessions_client::SessionsClient;
 use chronik_proto::v1::watch_client::WatchClient;
 use chronik_proto::{uuid_bytes, v1};
+use chronik_rest::console::Console;
 use chronik_types::cluster_image::{ClusterImage, ImageChange};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -146,7 +147,9 @@ impl Group {
                 rest: bind(port(&address.rest_address)).await,
             },
         };
-        let running = start_on(config, listeners).await.unwrap();
+        let running = start_on(config, listeners, Console::default())
+            .await
+            .unwrap();
         self.controllers[index] = Some(running);
     }
 

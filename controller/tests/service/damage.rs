@@ -8,6 +8,7 @@ use crate::common::{FakeBroker, Group, free_listeners, new_topic, until, within}
 use chronik_controller::backup::of_folder;
 use chronik_controller::db::damage::{kept_folder, set_aside};
 use chronik_controller::start_on;
+use chronik_rest::console::Console;
 use chronik_types::cluster_image::ClusterImage;
 
 const TOPIC: &str = "payments";
@@ -72,7 +73,11 @@ async fn a_lone_damaged_controller_stops_and_founds_no_new_cluster() {
     group.kill(0).await;
     flip_bits(&folder);
     let refusal = async || {
-        let started = within("a start", start_on(group.config(0), free_listeners().await)).await;
+        let started = within(
+            "a start",
+            start_on(group.config(0), free_listeners().await, Console::default()),
+        )
+        .await;
         started.err().unwrap().to_string()
     };
     for _ in 0..2 {

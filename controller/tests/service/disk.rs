@@ -6,6 +6,7 @@ use crate::common::{FakeBroker, Group, free_listeners, new_topic, until, within}
 use chronik_controller::db::Db;
 use chronik_controller::identity::{Identity, NodeId};
 use chronik_controller::start_on;
+use chronik_rest::console::Console;
 
 /// Creates a topic without leaders, which is all that these tests need.
 async fn create_topic(group: &Group, index: usize, name: &str) {
@@ -160,7 +161,11 @@ async fn the_data_folder_of_another_controller_is_rejected() {
     config.data_dir = group.config(1).data_dir;
     group.kill(1).await;
     let listeners = free_listeners().await;
-    let error = start_on(config, listeners).await.err().unwrap().to_string();
+    let error = start_on(config, listeners, Console::default())
+        .await
+        .err()
+        .unwrap()
+        .to_string();
     assert!(
         error.contains("belongs to controller 2, controller-id is 1"),
         "{error}"

@@ -10,6 +10,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use chronik_controller::config::{Config, ControllerAddress};
 use chronik_controller::controller::Role;
 use chronik_controller::{Listeners, Running, start_on};
+use chronik_rest::console::Console;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -68,7 +69,7 @@ impl Secured {
             config.security.admin_password_file = Some(folder.path().join("password"));
             config.security.audit_log = Some(folder.path().join("audit"));
             adjust(&mut config);
-            controllers.push(start_on(config, pair).await.unwrap());
+            controllers.push(start_on(config, pair, Console::default()).await.unwrap());
         }
         Self {
             folder,

@@ -80,6 +80,7 @@ fn is_urgent(saved: &ClusterImage, now: &ClusterImage) -> bool {
 #[cfg(test)]
 mod tests {
     use chronik_types::cluster_level::ClusterLevel;
+    use chronik_types::facts::Fact;
     use chronik_types::resource_configs::Resource;
 
     use super::*;
@@ -104,7 +105,7 @@ mod tests {
             }
         ));
         let mut raised = saved.clone();
-        raised.set_level(ClusterLevel::V0_2);
+        raised.set_fact(Fact::Level(ClusterLevel::V0_2));
         assert!(is_urgent(&saved, &raised));
         for kind in [Role, GroupRole, Logouts] {
             let mut changed = saved.clone();

@@ -268,6 +268,7 @@ mod tests {
     use std::time::Duration;
 
     use chronik_proto::v1::watch_server::{Watch, WatchServer};
+    use chronik_types::facts::Fact;
     use futures::StreamExt;
     use futures::stream::BoxStream;
     use tokio::net::TcpListener;
@@ -383,7 +384,9 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(first_request(&image).from_revision, 0);
-        image.set_level(chronik_types::cluster_level::ClusterLevel::V0_2);
+        image.set_fact(Fact::Level(
+            chronik_types::cluster_level::ClusterLevel::V0_2,
+        ));
         assert_eq!(first_request(&image).from_revision, 9);
     }
 

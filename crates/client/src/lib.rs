@@ -385,6 +385,8 @@ pub fn own_build() -> v1::Build {
 
 #[cfg(test)]
 mod tests {
+    use chronik_types::facts::Fact;
+
     use super::*;
 
     fn client(folder: &Path, joins: Joins) -> ControllerClient {
@@ -429,7 +431,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let client = client(folder.path(), Joins::ClusterOfData);
         let mut image = ClusterImage::default();
-        image.set_level(ClusterLevel::TOP);
+        image.set_fact(Fact::Level(ClusterLevel::TOP));
         let obstacle = folder.path().join("cluster-id");
         std::fs::create_dir(&obstacle).unwrap();
         client.record_level(&image).await;
@@ -449,7 +451,7 @@ mod tests {
         let steps = async {
             client.inner.view.send_modify(|view| {
                 view.live = true;
-                Arc::make_mut(&mut view.image).set_level(ClusterLevel::TOP);
+                Arc::make_mut(&mut view.image).set_fact(Fact::Level(ClusterLevel::TOP));
             });
             let mut checks = tokio::time::interval(Duration::from_millis(150));
             // The level is the first step of a save.
@@ -476,7 +478,7 @@ mod tests {
                 cluster_id: "ours".to_owned(),
                 ..Default::default()
             };
-            image.set_level(level);
+            image.set_fact(Fact::Level(level));
             image_file::raise_level(folder.path(), &image).unwrap();
         };
         let as_before_0_2 = || std::fs::read_to_string(folder.path().join("cluster-id"));

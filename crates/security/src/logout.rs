@@ -89,6 +89,7 @@ fn seconds(stored: &str) -> u64 {
 mod tests {
     use chronik_types::cluster_image::ClusterImage;
     use chronik_types::cluster_level::ClusterLevel;
+    use chronik_types::facts::Fact;
 
     use super::*;
     use crate::change::{Actor, Batch, Cause, Change, Via};
@@ -149,7 +150,7 @@ mod tests {
             (ClusterLevel::V0_3, Via::Rest, Ok(())),
         ] {
             let mut image = ClusterImage::default();
-            image.set_level(level);
+            image.set_fact(Fact::Level(level));
             let actor = Actor::new(&Principal::user("ana"), "", via);
             let mut plan = Batch::new(actor, vec![Change::Logout(session("ana", 1))]).plan(&image);
             let result = plan.results.remove(0).map(drop);

@@ -134,7 +134,9 @@ fn marks_last_until_they_are_cleared() {
     );
     driver.delete_logs(&[group(2)]).unwrap();
     assert_eq!(stored(&mut driver), [false; 3]);
-    log.mark_incomplete().unwrap();
+    storage.mark_all_incomplete().unwrap();
+    storage.stop_marking_new_logs();
+    assert_eq!(stored(&mut driver), [true, false, false]);
     driver.close().unwrap();
     assert_eq!(marked_on(disk.crash_copy()), [true, false, false]);
 }

@@ -12,6 +12,7 @@ use chronik_proto::v1::{self, MirrorPartition, MirrorPhase, PartitionError};
 use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::epoch::LeaderEpoch;
+use chronik_types::facts::Fact;
 use chronik_types::id::{RaftGroupId, TopicId};
 use chronik_types::mirror::{Mirror, MirrorState, MirrorTopic};
 use chronik_types::offset::Offset;
@@ -58,14 +59,14 @@ impl Test {
             ..Mirror::default()
         };
         self.controller.change(|image| {
-            image.set_level(ClusterLevel::V0_2);
+            image.set_fact(Fact::Level(ClusterLevel::V0_2));
             image.set_fact(mirror.fact());
         });
     }
 
     async fn finalize(&self) {
         self.controller
-            .change(|image| image.set_level(ClusterLevel::V0_3));
+            .change(|image| image.set_fact(Fact::Level(ClusterLevel::V0_3)));
         let leader = self.leader(0).await;
         let is_recorded = || leader.log().level().get() == ClusterLevel::V0_3;
         until("the broker records the level", is_recorded).await;

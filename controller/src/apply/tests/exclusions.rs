@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::facts::Fact;
 
 use super::*;
 use crate::command::decision::{Decision, PolicyChange};
@@ -13,7 +14,7 @@ fn a_requested_move_excludes_its_topic_from_level_2_on() {
     let mut state = five_brokers();
     move_to(&mut state, Some(&[1, 2, 4]));
     assert!(excluded(&state.image).is_empty());
-    Arc::make_mut(&mut state.image).set_level(ClusterLevel::V0_2);
+    Arc::make_mut(&mut state.image).set_fact(Fact::Level(ClusterLevel::V0_2));
     move_to(&mut state, Some(&[1, 2, 9]));
     assert!(excluded(&state.image).is_empty(), "the move was refused");
     move_to(&mut state, Some(&[1, 2, 5]));
@@ -44,7 +45,7 @@ fn cancelling_a_move_for_balance_excludes_its_topic() {
     use ReassignmentCause::{Balance, Heal, Spread};
     for (cause, count) in [(Spread, 1), (Heal, 0), (Balance, 0)] {
         let mut state = five_brokers();
-        Arc::make_mut(&mut state.image).set_level(ClusterLevel::V0_2);
+        Arc::make_mut(&mut state.image).set_fact(Fact::Level(ClusterLevel::V0_2));
         let changes = vec![moves::planned_move(&[1, 2, 4], cause)];
         apply(&mut state, Command::AlterReassignments { changes });
         assert!(excluded(&state.image).is_empty());

@@ -1,6 +1,7 @@
 //! Activations, leader changes and drains, and what the tests of plans share.
 
 use chronik_types::cluster_image::{Drain, Reassignment, ReassignmentCause, Topic};
+use chronik_types::facts::Fact;
 use chronik_types::id::ReplicaId;
 
 use super::*;
@@ -246,7 +247,9 @@ pub fn cluster(racks: &str, topics: &[Vec<Vec<i32>>]) -> ClusterImage {
         }
         cluster.put_topic(Arc::new(topic));
     }
-    cluster.set_level(chronik_types::cluster_level::ClusterLevel::V0_2);
+    cluster.set_fact(Fact::Level(
+        chronik_types::cluster_level::ClusterLevel::V0_2,
+    ));
     cluster
 }
 

@@ -232,6 +232,8 @@ fn holder_of(image: &ClusterImage, session: &GatewaySession) -> Option<GatewaySe
 
 #[cfg(test)]
 mod tests {
+    use chronik_types::facts::Fact;
+
     use super::*;
 
     fn request(gateway_id: &str, has_tls: bool) -> v1::RegisterGatewayRequest {
@@ -256,7 +258,7 @@ mod tests {
     fn named_listeners_are_stored_from_level_2_and_with_one_protocol() {
         let mut image = ClusterImage::default();
         assert_eq!(checked(request("a", true), &image).unwrap().endpoints, []);
-        image.set_level(ClusterLevel::V0_2);
+        image.set_fact(Fact::Level(ClusterLevel::V0_2));
         let first = checked(request("a", true), &image).unwrap();
         image.gateways.insert("a".to_owned(), first);
         assert!(checked(request("b", true), &image).is_ok());

@@ -88,11 +88,11 @@ impl Scene {
 fn an_upgraded_cluster_only_heals_and_not_before_it_is_finalized() {
     let mut scene = Scene::new(4);
     scene.assert_waits(3600, "(Heal, None)");
-    scene.image.set_level(ClusterLevel::V0_1);
+    scene.image.set_fact(Fact::Level(ClusterLevel::V0_1));
     assert_eq!(policy::exclusion(&scene.image, topic_id(1)), None);
     fence(&mut scene.image, 1);
     scene.assert_waits(3600, "upgrade finalize");
-    scene.image.set_level(ClusterLevel::V0_2);
+    scene.image.set_fact(Fact::Level(ClusterLevel::V0_2));
     assert_eq!(scene.after(0).len(), 6);
     scene.image.set_fact(Fact::Founding(Uuid::nil()));
     assert_eq!(policy::mode(&scene.image, None), BalancerMode::Full);

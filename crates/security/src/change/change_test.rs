@@ -1,5 +1,6 @@
 //! Tests the rules for changes of users, ACLs and quotas.
 
+use chronik_types::facts::Fact;
 use chronik_types::resource_configs::ResourceKind;
 
 use super::*;
@@ -15,7 +16,7 @@ struct Cluster(ClusterImage);
 impl Cluster {
     fn open() -> Self {
         let mut image = ClusterImage::default();
-        image.set_level(ClusterLevel::V0_2);
+        image.set_fact(Fact::Level(ClusterLevel::V0_2));
         Self(image)
     }
 
@@ -27,7 +28,7 @@ impl Cluster {
 
     fn finalized() -> Self {
         let mut cluster = Self::open();
-        cluster.0.set_level(ClusterLevel::TOP);
+        cluster.0.set_fact(Fact::Level(ClusterLevel::TOP));
         assert!(cluster.start(false));
         cluster
     }
@@ -492,7 +493,7 @@ fn users_from_before_the_upgrade_keep_their_role_where_it_was_meant() {
         cluster.group_role(rest("admin"), "ops", Some(Role::Read)),
         Err(Cause::LevelTooLow)
     );
-    cluster.0.set_level(ClusterLevel::TOP);
+    cluster.0.set_fact(Fact::Level(ClusterLevel::TOP));
     assert_eq!(cluster.user(rest("admin"), "tool", decide()), Ok(true));
     assert!(cluster.role(&token("tool")).is_err());
 }

@@ -196,14 +196,6 @@ impl PartitionLog {
         self.log.core.incomplete.has(self.log.group)
     }
 
-    /// Durable when this returns. Waits for the disk.
-    pub fn mark_incomplete(&self) -> Result<(), StorageError> {
-        let core = &self.log.core;
-        core.wal.check_open()?;
-        core.incomplete.set(self.log.group, true);
-        core.store_marks()
-    }
-
     /// Call this once all that the log may have lost is durable again. A crash soon after may bring the mark back.
     pub fn mark_complete(&self) {
         if self.log.core.incomplete.set(self.log.group, false) {

@@ -39,11 +39,6 @@ impl ClusterImage {
         Ok(())
     }
 
-    /// For images that tests make up.
-    pub fn set_level(&mut self, level: ClusterLevel) {
-        self.set_fact(Fact::Level(level));
-    }
-
     /// Distinguishes clusters that were founded under the same id. `None`: a release before 0.2 founded this one.
     pub fn founding_id(&self) -> Option<Uuid> {
         self.facts.founding_id

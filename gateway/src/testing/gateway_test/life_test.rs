@@ -2,6 +2,7 @@
 //!
 //! Invariant: a stopping gateway answers the requests that it has read, unless the drain deadline comes first.
 
+use chronik_types::facts::Fact;
 use tokio::time::timeout;
 
 use super::*;
@@ -161,7 +162,7 @@ async fn a_gateway_stops_when_it_learns_of_a_level_that_it_does_not_support() {
     let later = ClusterLevel(ClusterLevel::TOP.0 + 1);
     cluster
         .controller
-        .change_image(|image| image.set_level(later));
+        .change_image(|image| image.set_fact(Fact::Level(later)));
     let running = cluster.gateway.run_until(Default::default());
     let ended = timeout(Duration::from_secs(60), running).await.unwrap();
     let error = ended.unwrap_err().to_string();

@@ -3,6 +3,7 @@
 use chronik_security::credential::{Credential, ScramMechanism};
 use chronik_security::user::User;
 use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::facts::Fact;
 use chronik_types::resource_configs::{Resource, ResourceKind};
 use k::alter_user_scram_credentials_request::{ScramCredentialDeletion, ScramCredentialUpsertion};
 use k::create_acls_request::AclCreation;
@@ -20,7 +21,7 @@ async fn start(level: ClusterLevel) -> (Cluster, KafkaClient) {
     let cluster = Cluster::start_with(1, |config| config.security.acls = Some(AclMode::Log)).await;
     cluster
         .controller
-        .change_image(|image| image.set_level(level));
+        .change_image(|image| image.set_fact(Fact::Level(level)));
     let client = cluster.client(0).await;
     (cluster, client)
 }

@@ -2,6 +2,7 @@
 
 use chronik_fuzz::Random;
 use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::facts::Fact;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -22,7 +23,7 @@ impl Cluster {
     /// Sets or removes the default quota of an entity type.
     async fn set_quota(&self, entity_type: &str, key: &str, value: Option<f64>) {
         self.controller
-            .change_image(|image| image.set_level(ClusterLevel::TOP));
+            .change_image(|image| image.set_fact(Fact::Level(ClusterLevel::TOP)));
         let mut client = self.client(0).await;
         client.client_id = "operator";
         let request = alter(vec![alteration(&[(entity_type, None)], &[(key, value)])]);

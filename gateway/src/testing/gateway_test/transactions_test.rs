@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 
 use chronik_proto::v1::TransactionError;
 use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::facts::Fact;
 use chronik_types::id::ProducerId;
 use parking_lot::MutexGuard;
 
@@ -103,7 +104,7 @@ async fn after_the_upgrade_no_new_producer_gets_an_id_that_other_clusters_use_to
     assert_eq!(old, 5000);
     cluster
         .controller
-        .change_image(|image| image.set_level(ClusterLevel::TOP));
+        .change_image(|image| image.set_fact(Fact::Level(ClusterLevel::TOP)));
     let revision = cluster.controller.image.borrow().revision as f64;
     cluster
         .gateway

@@ -17,7 +17,8 @@ async fn an_incomplete_replica_votes_only_beyond_what_the_others_reported() {
     cluster.router.cut(cluster.nodes[1].id);
     let replica = cluster.replica(1).clone();
     let (engine, candidate) = (replica.engine(), cluster.nodes[2].id);
-    replica.log().mark_incomplete().unwrap();
+    let storage = cluster.nodes[1].storage.as_ref().unwrap();
+    storage.mark_all_incomplete().unwrap();
     replica.step_down().await;
     let grants = async |term, index| {
         let request = VoteRequest::new(Vote::new(term, candidate), Some(codec::log_id(40, index)));

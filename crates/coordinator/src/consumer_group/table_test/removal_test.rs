@@ -2,6 +2,7 @@
 
 use chronik_types::cluster_image::Restore;
 use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::facts::Fact;
 use chronik_types::id::RaftGroupId;
 
 use super::*;
@@ -35,7 +36,7 @@ fn only_a_deletion_takes_offsets_and_share_state_along() {
         revision: 9,
     });
     let mut absent = ClusterImage::default();
-    absent.set_level(ClusterLevel::V0_2);
+    absent.set_fact(Fact::Level(ClusterLevel::V0_2));
     let mut deleted = absent.clone();
     for fact in absent.record_deleted([RaftGroupId::default()]) {
         deleted.set_fact(fact);

@@ -5,6 +5,7 @@ use chronik_security::credential::{Credential, ScramMechanism};
 use chronik_security::secret::Secret;
 use chronik_security::user::{Role, User};
 use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::facts::Fact;
 use k::alter_user_scram_credentials_request::ScramCredentialDeletion;
 
 use super::*;
@@ -326,7 +327,7 @@ async fn a_client_that_deletes_its_own_password_gets_the_answer_first() {
     let cluster = Cluster::with_sasl(|_| {}).await;
     cluster
         .controller
-        .change_image(|image| image.set_level(ClusterLevel::TOP));
+        .change_image(|image| image.set_fact(Fact::Level(ClusterLevel::TOP)));
     cluster.until_image_arrives().await;
     let mut client = cluster.logged_in("billing").await;
     let own = message!(ScramCredentialDeletion {
