@@ -25,7 +25,7 @@ const FOREIGN_ELECTION: Duration = Duration::from_millis(400);
 /// The terms that one replica has seen since its group last had a leader.
 #[derive(Debug, Default)]
 pub(super) struct Contention {
-    term: u64,
+    term: Option<u64>,
     term_count: u32,
     /// When this term was first seen, as long as its winner is unknown.
     undecided_since: Option<Instant>,
@@ -44,8 +44,8 @@ impl Contention {
         pace: &Pace,
         now: Instant,
     ) -> Option<Instant> {
-        let last_term = std::mem::replace(&mut self.term, vote.term);
-        let is_new = last_term != vote.term;
+        let last_term = self.term.replace(vote.term);
+        let is_new = last_term.unwrap_or(0) != vote.term;
         if is_new {
             self.undecided_since = (!vote.committed).then_some(now);
         } else if let Some(since) = self.undecided_since.take_if(|_| vote.committed) {
@@ -58,7 +58,7 @@ impl Contention {
             let least = doublings.map(|count| PAUSE_MIN * (1 << count.min(DOUBLINGS_MAX)));
             let mut least = least.unwrap_or_default();
             // The first vote that is seen may be from before a restart.
-            if last_term > 0 && !vote.committed && !is_own_campaign {
+            if last_term.is_some() && !vote.committed && !is_own_campaign {
                 least = least.max(FOREIGN_ELECTION);
             }
             let least = least + pace.round_trip(now) * 2;
@@ -121,6 +121,14 @@ mod tests {
         let pause = observe(4, false).unwrap() - now;
         assert!((FOREIGN_ELECTION..FOREIGN_ELECTION * 2).contains(&pause));
         assert_eq!(observe(4, true), None);
+    }
+
+    #[test]
+    fn a_voter_lets_the_first_election_of_a_new_group_finish() {
+        let (mut contention, pace, now) = (Contention::default(), Pace::default(), Instant::now());
+        let mut observe = |term| contention.observe(vote(term, false), false, false, &pace, now);
+        assert_eq!(observe(0), None);
+        assert!(observe(1) >= Some(now + FOREIGN_ELECTION));
     }
 
     #[test]

@@ -37,8 +37,8 @@ pub enum Campaign {
     /// The last leader is certainly gone, so its lease is ignored.
     TakeOver,
     /// An ordinary election, which begins with a pre-vote (dissertation, section 9.6). So a new partition takes no term
-    /// while its other replicas are still opening, and its first leader epoch is 1. librdkafka depends on that: after a
-    /// topic is created again, it ignores leaders whose epoch is lower than in the deleted topic.
+    /// while its other replicas are still opening, and normally begins with leader epoch 1. That matters when a topic
+    /// is created again: librdkafka ignores leaders whose epoch is lower than in the deleted topic.
     Elect,
 }
 
