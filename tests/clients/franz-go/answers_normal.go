@@ -86,6 +86,13 @@ func (s *session) normalStruct(api string, value reflect.Value) map[string]any {
 			if tags := field.Addr().Interface().(*kmsg.Tags); tags.Len() > 0 {
 				fields[name] = tags.Len()
 			}
+		case "ProducerID":
+			// Beside an error, DescribeTransactions leaves it at 0, which is also the first id that Kafka gives out.
+			if api == "DescribeTransactions" && !value.FieldByName("ErrorCode").IsZero() {
+				fields[name] = field.Int()
+				break
+			}
+			fallthrough
 		default:
 			fields[name] = s.normalValue(api, name, field)
 		}
