@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -166,7 +167,7 @@ func (c *checker) writeTrimmed(random *rand.Rand) {
 // flood sends more at once than a broker queues for a partition, from several producers with librdkafka's defaults. No
 // fault is active, so Kafka keeps the order of each producer. New topics must be usable under that load.
 func (c *checker) flood(ctx context.Context) {
-	const producers, records, size, newTopics = 5, 1000, 16_000, 10
+	const producers, records, size, newTopicsMax = 5, 1000, 16_000, 10
 	// Below librdkafka's request.timeout.ms: after that it resends, and Kafka does not guarantee the order either.
 	const withoutTimeout = 25 * time.Second
 	ctx, cancel := context.WithTimeout(ctx, c.bound)
@@ -191,13 +192,19 @@ func (c *checker) flood(ctx context.Context) {
 		clients[n] = c.libraries["librdkafka"].open("flood", "retry", "")
 		clients[n].inFlightMax = records
 	}
+	flooding, ended := context.WithCancel(ctx)
+	var creating sync.WaitGroup
+	defer creating.Wait()
+	defer ended()
+	creating.Go(func() {
+		for n := 0; n < newTopicsMax && flooding.Err() == nil; n++ {
+			c.showNewTopic(ctx, client, fmt.Sprintf("checker-shown-%d", n))
+		}
+	})
 	for range records {
 		for _, f := range clients {
 			f.send(partition, size)
 		}
-	}
-	for n := range newTopics {
-		c.showNewTopic(ctx, client, fmt.Sprintf("checker-shown-%d", n))
 	}
 	for _, f := range clients {
 		f.close(ctx)

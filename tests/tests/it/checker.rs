@@ -15,6 +15,8 @@ fn clients_see_a_consistent_log_whatever_fails() {
         .families
         .retain(|family| *family != Family::Overload);
     options.shape.has_least_memory = false;
+    // The usual rate is itself an overload for the `dev` build on two cores.
+    options.rate = 20;
     let outcome = run(&options, &|line| report(&format!("checker: {line}")));
     report(&format!("checker: {outcome}"));
     assert!(
