@@ -31,9 +31,10 @@ fail() {
     printf '!!! %s\n' "$2"
 }
 
-# Prints the start of each failed test's panic in a log of cargo test.
-panics_in() {
-    awk '/^---- .* stdout ----$/ { name = $2; print name; left = 0 }
+# Prints the start of each failed test's panic in a log of tests, and the test programs that failed.
+failures_in() {
+    awk '/^!!! / { print }
+        /^---- .* stdout ----$/ { name = $2; print name; left = 0 }
         /^(failures:$|test result: |note: run with )/ { left = 0 }
         name != "" && /^thread .* panicked at / { sub(/.* panicked /, ""); name = ""; left = 4 }
         left-- > 0 && NF { print "    " substr($0, 1, 200) }' "$1"
@@ -52,18 +53,19 @@ check() {
 
 # cargo_tests NAME COMMAND...: a run of cargo test. Adds up the counts that each test binary prints last.
 cargo_tests() {
-    local name=$1 log counts status
+    local name=$1 log counts details status
     shift
     log=$(mktemp)
     "$@" 2>&1 | tee "$log"
     status=${PIPESTATUS[0]}
     # "test result: ok. 12 passed; 0 failed; 0 ignored; ..."
     counts=$(awk '/^test result: / { p += $4; f += $6; i += $8; n++ } END { print p+0, f+0, i+0, n+0 }' "$log")
+    details=$(failures_in "$log")
+    rm -f "$log"
     # shellcheck disable=SC2086
     set -- $counts
     passed=$((passed + $1))
-    [ "$2" -eq 0 ] || fail "$2" "$name: $2 failed"$'\n'"$(panics_in "$log")"
-    rm -f "$log"
+    [ "$2" -eq 0 ] || fail "$2" "$name: $2 failed"
     [ "$3" -eq 0 ] || fail "$3" "$name: $3 tests were ignored, which counts as failed"
     if [ "$1" -eq 0 ] && [ "$2" -eq 0 ]; then
         fail 1 "$name: no test ran"
@@ -71,6 +73,7 @@ cargo_tests() {
         # A test binary that did not compile or was killed prints no counts.
         fail 1 "$name failed with exit code $status"
     fi
+    [ -z "$details" ] || failures+=("$details")
 }
 
 # linted SECONDS build|test ARGUMENT...: runs cargo with Clippy's lints, for at most so many seconds.

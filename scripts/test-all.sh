@@ -19,20 +19,20 @@ set -uo pipefail
 # shellcheck source=scripts/stages.sh
 . "$(dirname "${BASH_SOURCE[0]}")/stages.sh"
 
-# Shows the output of `make test`, and adds the counts in its last line to ours.
-make_test() {
-    local log line
+# test_script NAME COMMAND...: runs a script that has a summary of its own, and adds its counts and failures to ours.
+test_script() {
+    local log line details
     log=$(mktemp)
-    scripts/test.sh 2>&1 | tee "$log"
-    line=$(grep -E '^[0-9]+ passed, [0-9]+ failed$' "$log" | tail -n 1)
+    "${@:2}" 2>&1 | tee "$log"
+    line=$(tail -n 1 "$log")
+    details=$(sed '1,/^=== failures$/d; /^$/,$d' "$log")
     rm -f "$log"
-    if [ -z "$line" ]; then
-        fail 1 "make test did not finish"
+    if ! [[ $line =~ ^([0-9]+)\ passed,\ ([0-9]+)\ failed$ ]]; then
+        fail 1 "$1 did not finish"
         return
     fi
-    passed=$((passed + ${line%% passed*}))
-    line=${line##*, }
-    [ "$line" = "0 failed" ] || fail "${line% failed}" "make test: $line"
+    passed=$((passed + BASH_REMATCH[1]))
+    [ "${BASH_REMATCH[2]}" -eq 0 ] || fail "${BASH_REMATCH[2]}" "$1: $details"
 }
 
 # is_chosen NAME...: whether the pattern matches one of these parts.
@@ -52,9 +52,9 @@ part() {
 pattern=${1:-.}
 container="one container" long="long tests" checker="checker with security on"
 
-part "make test" make_test
-part "portable form" check scripts/test-portable.sh
-part "buckets at Google and Azure" check scripts/test-buckets.sh
+part "make test" test_script scripts/test.sh
+part "portable form" test_script scripts/test-portable.sh
+part "buckets at Google and Azure" test_script scripts/test-buckets.sh
 CHRONIK_SIMULATION_SEEDS=6..100 part "more seeds of the simulation" cargo_tests \
     linted 3600 test --test simulation seeds_keep
 if is_chosen "$long" "$checker"; then

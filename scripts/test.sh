@@ -21,9 +21,9 @@ stage "system packages" check scripts/system-packages.sh test
 results=$(mktemp -d)
 trap 'rm -rf "$results"' EXIT
 
-# ahead NAME COMMAND...: runs a command at the lowest priority, and keeps its output and status for `outcome`.
+# ahead NAME COMMAND...: runs a command, and keeps its output and status for `outcome`.
 ahead() {
-    (renice -n 19 -p "$BASHPID" >/dev/null && "${@:2}") >"$results/$1.log" 2>&1 && touch "$results/$1.passed"
+    "${@:2}" >"$results/$1.log" 2>&1 </dev/null && touch "$results/$1.passed"
 }
 
 outcome() {
@@ -35,20 +35,27 @@ outcome() {
 # (tests/tests/it/tidy.rs).
 build_other_tests() { linted 3600 build --tests --examples && linted 3600 build --test long; }
 
-other_checks() {
-    ahead other-tests build_other_tests
+# Alone, these would leave a core idle most of the time.
+beside_build() {
+    ahead tools scripts/install-test-tools.sh
     ahead lints scripts/lint.sh
     ahead lint-test scripts/lint-test.sh
-    ahead chart "${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}/chart-python/bin/python" -X utf8 \
-        tests/kubernetes/test_chart.py
     ahead audit scripts/audit.sh licenses bans sources
 }
 
-# These tests wait much of the time, so the other checks run meanwhile. They start when cargo has released its lock.
+# The end-to-end tests wait much of the time, which these use at the lowest priority.
+beside_end_to_end_tests() {
+    renice -n 19 -p "$BASHPID" >/dev/null
+    ahead other-tests build_other_tests
+    ahead chart "${CHRONIK_TEST_CACHE:-$HOME/.cache/chronik-tests}/chart-python/bin/python" -X utf8 \
+        tests/kubernetes/test_chart.py
+}
+
+# The other build starts when cargo has released its lock.
 end_to_end_tests() {
     linted 2400 test --no-fail-fast --test it -- --test-threads="$threads" 2>&1 | {
         sed --unbuffered '/^ *Running /q'
-        other_checks </dev/null &
+        beside_end_to_end_tests </dev/null &
         cat
         wait
     }
@@ -82,16 +89,15 @@ for one in sorted(built, key=lambda one: -os.path.getsize(one["executable"])):
 }
 
 threads=${CHRONIK_TEST_THREADS:-3}
-# Downloads leave the processor to the build.
-{ scripts/install-test-tools.sh >"$results/tools.log" 2>&1 && touch "$results/tools.passed"; } &
+beside_build &
 stage "format" check cargo fmt --all --check
 stage "lints, and build of the program and the end-to-end tests" check linted 3600 build --bins --test it
 stage "test tools" check outcome tools
-stage "end-to-end tests, and the next five stages" cargo_tests end_to_end_tests
-stage "lints, and build of the other tests" check outcome other-tests
 stage "lints of other languages" check outcome lints
 stage "test of those lints" check outcome lint-test
-stage "Helm chart" check outcome chart
 stage "licences and sources of dependencies" check outcome audit
+stage "end-to-end tests, and the next two stages" cargo_tests end_to_end_tests
+stage "lints, and build of the other tests" check outcome other-tests
+stage "Helm chart" check outcome chart
 stage "unit and property tests" cargo_tests unit_tests
 summary
