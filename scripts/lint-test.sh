@@ -6,7 +6,8 @@ set -euo pipefail
 lint=$(realpath "$(dirname "${BASH_SOURCE[0]}")/lint.sh")
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-cd "$work"
+mkdir "$work/first"
+cd "$work/first"
 unset GIT_DIR GIT_WORK_TREE GIT_INDEX_FILE
 git init --quiet
 
@@ -32,7 +33,12 @@ write bench/load/good.go 'package load'
 refuses ruff tests/new.py 'imported but unused' 'import os' bench/train.py
 refuses mypy new.py '[assignment]' 'count: int = "one"' tests/new.py
 refuses gofmt bench/load/new_test.go new_test.go 'package   load' bench/load/main.go
-refuses vet bench/load/new.go self-assignment 'package load\n\nfunc F(a int) { a = a }' bench/load/main.go
+# In the second folder, the findings come from Go's cache.
+cp -r "$work/first" "$work/second"
+for folder in first second; do
+    cd "$work/$folder"
+    refuses vet bench/load/new.go self-assignment 'package load\n\nfunc F(a int) { a = a }' bench/load/main.go
+done
 refuses shellcheck tests/new.sh SC2164 '#!/bin/sh\ncd folder\nls' scripts/build.sh
 refuses shellcheck .ci/new SC2164 '#!/usr/bin/env bash\ncd folder\nls' .ci/run
 refuses oxlint tests/new.ts no-debugger 'debugger;' tests/clients/kafkajs/roundtrip.js

@@ -39,11 +39,11 @@ check_python_types() {
 }
 
 # go vet reads whole packages, so its findings in exempt files are dropped. With the flag of the clients' build, it
-# reuses their compiled dependencies.
+# reuses their compiled dependencies. A cached finding then has the path of the clone in which it was first found.
 vet_package() {
     local output old
     output=$(cd "$1" && go vet -trimpath . 2>&1) && return
-    old=$(sed -n "s|^$1/\(.*\)|^(\\\\./)?\1:[0-9]|p" "$exempt")
+    old=$(sed -n "s|^$1/\(.*\)|^([^:]*/)?\1:[0-9]|p" "$exempt")
     ! grep -vE -e '^(#|go: downloading)' -e "${old:-^#}" <<<"$output"
 }
 
