@@ -328,12 +328,17 @@ fn no_product_is_built_with_sabotage() {
             );
         }
     }
-    let mark = b"THIS BROKER IS SABOTAGED";
     let path = chronik_tests::bin_dir().join("chronik");
-    let program =
-        std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    let found = program.windows(mark.len()).any(|bytes| bytes == mark);
-    assert!(!found, "{} is sabotaged", path.display());
+    let mut grep = Command::new("grep");
+    grep.args(["-qaF", "THIS BROKER IS SABOTAGED"]).arg(&path);
+    let status = grep.env("LC_ALL", "C").status().expect("grep runs");
+    let not_found = Some(1);
+    assert_eq!(
+        status.code(),
+        not_found,
+        "{} is sabotaged or unreadable",
+        path.display()
+    );
 }
 
 #[test]
