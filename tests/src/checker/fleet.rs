@@ -281,7 +281,7 @@ impl Fleet {
         signal(service, libc::SIGSTOP);
     }
 
-    /// Stops a broker's WAL thread until the fault is lifted.
+    /// Holds the next sync of a broker's WAL until the fault is lifted.
     pub fn stall(&mut self, fault: usize, name: &str) -> Result<(), String> {
         let service = self.service(name);
         let Some(child) = &service.child else {
