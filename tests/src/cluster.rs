@@ -12,6 +12,7 @@ mod shared;
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::num::NonZeroU16;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -185,7 +186,7 @@ pub struct Cluster {
     rest_addresses: Vec<String>,
     started_in: Duration,
     login: Option<Login>,
-    /// Reserves the ports of added listeners.
+    /// Reserves the ports of added listeners, and those of the services once the launcher has ended.
     ports: Ports,
     // The last field, so that it is dropped last: the next test may start when all processes have ended.
     _turn: Option<Turn>,
@@ -440,10 +441,11 @@ impl Cluster {
         let service = self.service(name);
         let http = self.http(name);
         wait_for(&format!("{name} to be ready"), deadline, || {
-            holds(
+            assert!(
                 service.process.is_alive(),
-                format!("it ended, see {}", service.log.display()),
-            )?;
+                "{name} ended before it was ready: {}",
+                self.last_logged(name)
+            );
             match http.ask(reqwest::Method::GET, "/readyz", None) {
                 Some(answer) => holds(answer.status == 200, format!("/readyz: {}", answer.status)),
                 None => Err("no answer".to_owned()),
@@ -469,6 +471,19 @@ impl Cluster {
             service.process.kill_9();
         }
         self.restarted.clear();
+        self.keep_ports();
+    }
+
+    /// Takes over the reservations of a launcher that has ended. The layout holds no other numbers than ports and 0.
+    fn keep_ports(&mut self) {
+        let layout = std::fs::read_to_string(self.data_dir().join("cluster.toml"));
+        let consoles = self.services.values().filter_map(|one| one.console.clone());
+        let console_ports = consoles.filter_map(|url| Some(url.rsplit_once(':')?.1.to_owned()));
+        for text in console_ports.chain(layout) {
+            let numbers = text.split(|sign: char| !sign.is_ascii_digit());
+            let ports = numbers.filter_map(|number| number.parse().ok());
+            ports.for_each(|port: NonZeroU16| self.ports.keep(port.get()));
+        }
     }
 
     /// Asserts that all running controllers hold the same state.
@@ -498,6 +513,7 @@ impl Cluster {
         if let Some(launcher) = self.launcher.take() {
             launcher.child().terminate();
             launcher.finish(STOP_DEADLINE);
+            self.keep_ports();
         }
         for service in self.services.values() {
             assert!(

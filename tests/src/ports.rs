@@ -48,6 +48,19 @@ impl Ports {
             FIRST_PORT + PORT_COUNT
         );
     }
+
+    /// Reserves the port of a server that has ended, so that no other test takes it before the server is back.
+    pub fn keep(&mut self, port: u16) {
+        let socket = TcpSocket::new_v4().expect("a socket");
+        socket.set_reuseaddr(true).expect("an option that exists");
+        // A port on which a process listens needs no reservation.
+        if socket
+            .bind(SocketAddr::from(([127, 0, 0, 1], port)))
+            .is_ok()
+        {
+            self.held.push(socket);
+        }
+    }
 }
 
 fn reserve(port: u16) -> Option<TcpSocket> {

@@ -15,6 +15,16 @@ impl Cluster {
         read_log(&self.service(service).log)
     }
 
+    /// The last error in a service's log, or else its last line. It says why the service has ended.
+    pub(super) fn last_logged(&self, service: &str) -> String {
+        let log = self.log(service);
+        let from = ["panicked", "ERROR"]
+            .iter()
+            .find_map(|word| log.rfind(word));
+        let last = from.map(|from| &log[from..]).or(log.lines().last());
+        Vec::from_iter(last.unwrap_or_default().lines().take(2)).join("\n")
+    }
+
     /// Asserts that all processes run, and that none has logged an error.
     pub fn assert_sound(&self) {
         for service in self.services.values() {
