@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail};
 use chronik_types::clock::now_ms;
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::stored::is_about_members;
 use uuid::Uuid;
 
@@ -95,6 +96,9 @@ pub fn remove_leftovers(folder: &Path) {
     }
 }
 
+const NO_PAUSE: &str = "the backup is from below cluster level 3, so a broker with an empty folder applies the \
+                        backup's retention: start such brokers only after `chronik topic recover`";
+
 /// What was restored, to be reported to the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
@@ -102,7 +106,7 @@ pub struct Restored {
     pub backup_id: Uuid,
     pub revision: u64,
     pub topic_count: usize,
-    pub warning: Option<String>,
+    pub warnings: Vec<String>,
 }
 
 /// Makes the data folder of a controller from a backup, or from the database of a stopped controller.
@@ -138,12 +142,14 @@ async fn restore_into(config: &Config, from: &Path) -> anyhow::Result<Restored> 
     }
     let state = State::try_from(dump.clone())
         .with_context(|| format!("{} cannot be restored", from.display()))?;
+    let revived = revived_rights(&state.image.resource_configs);
+    let unpaused = (state.image.level() < ClusterLevel::V0_3).then(|| NO_PAUSE.to_owned());
     let restored = Restored {
         cluster_id: dump.cluster_id.clone(),
         backup_id: label.backup_id,
         revision: dump.revision,
         topic_count: dump.topics.len(),
-        warning: revived_rights(&state.image.resource_configs),
+        warnings: Vec::from_iter(revived.into_iter().chain(unpaused)),
     };
     dump.pending_restore = Some(PendingRestore {
         backup_id: label.backup_id,

@@ -237,7 +237,7 @@ impl Controller {
         self.inner.caught_up.lock()
     }
 
-    /// Set while this controller leads and a broker has shown a newer revision. The text says which.
+    /// Set while this controller leads and a broker or controller has shown a newer revision. The text says which.
     pub fn behind(&self) -> MutexGuard<'_, Option<String>> {
         self.inner.behind.lock()
     }

@@ -1,4 +1,4 @@
-//! Finds out whether the controllers are behind their brokers.
+//! Finds out whether the controllers are behind their brokers, or have been replaced by restored ones.
 //!
 //! Invariant: a leader counts as behind only after a barrier, so a lag in applying is never taken for lost metadata.
 //! From then on it changes nothing: it would give out the same revisions and ids again (docs/decisions/0054).
@@ -17,6 +17,7 @@ use crate::error;
 
 /// A follower may apply a change, and send it to a broker, a moment before the leader applies it.
 const APPLY_WAIT: Duration = Duration::from_millis(100);
+const MEMBERS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns when the leader has applied all that was committed before the call. It writes nothing.
 pub async fn barrier(controller: &Controller) -> Result<(), Status> {
@@ -58,6 +59,31 @@ pub async fn check_broker(
     tracing::error!(why, "the controllers have lost metadata: restore them");
     *controller.behind() = Some(why.clone());
     Err(Status::unavailable(why))
+}
+
+/// For the leader. Returns once a member has answered from a later history. After a restore, a majority of the old
+/// controllers can return with brokers that have not seen the restore either.
+pub async fn watch_members(controller: &Controller) {
+    let node = controller.node();
+    loop {
+        tokio::time::sleep(MEMBERS_INTERVAL).await;
+        let members = node.quorum().into_iter().flat_map(|quorum| quorum.members);
+        // A member of another history refuses every Raft request.
+        let silent = members.filter(|member| member.last_contact.is_none());
+        for id in Vec::from_iter(silent.map(|member| member.node.controller_id())) {
+            if node.revision_in_other_history(id).await > Some(controller.image().revision) {
+                let why = format!(
+                    "the controllers are behind and change nothing: controller {id} was restored without them"
+                );
+                tracing::error!(
+                    why,
+                    "stop these controllers, and start them on empty folders"
+                );
+                *controller.behind() = Some(why);
+                return;
+            }
+        }
+    }
 }
 
 /// `leadership` is as in requests: releases before 0.3 send none, and are not checked.

@@ -39,7 +39,7 @@ pub async fn run(controller: Controller, stop: CancellationToken) {
             Leadership::Local { term } => (Role::Waiting, Some(term)),
         };
         set_role(&controller, role);
-        // The brokers show the next leader their revisions again.
+        // Brokers and restored controllers show the next leader their revisions again.
         *controller.behind() = None;
         tokio::select! {
             changed = leadership.changed() => if changed.is_err() { return },
@@ -92,6 +92,7 @@ async fn lead(controller: &Controller, term: Option<u64>) {
     tokio::join!(
         watch_sessions(controller),
         reach::watch(controller),
+        crate::history::watch_members(controller),
         members::record_addresses(controller),
         crate::scheduler::run::run(controller),
         watch_progress(controller),

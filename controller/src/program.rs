@@ -65,7 +65,7 @@ async fn restore(config: &Config, from: &Path) -> anyhow::Result<()> {
     );
     // The restore has succeeded, even if its result cannot be printed.
     let _ = std::io::stdout().write_all(text.as_bytes());
-    if let Some(warning) = restored.warning {
+    for warning in restored.warnings {
         let _ = writeln!(std::io::stderr(), "warning: {warning}");
     }
     Ok(())

@@ -137,6 +137,10 @@ fn become_leader(state: &mut State, command: BecomeLeader, change: &mut ImageCha
     if let Some(id) = command.leadership {
         let facts = image.record_leadership(id, change.revision);
         change.facts.extend(facts);
+        // An allocation takes no revision, so no broker can show that a copy of the folders has lost some. With a
+        // random gap, the copy does not continue with the ids that the original has given out.
+        let gap = i64::from(id.as_fields().0);
+        state.next_producer_id = state.next_producer_id.saturating_add(gap);
     }
     change.controller_leader = Some(Some(command.controller_id));
     change.controllers = command

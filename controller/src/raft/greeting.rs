@@ -63,6 +63,15 @@ impl RaftNode {
         self.greet(self.peers().channel(id)?, id, true).await
     }
 
+    /// The revision of controller `id`, if it answers and takes part in another history.
+    pub async fn revision_in_other_history(&self, id: u64) -> Option<u64> {
+        let asked = introduction::describe(self.peers().channel(id)?, self.controller_id(), id);
+        let answer = asked.await.ok()?;
+        let (ours, theirs) = (self.standing().identity, answer.standing.identity.history());
+        ours.is_other_history(theirs.as_deref())
+            .then_some(answer.revision)
+    }
+
     /// Greets every controller that has an address here, and every address of `discovery`.
     pub(super) async fn greet_all(&self) -> Round {
         let (peers, mut answers) = (self.peers(), BTreeMap::new());

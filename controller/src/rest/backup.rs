@@ -14,8 +14,8 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::Api;
 use super::error::ApiError;
+use crate::admin::quorum::confirm_current;
 use crate::backup;
-use crate::controller::Role;
 
 const BACKUP_ID: &str = "chronik-backup-id";
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -36,11 +36,8 @@ const STALL_MAX: Duration = Duration::from_secs(30);
         (status = 503, body = Problem, content_type = "application/problem+json")))]
 pub async fn backup_cluster(State(api): State<Api>) -> Result<Response, ApiError> {
     let controller = &api.controller;
-    if *controller.role().borrow() == Role::Waiting || controller.feed().is_held_back() {
-        return Err(ApiError::unavailable(
-            "the controllers have no leader, so this one may not have the latest metadata",
-        ));
-    }
+    let current = confirm_current(controller).await;
+    current.map_err(|status| ApiError::unavailable(status.message()))?;
     let permit = api.backups.clone().try_acquire_owned().map_err(|_| {
         ApiError::unavailable(
             "this controller already serves as many backups as it may; try again later",

@@ -15,6 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
+use crate::admin::quorum::confirm_current;
 use crate::controller::Controller;
 use crate::history::has_diverged;
 use crate::image_feed::Missing;
@@ -23,7 +24,6 @@ use crate::image_feed::Missing;
 const EVENTS_MAX: usize = 16;
 /// Longest time for which a watcher that is ahead of this controller waits for it.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
 pub struct WatchRpc {
     controller: Controller,
@@ -80,9 +80,10 @@ async fn feed_watcher(
     has_cluster.await.ok()?;
     let mut revision = first_revision(&mut images, &request).await;
     if revision == 0 {
-        // The watcher may have nothing to compare the image with. Without it, it asks the next controller.
-        let caught_up = tokio::time::timeout(CATCH_UP_TIMEOUT, until_caught_up(controller));
-        caught_up.await.ok()?;
+        // The watcher may have nothing to compare the image with, and ours may have users that were deleted since.
+        // Without an image, it asks the next controller.
+        let current = tokio::time::timeout(CATCH_UP_TIMEOUT, confirm_current(controller));
+        current.await.ok()?.ok()?;
     }
     loop {
         images.borrow_and_update();
@@ -102,13 +103,6 @@ async fn feed_watcher(
                 }
             }
         }
-    }
-}
-
-/// The image on disk may be from long before this start, with users that were deleted since.
-async fn until_caught_up(controller: &Controller) {
-    while !controller.node().has_caught_up() {
-        tokio::time::sleep(LOOK_INTERVAL).await;
     }
 }
 

@@ -87,7 +87,7 @@ async fn one_controller_creates_topics_and_recovers_them() {
         (&before.topics, &before.cluster_id)
     );
     let second = group.allocate_producer_ids(leader, 500).await;
-    assert_eq!(second, first + 500, "producer ids are given out once");
+    assert!(second >= first + 500, "{second} was given out before");
     assert!(first >= 1 << 52, "Apache Kafka may have given out {first}");
 }
 

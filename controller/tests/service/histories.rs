@@ -1,10 +1,12 @@
 //! Controllers from before a restore, controllers that are behind their brokers, ids with a gap, and clones.
 
+use std::path::PathBuf;
+
 use axum::http::Method;
 use chronik_client::{COUNTER_HEADER, LAST_EPOCH_HEADER, is_clone_refusal, with_number};
 use chronik_controller::backup::restore;
 use chronik_controller::config::Config;
-use chronik_controller::controller::Role;
+use chronik_controller::controller::{Controller, Role};
 use chronik_controller::rpc::watch::WatchRpc;
 use chronik_proto::v1;
 use chronik_proto::v1::watch_server::Watch as _;
@@ -52,15 +54,14 @@ async fn controllers_from_before_a_restore_stay_apart() {
     let old_leads = |group: &Group| leads(group, 1) || leads(group, 2);
     group.until("a leader of the old history", old_leads).await;
     let old = if leads(&group, 1) { 1 } else { 2 };
-    let request = v1::BrokerHeartbeatRequest {
-        revision: group.controller(0).image().revision,
-        ..heartbeat(1, 1, 0)
-    };
-    group
-        .sessions(old)
-        .broker_heartbeat(request)
-        .await
-        .unwrap_err();
+    // No broker of the new history has called it.
+    let is_behind = |group: &Group| group.controller(old).behind().is_some();
+    group.until("the old leader to notice", is_behind).await;
+    let request = v1::AllocateProducerIdsRequest { count: 1 };
+    let refused = group.admin(old).allocate_producer_ids(request).await;
+    assert!(refused.unwrap_err().message().contains("restored"));
+    assert!(health(&group, old).await.contains("controllers-behind"));
+    assert!(!health(&group, 0).await.contains("controllers-behind"));
     group.create_leaderless(0, new_topic("later", 1, 1)).await;
     assert!(leads(&group, 0));
     assert_eq!(group.controller(0).node().voter_ids().len(), 1);
@@ -88,6 +89,45 @@ async fn controllers_that_are_behind_a_broker_change_nothing() {
             .contains("behind their brokers")
     );
     assert!(health(&group, 0).await.contains("controllers-behind"));
+    let router = router(group.controller(0));
+    let (status, _) = call(&router, Method::GET, "/v1/cluster/backup", "").await;
+    assert_eq!(status, 503);
+    let (_, answer) = call(&router, Method::GET, "/v1/brokers/1/may-stop", "").await;
+    assert_eq!(answer["may_stop"], false, "{answer}");
+}
+
+/// Copies the folder of controller 0, which is down, and returns the copy.
+fn copy_folder(group: &Group) -> PathBuf {
+    let folder = group.config(0).data_dir;
+    let copy = folder.with_file_name("snapshot");
+    std::fs::create_dir(&copy).unwrap();
+    for file in std::fs::read_dir(&folder).unwrap().map(Result::unwrap) {
+        std::fs::copy(file.path(), copy.join(file.file_name())).unwrap();
+    }
+    copy
+}
+
+async fn restart_on(group: &mut Group, copy: PathBuf) {
+    group.kill(0).await;
+    let folder = group.config(0).data_dir;
+    std::fs::remove_dir_all(&folder).unwrap();
+    std::fs::rename(copy, &folder).unwrap();
+    group.restart(0).await;
+    group.leader().await;
+}
+
+#[tokio::test]
+async fn controllers_on_an_old_copy_give_out_other_producer_ids() {
+    let mut group = Group::start(1).await;
+    group.leader().await;
+    group.kill(0).await;
+    let copy = copy_folder(&group);
+    group.restart(0).await;
+    group.leader().await;
+    let lost = group.allocate_producer_ids(0, 10).await;
+    restart_on(&mut group, copy).await;
+    let first = group.allocate_producer_ids(0, 10).await;
+    assert!(first.abs_diff(lost) >= 10, "{first}, {lost}");
 }
 
 #[tokio::test]
@@ -96,23 +136,14 @@ async fn controllers_on_an_old_copy_are_noticed_after_they_have_passed_the_broke
     group.leader().await;
     FakeBroker::register(&group, 0, 1).await;
     group.kill(0).await;
-    let folder = group.config(0).data_dir;
-    let copy = folder.with_file_name("snapshot");
-    std::fs::create_dir(&copy).unwrap();
-    for file in std::fs::read_dir(&folder).unwrap().map(Result::unwrap) {
-        std::fs::copy(file.path(), copy.join(file.file_name())).unwrap();
-    }
+    let copy = copy_folder(&group);
     group.restart(0).await;
     group.leader().await;
     group
         .create_leaderless(0, new_topic("payments", 1, 1))
         .await;
     let seen = group.controller(0).image();
-    group.kill(0).await;
-    std::fs::remove_dir_all(&folder).unwrap();
-    std::fs::rename(&copy, &folder).unwrap();
-    group.restart(0).await;
-    group.leader().await;
+    restart_on(&mut group, copy).await;
     for name in ["scratch", "more", "still-more"] {
         group.create_leaderless(0, new_topic(name, 1, 1)).await;
     }
@@ -143,21 +174,31 @@ async fn controllers_on_an_old_copy_are_noticed_after_they_have_passed_the_broke
     assert!(health(&group, 0).await.contains("controllers-behind"));
 }
 
-/// Its image may have users that were deleted while it was down.
+/// Its image may have users that were deleted while it was cut off or down.
 #[tokio::test]
-async fn a_controller_that_has_not_caught_up_sends_no_first_image() {
+async fn a_controller_without_a_leader_sends_no_first_image_and_no_backup() {
     let mut group = Group::start(3).await;
     let follower = group.follower_of(group.leader().await);
     group
         .image(follower, "a cluster", |image| !image.cluster_id.is_empty())
         .await;
-    group.kill_all().await;
+    for other in (0..3).filter(|index| *index != follower) {
+        group.kill(other).await;
+    }
+    let assert_refused = async |controller: &Controller| {
+        let service = WatchRpc::new(controller.clone(), Default::default());
+        let watch = service.watch_image(Request::new(v1::WatchRequest::default()));
+        let mut events = watch.await.unwrap().into_inner();
+        let router = router(controller);
+        let backup = call(&router, Method::GET, "/v1/cluster/backup", "");
+        let (first, (status, _)) = tokio::join!(events.next(), backup);
+        assert!(first.is_none());
+        assert_eq!(status, 503);
+    };
+    assert_refused(group.controller(follower)).await;
+    group.kill(follower).await;
     group.restart(follower).await;
-    let service = WatchRpc::new(group.controller(follower).clone(), Default::default());
-    let events = service
-        .watch_image(Request::new(v1::WatchRequest::default()))
-        .await;
-    assert!(events.unwrap().into_inner().next().await.is_none());
+    assert_refused(group.controller(follower)).await;
 }
 
 #[tokio::test]

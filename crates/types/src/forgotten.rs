@@ -47,12 +47,12 @@ impl ClusterImage {
     }
 
     /// Whether `now` cannot move back by itself from `then`, its state before a restore. A leader from before the
-    /// restore reports itself even if the majority of its voters is no longer assigned.
+    /// restore reports itself even if the majority of its voters is no longer assigned. An only replica is in sync then.
     pub fn is_stranded(&self, then: &Partition, now: &Partition) -> bool {
         let staying = then.brokers().filter(|id| now.replica_on(*id).is_some());
         now.leader.is_none()
             || (self.level() >= ClusterLevel::V0_3
-                && now.is_under_replicated()
+                && (now.is_under_replicated() || now.replicas.len() == 1)
                 && staying.count() <= then.replicas.len() / 2)
     }
 
@@ -138,5 +138,37 @@ impl ClusterImage {
             .recovery(now.raft_group_id)
             .is_some_and(|recovery| recovery.first_voter.incarnation >= self.restored_at());
         self.is_stranded(then, now) && place(then) != place(now) && !was_recovered_since
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facts::Fact;
+    use crate::id::ReplicaId;
+
+    /// Broker 1 leads it, and is alone in sync.
+    fn on(brokers: &[i32]) -> Partition {
+        let replicas = brokers.iter().map(|id| ReplicaId {
+            broker_id: BrokerId(*id),
+            incarnation: 1,
+        });
+        Partition {
+            replicas: replicas.collect(),
+            leader: Some(BrokerId(1)),
+            isr: [BrokerId(1)].into_iter().collect(),
+            ..Partition::default()
+        }
+    }
+
+    #[test]
+    fn a_leader_whose_majority_is_no_longer_assigned_is_stranded() {
+        let mut image = ClusterImage::default();
+        image.set_fact(Fact::Level(ClusterLevel::V0_3));
+        let is_stranded = |then, now| image.is_stranded(&on(then), &on(now));
+        assert!(is_stranded(&[1, 4, 5], &[1, 2, 3]));
+        assert!(is_stranded(&[1, 4, 5], &[1]));
+        assert!(!is_stranded(&[1, 2, 5], &[1, 2, 3]));
+        assert!(!is_stranded(&[1], &[1]));
     }
 }

@@ -31,6 +31,7 @@ pub async fn may_broker_stop(
     let id = BrokerId(broker_id);
     let (quorum, survey) = tokio::join!(controllers::quorum(&api), Survey::take(&api.controller));
     let own_id = api.controller.config().controller_id;
+    let quorum = quorum.filter(|quorum| quorum.behind.is_empty());
     if quorum.is_none_or(|quorum| controllers::lagging(&quorum).contains(&own_id)) {
         return Ok(Json(unknown()));
     }

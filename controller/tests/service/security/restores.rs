@@ -105,8 +105,8 @@ async fn a_restore_of_the_controllers_warns_of_revived_rights() {
     let warning = restore_at(&group, 0, &backup)
         .await
         .unwrap()
-        .warning
-        .unwrap();
+        .warnings
+        .join("\n");
     assert!(
         warning.contains("valid again") && warning.contains("billing"),
         "{warning}"
