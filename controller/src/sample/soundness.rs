@@ -1,8 +1,8 @@
 //! The one judgement of a broker that sends heartbeats: is it reachable, does its disk work, and has it room? Health
 //! and `may-stop` apply it to a survey. Placement, healing and drains apply it to the samples. Pure.
 //!
-//! Invariant: a fault only steers where replicas go, and refuses no topic. Late answers are no fault, and neither is
-//! the silence of most brokers, which points at this controller.
+//! Invariant: a fault only steers where replicas go, and refuses no topic. Late answers of a process that has
+//! answered before are no fault, and neither is the silence of most brokers, which points at this controller.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -36,6 +36,7 @@ pub struct Soundness(BTreeMap<BrokerId, Judged>);
 struct Judged {
     incarnation_id: Uuid,
     fault: Option<Fault>,
+    has_answered: bool,
     /// When the first of the samples began that the broker has missed in a row.
     silent_since: Option<Instant>,
 }
@@ -92,10 +93,11 @@ impl Soundness {
             let mut judged = Judged {
                 incarnation_id,
                 fault: known.and_then(|known| known.fault),
+                has_answered: known.is_some_and(|known| known.has_answered),
                 silent_since: None,
             };
             if let Some(fault) = answers.get(&id) {
-                judged.fault = *fault;
+                (judged.fault, judged.has_answered) = (*fault, true);
             } else if silence_counts {
                 let since = known.and_then(|known| known.silent_since).unwrap_or(begun);
                 judged.silent_since = Some(since);
@@ -108,10 +110,11 @@ impl Soundness {
         Self(all)
     }
 
-    /// Takes back the silence of brokers that were only late. Healing would add to their load.
+    /// Takes back the silence of brokers that were only late. Healing would add to their load. An address that
+    /// drops all packets looks late too, but has never answered.
     pub fn excuse(&mut self, late: &[BrokerId]) {
         for id in late {
-            if let Some(judged) = self.0.get_mut(id) {
+            if let Some(judged) = self.0.get_mut(id).filter(|one| one.has_answered) {
                 judged.silent_since = None;
                 judged.fault = judged.fault.filter(|fault| *fault != Fault::Unreachable);
             }
@@ -159,15 +162,17 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_broker_stays_sound() {
-        let (mut image, start) = (image(2, &[]), Instant::now());
+    fn a_late_broker_stays_sound_unless_it_has_never_answered() {
+        let (mut image, start) = (image(4, &[]), Instant::now());
         image.set_fact(Fact::Level(ClusterLevel::V0_2));
-        let answers = BTreeMap::from([(BrokerId(1), None)]);
-        let mut soundness = Soundness::default();
-        for second in [0, 10, 600] {
+        let mut answers = BTreeMap::from([1, 2, 3].map(|id| (BrokerId(id), None)));
+        let mut soundness = Soundness::default().after(&image, &answers, start);
+        answers.remove(&BrokerId(3));
+        for second in [10, 20, 600] {
             soundness = soundness.after(&image, &answers, start + Duration::from_secs(second));
-            soundness.excuse(&[BrokerId(2)]);
-            assert!(soundness.faults(&image).is_empty());
+            soundness.excuse(&[BrokerId(3), BrokerId(4)]);
+            let expected = Faults::from([(BrokerId(4), Fault::Unreachable)]);
+            assert_eq!(soundness.faults(&image), expected);
         }
     }
 
