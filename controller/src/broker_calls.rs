@@ -80,8 +80,16 @@ impl Leader {
         ApiError::internal(format!("broker {} answered with {what}", self.broker_id))
     }
 
-    async fn list_offsets(self, partitions: Vec<&Partition>, timestamp: i64) -> Offsets {
-        let mut request = v1::ListOffsetsRequest::default();
+    async fn list_offsets(
+        self,
+        partitions: Vec<&Partition>,
+        timestamp: i64,
+        read_committed: bool,
+    ) -> Offsets {
+        let mut request = v1::ListOffsetsRequest {
+            read_committed,
+            partitions: Vec::new(),
+        };
         for partition in partitions {
             request.partitions.push(v1::PartitionListOffsets {
                 raft_group_id: partition.raft_group_id.0,
@@ -122,10 +130,19 @@ pub async fn offsets_at(
     partitions: &[&Partition],
     timestamp: i64,
 ) -> Offsets {
-    let mut calls = Vec::new();
-    for (leader, led) in by_leader(controller, image, partitions) {
-        calls.push(leader.list_offsets(led, timestamp));
-    }
+    let leaders = by_leader(controller, image, partitions).into_iter();
+    let calls = leaders.map(|(leader, led)| leader.list_offsets(led, timestamp, false));
+    join_all(calls).await.into_iter().flatten().collect()
+}
+
+/// Like `offsets_at`, for the offsets below which no transaction is open.
+pub async fn last_stable_offsets(
+    controller: &Controller,
+    image: &ClusterImage,
+    partitions: &[&Partition],
+) -> Offsets {
+    let leaders = by_leader(controller, image, partitions).into_iter();
+    let calls = leaders.map(|(leader, led)| leader.list_offsets(led, HIGH_WATERMARK, true));
     join_all(calls).await.into_iter().flatten().collect()
 }
 

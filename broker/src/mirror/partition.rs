@@ -228,9 +228,13 @@ fn next_entry(
     };
     next.phase = match (goal.state, copy) {
         (MirrorState::Copying, Some(copy)) if copy.phase.fetches() => copy.phase,
-        // What showed a divergence may be deleted or compacted at the source by now, so only a recheck ends this.
+        // What showed a divergence may be deleted or compacted at the source by now, so only a recheck ends a
+        // truncation. Tombstones do not come back, even if the source keeps later ones for longer.
         (MirrorState::Copying, Some(copy))
-            if copy.phase == MirrorPhase::Failed(MirrorFailure::Truncated) =>
+            if matches!(
+                copy.phase,
+                MirrorPhase::Failed(MirrorFailure::Truncated | MirrorFailure::Overtaken)
+            ) =>
         {
             copy.phase
         }

@@ -66,7 +66,7 @@ pub enum MirrorFailure {
     OldFormat,
     #[error(
         "the copy was behind for longer than delete.retention.ms, so the source's compaction may have removed \
-         tombstones and markers that it lacks"
+         tombstones and markers that it lacks: copy the topic again"
     )]
     Overtaken,
     #[error("the source has more open transactions in the partition than Chronik supports")]

@@ -1,6 +1,7 @@
 //! The old source's half of a reversal: its topics become mirrors of their copies, which are promoted afterwards.
 //!
-//! 1. The copies reach the ends that the topics had when the request began. Otherwise nothing is changed.
+//! 1. The copies reach the ends that the topics had when the request began, and the transactions of that moment end.
+//!    Otherwise nothing is changed.
 //! 2. One command holds the topics. Their leaders commit that, and refuse records from then on.
 //! 3. Open transactions end, and the copies get the rest.
 //! 4. If both ends are equal in all partitions, one command lets the topics copy from there on.
@@ -30,7 +31,7 @@ use super::source::{Ends, Source};
 use super::stop::{POLL, dry_answer, timeout_of};
 use super::survey::{Survey, partition_name};
 use super::{Member, find, members, settings};
-use crate::broker_calls::{HIGH_WATERMARK, Offsets, offsets_at};
+use crate::broker_calls::{HIGH_WATERMARK, Offsets, last_stable_offsets, offsets_at};
 use crate::command::mirror::{Action, Step};
 use crate::controller::Controller;
 
@@ -38,6 +39,7 @@ const STILL_HELD: &str = "the topics are now read-only in both clusters; repeat 
                           `chronik mirror failover` at the old source. It has stopped because";
 const NOT_YET_HELD: &str = "the topics are becoming read-only at the old source; repeat the command, or undo it with \
                             `chronik mirror failover` there. It has stopped because";
+const OPEN: (&str, &str) = ("transaction-open", "a transaction is still open");
 
 struct Reversal<'a> {
     controller: &'a Controller,
@@ -121,8 +123,12 @@ pub async fn reverse(
     })
 }
 
-/// A mirror that exists keeps its settings. It takes the way to its source, and the patterns that it lacks.
-pub(super) fn continued(present: Mirror, requested: Mirror) -> Mirror {
+/// A mirror that exists keeps its settings. It takes the way to its source, and adds the requested patterns and ACLs to
+/// those that it copies now. A stopped one copies none: in a drill, its old ones would overlap with the other mirror's.
+pub(super) fn continued(mut present: Mirror, requested: Mirror) -> Mirror {
+    if present.is_stopped {
+        (present.topics, present.copies_acls) = (Vec::new(), false);
+    }
     let mut topics = present.topics.clone();
     for pattern in requested.topics {
         if !present
@@ -138,6 +144,7 @@ pub(super) fn continued(present: Mirror, requested: Mirror) -> Mirror {
         source_cluster_id: requested.source_cluster_id,
         credentials: requested.credentials.or(present.credentials.clone()),
         topics,
+        copies_acls: present.copies_acls || requested.copies_acls,
         is_stopped: false,
         ..present
     }
@@ -233,14 +240,16 @@ impl Reversal<'_> {
             let metadata = self.source.metadata(Some(&names)).await?;
             let copied = self.source.ends(&metadata).await;
             let ends = offsets_at(self.controller, &image, &partitions, HIGH_WATERMARK).await;
+            let stable = last_stable_offsets(self.controller, &image, &partitions).await;
             let mut findings = Findings::default();
             for (topic, copy_id) in &topics {
                 for partition in topic.partitions.iter() {
                     let group = partition.raft_group_id;
                     let there = copied.get(&(*copy_id, partition.partition));
-                    let obstacle = match ends.get(&group) {
-                        Some(end) => {
-                            compare_ends(*goals.entry(group).or_insert(*end)..=*end, there)
+                    let obstacle = match ends.get(&group).zip(stable.get(&group)) {
+                        Some((end, stable)) => {
+                            let goal = *goals.entry(group).or_insert(*end);
+                            compare_ends(goal..=*end, there).or((*stable < goal).then_some(OPEN))
                         }
                         None => Some((
                             "source-end-unknown",
@@ -325,9 +334,7 @@ pub(super) fn compare(
         let there = ends.get(&(record.source_topic_id, partition.partition));
         let obstacle = match survey.in_phase(record, partition, MirrorPhase::Sealed) {
             None => Some(("not-held", "no leader has made the partition read-only yet")),
-            Some(here) if here.open_transaction_count > 0 => {
-                Some(("transaction-open", "a transaction is still open"))
-            }
+            Some(here) if here.open_transaction_count > 0 => Some(OPEN),
             Some(here) => compare_ends(here.high_watermark..=here.high_watermark, there),
         };
         if let Some((kind, message)) = obstacle {

@@ -22,7 +22,7 @@ use crate::mirror_syncs::LastSync;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A partition has stalled once its attempts to copy have failed for so long.
 const STALLED_MS: u64 = 30_000;
-/// A partition with a problem causes a warning once it is this far behind, or if that is unknown.
+/// A partition causes a warning once it is this far behind, or if that is unknown and it has a problem.
 const BEHIND_SECONDS: f64 = 30.0;
 
 /// The mirrors' part of the cluster's health.
@@ -86,7 +86,11 @@ pub async fn health(controller: &Controller) -> Health {
         timeout(ANSWER_TIMEOUT, Survey::take(controller, image.clone())),
         syncs(controller)
     );
-    let survey = survey.unwrap_or_else(|_| Survey::new(image, Vec::new()));
+    let survey = survey.unwrap_or_else(|_| {
+        let line = "a broker has not answered in time, so the state of the copies is unknown";
+        health.incomplete.push(line.to_owned());
+        Survey::new(image, Vec::new())
+    });
     for (name, last) in syncs {
         health.incomplete.extend(
             blockers(&last.findings)
@@ -114,8 +118,10 @@ pub async fn health(controller: &Controller) -> Health {
             let report = survey.report(partition);
             let keeps_failing = report.is_some_and(|report| report.failing_ms > STALLED_MS);
             let is_stalled = one.state == FAILED || is_copying && keeps_failing;
+            let lag = one.lag_seconds.map(|lag| format!("{lag:.0} s behind"));
             let line = one
                 .reason
+                .or(lag)
                 .map(|reason| format!("{}-{}: {reason}", topic.name, one.partition));
             if is_stalled {
                 health.stalled.extend(line.clone());

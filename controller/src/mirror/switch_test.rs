@@ -98,9 +98,20 @@ fn a_mirror_keeps_its_settings_through_a_reversal() {
         topics: list("t* u"),
         ..present.clone()
     };
+    assert_eq!(
+        reverse::continued(present.clone(), requested.clone()),
+        expected
+    );
+
+    // The other cluster's mirror may still copy the other topics, and the ACLs.
     let stopped = Mirror {
         is_stopped: true,
         ..present
+    };
+    let expected = Mirror {
+        topics: requested.topics.clone(),
+        copies_acls: false,
+        ..expected
     };
     assert_eq!(reverse::continued(stopped, requested), expected);
 }

@@ -7,6 +7,7 @@ use std::fs::File;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
+use chronik_controller::mirror_configs::COPIED;
 use chronik_rest_types::{Cluster, MirrorTopic, NewMirrorReversal, Topic, TopicIdQuery};
 use clap::Args;
 use reqwest::{Method, StatusCode};
@@ -35,7 +36,9 @@ impl Failback {
         let (clusters, switch) = (&self.clusters, &self.clusters.switch);
         let (here, mirror) = switch.connect().await?;
         let (source, target) = clusters.connect_source(&mirror).await?;
-        let topics = self.chosen_topics(&here, &source).await?;
+        let patterns = switch.patterns();
+        let chosen = self.chosen_topics(&here, &source, patterns.as_deref());
+        let (topics, originals): (Vec<_>, Vec<_>) = chosen.await?.into_iter().unzip();
         if topics.is_empty() {
             output::note("nothing to do: the old source has no original of these topics left");
             return Ok(());
@@ -47,13 +50,17 @@ impl Failback {
         let own_id = here.get::<Cluster>("/v1/cluster").await?.body.cluster_id;
         check_cluster(&of_source, &mirror.source_cluster_id).await?;
         check_cluster(&own, &own_id).await?;
-        let is_partial = mirror.state != "stopped";
-        let mut mirror = clusters.new_mirror(mirror);
-        if is_partial {
-            mirror.topics = topics.iter().map(|topic| topic.name.clone()).collect();
+        let mut others_stay = mirror.state != "stopped";
+        if patterns.is_some() {
+            let all = self.chosen_topics(&here, &source, None).await;
+            others_stay |= !all.is_ok_and(|all| all.len() == topics.len());
+        }
+        let names = topics.iter().map(|topic| topic.name.clone());
+        for original in &originals {
+            output::note(&uncopied_settings(original));
         }
         let mut reversal = NewMirrorReversal {
-            mirror,
+            mirror: clusters.new_mirror(mirror, others_stay.then(|| names.collect())),
             source_cluster_id: own_id,
             topic_ids: topics.iter().map(|topic| topic.source_topic_id).collect(),
             hold_only: true,
@@ -151,14 +158,14 @@ impl Failback {
         tail::save(clusters[0], access, name, &starts, &self.file(copy)).await
     }
 
-    /// The topics that take writes here, and whose originals the old source still has.
+    /// The topics that take writes here, each with its original, if the old source still has that.
     async fn chosen_topics(
         &self,
         here: &RestClient,
         source: &RestClient,
-    ) -> anyhow::Result<Vec<MirrorTopic>> {
-        let switch = &self.clusters.switch;
-        let mut switched = matching(here, &switch.name, switch.patterns().as_deref()).await?;
+        patterns: Option<&[String]>,
+    ) -> anyhow::Result<Vec<(MirrorTopic, Topic)>> {
+        let mut switched = matching(here, &self.clusters.switch.name, patterns).await?;
         ensure!(
             switched.iter().all(|topic| topic.state != "stopping"),
             "the failover is not complete: repeat it first"
@@ -197,7 +204,7 @@ impl Failback {
                 "a partition of {} has no leader here, so the end of its copy is unknown",
                 topic.name
             );
-            topics.push(topic);
+            topics.push((topic, original));
         }
         Ok(topics)
     }
@@ -218,6 +225,20 @@ impl Failback {
             .iter()
             .try_for_each(|topic| private_file::check_new(&self.file(topic)))
     }
+}
+
+/// Names what is deleted with an original. Its copy gets these from the mirror's settings and the cluster's defaults.
+fn uncopied_settings(original: &Topic) -> String {
+    let mut text = format!("replication factor {}", original.replication_factor);
+    for (name, value) in &original.configs {
+        if !COPIED.contains(&name.as_str()) {
+            text += &format!(", {name}={value}");
+        }
+    }
+    format!(
+        "check these settings of {} at the old source afterwards: {text}",
+        original.name
+    )
 }
 
 /// After a failover, the name that a gateway advertises may lead to the other cluster, which has the same topics.

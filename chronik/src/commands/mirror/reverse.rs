@@ -4,7 +4,7 @@
 //! source is sealed only after the copy has caught up without a blocker. The command keeps no state: run again, it
 //! continues from what the two clusters report.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -70,8 +70,13 @@ impl Reverse {
             topics.extend(copying);
         }
         let copying = topics.iter().filter(|topic| topic.state == "copying");
+        let names = BTreeSet::from_iter(topics.iter().map(|topic| &topic.name));
+        let all = matching(&here, &switch.name, None).await?;
+        let others_stay = all
+            .iter()
+            .any(|topic| topic.state == "copying" && !names.contains(&topic.name));
         let mut reversal = NewMirrorReversal {
-            mirror: self.new_mirror(mirror),
+            mirror: self.new_mirror(mirror, patterns.clone().filter(|_| others_stay)),
             source_cluster_id: here.get::<Cluster>("/v1/cluster").await?.body.cluster_id,
             topic_ids: copying.map(|topic| topic.source_topic_id).collect(),
             hold_only: false,
@@ -110,7 +115,7 @@ impl Reverse {
         let promoted = switch
             .request(&here, "promote", Some(names), switch.dry_run)
             .await;
-        switch.report(&promoted.context(
+        switch.report_promotion(&promoted.context(
             "the topics may be read-only in both clusters until you repeat the command",
         )?)?;
         let mut late = matching(&here, &switch.name, patterns.as_deref()).await?;
@@ -218,16 +223,19 @@ impl Reverse {
 
     /// The replication factor and the configs of new topics stay behind: they were chosen for this cluster. A mirror
     /// that the source has already keeps its own settings.
-    pub(super) fn new_mirror(&self, old: Mirror) -> NewMirror {
+    ///
+    /// With `part`, other topics are switched later or never. The old patterns and the ACLs follow only the last ones,
+    /// because two mirrors that copy ACLs from each other bring back every ACL that is removed.
+    pub(super) fn new_mirror(&self, old: Mirror, part: Option<Vec<String>>) -> NewMirror {
         NewMirror {
             name: self.new_name().to_owned(),
             source: entries(self.new_source.clone()),
             credentials: self.new_credentials.clone(),
-            topics: self.switch.patterns().unwrap_or(old.topics),
+            acls: old.acls && part.is_none(),
+            topics: part.unwrap_or(old.topics),
             exclude_topics: old.exclude_topics,
             groups: Some(old.groups),
             exclude_groups: old.exclude_groups,
-            acls: old.acls,
             bytes_per_second: old.bytes_per_second,
             ..NewMirror::default()
         }

@@ -1,10 +1,11 @@
 //! `chronik mirror promote` and `failover`. Requests are repeated if a controller fails, since they are idempotent.
 //!
-//! Invariant: a switch exits with 0 only when every chosen partition takes writes.
+//! Invariant: a switch exits with 0 only when every chosen partition takes writes, and a promotion only if the source
+//! has no further records.
 
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use chronik_rest_types::{Mirror, MirrorSwitch, NewMirrorSwitch};
 use clap::Args;
 use reqwest::Method;
@@ -37,32 +38,27 @@ pub struct Switch {
 
 impl Switch {
     pub async fn promote(self) -> anyhow::Result<()> {
-        self.run(
-            "promote",
-            "Later writes to the source will not be copied. Promote?",
-        )
-        .await
+        let question = "Later writes to the source will not be copied. Promote?";
+        self.report_promotion(&self.run("promote", question).await?)
     }
 
     pub async fn fail_over(self) -> anyhow::Result<()> {
-        self.run(
-            "failover",
-            "Records that are not copied yet will be missing here. Fail over?",
-        )
-        .await
+        let question = "Records that are not copied yet will be missing here. Fail over?";
+        self.report(&self.run("failover", question).await?)
     }
 
-    async fn run(&self, route: &str, question: &str) -> anyhow::Result<()> {
+    /// Returns the result, or the plan if nothing was to be done.
+    async fn run(&self, route: &str, question: &str) -> anyhow::Result<Answer<MirrorSwitch>> {
         let (client, _) = self.connect().await?;
         if self.dry_run || !self.consent.yes {
             let plan = self.request(&client, route, self.patterns(), true).await?;
             if self.dry_run || plan.outcome != "ready" {
-                return self.report(&plan);
+                return Ok(plan);
             }
             output::note(&views::switch(&plan));
             self.consent.require(question)?;
         }
-        self.report(&self.request(&client, route, self.patterns(), false).await?)
+        self.request(&client, route, self.patterns(), false).await
     }
 
     pub(super) fn patterns(&self) -> Option<Vec<String>> {
@@ -107,6 +103,16 @@ impl Switch {
     ) -> anyhow::Result<Answer<MirrorSwitch>> {
         let _spinner = progress::spinner(&self.access, "waiting for the partitions");
         Ok(through_outages(async || client.send(Method::POST, path, body).await).await?)
+    }
+
+    pub(super) fn report_promotion(&self, answer: &Answer<MirrorSwitch>) -> anyhow::Result<()> {
+        self.report(answer)?;
+        let mut findings = answer.findings.iter();
+        ensure!(
+            findings.all(|one| one.kind != "records-missing"),
+            "the topics take writes here, but the source has records that were not copied"
+        );
+        Ok(())
     }
 
     pub(super) fn report(&self, answer: &Answer<MirrorSwitch>) -> anyhow::Result<()> {

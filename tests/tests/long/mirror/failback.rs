@@ -5,7 +5,7 @@ use chronik_tests::mirror::sync::{commit, expect_copied_offset};
 use chronik_tests::mirror::{Application, DEADLINE, UNCOMMITTED, read};
 use chronik_tests::numbered;
 use chronik_tests::operator::Operator;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{
     assert_catches_up, assert_read_only, create_mirror, create_topic, orders, reverse, run,
@@ -31,6 +31,9 @@ fn a_blocker_or_a_lag_stops_a_reversal_before_the_source_is_sealed() {
     };
     operator.assert_fails("mirror wait standby", "taken");
     assert_refused("", "taken");
+    // The mirror would stop with its only copy.
+    assert_refused(" --topics t", "taken");
+    operator.assert_fails("mirror promote standby --topics t --yes", "taken");
     run(&west, "mirror alter standby --exclude-topics taken");
 
     commit(&east, 9);
@@ -48,6 +51,12 @@ fn a_blocker_or_a_lag_stops_a_reversal_before_the_source_is_sealed() {
     orders(&east).write("-X batch.size=20000", &lines);
     assert_refused(" --timeout-ms 5000", "has not caught up");
     run(&west, "mirror alter standby --bytes-per-second 0");
+
+    let mut holder = Application::start(&east, &["hold", &east.bootstrap(), "t"]);
+    holder.wait_for_total(1);
+    run(&west, "mirror wait standby");
+    assert_refused(" --timeout-ms 5000", "a transaction is still open");
+    holder.stop_after(1);
 
     create_topic(&east, "new", 1);
     numbered::write(&east, "new", 0, 3);
@@ -83,6 +92,52 @@ fn a_drill_with_one_topic_keeps_the_settings_of_the_mirror() {
 }
 
 #[test]
+fn the_patterns_and_the_acls_follow_the_last_topic_that_is_reversed() {
+    let (east, west) = start_pair("stages", Options::smallest());
+    for topic in ["first", "last"] {
+        create_topic(&east, topic, 1);
+    }
+    create_mirror(&east, &west, "--topics * --acls");
+    let reverse_one = |source, copy, topic: &str| {
+        let line = reverse(source, copy);
+        run(copy, &format!("{line} --topics {topic} --yes"));
+        let mirror = Operator::of(source).chronik("mirror describe standby");
+        json!([mirror["topics"], mirror["acls"]])
+    };
+    let part = json!([["first"], false]);
+    assert_eq!(reverse_one(&east, &west, "first"), part);
+    assert_eq!(
+        reverse_one(&east, &west, "last"),
+        json!([["first", "*"], true])
+    );
+
+    // A drill in the new direction. The topic that only west has written must not block the way back.
+    create_topic(&west, "later", 1);
+    run(&east, "mirror wait standby");
+    assert_eq!(reverse_one(&west, &east, "first"), part);
+    assert_eq!(
+        reverse_one(&east, &west, "first"),
+        json!([["first", "*"], true])
+    );
+}
+
+#[test]
+fn a_promotion_fails_once_the_source_has_taken_more_records() {
+    let (east, west) = start_pair("late", Options::smallest());
+    numbered::write(&east, "orders", 0, 5);
+    create_mirror(&east, &west, "--topics *");
+    for _ in 0..2 {
+        run(&west, "mirror promote standby --yes");
+    }
+    numbered::write(&east, "orders", 5, 1);
+    let operator = Operator::with_deadline(&west, DEADLINE);
+    operator.assert_fails(
+        "mirror promote standby --yes",
+        "records that were not copied",
+    );
+}
+
+#[test]
 fn a_failback_saves_all_that_only_the_old_source_has() {
     let (east, west) = start_pair("failback", Options::smallest());
     numbered::write(&east, "orders", 0, 5);
@@ -105,7 +160,14 @@ fn a_failback_saves_all_that_only_the_old_source_has() {
     let folder = west.file("saved");
     let line = reverse(&east, &west).replace("mirror reverse", "mirror failback");
     let line = format!("{line} --save-to {}", folder.display());
-    run(&west, &format!("{line} --dry-run"));
+    run(&east, "topic alter-config torn --set segment.bytes=2000000");
+    let plan = Operator::with_deadline(&west, DEADLINE).run(&format!("{line} --dry-run"));
+    let note = "of torn at the old source afterwards: replication factor 1, segment.bytes=2000000";
+    assert!(
+        plan.success && plan.stderr.contains(note),
+        "{}",
+        plan.stderr
+    );
     assert!(!folder.exists());
     for _ in 0..2 {
         run(&west, &format!("{line} --yes"));

@@ -138,7 +138,8 @@ async fn an_outage_fails_only_the_partition_whose_tombstones_may_be_gone() {
 
     test.set_config("delete.retention.ms", "86400000");
     test.set_state(MirrorState::Copying);
-    test.catches_up(0).await;
+    test.fails(0, "delete.retention.ms").await;
+    assert_eq!(test.contents(0, 0).await, copied);
     test.cluster.end();
 }
 
