@@ -107,7 +107,6 @@ pub fn segments(of: &[(chronik_storage::SegmentState, u64, i64)]) -> Vec<Segment
             next_offset: Offset(base + 100),
             first_index: 1 + base as u64,
             last_index: 100 + base as u64,
-            first_term: 1,
             last_term: 1,
             size_bytes: *size_bytes,
             newest_ms: *newest_ms,

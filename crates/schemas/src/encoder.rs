@@ -5,7 +5,7 @@
 use prost_reflect::MessageDescriptor;
 
 use crate::json_schema::Validator;
-use crate::misfit::{Budget, Misfit, cut};
+use crate::misfit::{Misfit, WorkLimit, cut};
 use crate::node::Node;
 use crate::schema::Parsed;
 use crate::source::Source;
@@ -66,7 +66,7 @@ impl Encoder {
     }
 
     pub fn encode(&mut self, json: &str) -> Result<Vec<u8>, Misfit> {
-        let (node, budget) = (Node::parse(json)?, Budget::for_json(json));
+        let (node, budget) = (Node::parse(json)?, WorkLimit::for_json(json));
         let mut out = vec![0];
         out.extend(self.id.to_be_bytes());
         match &mut self.format {

@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use std::collections::HashSet;
 
 use crate::decimal::Decimal;
-use crate::misfit::{Budget, Fit, Misfit, cut};
+use crate::misfit::{Fit, Misfit, WorkLimit, cut};
 use crate::node::Node;
 use crate::patterns::Patterns;
 use crate::source::Source;
@@ -22,7 +22,7 @@ pub struct Validator {
 struct Check<'a> {
     documents: &'a [(String, Node)],
     patterns: &'a mut Patterns,
-    budget: Budget,
+    budget: WorkLimit,
 }
 
 /// A part of a schema.
@@ -46,7 +46,7 @@ impl Validator {
         })
     }
 
-    pub fn check(&mut self, value: &Node, budget: Budget) -> Fit {
+    pub fn check(&mut self, value: &Node, budget: WorkLimit) -> Fit {
         let root = &self.documents[0].1;
         let mut check = Check {
             documents: &self.documents,

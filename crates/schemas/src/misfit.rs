@@ -24,7 +24,7 @@ pub struct Misfit {
 }
 
 /// Defaults and references let a small schema ask for any amount of work.
-pub struct Budget(usize);
+pub struct WorkLimit(usize);
 
 impl Misfit {
     pub(crate) fn new(cause: impl Into<String>) -> Self {
@@ -78,7 +78,7 @@ impl fmt::Display for Misfit {
 
 impl std::error::Error for Misfit {}
 
-impl Budget {
+impl WorkLimit {
     pub fn for_json(text: &str) -> Self {
         Self(STEPS_BASE + text.len() * STEPS_PER_BYTE)
     }

@@ -21,8 +21,6 @@ pub struct Counters {
     pub scrubbed_bytes: AtomicU64,
     pub scrub_passes: AtomicU64,
     pub compactions: AtomicU64,
-    pub compaction_read_bytes: AtomicU64,
-    pub compaction_written_bytes: AtomicU64,
 }
 
 impl Counters {
@@ -67,10 +65,7 @@ pub struct StorageStats {
     pub scrubbed_bytes: u64,
     /// How often the scrub has checked all segments.
     pub scrub_passes: u64,
-    pub damaged_logs: u64,
     pub compactions: u64,
-    pub compaction_read_bytes: u64,
-    pub compaction_written_bytes: u64,
 }
 
 impl StorageStats {
@@ -87,8 +82,6 @@ impl StorageStats {
             scrubbed_bytes: get(&counters.scrubbed_bytes),
             scrub_passes: get(&counters.scrub_passes),
             compactions: get(&counters.compactions),
-            compaction_read_bytes: get(&counters.compaction_read_bytes),
-            compaction_written_bytes: get(&counters.compaction_written_bytes),
             ..StorageStats::default()
         }
     }

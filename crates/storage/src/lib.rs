@@ -47,9 +47,7 @@ mod fuzz_test;
 mod producer_state_test;
 
 pub use budget::BudgetStats;
-pub use compaction::{
-    CompactionDue, CompactionReason, CompactionReport, CompactionRequest, CompactionSettings,
-};
+pub use compaction::{CompactionReason, CompactionReport, CompactionRequest, CompactionSettings};
 pub use config::StorageConfig;
 pub use counters::StorageStats;
 pub use disk::{Disk, RealDisk};

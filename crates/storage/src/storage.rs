@@ -228,7 +228,6 @@ impl Storage {
             prewritten_bytes: core.prewriter.written_bytes(),
             prewrite_syncs: core.prewriter.syncs(),
             prewrite_threshold_bytes: core.prewrite_threshold_bytes() as u64,
-            damaged_logs: self.damaged().len() as u64,
             ..StorageStats::of(&core.counters)
         }
     }

@@ -190,7 +190,7 @@ fn read_errors_are_reported_and_other_data_stays_readable() {
         (group(1), "the disk cannot read it")
     );
     assert_eq!(storage.damaged(), vec![damage]);
-    assert_eq!(storage.stats().damaged_logs, 1);
+    assert_eq!(storage.damaged().len(), 1);
     assert!(
         !log.read(second, log.log_end_offset(), usize::MAX)
             .unwrap()

@@ -363,6 +363,7 @@ impl Engine {
     }
 
     /// Number of instances opened so far.
+    #[cfg(test)]
     pub fn opened(&self) -> u64 {
         self.lock().opened
     }

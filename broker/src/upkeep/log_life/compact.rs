@@ -12,17 +12,16 @@ use chronik_storage::{CompactionRequest, CompactionSettings, StorageError};
 use chronik_types::broker_config::CLEANER_RATE;
 use chronik_types::clock::now_ms;
 use tokio::runtime::Handle;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::Shared;
 use crate::replica::{LogConfig, Replica};
+use crate::throttle::Throttle;
 
 /// How long a compaction waits for an upload of the log's backup. After that, it is left to the next check.
 const BACKUP_WAIT: Duration = Duration::from_secs(10);
-/// Longest sleep of a paced compaction, since its rate may change meanwhile.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 fn settings(config: &LogConfig) -> CompactionSettings {
     CompactionSettings {
@@ -74,14 +73,15 @@ pub async fn run(shared: &Arc<Shared>, replica: &Arc<Replica>) {
             .bytes_per_second(&broker, CLEANER_RATE);
         limits.bytes_per_second.into_iter().chain(set).min()
     };
-    let compact = move || log.compact(&request, &mut pace(rate, &stop, &runtime, began));
+    let compact = move || log.compact(&request, &mut pace(rate, &stop, &runtime));
     match shared.background.run(compact).await {
         Some(Ok(report)) => {
             shared.metrics.compactions.inc();
             let removed = report.records_removed;
             let (before, after) = (report.segments_before, report.segments_after);
+            let (read_bytes, written_bytes) = (report.read_bytes, report.written_bytes);
             let seconds = began.elapsed().as_secs_f64();
-            info!(%partition, removed, before, after, seconds, "replica log compacted");
+            info!(%partition, removed, before, after, read_bytes, written_bytes, seconds, "replica log compacted");
             let batches = report.unreadable_batches;
             if batches > 0 {
                 warn!(%partition, batches, "replica log compaction kept batches that are too large or cannot be read");
@@ -97,33 +97,25 @@ pub async fn run(shared: &Arc<Shared>, replica: &Arc<Replica>) {
     }
 }
 
-/// A callback that sleeps until the bytes since `began` are within the rate, and aborts when the process stops. A new
-/// rate starts a new count. For a thread that may block.
+/// A callback that sleeps until the bytes are within the rate, and aborts when the process stops. For a thread that may
+/// block.
 fn pace(
     current_rate: impl Fn() -> Option<NonZeroU64>,
     stop: &CancellationToken,
     runtime: &Handle,
-    mut began: Instant,
 ) -> impl FnMut(u64) -> ControlFlow<()> {
-    let (mut total, mut rate) = (0u64, current_rate());
+    let (throttle, mut working_since) = (Throttle::of(current_rate()), Instant::now());
     move |bytes| {
-        total = total.saturating_add(bytes);
+        let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+        let ticket = throttle.charge_after(working_since.elapsed(), bytes);
         while !stop.is_cancelled() {
-            let current = current_rate();
-            if current != rate {
-                (total, rate, began) = (0, current, Instant::now());
-            }
-            let due = match rate {
-                Some(rate) => Duration::from_secs_f64(total as f64 / rate.get() as f64),
-                None => Duration::ZERO,
-            };
-            let left = due.saturating_sub(began.elapsed());
-            if left.is_zero() {
+            throttle.set_rate(current_rate());
+            let Some(wait) = throttle.wait(ticket) else {
+                working_since = Instant::now();
                 return ControlFlow::Continue(());
-            }
+            };
             // Sleep on the main runtime: the background runtime has no timer.
-            let _ = runtime
-                .block_on(async { timeout(left.min(LOOK_INTERVAL), stop.cancelled()).await });
+            runtime.block_on(async { sleep(wait).await });
         }
         ControlFlow::Break(())
     }
@@ -141,7 +133,7 @@ mod tests {
         let compaction = tokio::task::spawn_blocking(move || {
             let (rate, stop) = (Cell::new(NonZeroU64::new(1000)), CancellationToken::new());
             let began = Instant::now();
-            let mut passed = pace(|| rate.get(), &stop, &runtime, began);
+            let mut passed = pace(|| rate.get(), &stop, &runtime);
             assert!(passed(20).is_continue());
             assert!(began.elapsed() >= Duration::from_millis(19));
             rate.set(None);

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::time::Time;
 use super::types::{Digits, Field, Type, Types, names_branches};
 use crate::decimal::{self, Decimal};
-use crate::misfit::{Budget, Fit, Misfit};
+use crate::misfit::{Fit, Misfit, WorkLimit};
 use crate::node::Node;
 
 /// Errors list no more symbols or branches.
@@ -20,13 +20,13 @@ const BYTES_MAX: usize = 32 << 20;
 
 struct Encoder<'a> {
     types: &'a Types,
-    budget: Budget,
+    budget: WorkLimit,
     out: &'a mut Vec<u8>,
     /// In a schema's default, a union does not name its branch, and each character of a string is one byte.
     is_default: bool,
 }
 
-pub fn encode(types: &Types, node: &Node, budget: Budget, out: &mut Vec<u8>) -> Fit {
+pub fn encode(types: &Types, node: &Node, budget: WorkLimit, out: &mut Vec<u8>) -> Fit {
     // Confluent's serializers leave out the length if the whole schema is `bytes`.
     if let Type::Bytes {
         size: None,

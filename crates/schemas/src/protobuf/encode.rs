@@ -13,21 +13,21 @@ use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 use super::wire::{DELIMITED, GROUP_END, GROUP_START, VARINT};
 use super::{DECIMAL, STRUCT_FILE, TIMESTAMP, WRAPPERS_FILE, wire_type};
 use crate::decimal::Decimal;
-use crate::misfit::{Budget, Fit, Misfit};
+use crate::misfit::{Fit, Misfit, WorkLimit};
 use crate::node::Node;
 use crate::unusable;
 
 /// The message that holds any JSON.
 const ANY_VALUE: &str = "google.protobuf.Value";
 
-struct Encoder(Budget);
+struct Encoder(WorkLimit);
 
 /// `indexes` is the path to the message within its file.
 pub fn encode(
     of: &MessageDescriptor,
     indexes: &[usize],
     node: &Node,
-    budget: Budget,
+    budget: WorkLimit,
     out: &mut Vec<u8>,
 ) -> Fit {
     // The first message has the empty path.

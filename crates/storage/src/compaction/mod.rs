@@ -16,5 +16,5 @@ mod plan;
 mod rewrite;
 mod run;
 
-pub use plan::{CompactionDue, CompactionReason, CompactionSettings};
+pub use plan::{CompactionReason, CompactionSettings};
 pub use run::{CompactionReport, CompactionRequest};

@@ -31,14 +31,6 @@ pub enum CompactionReason {
     DeleteHorizon,
 }
 
-/// A log that should be compacted now. The one with the largest share of dirty bytes goes first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CompactionDue {
-    pub dirty_bytes: u64,
-    pub total_bytes: u64,
-    pub reason: CompactionReason,
-}
-
 impl PartitionLog {
     /// Whether and why the log should be compacted at `now_ms` (milliseconds since the Unix epoch),
     /// below `limit`.
@@ -47,7 +39,7 @@ impl PartitionLog {
         settings: &CompactionSettings,
         limit: Offset,
         now_ms: i64,
-    ) -> Option<CompactionDue> {
+    ) -> Option<CompactionReason> {
         let state = self.log.lock();
         let is_blocked = state.compaction_blocked_at == Some((state.cleaned_offset, limit));
         if state.is_deleted || state.is_compacting || is_blocked {
@@ -90,7 +82,7 @@ fn due(
     cleaned_offset: Offset,
     settings: &CompactionSettings,
     now_ms: i64,
-) -> Option<CompactionDue> {
+) -> Option<CompactionReason> {
     let is_dirty = |segment: &&Segment| segment.next_offset > cleaned_offset;
     let dirty_bytes: u64 = segments.iter().filter(is_dirty).map(|s| s.log_bytes).sum();
     let total_bytes: u64 = segments.iter().map(|s| s.log_bytes).sum();
@@ -101,20 +93,13 @@ fn due(
         oldest.is_some_and(|oldest| now_ms.saturating_sub(oldest) > settings.max_compaction_lag_ms);
     let is_over = segments.iter().any(|s| s.has_passed_horizon(now_ms));
     let share = dirty_bytes as f64 / total_bytes.max(1) as f64;
-    let reason = if is_late {
-        CompactionReason::MaxLag
+    if is_late {
+        Some(CompactionReason::MaxLag)
     } else if dirty_bytes > 0 && share > settings.min_cleanable_dirty_ratio {
-        CompactionReason::DirtyRatio
-    } else if is_over {
-        CompactionReason::DeleteHorizon
+        Some(CompactionReason::DirtyRatio)
     } else {
-        return None;
-    };
-    Some(CompactionDue {
-        dirty_bytes,
-        total_bytes,
-        reason,
-    })
+        is_over.then_some(CompactionReason::DeleteHorizon)
+    }
 }
 
 #[cfg(test)]
@@ -178,9 +163,8 @@ mod tests {
     #[test]
     fn a_log_is_due_by_share_by_age_and_for_its_tombstones() {
         let mut segments: Vec<_> = (0..4).map(|i| segment(i, 100 * i)).collect();
-        let reason = |segments: &[Segment], cleaned, now| {
-            due(segments, Offset(cleaned), &SETTINGS, now).map(|due| due.reason)
-        };
+        let reason =
+            |segments: &[Segment], cleaned, now| due(segments, Offset(cleaned), &SETTINGS, now);
         for cleaned in [0, 10] {
             let found = reason(&segments, cleaned, 500);
             assert_eq!(found, Some(CompactionReason::DirtyRatio), "{cleaned}");

@@ -98,10 +98,7 @@ impl PartitionLog {
         let result = run.passes(pace);
         let mut report = run.report;
         report.segments_after = log.lock().segments.len();
-        let counters = &log.core.counters;
-        Counters::add(&counters.compactions, 1);
-        Counters::add(&counters.compaction_read_bytes, report.read_bytes);
-        Counters::add(&counters.compaction_written_bytes, report.written_bytes);
+        Counters::add(&log.core.counters.compactions, 1);
         match result {
             // The log start has moved past the segments that were being rewritten, or another
             // replica's segments have come.

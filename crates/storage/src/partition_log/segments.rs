@@ -29,7 +29,6 @@ pub struct SegmentSummary {
     pub next_offset: Offset,
     pub first_index: u64,
     pub last_index: u64,
-    pub first_term: u64,
     pub last_term: u64,
     /// Bytes of record batches.
     pub size_bytes: u64,
@@ -99,7 +98,6 @@ impl LogState {
             next_offset: segment.next_offset,
             first_index: segment.first_index,
             last_index,
-            first_term: self.stored_term_at(segment.first_index),
             last_term: self.stored_term_at(last_index),
             size_bytes: segment.log_bytes,
             newest_ms: segment.newest_ms(),
@@ -118,7 +116,6 @@ impl LogState {
             next_offset: last.next_offset,
             first_index: first.entry.index,
             last_index: last.entry.index,
-            first_term: first.entry.term,
             last_term: last.entry.term,
             size_bytes: 0,
             newest_ms: i64::MIN,

@@ -1,10 +1,8 @@
 //! What compaction keeps and what it removes, case by case; and that it does not disturb anything else.
 
-use chronik_storage::CompactionDue;
-
 use super::*;
 
-fn due_at(log: &PartitionLog, now_ms: i64) -> Option<CompactionDue> {
+fn due_at(log: &PartitionLog, now_ms: i64) -> Option<CompactionReason> {
     log.compaction_due(&SETTINGS, log.log_end_offset(), now_ms)
 }
 
@@ -23,11 +21,7 @@ fn the_last_value_of_each_key_stays_at_its_offset_and_segments_are_merged() {
     assert!(due_at(&log, 100).is_none());
     assert_eq!(compact_at(&log, 100).records_removed, 0);
     purge_all(&log).unwrap();
-    let due = due_at(&log, 100).unwrap();
-    assert_eq!(
-        (due.reason, due.dirty_bytes),
-        (CompactionReason::DirtyRatio, due.total_bytes)
-    );
+    assert_eq!(due_at(&log, 100), Some(CompactionReason::DirtyRatio));
     let report = compact_at(&log, 100);
     assert!(report.is_complete && report.read_bytes > 0 && report.written_bytes > 0);
     assert_eq!((report.segments_before, report.segments_after), (4, 1));
@@ -71,8 +65,7 @@ fn tombstones_are_removed_after_their_retention() {
     assert!(due_at(&log, 5999).is_none());
     compact_at(&log, 5999);
     assert_eq!(shown(&log), ["1:b=1", "2:a=-"]);
-    let due = due_at(&log, 6000).unwrap();
-    assert_eq!(due.reason, CompactionReason::DeleteHorizon);
+    assert_eq!(due_at(&log, 6000), Some(CompactionReason::DeleteHorizon));
     compact_at(&log, 6000);
     assert_eq!(shown(&log), ["1:b=1"]);
     assert!(due_at(&log, i64::MAX).is_none());
