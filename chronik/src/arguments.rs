@@ -66,7 +66,7 @@ pub enum Command {
     Transaction(TransactionCommand),
     /// Show what has changed in the cluster, and when.
     Events(EventsCommand),
-    /// Manage the S3 tier: its state, and topics or a whole cluster from the bucket.
+    /// Manage the tier: its state, and topics or a whole cluster from the bucket.
     #[command(subcommand)]
     Tier(TierCommand),
     /// Copy topics of Apache Kafka or of another Chronik with their offsets, and switch over to the copies.

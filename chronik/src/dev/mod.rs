@@ -98,7 +98,7 @@ pub struct DevArguments {
     /// Fraction of client requests to trace, from 0 to 1. Default: that of the services.
     #[arg(long, value_name = "RATIO", value_parser = ratio)]
     trace_sample_ratio: Option<f64>,
-    /// Bucket of the S3 tier: s3://BUCKET, gs://BUCKET, az://CONTAINER@ACCOUNT, or file:///FOLDER if that exists.
+    /// Bucket of the tier: s3://BUCKET, gs://BUCKET, az://CONTAINER@ACCOUNT, or file:///FOLDER if that exists.
     #[arg(long, value_name = "URL")]
     bucket: Option<String>,
     /// The bucket's server, if it is not that of AWS, Google or Azure, such as http://127.0.0.1:8333.

@@ -40,7 +40,7 @@ pub struct Needs(HashMap<(String, String), Need>);
         (name = "transactions", description = "Transactions of producers"),
         (name = "placement", description = "Placement of replicas and leaders, and moves of replicas"),
         (name = "recovery", description = "Ways out of a loss of replicas or metadata"),
-        (name = "tier", description = "The S3 tier, and topics that come from its bucket"),
+        (name = "tier", description = "The tier, and topics that come from its bucket"),
         (name = "mirrors", description = "Copies of the topics of other clusters"),
         (name = "security", description = "Users, ACLs, quotas")
     )

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use chronik_service::settings;
 
 settings! {
-    /// The bucket of the S3 tier.
+    /// The bucket of the tier.
     pub struct BucketConfig {
         /// `s3://BUCKET`, `gs://BUCKET` or `az://CONTAINER@ACCOUNT`, each with an optional `/PREFIX`, or
         /// `file:///FOLDER` for a folder that all services share. Without it, there is no tier.

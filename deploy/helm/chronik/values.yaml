@@ -207,7 +207,7 @@ networkPolicy:
   # The same for REST, the console and metrics. Add your Prometheus.
   operators: [{ podSelector: {} }]
 
-# The S3 tier.
+# The tier.
 bucket:
   # s3://BUCKET, gs://BUCKET or az://CONTAINER@ACCOUNT, each with an optional /PREFIX. Empty: no tier.
   url: ""

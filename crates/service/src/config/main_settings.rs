@@ -29,6 +29,7 @@ pub const MAIN_SETTINGS: &[&str] = &[
     "listener.NAME.cert-file",
     "listener.NAME.key-file",
     "security.rest-login",
+    "security.acls",
     "security.admin-password-file",
     "security.audit-log",
     "service-tls.cert-file",

@@ -249,7 +249,7 @@ pub const TOPIC_CONFIGS: &[ConfigKey] = &[
     ),
     switch(
         REMOTE_STORAGE_ENABLE,
-        "Whether records are uploaded to the bucket of the S3 tier",
+        "Whether records are uploaded to the bucket of the tier",
     ),
     acting(
         RETENTION_BYTES,
