@@ -17,7 +17,8 @@ use crate::error;
 
 /// A follower may apply a change, and send it to a broker, a moment before the leader applies it.
 const APPLY_WAIT: Duration = Duration::from_millis(100);
-const MEMBERS_INTERVAL: Duration = Duration::from_millis(500);
+/// Members that have been silent for this long are asked for their history, and then again at this interval.
+const SILENCE: Duration = Duration::from_secs(1);
 
 /// Returns when the leader has applied all that was committed before the call. It writes nothing.
 pub async fn barrier(controller: &Controller) -> Result<(), Status> {
@@ -66,10 +67,11 @@ pub async fn check_broker(
 pub async fn watch_members(controller: &Controller) {
     let node = controller.node();
     loop {
-        tokio::time::sleep(MEMBERS_INTERVAL).await;
+        tokio::time::sleep(SILENCE).await;
         let members = node.quorum().into_iter().flat_map(|quorum| quorum.members);
         // A member of another history refuses every Raft request.
-        let silent = members.filter(|member| member.last_contact.is_none());
+        let silent =
+            members.filter(|member| member.last_contact.is_none_or(|at| at.elapsed() > SILENCE));
         for id in Vec::from_iter(silent.map(|member| member.node.controller_id())) {
             if node.revision_in_other_history(id).await > Some(controller.image().revision) {
                 let why = format!(

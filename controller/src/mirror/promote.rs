@@ -60,20 +60,20 @@ pub async fn promote(switch: &Switch<'_>) -> Result<dto::MirrorSwitch, Status> {
                     switch.topics(&switch.survey().await),
                 ));
             }
-            return Ok(finish(switch, Findings::default()).await);
+            return Ok(answer(Findings::default(), switch.complete().await));
         }
         let source = Source::of_running(switch.controller, mirror)?;
         let attempt =
             tokio::time::timeout_at(deadline + GRACE, prepare(switch, &source, REST)).await;
         let findings = match attempt.unwrap_or_else(|_| Err(too_slow())) {
-            Ok((findings, survey)) if !findings.blocks() && !switch.dry_run => {
+            Ok((findings, survey, metadata)) if !findings.blocks() && !switch.dry_run => {
                 match switch.decide(&survey.image).await {
-                    Ok(()) => return Ok(finish(switch, findings).await),
+                    Ok(()) => return Ok(finish(switch, &source, &metadata, findings).await),
                     Err(status) if status.code() == Code::Aborted => failure(&status),
                     Err(status) => return Err(status),
                 }
             }
-            Ok((findings, _)) => findings,
+            Ok((findings, ..)) => findings,
             Err(status) => failure(&status),
         };
         if !switch.leads() {
@@ -105,7 +105,7 @@ pub async fn readiness(switch: &Switch<'_>) -> Result<dto::MirrorReadiness, Stat
     let source = Source::of_running(switch.controller, mirror)?;
     let attempt = timeout(READINESS_TIMEOUT, prepare(switch, &source, Duration::ZERO)).await;
     let findings = match attempt.unwrap_or_else(|_| Err(too_slow())) {
-        Ok((findings, _)) => findings,
+        Ok((findings, ..)) => findings,
         Err(status) => {
             let mut findings = Findings::default();
             findings.add(Delay, "source-unreadable", status.message(), "");
@@ -139,7 +139,7 @@ async fn prepare(
     switch: &Switch<'_>,
     source: &Source,
     rest: Duration,
-) -> Result<(Findings, Survey), Status> {
+) -> Result<(Findings, Survey, Metadata), Status> {
     let controller = switch.controller;
     let (metadata, ends) = look(switch, source).await?;
     let rested = Instant::now() + rest;
@@ -178,7 +178,7 @@ async fn prepare(
     for one in &switch.members(&survey.image) {
         compare(&survey, one, [&ends, &later_ends], &mut findings);
     }
-    Ok((findings, survey))
+    Ok((findings, survey, metadata))
 }
 
 async fn look(switch: &Switch<'_>, source: &Source) -> Result<(Metadata, Ends), Status> {
@@ -306,17 +306,16 @@ pub(super) fn compare(
 }
 
 /// Only a reversal can make the source read-only. So this looks once more for a producer that had only paused.
-async fn finish(switch: &Switch<'_>, mut findings: Findings) -> dto::MirrorSwitch {
+async fn finish(
+    switch: &Switch<'_>,
+    source: &Source,
+    metadata: &Metadata,
+    mut findings: Findings,
+) -> dto::MirrorSwitch {
     let mut topics = switch.complete().await;
-    let last_look = async {
-        let mirror = find(&switch.controller.image(), switch.name)?;
-        let source = Source::of_running(switch.controller, mirror)?;
-        let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
-        Ok::<_, Status>(source.ends(&source.metadata(Some(&names)).await?).await)
-    };
-    // The source may be gone when the request is repeated.
-    let ends = timeout(LAST_LOOK_TIMEOUT, last_look).await;
-    let ends = ends.ok().and_then(Result::ok).unwrap_or_default();
+    let ends = timeout(LAST_LOOK_TIMEOUT, source.ends(metadata))
+        .await
+        .unwrap_or_default();
     // After a reversal, the source has what was written here since.
     let survey = switch.survey().await;
     for topic in &mut topics {

@@ -124,7 +124,7 @@ pub async fn reverse(
 }
 
 /// A mirror that exists keeps its settings. It takes the way to its source, and adds the requested patterns and ACLs to
-/// those that it copies now. A stopped one copies none: in a drill, its old ones would overlap with the other mirror's.
+/// those that it copies now. A stopped one copies none, so the request decides which of its old ones it keeps.
 pub(super) fn continued(mut present: Mirror, requested: Mirror) -> Mirror {
     if present.is_stopped {
         (present.topics, present.copies_acls) = (Vec::new(), false);

@@ -222,10 +222,9 @@ async fn without_a_majority_writes_fail_and_reads_continue() {
         matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded),
         "{error}"
     );
-    let mut watcher = Watcher::open(group.channel(last), Default::default()).await;
-    watcher
-        .until("image", |image| !image.cluster_id.is_empty())
-        .await;
+    let router = crate::rest::router(group.controller(last));
+    let (status, _) = crate::rest::call(&router, axum::http::Method::GET, "/v1/topics", "").await;
+    assert_eq!(status, 200);
 }
 
 #[tokio::test]

@@ -199,7 +199,8 @@ pub struct NewMirrorSwitch {
 #[serde(deny_unknown_fields)]
 pub struct NewMirrorReversal {
     /// The mirror that this cluster gets. Its source is the cluster with the copies. If it exists, it keeps its
-    /// settings, and takes only the addresses, the credentials and further patterns of topics.
+    /// settings, except for the addresses and the credentials. An active one adds these patterns of topics and `acls`
+    /// to its own, and a stopped one replaces its own.
     #[serde(deserialize_with = "crate::request::object")]
     pub mirror: NewMirror,
     /// The id of the cluster with the copies.

@@ -50,9 +50,11 @@ impl ClusterImage {
     /// restore reports itself even if the majority of its voters is no longer assigned. An only replica is in sync then.
     pub fn is_stranded(&self, then: &Partition, now: &Partition) -> bool {
         let staying = then.brokers().filter(|id| now.replica_on(*id).is_some());
+        let is_restored_alone =
+            matches!(now.replicas[..], [only] if only.incarnation < self.restored_at());
         now.leader.is_none()
             || (self.level() >= ClusterLevel::V0_3
-                && (now.is_under_replicated() || now.replicas.len() == 1)
+                && (now.is_under_replicated() || is_restored_alone)
                 && staying.count() <= then.replicas.len() / 2)
     }
 
@@ -144,6 +146,7 @@ impl ClusterImage {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster_image::Restore;
     use crate::facts::Fact;
     use crate::id::ReplicaId;
 
@@ -165,10 +168,18 @@ mod tests {
     fn a_leader_whose_majority_is_no_longer_assigned_is_stranded() {
         let mut image = ClusterImage::default();
         image.set_fact(Fact::Level(ClusterLevel::V0_3));
+        image.restores.push(Restore {
+            backup_revision: 2,
+            revision: 10,
+        });
         let is_stranded = |then, now| image.is_stranded(&on(then), &on(now));
         assert!(is_stranded(&[1, 4, 5], &[1, 2, 3]));
         assert!(is_stranded(&[1, 4, 5], &[1]));
         assert!(!is_stranded(&[1, 2, 5], &[1, 2, 3]));
         assert!(!is_stranded(&[1], &[1]));
+
+        let mut moved_since = on(&[1]);
+        moved_since.replicas[0].incarnation = 11;
+        assert!(!image.is_stranded(&on(&[2]), &moved_since));
     }
 }

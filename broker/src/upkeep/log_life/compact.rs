@@ -104,14 +104,14 @@ fn pace(
     stop: &CancellationToken,
     runtime: &Handle,
 ) -> impl FnMut(u64) -> ControlFlow<()> {
-    let (throttle, mut working_since) = (Throttle::of(current_rate()), Instant::now());
+    let (throttle, began) = (Throttle::of(current_rate()), Instant::now());
     move |bytes| {
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-        let ticket = throttle.charge_after(working_since.elapsed(), bytes);
+        // The time of the work itself pays for bytes too.
+        let ticket = throttle.charge_after(began.elapsed(), bytes);
         while !stop.is_cancelled() {
             throttle.set_rate(current_rate());
             let Some(wait) = throttle.wait(ticket) else {
-                working_since = Instant::now();
                 return ControlFlow::Continue(());
             };
             // Sleep on the main runtime: the background runtime has no timer.

@@ -10,17 +10,17 @@ use anyhow::{Context as _, ensure};
 use chronik_controller::mirror_configs::COPIED;
 use chronik_rest_types::{Cluster, MirrorTopic, NewMirrorReversal, Topic, TopicIdQuery};
 use clap::Args;
-use reqwest::{Method, StatusCode};
+use reqwest::Method;
 use serde_json::Value;
 
-use super::reverse::{REVERSALS, Reverse};
+use super::reverse::{REVERSALS, Reverse, if_found};
 use super::{matching, views};
 use crate::commands::records::{gateways, gateways_of, tail};
 use crate::commands::show;
 use crate::commands::topic::topic_path;
 use crate::output::{self, counted};
 use crate::private_file;
-use crate::rest::{RestClient, RestError, with_query};
+use crate::rest::{RestClient, with_query};
 
 #[derive(Args)]
 pub struct Failback {
@@ -55,12 +55,12 @@ impl Failback {
             let all = self.chosen_topics(&here, &source, None).await;
             others_stay |= !all.is_ok_and(|all| all.len() == topics.len());
         }
-        let names = topics.iter().map(|topic| topic.name.clone());
+        let part = others_stay.then(|| topics.iter().map(|topic| topic.name.clone()).collect());
         for original in &originals {
             output::note(&uncopied_settings(original));
         }
         let mut reversal = NewMirrorReversal {
-            mirror: clusters.new_mirror(mirror, others_stay.then(|| names.collect())),
+            mirror: clusters.new_mirror(&source, mirror, part).await?,
             source_cluster_id: own_id,
             topic_ids: topics.iter().map(|topic| topic.source_topic_id).collect(),
             hold_only: true,
@@ -177,13 +177,8 @@ impl Failback {
         );
         let mut present = Vec::new();
         for topic in switched {
-            match source.get::<Topic>(&topic_path(&topic.name)?).await {
-                Err(RestError::Refused {
-                    status: StatusCode::NOT_FOUND,
-                    ..
-                }) => {}
-                answer => present.push((topic, answer.context("at the source")?.body)),
-            }
+            let original = if_found(source.get::<Topic>(&topic_path(&topic.name)?).await)?;
+            present.extend(original.map(|original| (topic, original)));
         }
         // Read last: after an earlier run, the old source may be creating its copies right now.
         let (turned, mut topics) = (self.clusters.turned_topics(source).await?, Vec::new());

@@ -18,9 +18,9 @@ use reqwest::StatusCode;
 use super::settings::entries;
 use super::switch::Switch;
 use super::wait::Wait;
-use super::{matching, topics_path, views};
+use super::{matching, path, topics_path, views};
 use crate::output::{self, counted};
-use crate::rest::{RestClient, RestError};
+use crate::rest::{Answer, RestClient, RestError};
 use crate::target::Target;
 
 pub(super) const REVERSALS: &str = "/v1/mirror-reversals";
@@ -74,9 +74,10 @@ impl Reverse {
         let all = matching(&here, &switch.name, None).await?;
         let others_stay = all
             .iter()
-            .any(|topic| topic.state == "copying" && !names.contains(&topic.name));
+            .any(|topic| !names.contains(&topic.name) && !turned.contains_key(&topic.name));
+        let part = patterns.clone().filter(|_| others_stay);
         let mut reversal = NewMirrorReversal {
-            mirror: self.new_mirror(mirror, patterns.clone().filter(|_| others_stay)),
+            mirror: self.new_mirror(&source, mirror, part).await?,
             source_cluster_id: here.get::<Cluster>("/v1/cluster").await?.body.cluster_id,
             topic_ids: copying.map(|topic| topic.source_topic_id).collect(),
             hold_only: false,
@@ -201,18 +202,12 @@ impl Reverse {
         &self,
         source: &RestClient,
     ) -> anyhow::Result<BTreeMap<String, String>> {
-        let topics = match source
+        let list = source
             .get::<MirrorTopics>(&topics_path(self.new_name(), None))
-            .await
-        {
-            Err(RestError::Refused {
-                status: StatusCode::NOT_FOUND,
-                ..
-            }) => Vec::new(),
-            answer => answer.context("at the source")?.body.topics,
-        };
-        let turned = topics
+            .await;
+        let turned = if_found(list)?
             .into_iter()
+            .flat_map(|list| list.topics)
             .filter(|topic| matches!(topic.state.as_str(), "held" | "copying"));
         Ok(turned.map(|topic| (topic.name, topic.state)).collect())
     }
@@ -224,20 +219,47 @@ impl Reverse {
     /// The replication factor and the configs of new topics stay behind: they were chosen for this cluster. A mirror
     /// that the source has already keeps its own settings.
     ///
-    /// With `part`, other topics are switched later or never. The old patterns and the ACLs follow only the last ones,
-    /// because two mirrors that copy ACLs from each other bring back every ACL that is removed.
-    pub(super) fn new_mirror(&self, old: Mirror, part: Option<Vec<String>>) -> NewMirror {
-        NewMirror {
+    /// With `part`, other topics are switched later or never, and `old` keeps its patterns and ACLs for them. The old
+    /// source gets those with the last topic: two mirrors that copy ACLs from each other bring back every removed one.
+    pub(super) async fn new_mirror(
+        &self,
+        source: &RestClient,
+        old: Mirror,
+        part: Option<Vec<String>>,
+    ) -> anyhow::Result<NewMirror> {
+        let present = if_found(source.get::<Mirror>(&path(self.new_name())).await)?;
+        let (mut topics, mut acls) = present
+            .map(|one| (one.topics, one.acls))
+            .unwrap_or_default();
+        if part.is_some() {
+            topics.retain(|pattern| !old.topics.contains(pattern));
+            acls &= !old.acls;
+        } else {
+            acls |= old.acls;
+        }
+        topics.extend(part.unwrap_or(old.topics));
+        Ok(NewMirror {
             name: self.new_name().to_owned(),
             source: entries(self.new_source.clone()),
             credentials: self.new_credentials.clone(),
-            acls: old.acls && part.is_none(),
-            topics: part.unwrap_or(old.topics),
+            topics: Vec::from_iter(BTreeSet::from_iter(topics)),
             exclude_topics: old.exclude_topics,
             groups: Some(old.groups),
             exclude_groups: old.exclude_groups,
+            acls,
             bytes_per_second: old.bytes_per_second,
             ..NewMirror::default()
-        }
+        })
+    }
+}
+
+/// The body of the source's answer; `None` for 404.
+pub(super) fn if_found<T>(answer: Result<Answer<T>, RestError>) -> anyhow::Result<Option<T>> {
+    match answer {
+        Err(RestError::Refused {
+            status: StatusCode::NOT_FOUND,
+            ..
+        }) => Ok(None),
+        answer => Ok(Some(answer.context("at the source")?.body)),
     }
 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use chronik_rest_types::{Mirror, MirrorSwitch, NewMirrorSwitch};
+use chronik_rest_types::{Mirror, MirrorFinding, MirrorSwitch, NewMirrorSwitch};
 use clap::Args;
 use reqwest::Method;
 use serde::Serialize;
@@ -107,12 +107,7 @@ impl Switch {
 
     pub(super) fn report_promotion(&self, answer: &Answer<MirrorSwitch>) -> anyhow::Result<()> {
         self.report(answer)?;
-        let mut findings = answer.findings.iter();
-        ensure!(
-            findings.all(|one| one.kind != "records-missing"),
-            "the topics take writes here, but the source has records that were not copied"
-        );
-        Ok(())
+        check_nothing_missing(&answer.findings)
     }
 
     pub(super) fn report(&self, answer: &Answer<MirrorSwitch>) -> anyhow::Result<()> {
@@ -127,5 +122,31 @@ impl Switch {
             ),
         }
         Ok(())
+    }
+}
+
+fn check_nothing_missing(findings: &[MirrorFinding]) -> anyhow::Result<()> {
+    ensure!(
+        findings.iter().all(|one| one.kind != "records-missing"),
+        "the topics take writes here, but the source has records that were not copied"
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_promotion_fails_if_the_source_has_taken_further_records() {
+        let warning = |kind: &str| MirrorFinding {
+            severity: "warning".to_owned(),
+            kind: kind.to_owned(),
+            message: String::new(),
+            subjects: Vec::new(),
+            count: 0,
+        };
+        assert!(check_nothing_missing(&[warning("group-behind")]).is_ok());
+        assert!(check_nothing_missing(&[warning("records-missing")]).is_err());
     }
 }

@@ -122,18 +122,29 @@ fn the_patterns_and_the_acls_follow_the_last_topic_that_is_reversed() {
 }
 
 #[test]
-fn a_promotion_fails_once_the_source_has_taken_more_records() {
-    let (east, west) = start_pair("late", Options::smallest());
-    numbered::write(&east, "orders", 0, 5);
-    create_mirror(&east, &west, "--topics *");
-    for _ in 0..2 {
-        run(&west, "mirror promote standby --yes");
+fn a_standby_keeps_its_patterns_and_acls_through_a_failback_in_stages() {
+    let (east, west) = start_pair("staged-failback", Options::smallest());
+    for topic in ["t1", "t2", "t3"] {
+        create_topic(&east, topic, 1);
     }
-    numbered::write(&east, "orders", 5, 1);
-    let operator = Operator::with_deadline(&west, DEADLINE);
-    operator.assert_fails(
-        "mirror promote standby --yes",
-        "records that were not copied",
+    create_mirror(&east, &west, "--topics t* --acls");
+    run(&west, "mirror wait standby");
+    run(&west, "mirror failover standby --yes");
+    let failback = reverse(&east, &west).replace("mirror reverse", "mirror failback");
+    let folder = west.file("saved");
+    for topic in ["t1", "t2"] {
+        let flags = format!("--topics {topic} --save-to {} --yes", folder.display());
+        run(&west, &format!("{failback} {flags}"));
+    }
+    run(&east, "mirror wait standby");
+    run(
+        &east,
+        &format!("{} --topics t1 --yes", reverse(&west, &east)),
+    );
+    let mirror = Operator::of(&west).chronik("mirror describe standby");
+    assert_eq!(
+        json!([mirror["topics"], mirror["acls"]]),
+        json!([["t*"], true])
     );
 }
 

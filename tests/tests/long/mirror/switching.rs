@@ -1,6 +1,7 @@
 //! Crashes in the middle of a promotion, a failover and a reversal.
 
 use chronik_tests::cluster::{Cluster, Options};
+use chronik_tests::mirror::sync::send;
 use chronik_tests::mirror::{Application, DEADLINE, assert_takes_transactions};
 use chronik_tests::numbered;
 use chronik_tests::operator::Operator;
@@ -95,6 +96,15 @@ fn an_interrupted_reversal_is_writable_nowhere_and_can_be_repeated() {
     // The reversal waits for this transaction.
     let mut holder = Application::start(&east, &["hold", &east.bootstrap(), "orders"]);
     holder.wait_for_total(1);
+    // As if it had begun just before the source became read-only. An older one would prevent that.
+    assert_catches_up(&east, &west);
+    let hold = json!({
+        "mirror": {"name": "standby", "source": west.kafka(), "topics": ["*"]},
+        "source_cluster_id": west.rest().get("/v1/cluster").unwrap()["cluster_id"],
+        "topic_ids": [east.rest().get("/v1/topics/orders").unwrap()["topic_id"]],
+        "hold_only": true,
+    });
+    send(&east, "POST /v1/mirror-reversals", hold, 200, "done");
     let line = reverse(&east, &west);
     let reversal = begin(&west, &line);
     wait_until_shown(&east, "mirror topics standby --partitions", "orders 0 held");
