@@ -131,11 +131,7 @@ pub(super) fn continued(mut present: Mirror, requested: Mirror) -> Mirror {
     }
     let mut topics = present.topics.clone();
     for pattern in requested.topics {
-        if !present
-            .topics
-            .iter()
-            .any(|own| patterns::matches(own, &pattern))
-        {
+        if !topics.iter().any(|own| patterns::matches(own, &pattern)) {
             topics.push(pattern);
         }
     }

@@ -31,9 +31,9 @@ fn a_blocker_or_a_lag_stops_a_reversal_before_the_source_is_sealed() {
     };
     operator.assert_fails("mirror wait standby", "taken");
     assert_refused("", "taken");
-    // The mirror would stop with its only copy.
-    assert_refused(" --topics t", "taken");
-    operator.assert_fails("mirror promote standby --topics t --yes", "taken");
+    // The mirror would stop with these copies.
+    assert_refused(" --topics t,orders", "taken");
+    operator.assert_fails("mirror promote standby --topics t,orders --yes", "taken");
     run(&west, "mirror alter standby --exclude-topics taken");
 
     commit(&east, 9);
@@ -94,9 +94,7 @@ fn a_drill_with_one_topic_keeps_the_settings_of_the_mirror() {
 #[test]
 fn the_patterns_and_the_acls_follow_the_last_topic_that_is_reversed() {
     let (east, west) = start_pair("stages", Options::smallest());
-    for topic in ["first", "last"] {
-        create_topic(&east, topic, 1);
-    }
+    create_topic(&east, "first", 1);
     create_mirror(&east, &west, "--topics * --acls");
     let reverse_one = |source, copy, topic: &str| {
         let line = reverse(source, copy);
@@ -107,7 +105,7 @@ fn the_patterns_and_the_acls_follow_the_last_topic_that_is_reversed() {
     let part = json!([["first"], false]);
     assert_eq!(reverse_one(&east, &west, "first"), part);
     assert_eq!(
-        reverse_one(&east, &west, "last"),
+        reverse_one(&east, &west, "orders"),
         json!([["first", "*"], true])
     );
 
