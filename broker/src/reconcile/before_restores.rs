@@ -89,7 +89,7 @@ impl BeforeRestores {
             self.images.push(last);
             self.is_saved = false;
         }
-        let mut outdated = BTreeSet::new();
+        let (mut outdated, paused) = (BTreeSet::new(), image.paused_topics());
         // After a crash, the broker may start with an image from before the restore once more.
         for before in self
             .images
@@ -99,8 +99,10 @@ impl BeforeRestores {
             let topics: Vec<Arc<Topic>> = before.topics.values().cloned().collect();
             for topic in topics {
                 let Some(forgotten) = image.forgotten(before, &topic, Some(self.broker_id)) else {
-                    Arc::make_mut(before).remove_topic(topic.topic_id);
-                    self.is_saved = false;
+                    if !(paused.contains(&topic.topic_id) && image.is_moving_back(&topic)) {
+                        Arc::make_mut(before).remove_topic(topic.topic_id);
+                        self.is_saved = false;
+                    }
                     continue;
                 };
                 if !forgotten.configs.is_empty() && outdated.insert(topic.topic_id) && is_new {
@@ -108,7 +110,7 @@ impl BeforeRestores {
                 }
             }
         }
-        outdated.extend(image.paused_topics());
+        outdated.extend(paused);
         let mut earlier = [&self.images[..], std::slice::from_ref(image)].concat();
         earlier.sort_by_key(|one| Reverse(one.revision));
         self.earlier.0.store(Arc::new(earlier));

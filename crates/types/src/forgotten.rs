@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster_image::{ClusterImage, Partition, Topic};
 use crate::cluster_level::ClusterLevel;
-use crate::id::{BrokerId, PartitionIndex, TopicId};
+use crate::id::{BrokerId, PartitionIndex, RaftGroupId, TopicId};
 use crate::resource_configs::{Configs, ResourceKind};
 use crate::topic_config::effective;
 
@@ -49,13 +49,24 @@ impl ClusterImage {
     /// Whether `now` cannot move back by itself from `then`, its state before a restore. A leader from before the
     /// restore reports itself even if the majority of its voters is no longer assigned. An only replica is in sync then.
     pub fn is_stranded(&self, then: &Partition, now: &Partition) -> bool {
-        let staying = then.brokers().filter(|id| now.replica_on(*id).is_some());
+        let staying = then
+            .replicas
+            .iter()
+            .filter(|one| now.replicas.contains(one));
         let is_restored_alone =
             matches!(now.replicas[..], [only] if only.incarnation < self.restored_at());
         now.leader.is_none()
             || (self.level() >= ClusterLevel::V0_3
                 && (now.is_under_replicated() || is_restored_alone)
                 && staying.count() <= then.replicas.len() / 2)
+    }
+
+    /// Whether a partition of `then`, a topic from before a restore, has not finished moving back. It may yet be
+    /// stranded, if one of the brokers that it relies on registers with an empty folder.
+    pub fn is_moving_back(&self, then: &Topic) -> bool {
+        let present = self.topic(then.topic_id).into_iter();
+        let mut pairs = present.flat_map(|now| then.partitions.iter().zip(&now.partitions));
+        pairs.any(|(then, now)| place(then) != place(now) && now.is_under_replicated())
     }
 
     /// The group's configs in the image `before`, if a restore has replaced them.
@@ -130,17 +141,15 @@ impl ClusterImage {
     }
 
     fn has_forgotten_move(&self, then: &Partition, now: &Partition) -> bool {
-        let place = |partition: &Partition| {
-            (
-                partition.raft_group_id,
-                partition.brokers().collect::<BTreeSet<_>>(),
-            )
-        };
         let was_recovered_since = self
             .recovery(now.raft_group_id)
             .is_some_and(|recovery| recovery.first_voter.incarnation >= self.restored_at());
         self.is_stranded(then, now) && place(then) != place(now) && !was_recovered_since
     }
+}
+
+fn place(partition: &Partition) -> (RaftGroupId, BTreeSet<BrokerId>) {
+    (partition.raft_group_id, partition.brokers().collect())
 }
 
 #[cfg(test)]
@@ -177,6 +186,10 @@ mod tests {
         assert!(is_stranded(&[1, 4, 5], &[1]));
         assert!(!is_stranded(&[1, 2, 5], &[1, 2, 3]));
         assert!(!is_stranded(&[1], &[1]));
+
+        let mut disk_lost = on(&[1, 2, 3]);
+        disk_lost.replicas[1].incarnation = 11;
+        assert!(image.is_stranded(&on(&[1, 2, 5]), &disk_lost));
 
         let mut moved_since = on(&[1]);
         moved_since.replicas[0].incarnation = 11;

@@ -56,6 +56,38 @@ fn a_partition_whose_majority_moved_after_the_backup_comes_back_with_all_records
 }
 
 #[test]
+fn a_moved_partition_is_brought_back_if_one_of_its_remaining_disks_is_lost_too() {
+    let options = Options {
+        brokers: 4,
+        ..Options::one_controller()
+    };
+    let mut cluster = Cluster::start_with("backup-move-and-disk", options);
+    create(&cluster, "orders", json!({}));
+    let backup = back_up(&cluster);
+    Operator::of(&cluster).chronik("partition reassign orders:0=1,2,4");
+    wait_until_led_by_first(&cluster, "orders", [1, 2, 4]);
+    write(&cluster, "orders", 0, 300);
+
+    // Until broker 2 registers, the partition seems able to move back with brokers 1 and 2.
+    for broker in ["broker-2", "broker-3"] {
+        cluster.kill_9(broker);
+    }
+    std::fs::remove_dir_all(cluster.data_dir().join("broker-2")).expect("the folder exists");
+    cluster.restore_controller(&backup);
+    wait_for_plan(&cluster, Deletions::Paused, &[2, 3]);
+    cluster.start_service("broker-2");
+    cluster.start_service("broker-3");
+
+    let plan = wait_for_plan(&cluster, Deletions::Paused, &[]);
+    assert_eq!(plan["topics"][0]["moved_count"], 1, "{plan}");
+    recover_all(&cluster);
+    wait_until_led_by_first(&cluster, "orders", [1, 2, 4]);
+    assert_has_all(&cluster, "orders", 300);
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+#[test]
 fn a_leader_with_an_empty_disk_applies_no_retention_until_an_operator_decides() {
     let settings = [("RETENTION_CHECK_INTERVAL_MS", "100")];
     let mut cluster = Cluster::with_log_settings("backup-and-empty-disk", &settings);
