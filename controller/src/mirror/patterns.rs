@@ -53,13 +53,10 @@ impl Filter {
         self.included.matches(name) && !self.excluded.matches(name)
     }
 
-    /// Only a pattern that begins with `__` takes a topic that does.
     pub fn takes_topic(&self, name: &str) -> bool {
-        let is_named = |pattern: &String| pattern.starts_with(RESERVED) && matches(pattern, name);
-        self.takes(name)
-            && (!name.starts_with(RESERVED)
-                || self.included.names.contains(name)
-                || self.included.wildcards.iter().any(is_named))
+        let Patterns { names, wildcards } = &self.included;
+        (names.contains(name) || wildcards.iter().any(|one| matches_topic(one, name)))
+            && !self.excluded.matches(name)
     }
 
     /// Whether it may take a name that begins with `prefix`.
@@ -84,6 +81,11 @@ impl Filter {
 
 pub fn all() -> Vec<String> {
     vec!["*".to_owned()]
+}
+
+/// Only a pattern that begins with `__` matches a topic that does.
+pub fn matches_topic(pattern: &str, name: &str) -> bool {
+    matches(pattern, name) && (pattern.starts_with(RESERVED) || !name.starts_with(RESERVED))
 }
 
 pub fn matches(pattern: &str, name: &str) -> bool {

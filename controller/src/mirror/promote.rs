@@ -4,6 +4,7 @@
 //! Invariant: until its one command, a promotion does only what a sync does. The source's ends are read before and
 //! after everything else, and must be the same.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_kafka_client::Metadata;
@@ -60,20 +61,24 @@ pub async fn promote(switch: &Switch<'_>) -> Result<dto::MirrorSwitch, Status> {
                     switch.topics(&switch.survey().await),
                 ));
             }
-            return Ok(answer(Findings::default(), switch.complete().await));
+            return Ok(finish(switch, &chosen, Findings::default()).await);
         }
         let source = Source::of_running(switch.controller, mirror)?;
         let attempt =
             tokio::time::timeout_at(deadline + GRACE, prepare(switch, &source, REST)).await;
         let findings = match attempt.unwrap_or_else(|_| Err(too_slow())) {
-            Ok((findings, survey, metadata)) if !findings.blocks() && !switch.dry_run => {
+            Ok((findings, survey)) if !findings.blocks() && !switch.dry_run => {
                 match switch.decide(&survey.image).await {
-                    Ok(()) => return Ok(finish(switch, &source, &metadata, findings).await),
+                    Ok(()) => {
+                        let mut promoted = switch.members(&survey.image);
+                        promoted.retain(|(_, record)| record.state < MirrorState::Stopping);
+                        return Ok(finish(switch, &promoted, findings).await);
+                    }
                     Err(status) if status.code() == Code::Aborted => failure(&status),
                     Err(status) => return Err(status),
                 }
             }
-            Ok((findings, ..)) => findings,
+            Ok((findings, _)) => findings,
             Err(status) => failure(&status),
         };
         if !switch.leads() {
@@ -105,7 +110,7 @@ pub async fn readiness(switch: &Switch<'_>) -> Result<dto::MirrorReadiness, Stat
     let source = Source::of_running(switch.controller, mirror)?;
     let attempt = timeout(READINESS_TIMEOUT, prepare(switch, &source, Duration::ZERO)).await;
     let findings = match attempt.unwrap_or_else(|_| Err(too_slow())) {
-        Ok((findings, ..)) => findings,
+        Ok((findings, _)) => findings,
         Err(status) => {
             let mut findings = Findings::default();
             findings.add(Delay, "source-unreadable", status.message(), "");
@@ -139,7 +144,7 @@ async fn prepare(
     switch: &Switch<'_>,
     source: &Source,
     rest: Duration,
-) -> Result<(Findings, Survey, Metadata), Status> {
+) -> Result<(Findings, Survey), Status> {
     let controller = switch.controller;
     let (metadata, ends) = look(switch, source).await?;
     let rested = Instant::now() + rest;
@@ -178,7 +183,7 @@ async fn prepare(
     for one in &switch.members(&survey.image) {
         compare(&survey, one, [&ends, &later_ends], &mut findings);
     }
-    Ok((findings, survey, metadata))
+    Ok((findings, survey))
 }
 
 async fn look(switch: &Switch<'_>, source: &Source) -> Result<(Metadata, Ends), Status> {
@@ -308,35 +313,53 @@ pub(super) fn compare(
 /// Only a reversal can make the source read-only. So this looks once more for a producer that had only paused.
 async fn finish(
     switch: &Switch<'_>,
-    source: &Source,
-    metadata: &Metadata,
+    promoted: &[Member<'_>],
     mut findings: Findings,
 ) -> dto::MirrorSwitch {
     let mut topics = switch.complete().await;
-    let ends = timeout(LAST_LOOK_TIMEOUT, source.ends(metadata))
+    let names = BTreeSet::from_iter(promoted.iter().map(|(topic, _)| &*topic.name));
+    let last_look = async {
+        let mirror = find(&switch.controller.image(), switch.name).ok()?;
+        let source = Source::of_running(switch.controller, mirror).ok()?;
+        let names = Vec::from_iter(names.iter().copied());
+        Some(
+            source
+                .ends(&source.metadata(Some(&names)).await.ok()?)
+                .await,
+        )
+    };
+    let ends = timeout(LAST_LOOK_TIMEOUT, last_look)
         .await
+        .ok()
+        .flatten()
         .unwrap_or_default();
-    // After a reversal, the source has what was written here since.
     let survey = switch.survey().await;
-    for topic in &mut topics {
+    for topic in topics.iter_mut().filter(|one| names.contains(&*one.name)) {
         let local = survey.image.topic_by_name(&topic.name);
         for one in &mut topic.partitions {
             let index = PartitionIndex(one.partition);
             let there = ends.get(&(TopicId(topic.source_topic_id), index));
             let here = local.and_then(|topic| survey.report(topic.partition(index)?));
-            if let (Some(there), Some(here)) = (there, here)
-                && *there > here.high_watermark
-            {
-                one.source_end_offset = Some(*there);
-                one.lag_offsets = Some(there.saturating_sub(here.copied_end_offset));
-                let message = "the source took records after the switch, which are not copied: stop its producers";
-                findings.add(
-                    Warning,
-                    "records-missing",
-                    message,
-                    &format!("{}-{index}", topic.name),
-                );
-            }
+            let (kind, message) = match there.zip(here) {
+                None => (
+                    "lag-unknown",
+                    "it is unknown whether the source took records after the switch",
+                ),
+                Some((there, here)) if *there > here.high_watermark => {
+                    one.source_end_offset = Some(*there);
+                    one.lag_offsets = Some(there.saturating_sub(here.copied_end_offset));
+                    (
+                        "records-missing",
+                        "the source took records after the switch, which are not copied: stop its producers",
+                    )
+                }
+                Some((there, here)) if *there > here.copied_end_offset => (
+                    "source-grown",
+                    "the source has grown since the switch: unless it mirrors this cluster now, records are missing",
+                ),
+                Some(_) => continue,
+            };
+            findings.add(Warning, kind, message, &format!("{}-{index}", topic.name));
         }
     }
     answer(findings, topics)

@@ -131,7 +131,10 @@ pub(super) fn continued(mut present: Mirror, requested: Mirror) -> Mirror {
     }
     let mut topics = present.topics.clone();
     for pattern in requested.topics {
-        if !topics.iter().any(|own| patterns::matches(own, &pattern)) {
+        if !topics
+            .iter()
+            .any(|own| patterns::matches_topic(own, &pattern))
+        {
             topics.push(pattern);
         }
     }

@@ -72,9 +72,10 @@ impl Reverse {
         let copying = topics.iter().filter(|topic| topic.state == "copying");
         let names = BTreeSet::from_iter(topics.iter().map(|topic| &topic.name));
         let all = matching(&here, &switch.name, None).await?;
+        // A mirror stops with its last read-only topic. Unless the other one gets its patterns, no new topic is copied.
         let others_stay = all
             .iter()
-            .any(|topic| !names.contains(&topic.name) && !turned.contains_key(&topic.name));
+            .any(|topic| is_read_only(topic) && !names.contains(&topic.name));
         let part = patterns.clone().filter(|_| others_stay);
         let mut reversal = NewMirrorReversal {
             mirror: self.new_mirror(&source, mirror, part).await?,
@@ -208,7 +209,7 @@ impl Reverse {
         let turned = if_found(list)?
             .into_iter()
             .flat_map(|list| list.topics)
-            .filter(|topic| matches!(topic.state.as_str(), "held" | "copying"));
+            .filter(is_read_only);
         Ok(turned.map(|topic| (topic.name, topic.state)).collect())
     }
 
@@ -251,6 +252,10 @@ impl Reverse {
             ..NewMirror::default()
         })
     }
+}
+
+fn is_read_only(topic: &MirrorTopic) -> bool {
+    matches!(topic.state.as_str(), "held" | "copying")
 }
 
 /// The body of the source's answer; `None` for 404.

@@ -120,6 +120,51 @@ fn the_patterns_and_the_acls_follow_the_last_topic_that_is_reversed() {
 }
 
 #[test]
+fn all_patterns_return_although_a_topic_was_failed_over() {
+    let (east, west) = start_pair("patterns", Options::smallest());
+    create_topic(&east, "gone", 1);
+    create_mirror(&east, &west, "--topics *,__app* --acls");
+    run(&west, "mirror wait standby");
+    run(&west, &format!("{} --yes", reverse(&east, &west)));
+    run(&west, "topic delete gone --yes");
+    run(&east, "mirror failover standby --topics gone --yes");
+    run(
+        &east,
+        &format!("{} --topics orders --yes", reverse(&west, &east)),
+    );
+    let mirror = Operator::of(&west).chronik("mirror describe standby");
+    assert_eq!(
+        json!([mirror["topics"], mirror["acls"]]),
+        json!([["*", "__app*"], true])
+    );
+    for topic in ["later", "__app1"] {
+        create_topic(&east, topic, 1);
+        numbered::write(&east, topic, 0, 3);
+        run(&west, "mirror wait standby");
+        west.wait_until_spread();
+        assert_eq!(numbered::read(&west, topic), [0, 1, 2]);
+    }
+}
+
+#[test]
+fn a_repeated_promotion_looks_at_the_source_again() {
+    let (mut east, west) = start_pair("late", Options::smallest());
+    numbered::write(&east, "orders", 0, 5);
+    create_mirror(&east, &west, "--topics *");
+    let promote = "mirror promote standby --yes";
+    for _ in 0..2 {
+        let output = run(&west, promote);
+        assert!(!output.contains("the switch"), "{output}");
+    }
+    numbered::write(&east, "orders", 5, 1);
+    Operator::with_deadline(&west, DEADLINE).assert_fails(promote, "records that were not copied");
+    numbered::write(&west, "orders", 5, 2);
+    assert!(run(&west, promote).contains("the source has grown"));
+    east.kill_9("gateway-1");
+    assert!(run(&west, promote).contains("it is unknown whether"));
+}
+
+#[test]
 fn a_standby_keeps_its_patterns_and_acls_through_a_failback_in_stages() {
     let (east, west) = start_pair("staged-failback", Options::smallest());
     for topic in ["t1", "t2", "t3"] {
