@@ -153,8 +153,10 @@ fn load_all(folder: &Path) -> anyhow::Result<Vec<Arc<ClusterImage>>> {
     Ok(images)
 }
 
+/// An image without topics stays until the operator decides, because it outranks those of brokers that were down.
 fn is_settled(now: &ClusterImage, before: &ClusterImage) -> bool {
     now.is_forgotten(before.revision)
+        && now.deletions_paused_at().is_none()
         && before.topics.is_empty()
         && now.forgotten_groups(before).is_empty()
 }

@@ -8,15 +8,15 @@ use std::sync::Arc;
 
 use chronik_types::cluster_image::{ClusterImage, ImageChange, Partition, Topic};
 use chronik_types::cluster_level::ClusterLevel;
-use chronik_types::facts::Fact;
+use chronik_types::facts::{Changed, Fact};
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use chronik_types::recovery::{PartitionPast, Recovery, RecoverySource};
 use chronik_types::resource_configs::{Resource, ResourceKind};
 
 use super::brokers::following;
-use super::controllers;
 use super::restore::renew;
 use super::topic_names::collision_key;
+use super::{controllers, since_restore};
 use crate::command::decision::{
     Decision, GroupRecovery, NEW_INCARNATION, PartitionRecovery, TopicRecovery,
 };
@@ -85,7 +85,12 @@ pub fn set_resource(image: &ClusterImage, resource: Resource, change: &mut Image
             .facts
             .push(Fact::DecidedGroup(resource.name.clone(), change.revision));
     }
-    if *image.resource_configs.get(resource.kind, &resource.name) != resource.configs {
+    let present = image.resource_configs.get(resource.kind, &resource.name);
+    if resource.kind == ResourceKind::Broker {
+        let item = |name| Changed::BrokerConfig(resource.name.clone(), name);
+        since_restore::record_configs(image, [present, &resource.configs], item, change);
+    }
+    if *present != resource.configs {
         change.resources.push(resource);
     }
 }

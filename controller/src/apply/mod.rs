@@ -11,6 +11,7 @@ mod mirrors;
 mod reassignment;
 mod reports;
 mod restore;
+mod since_restore;
 mod topic_names;
 mod topics;
 
@@ -49,6 +50,7 @@ pub fn apply_observed(
     };
     let outcome = run(state, command, &mut change);
     mirrors::forget_deleted(&state.image, &mut change);
+    since_restore::forget_deleted(&state.image, &mut change);
     decisions::record_deletions(&state.image, &mut change);
     if is_empty(&change) {
         return (outcome, None);

@@ -9,8 +9,8 @@ use chronik_types::cluster_image::{ClusterImage, ImageChange, Partition};
 use chronik_types::id::BrokerId;
 
 use super::brokers::following;
-use super::former_folders;
 use super::reassignment::completed;
+use super::{former_folders, since_restore};
 use crate::command::{Outcome, PartitionKey, PartitionReport, ReportOutcome, ReportPartitions};
 use crate::state::State;
 
@@ -44,6 +44,7 @@ pub fn report(state: &State, command: &ReportPartitions, change: &mut ImageChang
         outcomes.push(outcome);
         if outcome == ReportOutcome::Accepted {
             let now = next.as_ref().unwrap_or(partition);
+            since_restore::record_voters(&state.image, [partition, now], change);
             change
                 .facts
                 .extend(former_folders::without_replaced(&state.image, now));

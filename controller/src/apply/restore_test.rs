@@ -6,12 +6,13 @@ use chronik_types::cluster_image::{ClusterImage, ImageChange, Restore, Topic};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::facts::Fact;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
+use chronik_types::resource_configs::{ALL_BROKERS, Resource, ResourceKind};
 use uuid::Uuid;
 
 use crate::apply::apply;
 use crate::apply::tests::{accepted, create, partition, report};
 use crate::command::decision::Decision;
-use crate::command::{Command, HeldReplica, Outcome, RegisterBroker};
+use crate::command::{Command, HeldReplica, Outcome, RegisterBroker, SetTopicConfigs};
 use crate::recovery::Holdings;
 use crate::recovery::topics::find;
 use crate::state::{PendingRestore, State, StateDump};
@@ -251,5 +252,70 @@ fn a_move_stays_forgotten_while_its_old_leader_has_no_majority() {
         }
         let forgotten = state.image.forgotten(&backup.image, &topic, None);
         assert_eq!(forgotten.is_some(), is_forgotten, "{brokers:?}");
+    }
+}
+
+fn set_configs(state: &mut State, pairs: &[(&str, &str)]) {
+    let command = SetTopicConfigs {
+        topic_id: topic_id(1),
+        expected: state.image.topics[&topic_id(1)].configs.clone(),
+        configs: configs(pairs),
+    };
+    apply(state, Command::SetTopicConfigs(command));
+}
+
+#[test]
+fn a_recovery_keeps_the_configs_and_defaults_that_have_changed_since_the_restore() {
+    let mut old = cluster();
+    Arc::make_mut(&mut old.image).set_fact(Fact::Level(ClusterLevel::V0_3));
+    let (removed, forgotten) = (("retention.bytes", "1"), ("max.compaction.lag.ms", "5"));
+    set_configs(&mut old, &[removed]);
+    let mut state = restored(&old, FLOOR);
+    set_configs(&mut old, &[removed, forgotten]);
+    assert!(old.image.facts.changed_at.is_empty());
+    let holdings = Holdings {
+        images: vec![(BrokerId(1), ClusterImage::clone(&old.image))],
+        ..Holdings::default()
+    };
+    let defaults = Resource {
+        kind: ResourceKind::Broker,
+        name: ALL_BROKERS.to_owned(),
+        configs: configs(&[("log.retention.ms", "-1")]),
+    };
+    apply(&mut state, Command::SetResourceConfigs(defaults));
+    for (lag, conflicts) in [("6", true), ("4", false)] {
+        let newer = ("min.compaction.lag.ms", lag);
+        set_configs(&mut state, &[newer]);
+        let found = find(&state.image, &holdings);
+        assert_eq!(found.len(), 1);
+        assert_eq!(found[0].forgotten.configs, configs(&[forgotten]));
+        assert_eq!(found[0].config_conflict(&state.image).is_some(), conflicts);
+        let plan = found[0].recovery(&state.image, &holdings, "t1", false);
+        assert_eq!(plan.configs, configs(&[forgotten, newer]));
+    }
+
+    let deletion = Command::DeleteTopics {
+        topic_ids: vec![topic_id(1)],
+        purges: false,
+    };
+    apply(&mut state, deletion);
+    assert_eq!(state.image.facts.changed_at.size(), 1, "the default stays");
+}
+
+#[test]
+fn a_partition_that_has_moved_back_is_not_stranded_by_a_later_failure() {
+    let mut backup = cluster();
+    Arc::make_mut(&mut backup.image).set_fact(Fact::Level(ClusterLevel::V0_3));
+    let then = backup.image.topics[&topic_id(1)].partitions[0].clone();
+    let mut state = restored(&backup, FLOOR);
+    register(&mut state, 1, None);
+    for broker_id in [2, 3] {
+        register(&mut state, broker_id, Some(&[]));
+    }
+    for (isr, is_stranded) in [(&[1, 2][..], true), (&[1, 2, 3], false), (&[1, 2], false)] {
+        let epoch = partition(&state).partition_epoch;
+        assert_eq!(report(&mut state, 1, 2, epoch, isr), accepted());
+        let now = &state.image.topics[&topic_id(1)].partitions[0];
+        assert_eq!(state.image.is_stranded(&then, now), is_stranded, "{isr:?}");
     }
 }

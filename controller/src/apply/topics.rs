@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use chronik_types::cluster_image::{ClusterImage, ImageChange, Partition, Topic};
 use chronik_types::epoch::{LeaderEpoch, PartitionEpoch};
-use chronik_types::facts::Fact;
+use chronik_types::facts::{Changed, Fact};
 use chronik_types::id::{BrokerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
 use chronik_types::topic_config::tier::TierConfig;
 use chronik_types::topic_name::TRANSACTION_STATE;
 
-use super::TopicNames;
+use super::{TopicNames, since_restore};
 use crate::command::{Outcome, PartitionsPlan, SetTopicConfigs, TopicPlan, TopicRefusal};
 use crate::mirror_configs::check_change;
 use crate::placement::policy;
@@ -146,6 +146,13 @@ pub fn replace_configs(
         Some(topic) if topic.configs != command.expected => Err(TopicRefusal::Changed),
         Some(topic) => {
             if topic.configs != command.configs {
+                let item = |name| Changed::TopicConfig(topic.topic_id, name);
+                since_restore::record_configs(
+                    &state.image,
+                    [&topic.configs, &command.configs],
+                    item,
+                    change,
+                );
                 let topic = Topic {
                     configs: command.configs,
                     ..(**topic).clone()

@@ -8,6 +8,7 @@ use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
 use chronik_types::facts::Fact;
 use chronik_types::forgotten::Forgotten;
 use chronik_types::mirror::{Mirror, MirrorTopic};
+use chronik_types::topic_config::check_together;
 
 use super::Holdings;
 use crate::command::decision::{NEW_INCARNATION, TopicRecovery};
@@ -20,13 +21,27 @@ pub struct ForgottenTopic<'a> {
 }
 
 /// Sorted by name.
-pub fn find<'a>(image: &ClusterImage, holdings: &'a Holdings) -> Vec<ForgottenTopic<'a>> {
+pub fn find<'a>(image: &'a ClusterImage, holdings: &'a Holdings) -> Vec<ForgottenTopic<'a>> {
     let mut found = BTreeMap::new();
     for (broker_id, before) in &holdings.images {
+        let mut all = holdings.images.iter().map(|(_, one)| one);
+        let newest = all
+            .find(|one| one.restores == before.restores)
+            .unwrap_or(before);
         for topic in before.topics.values() {
             if !found.contains_key(&topic.topic_id)
-                && let Some(forgotten) = image.forgotten(before, topic, Some(*broker_id))
+                && image.forgotten(before, topic, Some(*broker_id)).is_some()
             {
+                // A broker that was down remembers changes that may have been undone. A newer image then lacks the
+                // topic, because it agrees with the controllers. The topic is still listed, so that it gets a decision.
+                let newer = newest.topic(topic.topic_id).or(image.topic(topic.topic_id));
+                let (before, topic) = match newer {
+                    Some(newer) if before.revision < newest.revision => (newest, newer),
+                    _ => (before, topic),
+                };
+                let forgotten = image
+                    .forgotten(before, topic, Some(*broker_id))
+                    .unwrap_or_default();
                 found.insert(
                     topic.topic_id,
                     ForgottenTopic {
@@ -48,6 +63,17 @@ impl ForgottenTopic<'_> {
     pub fn partitions(&self) -> impl Iterator<Item = &Partition> {
         let indexes = self.forgotten.moved.iter().chain(&self.forgotten.missing);
         indexes.filter_map(|index| self.topic.partition(*index))
+    }
+
+    /// Why the forgotten configs cannot be combined with those that were set after the restore.
+    pub fn config_conflict(&self, image: &ClusterImage) -> Option<String> {
+        let configs = image.newest_own_configs(self.before, self.topic);
+        let error = check_together(&configs)
+            .err()
+            .filter(|_| configs != self.topic.configs)?;
+        Some(format!(
+            "a config that was set after the restore conflicts with a forgotten one: {error}"
+        ))
     }
 
     /// The logs of a mirror topic stay read-only until its record says otherwise.
@@ -99,7 +125,7 @@ impl ForgottenTopic<'_> {
         }
         facts.extend(self.mirror_records(image));
         // A forgotten default becomes the topic's own value, because other topics may rely on the present default.
-        let mut configs = self.topic.configs.clone();
+        let mut configs = image.newest_own_configs(self.before, self.topic);
         configs.extend(self.forgotten.configs.clone());
         TopicRecovery {
             topic_id: self.topic.topic_id,

@@ -41,6 +41,8 @@ pub struct Facts {
     pub decided_topics: Map<TopicId, u64>,
     /// The same for the configs of groups.
     pub decided_groups: Map<String, u64>,
+    /// When each item was changed after a restore. It is then newer than what the brokers remember.
+    pub changed_at: Map<Changed, u64>,
     /// The names of deleted topics whose objects the controllers still have to delete from the bucket.
     pub deleted_topics: Map<TopicId, String>,
     /// The start and the exclusive end of each range of deleted Raft groups.
@@ -67,11 +69,21 @@ pub enum Fact {
     DeletionsPausedAt(Option<u64>),
     DecidedTopic(TopicId, u64),
     DecidedGroup(String, u64),
+    ChangedAt(Changed, Option<u64>),
     DeletedTopic(TopicId, Option<String>),
     DeletedGroups(u64, Option<u64>),
     Partition(RaftGroupId, PartitionPast),
     Mirror(String, Option<Arc<Mirror>>),
     MirrorTopic(TopicId, Option<OwnedMirrorTopic>),
+}
+
+/// An item that the recovery of a topic could put back.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Changed {
+    TopicConfig(TopicId, String),
+    /// The name of the brokers' resource, and that of the config.
+    BrokerConfig(String, String),
+    Voters(RaftGroupId),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,6 +122,7 @@ impl Facts {
             Fact::DeletionsPausedAt(revision) => self.deletions_paused_at = revision,
             Fact::DecidedTopic(id, revision) => self.decided_topics.insert_mut(id, revision),
             Fact::DecidedGroup(name, revision) => self.decided_groups.insert_mut(name, revision),
+            Fact::ChangedAt(item, revision) => put(&mut self.changed_at, item, revision),
             Fact::DeletedTopic(id, name) => put(&mut self.deleted_topics, id, name),
             Fact::DeletedGroups(start, end) => put(&mut self.deleted_groups, start, end),
             Fact::Partition(group, past) => {
@@ -143,6 +156,7 @@ impl Facts {
             deletions_paused_at,
             decided_topics,
             decided_groups,
+            changed_at,
             deleted_topics,
             deleted_groups,
             partitions,
@@ -167,6 +181,7 @@ impl Facts {
         all.extend(deletions_paused_at.map(|at| Fact::DeletionsPausedAt(Some(at))));
         all.extend(items(decided_topics).map(|(id, at)| Fact::DecidedTopic(id, at)));
         all.extend(items(decided_groups).map(|(name, at)| Fact::DecidedGroup(name, at)));
+        all.extend(items(changed_at).map(|(item, at)| Fact::ChangedAt(item, Some(at))));
         all.extend(items(deleted_topics).map(|(id, name)| Fact::DeletedTopic(id, Some(name))));
         all.extend(items(deleted_groups).map(|(start, end)| Fact::DeletedGroups(start, Some(end))));
         all.extend(items(partitions).map(|(group, past)| Fact::Partition(group, past)));

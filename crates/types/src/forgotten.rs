@@ -1,14 +1,16 @@
 //! What restored controllers have forgotten of a topic or a group, found by comparison with a broker's image from
 //! before the restore.
 //!
-//! Invariant: once an operator has decided about one, no image from before that decision counts for it.
+//! Invariant: once an operator has decided about one, no image from before that decision counts for it. A config or
+//! a set of voters that has changed since the restore is not forgotten either.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster_image::{ClusterImage, Partition, Topic};
 use crate::cluster_level::ClusterLevel;
+use crate::facts::Changed;
 use crate::id::{BrokerId, PartitionIndex, RaftGroupId, TopicId};
-use crate::resource_configs::{Configs, ResourceKind};
+use crate::resource_configs::{ALL_BROKERS, Configs, ResourceConfigs, ResourceKind};
 use crate::topic_config::effective;
 
 /// The changes of one topic between a backup and its restore.
@@ -49,15 +51,16 @@ impl ClusterImage {
     /// Whether `now` cannot move back by itself from `then`, its state before a restore. A leader from before the
     /// restore reports itself even if the majority of its voters is no longer assigned. An only replica is in sync then.
     pub fn is_stranded(&self, then: &Partition, now: &Partition) -> bool {
+        if self.has_changed(&Changed::Voters(then.raft_group_id), self.restored_at()) {
+            return false;
+        }
         let staying = then
             .replicas
             .iter()
             .filter(|one| now.replicas.contains(one));
-        let is_restored_alone =
-            matches!(now.replicas[..], [only] if only.incarnation < self.restored_at());
         now.leader.is_none()
             || (self.level() >= ClusterLevel::V0_3
-                && (now.is_under_replicated() || is_restored_alone)
+                && (now.is_under_replicated() || now.replicas.len() == 1)
                 && staying.count() <= then.replicas.len() / 2)
     }
 
@@ -122,7 +125,7 @@ impl ClusterImage {
                 Some(_) => {}
             }
         }
-        let then = before.configs_of(topic, broker);
+        let then = self.newest_configs(before, topic, broker);
         let now = self.configs_of(present.map_or(topic, |present| present), broker);
         for name in then.keys().chain(now.keys()) {
             if effective(&then, name) != effective(&now, name) {
@@ -138,6 +141,57 @@ impl ClusterImage {
                 self.is_forgotten(then.epoch) && now.is_none_or(|now| now.epoch < then.epoch)
             });
         (was_reversed || forgotten != Forgotten::default()).then_some(forgotten)
+    }
+
+    /// Whether `item` was changed after a restore, and later than `revision`.
+    pub fn has_changed(&self, item: &Changed, revision: u64) -> bool {
+        self.facts.changed_at.get(item) > Some(&revision)
+    }
+
+    /// The own configs of `topic`, which is from the image `before`, with the changes since the restore.
+    pub fn newest_own_configs(&self, before: &ClusterImage, topic: &Topic) -> Configs {
+        let present = self.topic(topic.topic_id).map_or(topic, |present| present);
+        let item = |name| Changed::TopicConfig(topic.topic_id, name);
+        self.merged(before, &topic.configs, &present.configs, item)
+    }
+
+    /// The same with the defaults of all brokers, and those of `broker`.
+    fn newest_configs(
+        &self,
+        before: &ClusterImage,
+        topic: &Topic,
+        broker: Option<BrokerId>,
+    ) -> Configs {
+        let own = self.newest_own_configs(before, topic);
+        if topic.is_internal() {
+            return own;
+        }
+        let broker = broker.map(|id| id.to_string()).unwrap_or_default();
+        let mut defaults = ResourceConfigs::default();
+        for owner in [ALL_BROKERS, &broker] {
+            let mut resource = before
+                .resource_configs
+                .resource(ResourceKind::Broker, owner.to_owned());
+            let now = self.resource_configs.get(ResourceKind::Broker, owner);
+            let item = |name| Changed::BrokerConfig(owner.to_owned(), name);
+            resource.configs = self.merged(before, &resource.configs, now, item);
+            defaults.set(resource);
+        }
+        defaults.with_defaults(&own, &broker)
+    }
+
+    fn merged(
+        &self,
+        before: &ClusterImage,
+        then: &Configs,
+        now: &Configs,
+        item: impl Fn(String) -> Changed,
+    ) -> Configs {
+        let is_newer = |name: &str| self.has_changed(&item(name.to_owned()), before.revision);
+        let older = then.iter().filter(|(name, _)| !is_newer(name));
+        let all = older.chain(now.iter().filter(|(name, _)| is_newer(name)));
+        all.map(|(name, value)| (name.clone(), value.clone()))
+            .collect()
     }
 
     fn has_forgotten_move(&self, then: &Partition, now: &Partition) -> bool {
@@ -191,8 +245,11 @@ mod tests {
         disk_lost.replicas[1].incarnation = 11;
         assert!(image.is_stranded(&on(&[1, 2, 5]), &disk_lost));
 
-        let mut moved_since = on(&[1]);
-        moved_since.replicas[0].incarnation = 11;
+        let moved_since = on(&[1]);
+        image.set_fact(Fact::ChangedAt(
+            Changed::Voters(moved_since.raft_group_id),
+            Some(11),
+        ));
         assert!(!image.is_stranded(&on(&[2]), &moved_since));
     }
 }

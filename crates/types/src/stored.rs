@@ -10,14 +10,14 @@ use std::sync::Arc;
 use crate::cluster_image::{ClusterImage, ImageChange};
 use crate::cluster_level::{ClusterLevel, Gated};
 use crate::epoch::LeaderEpoch;
-use crate::facts::{BalancerMode, Fact};
+use crate::facts::{BalancerMode, Changed, Fact};
 use crate::id::{BrokerId, ControllerId, RaftGroupId, ReplicaId, TopicId};
 use crate::members::MemberId;
 use crate::mirror::{Mirror, MirrorState, OwnedMirrorTopic};
 use crate::recovery::{PartitionPast, Recovery, RecoverySource};
 use crate::resource_configs::{Configs, Resource, ResourceKind, VALUE};
 
-// Names of resources of the cluster. The last five are followed by '/' and what they are about.
+// Names of resources of the cluster. The last six are followed by '/' and what they are about.
 const LEVEL: &str = "level";
 const FOUNDING: &str = "founding";
 const SECURITY_REVISION: &str = "security-revision";
@@ -29,6 +29,7 @@ const IP: &str = "ip";
 const EXCLUDED: &str = "balancer-excludes";
 const DECIDED: &str = "decided";
 const DECIDED_GROUP: &str = "decided-group";
+const CHANGED: &str = "changed";
 
 // Names of configs.
 const TOPIC: &str = "topic";
@@ -167,6 +168,9 @@ impl Fact {
             Self::DecidedGroup(group, at) => {
                 cluster(&format!("{DECIDED_GROUP}/{group}"), single(Some(at)))
             }
+            Self::ChangedAt(item, at) => {
+                cluster(&format!("{CHANGED}/{}", write_changed(item)), single(*at))
+            }
             Self::DeletedTopic(id, name) => {
                 let configs = name.iter().map(|name| (TOPIC.to_owned(), name.clone()));
                 (Kind::DeletedTopic, id.to_string(), configs.collect())
@@ -224,6 +228,14 @@ pub fn is_about_members(resource: &Resource) -> bool {
 
 fn single(value: Option<impl ToString>) -> Configs {
     Configs::from_iter(value.map(|value| (VALUE.to_owned(), value.to_string())))
+}
+
+fn write_changed(item: &Changed) -> String {
+    match item {
+        Changed::TopicConfig(id, name) => format!("topic/{id}/{name}"),
+        Changed::BrokerConfig(broker, name) => format!("broker/{broker}/{name}"),
+        Changed::Voters(group) => format!("voters/{group}"),
+    }
 }
 
 fn write_past(past: &PartitionPast) -> Configs {
@@ -297,7 +309,18 @@ fn guess_of_cluster(name: &str, configs: &Configs) -> Option<Fact> {
         EXCLUDED => Fact::ExcludedTopic(TopicId(parse(about)?), !configs.is_empty()),
         DECIDED => Fact::DecidedTopic(TopicId(parse(about)?), value(configs)?),
         DECIDED_GROUP => Fact::DecidedGroup(about.to_owned(), value(configs)?),
+        CHANGED => Fact::ChangedAt(guess_changed(about)?, value(configs)),
         _ => return None,
+    })
+}
+
+fn guess_changed(about: &str) -> Option<Changed> {
+    let (kind, rest) = about.split_once('/')?;
+    let (owner, name) = rest.split_once('/').unwrap_or((rest, ""));
+    Some(match kind {
+        "topic" => Changed::TopicConfig(TopicId(parse(owner)?), name.to_owned()),
+        "broker" => Changed::BrokerConfig(owner.to_owned(), name.to_owned()),
+        _ => Changed::Voters(RaftGroupId(parse(owner)?)),
     })
 }
 

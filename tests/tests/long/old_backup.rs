@@ -133,6 +133,70 @@ fn a_leader_with_an_empty_disk_applies_no_retention_until_an_operator_decides() 
     cluster.stop();
 }
 
+#[test]
+fn a_broker_that_was_down_brings_back_no_outdated_retention() {
+    let mut cluster = Cluster::start_with("backup-and-late-broker", Options::one_controller());
+    let operator = Operator::of(&cluster);
+    create(&cluster, "raised-after", json!({"retention.ms": "1"}));
+    create(&cluster, "raised-before", json!({"retention.ms": "-1"}));
+    let backup = back_up(&cluster);
+    operator.chronik("topic alter-config raised-before --set retention.ms=1");
+    wait_for_plan(&cluster, Deletions::Running, &[]);
+    cluster.stop_service("broker-3");
+    operator.chronik("topic alter-config raised-before --set retention.ms=-1");
+    wait_for_plan(&cluster, Deletions::Running, &[3]);
+
+    cluster.restore_controller(&backup);
+    wait_for_plan(&cluster, Deletions::Paused, &[3]);
+    operator.chronik("topic alter-config raised-after --set retention.ms=-1");
+    cluster.start_service("broker-3");
+    let plan = wait_for_plan(&cluster, Deletions::Paused, &[]);
+    assert_eq!(plan["topics"][0]["name"], "raised-before", "{plan}");
+    recover_all(&cluster);
+    for topic in ["raised-after", "raised-before"] {
+        let found = cluster
+            .rest()
+            .get(&format!("/v1/topics/{topic}"))
+            .expect("an answer");
+        assert_eq!(found["configs"]["retention.ms"], "-1", "{topic}");
+    }
+    wait_until_cluster_is_healthy(&cluster);
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+#[test]
+fn a_recovery_does_not_undo_a_move_from_after_the_restore() {
+    let options = Options {
+        brokers: 5,
+        ..Options::one_controller()
+    };
+    let mut cluster = Cluster::start_with("move-after-restore", options);
+    let operator = Operator::of(&cluster);
+    create(&cluster, "orders", json!({}));
+    let backup = back_up(&cluster);
+    operator.chronik("topic alter-config orders --set retention.ms=-1");
+    wait_for_plan(&cluster, Deletions::Running, &[]);
+    cluster.restore_controller(&backup);
+    wait_for_plan(&cluster, Deletions::Paused, &[]);
+    operator.chronik("partition reassign orders:0=4,5,1");
+    wait_until_led_by_first(&cluster, "orders", [4, 5, 1]);
+
+    // Now it is under-replicated, and lacks most of the replicas that the brokers remember.
+    cluster.stop_service("broker-1");
+    wait_for("broker 1 to leave the ISR", DEADLINE, || {
+        let partition = cluster.rest().partition("orders", 0)?;
+        holds(!partition.is_healthy(), format!("{partition:?}"))
+    });
+    write(&cluster, "orders", 0, 300);
+    operator.chronik("topic recover orders --yes");
+    cluster.start_service("broker-1");
+    wait_until_led_by_first(&cluster, "orders", [4, 5, 1]);
+    assert_has_all(&cluster, "orders", 300);
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
 #[derive(Clone, Copy, PartialEq)]
 enum Deletions {
     Running,

@@ -70,6 +70,9 @@ pub async fn recover_topics(
                 "no broker has forgotten changes of topic {topic_id}"
             )));
         };
+        if let Some(why) = one.config_conflict(&image).filter(|_| !asked.keep_restored) {
+            return Err(conflict(format!("topic {}: {why}", one.topic.name)));
+        }
         if let Some(name) = &name {
             topic_name::check(name).map_err(ApiError::invalid_request)?;
             if [CONSUMER_OFFSETS, TRANSACTION_STATE].contains(&name.as_str())
@@ -127,6 +130,8 @@ fn describe(
         missing_count: found.forgotten.missing.len(),
         moved_count: found.forgotten.moved.len(),
         configs: found.forgotten.configs.clone(),
-        obstacle: is_taken.then(|| "another topic has this name".to_owned()),
+        obstacle: is_taken
+            .then(|| "another topic has this name".to_owned())
+            .or_else(|| found.config_conflict(image)),
     }
 }

@@ -1,0 +1,67 @@
+//! Records which configs and voters change after a restore.
+//!
+//! Invariant: the recovery of a topic undoes no such change, although the brokers remember an older value.
+
+use std::collections::BTreeSet;
+
+use chronik_types::cluster_image::{ClusterImage, ImageChange, Partition};
+use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::facts::{Changed, Fact};
+use chronik_types::resource_configs::Configs;
+
+/// Records each config that differs between `old` and `new`.
+pub fn record_configs(
+    image: &ClusterImage,
+    [old, new]: [&Configs; 2],
+    item: impl Fn(String) -> Changed,
+    change: &mut ImageChange,
+) {
+    for name in BTreeSet::from_iter(old.keys().chain(new.keys())) {
+        if old.get(name) != new.get(name) {
+            record(image, item(name.clone()), change);
+        }
+    }
+}
+
+/// Records a leader's report that completes a move, or the move back to the backup's replicas. The latter has no
+/// reassignment, but a new replica is in sync only once it votes.
+pub fn record_voters(image: &ClusterImage, [old, new]: [&Partition; 2], change: &mut ImageChange) {
+    let has_moved = old.reassignment.is_some() && new.reassignment.is_none();
+    let has_moved_back = image.deletions_paused_at().is_some()
+        && new.isr.len() == new.replicas.len()
+        && new
+            .replicas
+            .iter()
+            .any(|one| one.incarnation > image.restored_at());
+    let item = Changed::Voters(new.raft_group_id);
+    if (has_moved || has_moved_back) && !image.has_changed(&item, image.restored_at()) {
+        record(image, item, change);
+    }
+}
+
+/// Removes the records of the topics that `change` deletes.
+pub fn forget_deleted(image: &ClusterImage, change: &mut ImageChange) {
+    if change.removed_topics.is_empty() {
+        return;
+    }
+    let topic_ids = BTreeSet::from_iter(&change.removed_topics);
+    let topics = topic_ids.iter().filter_map(|id| image.topic(**id));
+    let partitions = topics.flat_map(|topic| &topic.partitions);
+    let groups = BTreeSet::from_iter(partitions.map(|one| one.raft_group_id));
+    let deleted = image.facts.changed_at.keys().filter(|item| match item {
+        Changed::TopicConfig(id, _) => topic_ids.contains(id),
+        Changed::BrokerConfig(..) => false,
+        Changed::Voters(group) => groups.contains(group),
+    });
+    change
+        .facts
+        .extend(deleted.map(|item| Fact::ChangedAt(item.clone(), None)));
+}
+
+fn record(image: &ClusterImage, item: Changed, change: &mut ImageChange) {
+    if !image.restores.is_empty() && image.level() >= ClusterLevel::V0_3 {
+        change
+            .facts
+            .push(Fact::ChangedAt(item, Some(change.revision)));
+    }
+}
