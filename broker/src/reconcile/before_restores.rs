@@ -12,6 +12,7 @@ use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use chronik_client::{load_image, save_image};
 use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::{BrokerId, TopicId};
 use chronik_types::resource_configs::{Configs, ResourceKind};
 use tracing::warn;
@@ -86,7 +87,7 @@ impl BeforeRestores {
         let is_new = image.is_forgotten(last.revision)
             && self.images.iter().all(|one| one.revision != last.revision);
         if is_new {
-            self.images.push(last);
+            self.images.push(reduced(last));
             self.is_saved = false;
         }
         let (mut outdated, paused) = (BTreeSet::new(), image.paused_topics());
@@ -153,10 +154,21 @@ fn load_all(folder: &Path) -> anyhow::Result<Vec<Arc<ClusterImage>>> {
     Ok(images)
 }
 
-/// An image without topics stays until the operator decides, because it outranks those of brokers that were down.
+/// The image without ACLs, quotas and the like, which no recovery reads.
+fn reduced(mut image: Arc<ClusterImage>) -> Arc<ClusterImage> {
+    let configs = &mut Arc::make_mut(&mut image).resource_configs;
+    for resource in std::mem::take(configs).all() {
+        if matches!(resource.kind, ResourceKind::Broker | ResourceKind::Group) {
+            configs.set(resource);
+        }
+    }
+    image
+}
+
+/// From level 3 on, an image stays even without topics. It outranks that of a broker that returns later.
 fn is_settled(now: &ClusterImage, before: &ClusterImage) -> bool {
     now.is_forgotten(before.revision)
-        && now.deletions_paused_at().is_none()
+        && before.level() < ClusterLevel::V0_3
         && before.topics.is_empty()
         && now.forgotten_groups(before).is_empty()
 }

@@ -4,6 +4,8 @@
 use std::collections::HashSet;
 
 use chronik_proto::v1;
+use chronik_types::cluster_image::{ClusterImage, Topic};
+use chronik_types::facts::{Changed, Fact};
 use chronik_types::id::TopicId;
 use chronik_types::resource_configs::{ALL_BROKERS, Configs, ResourceConfigs};
 use chronik_types::topic_config::tier::MOUNT;
@@ -91,6 +93,9 @@ async fn alter(
             Ok(configs) => configs,
             Err(refused) => return Ok(Err(refused)),
         };
+        if !validate_only && image.deletions_paused_at().is_some() {
+            confirm_unchanged(controller, &image, topic, &configs, changes).await?;
+        }
         if validate_only || configs == topic.configs {
             return Ok(Ok(topic.topic_id));
         }
@@ -108,6 +113,28 @@ async fn alter(
     Err(Status::aborted(
         "other requests keep changing the configs of the topic: try again",
     ))
+}
+
+/// After a restore, setting a config to the value that it has overrules the one that the brokers remember.
+async fn confirm_unchanged(
+    controller: &Controller,
+    image: &ClusterImage,
+    topic: &Topic,
+    next: &Configs,
+    changes: &v1::TopicConfigChanges,
+) -> Result<(), Status> {
+    for name in changes.changes.iter().map(|change| &change.name) {
+        if topic.configs.get(name) == next.get(name) && next.contains_key(name) {
+            let item = Changed::TopicConfig(topic.topic_id, name.clone());
+            let fact = Fact::ChangedAt(item, Some(image.revision));
+            let command = Command::SetResourceConfigs(fact.resource());
+            controller
+                .propose(command)
+                .await
+                .map_err(crate::error::proposal)?;
+        }
+    }
+    Ok(())
 }
 
 /// The configs of a topic after the changes.

@@ -306,7 +306,8 @@ fn a_recovery_keeps_the_configs_and_defaults_that_have_changed_since_the_restore
 fn a_partition_that_has_moved_back_is_not_stranded_by_a_later_failure() {
     let mut backup = cluster();
     Arc::make_mut(&mut backup.image).set_fact(Fact::Level(ClusterLevel::V0_3));
-    let then = backup.image.topics[&topic_id(1)].partitions[0].clone();
+    let mut then = Topic::clone(&backup.image.topics[&topic_id(1)]);
+    then.partitions[0].replicas[2].broker_id = BrokerId(4);
     let mut state = restored(&backup, FLOOR);
     register(&mut state, 1, None);
     for broker_id in [2, 3] {
@@ -315,7 +316,54 @@ fn a_partition_that_has_moved_back_is_not_stranded_by_a_later_failure() {
     for (isr, is_stranded) in [(&[1, 2][..], true), (&[1, 2, 3], false), (&[1, 2], false)] {
         let epoch = partition(&state).partition_epoch;
         assert_eq!(report(&mut state, 1, 2, epoch, isr), accepted());
-        let now = &state.image.topics[&topic_id(1)].partitions[0];
-        assert_eq!(state.image.is_stranded(&then, now), is_stranded, "{isr:?}");
+        let forgotten = state.image.forgotten(&backup.image, &then, None);
+        assert_eq!(forgotten.is_some(), is_stranded, "{isr:?}");
     }
+}
+
+#[test]
+fn the_image_of_a_broker_that_was_down_adds_no_config_that_the_newest_one_contradicts() {
+    let mut old = cluster();
+    Arc::make_mut(&mut old.image).set_fact(Fact::Level(ClusterLevel::V0_3));
+    let set = |state: &mut State, kind, name: &str, pairs: &[(&str, &str)]| {
+        let (name, configs) = (name.to_owned(), configs(pairs));
+        apply(
+            state,
+            Command::SetResourceConfigs(Resource {
+                kind,
+                name,
+                configs,
+            }),
+        );
+    };
+    set(
+        &mut old,
+        ResourceKind::Broker,
+        ALL_BROKERS,
+        &[("log.retention.ms", "-1")],
+    );
+    let state = restored(&old, FLOOR);
+    set_configs(&mut old, &[("retention.ms", "30")]);
+    set(
+        &mut old,
+        ResourceKind::Group,
+        "g",
+        &[("share.auto.offset.reset", "earliest")],
+    );
+    let outdated = ClusterImage::clone(&old.image);
+    set_configs(&mut old, &[("retention.ms", "-1")]);
+    set(
+        &mut old,
+        ResourceKind::Broker,
+        ALL_BROKERS,
+        &[("log.retention.ms", "1")],
+    );
+    set(&mut old, ResourceKind::Group, "g", &[]);
+    let mut newest = ClusterImage::clone(&old.image);
+    newest.remove_topic(topic_id(1));
+
+    let holdings = Holdings::of_images(vec![(BrokerId(1), outdated), (BrokerId(2), newest)]);
+    let plan = find(&state.image, &holdings)[0].recovery(&state.image, &holdings, "t1", false);
+    assert_eq!((plan.topic_id, plan.configs), (topic_id(1), configs(&[])));
+    assert!(holdings.forgotten_groups(&state.image)["g"].is_empty());
 }

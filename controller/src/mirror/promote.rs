@@ -311,17 +311,18 @@ pub(super) fn compare(
 }
 
 /// Only a reversal can make the source read-only. So this looks once more for a producer that had only paused.
+/// Topics that are not among `promoted` may have been failed over on purpose, so they only cause a warning.
 async fn finish(
     switch: &Switch<'_>,
     promoted: &[Member<'_>],
     mut findings: Findings,
 ) -> dto::MirrorSwitch {
     let mut topics = switch.complete().await;
-    let names = BTreeSet::from_iter(promoted.iter().map(|(topic, _)| &*topic.name));
+    let promoted = BTreeSet::from_iter(promoted.iter().map(|(topic, _)| &*topic.name));
     let last_look = async {
         let mirror = find(&switch.controller.image(), switch.name).ok()?;
         let source = Source::of_running(switch.controller, mirror).ok()?;
-        let names = Vec::from_iter(names.iter().copied());
+        let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
         Some(
             source
                 .ends(&source.metadata(Some(&names)).await.ok()?)
@@ -334,7 +335,7 @@ async fn finish(
         .flatten()
         .unwrap_or_default();
     let survey = switch.survey().await;
-    for topic in topics.iter_mut().filter(|one| names.contains(&*one.name)) {
+    for topic in &mut topics {
         let local = survey.image.topic_by_name(&topic.name);
         for one in &mut topic.partitions {
             let index = PartitionIndex(one.partition);
@@ -345,7 +346,9 @@ async fn finish(
                     "lag-unknown",
                     "it is unknown whether the source took records after the switch",
                 ),
-                Some((there, here)) if *there > here.high_watermark => {
+                Some((there, here))
+                    if *there > here.high_watermark && promoted.contains(&*topic.name) =>
+                {
                     one.source_end_offset = Some(*there);
                     one.lag_offsets = Some(there.saturating_sub(here.copied_end_offset));
                     (

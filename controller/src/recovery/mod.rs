@@ -12,7 +12,7 @@ use chronik_client::rpc;
 use chronik_proto::{uuid_bytes, v1};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, RaftGroupId};
-use chronik_types::resource_configs::Configs;
+use chronik_types::resource_configs::{Configs, ResourceKind};
 use chronik_types::topic_name::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use futures::future::join_all;
 use tonic::Status;
@@ -66,7 +66,7 @@ impl Holdings {
         };
         let brokers: Vec<BrokerId> = image.brokers.keys().copied().collect();
         let answers = join_all(brokers.clone().into_iter().map(ask)).await;
-        let mut holdings = Self::default();
+        let (mut holdings, mut all_images) = (Self::default(), Vec::new());
         for (broker_id, answer) in brokers.into_iter().zip(answers) {
             let Some((logs, images)) = answer else {
                 holdings.unreachable.push(broker_id);
@@ -76,14 +76,29 @@ impl Holdings {
                 .into_iter()
                 .map(|log| (RaftGroupId(log.raft_group_id), log));
             holdings.logs.insert(broker_id, logs.collect());
-            holdings
-                .images
-                .extend(images.into_iter().map(|image| (broker_id, image)));
+            all_images.extend(images.into_iter().map(|image| (broker_id, image)));
         }
+        holdings.images = Self::of_images(all_images).images;
         holdings
-            .images
-            .sort_by_key(|(_, image)| std::cmp::Reverse(image.revision));
-        holdings
+    }
+
+    /// Holdings without logs. The images may be in any order.
+    pub fn of_images(mut images: Vec<(BrokerId, ClusterImage)>) -> Self {
+        images.sort_by_key(|(_, image)| image.revision);
+        let mut older = Self::default();
+        for history in images.chunk_by_mut(|one, other| one.1.restores == other.1.restores) {
+            for (_, image) in &mut *history {
+                topics::complete(image, &older);
+            }
+            older.images.splice(..0, history.iter().rev().cloned());
+        }
+        older
+    }
+
+    fn newest_in_history_of<'a>(&'a self, image: &'a ClusterImage) -> &'a ClusterImage {
+        let mut all = self.images.iter().map(|(_, one)| one);
+        all.find(|one| one.restores == image.restores)
+            .unwrap_or(image)
     }
 
     pub fn logs_of(&self, group: RaftGroupId) -> impl Iterator<Item = (BrokerId, &v1::HeldLog)> {
@@ -99,7 +114,11 @@ impl Holdings {
     ) -> BTreeMap<&'a str, &'a Configs> {
         let oldest_first = self.images.iter().rev();
         oldest_first
-            .flat_map(|(_, before)| image.forgotten_groups(before))
+            .flat_map(|(_, before)| {
+                let newest = &self.newest_in_history_of(before).resource_configs;
+                let groups = image.forgotten_groups(before).into_keys();
+                groups.map(|group| (group, newest.get(ResourceKind::Group, group)))
+            })
             .collect()
     }
 

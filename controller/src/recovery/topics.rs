@@ -3,10 +3,12 @@
 //! Invariant: for each topic, the newest image counts. A replica keeps its id only if its broker may have its log.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use chronik_types::cluster_image::{ClusterImage, Partition, Topic};
+use chronik_types::cluster_image::{ClusterImage, ImageChange, Partition, Topic};
 use chronik_types::facts::Fact;
 use chronik_types::forgotten::Forgotten;
+use chronik_types::id::BrokerId;
 use chronik_types::mirror::{Mirror, MirrorTopic};
 use chronik_types::topic_config::check_together;
 
@@ -24,31 +26,18 @@ pub struct ForgottenTopic<'a> {
 pub fn find<'a>(image: &'a ClusterImage, holdings: &'a Holdings) -> Vec<ForgottenTopic<'a>> {
     let mut found = BTreeMap::new();
     for (broker_id, before) in &holdings.images {
-        let mut all = holdings.images.iter().map(|(_, one)| one);
-        let newest = all
-            .find(|one| one.restores == before.restores)
-            .unwrap_or(before);
+        let newest = holdings.newest_in_history_of(before);
         for topic in before.topics.values() {
             if !found.contains_key(&topic.topic_id)
-                && image.forgotten(before, topic, Some(*broker_id)).is_some()
+                && let Some(forgotten) = image.forgotten(before, topic, Some(*broker_id))
             {
-                // A broker that was down remembers changes that may have been undone. A newer image then lacks the
-                // topic, because it agrees with the controllers. The topic is still listed, so that it gets a decision.
-                let newer = newest.topic(topic.topic_id).or(image.topic(topic.topic_id));
-                let (before, topic) = match newer {
-                    Some(newer) if before.revision < newest.revision => (newest, newer),
-                    _ => (before, topic),
+                let one = ForgottenTopic {
+                    before,
+                    topic,
+                    forgotten,
                 };
-                let forgotten = image
-                    .forgotten(before, topic, Some(*broker_id))
-                    .unwrap_or_default();
-                found.insert(
-                    topic.topic_id,
-                    ForgottenTopic {
-                        before,
-                        topic,
-                        forgotten,
-                    },
+                found.extend(
+                    updated(one, image, newest, *broker_id).map(|one| (topic.topic_id, one)),
                 );
             }
         }
@@ -56,6 +45,64 @@ pub fn find<'a>(image: &'a ClusterImage, holdings: &'a Holdings) -> Vec<Forgotte
     let mut found: Vec<_> = found.into_values().collect();
     found.sort_by(|one, other| one.topic.name.cmp(&other.topic.name));
     found
+}
+
+/// A broker that was down remembers changes that may be undone in `newest`. A topic that still exists is listed even if
+/// no change is left, because that broker waits for a decision.
+fn updated<'a>(
+    older: ForgottenTopic<'a>,
+    image: &'a ClusterImage,
+    newest: &'a ClusterImage,
+    broker_id: BrokerId,
+) -> Option<ForgottenTopic<'a>> {
+    if older.before.revision == newest.revision {
+        return Some(older);
+    }
+    let remembered = newest.topic(older.topic.topic_id);
+    let Some(topic) = remembered.or(image.topic(older.topic.topic_id)) else {
+        let is_deleted = older
+            .partitions()
+            .any(|one| newest.is_deleted(one.raft_group_id));
+        return (!is_deleted).then_some(older);
+    };
+    let mut forgotten = image
+        .forgotten(newest, topic, Some(broker_id))
+        .unwrap_or_default();
+    if remembered.is_none() {
+        // The newest image agrees with the controllers, so only a default of this one broker can be left.
+        forgotten
+            .configs
+            .retain(|name, value| older.forgotten.configs.get(name) == Some(value));
+    }
+    Some(ForgottenTopic {
+        before: newest,
+        topic,
+        forgotten,
+    })
+}
+
+/// Adds to the topics of `image` what it had forgotten itself, if the next restore came before the operator's decision.
+pub(super) fn complete(image: &mut ClusterImage, older: &Holdings) {
+    let mut change = ImageChange {
+        revision: image.revision,
+        ..ImageChange::default()
+    };
+    for one in find(image, older) {
+        if let Some(present) = image.topic(one.topic.topic_id)
+            && image.is_forgotten(one.before.revision)
+        {
+            let plan = one.recovery(image, older, &present.name, false);
+            let all = present.partitions.iter().cloned().chain(plan.partitions);
+            let partitions = BTreeMap::from_iter(all.map(|one| (one.partition, one)));
+            change.facts.extend(plan.facts);
+            change.topics.push(Arc::new(Topic {
+                configs: plan.configs,
+                partitions: partitions.into_values().collect(),
+                ..Topic::clone(present)
+            }));
+        }
+    }
+    image.apply(change);
 }
 
 impl ForgottenTopic<'_> {

@@ -51,9 +51,6 @@ impl ClusterImage {
     /// Whether `now` cannot move back by itself from `then`, its state before a restore. A leader from before the
     /// restore reports itself even if the majority of its voters is no longer assigned. An only replica is in sync then.
     pub fn is_stranded(&self, then: &Partition, now: &Partition) -> bool {
-        if self.has_changed(&Changed::Voters(then.raft_group_id), self.restored_at()) {
-            return false;
-        }
         let staying = then
             .replicas
             .iter()
@@ -119,7 +116,7 @@ impl ClusterImage {
         for partition in &topic.partitions {
             match present.and_then(|present| present.partition(partition.partition)) {
                 None => forgotten.missing.push(partition.partition),
-                Some(now) if self.has_forgotten_move(partition, now) => {
+                Some(now) if self.has_forgotten_move(before.revision, partition, now) => {
                     forgotten.moved.push(partition.partition)
                 }
                 Some(_) => {}
@@ -194,11 +191,18 @@ impl ClusterImage {
             .collect()
     }
 
-    fn has_forgotten_move(&self, then: &Partition, now: &Partition) -> bool {
+    /// `then` is from an image with this revision.
+    fn has_forgotten_move(&self, revision: u64, then: &Partition, now: &Partition) -> bool {
         let was_recovered_since = self
             .recovery(now.raft_group_id)
-            .is_some_and(|recovery| recovery.first_voter.incarnation >= self.restored_at());
-        self.is_stranded(then, now) && place(then) != place(now) && !was_recovered_since
+            .is_some_and(|recovery| recovery.first_voter.incarnation > revision);
+        let is_leaving = now.active_reassignment().is_some_and(|moving| {
+            place(then) == (now.raft_group_id, moving.original.iter().copied().collect())
+        });
+        let has_left = self.has_changed(&Changed::Voters(then.raft_group_id), revision);
+        self.is_stranded(then, now)
+            && place(then) != place(now)
+            && !(was_recovered_since || is_leaving || has_left)
     }
 }
 
@@ -209,7 +213,7 @@ fn place(partition: &Partition) -> (RaftGroupId, BTreeSet<BrokerId>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster_image::Restore;
+    use crate::cluster_image::{Reassignment, ReassignmentCause, Restore};
     use crate::facts::Fact;
     use crate::id::ReplicaId;
 
@@ -244,12 +248,37 @@ mod tests {
         let mut disk_lost = on(&[1, 2, 3]);
         disk_lost.replicas[1].incarnation = 11;
         assert!(image.is_stranded(&on(&[1, 2, 5]), &disk_lost));
+    }
 
-        let moved_since = on(&[1]);
+    #[test]
+    fn a_move_from_after_any_later_restore_is_not_forgotten() {
+        let mut image = ClusterImage::default();
+        image.set_fact(Fact::Level(ClusterLevel::V0_3));
+        for (backup_revision, revision) in [(2, 10), (12, 20)] {
+            image.restores.push(Restore {
+                backup_revision,
+                revision,
+            });
+        }
+        let (then, now) = (on(&[2]), on(&[1]));
         image.set_fact(Fact::ChangedAt(
-            Changed::Voters(moved_since.raft_group_id),
+            Changed::Voters(now.raft_group_id),
             Some(11),
         ));
-        assert!(!image.is_stranded(&on(&[2]), &moved_since));
+        assert!(!image.has_forgotten_move(5, &then, &now));
+        assert!(image.has_forgotten_move(15, &then, &now));
+
+        let mut moving = Partition {
+            leader: None,
+            ..on(&[1, 2])
+        };
+        assert!(image.has_forgotten_move(15, &then, &moving));
+        moving.reassignment = Some(Box::new(Reassignment {
+            target: vec![BrokerId(1)],
+            original: vec![BrokerId(2)],
+            active: true,
+            cause: ReassignmentCause::Request,
+        }));
+        assert!(!image.has_forgotten_move(15, &then, &moving));
     }
 }

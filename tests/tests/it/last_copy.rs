@@ -363,7 +363,11 @@ fn a_share_group_keeps_the_configs_that_a_restored_backup_lacks() {
     });
     wait_for_health(&cluster, r#""healthy": true"#);
     let images = cluster.data_dir().join("broker-1/before-restores");
-    assert_eq!(fs::read_dir(images).unwrap().count(), 0);
+    let topic_counts = fs::read_dir(images).unwrap().map(|folder| {
+        let image = chronik_client::load_image(&folder.unwrap().path());
+        image.unwrap().unwrap().topics.len()
+    });
+    assert_eq!(Vec::from_iter(topic_counts), [0]);
     cluster.stop();
 }
 

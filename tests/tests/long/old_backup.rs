@@ -139,21 +139,31 @@ fn a_broker_that_was_down_brings_back_no_outdated_retention() {
     let operator = Operator::of(&cluster);
     create(&cluster, "raised-after", json!({"retention.ms": "1"}));
     create(&cluster, "raised-before", json!({"retention.ms": "-1"}));
+    create(&cluster, "set-again", json!({"retention.ms": "-1"}));
     let backup = back_up(&cluster);
+    create(&cluster, "deleted", json!({}));
     operator.chronik("topic alter-config raised-before --set retention.ms=1");
+    operator.chronik("topic alter-config set-again --set retention.ms=1");
     wait_for_plan(&cluster, Deletions::Running, &[]);
     cluster.stop_service("broker-3");
     operator.chronik("topic alter-config raised-before --set retention.ms=-1");
+    operator.chronik("topic delete deleted --yes");
     wait_for_plan(&cluster, Deletions::Running, &[3]);
 
     cluster.restore_controller(&backup);
     wait_for_plan(&cluster, Deletions::Paused, &[3]);
     operator.chronik("topic alter-config raised-after --set retention.ms=-1");
+    operator.chronik("topic alter-config set-again --set retention.ms=-1");
+    let plan = wait_for_plan(&cluster, Deletions::Paused, &[3]);
+    assert_eq!(plan["topics"], json!([]));
+    operator.chronik("topic recover --all --keep-restored --yes");
+
     cluster.start_service("broker-3");
-    let plan = wait_for_plan(&cluster, Deletions::Paused, &[]);
+    let plan = wait_for_plan(&cluster, Deletions::Running, &[]);
     assert_eq!(plan["topics"][0]["name"], "raised-before", "{plan}");
     recover_all(&cluster);
-    for topic in ["raised-after", "raised-before"] {
+    operator.chronik("broker delete-kept-logs 3 --all --yes");
+    for topic in ["raised-after", "raised-before", "set-again"] {
         let found = cluster
             .rest()
             .get(&format!("/v1/topics/{topic}"))
@@ -162,6 +172,31 @@ fn a_broker_that_was_down_brings_back_no_outdated_retention() {
     }
     wait_until_cluster_is_healthy(&cluster);
     cluster.assert_no_panic();
+    cluster.stop();
+}
+
+#[test]
+fn a_second_restore_before_the_decision_hides_nothing_that_the_first_has_forgotten() {
+    let mut cluster = Cluster::start_with("restored-twice", Options::one_controller());
+    let operator = Operator::of(&cluster);
+    create(&cluster, "orders", json!({"retention.ms": "1"}));
+    let backup = back_up(&cluster);
+    for (config, deletions) in [
+        ("retention.ms=-1", Deletions::Running),
+        ("max.message.bytes=5000", Deletions::Paused),
+    ] {
+        operator.chronik(&format!("topic alter-config orders --set {config}"));
+        wait_for_plan(&cluster, deletions, &[]);
+        cluster.restore_controller(&backup);
+        wait_for_plan(&cluster, Deletions::Paused, &[]);
+    }
+    recover_all(&cluster);
+    let topic = cluster.rest().get("/v1/topics/orders").expect("an answer");
+    assert_eq!(
+        topic["configs"],
+        json!({"retention.ms": "-1", "max.message.bytes": "5000"})
+    );
+    wait_until_cluster_is_healthy(&cluster);
     cluster.stop();
 }
 

@@ -165,6 +165,18 @@ fn a_repeated_promotion_looks_at_the_source_again() {
 }
 
 #[test]
+fn a_promotion_warns_if_the_source_of_an_earlier_stage_has_grown() {
+    let (east, west) = start_pair("earlier", Options::smallest());
+    create_topic(&east, "first", 1);
+    create_mirror(&east, &west, "--topics *");
+    run(&west, "mirror wait standby");
+    run(&west, "mirror failover standby --topics first --yes");
+    numbered::write(&east, "first", 0, 1);
+    let output = run(&west, "mirror promote standby --yes");
+    assert!(output.contains("the source has grown"), "{output}");
+}
+
+#[test]
 fn a_standby_keeps_its_patterns_and_acls_through_a_failback_in_stages() {
     let (east, west) = start_pair("staged-failback", Options::smallest());
     for topic in ["t1", "t2", "t3"] {
