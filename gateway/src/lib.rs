@@ -57,6 +57,8 @@ mod program;
 #[cfg(test)]
 mod testing;
 
+pub use addresses::broker_address;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

@@ -11,7 +11,7 @@ mod view;
 use std::fmt;
 use std::sync::Arc;
 
-pub use template::Template;
+pub use template::{Template, broker_address};
 pub use view::View;
 
 const ONE_NODE: &str = "one-node";

@@ -2,10 +2,12 @@
 //!
 //! Invariant: only addresses of the cluster's own members are tried, and nothing is sent to them.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use chronik_rest_types::{Controllers, Gateways};
+use chronik_gateway::broker_address;
+use chronik_rest_types::{Brokers, Controllers, Gateways};
 use reqwest::Url;
 use tokio::net::TcpStream;
 
@@ -13,20 +15,26 @@ use super::{Finding, Status};
 use crate::rest::{RestClient, RestError, is_loopback};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// Keeps a large cluster below the limit of open files.
+const ATTEMPTS_MAX: usize = 128;
 const ADVICE: &str = "If this machine should reach that port, check that the service runs, the address that it \
     advertises, DNS and firewalls.";
 
 pub async fn check(client: &RestClient) -> Result<Vec<Finding>, RestError> {
     let mut ports = Vec::new();
+    let brokers = client.get::<Brokers>("/v1/brokers").await?.body.brokers;
+    let mut templates = BTreeSet::new();
     for gateway in client.get::<Gateways>("/v1/gateways").await?.body.gateways {
         let name = format!("gateway {}", gateway.gateway_id);
         for endpoint in gateway.endpoints {
-            let address = match endpoint.host.parse() {
-                Ok(address) => SocketAddr::new(address, endpoint.port).to_string(),
-                Err(_) => format!("{}:{}", endpoint.host, endpoint.port),
-            };
-            ports.push((name.clone(), address));
+            ports.push((name.clone(), address(&endpoint.host, endpoint.port)));
         }
+        templates.extend(
+            gateway
+                .broker_addresses
+                .into_iter()
+                .filter_map(|one| one.value),
+        );
         let url = gateway.rest_url.and_then(|url| Url::parse(&url).ok());
         ports.extend(url.and_then(|url| {
             Some((
@@ -34,6 +42,12 @@ pub async fn check(client: &RestClient) -> Result<Vec<Finding>, RestError> {
                 format!("{}:{}", url.host()?, url.port_or_known_default()?),
             ))
         }));
+    }
+    for template in &templates {
+        for id in brokers.iter().map(|broker| broker.broker_id) {
+            let found = broker_address(template, id).map(|(host, port)| address(&host, port));
+            ports.extend(found.map(|address| (format!("broker {id}"), address)));
+        }
     }
     let controllers = client
         .get::<Controllers>("/v1/controllers")
@@ -49,14 +63,21 @@ pub async fn check(client: &RestClient) -> Result<Vec<Finding>, RestError> {
             )
         }));
     }
-    let attempts = ports
-        .into_iter()
-        .map(|(name, address)| tokio::spawn(connect(name, address, client.is_local())));
+    let start = |(name, address)| tokio::spawn(connect(name, address, client.is_local()));
     let mut findings = Vec::new();
-    for attempt in Vec::from_iter(attempts) {
-        findings.push(attempt.await.expect("an attempt does not panic"));
+    for part in ports.chunks(ATTEMPTS_MAX) {
+        for attempt in Vec::from_iter(part.iter().cloned().map(start)) {
+            findings.push(attempt.await.expect("an attempt does not panic"));
+        }
     }
     Ok(findings)
+}
+
+fn address(host: &str, port: u16) -> String {
+    match host.parse() {
+        Ok(ip) => SocketAddr::new(ip, port).to_string(),
+        Err(_) => format!("{host}:{port}"),
+    }
 }
 
 async fn connect(name: String, address: String, is_local: bool) -> Finding {

@@ -42,8 +42,11 @@ fn a_secured_cluster_is_checked_and_its_bundle_has_no_secrets() {
             "open-files",
             "reach",
         ];
+        let is_of_broker = |one: &Value| one["check"] == "reach" && one["subject"] == "broker 1";
         holds(
-            checks == all.into() && findings.iter().all(is_fine),
+            checks == all.into()
+                && findings.iter().any(is_of_broker)
+                && findings.iter().all(is_fine),
             format!("{findings:?}"),
         )
     });
