@@ -57,8 +57,6 @@ mod program;
 #[cfg(test)]
 mod testing;
 
-pub use addresses::broker_address;
-
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,6 +93,7 @@ use metadata_cache::MetadataCache;
 use metrics::Metrics;
 use services::Services;
 
+pub use addresses::broker_address;
 pub use config::MEMORY_NEEDS;
 pub use program::run;
 
