@@ -48,7 +48,6 @@ use uuid::Uuid;
 use crate::config::timing::LinkTiming;
 use crate::disk::folder::DataFolder;
 use crate::metrics::BrokerMetrics;
-use crate::replica::raft::config::Vote;
 use crate::replica::{OpenError, Replica, ReplicaOptions};
 use crate::throttle::{Throttle, Ticket};
 
@@ -79,9 +78,10 @@ const NUDGES_MAX: usize = 65_536;
 pub struct Behind {
     pub group: RaftGroupId,
     pub leader: ReplicaId,
-    /// The leader's vote.
-    pub vote: Vote,
+    /// The leader's term.
+    pub term: u64,
 }
+
 /// Maximum number of brokers to which this one keeps links.
 const PEERS_MAX: usize = 10_000;
 

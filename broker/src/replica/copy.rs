@@ -1,8 +1,7 @@
 //! Copies a partition's whole log to another replica: the segment files, and the replica state as of their end.
 //!
-//! Invariant: a copy contains only committed entries, and its state is as of its last entry. The receiver installs it
-//! only through Raft's `install_snapshot`, and only if its own log ends before the copy. So it loses no entry that it
-//! acknowledged.
+//! Invariant: a copy contains only committed entries, and its state is as of its last entry. It replaces a log only if
+//! that has no later entries of the same history, so the receiver loses no entry that it acknowledged.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,13 +9,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chronik_storage::versioned::DecodeError;
-use chronik_storage::{Export, Installer, PartitionLog, StorageError};
+use chronik_storage::{Export, Installer, StorageError};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Replica;
 use super::raft::applied::Applied;
-use super::raft::config::{LogId, PartitionSnapshot, SnapshotMeta, Vote};
+use super::raft::config::LogId;
 use super::raft::{codec, log_store};
 use crate::disk::blocking;
 
@@ -40,8 +39,10 @@ pub enum CopyError {
     Mismatch { manifest: u64, state: Option<u64> },
     #[error("a task was cancelled")]
     Cancelled,
-    #[error("raft refused the copy: {0}")]
-    Raft(String),
+    #[error("the replica has not applied entry {0} yet")]
+    Behind(LogId),
+    #[error("the replica is closed")]
+    Closed,
 }
 
 /// A copy of this replica's log that other replicas can read.
@@ -72,67 +73,33 @@ impl Offer {
 pub struct Fetched {
     installer: Installer,
     applied: Applied,
+    last_log_id: LogId,
 }
 
 impl Fetched {
     /// `state` was sent with the manifest of the copy, which ends at `last_index`.
     pub fn new(installer: Installer, state: &[u8], last_index: u64) -> Result<Fetched, CopyError> {
         let applied = Applied::decode(state)?;
-        let state = applied.log_id.map(|log_id| log_id.index);
-        if state != Some(last_index) {
-            return Err(CopyError::Mismatch {
+        match applied.log_id {
+            Some(last_log_id) if last_log_id.index == last_index => Ok(Fetched {
+                installer,
+                applied,
+                last_log_id,
+            }),
+            other => Err(CopyError::Mismatch {
                 manifest: last_index,
-                state,
-            });
+                state: other.map(|log_id| log_id.index),
+            }),
         }
-        Ok(Fetched { installer, applied })
-    }
-
-    /// Replaces the log with the copy. Blocks until the change is durable.
-    pub(super) fn install(self, log: &PartitionLog) -> Result<Applied, StorageError> {
-        let last_index = self.applied.log_id.map_or(0, |log_id| log_id.index);
-        if log
-            .last_entry_id()
-            .is_some_and(|(last, _)| last >= last_index)
-        {
-            // The log has reached the copy's end by itself, so keep it. Up to there it matches the copy, or Raft would
-            // have truncated it, and the entries after it were acknowledged.
-            log.set_committed(last_index);
-        } else {
-            self.installer
-                .commit(self.applied.encode(log.level().get()))?;
-        }
-        Ok(self.applied)
     }
 }
 
-impl std::fmt::Debug for Fetched {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "copy up to {:?}", self.applied.log_id)
-    }
-}
-
-/// A copy that was not installed.
-pub struct Refused {
-    pub error: CopyError,
-    /// The copy's files, unless the log has taken them over.
-    pub installer: Option<Installer>,
-}
-
-impl Refused {
-    fn of(error: CopyError, fetched: Option<Fetched>) -> Refused {
-        let installer = fetched.map(|fetched| fetched.installer);
-        Refused { error, installer }
-    }
-}
-
-/// The copies that this replica provides or has fetched.
+/// The copy that this replica provides.
 #[derive(Default)]
 pub struct Copies {
     offer: Mutex<Option<Arc<Offer>>>,
     /// Held while a copy is made.
     making: tokio::sync::Mutex<()>,
-    fetched: Mutex<Option<Fetched>>,
 }
 
 impl Copies {
@@ -145,12 +112,6 @@ impl Copies {
         let offer = self.offer.lock();
         let offer = offer.as_ref()?;
         (Instant::now() < offer.expires_at()).then(|| offer.clone())
-    }
-
-    /// The fetched copy that Raft is installing, if it ends at `last_log_id`.
-    pub(super) fn take_fetched(&self, last_log_id: Option<LogId>) -> Option<Fetched> {
-        let fetched = self.fetched.lock().take();
-        fetched.filter(|fetched| fetched.applied.log_id == last_log_id)
     }
 
     /// Releases the copy once it was not read for `OFFER_TTL`. Runs as a task until then.
@@ -178,13 +139,13 @@ impl Copies {
 
 impl Replica {
     /// Returns the copy that other replicas are already reading, or a new one of all applied entries. A new one has to
-    /// wait until entries in memory are written to segments.
-    pub async fn offer_copy(&self) -> Result<Arc<Offer>, CopyError> {
+    /// wait until entries in memory are written to segments. The copy does not end before `end_min`.
+    pub async fn offer_copy(&self, end_min: Option<LogId>) -> Result<Arc<Offer>, CopyError> {
         let _one = self.state.copies.making.lock().await;
         // An offer falls behind the purge point when this replica installs a later copy itself. A receiver could not
         // continue from its end, and would keep it alive by asking again.
         let purged = log_store::purged(self.log());
-        let is_usable = |offer: &Arc<Offer>| Some(offer.last_log_id) >= purged;
+        let is_usable = |offer: &Arc<Offer>| Some(offer.last_log_id) >= purged.max(end_min);
         if let Some(offer) = self.state.copies.current().filter(is_usable) {
             offer.touch();
             return Ok(offer);
@@ -192,6 +153,9 @@ impl Replica {
         for _ in 0..OFFER_ATTEMPTS {
             let applied = self.state.snapshot();
             let last_log_id = applied.log_id.ok_or(CopyError::Empty)?;
+            if let Some(end_min) = end_min.filter(|end_min| *end_min > last_log_id) {
+                return Err(CopyError::Behind(end_min));
+            }
             // The receiver reads the rest from the bucket.
             let from = applied
                 .tier
@@ -239,41 +203,58 @@ impl Replica {
         }
     }
 
-    /// Has Raft install a copy on behalf of the leader with `vote`. Afterwards the replica's log is the copy, or had
-    /// already reached its end by itself.
-    pub async fn install_copy(&self, vote: Vote, fetched: Fetched) -> Result<(), Refused> {
-        let Some(last_log_id) = fetched.applied.log_id else {
-            return Err(Refused::of(CopyError::Empty, None));
-        };
-        // openraft panics if the copy ends in a newer term than the leader's.
-        if codec::term(&last_log_id) > vote.leader_id.term {
-            let error = CopyError::Raft("there is a newer leader".to_owned());
-            return Err(Refused::of(error, Some(fetched)));
+    /// Whether a copy that ends at `end` may replace this log, and improves it: the log lacks that entry, or ends with
+    /// it and is damaged.
+    pub fn needs_copy(&self, end: &LogId) -> bool {
+        let log = self.log();
+        if self.engine().last_log_id() == Some(*end) {
+            return log.is_damaged();
         }
-        let meta = SnapshotMeta {
-            last_log_id: Some(last_log_id),
-            last_membership: fetched.applied.membership.clone(),
-        };
-        let raft = match self.engine().wake().await {
-            Ok(raft) => raft,
-            Err(error) => {
-                let error = CopyError::Raft(error.to_string());
-                return Err(Refused::of(error, Some(fetched)));
-            }
-        };
-        *self.state.copies.fetched.lock() = Some(fetched);
-        let snapshot = PartitionSnapshot {
-            meta,
-            snapshot: Bytes::new(),
-        };
-        let response = raft.install_full_snapshot(vote, snapshot).await;
-        let left = self.state.copies.fetched.lock().take();
-        let error = match response {
-            Ok(response) if response.vote <= vote => return Ok(()),
-            Ok(_) => CopyError::Raft("there is another leader".to_owned()),
-            Err(fatal) => CopyError::Raft(fatal.to_string()),
-        };
-        Err(Refused::of(error, left))
+        let is_purged = log_store::purged(log).is_some_and(|purged| purged.index > end.index);
+        !is_purged && log.term_at(end.index).ok().flatten() != Some(codec::term(end))
+    }
+
+    /// Replaces the log and the state with a copy from a replica that has seen `term`. Returns false if the log no
+    /// longer needs the copy.
+    ///
+    /// Raft takes no part in that, because it cannot start over a log whose unapplied entries are damaged. Its rule for
+    /// snapshots still holds: the replica first moves to the sender's term, and so refuses every leader whose log may
+    /// lack the copied entries.
+    pub async fn install_copy(
+        self: &Arc<Self>,
+        term: u64,
+        fetched: Fetched,
+    ) -> Result<bool, CopyError> {
+        if !self.needs_copy(&fetched.last_log_id) {
+            return Ok(false);
+        }
+        let term = term.max(codec::term(&fetched.last_log_id));
+        let install = self.clone().replace_log(fetched);
+        let installed = self.engine().without_instance(term, install).await;
+        let is_installed = installed.ok_or(CopyError::Closed)??;
+        // The leader's next message would open Raft too, so a failure can wait until then.
+        drop(self.wake().await);
+        Ok(is_installed)
+    }
+
+    async fn replace_log(self: Arc<Self>, fetched: Fetched) -> Result<bool, CopyError> {
+        let Fetched {
+            installer,
+            applied,
+            last_log_id,
+        } = fetched;
+        // The log may have grown until the instance was closed.
+        if !self.needs_copy(&last_log_id) {
+            return Ok(false);
+        }
+        let began = Instant::now();
+        let state = applied.encode(self.log.level().get());
+        let committed = blocking::run(self.log(), move |_| installer.commit(state)).await;
+        committed.map_err(|_| CopyError::Cancelled)??;
+        self.state.install(applied)?;
+        let took = began.elapsed().as_secs_f64();
+        self.state.metrics.snapshot_install_seconds.observe(took);
+        Ok(true)
     }
 }
 

@@ -8,7 +8,9 @@ use openraft::raft::AppendEntriesRequest;
 use openraft::storage::RaftLogReader;
 use tokio::time::Instant;
 
-use super::raft::log_store;
+use super::copy::CopyError;
+use super::raft::config::{Control, EntryData};
+use super::raft::{codec, log_store};
 use super::{AppendError, Isolation, LogStartError, ReadError, TypeConfig};
 use crate::testing::batches::{idempotent, value};
 use crate::testing::cluster::{Cluster, LIMIT, copy_log};
@@ -33,9 +35,10 @@ async fn wait_for_log_start(cluster: &Cluster, n: usize, offset: i64) {
 }
 
 /// Copies the log of replica 0 to replica 2.
-async fn copy_to_follower(cluster: &Cluster) -> Result<(), String> {
+async fn copy_to_follower(cluster: &Cluster) -> Result<bool, String> {
     let (leader, follower) = (cluster.replica(0), cluster.replica(2));
-    copy_log(leader, follower, cluster.storage(2), leader.vote()).await
+    let term = leader.vote().leader_id.term;
+    copy_log(leader, follower, cluster.storage(2), term).await
 }
 
 #[tokio::test]
@@ -230,15 +233,12 @@ async fn a_copy_of_entries_that_the_replica_already_has_does_no_harm() {
     assert_eq!(follower.high_watermark(), Offset(1));
 
     let opened = follower.engine().opened();
-    copy_to_follower(&cluster).await.unwrap();
-    until("raft has purged what the copy contains", || {
-        log_store::purged(follower.log()) == Some(last)
-    })
-    .await;
-    assert_eq!(follower.engine().opened(), opened, "its raft must not fail");
-    assert_eq!(follower.high_watermark(), Offset(6));
-    assert_eq!(follower.log_start_offset(), Offset(1));
+    assert_eq!(copy_to_follower(&cluster).await, Ok(false));
+    assert_eq!(last_log_id(&follower), Some(last));
+    assert_eq!(follower.engine().opened(), opened, "its raft must go on");
     cluster.router.heal();
+    cluster.wait_for_watermark(2, 6).await;
+    wait_for_log_start(&cluster, 2, 1).await;
     // The replica has the state that belongs to the log, also after a restart.
     cluster.wait_for_followers(0).await;
     cluster.crash(2).await;
@@ -249,11 +249,66 @@ async fn a_copy_of_entries_that_the_replica_already_has_does_no_harm() {
     cluster.stop_all().await;
 }
 
+/// A leader that was cut off has appended more entries than the others have committed since.
+#[tokio::test]
+async fn a_copy_replaces_a_longer_log_of_an_earlier_term() {
+    let mut cluster = Cluster::start(3, 2).await;
+    cluster.ack(0, value("first")).await;
+    cluster.wait_for_followers(0).await;
+    cluster.elect(2).await;
+    cluster.wait_for_followers(2).await;
+    cluster.router.cut(cluster.nodes[2].id);
+    let former = cluster.replica(2).clone();
+    let raft = former.wake().await.unwrap();
+    for _ in 0..10 {
+        let control = EntryData::Control(Control::LogStart(Offset(1)));
+        raft.client_write_ff(control, None).await.unwrap();
+    }
+    drop(raft);
+    cluster.elect(0).await;
+    cluster.ack(0, value("second")).await;
+    let end = last_log_id(cluster.replica(0)).unwrap();
+    until("the former leader has the longer log", || {
+        former.log().durable_index() > Some(end.index)
+    })
+    .await;
+    assert_eq!(copy_to_follower(&cluster).await, Ok(true));
+    assert_eq!(former.vote().leader_id.term, codec::term(&end));
+    assert!(!former.leadership().borrow().is_leader);
+    drop(former);
+    cluster.crash(2).await;
+    cluster.open(2).await;
+    assert_eq!(last_log_id(cluster.replica(2)), Some(end));
+    cluster.router.heal();
+    cluster.ack(0, value("third")).await;
+    cluster.wait_for_watermark(2, 3).await;
+    assert_eq!(cluster.replica(2).log_start_offset(), Offset(0));
+    assert_eq!(cluster.read_all(2).await, cluster.read_all(0).await);
+    cluster.stop_all().await;
+}
+
+#[tokio::test]
+async fn a_copy_that_ends_too_early_is_made_again_or_refused() {
+    let mut cluster = Cluster::start(3, 2).await;
+    cluster.ack(0, value("first")).await;
+    let leader = cluster.replica(0).clone();
+    let earlier = leader.offer_copy(None).await.unwrap().last_log_id;
+    cluster.ack(0, value("second")).await;
+    let end = last_log_id(&leader).unwrap();
+    assert_eq!(leader.offer_copy(None).await.unwrap().last_log_id, earlier);
+    assert_eq!(leader.offer_copy(Some(end)).await.unwrap().last_log_id, end);
+    let later = codec::log_id(codec::term(&end), end.index + 1);
+    let refused = leader.offer_copy(Some(later)).await;
+    assert!(matches!(refused, Err(CopyError::Behind(_))));
+    drop(leader);
+    cluster.stop_all().await;
+}
+
 #[tokio::test]
 async fn a_replica_that_has_installed_a_copy_no_longer_offers_an_earlier_one() {
     let mut cluster = with_a_follower_left_behind().await;
     let follower = cluster.replica(2).clone();
-    let earlier = follower.offer_copy().await.unwrap().last_log_id;
+    let earlier = follower.offer_copy(None).await.unwrap().last_log_id;
     copy_to_follower(&cluster).await.unwrap();
     let last = last_log_id(cluster.replica(0));
     assert!(Some(earlier) < last);
@@ -261,7 +316,10 @@ async fn a_replica_that_has_installed_a_copy_no_longer_offers_an_earlier_one() {
         follower.high_watermark() == Offset(31)
     })
     .await;
-    assert_eq!(Some(follower.offer_copy().await.unwrap().last_log_id), last);
+    assert_eq!(
+        Some(follower.offer_copy(None).await.unwrap().last_log_id),
+        last
+    );
     drop(follower);
     cluster.stop_all().await;
 }

@@ -17,6 +17,9 @@ use tonic::{Request, Response, Status};
 use crate::metrics::BrokerMetrics;
 use crate::replica::Replica;
 use crate::replica::copy::{Offer, parts};
+use crate::replica::raft::codec;
+use crate::replica::raft::config::LogId;
+use crate::replica::recovery::vote_term;
 use crate::replicas::Replicas;
 
 /// Small, so that the messages of clients and of Raft do not wait long behind a chunk.
@@ -68,9 +71,10 @@ impl SegmentsService {
     async fn given(
         replica: &Arc<Replica>,
         rebuild: Option<v1::RebuildFor>,
+        end_min: Option<LogId>,
     ) -> Result<Given, Status> {
         let given = match rebuild {
-            None => replica.offer_copy().await.map(Given::Copy),
+            None => replica.offer_copy(end_min).await.map(Given::Copy),
             Some(rebuild) => {
                 let broker = BrokerId(rebuild.broker_id);
                 let files = replica.files_for(broker, rebuild.upto_index).await;
@@ -91,7 +95,8 @@ impl Segments for SegmentsService {
     ) -> Result<Response<v1::CopyDescription>, Status> {
         let request = request.into_inner();
         let replica = self.replica(request.raft_group_id)?;
-        let given = Self::given(&replica, request.rebuild).await?;
+        let end_min = request.end_min.map(|id| codec::log_id(id.term, id.index));
+        let given = Self::given(&replica, request.rebuild, end_min).await?;
         let manifest = given.export().manifest();
         let ((term, index), state) = match &given {
             Given::Copy(offer) => (parts(&offer.last_log_id), offer.state.clone()),
@@ -105,6 +110,7 @@ impl Segments for SegmentsService {
             manifest: manifest.encode(),
             state,
             is_damaged: replica.log().is_damaged(),
+            term: Some(vote_term(replica.log())),
         }))
     }
 
@@ -118,7 +124,7 @@ impl Segments for SegmentsService {
             v1::read_copy_request::File::Sidecar => SegmentFile::Sidecar,
         };
         let replica = self.replica(request.raft_group_id)?;
-        let given = Self::given(&replica, request.rebuild).await?;
+        let given = Self::given(&replica, request.rebuild, None).await?;
         let segments = &given.export().manifest().segments;
         let segment = segments
             .iter()

@@ -12,6 +12,7 @@ use chronik_broker::peers::Behind;
 use chronik_broker::replica::Replica;
 use chronik_broker::replica::copy::{CopyError, Fetched};
 use chronik_broker::replica::raft::config::LogId;
+use chronik_broker::replica::recovery::vote_term;
 use chronik_broker::replicas::Replicas;
 use chronik_storage::{LogManifest, SegmentFile, Storage};
 use chronik_types::id::{BrokerId, RaftGroupId};
@@ -39,6 +40,7 @@ struct Shared {
 
 struct Files {
     last_log_id: LogId,
+    term: u64,
     manifest: LogManifest,
     state: Bytes,
     /// With the segment, the file and the position of each.
@@ -76,19 +78,16 @@ impl Sources {
             let Some(files) = self.fetch(&behind).await else {
                 continue;
             };
-            let (group, last) = (behind.group, files.last_log_id);
-            let Some(replica) = replicas.get(group).filter(|own| !own.has_entry(&last)) else {
+            let (group, last, term) = (behind.group, files.last_log_id, files.term);
+            let Some(replica) = replicas.get(group).filter(|own| own.needs_copy(&last)) else {
                 continue;
             };
             let installed = match write_files(&storage, group, files) {
-                Ok(fetched) => {
-                    let installed = replica.install_copy(behind.vote, fetched).await;
-                    installed.map_err(|refused| refused.error)
-                }
+                Ok(fetched) => replica.install_copy(term, fetched).await,
                 Err(error) => Err(error),
             };
             event!("a copy of group {group} up to {last} ends with {installed:?}");
-            self.0.lock().installed_count += usize::from(installed.is_ok());
+            self.0.lock().installed_count += usize::from(matches!(installed, Ok(true)));
         }
     }
 
@@ -120,7 +119,7 @@ pub async fn purge_every(interval: Duration, replicas: Replicas) {
 }
 
 async fn read_files(replica: &Replica) -> Result<Files, CopyError> {
-    let offer = replica.offer_copy().await?;
+    let offer = replica.offer_copy(None).await?;
     let manifest = offer.export.manifest().clone();
     let mut chunks = Vec::new();
     for (segment, described) in manifest.segments.iter().enumerate() {
@@ -135,6 +134,7 @@ async fn read_files(replica: &Replica) -> Result<Files, CopyError> {
     }
     Ok(Files {
         last_log_id: offer.last_log_id,
+        term: vote_term(replica.log()),
         manifest,
         state: offer.state.clone(),
         chunks,

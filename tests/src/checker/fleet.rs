@@ -258,7 +258,7 @@ impl Fleet {
 
     /// Number of segment file copies that were installed, from the brokers' logs.
     pub fn copies(&self) -> usize {
-        const MESSAGE: &str = "replica installed a copy of its leader's log";
+        const MESSAGE: &str = "replica installed a copy of";
         let names = self.services.keys();
         names
             .map(|name| self.log(name).matches(MESSAGE).count())

@@ -21,7 +21,7 @@ fn last_field(cluster: &Cluster, broker: &str, message: &str, name: &str) -> Opt
 
 #[test]
 fn a_replica_that_missed_more_than_raft_keeps_copies_files() {
-    const MESSAGE: &str = "replica installed a copy of its leader's log";
+    const MESSAGE: &str = "replica installed a copy of another replica's log";
     let options = Options::one_controller().with_settings("CHRONIK_BROKER_LOG__", &FORGETS_SOON);
     let mut cluster = Cluster::start_with("catch-up", options.with_service_tls());
     let rest = cluster.rest();

@@ -143,7 +143,7 @@ impl InboundPeer {
         self.peers.behind(Behind {
             group: route.group,
             leader: route.from,
-            vote: request.vote,
+            term: request.vote.leader_id.term,
         });
         Answer::Error(peer_error(Code::Behind, "the replica fetches a copy"))
     }

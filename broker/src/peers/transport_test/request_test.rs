@@ -104,7 +104,7 @@ async fn a_replica_behind_the_start_of_the_leaders_log_requests_a_copy() {
     let behind = Behind {
         group: RaftGroupId(5),
         leader: replica(ONE),
-        vote: vote(3, ONE),
+        term: 3,
     };
     assert_eq!(two.behind.recv().await, Some(behind));
 }

@@ -2,7 +2,7 @@
 
 pub(super) mod absences;
 pub mod append_session;
-pub(super) mod applied;
+pub(crate) mod applied;
 pub mod codec;
 pub mod completions;
 pub mod config;

@@ -66,7 +66,7 @@ pub struct ReplicaState {
     pub traces: Arc<Traces>,
     /// Log indexes at certain log sizes, to find how far the log may be purged.
     pub marks: PurgeMarks,
-    /// Copies of the log that other replicas read, or that this replica fetched.
+    /// The copy of the log that other replicas read.
     pub copies: Copies,
     pub rebuilding: Rebuilding,
     pub growth: Arc<Growth>,
@@ -283,13 +283,11 @@ impl ReplicaState {
         Ok(applied.ends())
     }
 
-    /// Installs the state that came with a copy of another replica's log. Saves it at once, because openraft purges the
-    /// log up to that point next, even if the replica kept its own log.
-    fn install(&self, applied: Applied) -> io::Result<()> {
+    /// Installs the state that came with a copy of another replica's log.
+    pub(in crate::replica) fn install(&self, applied: Applied) -> Result<(), StorageError> {
         let (log_id, ends) = (applied.log_id, applied.ends());
         if applied.log_start_offset > self.log.log_start_offset() {
-            self.set_log_start(applied.log_start_offset)
-                .map_err(io::Error::other)?;
+            self.set_log_start(applied.log_start_offset)?;
         }
         *self.tier.lock() = applied.tier;
         *self.applied() = applied;
@@ -440,25 +438,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         }
     }
 
-    /// Replaces the log with files that were fetched before (`copy`).
+    /// Takes over the state alone. Snapshots of other replicas do not come this way, but with their files (`copy`).
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Bytes) -> io::Result<()> {
-        let began = Instant::now();
-        let applied = match self.state.copies.take_fetched(meta.last_log_id) {
-            Some(fetched) => {
-                crate::disk::blocking::run(&self.state.log, move |log| fetched.install(log))
-                    .await
-                    .map_err(io::Error::other)?
-                    .map_err(io::Error::other)?
-            }
-            // The log already has these entries; only the state is missing.
-            None => Applied::decode(&data).map_err(io::Error::other)?,
-        };
+        let applied = Applied::decode(&data).map_err(io::Error::other)?;
         self.unsaved_bytes = 0;
-        *self.told.lock() = Some((meta.clone(), applied.encode(self.state.log.level().get())));
-        self.state.install(applied)?;
-        let took = began.elapsed().as_secs_f64();
-        self.state.metrics.snapshot_install_seconds.observe(took);
-        Ok(())
+        *self.told.lock() = Some((meta.clone(), data));
+        self.state.install(applied).map_err(io::Error::other)
     }
 
     /// The snapshot that a follower needs before it can continue with this log: it reaches at least to the purge point.

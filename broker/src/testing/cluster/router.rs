@@ -209,7 +209,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         }
         let storage = self.router.storage(self.to);
         let storage = storage.ok_or_else(|| unreachable("the follower has stopped".to_owned()))?;
-        let copied = copy_log(&leader, &follower, storage, vote).await;
+        let copied = copy_log(&leader, &follower, storage, vote.leader_id.term).await;
         Err(unreachable(format!("a copy was made: {copied:?}")))
     }
 
@@ -231,12 +231,12 @@ impl RaftNetworkV2<TypeConfig> for Connection {
 /// Copies the leader's log to the follower, as `catch_up` does over the network.
 pub async fn copy_log(
     leader: &Replica,
-    follower: &Replica,
+    follower: &Arc<Replica>,
     storage: Storage,
-    vote: Vote,
-) -> Result<(), String> {
+    term: u64,
+) -> Result<bool, String> {
     let failed = |error: &dyn std::fmt::Display| error.to_string();
-    let offer = leader.offer_copy().await.map_err(|e| failed(&e))?;
+    let offer = leader.offer_copy(None).await.map_err(|e| failed(&e))?;
     let group = follower.group_id();
     let copied = tokio::task::spawn_blocking(move || {
         let manifest = offer.export.manifest().clone();
@@ -262,6 +262,6 @@ pub async fn copy_log(
         .map_err(|e| failed(&e))?;
     let index = offer.last_log_id.index;
     let fetched = Fetched::new(installer, &offer.state, index).map_err(|e| failed(&e))?;
-    let installed = follower.install_copy(vote, fetched).await;
-    installed.map_err(|refused| failed(&refused.error))
+    let installed = follower.install_copy(term, fetched).await;
+    installed.map_err(|e| failed(&e))
 }

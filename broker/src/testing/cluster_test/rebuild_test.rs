@@ -2,16 +2,23 @@
 //! the files are rebuilt automatically.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_proto::v1;
+use chronik_storage::{RealDisk, Storage, StorageConfig};
+use chronik_types::cluster_image::Topic;
+use chronik_types::id::RaftGroupId;
 use chronik_types::offset::Offset;
+use tokio::time::Instant;
 
 use super::client::values;
 use super::harness::{
     BROKERS, Cluster, all_in_sync, all_registered, create_topic, others_lead, preferred_leaders,
     read_log, roll,
 };
+use crate::replica::raft::applied::Applied;
+use crate::testing::cluster::LIMIT;
 use crate::testing::fake_controller::FakeController;
 use crate::testing::wait::{until, wait_for};
 
@@ -69,12 +76,51 @@ impl Cluster {
             roll(&replica).await;
         }
     }
+
+    /// Makes a stopped broker apply its whole log again at the next start, as after a crash before its state was saved.
+    fn forget_replica_state(&self, id: i32) {
+        let data_dir = self.folder.path().join(format!("broker-{id}"));
+        let config = StorageConfig {
+            dir: data_dir.join("storage"),
+            wal_file_size_bytes: 4 * 1024 * 1024,
+            reserve_bytes: Some(0),
+            ..StorageConfig::default()
+        };
+        let level = chronik_client::level_of_data(&data_dir).unwrap();
+        config.level.raise(level);
+        let storage = Storage::open(config, Arc::new(RealDisk)).unwrap();
+        let log = storage.open_log(RaftGroupId(GROUP)).unwrap();
+        assert_eq!(log.purged(), None);
+        log.save_replica_state(0, Applied::default().encode(level));
+        storage.close().unwrap();
+    }
+
+    /// Deletes the records below `offset` on the running brokers, with their files. Raft keeps all later entries.
+    async fn delete_records(&self, leader: i32, offset: i64) {
+        let leader = self.replica_of(leader, GROUP);
+        let raised = leader.raise_log_start(Some(Offset(offset)), Instant::now() + LIMIT);
+        assert_eq!(raised.await, Ok(Offset(offset)));
+        for id in BROKERS.into_iter().filter(|id| *id != DAMAGED) {
+            let log = self.replica_of(id, GROUP).log().clone();
+            until("the deleted segments are gone", || {
+                let first = log.segments().into_iter().next();
+                first.is_none_or(|first| first.next_offset > Offset(offset))
+            })
+            .await;
+        }
+    }
 }
 
 /// Writes a partition with three segments on each broker, led by the broker whose files will be damaged.
 async fn written(cluster: &Cluster, controller: &FakeController) -> Vec<String> {
     all_registered(controller).await;
     create_topic(controller, 1).await;
+    // The records have old timestamps.
+    controller.change(|image| {
+        let mut topic = Topic::clone(image.topic_by_name("t").unwrap());
+        topic.configs.insert("retention.ms".into(), "-1".into());
+        image.put_topic(Arc::new(topic));
+    });
     preferred_leaders(controller).await;
     let mut wrote = Vec::new();
     for _ in 0..3 {
@@ -195,6 +241,75 @@ async fn missing_and_truncated_files_are_rebuilt_after_a_start() {
         all_in_sync(&controller, "the restarted broker is in sync").await;
         all_are_the_same(&cluster, &wrote).await;
     }
+    cluster.end();
+}
+
+/// The damaged replica's Raft cannot start, and the other replicas no longer have the damaged segment. They have
+/// deleted all records, or so few that the leader could still continue the damaged log.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_cannot_apply_its_log_takes_a_copy() {
+    for (deleted, has_leader) in [(31, true), (10, true), (10, false)] {
+        let (mut cluster, controller) = Cluster::start().await;
+        let mut wrote = written(&cluster, &controller).await;
+        cluster.stop_in_order(DAMAGED).await;
+        cluster.forget_replica_state(DAMAGED);
+        damage(&cluster.files(DAMAGED, "log")[0], Damage::Flip);
+        wrote.push("meanwhile".to_owned());
+        let leader = cluster.produce(GROUP, "meanwhile").await;
+        roll(&cluster.replica_of(leader, GROUP)).await;
+        cluster.delete_records(leader, deleted).await;
+        if !has_leader {
+            cluster.kill(leader);
+        }
+        cluster.start_broker(DAMAGED, None);
+        let damaged = cluster.started_replica_of(DAMAGED, GROUP).await;
+        wrote.push("afterwards".to_owned());
+        let running: Vec<i32> = cluster.brokers.keys().copied().collect();
+        cluster.produce_at(&running, GROUP, "afterwards").await;
+        until("the replica follows", || {
+            damaged.high_watermark() == Offset(32)
+        })
+        .await;
+        assert!(!damaged.log().is_damaged());
+        let left = &wrote[deleted as usize..];
+        assert_eq!(read_log(&damaged, Offset(deleted)).await, left);
+        drop(damaged);
+        cluster.end();
+    }
+}
+
+/// The other replicas have sealed a segment in the middle of the damaged one, and deleted the first half.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_segment_that_begins_below_the_log_start_is_rebuilt() {
+    let (mut cluster, controller) = Cluster::start().await;
+    let mut wrote = written(&cluster, &controller).await;
+    let others = BROKERS.into_iter().filter(|id| *id != DAMAGED);
+    for half in ["first half", "second half"] {
+        wrote.push(half.to_owned());
+        cluster.produce(GROUP, half).await;
+        for id in others.clone() {
+            let replica = cluster.replica_of(id, GROUP);
+            until("the replica has committed every record", || {
+                replica.high_watermark().0 == wrote.len() as i64
+            })
+            .await;
+            roll(&replica).await;
+        }
+    }
+    cluster.roll_all().await;
+    cluster.stop_in_order(DAMAGED).await;
+    damage(&cluster.files(DAMAGED, "raft")[3], Damage::Gone);
+    wrote.push("meanwhile".to_owned());
+    let leader = cluster.produce(GROUP, "meanwhile").await;
+    cluster.delete_records(leader, 31).await;
+    cluster.start_broker(DAMAGED, None);
+    let damaged = cluster.started_replica_of(DAMAGED, GROUP).await;
+    until("the log is rebuilt", || {
+        !damaged.log().is_damaged() && damaged.high_watermark() == Offset(33)
+    })
+    .await;
+    assert_eq!(read_log(&damaged, Offset(31)).await, wrote[31..]);
+    drop(damaged);
     cluster.end();
 }
 

@@ -1,6 +1,6 @@
-//! Copies the leader's log to one replica: fetches the segments and installs them.
+//! Copies the log of another replica, the origin, to one of this broker: fetches the segments and installs them.
 //!
-//! Invariant: the leader's manifest defines the log. The bytes may come from any in-sync replica or from this
+//! Invariant: the origin's manifest defines the log. The bytes may come from any in-sync replica or from this
 //! replica's own files, and a segment is used only after the storage has verified all of it.
 
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info};
 
-use super::source::{Source, SourceError};
+use super::source::{Description, Source, SourceError};
 use super::unfinished::{StillBusy, Unfinished};
 use crate::controller_client::ClusterView;
 use crate::disk::blocking::Background;
 use crate::metrics::BrokerMetrics;
 use crate::peers::Behind;
 use crate::replica::Replica;
-use crate::replica::copy::{CopyError, Fetched, parts};
+use crate::replica::copy::{CopyError, Fetched};
 use crate::replica::copy_progress::CopiesInProgress;
 use crate::replicas::Replicas;
 use crate::throttle::Throttle;
@@ -49,6 +49,18 @@ pub struct Shared {
     pub metrics: BrokerMetrics,
 }
 
+impl Shared {
+    /// The replica of the same partition on `broker`.
+    pub(super) fn source(
+        &self,
+        replica: &Replica,
+        broker: BrokerId,
+    ) -> Result<Source, SourceError> {
+        let image = self.view.borrow().image.clone();
+        Source::new(broker, replica.group_id(), &image, &self.cluster)
+    }
+}
+
 /// Why a copy was not installed. The replica is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
@@ -70,27 +82,45 @@ pub enum FetchError {
 
 /// Replaces the log of a replica that is behind with a copy of its leader's log. Returns false if the replica has
 /// caught up meanwhile.
-pub async fn run(shared: Arc<Shared>, behind: watch::Receiver<Behind>) -> Result<bool, FetchError> {
-    let began = Instant::now();
-    let Behind { group, leader, .. } = *behind.borrow();
-    let replica = shared.replicas.get(group).ok_or(FetchError::NoReplica)?;
-    let (leader, others) = sources(&shared, &replica, leader.broker_id)?;
-    let description = leader.describe().await?;
-    if replica.has_entry(&description.last_log_id) {
+pub async fn run(shared: Arc<Shared>, behind: Behind) -> Result<bool, FetchError> {
+    let replica = shared.replicas.get(behind.group);
+    let replica = replica.ok_or(FetchError::NoReplica)?;
+    let leader = shared.source(&replica, behind.leader.broker_id)?;
+    let description = leader.describe(None).await?;
+    // A leader of an earlier release has sent its term only with its request.
+    let term = description.term.unwrap_or(behind.term);
+    replace_log(&shared, &replica, (leader, description), term).await
+}
+
+/// Replaces the replica's log with the described one, whose replica has seen `term`. Returns false if the log does not
+/// need that.
+pub(super) async fn replace_log(
+    shared: &Arc<Shared>,
+    replica: &Arc<Replica>,
+    (origin, description): (Source, Description),
+    term: u64,
+) -> Result<bool, FetchError> {
+    if !replica.needs_copy(&description.last_log_id) {
         return Ok(false);
     }
+    let (began, group) = (Instant::now(), replica.group_id());
     let manifest = description.manifest;
-    let (term, index) = parts(&description.last_log_id);
+    let index = description.last_log_id.index;
     info!(
         partition = %shared.storage.name_of(group),
-        leader = leader.broker.0,
+        from = origin.broker.0,
         bytes = manifest.total_bytes(),
         segments = manifest.segments.len(),
         term,
         index,
-        "replica is far behind: copying its leader's log"
+        "replica cannot continue from its own log: copying that of another replica"
     );
-    let own = own_files(&replica).await;
+    let own = own_files(replica).await;
+    let others = replica.isr().into_iter();
+    let others = others
+        .filter(|broker| ![replica.replica_id().broker_id, origin.broker].contains(broker))
+        .filter_map(|broker| shared.source(replica, broker).ok())
+        .collect();
     let total_bytes = manifest.total_bytes();
     let storage = shared.storage.clone();
     let unfinished = shared.unfinished.take(group)?;
@@ -102,7 +132,7 @@ pub async fn run(shared: Arc<Shared>, behind: watch::Receiver<Behind>) -> Result
         shared: shared.clone(),
         installer: Arc::new(blocking(begin).await??),
         own,
-        leader,
+        origin,
         others,
     });
     let listed = shared.copies.list(group, &copy.installer);
@@ -118,14 +148,8 @@ pub async fn run(shared: Arc<Shared>, behind: watch::Receiver<Behind>) -> Result
     }
     let installer = copy.into_installer()?;
     let fetched = Fetched::new(installer, &description.state, index)?;
-    let vote = behind.borrow().vote;
-    if let Err(refused) = replica.install_copy(vote, fetched).await {
-        // The leader may have changed. The new one sends its own request soon.
-        if let Some(installer) = refused.installer {
-            let installer = Arc::new(installer);
-            shared.unfinished.put(group, installer, Instant::now());
-        }
-        return Err(refused.error.into());
+    if !replica.install_copy(term, fetched).await? {
+        return Ok(false);
     }
     shared
         .metrics
@@ -139,28 +163,9 @@ pub async fn run(shared: Arc<Shared>, behind: watch::Receiver<Behind>) -> Result
         bytes = total_bytes,
         seconds,
         mib_per_second = total_bytes as f64 / seconds.max(0.001) / f64::from(1 << 20),
-        "replica installed a copy of its leader's log"
+        "replica installed a copy of another replica's log"
     );
     Ok(true)
-}
-
-/// The leader and the other in-sync replicas.
-fn sources(
-    shared: &Shared,
-    replica: &Replica,
-    leader: BrokerId,
-) -> Result<(Source, Vec<Source>), SourceError> {
-    let image = shared.view.borrow().image.clone();
-    let group = replica.group_id();
-    let source = |broker: BrokerId| Source::new(broker, group, &image, &shared.cluster);
-    let own = replica.replica_id().broker_id;
-    let others = replica
-        .isr()
-        .into_iter()
-        .filter(|broker| *broker != own && *broker != leader)
-        .filter_map(|broker| source(broker).ok())
-        .collect();
-    Ok((source(leader)?, others))
 }
 
 /// The committed part of this replica's own log; `None` if it cannot be read.
@@ -186,7 +191,7 @@ pub(super) struct Copy {
     shared: Arc<Shared>,
     installer: Arc<Installer>,
     own: Option<Arc<Export>>,
-    leader: Source,
+    origin: Source,
     others: Vec<Source>,
 }
 
@@ -197,7 +202,7 @@ impl Copy {
             shared,
             installer: Arc::new(installer),
             own: None,
-            leader: source,
+            origin: source,
             others: Vec::new(),
         })
     }
@@ -252,7 +257,7 @@ impl Copy {
             }
             sleep(RETRY_DELAY.saturating_mul(attempt)).await;
             debug!(
-                partition = %self.shared.storage.name_of(self.leader.group()),
+                partition = %self.shared.storage.name_of(self.origin.group()),
                 segment,
                 error = &error as &dyn std::error::Error,
                 "replica catch-up: segment failed, fetching it again"
@@ -260,12 +265,12 @@ impl Copy {
         }
     }
 
-    /// Spreads the segments over the sources. A retry always asks the leader, which certainly has the segment.
+    /// Spreads the segments over the sources. A retry always asks the origin, which certainly has the segment.
     fn source(&self, segment: usize, attempt: u32) -> &Source {
         let count = self.others.len() + 1;
         match segment % count {
             turn if attempt == 0 && turn > 0 => &self.others[turn - 1],
-            _ => &self.leader,
+            _ => &self.origin,
         }
     }
 

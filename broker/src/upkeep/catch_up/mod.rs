@@ -10,7 +10,7 @@ mod rebuild;
 mod source;
 mod unfinished;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,8 +72,8 @@ enum Ended {
 struct Worker {
     shared: Arc<fetch::Shared>,
     parallel_max: usize,
-    /// Copies in progress, each with the latest request of the group's leader.
-    running: HashMap<RaftGroupId, watch::Sender<Behind>>,
+    /// Copies in progress.
+    running: HashSet<RaftGroupId>,
     failures: Failures,
     /// Rebuilds in progress.
     rebuilding: HashSet<RaftGroupId>,
@@ -119,7 +119,7 @@ pub async fn run_catch_up(options: CatchUpOptions) {
             metrics,
         }),
         parallel_max,
-        running: HashMap::new(),
+        running: HashSet::new(),
         failures: Failures::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX),
         rebuilding: HashSet::new(),
         rebuild_failures: Failures::new(RETRY_DELAY_MIN, REBUILD_DELAY_MAX),
@@ -152,6 +152,10 @@ impl Worker {
         self.running.len() + self.rebuilding.len() >= self.parallel_max
     }
 
+    fn is_working_on(&self, group: RaftGroupId) -> bool {
+        self.running.contains(&group) || self.rebuilding.contains(&group)
+    }
+
     fn wake_at(&self) -> Option<Instant> {
         let unfinished = self.shared.unfinished.expires_at();
         self.rebuild_at.into_iter().chain(unfinished).min()
@@ -170,26 +174,19 @@ impl Worker {
         let group = behind.group;
         let now = Instant::now();
         self.shared.unfinished.renew(group, now);
-        if let Some(running) = self.running.get(&group) {
-            running.send_replace(behind);
-            return;
-        }
         let fails = self.failures.not_before(group, now).is_some();
-        let waits = fails || self.rebuilding.contains(&group);
+        let waits = fails || self.is_working_on(group);
         // The leader repeats its request within a second.
         if waits || self.is_busy() {
             return;
         }
-        let (sender, receiver) = watch::channel(behind);
-        self.running.insert(group, sender);
+        self.running.insert(group);
         let shared = self.shared.clone();
         let step = shared
             .replicas
             .get(group)
             .map(|replica| replica.assigned_step("broker.copy_log"));
-        let copy = step
-            .unwrap_or_default()
-            .finish(fetch::run(shared, receiver));
+        let copy = step.unwrap_or_default().finish(fetch::run(shared, behind));
         self.tasks
             .spawn(async move { Ended::Copy(group, copy.await) });
     }
@@ -202,7 +199,7 @@ impl Worker {
         self.rebuild_at = None;
         let now = Instant::now();
         for group in damaged.into_iter().map(|damage| damage.group) {
-            if self.running.contains_key(&group) || self.rebuilding.contains(&group) {
+            if self.is_working_on(group) {
                 continue;
             }
             if let Some(at) = self.rebuild_failures.not_before(group, now) {

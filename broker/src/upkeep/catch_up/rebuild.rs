@@ -3,6 +3,9 @@
 //! Invariant: only whole segments of committed entries are replaced, in the storage and without Raft. The replica keeps
 //! its log end, its vote and everything it acknowledged, and can follow or lead meanwhile. It keeps leading only if no
 //! other replica can take over, because consumers get errors for the damaged part.
+//!
+//! The other replicas may have deleted or compacted the damaged entries. Then this replica purges them too, or takes a
+//! copy of a whole log if it has not applied them yet.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -11,17 +14,73 @@ use chronik_proto::v1;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use tracing::{debug, info};
 
-use super::fetch::{Copy, FetchError, Shared, blocking};
+use super::fetch::{Copy, FetchError, Shared, blocking, replace_log};
 use super::source::{Description, Source, SourceError};
 use crate::leadership::{HandOver, hand_over_to, is_caught_up};
+use crate::replica::raft::engine::WakeError;
 use crate::replica::{Members, Replica};
 
 /// A peer and the description of its log.
 type Peer = (Source, Description);
 
-/// Rebuilds the known damage of the group's log. `Ok(false)` means that nothing is damaged. A failure changes nothing.
+/// Rebuilds the known damage of the group's log. `Ok(false)` means that nothing is damaged.
 pub async fn run(shared: Arc<Shared>, group: RaftGroupId) -> Result<bool, FetchError> {
     let replica = shared.replicas.get(group).ok_or(FetchError::NoReplica)?;
+    let failure = match replace_segments(&shared, &replica).await {
+        Ok(is_rebuilt) => return Ok(is_rebuilt),
+        Err(failure) => failure,
+    };
+    match replica.wake().await {
+        Ok(_) => purge_damage(&replica).await,
+        // Raft cannot start if it has to apply a damaged entry.
+        Err(WakeError::Open(_) | WakeError::Failed) => {
+            return replace_whole_log(&shared, &replica, failure).await;
+        }
+        Err(WakeError::Closed | WakeError::Incomplete) => {}
+    }
+    Err(failure)
+}
+
+/// Lets Raft give up the damaged entries. Their segments then leave the log if its start has passed them, and otherwise
+/// compacted ones can replace them. A leader keeps its entries for followers that lag.
+async fn purge_damage(replica: &Replica) {
+    let is_leader = replica.leadership().borrow().is_leader;
+    let Some(index) = replica.log().last_damaged_index().filter(|_| !is_leader) else {
+        return;
+    };
+    if let Err(error) = replica.purge_awake(index).await {
+        debug!(partition = %replica.log().name(), %error, "damaged log entries not purged, will retry");
+    }
+    replica.ask_upkeep();
+}
+
+/// Takes a copy from the first replica that has applied all entries of this one. Returns the last error, or `failure`.
+async fn replace_whole_log(
+    shared: &Arc<Shared>,
+    replica: &Arc<Replica>,
+    mut failure: FetchError,
+) -> Result<bool, FetchError> {
+    for broker in others(replica) {
+        let copy = async {
+            let source = shared.source(replica, broker)?;
+            let description = source.describe(replica.engine().last_log_id()).await?;
+            match description.term {
+                Some(term) => replace_log(shared, replica, (source, description), term).await,
+                // If it leads, it asks for a copy as soon as it has purged this replica's end.
+                None => Ok(false),
+            }
+        };
+        match copy.await {
+            Ok(true) => return Ok(true),
+            Ok(false) => {}
+            Err(error) => failure = error,
+        }
+    }
+    Err(failure)
+}
+
+/// A failure changes nothing.
+async fn replace_segments(shared: &Arc<Shared>, replica: &Replica) -> Result<bool, FetchError> {
     let mut failure = FetchError::NoPeer;
     let mut may_hand_over = true;
     // First only up to the end of the sealed segments, which every in-sync replica certainly has. If no peer's files
@@ -32,7 +91,7 @@ pub async fn run(shared: Arc<Shared>, group: RaftGroupId) -> Result<bool, FetchE
         let Some(upto_index) = upto_index else {
             return Ok(false);
         };
-        let (peers, refusal) = describe_all(&shared, &replica, upto_index).await;
+        let (peers, refusal) = describe_all(shared, replica, upto_index).await;
         if let Some(error) = refusal {
             failure = error.into();
         } else if peers.is_empty() {
@@ -40,10 +99,10 @@ pub async fn run(shared: Arc<Shared>, group: RaftGroupId) -> Result<bool, FetchE
             break;
         }
         if may_hand_over {
-            may_hand_over = hand_over_first(&replica, &peers).await != HandOver::Failed;
+            may_hand_over = hand_over_first(replica, &peers).await != HandOver::Failed;
         }
         for (source, description) in peers {
-            match from_peer(&shared, &replica, source, description).await {
+            match from_peer(shared, replica, source, description).await {
                 Ok(is_rebuilt) => return Ok(is_rebuilt),
                 Err(error) => {
                     let cause = &error as &dyn std::error::Error;
@@ -56,13 +115,8 @@ pub async fn run(shared: Arc<Shared>, group: RaftGroupId) -> Result<bool, FetchE
     Err(failure)
 }
 
-/// Describes the logs of the leader and the other in-sync replicas, leader first; also returns the last error.
-async fn describe_all(
-    shared: &Shared,
-    replica: &Replica,
-    upto_index: u64,
-) -> (Vec<Peer>, Option<SourceError>) {
-    let own = replica.replica_id().broker_id;
+/// The brokers of the leader and the other in-sync replicas, leader first.
+fn others(replica: &Replica) -> Vec<BrokerId> {
     let leader = replica.leadership().borrow().leader;
     let mut brokers: Vec<BrokerId> = leader.into_iter().map(|leader| leader.broker_id).collect();
     for broker in replica.isr() {
@@ -70,18 +124,23 @@ async fn describe_all(
             brokers.push(broker);
         }
     }
-    brokers.retain(|broker| *broker != own);
-    let image = shared.view.borrow().image.clone();
-    let asked = brokers.into_iter().map(|broker| {
-        let source = Source::new(broker, replica.group_id(), &image, &shared.cluster);
-        async move {
-            let source = source?.rebuilding(v1::RebuildFor {
-                broker_id: own.0,
-                upto_index,
-            });
-            let description = source.describe().await?;
-            Ok((source, description))
-        }
+    brokers.retain(|broker| *broker != replica.replica_id().broker_id);
+    brokers
+}
+
+/// Describes the logs of the `others`; also returns the last error.
+async fn describe_all(
+    shared: &Shared,
+    replica: &Replica,
+    upto_index: u64,
+) -> (Vec<Peer>, Option<SourceError>) {
+    let asked = others(replica).into_iter().map(async |broker| {
+        let source = shared.source(replica, broker)?.rebuilding(v1::RebuildFor {
+            broker_id: replica.replica_id().broker_id.0,
+            upto_index,
+        });
+        let description = source.describe(None).await?;
+        Ok((source, description))
     });
     let mut peers = Vec::new();
     let mut refusal = None;

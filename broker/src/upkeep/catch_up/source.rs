@@ -14,6 +14,7 @@ use chronik_types::id::{BrokerId, RaftGroupId};
 use tokio::time::{error::Elapsed, timeout};
 use tonic::Streaming;
 
+use crate::replica::copy::parts;
 use crate::replica::raft::codec;
 use crate::replica::raft::config::LogId;
 
@@ -51,6 +52,8 @@ pub struct Description {
     pub state: bytes::Bytes,
     /// The source's own log has damaged files.
     pub is_damaged: bool,
+    /// The source's term; None if it is of an earlier release.
+    pub term: Option<u64>,
 }
 
 /// One replica to copy from. Has its own connection, so that bulk data never delays Raft messages.
@@ -114,11 +117,13 @@ impl Source {
         }
     }
 
-    /// Asks the source what a copy of its log consists of.
-    pub async fn describe(&self) -> Result<Description, SourceError> {
+    /// Asks the source what a copy of its log consists of. It should not end before `end_min`.
+    pub async fn describe(&self, end_min: Option<LogId>) -> Result<Description, SourceError> {
+        let end_min = end_min.as_ref().map(parts);
         let request = v1::DescribeCopyRequest {
             raft_group_id: self.group.0,
             rebuild: self.rebuild,
+            end_min: end_min.map(|(term, index)| v1::RaftLogId { term, index }),
         };
         let mut client = self.client.clone();
         let described = timeout(DESCRIBE_TIMEOUT, client.describe(request))
@@ -139,6 +144,7 @@ impl Source {
             manifest,
             state: described.state,
             is_damaged: described.is_damaged,
+            term: described.term,
         })
     }
 

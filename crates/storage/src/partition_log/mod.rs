@@ -262,6 +262,14 @@ impl PartitionLog {
         self.log.lock().damage().is_some()
     }
 
+    /// The last entry of the last damaged segment.
+    pub fn last_damaged_index(&self) -> Option<u64> {
+        let state = self.log.lock();
+        let mut segments = state.segments.iter().rev();
+        let last = segments.find(|segment| state.is_damaged(segment))?;
+        last.next_index.checked_sub(1)
+    }
+
     /// The last entry that is hidden from Raft.
     pub fn purged(&self) -> Option<Purged> {
         self.log.lock().purged

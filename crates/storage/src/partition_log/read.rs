@@ -240,6 +240,10 @@ impl Log {
                     .segment_of_index(index)
                     .expect("entries below the tail are in segments")
             };
+            // So Raft can purge a segment whose files are damaged.
+            if index + 1 == segment.next_index {
+                return Ok(Some(segment.next_offset));
+            }
             let found = self.view(segment).slot_of_index(index);
             if let Some((_, slot)) = self.explain(&segment, found)? {
                 return Ok(Some(slot.next_offset));

@@ -8,11 +8,10 @@
 use std::sync::Arc;
 
 use openraft::raft::{VoteRequest, VoteResponse};
-use openraft::vote::RaftLeaderId;
 
-use super::{Engine, EngineStatus, Seat};
+use super::Engine;
 use crate::replica::raft::codec;
-use crate::replica::raft::config::{LeaderId, LogId, TypeConfig, Vote};
+use crate::replica::raft::config::{LogId, TypeConfig};
 
 /// The highest term and the newest log end among all other replicas.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -63,26 +62,6 @@ impl Engine {
     /// Steps down, and acts as if this replica had lost an election in `term`: it follows that term's leader, but
     /// votes only in later terms. False: the replica is closed, or its storage failed.
     pub async fn skip_to_term(self: &Arc<Self>, term: u64) -> bool {
-        let engine = self.clone();
-        let skip = async move {
-            let _turn = engine.turn.lock().await;
-            engine.lead_no_more_at_rest();
-            if let Some(running) = engine.take(Seat::Closing) {
-                engine.finish(running).await;
-            }
-            engine.vacate();
-            if engine.status() == EngineStatus::Closed {
-                return false;
-            }
-            let vote = Vote {
-                leader_id: LeaderId::new(term, engine.replica_id),
-                committed: false,
-            };
-            let has_term = engine.held_at_rest().leader_id.term >= term;
-            let is_saved = has_term || engine.save_vote(&vote).await.is_ok();
-            engine.publish_at_rest();
-            is_saved
-        };
-        tokio::spawn(skip).await.unwrap_or(false)
+        self.without_instance(term, async {}).await.is_some()
     }
 }

@@ -3,6 +3,7 @@
 //! Invariant: the results are those of a Raft instance started from this log.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use chronik_storage::{LogEntry, Payload};
 use chronik_types::id::ReplicaId;
@@ -11,7 +12,8 @@ use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::vote::RaftLeaderId;
 
-use super::{Engine, Seat, epoch};
+use super::reopening::Reopening;
+use super::{Engine, EngineStatus, Seat, epoch};
 use crate::replica::OpenError;
 use crate::replica::raft::codec;
 use crate::replica::raft::config::{LeaderId, Membership, Raft, Vote};
@@ -42,6 +44,43 @@ impl Engine {
             .await
             .map_err(|error| OpenError::Initialize(error.to_string()))?;
         Ok(true)
+    }
+
+    /// Closes the instance, moves to `term` if the replica has not reached it, and runs `work` before the next instance
+    /// can open. The replica then acts as if it had lost an election in that term. A caller that is cancelled does not
+    /// abort the work. None: the replica is closed, or its storage failed.
+    pub(in crate::replica) async fn without_instance<T: Send + 'static>(
+        self: &Arc<Self>,
+        term: u64,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let engine = self.clone();
+        let run = async move {
+            let _turn = engine.turn.lock().await;
+            engine.lead_no_more_at_rest();
+            if let Some(running) = engine.take(Seat::Closing) {
+                engine.finish(running).await;
+            }
+            engine.vacate();
+            if engine.status() == EngineStatus::Closed {
+                return None;
+            }
+            let vote = Vote {
+                leader_id: LeaderId::new(term, engine.replica_id),
+                committed: false,
+            };
+            let saved = match engine.held_at_rest().leader_id.term >= term {
+                true => engine.wait_until_durable().await,
+                false => engine.save_vote(&vote).await,
+            };
+            engine.publish_at_rest();
+            saved.ok()?;
+            let outcome = work.await;
+            // The work may have removed what made earlier instances fail.
+            engine.lock().reopening = Reopening::new();
+            Some(outcome)
+        };
+        tokio::spawn(run).await.ok().flatten()
     }
 
     /// The vote that this replica holds; at rest, the vote that its Raft would start with.
