@@ -2,6 +2,7 @@
 //!
 //! A source compares leader epochs only as far back as it has kept them, and records that were mounted from a bucket
 //! have none. So the fetcher asks for the last copied offset again whenever the source's log may have been replaced.
+//! If compaction has removed that batch, it searches for the newest one before it.
 //!
 //! Invariant: only a difference that compaction cannot have made counts as a divergence. Once the source was found to
 //! lack records, only an identical batch counts as their return.
@@ -12,6 +13,59 @@ use chronik_types::offset::Offset;
 use chronik_types::record_batch::BatchHeader;
 
 use crate::replica::{ReadError, Replica, SourceEpochs};
+
+/// The next step back is so many times as long as the last.
+const STEP_FACTOR: i64 = 16;
+
+/// The search for the source's newest batch below the copy's end. It goes back until it finds one, and then forward.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Search {
+    /// The source's leader epoch for which it counts.
+    pub leader_epoch: LeaderEpoch,
+    /// The offset to fetch.
+    pub from: Offset,
+    has_found: bool,
+}
+
+impl Search {
+    /// As after a fetch of the last copied offset.
+    pub fn begin(leader_epoch: LeaderEpoch, end: Offset) -> Search {
+        Search {
+            leader_epoch,
+            from: end.plus(-1),
+            has_found: false,
+        }
+    }
+
+    /// The step after an answer whose batches below `end` reach up to `found`. None: the search is over. Below `start`,
+    /// one of the logs has no records.
+    pub fn next(self, found: Option<Offset>, start: Offset, end: Offset) -> Option<Search> {
+        let from = match found {
+            Some(next) if next < end => next,
+            None if !self.has_found && self.from > start => {
+                let distance = (end.0 - self.from.0).saturating_mul(STEP_FACTOR);
+                Offset(end.0.saturating_sub(distance)).max(start)
+            }
+            Some(_) | None => return None,
+        };
+        Some(Search {
+            from,
+            has_found: found.is_some(),
+            ..self
+        })
+    }
+}
+
+/// Whether the copy has another batch in the place of `theirs`, which is from before the copy's end.
+pub async fn contradicts(replica: &Replica, theirs: &BatchHeader) -> Result<bool, ReadError> {
+    let end = theirs.next_offset();
+    if end <= replica.log_start_offset() {
+        return Ok(false);
+    }
+    let ours = last_batch(replica, end).await?;
+    let ours = ours.filter(|ours| ours.record_count > 0);
+    Ok(ours.is_some_and(|ours| ours.next_offset() != end || differ(&ours, theirs, true)))
+}
 
 /// `theirs` is the source's first batch from the last copied offset on. That offset had `epoch` when it was copied.
 pub async fn has_diverged(
@@ -91,6 +145,22 @@ mod tests {
 
     use super::*;
     use crate::testing::batches::{commit_marker, idempotent, transactional};
+
+    #[test]
+    fn a_search_goes_back_to_a_batch_and_then_forward_to_the_end() {
+        let (start, end) = (Offset(100), Offset(1000));
+        let steps = |answers: &[Option<i64>]| {
+            let mut search = Some(Search::begin(LeaderEpoch(1), end));
+            let step = |found: &Option<i64>| {
+                search = search?.next(found.map(Offset), start, end);
+                Some(search?.from.0)
+            };
+            answers.iter().map_while(step).collect::<Vec<_>>()
+        };
+        assert_eq!(steps(&[None; 9]), [984, 744, 100]);
+        assert_eq!(steps(&[None, Some(990), Some(995), None]), [984, 990, 995]);
+        assert_eq!(steps(&[None, Some(1000), None]), [984]);
+    }
 
     #[test]
     fn an_unreadable_batch_of_the_copy_is_an_error() {

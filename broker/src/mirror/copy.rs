@@ -15,13 +15,13 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::batches::{Checked, Flaw, Input, MOUNTED, OFFSETS_MAX, broken, is_mounted};
-use super::continuity::{has_diverged, is_identical};
+use super::continuity::{Search, contradicts, has_diverged, is_identical};
 use super::partition::Led;
 use super::source::Source;
 use crate::disk::blocking;
 use crate::replica::{
     AppendError, ENTRY_SIZE_MAX, MirrorEntry, MirrorFailure, MirrorPhase, MirroredBatches,
-    SourceEpochs, filler, memory_to_decode,
+    ReadError, SourceEpochs, filler, memory_to_decode,
 };
 
 /// How often a partition with new records commits its lag, for the next leader.
@@ -99,9 +99,18 @@ impl Answer {
         self.source.suspect(&self.led, failure, Some(&detail));
     }
 
-    /// For an answer that begins at the last copied offset.
+    /// For an answer that begins at the last copied offset, or where the search for an earlier batch has got to.
     pub async fn verify_and_copy(mut self, leader_epoch: LeaderEpoch) -> Result<(), AppendError> {
-        if self.led.copying() != Some((self.entry, self.end)) || !self.take_overlap().await {
+        if self.led.copying() != Some((self.entry, self.end)) {
+            return Ok(());
+        }
+        let search = self.led.progress.lock().search_in(leader_epoch);
+        if search.is_some() || self.lacks_last_batch() {
+            let search = search.unwrap_or(Search::begin(leader_epoch, self.end));
+            self.compare_earlier_batch(search).await;
+            return Ok(());
+        }
+        if !self.take_overlap().await {
             return Ok(());
         }
         self.led.progress.lock().verified_in = Some(leader_epoch);
@@ -149,12 +158,77 @@ impl Answer {
         self.led.replica.log_config().compacts && self.records.high_watermark == self.end
     }
 
+    /// Whether the source's compaction has removed the records of the last copied batch.
+    fn lacks_last_batch(&self) -> bool {
+        match BatchHeader::parse(&self.records.batches) {
+            Ok(first) => {
+                self.led.replica.log_config().compacts
+                    && (first.base_offset >= self.end || first.record_count == 0)
+            }
+            Err(_) => self.records.batches.is_empty() && self.may_lack_last_batch(),
+        }
+    }
+
+    /// Compares the answer's newest batch from before the log's end, and takes the search a step further.
+    async fn compare_earlier_batch(&self, search: Search) {
+        let (led, bytes) = (&self.led, &self.records.batches);
+        // Other partitions have filled the answer.
+        if bytes.is_empty() && !self.may_lack_last_batch() {
+            return;
+        }
+        // The size limit may have cut off the last batch.
+        let whole = record_batch::batches(bytes).map_while(Result::ok);
+        let earlier: Vec<_> = whole
+            .take_while(|(_, header)| header.base_offset < self.end)
+            .collect();
+        let newest = earlier.iter().rfind(|(_, header)| header.record_count > 0);
+        if let Some((at, theirs)) = newest {
+            if let Err(error) = theirs.verify_crc(&bytes[*at..]) {
+                let detail = error.to_string();
+                return self
+                    .source
+                    .suspect(led, MirrorFailure::Broken, Some(&detail));
+            }
+            let has_diverged = match theirs.next_offset() > self.end {
+                true => Ok(true),
+                false => contradicts(&led.replica, theirs).await,
+            };
+            if !self.continues(has_diverged) {
+                return;
+            }
+        }
+        let found = newest
+            .and(earlier.last())
+            .map(|(_, last)| last.next_offset());
+        let start = led.replica.log_start_offset();
+        let start = start.max(self.records.log_start_offset);
+        let mut progress = led.progress.lock();
+        progress.search = search.next(found, start, self.end);
+        if progress.search.is_none() {
+            progress.verified_in = Some(search.leader_epoch);
+        }
+    }
+
+    /// Acts on the outcome of a comparison with the source. Returns whether it has found no difference.
+    fn continues(&self, has_diverged: Result<bool, ReadError>) -> bool {
+        let mut progress = self.led.progress.lock();
+        match has_diverged {
+            Ok(false) => return true,
+            Ok(true) => progress.verdict = Some(MirrorFailure::Truncated),
+            Err(error) => {
+                let problem = format!("this cluster cannot read its last copied batch: {error}");
+                progress.postpone(problem, Instant::now());
+            }
+        }
+        false
+    }
+
     /// Removes the batch that the log has already. Returns whether the rest continues the log.
     async fn take_overlap(&mut self) -> bool {
         let (led, bytes) = (self.led.clone(), self.records.batches.clone());
+        // Other partitions have filled the answer.
         if bytes.is_empty() {
-            // Other partitions have filled the answer, or compaction has removed the source's last batch.
-            return self.may_lack_last_batch();
+            return false;
         }
         let parsed = BatchHeader::parse(&bytes);
         let first = match parsed.and_then(|first| first.verify_crc(&bytes).map(|()| first)) {
@@ -167,17 +241,8 @@ impl Answer {
             }
         };
         let epoch = self.entry.source_epochs.last(self.end);
-        match has_diverged(&led.replica, self.end, epoch, &first).await {
-            Ok(false) => {}
-            Ok(true) => {
-                led.progress.lock().verdict = Some(MirrorFailure::Truncated);
-                return false;
-            }
-            Err(error) => {
-                let problem = format!("this cluster cannot read its last copied batch: {error}");
-                led.progress.lock().postpone(problem, Instant::now());
-                return false;
-            }
+        if !self.continues(has_diverged(&led.replica, self.end, epoch, &first).await) {
+            return false;
         }
         if first.next_offset() <= self.end {
             self.records.batches = bytes.slice(first.size_bytes()..);

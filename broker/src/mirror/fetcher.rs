@@ -108,8 +108,11 @@ fn choose(routes: &[Route], round: usize, now: Instant) -> (Vec<Asked>, Vec<Fetc
         }
         let offset = if let Some(first_open) = first_open {
             first_open.max(start)
-        } else if !entry.phase.fetches() || looks_back {
+        } else if !entry.phase.fetches() {
             end.plus(-1)
+        } else if looks_back {
+            let search = progress.search_in(*leader_epoch);
+            search.map_or(end.plus(-1), |search| search.from.max(start))
         } else {
             skip_to.unwrap_or(end)
         };
@@ -206,6 +209,7 @@ fn take(
         }
         Fetched::Failed(error) => {
             led.progress.lock().verified_in = None;
+            led.progress.lock().search = None;
             led.progress.lock().unmounted_in = None;
             source.postpone(&led, &error);
         }

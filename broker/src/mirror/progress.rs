@@ -11,6 +11,7 @@ use chronik_types::mirror::LAG_UNKNOWN;
 use chronik_types::offset::Offset;
 use tokio::time::Instant;
 
+use super::continuity::Search;
 use crate::replica::{MirrorEntry, MirrorFailure};
 
 const SAMPLES_MAX: usize = 64;
@@ -30,6 +31,8 @@ pub struct Progress {
     pub skip_to: Option<Offset>,
     /// The source's leader epoch in which its log was found to continue this one.
     pub verified_in: Option<LeaderEpoch>,
+    /// Set while the fetcher searches the source for a batch to compare.
+    pub search: Option<Search>,
     /// The source's leader epoch in which it was found to have mounted no record of a transaction that is open here.
     pub unmounted_in: Option<LeaderEpoch>,
     /// The source's high watermark is below this log's end, so there is no batch to compare yet.
@@ -59,6 +62,7 @@ impl Default for Progress {
             synced_ms: 0,
             skip_to: None,
             verified_in: None,
+            search: None,
             unmounted_in: None,
             is_source_short: false,
             heard_stable_end: (None, Offset::ZERO),
@@ -74,6 +78,12 @@ impl Default for Progress {
 }
 
 impl Progress {
+    /// The search that is under way in this leader epoch of the source.
+    pub fn search_in(&self, leader_epoch: LeaderEpoch) -> Option<Search> {
+        self.search
+            .filter(|search| search.leader_epoch == leader_epoch)
+    }
+
     /// Notes the source's end, from an answer to a request at `asked_ms`.
     pub fn heard(&mut self, source_end: Offset, stable_end: Offset, asked_ms: i64) {
         self.contact = Some((source_end, asked_ms));

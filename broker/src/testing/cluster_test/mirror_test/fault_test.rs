@@ -1,6 +1,7 @@
 //! A source that loses records or sends wrong ones: the partition says why it stops, and keeps what it has.
 
 use super::*;
+use crate::testing::batches::with_records;
 
 /// Each partition has copied the offsets 0 and 1.
 async fn copy_two(test: &Test, partition_count: u64) -> Vec<(i64, u32)> {
@@ -184,6 +185,41 @@ async fn a_divergence_that_the_sources_epochs_hide_fails_the_copy_through_every_
     for partition in 0..3 {
         test.fails(partition, "truncated").await;
         assert_eq!(test.contents(partition, 0).await, copied);
+    }
+    test.cluster.end();
+}
+
+/// The source of the first partition was reset to older disks. It has used offsets 20 to 39 again, in the same epoch.
+#[tokio::test]
+async fn a_divergence_is_found_after_compaction_has_removed_the_last_copied_batch() {
+    let mut test = Test::start(3, &[1]).await;
+    test.set_config("cleanup.policy", "compact");
+    let at = |time_ms| with_records(&[(time_ms, b"value")]);
+    for partition in 0..3 {
+        test.log(partition, |log| {
+            (0..40).for_each(|offset| log.append(offset, at(offset)))
+        });
+    }
+    test.set_state(MirrorState::Copying);
+    for partition in 0..3 {
+        test.catches_up(partition).await;
+    }
+    let copied = test.contents(0, 0).await;
+    test.cluster.stop_in_order(1).await;
+    for (partition, left_count) in [(0, 20), (1, 20), (2, 0)] {
+        test.log(partition, |log| {
+            log.batches.truncate(left_count);
+            if partition == 0 {
+                log.append(20, at(1000));
+            }
+            log.append(40, at(40));
+        });
+    }
+    test.cluster.start_broker(1, None);
+    test.fails(0, "truncated").await;
+    assert_eq!(test.contents(0, 0).await, copied);
+    for partition in 1..3 {
+        assert_eq!(test.catches_up(partition).await.high_watermark, 41);
     }
     test.cluster.end();
 }
