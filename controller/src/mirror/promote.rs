@@ -13,7 +13,7 @@ use chronik_rest_types as dto;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{PartitionIndex, TopicId};
 use chronik_types::mirror::MirrorState;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tonic::{Code, Status};
 
 use super::findings::Findings;
@@ -21,7 +21,7 @@ use super::findings::Severity::{Blocker, Delay, Warning};
 use super::groups::Purpose;
 use super::patterns::Patterns;
 use super::source::{Ends, Source};
-use super::stop::{GROUP_AHEAD, HELD, Switch, add_unfinalized, answer, dry_answer};
+use super::stop::{GROUP_AHEAD, HELD, POLL, Switch, add_unfinalized, answer, dry_answer};
 use super::survey::{Survey, partition_name};
 use super::sync::{failure, follow};
 use super::{Member, find, groups, member, members};
@@ -37,6 +37,7 @@ const LAST_LOOK_TIMEOUT: Duration = Duration::from_secs(10);
 const READINESS_TIMEOUT: Duration = Duration::from_secs(50);
 const SKIPS: &str = "the group is further here than at the source, so it would skip records: rewind it here, or \
                      exclude it from the mirror if it has moved here";
+const GROWN: &str = "the source has grown since the switch: unless it mirrors this cluster now, records are missing";
 /// The findings that any source has while its clients run.
 const OF_USE: [&str; 5] = [
     "copy-behind",
@@ -64,8 +65,7 @@ pub async fn promote(switch: &Switch<'_>) -> Result<dto::MirrorSwitch, Status> {
             return Ok(finish(switch, &chosen, Findings::default()).await);
         }
         let source = Source::of_running(switch.controller, mirror)?;
-        let attempt =
-            tokio::time::timeout_at(deadline + GRACE, prepare(switch, &source, REST)).await;
+        let attempt = timeout_at(deadline + GRACE, prepare(switch, &source, REST)).await;
         let findings = match attempt.unwrap_or_else(|_| Err(too_slow())) {
             Ok((findings, survey)) if !findings.blocks() && !switch.dry_run => {
                 match switch.decide(&survey.image).await {
@@ -311,59 +311,84 @@ pub(super) fn compare(
 }
 
 /// Only a reversal can make the source read-only. So this looks once more for a producer that had only paused.
-/// Topics that are not among `promoted` may have been failed over on purpose, so they only cause a warning.
+/// Topics that are not among `promoted` may have been failed over on purpose, so they get a finding of another kind.
 async fn finish(
     switch: &Switch<'_>,
     promoted: &[Member<'_>],
     mut findings: Findings,
 ) -> dto::MirrorSwitch {
     let mut topics = switch.complete().await;
+    let (ends, cause) = last_look(switch, &topics, promoted).await;
     let promoted = BTreeSet::from_iter(promoted.iter().map(|(topic, _)| &*topic.name));
-    let last_look = async {
-        let mirror = find(&switch.controller.image(), switch.name).ok()?;
-        let source = Source::of_running(switch.controller, mirror).ok()?;
-        let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
-        Some(
-            source
-                .ends(&source.metadata(Some(&names)).await.ok()?)
-                .await,
-        )
-    };
-    let ends = timeout(LAST_LOOK_TIMEOUT, last_look)
-        .await
-        .ok()
-        .flatten()
-        .unwrap_or_default();
     let survey = switch.survey().await;
     for topic in &mut topics {
         let local = survey.image.topic_by_name(&topic.name);
+        let is_promoted = promoted.contains(&*topic.name);
         for one in &mut topic.partitions {
             let index = PartitionIndex(one.partition);
+            let name = format!("{}-{index}", topic.name);
             let there = ends.get(&(TopicId(topic.source_topic_id), index));
             let here = local.and_then(|topic| survey.report(topic.partition(index)?));
-            let (kind, message) = match there.zip(here) {
-                None => (
-                    "lag-unknown",
-                    "it is unknown whether the source took records after the switch",
-                ),
-                Some((there, here))
-                    if *there > here.high_watermark && promoted.contains(&*topic.name) =>
-                {
-                    one.source_end_offset = Some(*there);
-                    one.lag_offsets = Some(there.saturating_sub(here.copied_end_offset));
-                    (
-                        "records-missing",
-                        "the source took records after the switch, which are not copied: stop its producers",
-                    )
+            let Some((there, here)) = there.zip(here) else {
+                if is_promoted {
+                    let cause = there.map_or(&*cause, |_| "the partition has no leader here");
+                    let message = format!(
+                        "it is unknown whether the source took records after the switch: {cause}"
+                    );
+                    findings.add(Warning, "lag-unknown", message, &name);
                 }
-                Some((there, here)) if *there > here.copied_end_offset => (
-                    "source-grown",
-                    "the source has grown since the switch: unless it mirrors this cluster now, records are missing",
-                ),
-                Some(_) => continue,
+                continue;
             };
-            findings.add(Warning, kind, message, &format!("{}-{index}", topic.name));
+            if *there <= here.copied_end_offset {
+                continue;
+            }
+            one.source_end_offset = Some(*there);
+            one.lag_offsets = Some(there.saturating_sub(here.copied_end_offset));
+            let (kind, message) = match (is_promoted, *there > here.high_watermark) {
+                (true, true) => (
+                    "records-missing",
+                    "the source took records after the switch, which are not copied: stop its producers",
+                ),
+                (true, false) => ("source-grown", GROWN),
+                (false, _) => ("earlier-source-grown", GROWN),
+            };
+            findings.add(Warning, kind, message, &name);
         }
     }
     answer(findings, topics)
+}
+
+/// The source's ends of `topics`, and why some are missing. It asks again until it has those of `promoted`.
+async fn last_look(
+    switch: &Switch<'_>,
+    topics: &[dto::MirrorTopic],
+    promoted: &[Member<'_>],
+) -> (Ends, String) {
+    let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
+    let look = async || {
+        let mirror = find(&switch.controller.image(), switch.name)?;
+        let source = Source::of_running(switch.controller, mirror)?;
+        Ok::<_, Status>(source.ends(&source.metadata(Some(&names)).await?).await)
+    };
+    let (deadline, mut poll) = (Instant::now() + LAST_LOOK_TIMEOUT, POLL);
+    let (mut ends, mut cause) = (Ends::new(), too_slow().message().to_owned());
+    while Instant::now() < deadline {
+        match timeout_at(deadline, look()).await {
+            Ok(Ok(found)) => {
+                ends.extend(found);
+                "the source does not report where the partition ends".clone_into(&mut cause);
+            }
+            Ok(Err(status)) => status.message().clone_into(&mut cause),
+            Err(_) => break,
+        }
+        let is_known = |(topic, record): &Member| {
+            let mut partitions = topic.partitions.iter();
+            partitions.all(|one| ends.contains_key(&(record.source_topic_id, one.partition)))
+        };
+        if promoted.iter().all(is_known) {
+            break;
+        }
+        sleep(poll.next_delay()).await;
+    }
+    (ends, cause)
 }

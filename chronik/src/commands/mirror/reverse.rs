@@ -117,7 +117,8 @@ impl Reverse {
         let promoted = switch
             .request(&here, "promote", Some(names), switch.dry_run)
             .await;
-        switch.report_promotion(&promoted.context(
+        // The source is read-only, so it grows only by copying from here.
+        switch.report(&promoted.context(
             "the topics may be read-only in both clusters until you repeat the command",
         )?)?;
         let mut late = matching(&here, &switch.name, patterns.as_deref()).await?;

@@ -1,7 +1,7 @@
 //! `chronik mirror promote` and `failover`. Requests are repeated if a controller fails, since they are idempotent.
 //!
 //! Invariant: a switch exits with 0 only when every chosen partition takes writes, and a promotion only if the source
-//! has no further records.
+//! was seen to have no further records.
 
 use std::time::Duration;
 
@@ -39,7 +39,9 @@ pub struct Switch {
 impl Switch {
     pub async fn promote(self) -> anyhow::Result<()> {
         let question = "Later writes to the source will not be copied. Promote?";
-        self.report_promotion(&self.run("promote", question).await?)
+        let answer = self.run("promote", question).await?;
+        self.report(&answer)?;
+        check_nothing_missing(&answer.findings)
     }
 
     pub async fn fail_over(self) -> anyhow::Result<()> {
@@ -105,11 +107,6 @@ impl Switch {
         Ok(through_outages(async || client.send(Method::POST, path, body).await).await?)
     }
 
-    pub(super) fn report_promotion(&self, answer: &Answer<MirrorSwitch>) -> anyhow::Result<()> {
-        self.report(answer)?;
-        check_nothing_missing(&answer.findings)
-    }
-
     pub(super) fn report(&self, answer: &Answer<MirrorSwitch>) -> anyhow::Result<()> {
         show(&self.access, answer, views::switch)?;
         match answer.outcome.as_str() {
@@ -126,9 +123,15 @@ impl Switch {
 }
 
 fn check_nothing_missing(findings: &[MirrorFinding]) -> anyhow::Result<()> {
+    let has = |kind| findings.iter().any(|one| one.kind == kind);
     ensure!(
-        findings.iter().all(|one| one.kind != "records-missing"),
+        !has("records-missing") && !has("source-grown"),
         "the topics take writes here, but the source has records that were not copied"
+    );
+    ensure!(
+        !has("lag-unknown"),
+        "the topics take writes here, but it is unknown whether the source took further records; repeat the command \
+         to check that"
     );
     Ok(())
 }
@@ -138,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_promotion_fails_if_the_source_has_taken_further_records() {
+    fn a_promotion_fails_if_the_source_may_have_taken_further_records() {
         let warning = |kind: &str| MirrorFinding {
             severity: "warning".to_owned(),
             kind: kind.to_owned(),
@@ -147,6 +150,9 @@ mod tests {
             count: 0,
         };
         assert!(check_nothing_missing(&[warning("group-behind")]).is_ok());
-        assert!(check_nothing_missing(&[warning("records-missing")]).is_err());
+        assert!(check_nothing_missing(&[warning("earlier-source-grown")]).is_ok());
+        for kind in ["records-missing", "source-grown", "lag-unknown"] {
+            assert!(check_nothing_missing(&[warning(kind)]).is_err(), "{kind}");
+        }
     }
 }

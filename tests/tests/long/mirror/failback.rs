@@ -159,9 +159,11 @@ fn a_repeated_promotion_looks_at_the_source_again() {
     numbered::write(&east, "orders", 5, 1);
     Operator::with_deadline(&west, DEADLINE).assert_fails(promote, "records that were not copied");
     numbered::write(&west, "orders", 5, 2);
-    assert!(run(&west, promote).contains("the source has grown"));
+    Operator::with_deadline(&west, DEADLINE).assert_fails(promote, "records that were not copied");
     east.kill_9("gateway-1");
-    assert!(run(&west, promote).contains("it is unknown whether"));
+    let unknown = Operator::with_deadline(&west, DEADLINE).run(promote);
+    let has_cause = unknown.stdout.contains("cannot read the source");
+    assert!(!unknown.success && has_cause, "{unknown:?}");
 }
 
 #[test]
