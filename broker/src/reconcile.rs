@@ -225,11 +225,12 @@ impl Reconciler {
             &self.logs,
             trust,
         );
-        // A move is no decision to delete a kept log. Its replica waits until an operator has deleted that.
+        // A recovery gives up only the logs that its plan has seen. A replica that came later, by a move or with a disk
+        // that has turned up again, waits until an operator has deleted such a log.
         let is_blocked = |group: &RaftGroupId| {
             self.logs.contains_key(group)
-                && self.assignment.is_moving_in(*group)
-                && self.is_given_up(*group)
+                && wanted[group].is_later_than_recovery()
+                && self.predates_recovery(*group)
         };
         let blocked: BTreeSet<RaftGroupId> = plan.open.iter().copied().filter(is_blocked).collect();
         plan.open.retain(|group| !blocked.contains(group));
@@ -340,8 +341,8 @@ impl Reconciler {
         log.is_ok_and(|log| log.last_entry_id().is_none() && log.vote().is_none())
     }
 
-    /// The leader refills a replica whose log is from before its partition's recovery.
-    fn is_given_up(&self, group: RaftGroupId) -> bool {
+    /// Whether the partition has continued without this log. Its replica can only be refilled.
+    fn predates_recovery(&self, group: RaftGroupId) -> bool {
         let wanted = self
             .assignment
             .wanted()
@@ -373,7 +374,7 @@ impl Reconciler {
     async fn open_chunk(&mut self, groups: &[RaftGroupId]) -> usize {
         let mut ready = Vec::with_capacity(groups.len());
         for group in groups {
-            if self.logs.contains_key(group) && self.is_given_up(*group) {
+            if self.logs.contains_key(group) && self.predates_recovery(*group) {
                 if !self.assignment.has_leader(*group) {
                     continue;
                 }

@@ -70,6 +70,12 @@ impl Wanted {
             .is_some_and(|recovery| !self.was_led && recovery.first_voter != self.replica_id)
     }
 
+    /// Whether the partition was recovered, and got this replica afterwards.
+    pub fn is_later_than_recovery(&self) -> bool {
+        self.recovery
+            .is_some_and(|recovery| recovery.first_voter.incarnation != self.replica_id.incarnation)
+    }
+
     /// The configs are from an outdated backup, so they are no reason to delete anything.
     fn pause_deletions(&mut self) {
         let log = &mut self.state.log;
@@ -140,13 +146,6 @@ impl Assignment {
                 .groups
                 .partition(group)
                 .is_some_and(|one| one.leader.is_some())
-    }
-
-    /// Whether a move has brought the group to this broker, and is not over yet.
-    pub fn is_moving_in(&self, group: RaftGroupId) -> bool {
-        let partition = self.groups.partition(group);
-        let moving = partition.and_then(|one| one.reassignment.as_deref());
-        moving.is_some_and(|moving| !moving.original.contains(&self.broker_id))
     }
 
     /// Addresses of the brokers that share a partition with this one.

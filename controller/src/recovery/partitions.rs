@@ -74,9 +74,17 @@ pub fn plan(
     let first = (partition.raft_group_id.0 as usize).checked_rem(spare.len());
     spare.rotate_left(first.unwrap_or(0));
     let mut brokers: Vec<BrokerId> = survivor.iter().map(|(id, _)| *id).collect();
+    // A new replica would replace a kept log, which only an operator deletes.
+    let is_free = |id: &BrokerId| {
+        let held = holdings.logs.get(id);
+        held.is_some_and(|held| {
+            !held
+                .get(&partition.raft_group_id)
+                .is_some_and(|log| log.is_kept)
+        })
+    };
     for id in assigned.iter().chain(&spare) {
-        if brokers.len() < assigned.len() && holdings.logs.contains_key(id) && !brokers.contains(id)
-        {
+        if brokers.len() < assigned.len() && is_free(id) && !brokers.contains(id) {
             brokers.push(*id);
         }
     }
@@ -109,6 +117,9 @@ mod tests {
     use super::*;
     use crate::testing::{image, topic_id};
 
+    /// A log with this end is kept.
+    const KEPT_END: i64 = 77;
+
     /// `logs`: broker, last term and log end of each broker that answers. The partition is on brokers 1 to 3.
     fn check(logs: &[(i32, u64, i64)], end_offset: i64) -> (RecoverySource, i64, Vec<i32>) {
         let image = image(4, &[&[1, 2, 3]]);
@@ -119,6 +130,7 @@ mod tests {
                 last_term,
                 log_end_offset,
                 vote_term: 70,
+                is_kept: log_end_offset == KEPT_END,
                 ..Default::default()
             };
             holdings
@@ -157,5 +169,13 @@ mod tests {
         );
         let moved = [(1, 0, 0), (2, 0, 0), (3, 0, 0), (4, 5, 50)];
         assert_eq!(check(&moved, 0), (Replica, 50, vec![4, 1, 2]));
+    }
+
+    #[test]
+    fn no_replica_replaces_a_kept_log() {
+        let logs = [(1, 9, 50), (2, 5, KEPT_END), (3, 0, 0), (4, 0, 0)];
+        assert_eq!(check(&logs, 0), (Replica, 50, vec![1, 3, 4]));
+        let logs = [(1, 0, 0), (2, 5, KEPT_END)];
+        assert_eq!(check(&logs, 0), (Replica, KEPT_END, vec![2, 1]));
     }
 }

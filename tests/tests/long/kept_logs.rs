@@ -1,5 +1,6 @@
-//! A move does not delete a log that has records which a recovery gave up.
+//! Only an operator deletes a log that has records which a recovery gave up.
 
+use std::fs;
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
@@ -17,9 +18,9 @@ fn wait_for_kept_log(cluster: &Cluster) {
     });
 }
 
-#[test]
-fn a_move_waits_until_an_operator_has_deleted_a_kept_log() {
-    let mut cluster = Cluster::start_with("kept-log-and-move", Options::one_controller());
+/// Brokers 2 and 3 have 350 records, and are down. Broker 1 runs, and has 300.
+fn with_a_survivor_that_lags(name: &str) -> Cluster {
+    let mut cluster = Cluster::start_with(name, Options::one_controller());
     let operator = Operator::of(&cluster);
     cluster.rest().create_topic("orders", 1, 3, json!({}));
     cluster.rest().wait_until_healthy("orders", DEADLINE);
@@ -31,15 +32,54 @@ fn a_move_waits_until_an_operator_has_deleted_a_kept_log() {
     cluster.stop_service("broker-3");
     cluster.stop_service("broker-2");
     cluster.start_service("broker-1");
+    cluster
+}
+
+fn recover_on(cluster: &Cluster, brokers: &[i32]) {
+    let operator = Operator::of(cluster);
     wait_for("the plan", DEADLINE, || {
         let line = "partition recover --all --dry-run";
         let attempt = operator.run(line);
         holds(attempt.success, attempt.stderr)?;
         let plan = operator.chronik(line);
-        holds(plan["partitions"][0]["end_offset"] == 300, &plan)
+        let planned = &plan["partitions"][0];
+        let is_right = planned["end_offset"] == 300 && planned["replicas"] == json!(brokers);
+        holds(is_right, &plan)
     });
     operator.chronik("partition recover --all --yes");
     cluster.rest().wait_until_healthy("orders", DEADLINE);
+}
+
+#[test]
+fn a_disk_that_turns_up_after_a_recovery_keeps_its_log() {
+    let mut cluster = with_a_survivor_that_lags("kept-log-of-lost-disk");
+    let [lost_2, lost_3] = ["broker-2", "broker-3"].map(|broker| {
+        let (folder, lost) = (cluster.data_dir().join(broker), cluster.file(broker));
+        fs::rename(&folder, &lost).expect("the folder can be moved");
+        cluster.start_service(broker);
+        (folder, lost)
+    });
+    recover_on(&cluster, &[1, 2, 3]);
+    for (id, (folder, lost)) in [(2, lost_2), (3, lost_3)] {
+        let broker = format!("broker-{id}");
+        cluster.stop_service(&broker);
+        fs::remove_dir_all(&folder).expect("the folder can be removed");
+        fs::rename(&lost, &folder).expect("the folder can be moved");
+        cluster.start_service(&broker);
+        wait_for_kept_log(&cluster);
+        write(&cluster, "orders", 300 + id, 1);
+        Operator::of(&cluster).chronik(&format!("broker delete-kept-logs {id} --all --yes"));
+        cluster.rest().wait_until_healthy("orders", DEADLINE);
+    }
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+#[test]
+fn a_move_waits_until_an_operator_has_deleted_a_kept_log() {
+    let mut cluster = with_a_survivor_that_lags("kept-log-and-move");
+    let operator = Operator::of(&cluster);
+    recover_on(&cluster, &[1]);
     cluster.start_service("broker-2");
     wait_for_kept_log(&cluster);
 
