@@ -3,7 +3,7 @@
 //!
 //! Invariant: planning writes nothing, and a repair deletes no object. It replaces only the manifest that was read.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 
 use chronik_types::record_batch::{HEADER_SIZE, batches, crc32c};
@@ -20,6 +20,11 @@ use crate::{Bucket, TierError};
 const PARALLEL_MAX: usize = 4;
 /// A segment without an index is one chunk, which exceeds `CHUNK_BYTES` only as a single batch.
 const UNINDEXED_BYTES_MAX: u64 = 128 << 20;
+
+const UNINDEXED_ABORT: &str = "it has an aborted transaction, but no index";
+
+/// By the name of each segment without an index, the producers whose transactions end after it.
+type Unended = HashMap<String, HashSet<i64>>;
 
 /// A partition's manifest as it was read.
 pub struct Present {
@@ -124,16 +129,24 @@ pub async fn chain(bucket: &Bucket, place: Place, start_offset: i64) -> Result<C
         (offset, inspect(bucket, place, offset, &one).await)
     };
     let mut inspected = stream::iter(listed).map(read).buffered(PARALLEL_MAX);
-    let (mut readable, mut unreadable) = (Vec::new(), Vec::new());
+    let (mut readable, mut unreadable, mut unended) = (Vec::new(), Vec::new(), Unended::new());
     while let Some((offset, outcome)) = inspected.next().await {
         match outcome {
-            Ok(segment) if segment.end_offset <= start_offset => {}
-            Ok(segment) => readable.push(segment),
+            Ok((segment, _)) if segment.end_offset <= start_offset => {}
+            Ok((segment, open)) => {
+                unended.insert(segment.name.clone(), open);
+                readable.push(segment);
+            }
             Err(error) if error.is_of_bucket() => return Err(error),
             Err(error) => unreadable.push((offset, error)),
         }
     }
-    let segments = longest(&readable);
+    let mut segments = longest(&readable);
+    while let Some((segment, why)) = last_unusable(bucket, place, &segments, &unended).await? {
+        readable.retain(|one| one.name != segment.name);
+        unreadable.push((segment.start_offset, why));
+        segments = longest(&readable);
+    }
     let start = segments
         .first()
         .map_or(i64::MAX, |first| first.start_offset);
@@ -179,6 +192,74 @@ fn longest(segments: &[Segment]) -> Vec<Segment> {
     chain
 }
 
+/// Reads the markers of the `unended` transactions in the segments that follow them. Returns the last of the adjacent
+/// `segments` that has lost the index with an aborted transaction, or that cannot be searched for markers.
+async fn last_unusable(
+    bucket: &Bucket,
+    place: Place,
+    segments: &[Segment],
+    unended: &Unended,
+) -> Result<Option<(Segment, TierError)>> {
+    // For each producer that waits for a marker, the position of the last such segment.
+    let mut waiting: HashMap<i64, usize> = HashMap::new();
+    let mut unusable = BTreeMap::new();
+    for (at, segment) in segments.iter().enumerate() {
+        match find_markers(bucket, place, segment, &mut waiting).await {
+            Ok(aborted) => unusable.extend(aborted.into_iter().map(|earlier| {
+                let key = place.key(&segments[earlier].name, SEGMENT);
+                (earlier, TierError::damaged(&key, UNINDEXED_ABORT))
+            })),
+            Err(error) if error.is_of_bucket() => return Err(error),
+            Err(error) => {
+                unusable.insert(at, error);
+                waiting.clear();
+            }
+        }
+        let open = unended.get(&segment.name).into_iter().flatten();
+        waiting.extend(open.map(|producer_id| (*producer_id, at)));
+    }
+    let last = unusable.pop_last();
+    Ok(last.map(|(at, why)| (segments[at].clone(), why)))
+}
+
+/// Removes the producers from `waiting` whose markers are in the segment. Returns the values of those that aborted.
+async fn find_markers(
+    bucket: &Bucket,
+    place: Place,
+    segment: &Segment,
+    waiting: &mut HashMap<i64, usize>,
+) -> Result<Vec<usize>> {
+    let mut aborted = Vec::new();
+    if waiting.is_empty() {
+        return Ok(aborted);
+    }
+    let [key, index_key] = [SEGMENT, INDEX].map(|suffix| place.key(&segment.name, suffix));
+    let chunks = match segment.only_chunk() {
+        Some(only) => vec![only],
+        None => segment.decode_index(&index_key, &bucket.get(&index_key).await?.bytes)?,
+    };
+    for chunk in chunks {
+        let range = chunk.position..chunk.position + u64::from(chunk.size_bytes);
+        let bytes = bucket.get_range(&key, range).await?;
+        if crc32c(&bytes) != chunk.crc32c {
+            return Err(TierError::damaged(&key, "a chunk has a wrong checksum"));
+        }
+        for batch in batches(&bytes) {
+            let (at, header) = batch.map_err(|error| TierError::damaged(&key, error))?;
+            if header.is_control()
+                && let Some(earlier) = waiting.remove(&header.producer_id.0)
+                && !is_commit(&bytes[at..at + header.size_bytes()])
+            {
+                aborted.push(earlier);
+            }
+        }
+        if waiting.is_empty() {
+            break;
+        }
+    }
+    Ok(aborted)
+}
+
 async fn all_segments(bucket: &Bucket, place: Place, manifest: &Manifest) -> Result<Vec<Segment>> {
     let mut all = Vec::new();
     for page in &manifest.pages {
@@ -188,12 +269,13 @@ async fn all_segments(bucket: &Bucket, place: Place, manifest: &Manifest) -> Res
     Ok(all)
 }
 
+/// Also returns the producers that a segment without an index leaves with an open transaction.
 async fn inspect(
     bucket: &Bucket,
     place: Place,
     start_offset: i64,
     listed: &Listed,
-) -> Result<Segment> {
+) -> Result<(Segment, HashSet<i64>)> {
     let name = &listed.key[place.prefix().len()..listed.key.len() - SEGMENT.len()];
     let mut segment = Segment {
         name: name.to_owned(),
@@ -203,7 +285,7 @@ async fn inspect(
         max_timestamp: -1,
         ..Segment::default()
     };
-    let index_key = place.key(name, INDEX);
+    let (index_key, mut open) = (place.key(name, INDEX), HashSet::new());
     match bucket.get(&index_key).await {
         Ok(index) => {
             for chunk in decode::<Vec<Chunk>>(&index_key, &index.bytes)? {
@@ -214,7 +296,8 @@ async fn inspect(
         }
         Err(TierError::Missing(_)) if (1..=UNINDEXED_BYTES_MAX).contains(&listed.size_bytes) => {
             let bytes = bucket.get_range(&listed.key, 0..listed.size_bytes).await?;
-            scan(&mut segment, &bytes).map_err(|why| TierError::damaged(&listed.key, why))?;
+            open =
+                scan(&mut segment, &bytes).map_err(|why| TierError::damaged(&listed.key, why))?;
         }
         Err(error) => return Err(error),
     }
@@ -226,11 +309,11 @@ async fn inspect(
     } else {
         segment.max_timestamp
     };
-    Ok(segment)
+    Ok((segment, open))
 }
 
-/// Completes a segment without an index from its batches.
-fn scan(segment: &mut Segment, bytes: &[u8]) -> std::result::Result<(), String> {
+/// Completes a segment without an index from its batches. Returns the producers whose transactions stay open.
+fn scan(segment: &mut Segment, bytes: &[u8]) -> std::result::Result<HashSet<i64>, String> {
     let mut open = HashSet::new();
     for batch in batches(bytes) {
         let (at, header) = batch.map_err(|error| error.to_string())?;
@@ -248,14 +331,14 @@ fn scan(segment: &mut Segment, bytes: &[u8]) -> std::result::Result<(), String> 
         segment.max_timestamp = segment.max_timestamp.max(header.max_timestamp);
         if header.is_control() {
             if open.remove(&header.producer_id.0) && !is_commit(batch) {
-                return Err("it has an aborted transaction, but no index".to_owned());
+                return Err(UNINDEXED_ABORT.to_owned());
             }
         } else if header.is_transactional() {
             open.insert(header.producer_id.0);
         }
     }
     segment.crc32c = Some(crc32c(bytes));
-    Ok(())
+    Ok(open)
 }
 
 /// A marker is one record. Five fields of one byte come before its key, which is a version and a type.
@@ -283,11 +366,16 @@ mod tests {
         bytes.into()
     }
 
-    async fn upload(writer: &Writer, chunk_count: i64) -> Segment {
+    async fn upload(writer: &Writer, chunk_count: usize) -> Segment {
+        upload_batches(writer, &vec![(0, &b"record"[..]); chunk_count]).await
+    }
+
+    /// Each batch is a chunk, and is given by its attributes and its records.
+    async fn upload_batches(writer: &Writer, chunks: &[(u8, &[u8])]) -> Segment {
         let mut upload = writer.upload();
-        for _ in 0..chunk_count {
+        for (attributes, body) in chunks {
             let at = upload.end_offset();
-            let batches = vec![batch(at, 0, b"record")];
+            let batches = vec![batch(at, *attributes, body)];
             upload.add(Batches {
                 batches,
                 end_offset: at + 1,
@@ -298,9 +386,7 @@ mod tests {
         upload.finish(0).await.unwrap()
     }
 
-    #[tokio::test]
-    async fn segments_give_the_lost_manifest_and_a_gap_is_named() {
-        let (folder, place) = (tempfile::tempdir().unwrap(), Place::default());
+    async fn open(folder: &tempfile::TempDir) -> (Bucket, Writer) {
         let url = Some(format!("file://{}", folder.path().display()));
         let config = BucketConfig {
             url,
@@ -309,9 +395,34 @@ mod tests {
         let bucket = Bucket::open(&config, Default::default(), Default::default())
             .unwrap()
             .unwrap();
-        let mut writer = Writer::open(bucket.clone(), place, Manifest::default())
-            .await
-            .unwrap();
+        let writer = Writer::open(bucket.clone(), Place::default(), Manifest::default());
+        (bucket, writer.await.unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_segment_without_an_index_is_left_out_if_a_later_one_aborts_its_transaction() {
+        for (kind, first_kept) in [(1, 0), (0, 1)] {
+            let folder = tempfile::tempdir().unwrap();
+            let (bucket, mut writer) = open(&folder).await;
+            let (plain, transactional) = ((0, &b"record"[..]), (0x10, &b"record"[..]));
+            let marker = [32, 0, 0, 0, 8, 0, 0, 0, kind];
+            let mut segments = Vec::new();
+            for chunks in [&[transactional][..], &[plain], &[plain, (0x30, &marker)]] {
+                segments.push(upload_batches(&writer, chunks).await);
+                let last = segments[segments.len() - 1].clone();
+                writer.append(last).await.unwrap();
+            }
+            let found = chain(&bucket, Place::default(), 0).await.unwrap();
+            assert_eq!(found.segments, segments[first_kept..]);
+            let is_named = found.left_out.concat().contains(UNINDEXED_ABORT);
+            assert_eq!(is_named, first_kept > 0, "{found:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn segments_give_the_lost_manifest_and_a_gap_is_named() {
+        let (folder, place) = (tempfile::tempdir().unwrap(), Place::default());
+        let (bucket, mut writer) = open(&folder).await;
         for chunk_count in [1, 3].repeat(5) {
             // The remains of an interrupted upload.
             upload(&writer, 2).await;
@@ -353,7 +464,7 @@ mod tests {
                 &[batch(0, 0x10, b"record"), marker].concat(),
             )
         };
-        assert_eq!(ended_by(1), Ok(()));
+        assert_eq!(ended_by(1), Ok(HashSet::new()));
         assert!(ended_by(0).is_err());
     }
 }
