@@ -395,6 +395,7 @@ impl Plan for ForgottenTopics {
             ("MOVED PARTITIONS", |row| cell(&row.moved_count)),
             ("OBSTACLE", |row| cell(&row.obstacle)),
             ("FORGOTTEN CONFIGS", |row| cell(&row.configs)),
+            ("SET AFTER THE RESTORE", |row| cell(&row.later_configs)),
         ];
         let mut text = render(
             &self.topics,

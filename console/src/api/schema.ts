@@ -228,6 +228,9 @@ export interface components {
       configs: {
         [key: string]: string;
       };
+      later_configs?: {
+        [key: string]: string;
+      };
       missing_count: number;
       moved_count: number;
       name: string;

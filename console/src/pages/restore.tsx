@@ -15,6 +15,7 @@ const COLUMNS: Column<Api["ForgottenTopic"]>[] = [
   { title: "Missing partitions", style: "number", cell: (one) => count(one.missing_count) },
   { title: "Moved partitions", style: "number", cell: (one) => count(one.moved_count) },
   { title: "Newer configs", style: "prose", cell: (one) => pairs(one.configs).join(", ") },
+  { title: "Set after the restore", style: "prose", cell: (one) => pairs(one.later_configs ?? {}).join(", ") },
   { title: "Obstacle", style: "prose", cell: (one) => one.obstacle ?? "" },
 ];
 

@@ -4,7 +4,6 @@
 use std::collections::HashSet;
 
 use chronik_proto::v1;
-use chronik_types::cluster_image::{ClusterImage, Topic};
 use chronik_types::facts::{Changed, Fact};
 use chronik_types::id::TopicId;
 use chronik_types::resource_configs::{ALL_BROKERS, Configs, ResourceConfigs};
@@ -93,46 +92,55 @@ async fn alter(
             Ok(configs) => configs,
             Err(refused) => return Ok(Err(refused)),
         };
-        if !validate_only && image.deletions_paused_at().is_some() {
-            confirm_unchanged(controller, &image, topic, &configs, changes).await?;
-        }
-        if validate_only || configs == topic.configs {
+        if validate_only {
             return Ok(Ok(topic.topic_id));
         }
-        let command = Command::SetTopicConfigs(SetTopicConfigs {
-            topic_id: topic.topic_id,
-            expected: topic.configs.clone(),
-            configs,
-        });
-        match propose_topics(controller, command).await?.pop() {
-            Some(Err(TopicRefusal::Changed)) => {}
-            Some(result) => return Ok(result.map_err(Refused::from)),
-            None => return Err(crate::error::unexpected("SetTopicConfigs")),
+        let confirmed = unchanged(&topic.configs, &configs, &changes.changes);
+        if configs != topic.configs {
+            let command = Command::SetTopicConfigs(SetTopicConfigs {
+                topic_id: topic.topic_id,
+                expected: topic.configs.clone(),
+                configs,
+            });
+            match propose_topics(controller, command).await?.pop() {
+                Some(Err(TopicRefusal::Changed)) => continue,
+                Some(Err(refusal)) => return Ok(Err(refusal.into())),
+                Some(Ok(_)) => {}
+                None => return Err(crate::error::unexpected("SetTopicConfigs")),
+            }
         }
+        let item = |name| Changed::TopicConfig(topic.topic_id, name);
+        confirm(controller, confirmed.into_iter().map(item)).await?;
+        return Ok(Ok(topic.topic_id));
     }
     Err(Status::aborted(
         "other requests keep changing the configs of the topic: try again",
     ))
 }
 
+/// The configs that `changes` set to the values that they have already.
+pub(super) fn unchanged(old: &Configs, new: &Configs, changes: &[v1::ConfigChange]) -> Vec<String> {
+    let names = changes.iter().map(|change| &change.name);
+    names
+        .filter(|name| new.contains_key(*name) && old.get(*name) == new.get(*name))
+        .cloned()
+        .collect()
+}
+
 /// After a restore, setting a config to the value that it has overrules the one that the brokers remember.
-async fn confirm_unchanged(
+pub(super) async fn confirm(
     controller: &Controller,
-    image: &ClusterImage,
-    topic: &Topic,
-    next: &Configs,
-    changes: &v1::TopicConfigChanges,
+    items: impl Iterator<Item = Changed>,
 ) -> Result<(), Status> {
-    for name in changes.changes.iter().map(|change| &change.name) {
-        if topic.configs.get(name) == next.get(name) && next.contains_key(name) {
-            let item = Changed::TopicConfig(topic.topic_id, name.clone());
-            let fact = Fact::ChangedAt(item, Some(image.revision));
-            let command = Command::SetResourceConfigs(fact.resource());
-            controller
-                .propose(command)
-                .await
-                .map_err(crate::error::proposal)?;
-        }
+    let image = controller.image();
+    if image.deletions_paused_at().is_none() {
+        return Ok(());
+    }
+    for item in items {
+        let fact = Fact::ChangedAt(item, Some(image.revision));
+        let command = Command::SetResourceConfigs(fact.resource());
+        let proposed = controller.propose(command).await;
+        proposed.map_err(crate::error::proposal)?;
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ use chronik_proto::v1::AdminError as E;
 use chronik_types::client_metrics::{self, InvalidConfig};
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::ClusterLevel;
+use chronik_types::facts::Changed;
 use chronik_types::group_config::{self, Ranges};
 use chronik_types::id::BrokerId;
 use chronik_types::resource_configs::{ALL_BROKERS, Configs, Resource, ResourceKind, Resources};
@@ -14,7 +15,7 @@ use chronik_types::topic_config::LEADER_RACKS;
 use chronik_types::{broker_config, connection_limits};
 use tonic::Status;
 
-use super::configs::{Schema, changed, invalid};
+use super::configs::{Schema, changed, confirm, invalid, unchanged};
 use crate::command::Command;
 use crate::controller::Controller;
 use crate::error;
@@ -127,9 +128,8 @@ pub async fn alter_resource_configs(
     let (image, name) = (controller.image(), request.name);
     let resources = &image.resource_configs;
     // Checking a subscription compiles its patterns.
-    let (all, own_name) = (resources.clone(), name.clone());
-    let configs =
-        off_thread(move || altered(rules, all.of(kind), &own_name, &request.changes)).await?;
+    let (all, own_name, changes) = (resources.clone(), name.clone(), request.changes.clone());
+    let configs = off_thread(move || altered(rules, all.of(kind), &own_name, &changes)).await?;
     let checked = configs.and_then(|configs| match kind {
         ResourceKind::Broker => check_broker(&image, &name, &configs).map(|()| configs),
         _ => Ok(configs),
@@ -138,7 +138,11 @@ pub async fn alter_resource_configs(
         Ok(configs) => configs,
         Err(refused) => return refuse(refused),
     };
-    if !request.validate_only && *resources.get(kind, &name) != configs {
+    if request.validate_only {
+        return Ok(v1::AlterResourceConfigsResponse::default());
+    }
+    let confirmed = unchanged(resources.get(kind, &name), &configs, &request.changes);
+    if *resources.get(kind, &name) != configs {
         if !controller.are_rules_known() {
             let why = "these configs can be set once all controllers have been upgraded";
             return refuse(Refused::new(E::InvalidRequest, why));
@@ -146,10 +150,14 @@ pub async fn alter_resource_configs(
         tracing::info!(kind = rules.noun, name, "changing configs");
         let command = Command::SetResourceConfigs(Resource {
             kind,
-            name,
+            name: name.clone(),
             configs,
         });
         controller.propose(command).await.map_err(error::proposal)?;
+    }
+    if kind == ResourceKind::Broker {
+        let item = |config| Changed::BrokerConfig(name.clone(), config);
+        confirm(controller, confirmed.into_iter().map(item)).await?;
     }
     Ok(v1::AlterResourceConfigsResponse::default())
 }

@@ -250,7 +250,7 @@ fn recovered(image: &ClusterImage, plan: &TopicRecovery, revision: u64) -> Resul
         let index = usize::try_from(next.partition.0).map_err(|_| changed())?;
         let is_next = index == partitions.len();
         match partitions.get_mut(index) {
-            Some(slot) if image.is_stranded(partition, slot) => {
+            Some(slot) if image.is_stranded(partition, slot, image.restored_at()) => {
                 if slot.leader.is_some() {
                     next.leader_epoch = next.leader_epoch.max(slot.leader_epoch);
                 }

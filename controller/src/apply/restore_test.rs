@@ -292,6 +292,8 @@ fn a_recovery_keeps_the_configs_and_defaults_that_have_changed_since_the_restore
         assert_eq!(found[0].config_conflict(&state.image).is_some(), conflicts);
         let plan = found[0].recovery(&state.image, &holdings, "t1", false);
         assert_eq!(plan.configs, configs(&[forgotten, newer]));
+        let later = [("retention.bytes", "-1"), ("retention.ms", "-1"), newer];
+        assert_eq!(found[0].later_configs(&state.image), configs(&later));
     }
 
     let deletion = Command::DeleteTopics {
@@ -366,4 +368,29 @@ fn the_image_of_a_broker_that_was_down_adds_no_config_that_the_newest_one_contra
     let plan = find(&state.image, &holdings)[0].recovery(&state.image, &holdings, "t1", false);
     assert_eq!((plan.topic_id, plan.configs), (topic_id(1), configs(&[])));
     assert!(holdings.forgotten_groups(&state.image)["g"].is_empty());
+}
+
+/// Broker 1 was down from before the first restore until after the second, which used an older backup.
+#[test]
+fn a_second_restore_from_an_older_backup_brings_back_the_state_from_between_the_two() {
+    let mut old = cluster();
+    Arc::make_mut(&mut old.image).set_fact(Fact::Level(ClusterLevel::V0_3));
+    let last = restored(&old, 2 * FLOOR);
+    set_configs(&mut old, &[("retention.ms", "30")]);
+    let outdated = ClusterImage::clone(&old.image);
+    set_configs(&mut old, &[("retention.ms", "-1")]);
+    let between = restored(&old, FLOOR);
+    // The controllers of the first restore agreed with broker 2, so it has dropped the topic from that image.
+    let mut agreed = ClusterImage::clone(&old.image);
+    agreed.remove_topic(topic_id(1));
+
+    let holdings = Holdings::of_images(vec![
+        (BrokerId(1), outdated),
+        (BrokerId(2), agreed),
+        (BrokerId(2), ClusterImage::clone(&between.image)),
+    ]);
+    let found = find(&last.image, &holdings);
+    assert_eq!(found.len(), 1);
+    let plan = found[0].recovery(&last.image, &holdings, "t1", false);
+    assert_eq!(plan.configs, configs(&[("retention.ms", "-1")]));
 }

@@ -10,6 +10,7 @@ use chronik_types::facts::Fact;
 use chronik_types::forgotten::Forgotten;
 use chronik_types::id::BrokerId;
 use chronik_types::mirror::{Mirror, MirrorTopic};
+use chronik_types::resource_configs::Configs;
 use chronik_types::topic_config::check_together;
 
 use super::Holdings;
@@ -17,6 +18,8 @@ use crate::command::decision::{NEW_INCARNATION, TopicRecovery};
 
 pub struct ForgottenTopic<'a> {
     before: &'a ClusterImage,
+    /// The broker whose defaults count.
+    broker_id: BrokerId,
     /// As it was before the restore.
     pub topic: &'a Topic,
     pub forgotten: Forgotten,
@@ -33,12 +36,11 @@ pub fn find<'a>(image: &'a ClusterImage, holdings: &'a Holdings) -> Vec<Forgotte
             {
                 let one = ForgottenTopic {
                     before,
+                    broker_id: *broker_id,
                     topic,
                     forgotten,
                 };
-                found.extend(
-                    updated(one, image, newest, *broker_id).map(|one| (topic.topic_id, one)),
-                );
+                found.extend(updated(one, image, newest).map(|one| (topic.topic_id, one)));
             }
         }
     }
@@ -53,7 +55,6 @@ fn updated<'a>(
     older: ForgottenTopic<'a>,
     image: &'a ClusterImage,
     newest: &'a ClusterImage,
-    broker_id: BrokerId,
 ) -> Option<ForgottenTopic<'a>> {
     if older.before.revision == newest.revision {
         return Some(older);
@@ -66,7 +67,7 @@ fn updated<'a>(
         return (!is_deleted).then_some(older);
     };
     let mut forgotten = image
-        .forgotten(newest, topic, Some(broker_id))
+        .forgotten(newest, topic, Some(older.broker_id))
         .unwrap_or_default();
     if remembered.is_none() {
         // The newest image agrees with the controllers, so only a default of this one broker can be left.
@@ -78,6 +79,7 @@ fn updated<'a>(
         before: newest,
         topic,
         forgotten,
+        ..older
     })
 }
 
@@ -110,6 +112,10 @@ impl ForgottenTopic<'_> {
     pub fn partitions(&self) -> impl Iterator<Item = &Partition> {
         let indexes = self.forgotten.moved.iter().chain(&self.forgotten.missing);
         indexes.filter_map(|index| self.topic.partition(*index))
+    }
+
+    pub fn later_configs(&self, image: &ClusterImage) -> Configs {
+        image.later_configs(self.before, self.topic, self.broker_id)
     }
 
     /// Why the forgotten configs cannot be combined with those that were set after the restore.

@@ -65,6 +65,9 @@ pub struct ForgottenTopic {
     pub moved_count: usize,
     /// Values that were in force before the restore, and are not now.
     pub configs: BTreeMap<String, String>,
+    /// Values that were set after the restore, for the topic or as a default. They replace its earlier ones.
+    #[serde(default)]
+    pub later_configs: BTreeMap<String, String>,
     /// Why the topic cannot come back as it was.
     pub obstacle: Option<String>,
 }

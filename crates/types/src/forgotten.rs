@@ -49,15 +49,17 @@ impl ClusterImage {
     }
 
     /// Whether `now` cannot move back by itself from `then`, its state before a restore. A leader from before the
-    /// restore reports itself even if the majority of its voters is no longer assigned. An only replica is in sync then.
-    pub fn is_stranded(&self, then: &Partition, now: &Partition) -> bool {
+    /// restore reports itself even if the majority of its voters is no longer assigned. An only replica is in sync
+    /// then, unless it was added after `revision`, at which `then` was current.
+    pub fn is_stranded(&self, then: &Partition, now: &Partition, revision: u64) -> bool {
         let staying = then
             .replicas
             .iter()
             .filter(|one| now.replicas.contains(one));
+        let is_alone = matches!(now.replicas[..], [only] if only.incarnation <= revision);
         now.leader.is_none()
             || (self.level() >= ClusterLevel::V0_3
-                && (now.is_under_replicated() || now.replicas.len() == 1)
+                && (now.is_under_replicated() || is_alone)
                 && staying.count() <= then.replicas.len() / 2)
     }
 
@@ -124,13 +126,7 @@ impl ClusterImage {
         }
         let then = self.newest_configs(before, topic, broker);
         let now = self.configs_of(present.map_or(topic, |present| present), broker);
-        for name in then.keys().chain(now.keys()) {
-            if effective(&then, name) != effective(&now, name) {
-                forgotten
-                    .configs
-                    .insert(name.clone(), effective(&then, name).to_owned());
-            }
-        }
+        forgotten.configs = differences(&then, &now);
         // The logs of such a topic stay read-only, and follow no older state of its mirror.
         let was_reversed = before.mirrored_by(topic.topic_id).is_some()
             && before.mirror_topic(topic.topic_id).is_some_and(|then| {
@@ -138,6 +134,12 @@ impl ClusterImage {
                 self.is_forgotten(then.epoch) && now.is_none_or(|now| now.epoch < then.epoch)
             });
         (was_reversed || forgotten != Forgotten::default()).then_some(forgotten)
+    }
+
+    /// The values from after the restore that a recovery of `topic` keeps, where others were in force in `before`.
+    pub fn later_configs(&self, before: &ClusterImage, topic: &Topic, broker: BrokerId) -> Configs {
+        let newest = self.newest_configs(before, topic, Some(broker));
+        differences(&newest, &before.configs_of(topic, Some(broker)))
     }
 
     /// Whether `item` was changed after a restore, and later than `revision`.
@@ -200,10 +202,19 @@ impl ClusterImage {
             place(then) == (now.raft_group_id, moving.original.iter().copied().collect())
         });
         let has_left = self.has_changed(&Changed::Voters(then.raft_group_id), revision);
-        self.is_stranded(then, now)
+        self.is_stranded(then, now, revision)
             && place(then) != place(now)
             && !(was_recovered_since || is_leaving || has_left)
     }
+}
+
+/// The values that are in force with `configs`, where others are with `others`.
+fn differences(configs: &Configs, others: &Configs) -> Configs {
+    let names = configs.keys().chain(others.keys());
+    names
+        .filter(|name| effective(configs, name) != effective(others, name))
+        .map(|name| (name.clone(), effective(configs, name).to_owned()))
+        .collect()
 }
 
 fn place(partition: &Partition) -> (RaftGroupId, BTreeSet<BrokerId>) {
@@ -239,7 +250,7 @@ mod tests {
             backup_revision: 2,
             revision: 10,
         });
-        let is_stranded = |then, now| image.is_stranded(&on(then), &on(now));
+        let is_stranded = |then, now| image.is_stranded(&on(then), &on(now), 5);
         assert!(is_stranded(&[1, 4, 5], &[1, 2, 3]));
         assert!(is_stranded(&[1, 4, 5], &[1]));
         assert!(!is_stranded(&[1, 2, 5], &[1, 2, 3]));
@@ -247,7 +258,12 @@ mod tests {
 
         let mut disk_lost = on(&[1, 2, 3]);
         disk_lost.replicas[1].incarnation = 11;
-        assert!(image.is_stranded(&on(&[1, 2, 5]), &disk_lost));
+        assert!(image.is_stranded(&on(&[1, 2, 5]), &disk_lost, 5));
+
+        let mut moved_since = on(&[1]);
+        moved_since.replicas[0].incarnation = 11;
+        assert!(!image.is_stranded(&on(&[2]), &moved_since, 5));
+        assert!(image.is_stranded(&on(&[2]), &moved_since, 15));
     }
 
     #[test]

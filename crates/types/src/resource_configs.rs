@@ -92,6 +92,7 @@ impl Gated for Resource {
         use ResourceKind::*;
         match self.kind {
             ClientMetrics | Group | DeletedTopic | Broker => ClusterLevel::V0_1,
+            Cluster if crate::stored::is_new_in_0_3(&self.name) => ClusterLevel::V0_3,
             Cluster | DeletedGroups | Partition | Role | Credentials | Acl | Quota | Mirror
             | MirrorTopic => ClusterLevel::V0_2,
             GroupRole | Logouts => ClusterLevel::V0_3,

@@ -218,6 +218,12 @@ impl Gated for Fact {
     }
 }
 
+/// Whether the resource of the cluster with this name needs level 3.
+pub(crate) fn is_new_in_0_3(name: &str) -> bool {
+    let prefix = name.split_once('/').map_or(name, |(prefix, _)| prefix);
+    [PAUSE, LEADERSHIP, CHANGED].contains(&prefix)
+}
+
 /// Whether the resource is about where members are. A restore drops those, because it founds a new group.
 pub fn is_about_members(resource: &Resource) -> bool {
     matches!(

@@ -4,10 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
+use chronik_tests::kafka_tools::{CONFIGS, KafkaTools};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::log_files;
 use chronik_tests::numbered::{read, write};
 use chronik_tests::operator::Operator;
+use chronik_tests::tools::words;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};
 
@@ -171,6 +173,31 @@ fn a_broker_that_was_down_brings_back_no_outdated_retention() {
         assert_eq!(found["configs"]["retention.ms"], "-1", "{topic}");
     }
     wait_until_cluster_is_healthy(&cluster);
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+#[test]
+fn a_default_that_is_set_again_after_a_restore_overrules_the_forgotten_one() {
+    let mut cluster = Cluster::start_with("backup-and-default", Options::one_controller());
+    let set_default = |cluster: &Cluster, value: i64| {
+        let alter = "--entity-type brokers --entity-default --alter --add-config";
+        let line = format!("{alter} log.retention.ms={value}");
+        KafkaTools::start(cluster).ok(CONFIGS, &words(&line));
+    };
+    set_default(&cluster, -1);
+    let backup = back_up(&cluster);
+    set_default(&cluster, 1000);
+    create(&cluster, "newer", json!({}));
+    wait_for_plan(&cluster, Deletions::Running, &[]);
+
+    cluster.restore_controller(&backup);
+    let plan = wait_for_plan(&cluster, Deletions::Paused, &[]);
+    assert_eq!(plan["topics"][0]["configs"]["retention.ms"], "1000");
+    set_default(&cluster, -1);
+    let plan = wait_for_plan(&cluster, Deletions::Paused, &[]);
+    let configs = ["configs", "later_configs"].map(|field| &plan["topics"][0][field]);
+    assert_eq!(configs, [&json!({}), &json!({"retention.ms": "-1"})]);
     cluster.assert_no_panic();
     cluster.stop();
 }

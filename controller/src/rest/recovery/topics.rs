@@ -130,6 +130,7 @@ fn describe(
         missing_count: found.forgotten.missing.len(),
         moved_count: found.forgotten.moved.len(),
         configs: found.forgotten.configs.clone(),
+        later_configs: found.later_configs(image),
         obstacle: is_taken
             .then(|| "another topic has this name".to_owned())
             .or_else(|| found.config_conflict(image)),
