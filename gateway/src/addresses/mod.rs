@@ -11,7 +11,9 @@ mod view;
 use std::fmt;
 use std::sync::Arc;
 
-pub use template::{Template, broker_address};
+use chronik_types::id::BrokerId;
+
+pub use template::Template;
 pub use view::View;
 
 const ONE_NODE: &str = "one-node";
@@ -28,6 +30,16 @@ pub enum Form {
     /// Without an entry: the brokers are spread over the endpoints of the gateways that run.
     #[default]
     Pooled,
+}
+
+/// The host and port that a value of `broker-addresses` gives a broker. `None`: brokers have no addresses of their own.
+pub fn broker_address(value: &str, broker_id: i32) -> Result<Option<(String, u16)>, String> {
+    let (Form::Ports(template) | Form::Names(template)) = Form::parse(value)? else {
+        return Ok(None);
+    };
+    let port = template.port(BrokerId(broker_id));
+    let port = port.ok_or_else(|| format!("'{value}' gives this broker no valid port"))?;
+    Ok(Some((template.host(BrokerId(broker_id)), port)))
 }
 
 impl Form {

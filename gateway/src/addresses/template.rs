@@ -88,12 +88,6 @@ impl Template {
     }
 }
 
-/// The host and port that a value of `broker-addresses` gives a broker. `None` if it gives none, as `one-node` does.
-pub fn broker_address(value: &str, broker_id: i32) -> Option<(String, u16)> {
-    let (template, id) = (Template::parse(value).ok()?, BrokerId(broker_id));
-    Some((template.host(id), template.port(id)?))
-}
-
 fn parse_port(text: &str) -> Option<Port> {
     let Some(sum) = text.strip_prefix('{') else {
         return text.parse().ok().filter(|port| *port != 0).map(Port::Fixed);

@@ -43,12 +43,8 @@ pub async fn check(client: &RestClient) -> Result<Vec<Finding>, RestError> {
             ))
         }));
     }
-    for template in &templates {
-        for id in brokers.iter().map(|broker| broker.broker_id) {
-            let found = broker_address(template, id).map(|(host, port)| address(&host, port));
-            ports.extend(found.map(|address| (format!("broker {id}"), address)));
-        }
-    }
+    let broker_ids = brokers.iter().map(|broker| broker.broker_id).collect();
+    let mut findings = add_brokers(&templates, &broker_ids, &mut ports);
     let controllers = client
         .get::<Controllers>("/v1/controllers")
         .await?
@@ -64,13 +60,34 @@ pub async fn check(client: &RestClient) -> Result<Vec<Finding>, RestError> {
         }));
     }
     let start = |(name, address)| tokio::spawn(connect(name, address, client.is_local()));
-    let mut findings = Vec::new();
     for part in ports.chunks(ATTEMPTS_MAX) {
         for attempt in Vec::from_iter(part.iter().cloned().map(start)) {
             findings.push(attempt.await.expect("an attempt does not panic"));
         }
     }
     Ok(findings)
+}
+
+/// Adds the addresses that each value of `broker-addresses` gives the brokers. Returns findings for the others.
+fn add_brokers(
+    templates: &BTreeSet<String>,
+    broker_ids: &BTreeSet<i32>,
+    ports: &mut Vec<(String, String)>,
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for template in templates {
+        for id in broker_ids {
+            let name = format!("broker {id}");
+            match broker_address(template, *id) {
+                Ok(found) => ports.extend(found.map(|(host, port)| (name, address(&host, port)))),
+                Err(why) => {
+                    let advice = "Check broker-addresses of the gateways.";
+                    findings.push(Finding::new("reach", &name, Status::Warning, why, advice));
+                }
+            }
+        }
+    }
+    findings
 }
 
 fn address(host: &str, port: u16) -> String {
@@ -106,6 +123,16 @@ async fn connect(name: String, address: String, is_local: bool) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_broker_gets_an_address_or_a_finding() {
+        let templates = ["host:{65000+id}", "one-node"].map(str::to_owned).into();
+        let mut ports = Vec::new();
+        let findings = add_brokers(&templates, &[1, 1000].into(), &mut ports);
+        assert_eq!(ports, [("broker 1".to_owned(), "host:65001".to_owned())]);
+        assert_eq!(findings.len(), 1);
+        assert!(findings[0].detail.contains("no valid port"));
+    }
 
     #[tokio::test]
     async fn a_closed_port_and_the_loopback_of_another_machine_are_reported() {
