@@ -17,14 +17,7 @@ pub fn print(text: &str) -> anyhow::Result<()> {
 pub fn stream(bytes: &[u8]) -> anyhow::Result<bool> {
     let mut out = std::io::stdout().lock();
     let outcome = out.write_all(bytes).and_then(|()| out.flush());
-    // Without anything to write, only this shows that the reader has gone.
-    let mut state = libc::pollfd {
-        fd: libc::STDOUT_FILENO,
-        events: 0,
-        revents: 0,
-    };
-    // SAFETY: the call writes only to this one structure.
-    let is_open = outcome.is_ok() && unsafe { libc::poll(&raw mut state, 1, 0) } <= 0;
+    let is_open = outcome.is_ok() && !chronik_os::is_output_closed();
     written(outcome).map(|()| is_open)
 }
 

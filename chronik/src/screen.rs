@@ -3,8 +3,8 @@
 //! Invariant: dropping the `Screen` restores the terminal. Signals that would end the process are events instead.
 
 use std::io::{IsTerminal as _, Read as _};
-use std::mem::MaybeUninit;
 
+use chronik_os::SingleKeys;
 use console::{Term, strip_ansi_codes, style, truncate_str};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
@@ -17,8 +17,8 @@ const LEAVE: &str = "\x1b[?7h\x1b[?25h\x1b[?1049l";
 const SIDEWAYS_COLUMNS: usize = 20;
 
 pub struct Screen {
-    /// The settings of standard input from before, if it is a terminal.
-    saved: Option<libc::termios>,
+    /// `None` if standard input is no terminal.
+    single_keys: Option<SingleKeys>,
     keys: mpsc::Receiver<u8>,
     resized: Signal,
     interrupted: Signal,
@@ -53,12 +53,12 @@ impl Screen {
             resized: signal(SignalKind::window_change())?,
             interrupted: signal(SignalKind::interrupt())?,
             terminated: signal(SignalKind::terminate())?,
-            saved: enable_single_keys(),
+            single_keys: SingleKeys::enable(),
             keys,
             top: 0,
             left: 0,
         };
-        if screen.saved.is_some() {
+        if screen.single_keys.is_some() {
             // Not a blocking task, for which the runtime would wait at its end.
             std::thread::spawn(move || {
                 let mut bytes = std::io::stdin().lock().bytes().map_while(Result::ok);
@@ -123,30 +123,7 @@ impl Drop for Screen {
     fn drop(&mut self) {
         // A terminal that is gone needs no restoring.
         let _ = output::print(LEAVE);
-        if let Some(saved) = &self.saved {
-            // SAFETY: the call only reads the settings.
-            unsafe { libc::tcsetattr(libc::STDIN_FILENO, libc::TCSANOW, saved) };
-        }
     }
-}
-
-/// Returns the settings from before; `None` if standard input is no terminal.
-fn enable_single_keys() -> Option<libc::termios> {
-    let mut saved = MaybeUninit::<libc::termios>::zeroed();
-    // SAFETY: the pointer is valid, and all zeros are a valid `termios`.
-    let saved = unsafe {
-        (libc::tcgetattr(libc::STDIN_FILENO, saved.as_mut_ptr()) == 0)
-            .then(|| saved.assume_init())?
-    };
-    let mut changed = saved;
-    changed.c_lflag &= !(libc::ICANON | libc::ECHO);
-    changed.c_cc[libc::VMIN] = 1;
-    // Ctrl-Z and Ctrl-\ would leave the shell on this screen.
-    changed.c_cc[libc::VSUSP] = libc::_POSIX_VDISABLE;
-    changed.c_cc[libc::VQUIT] = libc::_POSIX_VDISABLE;
-    // SAFETY: the call only reads the settings.
-    unsafe { libc::tcsetattr(libc::STDIN_FILENO, libc::TCSANOW, &raw const changed) };
-    Some(saved)
 }
 
 /// Arrows and page keys become the letters with the same effect, and other special keys 0.

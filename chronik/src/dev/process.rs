@@ -11,7 +11,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use chronik_os::Tie;
+use chronik_os::{Signal, Tie};
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -60,7 +60,7 @@ pub struct ProcessSpec {
 struct Process {
     spec: ProcessSpec,
     pid: u32,
-    signals: mpsc::UnboundedSender<i32>,
+    signals: mpsc::UnboundedSender<Signal>,
     exited: Option<ExitStatus>,
 }
 
@@ -145,7 +145,7 @@ impl Processes {
     /// Stops all processes of one role in parallel, and kills those that still run at the deadline. Returns the names
     /// of the killed ones.
     pub async fn stop_role(&mut self, role: Role) -> Vec<String> {
-        self.signal(libc::SIGTERM, |spec| spec.role == role);
+        self.signal(Signal::TERM, |spec| spec.role == role);
         let deadline = Instant::now() + role.stop_deadline();
         let running = |this: &Self| {
             let with_role = this.processes.iter().filter(|p| p.spec.role == role);
@@ -171,7 +171,7 @@ impl Processes {
             tokio::select! {
                 _ = self.next_exit() => {}
                 () = wait => {
-                    self.signal(libc::SIGKILL, |spec| spec.role == role);
+                    self.signal(Signal::KILL, |spec| spec.role == role);
                     killed = left;
                 }
             }
@@ -180,13 +180,13 @@ impl Processes {
 
     /// Kills all running processes and waits until they have ended.
     pub async fn kill_all(&mut self) {
-        self.signal(libc::SIGKILL, |_| true);
+        self.signal(Signal::KILL, |_| true);
         while self.any_running() {
             self.next_exit().await;
         }
     }
 
-    fn signal(&self, signal: i32, which: impl Fn(&ProcessSpec) -> bool) {
+    fn signal(&self, signal: Signal, which: impl Fn(&ProcessSpec) -> bool) {
         for process in self.processes.iter().filter(|process| which(&process.spec)) {
             // Fails if the process has already ended.
             let _ = process.signals.send(signal);
@@ -199,7 +199,9 @@ pub fn describe_exit(status: ExitStatus) -> String {
     use std::os::unix::process::ExitStatusExt as _;
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("exit code {code}"),
-        (None, Some(libc::SIGKILL)) => "killed by signal 9 (SIGKILL)".to_owned(),
+        (None, Some(signal)) if signal == Signal::KILL.as_raw() => {
+            "killed by signal 9 (SIGKILL)".to_owned()
+        }
         (None, Some(signal)) => format!("killed by signal {signal}"),
         (None, None) => "ended in an unknown way".to_owned(),
     }
@@ -223,11 +225,11 @@ pub fn last_lines(path: &Path, count: usize) -> Vec<String> {
     lines[lines.len().saturating_sub(count)..].to_vec()
 }
 
-fn send_signal(child: &Child, signal: i32) {
+fn send_signal(child: &Child, signal: Signal) {
     // `None` once the child was waited for: then its pid may belong to another process.
-    if let Some(pid) = child.id().and_then(|pid| libc::pid_t::try_from(pid).ok()) {
-        // SAFETY: `kill` accesses no memory of this process.
-        unsafe { libc::kill(pid, signal) };
+    if let Some(pid) = child.id() {
+        // A child that has not been waited for takes any signal, even if it has ended.
+        let _ = chronik_os::send_signal(pid, signal);
     }
 }
 

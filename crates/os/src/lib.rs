@@ -16,6 +16,7 @@ mod macos;
 mod mapping;
 mod portable;
 mod process;
+mod terminal;
 
 use std::fs::File;
 use std::io;
@@ -27,7 +28,10 @@ use std::sync::LazyLock;
 
 pub use files::{DiskSpace, PARTS_MAX, Readers, disk_space, write_parts_at};
 pub use mapping::{HUGE_PAGE_BYTES, HugePage, is_cached};
-pub use process::{ProcessStats, Tie, open_files_limit, raise_open_files_limit};
+pub use process::{
+    ProcessStats, Signal, Tie, open_files_limit, raise_open_files_limit, send_signal,
+};
+pub use terminal::{SingleKeys, is_output_closed};
 
 /// Whether this process uses the portable form. On Linux, tests select it with `CHRONIK_TEST_PORTABLE=1`.
 pub fn is_portable() -> bool {

@@ -4,7 +4,8 @@ use std::io;
 use std::process::Child;
 use std::time::Duration;
 
-use rustix::process::{Resource, getrlimit, setrlimit};
+pub use rustix::process::Signal;
+use rustix::process::{Pid, Resource, getrlimit, kill_process, setrlimit};
 
 /// What this process uses of its machine. A value that the system does not report is `None`, never 0.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -19,6 +20,15 @@ pub struct ProcessStats {
     pub open_files_max: u64,
     /// Since the boot on Linux, and since 1970 in the portable form. See `start_time`.
     pub(crate) started: Option<Duration>,
+}
+
+/// `pid` must be that of a child that has not been waited for. Afterwards, it may belong to another process.
+pub fn send_signal(pid: u32, signal: Signal) -> io::Result<()> {
+    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
+    Ok(kill_process(
+        pid.ok_or(io::ErrorKind::InvalidInput)?,
+        signal,
+    )?)
 }
 
 /// Ends a child together with this process, until it is dropped. In the portable form it owns a guard process.

@@ -13,6 +13,7 @@ mod entry;
 mod partition_log;
 
 mod counters;
+#[cfg(feature = "testing")]
 mod driver;
 mod flusher;
 mod recovery;
@@ -51,6 +52,7 @@ pub use compaction::{CompactionReason, CompactionReport, CompactionRequest, Comp
 pub use config::StorageConfig;
 pub use counters::StorageStats;
 pub use disk::{Disk, RealDisk};
+#[cfg(feature = "testing")]
 pub use driver::Driver;
 pub use entry::{LogEntry, OnDurable, Payload, Purged, TermStart};
 pub use error::{Damage, OpenError, StorageError};

@@ -18,6 +18,7 @@ use crate::budget::{Budget, BudgetStats, BudgetedDisk, Commit};
 use crate::config::StorageConfig;
 use crate::counters::{Counters, StorageStats, WalObserver};
 use crate::disk::{Disk, LockGuard};
+#[cfg(feature = "testing")]
 use crate::driver::Driver;
 use crate::error::{Damage, OpenError, StorageError};
 use crate::flusher::{
@@ -87,6 +88,7 @@ impl Storage {
     /// Like `open`, but without threads: the returned driver does their work step by step, for
     /// simulations. Nothing becomes durable without it. Use the driver's `close` and `delete_logs`;
     /// those of `Storage` would block forever.
+    #[cfg(feature = "testing")]
     pub fn open_driven(
         config: StorageConfig,
         disk: Arc<dyn Disk>,

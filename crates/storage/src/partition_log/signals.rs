@@ -163,6 +163,7 @@ impl Signals {
         self.changed.notify_one();
     }
 
+    #[cfg(feature = "testing")]
     pub fn drive_with(&self, flusher: Arc<Mutex<dyn DrivenFlusher>>) {
         self.driven.get_or_init(|| Arc::downgrade(&flusher));
     }
