@@ -17,42 +17,50 @@ use crate::replica::{ReadError, Replica, SourceEpochs};
 /// The next step back is so many times as long as the last.
 const STEP_FACTOR: i64 = 16;
 
-/// The search for the source's newest batch below the copy's end. It goes back until it finds one, and then forward.
+/// The search for the source's newest batch below the copy's end. It goes back in growing steps until it finds one, and
+/// then halves the distance between that and the last miss. So it takes few fetches, however long the log is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Search {
     /// The source's leader epoch for which it counts.
     pub leader_epoch: LeaderEpoch,
     /// The offset to fetch.
     pub from: Offset,
-    has_found: bool,
+    /// The end of the newest batch that was found.
+    found_to: Option<Offset>,
+    /// From here to the copy's end, the source has no records.
+    empty_from: Offset,
 }
 
 impl Search {
-    /// As after a fetch of the last copied offset.
+    /// As for a fetch of the last copied offset.
     pub fn begin(leader_epoch: LeaderEpoch, end: Offset) -> Search {
         Search {
             leader_epoch,
             from: end.plus(-1),
-            has_found: false,
+            found_to: None,
+            empty_from: end,
         }
     }
 
     /// The step after an answer whose batches below `end` reach up to `found`. None: the search is over. Below `start`,
     /// one of the logs has no records.
-    pub fn next(self, found: Option<Offset>, start: Offset, end: Offset) -> Option<Search> {
-        let from = match found {
-            Some(next) if next < end => next,
-            None if !self.has_found && self.from > start => {
-                let distance = (end.0 - self.from.0).saturating_mul(STEP_FACTOR);
-                Offset(end.0.saturating_sub(distance)).max(start)
-            }
-            Some(_) | None => return None,
-        };
-        Some(Search {
-            from,
-            has_found: found.is_some(),
-            ..self
-        })
+    pub fn next(mut self, found: Option<Offset>, start: Offset, end: Offset) -> Option<Search> {
+        match found {
+            Some(found) => self.found_to = Some(found.max(self.from.plus(1))),
+            None => self.empty_from = self.from,
+        }
+        let (low, high) = (self.found_to.unwrap_or(start).0, self.empty_from.0);
+        if low >= high {
+            return None;
+        }
+        self.from = Offset(match self.found_to {
+            Some(_) => low.midpoint(high),
+            None => low.max(
+                end.0
+                    .saturating_sub((end.0 - high).saturating_mul(STEP_FACTOR)),
+            ),
+        });
+        Some(self)
     }
 }
 
@@ -147,19 +155,19 @@ mod tests {
     use crate::testing::batches::{commit_marker, idempotent, transactional};
 
     #[test]
-    fn a_search_goes_back_to_a_batch_and_then_forward_to_the_end() {
-        let (start, end) = (Offset(100), Offset(1000));
-        let steps = |answers: &[Option<i64>]| {
-            let mut search = Some(Search::begin(LeaderEpoch(1), end));
-            let step = |found: &Option<i64>| {
-                search = search?.next(found.map(Offset), start, end);
-                Some(search?.from.0)
-            };
-            answers.iter().map_while(step).collect::<Vec<_>>()
-        };
-        assert_eq!(steps(&[None; 9]), [984, 744, 100]);
-        assert_eq!(steps(&[None, Some(990), Some(995), None]), [984, 990, 995]);
-        assert_eq!(steps(&[None, Some(1000), None]), [984]);
+    fn a_search_finds_the_newest_batch_in_few_fetches() {
+        let (start, end) = (Offset(100), Offset(1_000_000_000));
+        // The source has batches of one record below `top`, and an answer has ten.
+        for top in [100, 101, 5000, 999_995_000, end.0 - 1] {
+            let (mut search, mut newest) = (Some(Search::begin(LeaderEpoch(1), end)), start);
+            for _ in 0..40 {
+                let Some(step) = search else { break };
+                let found = (step.from.0 < top).then(|| step.from.plus(10).min(Offset(top)));
+                newest = newest.max(found.unwrap_or(start));
+                search = step.next(found, start, end);
+            }
+            assert_eq!((search, newest), (None, Offset(top)));
+        }
     }
 
     #[test]

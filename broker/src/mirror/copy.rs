@@ -37,6 +37,8 @@ pub struct Answer {
     /// Above `end` if the source has deleted the offsets in between.
     pub fetch_offset: Offset,
     pub asked_ms: i64,
+    /// Other partitions may have left this one no room in the answer.
+    pub is_crowded: bool,
     pub records: Records,
 }
 
@@ -155,7 +157,8 @@ impl Answer {
 
     /// Whether compaction may have left the source without any batch from the last copied offset on.
     fn may_lack_last_batch(&self) -> bool {
-        self.led.replica.log_config().compacts && self.records.high_watermark == self.end
+        let is_at_end = self.records.high_watermark == self.end;
+        self.led.replica.log_config().compacts && is_at_end && !self.is_crowded
     }
 
     /// Whether the source's compaction has removed the records of the last copied batch.
@@ -177,10 +180,8 @@ impl Answer {
             return;
         }
         // The size limit may have cut off the last batch.
-        let whole = record_batch::batches(bytes).map_while(Result::ok);
-        let earlier: Vec<_> = whole
-            .take_while(|(_, header)| header.base_offset < self.end)
-            .collect();
+        let whole = Vec::from_iter(record_batch::batches(bytes).map_while(Result::ok));
+        let earlier = &whole[..whole.partition_point(|(_, header)| header.base_offset < self.end)];
         let newest = earlier.iter().rfind(|(_, header)| header.record_count > 0);
         if let Some((at, theirs)) = newest {
             if let Err(error) = theirs.verify_crc(&bytes[*at..]) {
@@ -197,9 +198,13 @@ impl Answer {
                 return;
             }
         }
-        let found = newest
-            .and(earlier.last())
-            .map(|(_, last)| last.next_offset());
+        let found = match earlier.len() < whole.len() {
+            // The answer goes on behind the log's end, so there is no newer batch to look for.
+            true => newest.map(|_| self.end),
+            false => newest
+                .and(earlier.last())
+                .map(|(_, last)| last.next_offset()),
+        };
         let start = led.replica.log_start_offset();
         let start = start.max(self.records.log_start_offset);
         let mut progress = led.progress.lock();

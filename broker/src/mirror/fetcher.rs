@@ -63,15 +63,27 @@ pub async fn run(
         };
         let answers = session.fetch(&positions, limits).await;
         let answers = answers.unwrap_or_else(|error| vec![Fetched::Failed(error); asked.len()]);
-        let (mut jobs, mut bytes, mut ends) = (Vec::new(), 0, Vec::new());
+        let size = |fetched: &Fetched| match fetched {
+            Fetched::Records(records) => records.batches.len(),
+            _ => 0,
+        };
+        let bytes: usize = answers.iter().map(size).sum();
+        let is_crowded = bytes >= limits.max_bytes / 2;
+        let (mut jobs, mut ends) = (Vec::new(), Vec::new());
         for ((asked, position), fetched) in asked.into_iter().zip(&positions).zip(answers) {
             if let Fetched::Records(records) = &fetched
                 && !records.batches.is_empty()
             {
-                bytes += records.batches.len();
                 ends.push((asked.led.clone(), records.high_watermark));
             }
-            jobs.extend(take(&source, asked, position.offset, asked_ms, fetched));
+            jobs.extend(take(
+                &source,
+                asked,
+                position.offset,
+                asked_ms,
+                is_crowded,
+                fetched,
+            ));
         }
         source.throttle.charge_after(began.elapsed(), bytes);
         // Jobs that take longer go on by themselves.
@@ -79,7 +91,7 @@ pub async fn run(
         let has_backlog = ends
             .drain(..)
             .any(|(led, source_end)| led.replica.high_watermark() < source_end);
-        if !has_backlog && bytes < limits.max_bytes / 2 {
+        if !has_backlog && !is_crowded {
             sleep_until(
                 began + LONG_POLL.min(INTERVAL + INTERVAL_PER_PARTITION * positions.len() as u32),
             )
@@ -148,6 +160,7 @@ fn take(
     asked: Asked,
     fetch_offset: Offset,
     asked_ms: i64,
+    is_crowded: bool,
     fetched: Fetched,
 ) -> Option<JoinHandle<()>> {
     let Asked {
@@ -169,6 +182,7 @@ fn take(
         end,
         fetch_offset: fetch_offset.max(end),
         asked_ms,
+        is_crowded,
         records,
     };
     let is_recheck = !entry.phase.fetches();

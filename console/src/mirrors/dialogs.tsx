@@ -125,6 +125,9 @@ const SWITCHES = {
   },
 } as const;
 
+/** The findings with which `chronik mirror promote` fails. */
+const LEFT_BEHIND = ["records-missing", "source-grown", "lag-unknown"];
+
 export function SwitchMirror({ name, kind }: { name: string; kind: keyof typeof SWITCHES }) {
   const { route, effect } = SWITCHES[kind];
   const [plan, setPlan] = useState<Api["MirrorSwitch"] & { asked: string }>();
@@ -136,6 +139,10 @@ export function SwitchMirror({ name, kind }: { name: string; kind: keyof typeof 
     if (body.dry_run) {
       setPlan({ ...answer, asked });
       return null;
+    }
+    if (kind === "Promote" && answer.findings.some((one) => LEFT_BEHIND.includes(one.kind))) {
+      setPlan({ ...answer, asked });
+      throw new Error("The topics take writes here, but the source may have records that were not copied.");
     }
     return answer.outcome === "done"
       ? `Switched ${plural(answer.topics.length, "topic")}. Restart their clients with this cluster's address.`

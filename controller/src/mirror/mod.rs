@@ -10,6 +10,7 @@ mod check;
 mod findings;
 mod formats;
 mod groups;
+mod last_look;
 pub mod patterns;
 mod promote;
 mod propose;

@@ -4,24 +4,24 @@
 //! Invariant: until its one command, a promotion does only what a sync does. The source's ends are read before and
 //! after everything else, and must be the same.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_kafka_client::Metadata;
 use chronik_proto::v1::MirrorPhase;
 use chronik_rest_types as dto;
 use chronik_types::cluster_image::ClusterImage;
-use chronik_types::id::{PartitionIndex, TopicId};
+use chronik_types::id::TopicId;
 use chronik_types::mirror::MirrorState;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::{Code, Status};
 
 use super::findings::Findings;
 use super::findings::Severity::{Blocker, Delay, Warning};
 use super::groups::Purpose;
+use super::last_look::add_late_records;
 use super::patterns::Patterns;
 use super::source::{Ends, Source};
-use super::stop::{GROUP_AHEAD, HELD, POLL, Switch, add_unfinalized, answer, dry_answer};
+use super::stop::{GROUP_AHEAD, HELD, Switch, add_unfinalized, answer, dry_answer};
 use super::survey::{Survey, partition_name};
 use super::sync::{failure, follow};
 use super::{Member, find, groups, member, members};
@@ -32,12 +32,10 @@ const REST: Duration = Duration::from_secs(1);
 const BLOCKED_MAX: usize = 2;
 /// One attempt may take this much longer than the request wants to wait.
 const GRACE: Duration = Duration::from_secs(30);
-const LAST_LOOK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Below the time that a request to the leader may take.
 const READINESS_TIMEOUT: Duration = Duration::from_secs(50);
 const SKIPS: &str = "the group is further here than at the source, so it would skip records: rewind it here, or \
                      exclude it from the mirror if it has moved here";
-const GROWN: &str = "the source has grown since the switch: unless it mirrors this cluster now, records are missing";
 /// The findings that any source has while its clients run.
 const OF_USE: [&str; 5] = [
     "copy-behind",
@@ -56,12 +54,6 @@ pub async fn promote(switch: &Switch<'_>) -> Result<dto::MirrorSwitch, Status> {
             .iter()
             .all(|(_, record)| record.state >= MirrorState::Stopping);
         if is_decided && (mirror.is_stopped || !chosen.is_empty()) {
-            if switch.dry_run {
-                return Ok(dry_answer(
-                    &Findings::default(),
-                    switch.topics(&switch.survey().await),
-                ));
-            }
             return Ok(finish(switch, &chosen, Findings::default()).await);
         }
         let source = Source::of_running(switch.controller, mirror)?;
@@ -310,85 +302,18 @@ pub(super) fn compare(
     }
 }
 
-/// Only a reversal can make the source read-only. So this looks once more for a producer that had only paused.
-/// Topics that are not among `promoted` may have been failed over on purpose, so they get a finding of another kind.
 async fn finish(
     switch: &Switch<'_>,
     promoted: &[Member<'_>],
     mut findings: Findings,
 ) -> dto::MirrorSwitch {
-    let mut topics = switch.complete().await;
-    let (ends, cause) = last_look(switch, &topics, promoted).await;
-    let promoted = BTreeSet::from_iter(promoted.iter().map(|(topic, _)| &*topic.name));
-    let survey = switch.survey().await;
-    for topic in &mut topics {
-        let local = survey.image.topic_by_name(&topic.name);
-        let is_promoted = promoted.contains(&*topic.name);
-        for one in &mut topic.partitions {
-            let index = PartitionIndex(one.partition);
-            let name = format!("{}-{index}", topic.name);
-            let there = ends.get(&(TopicId(topic.source_topic_id), index));
-            let here = local.and_then(|topic| survey.report(topic.partition(index)?));
-            let Some((there, here)) = there.zip(here) else {
-                if is_promoted {
-                    let cause = there.map_or(&*cause, |_| "the partition has no leader here");
-                    let message = format!(
-                        "it is unknown whether the source took records after the switch: {cause}"
-                    );
-                    findings.add(Warning, "lag-unknown", message, &name);
-                }
-                continue;
-            };
-            if *there <= here.copied_end_offset {
-                continue;
-            }
-            one.source_end_offset = Some(*there);
-            one.lag_offsets = Some(there.saturating_sub(here.copied_end_offset));
-            let (kind, message) = match (is_promoted, *there > here.high_watermark) {
-                (true, true) => (
-                    "records-missing",
-                    "the source took records after the switch, which are not copied: stop its producers",
-                ),
-                (true, false) => ("source-grown", GROWN),
-                (false, _) => ("earlier-source-grown", GROWN),
-            };
-            findings.add(Warning, kind, message, &name);
-        }
-    }
-    answer(findings, topics)
-}
-
-/// The source's ends of `topics`, and why some are missing. It asks again until it has those of `promoted`.
-async fn last_look(
-    switch: &Switch<'_>,
-    topics: &[dto::MirrorTopic],
-    promoted: &[Member<'_>],
-) -> (Ends, String) {
-    let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
-    let look = async || {
-        let mirror = find(&switch.controller.image(), switch.name)?;
-        let source = Source::of_running(switch.controller, mirror)?;
-        Ok::<_, Status>(source.ends(&source.metadata(Some(&names)).await?).await)
+    let mut topics = match switch.dry_run {
+        true => switch.topics(&switch.survey().await),
+        false => switch.complete().await,
     };
-    let (deadline, mut poll) = (Instant::now() + LAST_LOOK_TIMEOUT, POLL);
-    let (mut ends, mut cause) = (Ends::new(), too_slow().message().to_owned());
-    while Instant::now() < deadline {
-        match timeout_at(deadline, look()).await {
-            Ok(Ok(found)) => {
-                ends.extend(found);
-                "the source does not report where the partition ends".clone_into(&mut cause);
-            }
-            Ok(Err(status)) => status.message().clone_into(&mut cause),
-            Err(_) => break,
-        }
-        let is_known = |(topic, record): &Member| {
-            let mut partitions = topic.partitions.iter();
-            partitions.all(|one| ends.contains_key(&(record.source_topic_id, one.partition)))
-        };
-        if promoted.iter().all(is_known) {
-            break;
-        }
-        sleep(poll.next_delay()).await;
+    add_late_records(switch, promoted, &mut topics, &mut findings).await;
+    match switch.dry_run {
+        true => dry_answer(&findings, topics),
+        false => answer(findings, topics),
     }
-    (ends, cause)
 }

@@ -16,7 +16,7 @@ use clap::Args;
 use reqwest::StatusCode;
 
 use super::settings::entries;
-use super::switch::Switch;
+use super::switch::{NOT_COPIED, RECORDS_MISSING, Switch};
 use super::wait::Wait;
 use super::{matching, path, topics_path, views};
 use crate::output::{self, counted};
@@ -117,10 +117,12 @@ impl Reverse {
         let promoted = switch
             .request(&here, "promote", Some(names), switch.dry_run)
             .await;
-        // The source is read-only, so it grows only by copying from here.
-        switch.report(&promoted.context(
-            "the topics may be read-only in both clusters until you repeat the command",
-        )?)?;
+        let promoted = promoted
+            .context("the topics may be read-only in both clusters until you repeat the command")?;
+        switch.report(&promoted)?;
+        // The other findings of a promotion do not count: these topics are read-only at the source.
+        let mut kinds = promoted.findings.iter().map(|one| &one.kind);
+        ensure!(kinds.all(|kind| kind != RECORDS_MISSING), NOT_COPIED);
         let mut late = matching(&here, &switch.name, patterns.as_deref()).await?;
         late.retain(|topic| topic.state == "copying");
         ensure!(

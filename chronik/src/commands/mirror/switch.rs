@@ -20,6 +20,10 @@ use crate::confirm::Consent;
 use crate::rest::{Answer, RestClient};
 use crate::{output, progress};
 
+pub(super) const RECORDS_MISSING: &str = "records-missing";
+pub(super) const NOT_COPIED: &str =
+    "the topics take writes here, but the source has records that were not copied";
+
 #[derive(Args)]
 pub struct Switch {
     /// Name of the mirror.
@@ -124,10 +128,7 @@ impl Switch {
 
 fn check_nothing_missing(findings: &[MirrorFinding]) -> anyhow::Result<()> {
     let has = |kind| findings.iter().any(|one| one.kind == kind);
-    ensure!(
-        !has("records-missing") && !has("source-grown"),
-        "the topics take writes here, but the source has records that were not copied"
-    );
+    ensure!(!has(RECORDS_MISSING) && !has("source-grown"), NOT_COPIED);
     ensure!(
         !has("lag-unknown"),
         "the topics take writes here, but it is unknown whether the source took further records; repeat the command \
@@ -150,7 +151,7 @@ mod tests {
             count: 0,
         };
         assert!(check_nothing_missing(&[warning("group-behind")]).is_ok());
-        assert!(check_nothing_missing(&[warning("earlier-source-grown")]).is_ok());
+        assert!(check_nothing_missing(&[warning("switched-earlier")]).is_ok());
         for kind in ["records-missing", "source-grown", "lag-unknown"] {
             assert!(check_nothing_missing(&[warning(kind)]).is_err(), "{kind}");
         }

@@ -1,6 +1,7 @@
 //! Switches that must leave nothing behind: `wait`, `reverse` and `failback`.
 
 use chronik_tests::cluster::Options;
+use chronik_tests::kcat::Kcat;
 use chronik_tests::mirror::sync::{commit, expect_copied_offset};
 use chronik_tests::mirror::{Application, DEADLINE, UNCOMMITTED, read};
 use chronik_tests::numbered;
@@ -167,6 +168,29 @@ fn a_repeated_promotion_looks_at_the_source_again() {
 }
 
 #[test]
+fn a_repeated_promotion_compares_the_partitions_that_the_source_has() {
+    let (east, west) = start_pair("shapes", Options::smallest());
+    for topic in ["deleted", "wider-here", "wider-there"] {
+        numbered::write(&east, topic, 0, 1);
+    }
+    create_mirror(&east, &west, "--topics *");
+    let promote = "mirror promote standby --yes";
+    run(&west, promote);
+    run(&east, "topic delete deleted --yes");
+    run(&west, "topic add-partitions wider-here --total 2");
+    run(&east, "topic add-partitions wider-there --total 2");
+    run(&west, promote);
+
+    Kcat::of(&east, "wider-there", DEADLINE).write("-p 1", "late\n");
+    numbered::write(&east, "new", 0, 1);
+    for command in [promote, "mirror promote standby --dry-run"] {
+        let late = Operator::with_deadline(&west, DEADLINE).run(command);
+        let is_named = ["wider-there-1", "new-0"].map(|name| late.stdout.contains(name));
+        assert!(!late.success && is_named == [true; 2], "{late:?}");
+    }
+}
+
+#[test]
 fn a_promotion_warns_if_the_source_of_an_earlier_stage_has_grown() {
     let (east, west) = start_pair("earlier", Options::smallest());
     create_topic(&east, "first", 1);
@@ -175,7 +199,7 @@ fn a_promotion_warns_if_the_source_of_an_earlier_stage_has_grown() {
     run(&west, "mirror failover standby --topics first --yes");
     numbered::write(&east, "first", 0, 1);
     let output = run(&west, "mirror promote standby --yes");
-    assert!(output.contains("the source has grown"), "{output}");
+    assert!(output.contains("records after the switch"), "{output}");
 }
 
 #[test]

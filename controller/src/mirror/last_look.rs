@@ -1,0 +1,211 @@
+//! Looks at the source once more after a promotion, for a producer that had only paused. Only a reversal can make the
+//! source read-only.
+//!
+//! Invariant: each partition that the source has is compared with its copy, or named as unknown.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use chronik_kafka_client::{Metadata, TopicMetadata};
+use chronik_rest_types as dto;
+use chronik_types::id::PartitionIndex;
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::Status;
+
+use super::findings::Findings;
+use super::findings::Severity::Warning;
+use super::source::{Ends, Source};
+use super::stop::{POLL, Switch};
+use super::survey::Survey;
+use super::{Member, find};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A topic or a partition whose copy may lack records.
+struct Doubt {
+    topic: String,
+    partition: Option<PartitionIndex>,
+    reason: Reason,
+}
+
+enum Reason {
+    Unknown(String),
+    Grown {
+        source_end: i64,
+        copied_end: i64,
+        /// The log here is as long, so a source that mirrors this cluster now may have copied the records from here.
+        may_be_ours: bool,
+    },
+}
+
+/// Adds what the source has beyond the copies to `findings`, and to the lag in `topics`. A topic that is not among
+/// `promoted` may have been failed over on purpose, so its findings are of a kind that fails no command.
+pub async fn add_late_records(
+    switch: &Switch<'_>,
+    promoted: &[Member<'_>],
+    topics: &mut [dto::MirrorTopic],
+    findings: &mut Findings,
+) {
+    let promoted = BTreeSet::from_iter(promoted.iter().map(|(topic, _)| &*topic.name));
+    let is_earlier = |topics: &[dto::MirrorTopic], name: &str| {
+        topic_named(topics, name).is_some() && !promoted.contains(name)
+    };
+    let (deadline, mut poll) = (Instant::now() + TIMEOUT, POLL);
+    let mut doubts = all_unknown(topics, "the source does not answer in time");
+    while let Ok(looked) = timeout_at(deadline, look(switch, topics)).await {
+        doubts = match looked {
+            Ok((metadata, ends)) => compare(&switch.survey().await, topics, &metadata, &ends),
+            Err(status) => all_unknown(topics, status.message()),
+        };
+        let is_open = |doubt: &Doubt| {
+            matches!(doubt.reason, Reason::Unknown(_)) && !is_earlier(topics, &doubt.topic)
+        };
+        if !doubts.iter().any(is_open) || Instant::now() >= deadline {
+            break;
+        }
+        sleep(poll.next_delay()).await;
+    }
+    for doubt in doubts {
+        let (mut kind, message) = doubt.reason.describe();
+        if is_earlier(topics, &doubt.topic) {
+            kind = "switched-earlier";
+        }
+        findings.add(Warning, kind, message, &doubt.subject());
+        doubt.show_lag(topics);
+    }
+}
+
+/// The source's side of `topics`. A mirror that has stopped also answers for the topics that it will never copy.
+async fn look(
+    switch: &Switch<'_>,
+    topics: &[dto::MirrorTopic],
+) -> Result<(Metadata, Ends), Status> {
+    let image = switch.controller.image();
+    let source = Source::of_running(switch.controller, find(&image, switch.name)?)?;
+    let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
+    let mut metadata = source.metadata(Some(&names)).await?;
+    metadata.topics.retain(|topic| !topic.is_missing());
+    if source.mirror.is_stopped {
+        let followed = source.followed(&image).await?.topics.into_iter();
+        let new = followed.filter(|topic| image.topic_by_name(&topic.name).is_none());
+        metadata.topics.extend(new);
+    }
+    let ends = source.ends(&metadata).await;
+    Ok((metadata, ends))
+}
+
+fn all_unknown(topics: &[dto::MirrorTopic], cause: &str) -> Vec<Doubt> {
+    let unknown = |topic: &dto::MirrorTopic| Doubt {
+        topic: topic.name.clone(),
+        partition: None,
+        reason: Reason::Unknown(cause.to_owned()),
+    };
+    topics.iter().map(unknown).collect()
+}
+
+fn compare(
+    survey: &Survey,
+    topics: &[dto::MirrorTopic],
+    metadata: &Metadata,
+    ends: &Ends,
+) -> Vec<Doubt> {
+    let mut doubts = Vec::new();
+    for there in &metadata.topics {
+        let doubt = |partition, reason| Doubt {
+            topic: there.name.clone(),
+            partition,
+            reason,
+        };
+        if let Some(error) = there.error {
+            let cause = format!("the source answers {error}");
+            doubts.push(doubt(None, Reason::Unknown(cause)));
+        }
+        for index in there.partitions.iter().map(|one| one.partition) {
+            let reason = compare_partition(survey, topics, there, index, ends);
+            doubts.extend(reason.map(|reason| doubt(Some(index), reason)));
+        }
+    }
+    doubts
+}
+
+/// None: the copy has all that the source has.
+fn compare_partition(
+    survey: &Survey,
+    topics: &[dto::MirrorTopic],
+    there: &TopicMetadata,
+    index: PartitionIndex,
+    ends: &Ends,
+) -> Option<Reason> {
+    let unknown = |cause: &str| Some(Reason::Unknown(cause.to_owned()));
+    let Some(&source_end) = ends.get(&(there.topic_id, index)) else {
+        return unknown("the source does not report where the partition ends");
+    };
+    let copy = topic_named(topics, &there.name)
+        .filter(|topic| topic.source_topic_id == there.topic_id.0)
+        .and_then(|topic| survey.image.topic_by_name(&topic.name)?.partition(index));
+    let (copied_end, end) = match copy.map(|partition| survey.report(partition)) {
+        Some(Some(report)) => (report.copied_end_offset, report.high_watermark),
+        Some(None) if source_end > 0 => return unknown("the partition has no leader here"),
+        Some(None) | None => (0, 0),
+    };
+    (source_end > copied_end).then_some(Reason::Grown {
+        source_end,
+        copied_end,
+        may_be_ours: source_end <= end,
+    })
+}
+
+/// `topics` is sorted by name.
+fn topic_named<'a>(topics: &'a [dto::MirrorTopic], name: &str) -> Option<&'a dto::MirrorTopic> {
+    let at = topics.binary_search_by(|topic| topic.name.as_str().cmp(name));
+    topics.get(at.ok()?)
+}
+
+impl Reason {
+    /// The kind and the message of its finding.
+    fn describe(&self) -> (&'static str, String) {
+        match self {
+            Reason::Unknown(cause) => (
+                "lag-unknown",
+                format!("it is unknown whether the source took records after the switch: {cause}"),
+            ),
+            Reason::Grown { may_be_ours: true, .. } => (
+                "source-grown",
+                "the source has grown since the switch: unless it mirrors this cluster now, records are missing"
+                    .to_owned(),
+            ),
+            Reason::Grown { .. } => (
+                "records-missing",
+                "the source took records after the switch, which are not copied: stop its producers".to_owned(),
+            ),
+        }
+    }
+}
+
+impl Doubt {
+    fn subject(&self) -> String {
+        match self.partition {
+            Some(index) => format!("{}-{index}", self.topic),
+            None => self.topic.clone(),
+        }
+    }
+
+    fn show_lag(&self, topics: &mut [dto::MirrorTopic]) {
+        let Reason::Grown {
+            source_end,
+            copied_end,
+            ..
+        } = self.reason
+        else {
+            return;
+        };
+        let topic = topics.iter_mut().find(|topic| topic.name == self.topic);
+        let mut partitions = topic.into_iter().flat_map(|topic| &mut topic.partitions);
+        if let Some(one) =
+            partitions.find(|one| Some(PartitionIndex(one.partition)) == self.partition)
+        {
+            one.source_end_offset = Some(source_end);
+            one.lag_offsets = Some(source_end.saturating_sub(copied_end));
+        }
+    }
+}
