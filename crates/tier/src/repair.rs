@@ -23,8 +23,13 @@ const UNINDEXED_BYTES_MAX: u64 = 128 << 20;
 
 const UNINDEXED_ABORT: &str = "it has an aborted transaction, but no index";
 
-/// By the name of each segment without an index, the producers whose transactions end after it.
-type Unended = HashMap<String, HashSet<i64>>;
+/// What the batches of a segment without an index show of their transactions.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Transactions {
+    /// The producers whose transactions end after the segment.
+    open: HashSet<i64>,
+    has_abort: bool,
+}
 
 /// A partition's manifest as it was read.
 pub struct Present {
@@ -129,24 +134,29 @@ pub async fn chain(bucket: &Bucket, place: Place, start_offset: i64) -> Result<C
         (offset, inspect(bucket, place, offset, &one).await)
     };
     let mut inspected = stream::iter(listed).map(read).buffered(PARALLEL_MAX);
-    let (mut readable, mut unreadable, mut unended) = (Vec::new(), Vec::new(), Unended::new());
+    let (mut readable, mut unreadable, mut transactions) = (Vec::new(), Vec::new(), HashMap::new());
     while let Some((offset, outcome)) = inspected.next().await {
         match outcome {
             Ok((segment, _)) if segment.end_offset <= start_offset => {}
-            Ok((segment, open)) => {
-                unended.insert(segment.name.clone(), open);
+            Ok((segment, scanned)) => {
+                transactions.insert(segment.name.clone(), scanned);
                 readable.push(segment);
             }
             Err(error) if error.is_of_bucket() => return Err(error),
             Err(error) => unreadable.push((offset, error)),
         }
     }
-    let mut segments = longest(&readable);
-    while let Some((segment, why)) = last_unusable(bucket, place, &segments, &unended).await? {
-        readable.retain(|one| one.name != segment.name);
-        unreadable.push((segment.start_offset, why));
-        segments = longest(&readable);
-    }
+    let (segments, is_undecided) = loop {
+        let segments = longest(&readable);
+        let (unusable, is_undecided) = judge(bucket, place, &segments, &transactions).await?;
+        if unusable.is_empty() {
+            break (segments, is_undecided);
+        }
+        for (at, why) in unusable {
+            readable.retain(|one| one.name != segments[at].name);
+            unreadable.push((segments[at].start_offset, why));
+        }
+    };
     let start = segments
         .first()
         .map_or(i64::MAX, |first| first.start_offset);
@@ -166,6 +176,12 @@ pub async fn chain(bucket: &Bucket, place: Place, start_offset: i64) -> Result<C
             first.start_offset,
             start - 1
         ));
+    }
+    if is_undecided && unreadable.iter().any(|(offset, _)| end <= *offset) {
+        left_out.push(
+            "the marker of a transaction may be in a lost segment, so its records count as committed"
+                .to_owned(),
+        );
     }
     Ok(Chain { segments, left_out })
 }
@@ -192,34 +208,38 @@ fn longest(segments: &[Segment]) -> Vec<Segment> {
     chain
 }
 
-/// Reads the markers of the `unended` transactions in the segments that follow them. Returns the last of the adjacent
-/// `segments` that has lost the index with an aborted transaction, or that cannot be searched for markers.
-async fn last_unusable(
+/// Reads the markers of open transactions in the segments that follow them. Returns the positions of the adjacent
+/// `segments` that have lost the index with an aborted transaction, or that cannot be searched for markers. Also
+/// returns whether a marker was not found. `transactions` is by the segments' names.
+async fn judge(
     bucket: &Bucket,
     place: Place,
     segments: &[Segment],
-    unended: &Unended,
-) -> Result<Option<(Segment, TierError)>> {
-    // For each producer that waits for a marker, the position of the last such segment.
-    let mut waiting: HashMap<i64, usize> = HashMap::new();
+    transactions: &HashMap<String, Transactions>,
+) -> Result<(BTreeMap<usize, TierError>, bool)> {
+    let unindexed = |at: usize| {
+        let key = place.key(&segments[at].name, SEGMENT);
+        (at, TierError::damaged(&key, UNINDEXED_ABORT))
+    };
+    // For each producer that waits for a marker, the positions of the segments with its records.
+    let mut waiting: HashMap<i64, Vec<usize>> = HashMap::new();
     let mut unusable = BTreeMap::new();
     for (at, segment) in segments.iter().enumerate() {
         match find_markers(bucket, place, segment, &mut waiting).await {
-            Ok(aborted) => unusable.extend(aborted.into_iter().map(|earlier| {
-                let key = place.key(&segments[earlier].name, SEGMENT);
-                (earlier, TierError::damaged(&key, UNINDEXED_ABORT))
-            })),
+            Ok(aborted) => unusable.extend(aborted.into_iter().map(unindexed)),
             Err(error) if error.is_of_bucket() => return Err(error),
             Err(error) => {
                 unusable.insert(at, error);
                 waiting.clear();
             }
         }
-        let open = unended.get(&segment.name).into_iter().flatten();
-        waiting.extend(open.map(|producer_id| (*producer_id, at)));
+        let own = &transactions[&segment.name];
+        unusable.extend(own.has_abort.then(|| unindexed(at)));
+        for producer_id in &own.open {
+            waiting.entry(*producer_id).or_default().push(at);
+        }
     }
-    let last = unusable.pop_last();
-    Ok(last.map(|(at, why)| (segments[at].clone(), why)))
+    Ok((unusable, !waiting.is_empty()))
 }
 
 /// Removes the producers from `waiting` whose markers are in the segment. Returns the values of those that aborted.
@@ -227,7 +247,7 @@ async fn find_markers(
     bucket: &Bucket,
     place: Place,
     segment: &Segment,
-    waiting: &mut HashMap<i64, usize>,
+    waiting: &mut HashMap<i64, Vec<usize>>,
 ) -> Result<Vec<usize>> {
     let mut aborted = Vec::new();
     if waiting.is_empty() {
@@ -250,7 +270,7 @@ async fn find_markers(
                 && let Some(earlier) = waiting.remove(&header.producer_id.0)
                 && !is_commit(&bytes[at..at + header.size_bytes()])
             {
-                aborted.push(earlier);
+                aborted.extend(earlier);
             }
         }
         if waiting.is_empty() {
@@ -269,13 +289,12 @@ async fn all_segments(bucket: &Bucket, place: Place, manifest: &Manifest) -> Res
     Ok(all)
 }
 
-/// Also returns the producers that a segment without an index leaves with an open transaction.
 async fn inspect(
     bucket: &Bucket,
     place: Place,
     start_offset: i64,
     listed: &Listed,
-) -> Result<(Segment, HashSet<i64>)> {
+) -> Result<(Segment, Transactions)> {
     let name = &listed.key[place.prefix().len()..listed.key.len() - SEGMENT.len()];
     let mut segment = Segment {
         name: name.to_owned(),
@@ -285,7 +304,7 @@ async fn inspect(
         max_timestamp: -1,
         ..Segment::default()
     };
-    let (index_key, mut open) = (place.key(name, INDEX), HashSet::new());
+    let (index_key, mut transactions) = (place.key(name, INDEX), Transactions::default());
     match bucket.get(&index_key).await {
         Ok(index) => {
             for chunk in decode::<Vec<Chunk>>(&index_key, &index.bytes)? {
@@ -296,7 +315,7 @@ async fn inspect(
         }
         Err(TierError::Missing(_)) if (1..=UNINDEXED_BYTES_MAX).contains(&listed.size_bytes) => {
             let bytes = bucket.get_range(&listed.key, 0..listed.size_bytes).await?;
-            open =
+            transactions =
                 scan(&mut segment, &bytes).map_err(|why| TierError::damaged(&listed.key, why))?;
         }
         Err(error) => return Err(error),
@@ -309,12 +328,12 @@ async fn inspect(
     } else {
         segment.max_timestamp
     };
-    Ok((segment, open))
+    Ok((segment, transactions))
 }
 
-/// Completes a segment without an index from its batches. Returns the producers whose transactions stay open.
-fn scan(segment: &mut Segment, bytes: &[u8]) -> std::result::Result<HashSet<i64>, String> {
-    let mut open = HashSet::new();
+/// Completes a segment without an index from its batches.
+fn scan(segment: &mut Segment, bytes: &[u8]) -> std::result::Result<Transactions, String> {
+    let (mut open, mut has_abort) = (HashSet::new(), false);
     for batch in batches(bytes) {
         let (at, header) = batch.map_err(|error| error.to_string())?;
         let batch = &bytes[at..at + header.size_bytes()];
@@ -330,15 +349,13 @@ fn scan(segment: &mut Segment, bytes: &[u8]) -> std::result::Result<HashSet<i64>
         segment.end_offset = end.filter(|_| follows).ok_or("its offsets do not rise")?;
         segment.max_timestamp = segment.max_timestamp.max(header.max_timestamp);
         if header.is_control() {
-            if open.remove(&header.producer_id.0) && !is_commit(batch) {
-                return Err(UNINDEXED_ABORT.to_owned());
-            }
+            has_abort |= open.remove(&header.producer_id.0) && !is_commit(batch);
         } else if header.is_transactional() {
             open.insert(header.producer_id.0);
         }
     }
     segment.crc32c = Some(crc32c(bytes));
-    Ok(open)
+    Ok(Transactions { open, has_abort })
 }
 
 /// A marker is one record. Five fields of one byte come before its key, which is a version and a type.
@@ -455,16 +472,36 @@ mod tests {
         assert!(chain(&bucket, place, 5).await.unwrap().left_out.is_empty());
     }
 
-    #[test]
-    fn an_aborted_transaction_is_not_taken_without_its_index() {
-        let ended_by = |kind| {
-            let marker = batch(1, 0x30, &[32, 0, 0, 0, 8, 0, 0, 0, kind]);
-            scan(
-                &mut Segment::default(),
-                &[batch(0, 0x10, b"record"), marker].concat(),
-            )
-        };
-        assert_eq!(ended_by(1), Ok(HashSet::new()));
-        assert!(ended_by(0).is_err());
+    #[tokio::test]
+    async fn an_aborted_transaction_is_not_taken_without_its_indexes() {
+        let (folder, place) = (tempfile::tempdir().unwrap(), Place::default());
+        let (bucket, mut writer) = open(&folder).await;
+        let (plain, transactional) = ((0, &b"record"[..]), (0x10, &b"record"[..]));
+        let abort = (0x30, &[32, 0, 0, 0, 8, 0, 0, 0, 0][..]);
+        let mut segments = Vec::new();
+        for chunks in [
+            &[plain][..],
+            &[transactional],
+            &[transactional],
+            &[transactional, abort],
+        ] {
+            let segment = upload_batches(&writer, chunks).await;
+            segments.push(segment.clone());
+            writer.append(segment).await.unwrap();
+        }
+        let last = &segments[3].name;
+        bucket.delete(vec![place.key(last, INDEX)]).await.unwrap();
+        let found = chain(&bucket, place, 0).await.unwrap();
+        assert_eq!(found.segments, segments[..1]);
+
+        // With its segment, the marker is lost.
+        let key = place.key(last, SEGMENT);
+        bucket.put(&key, "bad".into()).await.unwrap();
+        let found = chain(&bucket, place, 0).await.unwrap();
+        assert_eq!(found.segments, segments[..3]);
+        assert!(
+            found.left_out[1].contains("count as committed"),
+            "{found:?}"
+        );
     }
 }
