@@ -91,6 +91,9 @@ impl BeforeRestores {
             self.is_saved = false;
         }
         let (mut outdated, paused) = (BTreeSet::new(), image.paused_topics());
+        // A topic that an older image has stays in the later ones, which say what has become of it.
+        let mut remembered = BTreeSet::new();
+        self.images.sort_by_key(|before| before.revision);
         // After a crash, the broker may start with an image from before the restore once more.
         for before in self
             .images
@@ -100,12 +103,15 @@ impl BeforeRestores {
             let topics: Vec<Arc<Topic>> = before.topics.values().cloned().collect();
             for topic in topics {
                 let Some(forgotten) = image.forgotten(before, &topic, Some(self.broker_id)) else {
-                    if !(paused.contains(&topic.topic_id) && image.is_moving_back(&topic)) {
+                    let is_moving_back =
+                        paused.contains(&topic.topic_id) && image.is_moving_back(&topic);
+                    if !is_moving_back && !remembered.contains(&topic.topic_id) {
                         Arc::make_mut(before).remove_topic(topic.topic_id);
                         self.is_saved = false;
                     }
                     continue;
                 };
+                remembered.insert(topic.topic_id);
                 if !forgotten.configs.is_empty() && outdated.insert(topic.topic_id) && is_new {
                     warn!(topic = %topic.name, "retention and compaction are paused: its configs are outdated");
                 }

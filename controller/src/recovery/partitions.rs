@@ -74,14 +74,10 @@ pub fn plan(
     let first = (partition.raft_group_id.0 as usize).checked_rem(spare.len());
     spare.rotate_left(first.unwrap_or(0));
     let mut brokers: Vec<BrokerId> = survivor.iter().map(|(id, _)| *id).collect();
-    // A new replica would replace a kept log, which only an operator deletes.
+    // A new replica would replace a kept log, which only an operator deletes. Other sources get a new Raft group.
     let is_free = |id: &BrokerId| {
-        let held = holdings.logs.get(id);
-        held.is_some_and(|held| {
-            !held
-                .get(&partition.raft_group_id)
-                .is_some_and(|log| log.is_kept)
-        })
+        let is_kept = logs().any(|(holder, log)| holder == *id && log.is_kept);
+        holdings.logs.contains_key(id) && !(is_kept && survivor.is_some())
     };
     for id in assigned.iter().chain(&spare) {
         if brokers.len() < assigned.len() && is_free(id) && !brokers.contains(id) {
@@ -177,5 +173,6 @@ mod tests {
         assert_eq!(check(&logs, 0), (Replica, 50, vec![1, 3, 4]));
         let logs = [(1, 0, 0), (2, 5, KEPT_END)];
         assert_eq!(check(&logs, 0), (Replica, KEPT_END, vec![2, 1]));
+        assert_eq!(check(&logs, 100), (Bucket, 100, vec![1, 2]));
     }
 }

@@ -29,11 +29,16 @@ pub struct ForgottenTopic<'a> {
 pub fn find<'a>(image: &'a ClusterImage, holdings: &'a Holdings) -> Vec<ForgottenTopic<'a>> {
     let mut found = BTreeMap::new();
     for (broker_id, before) in &holdings.images {
-        let newest = holdings.newest_in_history_of(before);
+        let newest_in_history = holdings.newest_in_history_of(before);
         for topic in before.topics.values() {
             if !found.contains_key(&topic.topic_id)
                 && let Some(forgotten) = image.forgotten(before, topic, Some(*broker_id))
             {
+                let all = holdings.images.iter().map(|(_, one)| one);
+                let newest = all
+                    .take_while(|one| one.revision > newest_in_history.revision)
+                    .find(|later| later.topic(topic.topic_id).is_some())
+                    .unwrap_or(newest_in_history);
                 let one = ForgottenTopic {
                     before,
                     broker_id: *broker_id,
@@ -49,8 +54,8 @@ pub fn find<'a>(image: &'a ClusterImage, holdings: &'a Holdings) -> Vec<Forgotte
     found
 }
 
-/// A broker that was down remembers changes that may be undone in `newest`. A topic that still exists is listed even if
-/// no change is left, because that broker waits for a decision.
+/// An older image has changes that may be undone in `newest`, because its broker was down or a later history has undone
+/// them. A topic that still exists is listed even if no change is left, because that broker waits for a decision.
 fn updated<'a>(
     older: ForgottenTopic<'a>,
     image: &'a ClusterImage,

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::cluster_image::{ClusterImage, Partition, Topic};
 use crate::cluster_level::ClusterLevel;
 use crate::facts::Changed;
-use crate::id::{BrokerId, PartitionIndex, RaftGroupId, TopicId};
+use crate::id::{BrokerId, PartitionIndex, RaftGroupId, ReplicaId, TopicId};
 use crate::resource_configs::{ALL_BROKERS, Configs, ResourceConfigs, ResourceKind};
 use crate::topic_config::effective;
 
@@ -56,7 +56,8 @@ impl ClusterImage {
             .replicas
             .iter()
             .filter(|one| now.replicas.contains(one));
-        let is_alone = matches!(now.replicas[..], [only] if only.incarnation <= revision);
+        let is_earlier = |one: &ReplicaId| one.incarnation <= revision;
+        let is_alone = now.settled_count() == 1 && now.replicas.iter().any(is_earlier);
         now.leader.is_none()
             || (self.level() >= ClusterLevel::V0_3
                 && (now.is_under_replicated() || is_alone)
@@ -226,7 +227,6 @@ mod tests {
     use super::*;
     use crate::cluster_image::{Reassignment, ReassignmentCause, Restore};
     use crate::facts::Fact;
-    use crate::id::ReplicaId;
 
     /// Broker 1 leads it, and is alone in sync.
     fn on(brokers: &[i32]) -> Partition {
@@ -264,6 +264,16 @@ mod tests {
         moved_since.replicas[0].incarnation = 11;
         assert!(!image.is_stranded(&on(&[2]), &moved_since, 5));
         assert!(image.is_stranded(&on(&[2]), &moved_since, 15));
+
+        let mut moving = on(&[1, 3]);
+        moving.replicas[1].incarnation = 11;
+        moving.reassignment = Some(Box::new(Reassignment {
+            target: vec![BrokerId(3)],
+            original: vec![BrokerId(1)],
+            active: true,
+            cause: ReassignmentCause::Request,
+        }));
+        assert!(image.is_stranded(&on(&[1, 2, 3]), &moving, 5));
     }
 
     #[test]

@@ -203,6 +203,29 @@ fn a_default_that_is_set_again_after_a_restore_overrules_the_forgotten_one() {
 }
 
 #[test]
+fn a_second_restore_keeps_what_was_set_after_the_first() {
+    let mut cluster = Cluster::start_with("backup-twice-and-set", Options::one_controller());
+    let operator = Operator::of(&cluster);
+    create(&cluster, "orders", json!({"retention.ms": "-1"}));
+    let backup = back_up(&cluster);
+    operator.chronik("topic alter-config orders --set retention.ms=1 --set max.message.bytes=5000");
+    wait_for_plan(&cluster, Deletions::Running, &[]);
+    cluster.restore_controller(&backup);
+    wait_for_plan(&cluster, Deletions::Paused, &[]);
+    operator.chronik("topic alter-config orders --set retention.ms=-1");
+    wait_for_plan(&cluster, Deletions::Paused, &[]);
+
+    cluster.restore_controller(&backup);
+    let plan = wait_for_plan(&cluster, Deletions::Paused, &[]);
+    let forgotten = json!({"max.message.bytes": "5000"});
+    assert_eq!(plan["topics"][0]["configs"], forgotten, "{plan}");
+    recover_all(&cluster);
+    wait_until_cluster_is_healthy(&cluster);
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+#[test]
 fn a_second_restore_before_the_decision_hides_nothing_that_the_first_has_forgotten() {
     let mut cluster = Cluster::start_with("restored-twice", Options::one_controller());
     let operator = Operator::of(&cluster);
