@@ -10,6 +10,7 @@ mod before_restores;
 mod deletions;
 mod holdings;
 mod open;
+mod other_histories;
 mod plan;
 
 use std::collections::{BTreeSet, HashMap};
@@ -40,7 +41,7 @@ use self::plan::{Logs, Opened, Plan, Trust, note_adopted, plan, trust};
 use crate::controller_client::{ClusterView, ControllerClient};
 use crate::leadership::{Assigned, GroupEvent};
 use crate::peers::Peers;
-use crate::replica::{PartitionState, Upkeep, recovery};
+use crate::replica::{PartitionState, Upkeep};
 use crate::replicas::Replicas;
 
 /// Replicas opened or closed at the same time.
@@ -139,6 +140,7 @@ impl Reconciler {
     /// Follows the image until the token is cancelled.
     pub async fn run(mut self, mut view: watch::Receiver<ClusterView>) {
         let stop = self.options.stop.clone();
+        let mut contradicted = self.options.upkeep.contradicted.subscribe();
         let mut request = None;
         loop {
             let now = view.borrow_and_update().clone();
@@ -161,6 +163,7 @@ impl Reconciler {
                     return;
                 },
                 () = retry => {}
+                _ = contradicted.changed() => self.done = None,
                 next = self.requests.1.recv() => request = next,
                 never = self.deletions.run() => match never {},
             }
@@ -225,16 +228,7 @@ impl Reconciler {
             &self.logs,
             trust,
         );
-        // A recovery gives up only the logs that its plan has seen. A replica that came later, by a move or with a disk
-        // that has turned up again, waits until an operator has deleted such a log.
-        let is_blocked = |group: &RaftGroupId| {
-            self.logs.contains_key(group)
-                && wanted[group].is_later_than_recovery()
-                && self.predates_recovery(*group)
-        };
-        let blocked: BTreeSet<RaftGroupId> = plan.open.iter().copied().filter(is_blocked).collect();
-        plan.open.retain(|group| !blocked.contains(group));
-        plan.kept.extend(blocked);
+        self.keep_other_histories(&mut plan);
         self.close(&plan).await;
         for (group, reason) in &plan.delete {
             self.delete(*group, reason);
@@ -341,20 +335,6 @@ impl Reconciler {
         log.is_ok_and(|log| log.last_entry_id().is_none() && log.vote().is_none())
     }
 
-    /// Whether the partition has continued without this log. Its replica can only be refilled.
-    fn predates_recovery(&self, group: RaftGroupId) -> bool {
-        let wanted = self
-            .assignment
-            .wanted()
-            .get(&group)
-            .filter(|wanted| wanted.was_led);
-        let Some(recovery) = wanted.and_then(|wanted| wanted.recovery) else {
-            return false;
-        };
-        let log = self.options.storage.open_log(group);
-        log.is_ok_and(|log| recovery::predates(&log, &recovery))
-    }
-
     async fn open(&mut self, plan: &Plan) -> bool {
         let mut count = 0usize;
         for groups in plan.open.chunks(OPEN_CHUNK) {
@@ -374,7 +354,7 @@ impl Reconciler {
     async fn open_chunk(&mut self, groups: &[RaftGroupId]) -> usize {
         let mut ready = Vec::with_capacity(groups.len());
         for group in groups {
-            if self.logs.contains_key(group) && self.predates_recovery(*group) {
+            if self.logs.contains_key(group) && self.is_given_up(*group) {
                 if !self.assignment.has_leader(*group) {
                     continue;
                 }

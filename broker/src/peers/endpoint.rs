@@ -93,6 +93,9 @@ impl RaftEndpoint for Replica {
     ) -> BoxFuture<'static, Result<AppendAnswer, Stopped>> {
         let engine = self.engine().clone();
         Box::pin(async move {
+            if engine.is_contradicted_by(&request) {
+                return Err(Stopped::because("its log is of another history"));
+            }
             if let Some(answer) = engine.follow_at_rest(&request).await {
                 return Ok(answer);
             }

@@ -242,6 +242,7 @@ impl Parts {
                 traffic: metrics.traffic.clone(),
                 pace: Arc::default(),
                 is_other_registered: watch::Sender::new(false),
+                contradicted: watch::Sender::default(),
                 instances: memory.instances.clone(),
             },
             data_dir: config.data_dir.clone(),

@@ -70,12 +70,6 @@ impl Wanted {
             .is_some_and(|recovery| !self.was_led && recovery.first_voter != self.replica_id)
     }
 
-    /// Whether the partition was recovered, and got this replica afterwards.
-    pub fn is_later_than_recovery(&self) -> bool {
-        self.recovery
-            .is_some_and(|recovery| recovery.first_voter.incarnation != self.replica_id.incarnation)
-    }
-
     /// The configs are from an outdated backup, so they are no reason to delete anything.
     fn pause_deletions(&mut self) {
         let log = &mut self.state.log;

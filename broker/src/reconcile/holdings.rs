@@ -81,6 +81,9 @@ impl Reconciler {
                 "the disk failed to delete the logs, will retry",
             ));
         }
+        for group in groups {
+            self.begin_again(group).await;
+        }
         Ok(())
     }
 

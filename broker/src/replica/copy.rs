@@ -1,7 +1,7 @@
 //! Copies a partition's whole log to another replica: the segment files, and the replica state as of their end.
 //!
 //! Invariant: a copy contains only committed entries, and its state is as of its last entry. It replaces a log only if
-//! that has no later entries of the same history, so the receiver loses no entry that it acknowledged.
+//! that lacks this entry, so the receiver loses no entry that can be committed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -37,10 +37,12 @@ pub enum CopyError {
     State(#[from] DecodeError),
     #[error("the copy ends at entry {manifest}, its state at {state:?}")]
     Mismatch { manifest: u64, state: Option<u64> },
+    #[error("cannot purge the log: {0}")]
+    Purge(std::io::Error),
     #[error("a task was cancelled")]
     Cancelled,
-    #[error("the replica has not applied entry {0} yet")]
-    Behind(LogId),
+    #[error("the copy is of another history than this replica's log")]
+    OtherHistory,
     #[error("the replica is closed")]
     Closed,
 }
@@ -139,23 +141,20 @@ impl Copies {
 
 impl Replica {
     /// Returns the copy that other replicas are already reading, or a new one of all applied entries. A new one has to
-    /// wait until entries in memory are written to segments. The copy does not end before `end_min`.
-    pub async fn offer_copy(&self, end_min: Option<LogId>) -> Result<Arc<Offer>, CopyError> {
+    /// wait until entries in memory are written to segments. Only reads extend its lifetime, so a
+    /// receiver that keeps failing does not stop purges here.
+    pub async fn offer_copy(&self) -> Result<Arc<Offer>, CopyError> {
         let _one = self.state.copies.making.lock().await;
         // An offer falls behind the purge point when this replica installs a later copy itself. A receiver could not
-        // continue from its end, and would keep it alive by asking again.
+        // continue from its end.
         let purged = log_store::purged(self.log());
-        let is_usable = |offer: &Arc<Offer>| Some(offer.last_log_id) >= purged.max(end_min);
+        let is_usable = |offer: &Arc<Offer>| Some(offer.last_log_id) >= purged;
         if let Some(offer) = self.state.copies.current().filter(is_usable) {
-            offer.touch();
             return Ok(offer);
         }
         for _ in 0..OFFER_ATTEMPTS {
             let applied = self.state.snapshot();
             let last_log_id = applied.log_id.ok_or(CopyError::Empty)?;
-            if let Some(end_min) = end_min.filter(|end_min| *end_min > last_log_id) {
-                return Err(CopyError::Behind(end_min));
-            }
             // The receiver reads the rest from the bucket.
             let from = applied
                 .tier
@@ -203,15 +202,45 @@ impl Replica {
         }
     }
 
-    /// Whether a copy that ends at `end` may replace this log, and improves it: the log lacks that entry, or ends with
-    /// it and is damaged.
+    /// Whether the log lacks the entry with which a copy ends, so that the copy may replace it.
     pub fn needs_copy(&self, end: &LogId) -> bool {
         let log = self.log();
-        if self.engine().last_log_id() == Some(*end) {
-            return log.is_damaged();
-        }
-        let is_purged = log_store::purged(log).is_some_and(|purged| purged.index > end.index);
-        !is_purged && log.term_at(end.index).ok().flatten() != Some(codec::term(end))
+        log.committed() < Some(end.index)
+            && log.term_at(end.index).ok().flatten() != Some(codec::term(end))
+    }
+
+    /// Fails unless `state`, which came with a copy, is of this replica's group. A partition's recovery gives all
+    /// replicas new ids, and a log from before it must not be changed.
+    pub fn check_member_of(&self, state: &[u8]) -> Result<(), CopyError> {
+        let membership = Applied::decode(state)?.membership;
+        let own = membership.membership().get_node(&self.replica_id);
+        own.map(drop).ok_or(CopyError::OtherHistory)
+    }
+
+    /// Takes over the `state` of a copy whose entries this log has, and purges those. Raft then never has to apply
+    /// them, so they may be damaged. Returns false if the log lacks them, or has applied more. See `install_copy` for
+    /// `term`.
+    pub async fn install_state(
+        self: &Arc<Self>,
+        term: u64,
+        state: &[u8],
+    ) -> Result<bool, CopyError> {
+        let applied = Applied::decode(state)?;
+        let end = applied.log_id.ok_or(CopyError::Empty)?;
+        let replica = self.clone();
+        let install = async move {
+            let log = replica.log();
+            let has_end = log.term_at(end.index)? == Some(codec::term(&end));
+            if !has_end || replica.state.applied_index() > Some(end.index) {
+                return Ok(false);
+            }
+            let next_offset = Some(applied.high_watermark);
+            log.set_committed(end.index);
+            replica.state.install(applied)?;
+            let purge = log_store::durably(|done| log.purge_with(end.index, next_offset, done));
+            purge.await.map(|()| true).map_err(CopyError::Purge)
+        };
+        self.install(term, install).await
     }
 
     /// Replaces the log and the state with a copy from a replica that has seen `term`. Returns false if the log no
@@ -229,8 +258,15 @@ impl Replica {
             return Ok(false);
         }
         let term = term.max(codec::term(&fetched.last_log_id));
-        let install = self.clone().replace_log(fetched);
-        let installed = self.engine().without_instance(term, install).await;
+        self.install(term, self.clone().replace_log(fetched)).await
+    }
+
+    async fn install(
+        &self,
+        term: u64,
+        work: impl Future<Output = Result<bool, CopyError>> + Send + 'static,
+    ) -> Result<bool, CopyError> {
+        let installed = self.engine().without_instance(term, work).await;
         let is_installed = installed.ok_or(CopyError::Closed)??;
         // The leader's next message would open Raft too, so a failure can wait until then.
         drop(self.wake().await);

@@ -9,7 +9,7 @@ use openraft::storage::RaftLogReader;
 use tokio::time::Instant;
 
 use super::copy::CopyError;
-use super::raft::config::{Control, EntryData};
+use super::raft::config::{Control, EntryData, Membership, StoredMembership};
 use super::raft::{codec, log_store};
 use super::{AppendError, Isolation, LogStartError, ReadError, TypeConfig};
 use crate::testing::batches::{idempotent, value};
@@ -288,19 +288,20 @@ async fn a_copy_replaces_a_longer_log_of_an_earlier_term() {
 }
 
 #[tokio::test]
-async fn a_copy_that_ends_too_early_is_made_again_or_refused() {
+async fn the_state_of_a_group_with_other_members_is_refused() {
     let mut cluster = Cluster::start(3, 2).await;
     cluster.ack(0, value("first")).await;
-    let leader = cluster.replica(0).clone();
-    let earlier = leader.offer_copy(None).await.unwrap().last_log_id;
-    cluster.ack(0, value("second")).await;
-    let end = last_log_id(&leader).unwrap();
-    assert_eq!(leader.offer_copy(None).await.unwrap().last_log_id, earlier);
-    assert_eq!(leader.offer_copy(Some(end)).await.unwrap().last_log_id, end);
-    let later = codec::log_id(codec::term(&end), end.index + 1);
-    let refused = leader.offer_copy(Some(later)).await;
-    assert!(matches!(refused, Err(CopyError::Behind(_))));
-    drop(leader);
+    let follower = cluster.replica(2).clone();
+    let mut applied = cluster.replica(0).state.snapshot();
+    let level = follower.log().level().get();
+    follower.check_member_of(&applied.encode(level)).unwrap();
+    let mut recovered = follower.replica_id();
+    recovered.incarnation += 1;
+    let membership = Membership::new_with_defaults(vec![[recovered].into()], []);
+    applied.membership = StoredMembership::new(applied.log_id, membership);
+    let refused = follower.check_member_of(&applied.encode(level));
+    assert!(matches!(refused, Err(CopyError::OtherHistory)));
+    drop(follower);
     cluster.stop_all().await;
 }
 
@@ -308,7 +309,7 @@ async fn a_copy_that_ends_too_early_is_made_again_or_refused() {
 async fn a_replica_that_has_installed_a_copy_no_longer_offers_an_earlier_one() {
     let mut cluster = with_a_follower_left_behind().await;
     let follower = cluster.replica(2).clone();
-    let earlier = follower.offer_copy(None).await.unwrap().last_log_id;
+    let earlier = follower.offer_copy().await.unwrap().last_log_id;
     copy_to_follower(&cluster).await.unwrap();
     let last = last_log_id(cluster.replica(0));
     assert!(Some(earlier) < last);
@@ -316,10 +317,7 @@ async fn a_replica_that_has_installed_a_copy_no_longer_offers_an_earlier_one() {
         follower.high_watermark() == Offset(31)
     })
     .await;
-    assert_eq!(
-        Some(follower.offer_copy(None).await.unwrap().last_log_id),
-        last
-    );
+    assert_eq!(Some(follower.offer_copy().await.unwrap().last_log_id), last);
     drop(follower);
     cluster.stop_all().await;
 }

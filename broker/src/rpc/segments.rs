@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use chronik_proto::v1;
 use chronik_proto::v1::segments_server::Segments;
-use chronik_storage::{Export, ManifestSegment, SegmentFile};
+use chronik_storage::{Export, ManifestSegment, SegmentFile, StorageError};
 use chronik_types::id::{BrokerId, RaftGroupId};
 use futures::Stream;
 use futures::stream::{BoxStream, try_unfold};
@@ -16,9 +16,7 @@ use tonic::{Request, Response, Status};
 
 use crate::metrics::BrokerMetrics;
 use crate::replica::Replica;
-use crate::replica::copy::{Offer, parts};
-use crate::replica::raft::codec;
-use crate::replica::raft::config::LogId;
+use crate::replica::copy::{CopyError, Offer, parts};
 use crate::replica::recovery::vote_term;
 use crate::replicas::Replicas;
 
@@ -71,17 +69,21 @@ impl SegmentsService {
     async fn given(
         replica: &Arc<Replica>,
         rebuild: Option<v1::RebuildFor>,
-        end_min: Option<LogId>,
     ) -> Result<Given, Status> {
         let given = match rebuild {
-            None => replica.offer_copy(end_min).await.map(Given::Copy),
+            None => replica.offer_copy().await.map(Given::Copy),
             Some(rebuild) => {
                 let broker = BrokerId(rebuild.broker_id);
                 let files = replica.files_for(broker, rebuild.upto_index).await;
                 files.map(|files| Given::Files(Arc::new(files), replica.clone(), broker))
             }
         };
-        given.map_err(|error| Status::unavailable(error.to_string()))
+        given.map_err(|error| match error {
+            CopyError::Storage(StorageError::NotRebuilt { .. }) => {
+                Status::out_of_range(error.to_string())
+            }
+            _ => Status::unavailable(error.to_string()),
+        })
     }
 }
 
@@ -95,8 +97,7 @@ impl Segments for SegmentsService {
     ) -> Result<Response<v1::CopyDescription>, Status> {
         let request = request.into_inner();
         let replica = self.replica(request.raft_group_id)?;
-        let end_min = request.end_min.map(|id| codec::log_id(id.term, id.index));
-        let given = Self::given(&replica, request.rebuild, end_min).await?;
+        let given = Self::given(&replica, request.rebuild).await?;
         let manifest = given.export().manifest();
         let ((term, index), state) = match &given {
             Given::Copy(offer) => (parts(&offer.last_log_id), offer.state.clone()),
@@ -124,7 +125,7 @@ impl Segments for SegmentsService {
             v1::read_copy_request::File::Sidecar => SegmentFile::Sidecar,
         };
         let replica = self.replica(request.raft_group_id)?;
-        let given = Self::given(&replica, request.rebuild, None).await?;
+        let given = Self::given(&replica, request.rebuild).await?;
         let segments = &given.export().manifest().segments;
         let segment = segments
             .iter()

@@ -119,7 +119,7 @@ pub async fn purge_every(interval: Duration, replicas: Replicas) {
 }
 
 async fn read_files(replica: &Replica) -> Result<Files, CopyError> {
-    let offer = replica.offer_copy(None).await?;
+    let offer = replica.offer_copy().await?;
     let manifest = offer.export.manifest().clone();
     let mut chunks = Vec::new();
     for (segment, described) in manifest.segments.iter().enumerate() {

@@ -148,10 +148,15 @@ impl LogManifest {
 
     /// Whether entry `index` has the term that its batches contain.
     pub(crate) fn is_in_term(&self, index: u64, leader_epoch: i64) -> bool {
+        self.term_at(index)
+            .is_some_and(|term| i64::try_from(term) == Ok(leader_epoch))
+    }
+
+    /// The term of an entry up to the last one, as far as the leader-epoch history goes back.
+    pub fn term_at(&self, index: u64) -> Option<u64> {
         let starts = &self.term_starts;
         let after = starts.partition_point(|start| start.first_index <= index);
-        let start = after.checked_sub(1).and_then(|at| starts.get(at));
-        start.is_some_and(|start| i64::try_from(start.term) == Ok(leader_epoch))
+        Some(starts.get(after.checked_sub(1)?)?.term)
     }
 
     pub fn encode(&self) -> Bytes {

@@ -4,12 +4,13 @@ use std::fs;
 use std::time::Duration;
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::numbered::write;
+use chronik_tests::numbered::{read, write};
 use chronik_tests::operator::Operator;
 use chronik_tests::wait::{holds, wait_for};
 use serde_json::json;
 
 const DEADLINE: Duration = Duration::from_secs(90);
+const BACKUP: &str = "metadata.backup";
 
 fn wait_for_kept_log(cluster: &Cluster) {
     wait_for("the kept log", DEADLINE, || {
@@ -26,6 +27,8 @@ fn with_a_survivor_that_lags(name: &str) -> Cluster {
     cluster.rest().wait_until_healthy("orders", DEADLINE);
     operator.chronik("topic alter-config orders --set min.insync.replicas=3");
     write(&cluster, "orders", 0, 300);
+    let backup = cluster.file(BACKUP);
+    operator.chronik(&format!("cluster backup --to {}", backup.display()));
     operator.chronik("topic alter-config orders --set min.insync.replicas=2");
     cluster.stop_service("broker-1");
     write(&cluster, "orders", 300, 50);
@@ -71,6 +74,37 @@ fn a_disk_that_turns_up_after_a_recovery_keeps_its_log() {
         Operator::of(&cluster).chronik(&format!("broker delete-kept-logs {id} --all --yes"));
         cluster.rest().wait_until_healthy("orders", DEADLINE);
     }
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+/// Broker 2 has seen the recovery before the restore. Broker 3 is down until after it.
+#[test]
+fn a_restore_from_before_a_recovery_does_not_merge_its_two_histories() {
+    let mut cluster = with_a_survivor_that_lags("kept-log-and-restore");
+    let operator = Operator::of(&cluster);
+    recover_on(&cluster, &[1]);
+    write(&cluster, "orders", 1000, 10);
+    cluster.start_service("broker-2");
+    wait_for_kept_log(&cluster);
+    cluster.restore_controller(&cluster.file(BACKUP));
+    cluster.start_service("broker-3");
+    wait_for("both logs to be kept", DEADLINE, || {
+        let plan = cluster.rest().get("/v1/recovery/topics")?;
+        holds(plan["unreachable_brokers"] == json!([]), &plan)?;
+        let kept = cluster.rest().get("/v1/recovery/kept-logs")?;
+        let ends = [0, 1].map(|at| &kept["logs"][at]["log_end_offset"]);
+        holds(ends == [350; 2], &kept)
+    });
+    operator.chronik("topic recover --all --yes");
+    for id in [2, 3] {
+        operator.chronik(&format!("broker delete-kept-logs {id} --all --yes"));
+    }
+    cluster.rest().wait_until_healthy("orders", DEADLINE);
+    cluster.stop_service("broker-1");
+    write(&cluster, "orders", 1010, 1);
+    let expected = Vec::from_iter((0..300).chain(1000..1011));
+    assert_eq!(read(&cluster, "orders"), expected);
     cluster.assert_no_panic();
     cluster.stop();
 }

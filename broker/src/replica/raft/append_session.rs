@@ -30,7 +30,10 @@ pub fn answers(
     engine: Arc<Engine>,
     requests: BoxStream<'static, AppendRequest>,
 ) -> BoxStream<'static, Result<Answer, SessionEnded>> {
-    let input = Requests::new(requests, engine.log().clone());
+    let judge = engine.clone();
+    let requests =
+        requests.take_while(move |request| std::future::ready(!judge.is_contradicted_by(request)));
+    let input = Requests::new(requests.boxed(), engine.log().clone());
     let session = AppendSession {
         engine,
         input: Arc::new(Mutex::new(input)),

@@ -7,6 +7,7 @@
 mod candidate;
 mod follower;
 mod handle;
+mod history;
 mod incomplete;
 mod leader;
 mod reopening;
@@ -40,6 +41,7 @@ use crate::replica::OpenError;
 
 pub use candidate::Candidacy;
 pub use handle::RaftHandle;
+pub use history::Contradicted;
 pub use incomplete::Survey;
 
 /// Starts an instance over the replica's log and state.

@@ -20,6 +20,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::completions::Completions;
 use super::config::{Raft, TypeConfig};
+use super::engine::Contradicted;
 use super::log_store;
 use crate::memory::instances::Instances;
 use crate::memory::producers::ProducerMemory;
@@ -59,6 +60,7 @@ pub struct Upkeep {
     pub pace: Arc<Pace>,
     /// Set by `reconcile` while the process that is registered as this broker has the lock of another data folder.
     pub is_other_registered: watch::Sender<bool>,
+    pub contradicted: Contradicted,
     pub instances: Instances,
 }
 
@@ -78,6 +80,7 @@ impl Default for Upkeep {
             traffic: TopicTraffic::default(),
             pace: Arc::default(),
             is_other_registered: watch::Sender::new(false),
+            contradicted: Contradicted::default(),
             instances: Instances::default(),
         }
     }

@@ -32,6 +32,7 @@ use super::config::{
     AppendResult, Batches, Control, Entry, EntryData, LogId, Membership, PartitionSnapshot,
     SnapshotMeta, StoredMembership, TypeConfig,
 };
+use super::engine::Contradicted;
 use super::purge::{PurgeMarks, Upkeep};
 use super::traces::Traces;
 use super::{codec, log_store};
@@ -74,6 +75,7 @@ pub struct ReplicaState {
     tier: Mutex<Option<TierState>>,
     pub tier_reads: Option<Arc<TierReads>>,
     pub is_other_registered: watch::Receiver<bool>,
+    pub contradicted: Contradicted,
     pub compaction_turn: tokio::sync::Mutex<()>,
     /// Held while a retry is compared with the stored batch.
     pub retry_turn: tokio::sync::Mutex<()>,
@@ -102,6 +104,7 @@ impl ReplicaState {
             tier: Mutex::new(applied.tier),
             tier_reads: upkeep.tier_reads.clone(),
             is_other_registered: upkeep.is_other_registered.subscribe(),
+            contradicted: upkeep.contradicted.clone(),
             metrics: upkeep.metrics.clone(),
             producer_memory: upkeep.producer_memory.clone(),
             producers_held: Mutex::new(upkeep.producer_memory.part()),

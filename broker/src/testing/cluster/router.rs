@@ -236,7 +236,7 @@ pub async fn copy_log(
     term: u64,
 ) -> Result<bool, String> {
     let failed = |error: &dyn std::fmt::Display| error.to_string();
-    let offer = leader.offer_copy(None).await.map_err(|e| failed(&e))?;
+    let offer = leader.offer_copy().await.map_err(|e| failed(&e))?;
     let group = follower.group_id();
     let copied = tokio::task::spawn_blocking(move || {
         let manifest = offer.export.manifest().clone();

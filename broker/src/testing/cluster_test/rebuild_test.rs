@@ -278,6 +278,61 @@ async fn a_replica_that_cannot_apply_its_log_takes_a_copy() {
     }
 }
 
+/// The damaged replica has a record that the only other running one lacks, so there is no leader without it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_cannot_apply_its_log_keeps_the_entries_that_the_other_lacks() {
+    for extension in ["log", "raft"] {
+        let (mut cluster, controller) = Cluster::start().await;
+        let mut wrote = written(&cluster, &controller).await;
+        // Broker 2 can no longer provide the first segment, as after a compaction.
+        let other = cluster.replica_of(2, GROUP);
+        let first = other.log().segments()[0];
+        let deleted = other.log().set_log_start(first.next_offset, Box::new(drop));
+        deleted.unwrap();
+        other.purge_awake(first.last_index).await.unwrap();
+        until("the segment is gone", || other.log().segments().len() < 3).await;
+        drop(other);
+        cluster.stop_in_order(2).await;
+        wrote.push("not on broker 2".to_owned());
+        cluster.produce_at(&[DAMAGED], GROUP, &wrote[30]).await;
+        cluster.kill(3);
+        cluster.stop_in_order(DAMAGED).await;
+        cluster.forget_replica_state(DAMAGED);
+        damage(&cluster.files(DAMAGED, extension)[0], Damage::Short);
+        cluster.start_broker(2, None);
+        cluster.start_broker(DAMAGED, None);
+        wrote.push("afterwards".to_owned());
+        let leader = cluster.produce_at(&[DAMAGED, 2], GROUP, &wrote[31]).await;
+        let leader = cluster.replica_of(leader, GROUP);
+        assert_eq!(read_log(&leader, Offset(10)).await, wrote[10..]);
+        drop(leader);
+        cluster.end();
+    }
+}
+
+/// A follower that lags may still need the undamaged entries.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_replica_that_reaches_no_other_purges_nothing() {
+    let (mut cluster, controller) = Cluster::start().await;
+    written(&cluster, &controller).await;
+    cluster.stop_in_order(DAMAGED).await;
+    cluster.kill(2);
+    cluster.kill(3);
+    damage(&cluster.files(DAMAGED, "log")[1], Damage::Short);
+    cluster.start_broker(DAMAGED, None);
+    let damaged = cluster.started_replica_of(DAMAGED, GROUP).await;
+    wait_for("two rebuilds have failed", async || {
+        let page = cluster.metrics_page().await;
+        let series = "chronik_broker_rebuilds_failed_total ";
+        let failed = page.lines().find_map(|line| line.strip_prefix(series))?;
+        (failed.parse::<u64>().unwrap() >= 2).then_some(())
+    })
+    .await;
+    assert_eq!(damaged.log().purged(), None);
+    drop(damaged);
+    cluster.end();
+}
+
 /// The other replicas have sealed a segment in the middle of the damaged one, and deleted the first half.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_segment_that_begins_below_the_log_start_is_rebuilt() {

@@ -23,6 +23,7 @@ use crate::peers::Behind;
 use crate::replica::Replica;
 use crate::replica::copy::{CopyError, Fetched};
 use crate::replica::copy_progress::CopiesInProgress;
+use crate::replica::raft::codec;
 use crate::replicas::Replicas;
 use crate::throttle::Throttle;
 
@@ -80,13 +81,26 @@ pub enum FetchError {
     Cancelled,
 }
 
+impl FetchError {
+    /// Whether another replica has answered, but has deleted or compacted the entries that were asked for.
+    pub(super) fn is_unfit(&self) -> bool {
+        match self {
+            FetchError::Storage(error) => matches!(error, StorageError::NotRebuilt { .. }),
+            FetchError::Source(SourceError::Status { status, .. }) => {
+                status.code() == tonic::Code::OutOfRange
+            }
+            _ => false,
+        }
+    }
+}
+
 /// Replaces the log of a replica that is behind with a copy of its leader's log. Returns false if the replica has
 /// caught up meanwhile.
 pub async fn run(shared: Arc<Shared>, behind: Behind) -> Result<bool, FetchError> {
     let replica = shared.replicas.get(behind.group);
     let replica = replica.ok_or(FetchError::NoReplica)?;
     let leader = shared.source(&replica, behind.leader.broker_id)?;
-    let description = leader.describe(None).await?;
+    let description = leader.describe().await?;
     // A leader of an earlier release has sent its term only with its request.
     let term = description.term.unwrap_or(behind.term);
     replace_log(&shared, &replica, (leader, description), term).await
@@ -105,7 +119,16 @@ pub(super) async fn replace_log(
     }
     let (began, group) = (Instant::now(), replica.group_id());
     let manifest = description.manifest;
+    let committed = replica.log().committed();
+    let theirs = committed.and_then(|index| Some(codec::log_id(manifest.term_at(index)?, index)));
+    if replica.engine().is_contradicted(term, theirs) {
+        return Err(CopyError::OtherHistory.into());
+    }
     let index = description.last_log_id.index;
+    // A read would keep the origin from purging. A copy without records needs no room, and frees some.
+    if manifest.total_bytes() > 0 {
+        replica.log().check_room(1)?;
+    }
     info!(
         partition = %shared.storage.name_of(group),
         from = origin.broker.0,

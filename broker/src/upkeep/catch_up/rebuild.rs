@@ -1,21 +1,23 @@
-//! Replaces damaged segment files of a replica with those of an in-sync replica.
+//! Replaces damaged segment files of a replica with those of another replica.
 //!
 //! Invariant: only whole segments of committed entries are replaced, in the storage and without Raft. The replica keeps
 //! its log end, its vote and everything it acknowledged, and can follow or lead meanwhile. It keeps leading only if no
 //! other replica can take over, because consumers get errors for the damaged part.
 //!
-//! The other replicas may have deleted or compacted the damaged entries. Then this replica purges them too, or takes a
-//! copy of a whole log if it has not applied them yet.
+//! The other replicas may have deleted or compacted the damaged entries. Then this replica purges them too. If it has
+//! not applied them yet, it takes over the state of another replica for that, and its log too if that is longer.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Instant;
 
 use chronik_proto::v1;
+use chronik_types::cluster_image::Partition;
 use chronik_types::id::{BrokerId, RaftGroupId, ReplicaId};
 use tracing::{debug, info};
 
 use super::fetch::{Copy, FetchError, Shared, blocking, replace_log};
-use super::source::{Description, Source, SourceError};
+use super::source::{Description, Source};
 use crate::leadership::{HandOver, hand_over_to, is_caught_up};
 use crate::replica::raft::engine::WakeError;
 use crate::replica::{Members, Replica};
@@ -31,12 +33,13 @@ pub async fn run(shared: Arc<Shared>, group: RaftGroupId) -> Result<bool, FetchE
         Err(failure) => failure,
     };
     match replica.wake().await {
-        Ok(_) => purge_damage(&replica).await,
+        // Otherwise a follower that lags may still get the undamaged entries from here.
+        Ok(_) if failure.is_unfit() => purge_damage(&replica).await,
         // Raft cannot start if it has to apply a damaged entry.
         Err(WakeError::Open(_) | WakeError::Failed) => {
-            return replace_whole_log(&shared, &replica, failure).await;
+            return pass_damage(&shared, &replica, failure).await;
         }
-        Err(WakeError::Closed | WakeError::Incomplete) => {}
+        Ok(_) | Err(WakeError::Closed | WakeError::Incomplete) => {}
     }
     Err(failure)
 }
@@ -54,29 +57,40 @@ async fn purge_damage(replica: &Replica) {
     replica.ask_upkeep();
 }
 
-/// Takes a copy from the first replica that has applied all entries of this one. Returns the last error, or `failure`.
-async fn replace_whole_log(
+/// Continues from where another replica is. Unless that ends the damage, it returns the last error, or `failure`.
+async fn pass_damage(
     shared: &Arc<Shared>,
     replica: &Arc<Replica>,
     mut failure: FetchError,
 ) -> Result<bool, FetchError> {
-    for broker in others(replica) {
-        let copy = async {
-            let source = shared.source(replica, broker)?;
-            let description = source.describe(replica.engine().last_log_id()).await?;
-            match description.term {
-                Some(term) => replace_log(shared, replica, (source, description), term).await,
-                // If it leads, it asks for a copy as soon as it has purged this replica's end.
-                None => Ok(false),
-            }
-        };
-        match copy.await {
+    for broker in others(shared, replica).concat() {
+        match continue_from(shared, replica, broker).await {
+            Ok(true) if replica.log().is_damaged() => break,
             Ok(true) => return Ok(true),
             Ok(false) => {}
             Err(error) => failure = error,
         }
     }
     Err(failure)
+}
+
+/// Returns whether the replica has changed.
+async fn continue_from(
+    shared: &Arc<Shared>,
+    replica: &Arc<Replica>,
+    broker: BrokerId,
+) -> Result<bool, FetchError> {
+    let source = shared.source(replica, broker)?;
+    let description = source.describe().await?;
+    // An earlier release reports its term only as a leader that has purged this replica's end.
+    let Some(term) = description.term else {
+        return Ok(false);
+    };
+    replica.check_member_of(&description.state)?;
+    match replica.needs_copy(&description.last_log_id) {
+        true => replace_log(shared, replica, (source, description), term).await,
+        false => Ok(replica.install_state(term, &description.state).await?),
+    }
 }
 
 /// A failure changes nothing.
@@ -91,10 +105,13 @@ async fn replace_segments(shared: &Arc<Shared>, replica: &Replica) -> Result<boo
         let Some(upto_index) = upto_index else {
             return Ok(false);
         };
-        let (peers, refusal) = describe_all(shared, replica, upto_index).await;
-        if let Some(error) = refusal {
-            failure = error.into();
-        } else if peers.is_empty() {
+        let mut peers = Vec::new();
+        for brokers in others(shared, replica) {
+            if peers.is_empty() {
+                peers = describe_all(shared, replica, brokers, upto_index, &mut failure).await;
+            }
+        }
+        if peers.is_empty() && matches!(failure, FetchError::NoPeer) {
             // No peer can help, so do not seal the active segment for a second attempt.
             break;
         }
@@ -107,7 +124,7 @@ async fn replace_segments(shared: &Arc<Shared>, replica: &Replica) -> Result<boo
                 Err(error) => {
                     let cause = &error as &dyn std::error::Error;
                     debug!(partition = %replica.log().name(), error = cause, "replica rebuild from one peer failed");
-                    failure = error;
+                    note(&mut failure, error);
                 }
             }
         }
@@ -115,42 +132,54 @@ async fn replace_segments(shared: &Arc<Shared>, replica: &Replica) -> Result<boo
     Err(failure)
 }
 
-/// The brokers of the leader and the other in-sync replicas, leader first.
-fn others(replica: &Replica) -> Vec<BrokerId> {
-    let leader = replica.leadership().borrow().leader;
-    let mut brokers: Vec<BrokerId> = leader.into_iter().map(|leader| leader.broker_id).collect();
-    for broker in replica.isr() {
-        if !brokers.contains(&broker) {
-            brokers.push(broker);
-        }
+/// Keeps the latest error, unless an earlier one has shown that a peer's files do not fit.
+fn note(failure: &mut FetchError, error: FetchError) {
+    if !failure.is_unfit() {
+        *failure = error;
     }
-    brokers.retain(|broker| *broker != replica.replica_id().broker_id);
-    brokers
 }
 
-/// Describes the logs of the `others`; also returns the last error.
+/// The brokers to ask: first those of the leader and the in-sync replicas, and then the others of the assignment. The
+/// ISR is outdated while the partition has no leader.
+fn others(shared: &Shared, replica: &Replica) -> [Vec<BrokerId>; 2] {
+    let leader = replica.leadership().borrow().leader;
+    let mut seen = HashSet::from([replica.replica_id().broker_id]);
+    let in_sync = leader.iter().map(|id| id.broker_id).chain(replica.isr());
+    let in_sync = in_sync.filter(|broker| seen.insert(*broker)).collect();
+    let (image, place) = (
+        shared.view.borrow().image.clone(),
+        replica.log_config().place,
+    );
+    let partition = image
+        .topic(place.topic_id)
+        .and_then(|topic| topic.partition(place.partition));
+    let assigned = partition.into_iter().flat_map(Partition::brokers);
+    [
+        in_sync,
+        assigned.filter(|broker| seen.insert(*broker)).collect(),
+    ]
+}
+
+/// Describes the logs on `brokers`. Errors are noted in `failure`.
 async fn describe_all(
     shared: &Shared,
     replica: &Replica,
+    brokers: Vec<BrokerId>,
     upto_index: u64,
-) -> (Vec<Peer>, Option<SourceError>) {
-    let asked = others(replica).into_iter().map(async |broker| {
+    failure: &mut FetchError,
+) -> Vec<Peer> {
+    let asked = brokers.into_iter().map(async |broker| {
         let source = shared.source(replica, broker)?.rebuilding(v1::RebuildFor {
             broker_id: replica.replica_id().broker_id.0,
             upto_index,
         });
-        let description = source.describe(None).await?;
-        Ok((source, description))
+        let description = source.describe().await?;
+        Ok::<_, FetchError>((source, description))
     });
-    let mut peers = Vec::new();
-    let mut refusal = None;
-    for answer in futures::future::join_all(asked).await {
-        match answer {
-            Ok(peer) => peers.push(peer),
-            Err(error) => refusal = Some(error),
-        }
-    }
-    (peers, refusal)
+    let answers = futures::future::join_all(asked).await.into_iter();
+    answers
+        .filter_map(|answer| answer.map_err(|error| note(failure, error)).ok())
+        .collect()
 }
 
 /// If this replica leads, hands leadership over to a replica with an undamaged log, if there is one.

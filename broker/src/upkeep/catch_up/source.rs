@@ -14,7 +14,6 @@ use chronik_types::id::{BrokerId, RaftGroupId};
 use tokio::time::{error::Elapsed, timeout};
 use tonic::Streaming;
 
-use crate::replica::copy::parts;
 use crate::replica::raft::codec;
 use crate::replica::raft::config::LogId;
 
@@ -117,13 +116,11 @@ impl Source {
         }
     }
 
-    /// Asks the source what a copy of its log consists of. It should not end before `end_min`.
-    pub async fn describe(&self, end_min: Option<LogId>) -> Result<Description, SourceError> {
-        let end_min = end_min.as_ref().map(parts);
+    /// Asks the source what a copy of its log consists of.
+    pub async fn describe(&self) -> Result<Description, SourceError> {
         let request = v1::DescribeCopyRequest {
             raft_group_id: self.group.0,
             rebuild: self.rebuild,
-            end_min: end_min.map(|(term, index)| v1::RaftLogId { term, index }),
         };
         let mut client = self.client.clone();
         let described = timeout(DESCRIBE_TIMEOUT, client.describe(request))

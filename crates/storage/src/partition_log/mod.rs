@@ -252,6 +252,12 @@ impl PartitionLog {
         state.durable_next.checked_sub(1).filter(|_| has_any)
     }
 
+    /// Durably marks the log as one that may have lost entries or votes. Waits for the disk.
+    pub fn mark_incomplete(&self) -> Result<(), StorageError> {
+        self.log.core.incomplete.set(self.log.group, true);
+        self.log.core.store_marks()
+    }
+
     /// The first damage that was found on disk; cleared when its segment is replaced or deleted.
     /// The rest of the log is still served.
     pub fn damage(&self) -> Option<Damage> {
@@ -280,6 +286,14 @@ impl PartitionLog {
         let state = self.log.lock();
         self.log.check_usable(&state)?;
         Ok(state.term_at(index))
+    }
+
+    /// The term of a committed entry, even a purged one, as far as the leader-epoch history goes back.
+    pub fn committed_term_at(&self, index: u64) -> Option<u64> {
+        let state = self.log.lock();
+        let known =
+            state.term_starts.first()?.first_index..state.committed_next.min(state.next_index());
+        known.contains(&index).then(|| state.stored_term_at(index))
     }
 
     /// The leader-epoch history, always in memory.

@@ -274,10 +274,20 @@ impl PartitionLog {
     /// replica state must include that entry; both become durable together. May read the disk.
     /// `on_durable` is called even if nothing is left to purge.
     pub fn purge(&self, upto_index: u64, on_durable: OnDurable) -> Result<(), StorageError> {
+        self.purge_with(upto_index, None, on_durable)
+    }
+
+    /// Like `purge`. With the log end offset after that entry, it reads nothing, so the entry's files may be damaged.
+    pub fn purge_with(
+        &self,
+        upto_index: u64,
+        next_offset: Option<Offset>,
+        on_durable: OnDurable,
+    ) -> Result<(), StorageError> {
         let core = &self.log.core;
         core.poison.check()?;
         // Committed entries never change, so they can be looked up before the log is locked.
-        let known = self.lookup_purge(upto_index)?;
+        let known = self.lookup_purge(upto_index, next_offset)?;
         let reservation = core.wal.reserve_small(0)?;
         let mut state = self.log.lock();
         self.log.check_usable(&state)?;
@@ -314,7 +324,11 @@ impl PartitionLog {
     }
 
     /// Term and offset of an entry that is about to be purged; `None` if it is purged already.
-    fn lookup_purge(&self, index: u64) -> Result<Option<Purged>, StorageError> {
+    fn lookup_purge(
+        &self,
+        index: u64,
+        next_offset: Option<Offset>,
+    ) -> Result<Option<Purged>, StorageError> {
         let term = {
             let state = self.log.lock();
             self.log.check_usable(&state)?;
@@ -326,7 +340,10 @@ impl PartitionLog {
             }
             state.term_at(index)
         };
-        let next_offset = self.log.offset_at(index)?;
+        let next_offset = match next_offset {
+            None => self.log.offset_at(index)?,
+            known => known,
+        };
         // Both are missing if the entry was purged meanwhile.
         Ok(term.zip(next_offset).map(|(term, next_offset)| Purged {
             index,

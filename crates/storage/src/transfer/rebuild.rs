@@ -261,16 +261,12 @@ impl LogState {
         let is_common = |start: &&TermStart| {
             start.first_index >= from && start.first_index <= manifest.last_index
         };
-        let their_term = |index: u64| {
-            let after = theirs.partition_point(|start| start.first_index <= index);
-            after.checked_sub(1).map(|at| theirs[at].term)
-        };
         let own = self.term_starts.iter().filter(is_common);
         let their = theirs.iter().filter(is_common);
         own.map(|start| start.first_index)
             .chain(their.map(|start| start.first_index))
             .chain([from.min(manifest.last_index)])
-            .all(|index| their_term(index) == Some(self.stored_term_at(index)))
+            .all(|index| manifest.term_at(index) == Some(self.stored_term_at(index)))
     }
 }
 

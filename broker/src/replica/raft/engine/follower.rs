@@ -91,7 +91,7 @@ impl Engine {
             && !self.awaits_survey()
     }
 
-    pub fn last_log_id(&self) -> Option<LogId> {
+    pub(super) fn last_log_id(&self) -> Option<LogId> {
         let (index, term) = self.log.last_entry_id()?;
         Some(codec::log_id(term, index))
     }
