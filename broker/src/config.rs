@@ -168,9 +168,9 @@ settings! {
         /// An existing folder for the WAL, on a disk of its own. Not set: in `data-dir`. After a change, the next start
         /// moves the WAL, and needs both the old and the new folder.
         wal_dir: Option<PathBuf> = None, folder;
-        /// Address to listen on for gRPC from gateways and other brokers.
+        /// Address to listen on for gRPC from gateways, controllers and other brokers.
         rpc_listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 7101));
-        /// Advertised address (`host:port`) for gateways and other brokers. Default: `rpc-listen`.
+        /// Advertised address (`host:port`) for gateways, controllers and other brokers. Default: `rpc-listen`.
         rpc_advertised: Option<String> = None;
         /// The IP address that the advertised name stands for now. Other services try it before what DNS answers.
         rpc_advertised_ip: Option<IpAddr> = None;
@@ -233,10 +233,10 @@ pub struct Args {
     /// An existing folder for the WAL, on a disk of its own.
     #[arg(long)]
     pub wal_dir: Option<PathBuf>,
-    /// Address to listen on for gRPC from gateways and other brokers.
+    /// Address to listen on for gRPC from gateways, controllers and other brokers.
     #[arg(long)]
     pub rpc_listen: Option<SocketAddr>,
-    /// Advertised address (`host:port`) for gateways and other brokers.
+    /// Advertised address (`host:port`) for gateways, controllers and other brokers.
     #[arg(long)]
     pub rpc_advertised: Option<String>,
     /// `host:port` of a controller's gRPC services. Can be repeated.

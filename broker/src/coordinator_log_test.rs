@@ -84,7 +84,7 @@ impl Broker {
             ..StorageConfig::default()
         };
         let storage = Storage::open(config, Arc::new(RealDisk)).unwrap();
-        let replicas = Replicas::new();
+        let replicas = Replicas::default();
         let (peers, _nudges) = Peers::new(PeersOptions {
             link_bytes: 64 << 20,
             broker_id: ME.broker_id,
@@ -131,7 +131,7 @@ impl Broker {
             },
         });
         self.states.push(state);
-        let replica = Replica::open(ReplicaOptions {
+        let replica = Replica::open_at_rest(ReplicaOptions {
             replica_id: ME,
             log: self.storage.open_log(group).unwrap(),
             network: peers.network(group, ME),
@@ -139,8 +139,8 @@ impl Broker {
             state: seen,
             upkeep: Upkeep::default(),
         })
-        .await
         .unwrap();
+        replica.wake().await.unwrap();
         replica.initialize(BTreeSet::from([ME])).await.unwrap();
         self.replicas.insert(group, replica);
     }

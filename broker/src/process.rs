@@ -232,7 +232,7 @@ impl Running {
         self.tasks.abort_all();
     }
 
-    /// The replicas that run on this broker.
+    #[cfg(test)]
     pub fn replicas(&self) -> &Replicas {
         &self.replicas
     }

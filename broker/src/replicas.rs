@@ -52,10 +52,6 @@ impl WeakReplicas {
 }
 
 impl Replicas {
-    pub fn new() -> Self {
-        Self::default()
-    }
-
     /// For replicas that count their Raft instances in `instances`.
     pub fn with_instances(instances: Instances) -> Self {
         Self {

@@ -349,7 +349,8 @@ impl Running {
         outcome
     }
 
-    /// Stops like a killed process: hands over nothing and finishes nothing. For tests.
+    /// Stops like a killed process: hands over nothing and finishes nothing.
+    #[cfg(feature = "testing")]
     pub async fn kill(self) {
         let Self {
             controller,

@@ -85,7 +85,7 @@ pub struct Behind {
 /// Maximum number of brokers to which this one keeps links.
 const PEERS_MAX: usize = 10_000;
 
-/// Inputs of [`Peers::new`].
+/// Inputs of [`Peers::with_connector`].
 pub struct PeersOptions {
     pub broker_id: BrokerId,
     /// Identifies this process.
@@ -134,13 +134,13 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Creates the transport, and the receiver of its nudges.
+    #[cfg(test)]
     pub fn new(options: PeersOptions) -> (Peers, mpsc::Receiver<Nudge>) {
         Peers::with_connector(options, Arc::new(GrpcConnector::default()), Arc::default())
     }
 
-    /// Like `new`, but reports on `folder`, and opens connections with `connector`. The other end of each is passed to
-    /// `accept`.
+    /// Creates the transport, and the receiver of its nudges. It reports on `folder`, and opens connections with
+    /// `connector`. The other end of each is passed to `accept`.
     pub fn with_connector(
         options: PeersOptions,
         connector: Arc<dyn Connector>,

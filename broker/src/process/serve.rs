@@ -1,4 +1,4 @@
-//! The gRPC server for gateways and other brokers, on one port.
+//! The gRPC server for gateways, controllers and other brokers, on one port.
 //!
 //! Invariant: it stops as soon as its token is cancelled, and cuts off open streams.
 

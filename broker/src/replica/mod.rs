@@ -220,21 +220,7 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Opens the log and starts Raft. A new replica then waits for `initialize` or for a leader's first message.
-    pub async fn open<N>(options: ReplicaOptions<N>) -> Result<Arc<Replica>, OpenError>
-    where
-        N: RaftNetworkFactory<TypeConfig> + Clone + Sync,
-        N::Network: NetSnapshot<TypeConfig, SnapshotData = Bytes>,
-    {
-        let replica = Self::open_at_rest(options)?;
-        match replica.engine.wake().await {
-            Ok(_) => Ok(replica),
-            Err(WakeError::Open(error)) => Err(error),
-            Err(error) => Err(OpenError::Raft(error.to_string())),
-        }
-    }
-
-    /// Opens the log only. Raft is started on demand.
+    /// Opens the log. Raft is started on demand. A new replica waits for `initialize` or for a leader's first message.
     pub fn open_at_rest<N>(options: ReplicaOptions<N>) -> Result<Arc<Replica>, OpenError>
     where
         N: RaftNetworkFactory<TypeConfig> + Clone + Sync,

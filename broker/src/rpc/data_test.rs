@@ -50,7 +50,7 @@ async fn serve_with(
     links: watch::Receiver<LinkTable>,
     produce_memory: usize,
 ) -> DataClient<Channel> {
-    let replicas = Replicas::new();
+    let replicas = Replicas::default();
     replicas.insert(RaftGroupId(GROUP), cluster.replica(n).clone());
     serve_replicas(replicas, cluster.storage(n), links, produce_memory).await
 }

@@ -295,7 +295,7 @@ mod tests {
 
     /// A session that reads the first replica of the cluster from offset 0.
     fn session(cluster: &Cluster, pool: &Pool) -> ShareSession {
-        let replicas = Replicas::new();
+        let replicas = Replicas::default();
         replicas.insert(RaftGroupId(1), cluster.replica(0).clone());
         let (own, image, earlier, config, given_up, stop) = Default::default();
         let partitions =

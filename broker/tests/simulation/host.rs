@@ -157,7 +157,7 @@ impl Host {
             failure.send_replace(true);
         });
         let responses = Arc::new(Mutex::new(Vec::new()));
-        let replicas = Replicas::new();
+        let replicas = Replicas::default();
         let view = watch::Sender::new(view);
         let stop = CancellationToken::new();
         let (stopped, has_stopped) = watch::channel(false);

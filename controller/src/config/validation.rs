@@ -42,11 +42,7 @@ impl Config {
             self.load_tls().map(drop),
             self.telemetry.validate(),
         ];
-        let errors: Vec<String> = parts.into_iter().filter_map(Result::err).collect();
-        match errors.is_empty() {
-            true => Ok(()),
-            false => Err(errors.join("\n")),
-        }
+        chronik_service::config::all_errors(parts)
     }
 
     /// Reads the files of `service-tls` and `http-tls`.

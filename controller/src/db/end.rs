@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use chronik_client::replace_private_file;
 use tokio::task::spawn_blocking;
 
 use super::journal::beside;
@@ -65,13 +66,10 @@ impl End {
 
 /// Replaces the file at `path` durably. Blocks.
 pub fn create(path: &Path, commit_count: i64) -> io::Result<File> {
-    let temporary = beside(path, ".new");
-    let file = private::open(&temporary)?;
-    file.write_all_at(encode(commit_count).as_flattened(), 0)?;
-    file.sync_data()?;
-    fs::rename(&temporary, path)?;
-    File::open(folder_of(path))?.sync_all()?;
-    Ok(file)
+    let name = path.file_name().and_then(|name| name.to_str());
+    let name = name.ok_or(io::ErrorKind::InvalidFilename)?;
+    replace_private_file(folder_of(path), name, encode(commit_count).as_flattened())?;
+    private::open(path)
 }
 
 /// The number of commits that `database` must have. `None` if there is no file.

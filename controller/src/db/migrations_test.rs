@@ -103,7 +103,7 @@ async fn change(file: &Path, sql: &'static str) {
 
 /// Returns the state that the start has found.
 async fn start_and_stop(folder: &Path, snapshot: Option<StateDump>) -> Option<StateDump> {
-    let (db, contents, worker) = Db::open(folder).await.unwrap();
+    let (db, contents, worker) = Db::open(folder, Default::default()).await.unwrap();
     if let Some(snapshot) = snapshot {
         db.replace_state(snapshot, applied()).await.unwrap();
     }
@@ -144,7 +144,7 @@ async fn a_migration_waits_for_the_command_that_brings_its_level() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join(FILE_NAME);
         start_and_stop(folder.path(), from.map(dump)).await;
-        let (db, ..) = Db::open(folder.path()).await.unwrap();
+        let (db, ..) = Db::open(folder.path(), Default::default()).await.unwrap();
         assert_at(&file, from.unwrap_or(ClusterLevel::V0_1)).await;
         db.save_state(raise()).await.unwrap();
         assert_at(&file, ClusterLevel::TOP).await;
@@ -161,7 +161,7 @@ async fn a_level_and_its_migration_are_stored_together_or_not_at_all() {
         let file = folder.path().join(FILE_NAME);
         start_and_stop(folder.path(), Some(dump(BEFORE))).await;
         change(&file, fault).await;
-        let (db, _, worker) = Db::open(folder.path()).await.unwrap();
+        let (db, _, worker) = Db::open(folder.path(), Default::default()).await.unwrap();
         db.save_state(raise()).await.unwrap_err();
         worker.await.unwrap();
         assert_at(&file, BEFORE).await;
@@ -203,7 +203,7 @@ async fn a_start_runs_what_the_stored_level_lacks_and_refuses_a_later_level() {
     std::fs::copy(&file, &copy).unwrap();
     assert!(matches!(backup::read(&copy).await, Err(BackupError::Newer)));
     assert!(matches!(
-        Db::open(folder.path()).await,
+        Db::open(folder.path(), Default::default()).await,
         Err(DbError::LevelTooHigh(_))
     ));
 }

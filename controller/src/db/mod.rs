@@ -172,13 +172,8 @@ enum Job {
 
 impl Db {
     /// Locks `folder` for this process, opens or creates the database in it, and starts the
-    /// worker. The worker ends when the last `Db` is dropped.
-    pub async fn open(folder: &Path) -> Result<(Db, Contents, JoinHandle<()>), DbError> {
-        Db::open_with(folder, Arc::default()).await
-    }
-
-    /// Like `open`. The database and the Raft node on it feed `metrics`.
-    pub async fn open_with(
+    /// worker. The worker ends when the last `Db` is dropped. The database and its Raft node feed `metrics`.
+    pub async fn open(
         folder: &Path,
         metrics: Arc<RaftMetrics>,
     ) -> Result<(Db, Contents, JoinHandle<()>), DbError> {

@@ -40,7 +40,7 @@ pub async fn open_database(
     metrics: Arc<RaftMetrics>,
 ) -> anyhow::Result<(Db, Contents, JoinHandle<()>)> {
     let folder = &config.data_dir;
-    let error = match Db::open_with(folder, metrics.clone()).await {
+    let error = match Db::open(folder, metrics.clone()).await {
         Err(error @ DbError::Damaged(_)) => error,
         opened => return Ok(opened?),
     };
@@ -53,7 +53,7 @@ pub async fn open_database(
         kept = %kept.display(),
         "damaged database set aside: the other controllers refill this one"
     );
-    Ok(Db::open_with(folder, metrics).await?)
+    Ok(Db::open(folder, metrics).await?)
 }
 
 /// A controller that is joining the group.

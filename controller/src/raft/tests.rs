@@ -34,7 +34,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
 }
 
 async fn open(folder: &TempDir) -> (LogStore, StateMachine, ImageFeed) {
-    let (db, contents, _worker) = Db::open(folder.path()).await.unwrap();
+    let (db, contents, _worker) = Db::open(folder.path(), Default::default()).await.unwrap();
     stores_of(db, contents)
 }
 
@@ -52,7 +52,7 @@ async fn reopen(
     drop(stores);
     let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(5);
     loop {
-        match Db::open(folder.path()).await {
+        match Db::open(folder.path(), Default::default()).await {
             Ok((db, contents, _worker)) => return stores_of(db, contents),
             // The worker releases the folder's lock when it ends.
             Err(error) => assert!(tokio::time::Instant::now() < deadline, "{error}"),
@@ -200,7 +200,7 @@ async fn an_unreadable_fact_is_refused_in_a_snapshot_a_log_entry_and_the_databas
     assert_eq!(dump(&mut machine).await, before);
 
     let other = tempfile::tempdir().unwrap();
-    let (db, mut contents, _worker) = Db::open(other.path()).await.unwrap();
+    let (db, mut contents, _worker) = Db::open(other.path(), Default::default()).await.unwrap();
     contents.state = Some(damaged.snapshot);
     assert_named(
         StateMachine::new(db, &mut contents, 100)
@@ -318,7 +318,7 @@ async fn entries_beyond_the_cache_are_read_from_the_database() {
 async fn a_data_folder_is_locked_by_one_process() {
     let folder = tempfile::tempdir().unwrap();
     let _open = open(&folder).await;
-    let second = Db::open(folder.path()).await;
+    let second = Db::open(folder.path(), Default::default()).await;
     assert!(second.unwrap_err().to_string().contains("in use"));
 }
 

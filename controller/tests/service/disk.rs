@@ -128,7 +128,9 @@ async fn a_group_is_founded_once_all_controllers_run_and_names_the_missing_ones(
 /// id that it has reported to the others.
 async fn forget_decision(group: &Group, index: usize, disk: &Identity) {
     group.lose_disk(index);
-    let (db, _contents, worker) = Db::open(&group.config(index).data_dir).await.unwrap();
+    let (db, _contents, worker) = Db::open(&group.config(index).data_dir, Default::default())
+        .await
+        .unwrap();
     db.save_identity(Identity::of_new_disk(disk.disk_id))
         .await
         .unwrap();

@@ -55,7 +55,7 @@ async fn thousands_of_commands_leave_a_small_log_and_file() {
     // A start reads little, too.
     group.kill(leader).await;
     let folder = group.config(leader).data_dir;
-    let (db, contents, worker) = Db::open(&folder).await.unwrap();
+    let (db, contents, worker) = Db::open(&folder, Default::default()).await.unwrap();
     let log_count = contents.log.len() as u64;
     assert!(log_count <= max, "{log_count}");
     drop(db);

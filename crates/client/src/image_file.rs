@@ -60,7 +60,7 @@ fn load_file(
 /// Replaces the saved image. Blocks on the disk.
 pub fn save(folder: &Path, image: &ClusterImage) -> io::Result<()> {
     // A gateway's image has credentials, which allow guessing passwords.
-    replace_with_mode(folder, IMAGE_FILE, &encode(image), 0o600)
+    replace_private(folder, IMAGE_FILE, &encode(image))
 }
 
 pub(crate) fn size_bytes(folder: &Path) -> io::Result<u64> {
@@ -195,6 +195,11 @@ fn check_and_parse(expected_crc: u32, body: &[u8]) -> Result<ClusterImage, Strin
 /// Replaces a small file durably: a power cut leaves the old or the new one. Blocks on the disk.
 pub fn replace(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     replace_with_mode(folder, name, bytes, 0o666)
+}
+
+/// Like `replace`, for a file that only its owner may read.
+pub fn replace_private(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    replace_with_mode(folder, name, bytes, 0o600)
 }
 
 fn replace_with_mode(folder: &Path, name: &str, bytes: &[u8], mode: u32) -> io::Result<()> {

@@ -34,7 +34,8 @@ use tracing::{info, warn};
 pub use change_traces::ChangeTraces;
 pub use controllers::{CallError, Controllers, call_error};
 pub use image_file::{
-    ImageFileError, load as load_image, replace as replace_file, save as save_image,
+    ImageFileError, load as load_image, replace as replace_file,
+    replace_private as replace_private_file, save as save_image,
 };
 pub use image_watch::{WatchError, image_at};
 pub use memory_health::memory_health;

@@ -28,7 +28,7 @@ use tracing_subscriber::EnvFilter;
 pub use help::{main_settings_help, settings_help};
 pub use main_settings::MAIN_SETTINGS;
 pub use table::{Rule, Setting, Settings, Table, check_limits, tables};
-pub use wording::{number_range, shortened};
+pub use wording::{all_errors, number_range, shortened};
 
 use address::Address;
 use chronik_telemetry::collector::Collector;

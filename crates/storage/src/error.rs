@@ -125,6 +125,7 @@ pub enum StorageError {
 
 impl StorageError {
     /// Whether stored bytes are missing or changed, so that the replica must be rebuilt.
+    #[cfg(feature = "testing")]
     pub fn is_damage(&self) -> bool {
         matches!(self, StorageError::Corrupt { .. })
     }

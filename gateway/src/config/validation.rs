@@ -29,12 +29,7 @@ impl Config {
             self.schema_registry.client().map(drop),
             self.telemetry.validate(),
         ];
-        let mut errors: Vec<String> = parts.into_iter().filter_map(Result::err).collect();
-        errors.dedup();
-        match errors.is_empty() {
-            true => Ok(()),
-            false => Err(errors.join("\n")),
-        }
+        chronik_service::config::all_errors(parts)
     }
 
     /// Reads the files of `service-tls` and `http-tls`.

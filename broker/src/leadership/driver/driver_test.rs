@@ -61,7 +61,7 @@ fn storage(folder: &Path) -> Storage {
 }
 
 pub fn options(stop: CancellationToken) -> DriverOptions {
-    let replicas = Replicas::new();
+    let replicas = Replicas::default();
     let (peers, nudges) = Peers::new(PeersOptions {
         link_bytes: 64 << 20,
         broker_id: BrokerId(1),

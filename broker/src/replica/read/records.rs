@@ -1,7 +1,6 @@
 //! Finds a record by its timestamp in one batch, for ListOffsets.
 //!
-//! Invariant: any bytes give a result or an error, never a panic. `chronik_storage::records` limits the memory and the
-//! time.
+//! Invariant: any bytes give a result or an error, never a panic. `chronik_records` limits the memory and the time.
 
 use std::ops::ControlFlow;
 

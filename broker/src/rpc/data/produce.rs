@@ -329,7 +329,7 @@ mod tests {
     fn a_small_request_gets_memory_while_large_ones_wait() {
         let memory = ProduceMemory::new(1 << 20);
         let mut streams = [2 << 20, 100_000, 1000]
-            .map(|size| (ProduceSession::new(Replicas::new(), &memory), size));
+            .map(|size| (ProduceSession::new(Replicas::default(), &memory), size));
         let are_ready = streams.each_mut().map(|(stream, size)| {
             let request = produce(1, -1, 1, vec![0; *size]);
             stream

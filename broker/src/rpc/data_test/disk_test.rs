@@ -27,7 +27,7 @@ impl OnDisk {
 
     async fn with_values_of(value_bytes: usize) -> OnDisk {
         let cluster = Cluster::with_batches_on_disk(BATCHES, value_bytes).await;
-        let (replicas, memory) = (Replicas::new(), Memory::new(&Default::default()));
+        let (replicas, memory) = (Replicas::default(), Memory::new(&Default::default()));
         for group in 0..PARTITIONS {
             replicas.insert(RaftGroupId(group as u64), cluster.replica(0).clone());
         }

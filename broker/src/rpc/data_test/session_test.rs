@@ -92,7 +92,7 @@ fn named(results: &[v1::PartitionFetchResult]) -> Vec<(u64, Vec<i64>)> {
 async fn a_session_is_woken_by_each_kind_of_news_and_names_nothing_else() {
     let mut cluster = Cluster::start(1, 1).await;
     let other = cluster.add_partition(RaftGroupId(OTHER_GROUP), 1).await;
-    let replicas = Replicas::new();
+    let replicas = Replicas::default();
     replicas.insert(RaftGroupId(GROUP), cluster.replica(0).clone());
     replicas.insert(RaftGroupId(OTHER_GROUP), other[0].clone());
     let links = watch::channel(LinkTable::default()).1;
@@ -147,7 +147,7 @@ async fn records_that_had_no_room_come_with_the_next_fetch_of_a_session() {
     let mut cluster = Cluster::start(1, 1).await;
     cluster.ack(0, value("a")).await;
     cluster.wait_for_watermark(0, 1).await;
-    let replicas = Replicas::new();
+    let replicas = Replicas::default();
     for group in [GROUP, OTHER_GROUP] {
         replicas.insert(RaftGroupId(group), cluster.replica(0).clone());
     }

@@ -17,7 +17,7 @@ async fn partitions_that_commit_nothing_leave_room_for_one_that_works() {
     let stopped = (0..STOPPED).map(|n| cluster.add_partition(RaftGroupId(100 + n), 2));
     let mut opened = join_all(stopped).await;
     opened.push(cluster.add_partition(RaftGroupId(WORKS), 1).await);
-    let replicas = Replicas::new();
+    let replicas = Replicas::default();
     for partition in &opened {
         replicas.insert(partition[0].group_id(), partition[0].clone());
     }

@@ -303,7 +303,7 @@ mod tests {
         written.await.unwrap();
         cluster.wait_for_watermark(1, 1).await;
         let late = |n: usize, minutes: i64| {
-            let replicas = Replicas::new();
+            let replicas = Replicas::default();
             let replica = cluster.replica(n).clone();
             replicas.insert(replica.group_id(), replica);
             late_transactions(&replicas, now_ms() + minutes * 60_000)

@@ -26,6 +26,7 @@ use chronik_client::rpc::Channels;
 use chronik_proto::v1;
 use chronik_tier::Bucket;
 use chronik_tier::reader::Reader;
+use chronik_types::backoff::Backoff;
 use chronik_types::clock::now_ms;
 use chronik_types::cluster_image::ClusterImage;
 use chronik_types::cluster_level::RecordedLevel;
@@ -56,8 +57,8 @@ use crate::throttle::Throttle;
 /// Passes at the same time. Fewer of them upload.
 const PARALLEL_MAX: usize = 16;
 /// Delay after a failure; doubles up to the maximum.
-const RETRY_MIN: Duration = Duration::from_millis(500);
-const RETRY_MAX: Duration = Duration::from_secs(30);
+const RETRY_MIN: Duration = Duration::from_millis(400);
+const RETRY_MAX: Duration = Duration::from_secs(24);
 /// A new leader looks for orphans within this time, since it may not lead for long.
 const FIRST_CLEANING_MAX: Duration = Duration::from_secs(3_600);
 /// A read-only partition reads its manifest with every so many checks.
@@ -98,8 +99,8 @@ struct Led {
 #[derive(Debug, Clone, Copy)]
 struct Pause {
     until: Instant,
-    /// Zero unless the last attempt has failed.
-    delay: Duration,
+    has_failed: bool,
+    backoff: Backoff,
 }
 
 impl Tier {
@@ -150,11 +151,7 @@ impl Tier {
                     queue.extend(self.ended(pass, outcome, &mut bucket));
                 }
             }
-            let parallel_max = if bucket.delay.is_zero() {
-                PARALLEL_MAX
-            } else {
-                1
-            };
+            let parallel_max = if bucket.has_failed { 1 } else { PARALLEL_MAX };
             while running.len() < parallel_max
                 && bucket.is_over()
                 && let Some(pass) = queue.pop_front()
@@ -292,7 +289,7 @@ impl Tier {
             replica: replica.clone(),
             leadership,
             work,
-            is_retry: !led.pause.delay.is_zero(),
+            is_retry: led.pause.has_failed,
         })
     }
 
@@ -370,7 +367,8 @@ impl Pause {
     fn none() -> Pause {
         Pause {
             until: Instant::now(),
-            delay: Duration::ZERO,
+            has_failed: false,
+            backoff: Backoff::new(RETRY_MIN, RETRY_MAX),
         }
     }
 
@@ -379,8 +377,8 @@ impl Pause {
     }
 
     fn extend(&mut self) {
-        self.delay = (self.delay * 2).clamp(RETRY_MIN, RETRY_MAX);
-        self.until = Instant::now() + self.delay.mul_f64(rand::random_range(0.5..1.0));
+        self.has_failed = true;
+        self.until = Instant::now() + self.backoff.next_delay_with_jitter();
     }
 }
 

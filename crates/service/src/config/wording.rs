@@ -14,6 +14,16 @@ pub fn number_range(expected: &str) -> Option<&'static str> {
     })
 }
 
+/// Fails with the errors of all `checks`, one on each line, so that an operator can correct them together.
+pub fn all_errors(checks: impl IntoIterator<Item = Result<(), String>>) -> Result<(), String> {
+    let mut errors: Vec<String> = checks.into_iter().filter_map(Result::err).collect();
+    errors.dedup();
+    match errors.is_empty() {
+        true => Ok(()),
+        false => Err(errors.join("\n")),
+    }
+}
+
 /// `text` in at most `bytes_max` bytes, of 40 or more. The middle is left out, because messages end with what to do.
 pub fn shortened(text: &str, bytes_max: usize) -> String {
     /// Room for the mark in the middle.

@@ -76,7 +76,7 @@ fn asks(groups: &[u64]) -> Vec<v1::PartitionFetch> {
 #[tokio::test]
 async fn a_partition_is_due_only_while_it_may_have_news() {
     let mut cluster = Cluster::start(1, 1).await;
-    let (replica, replicas) = (cluster.replica(0).clone(), Replicas::new());
+    let (replica, replicas) = (cluster.replica(0).clone(), Replicas::default());
     // Nothing but this test changes a stopped replica.
     cluster.stop_all().await;
     replicas.insert(RaftGroupId(1), replica.clone());
@@ -144,7 +144,10 @@ async fn a_changed_partition_keeps_its_place_and_an_added_one_is_last() {
     let fixture = Fixture::with_memory(1 << 20);
     let id = fixture.begin(&[1, 2, 3, 4]).unwrap().store(fixture.now);
     let mut session = fixture.resume(&id, &[1, 4], &[2, 5, 1]).unwrap();
-    assert_eq!(fixture.due(&mut session, &Replicas::new()), [2, 3, 5, 1]);
+    assert_eq!(
+        fixture.due(&mut session, &Replicas::default()),
+        [2, 3, 5, 1]
+    );
 }
 
 #[tokio::test]
