@@ -10,18 +10,17 @@ use chronik_kafka_client::Records;
 use chronik_records::Limit;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
-use chronik_types::record_batch::{self, BatchHeader, Compression, InvalidBatch};
+use chronik_types::record_batch::{self, BatchHeader, Compression};
 use tokio::time::Instant;
 use tracing::warn;
 
 use super::batches::{Checked, Flaw, Input, MOUNTED, OFFSETS_MAX, broken, is_mounted};
-use super::continuity::{Search, contradicts, has_diverged, is_identical};
 use super::partition::Led;
 use super::source::Source;
 use crate::disk::blocking;
 use crate::replica::{
     AppendError, ENTRY_SIZE_MAX, MirrorEntry, MirrorFailure, MirrorPhase, MirroredBatches,
-    ReadError, SourceEpochs, filler, memory_to_decode,
+    SourceEpochs, filler, memory_to_decode,
 };
 
 /// How often a partition with new records commits its lag, for the next leader.
@@ -37,7 +36,7 @@ pub struct Answer {
     /// Above `end` if the source has deleted the offsets in between.
     pub fetch_offset: Offset,
     pub asked_ms: i64,
-    /// Other partitions may have left this one no room in the answer.
+    /// The answer has records, so it may have had no room for those of this partition.
     pub is_crowded: bool,
     pub records: Records,
 }
@@ -99,165 +98,6 @@ impl Answer {
             Err(error) => (MirrorFailure::Broken, error.to_string()),
         };
         self.source.suspect(&self.led, failure, Some(&detail));
-    }
-
-    /// For an answer that begins at the last copied offset, or where the search for an earlier batch has got to.
-    pub async fn verify_and_copy(mut self, leader_epoch: LeaderEpoch) -> Result<(), AppendError> {
-        if self.led.copying() != Some((self.entry, self.end)) {
-            return Ok(());
-        }
-        let search = self.led.progress.lock().search_in(leader_epoch);
-        if search.is_some() || self.lacks_last_batch() {
-            let search = search.unwrap_or(Search::begin(leader_epoch, self.end));
-            self.compare_earlier_batch(search).await;
-            return Ok(());
-        }
-        if !self.take_overlap().await {
-            return Ok(());
-        }
-        self.led.progress.lock().verified_in = Some(leader_epoch);
-        if self.note() {
-            self.copy().await?;
-        }
-        Ok(())
-    }
-
-    /// For an answer that begins at the last copied offset, after the source was found to lack records. The partition
-    /// copies again if they are back, and otherwise stays failed.
-    pub async fn recheck(mut self) -> Result<(), AppendError> {
-        let (led, bytes) = (self.led.clone(), self.records.batches.clone());
-        if led.copying() != Some((self.entry, self.end)) {
-            return Ok(());
-        }
-        let epoch = self.entry.source_epochs.last(self.end);
-        let parsed = BatchHeader::parse(&bytes);
-        let is_compacted = bytes.is_empty() && self.may_lack_last_batch();
-        let is_back = match parsed.and_then(|first| first.verify_crc(&bytes).map(|()| first)) {
-            _ if is_compacted || self.records.high_watermark < self.end => Ok(false),
-            Ok(first) => is_identical(&led.replica, self.end, epoch, &first)
-                .await
-                .map_err(|error| error.to_string()),
-            // Other partitions may have filled the answer.
-            Err(error) => Err(error.to_string()),
-        };
-        match is_back {
-            Ok(true) => {
-                self.publish(|entry| entry.phase = MirrorPhase::Copying)
-                    .await?;
-                led.end_recheck();
-            }
-            Ok(false) => led.end_recheck(),
-            Err(cause) => {
-                let problem = format!("cannot compare the last copied batch: {cause}");
-                led.progress.lock().postpone(problem, Instant::now());
-            }
-        }
-        Ok(())
-    }
-
-    /// Whether compaction may have left the source without any batch from the last copied offset on.
-    fn may_lack_last_batch(&self) -> bool {
-        let is_at_end = self.records.high_watermark == self.end;
-        self.led.replica.log_config().compacts && is_at_end && !self.is_crowded
-    }
-
-    /// Whether the source's compaction has removed the records of the last copied batch.
-    fn lacks_last_batch(&self) -> bool {
-        match BatchHeader::parse(&self.records.batches) {
-            Ok(first) => {
-                self.led.replica.log_config().compacts
-                    && (first.base_offset >= self.end || first.record_count == 0)
-            }
-            Err(_) => self.records.batches.is_empty() && self.may_lack_last_batch(),
-        }
-    }
-
-    /// Compares the answer's newest batch from before the log's end, and takes the search a step further.
-    async fn compare_earlier_batch(&self, search: Search) {
-        let (led, bytes) = (&self.led, &self.records.batches);
-        // Other partitions have filled the answer.
-        if bytes.is_empty() && !self.may_lack_last_batch() {
-            return;
-        }
-        // The size limit may have cut off the last batch.
-        let whole = Vec::from_iter(record_batch::batches(bytes).map_while(Result::ok));
-        let earlier = &whole[..whole.partition_point(|(_, header)| header.base_offset < self.end)];
-        let newest = earlier.iter().rfind(|(_, header)| header.record_count > 0);
-        if let Some((at, theirs)) = newest {
-            if let Err(error) = theirs.verify_crc(&bytes[*at..]) {
-                let detail = error.to_string();
-                return self
-                    .source
-                    .suspect(led, MirrorFailure::Broken, Some(&detail));
-            }
-            let has_diverged = match theirs.next_offset() > self.end {
-                true => Ok(true),
-                false => contradicts(&led.replica, theirs).await,
-            };
-            if !self.continues(has_diverged) {
-                return;
-            }
-        }
-        let found = match earlier.len() < whole.len() {
-            // The answer goes on behind the log's end, so there is no newer batch to look for.
-            true => newest.map(|_| self.end),
-            false => newest
-                .and(earlier.last())
-                .map(|(_, last)| last.next_offset()),
-        };
-        let start = led.replica.log_start_offset();
-        let start = start.max(self.records.log_start_offset);
-        let mut progress = led.progress.lock();
-        progress.search = search.next(found, start, self.end);
-        if progress.search.is_none() {
-            progress.verified_in = Some(search.leader_epoch);
-        }
-    }
-
-    /// Acts on the outcome of a comparison with the source. Returns whether it has found no difference.
-    fn continues(&self, has_diverged: Result<bool, ReadError>) -> bool {
-        let mut progress = self.led.progress.lock();
-        match has_diverged {
-            Ok(false) => return true,
-            Ok(true) => progress.verdict = Some(MirrorFailure::Truncated),
-            Err(error) => {
-                let problem = format!("this cluster cannot read its last copied batch: {error}");
-                progress.postpone(problem, Instant::now());
-            }
-        }
-        false
-    }
-
-    /// Removes the batch that the log has already. Returns whether the rest continues the log.
-    async fn take_overlap(&mut self) -> bool {
-        let (led, bytes) = (self.led.clone(), self.records.batches.clone());
-        // Other partitions have filled the answer.
-        if bytes.is_empty() {
-            return false;
-        }
-        let parsed = BatchHeader::parse(&bytes);
-        let first = match parsed.and_then(|first| first.verify_crc(&bytes).map(|()| first)) {
-            Ok(first) => first,
-            Err(error) => {
-                let detail = error.to_string();
-                self.source
-                    .suspect(&led, MirrorFailure::Broken, Some(&detail));
-                return false;
-            }
-        };
-        let epoch = self.entry.source_epochs.last(self.end);
-        if !self.continues(has_diverged(&led.replica, self.end, epoch, &first).await) {
-            return false;
-        }
-        if first.next_offset() <= self.end {
-            self.records.batches = bytes.slice(first.size_bytes()..);
-            // The size limit may have cut off the second batch.
-            let next = BatchHeader::parse(&self.records.batches);
-            if matches!(next, Err(InvalidBatch::Truncated { .. })) {
-                self.records.batches.clear();
-            }
-        }
-        true
     }
 
     pub async fn copy(mut self) -> Result<(), AppendError> {
@@ -453,7 +293,10 @@ impl Answer {
         self.led.progress.lock().update(self.entry, self.end)
     }
 
-    async fn publish(&mut self, change: impl FnOnce(&mut MirrorEntry)) -> Result<(), AppendError> {
+    pub(super) async fn publish(
+        &mut self,
+        change: impl FnOnce(&mut MirrorEntry),
+    ) -> Result<(), AppendError> {
         self.entry = self.seen();
         change(&mut self.entry);
         self.led

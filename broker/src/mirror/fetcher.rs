@@ -68,7 +68,8 @@ pub async fn run(
             _ => 0,
         };
         let bytes: usize = answers.iter().map(size).sum();
-        let is_crowded = bytes >= limits.max_bytes / 2;
+        // A source leaves out a large batch unless it is the first of the answer.
+        let is_crowded = bytes > 0;
         let (mut jobs, mut ends) = (Vec::new(), Vec::new());
         for ((asked, position), fetched) in asked.into_iter().zip(&positions).zip(answers) {
             if let Fetched::Records(records) = &fetched
@@ -91,7 +92,7 @@ pub async fn run(
         let has_backlog = ends
             .drain(..)
             .any(|(led, source_end)| led.replica.high_watermark() < source_end);
-        if !has_backlog && !is_crowded {
+        if !has_backlog && bytes < limits.max_bytes / 2 {
             sleep_until(
                 began + LONG_POLL.min(INTERVAL + INTERVAL_PER_PARTITION * positions.len() as u32),
             )
@@ -104,7 +105,13 @@ pub async fn run(
 /// fits, in case the source grants no session.
 fn choose(routes: &[Route], round: usize, now: Instant) -> (Vec<Asked>, Vec<FetchPosition>, bool) {
     let (later, first) = routes.split_at(round.checked_rem(routes.len()).unwrap_or(0));
+    // Every other round is for the partitions that need an answer without the records of others.
+    let is_crowded_out = |(led, _): &Route| led.progress.lock().is_crowded_out;
+    let is_exclusive = round % 2 == 1 && routes.iter().any(is_crowded_out);
     let ask = |(led, leader_epoch): &Route| {
+        if is_exclusive && !std::mem::take(&mut led.progress.lock().is_crowded_out) {
+            return None;
+        }
         let (entry, end) = led.copying().filter(|_| !led.is_busy())?;
         let progress = led.progress.lock();
         let skip_to = progress.skip_to.filter(|start| *start > end);

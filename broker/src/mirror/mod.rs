@@ -16,6 +16,7 @@ mod progress;
 mod source;
 mod status;
 mod supervisor;
+mod verify;
 
 use std::time::Duration;
 

@@ -31,6 +31,8 @@ pub struct Progress {
     pub skip_to: Option<Offset>,
     /// The source's leader epoch in which its log was found to continue this one.
     pub verified_in: Option<LeaderEpoch>,
+    /// An answer had no batch to compare, but records of other partitions, which may have taken its room.
+    pub is_crowded_out: bool,
     /// Set while the fetcher searches the source for a batch to compare.
     pub search: Option<Search>,
     /// The source's leader epoch in which it was found to have mounted no record of a transaction that is open here.
@@ -62,6 +64,7 @@ impl Default for Progress {
             synced_ms: 0,
             skip_to: None,
             verified_in: None,
+            is_crowded_out: false,
             search: None,
             unmounted_in: None,
             is_source_short: false,

@@ -60,7 +60,8 @@ impl Log {
         self.batches.push((header, batch));
     }
 
-    fn read(&mut self, asked: &FetchPartition, answer: &mut PartitionData) {
+    /// `is_first`: the answer has no records yet, so a batch of any size fits.
+    fn read(&mut self, asked: &FetchPartition, is_first: bool, answer: &mut PartitionData) {
         self.fetch_count += 1;
         let (offset, epoch) = (asked.fetch_offset, asked.last_fetched_epoch);
         let newer = self
@@ -81,11 +82,12 @@ impl Log {
                 .filter(|(header, _)| header.next_offset().0 > offset);
             let first_bytes = wanted.clone().next().map_or(0, |(_, batch)| batch.len());
             let bytes = wanted.flat_map(|(_, batch)| batch.iter().copied());
-            answer.records = Some(
-                bytes
-                    .take(first_bytes.max(asked.partition_max_bytes as usize))
-                    .collect(),
-            );
+            let max_bytes = match asked.partition_max_bytes as usize {
+                share if first_bytes <= share => share,
+                _ if is_first => first_bytes,
+                _ => 0,
+            };
+            answer.records = Some(bytes.take(max_bytes).collect());
         } else {
             answer.error_code = 1;
         }
@@ -197,11 +199,16 @@ impl FakeSource {
         let is_known = self
             .topic_id
             .is_some_and(|id| asked.topic_id.is_zero() || asked.topic_id.to_bytes() == id);
+        let mut is_first = true;
         for asked in &asked.partitions {
             let partition = add(&mut topic.partitions);
             partition.partition_index = asked.partition;
             if is_known {
-                self.logs[asked.partition as usize].read(asked, partition);
+                self.logs[asked.partition as usize].read(asked, is_first, partition);
+                is_first &= partition
+                    .records
+                    .as_ref()
+                    .is_none_or(|bytes| bytes.is_empty());
             } else {
                 partition.error_code = 100;
             }

@@ -30,10 +30,11 @@ struct Doubt {
 
 enum Reason {
     Unknown(String),
+    NoTopic,
     Grown {
         source_end: i64,
         copied_end: i64,
-        /// The log here is as long, so a source that mirrors this cluster now may have copied the records from here.
+        /// A source that mirrors this cluster now may have copied the records from here.
         may_be_ours: bool,
     },
 }
@@ -87,8 +88,8 @@ async fn look(
     metadata.topics.retain(|topic| !topic.is_missing());
     if source.mirror.is_stopped {
         let followed = source.followed(&image).await?.topics.into_iter();
-        let new = followed.filter(|topic| image.topic_by_name(&topic.name).is_none());
-        metadata.topics.extend(new);
+        let chosen = followed.filter(|topic| switch.chosen.matches(&topic.name));
+        metadata.topics.extend(chosen);
     }
     let ends = source.ends(&metadata).await;
     Ok((metadata, ends))
@@ -140,18 +141,30 @@ fn compare_partition(
     let Some(&source_end) = ends.get(&(there.topic_id, index)) else {
         return unknown("the source does not report where the partition ends");
     };
-    let copy = topic_named(topics, &there.name)
-        .filter(|topic| topic.source_topic_id == there.topic_id.0)
-        .and_then(|topic| survey.image.topic_by_name(&topic.name)?.partition(index));
-    let (copied_end, end) = match copy.map(|partition| survey.report(partition)) {
-        Some(Some(report)) => (report.copied_end_offset, report.high_watermark),
-        Some(None) if source_end > 0 => return unknown("the partition has no leader here"),
-        Some(None) | None => (0, 0),
+    if source_end == 0 {
+        return None;
+    }
+    let Some(local) = survey.image.topic_by_name(&there.name) else {
+        return Some(Reason::NoTopic);
+    };
+    let is_copy = topic_named(topics, &there.name)
+        .is_some_and(|topic| topic.source_topic_id == there.topic_id.0);
+    let (copied_end, may_be_ours) = match local.partition(index) {
+        Some(partition) if is_copy => match survey.report(partition) {
+            Some(report) => (
+                report.copied_end_offset,
+                source_end <= report.high_watermark,
+            ),
+            None => return unknown("the partition has no leader here"),
+        },
+        // After a failback or a reversal, the source has made its topic as a copy of this one.
+        Some(_) => (0, true),
+        None => (0, false),
     };
     (source_end > copied_end).then_some(Reason::Grown {
         source_end,
         copied_end,
-        may_be_ours: source_end <= end,
+        may_be_ours,
     })
 }
 
@@ -168,6 +181,10 @@ impl Reason {
             Reason::Unknown(cause) => (
                 "lag-unknown",
                 format!("it is unknown whether the source took records after the switch: {cause}"),
+            ),
+            Reason::NoTopic => (
+                "records-missing",
+                "the source has a topic that this cluster lacks: it is new there, or was deleted here".to_owned(),
             ),
             Reason::Grown { may_be_ours: true, .. } => (
                 "source-grown",

@@ -128,7 +128,11 @@ impl Switch {
 
 fn check_nothing_missing(findings: &[MirrorFinding]) -> anyhow::Result<()> {
     let has = |kind| findings.iter().any(|one| one.kind == kind);
-    ensure!(!has(RECORDS_MISSING) && !has("source-grown"), NOT_COPIED);
+    ensure!(!has(RECORDS_MISSING), NOT_COPIED);
+    ensure!(
+        !has("source-grown"),
+        "{NOT_COPIED}, unless it mirrors this cluster now"
+    );
     ensure!(
         !has("lag-unknown"),
         "the topics take writes here, but it is unknown whether the source took further records; repeat the command \

@@ -188,6 +188,32 @@ fn a_repeated_promotion_compares_the_partitions_that_the_source_has() {
         let is_named = ["wider-there-1", "new-0"].map(|name| late.stdout.contains(name));
         assert!(!late.success && is_named == [true; 2], "{late:?}");
     }
+    // A client that has moved creates the topic here too.
+    numbered::write(&west, "new", 0, 1);
+    let late = Operator::with_deadline(&west, DEADLINE).run(promote);
+    assert!(late.stdout.contains("new-0"), "{late:?}");
+    run(&west, "mirror promote standby --topics wider-here --yes");
+}
+
+#[test]
+fn a_reversal_after_a_partial_failback_can_be_repeated() {
+    let (east, west) = start_pair("partly-back", Options::smallest());
+    for topic in ["failed-over", "reversed"] {
+        numbered::write(&east, topic, 0, 5);
+    }
+    create_mirror(&east, &west, "--topics *");
+    run(&west, "mirror wait standby");
+    run(&west, "mirror failover standby --topics failed-over --yes");
+    let reverse = format!("{} --yes", reverse(&east, &west));
+    let failback = reverse.replace("mirror reverse", "mirror failback");
+    let folder = west.file("saved");
+    let flags = format!("--topics failed-over --save-to {}", folder.display());
+    run(&west, &format!("{failback} {flags}"));
+    run(&east, "mirror wait standby");
+    for _ in 0..2 {
+        let output = run(&west, &reverse);
+        assert!(!output.contains("stop its producers"), "{output}");
+    }
 }
 
 #[test]

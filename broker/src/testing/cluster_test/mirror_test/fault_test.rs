@@ -224,6 +224,34 @@ async fn a_divergence_is_found_after_compaction_has_removed_the_last_copied_batc
     test.cluster.end();
 }
 
+/// Only the first batch of an answer may exceed its partition's share.
+#[tokio::test]
+async fn an_answer_without_room_for_a_batch_does_not_count_as_a_comparison() {
+    let mut test = Test::start(3, &[1]).await;
+    test.set_config("cleanup.policy", "compact");
+    test.set_rate(Some(1_000_000));
+    let at = |time_ms| with_records(&[(time_ms, &[0; 200_000])]);
+    for partition in 0..3 {
+        test.log(partition, |log| log.append(0, at(1)));
+    }
+    test.set_state(MirrorState::Copying);
+    for partition in 0..3 {
+        test.catches_up(partition).await;
+    }
+    test.cluster.stop_in_order(1).await;
+    for partition in 0..3 {
+        test.log(partition, |log| {
+            log.batches.clear();
+            log.append(0, at(2));
+        });
+    }
+    test.cluster.start_broker(1, None);
+    for partition in 0..3 {
+        test.fails(partition, "truncated").await;
+    }
+    test.cluster.end();
+}
+
 #[tokio::test]
 async fn a_retry_fails_again_if_compaction_has_left_no_batch_to_compare() {
     let test = Test::start(1, &[1]).await;

@@ -1,0 +1,175 @@
+//! Handles the answers that show whether a source still continues a partition's log. `continuity` compares the batches.
+//!
+//! Invariant: an answer that may lack a batch for lack of room proves nothing.
+
+use chronik_types::epoch::LeaderEpoch;
+use chronik_types::record_batch::{self, BatchHeader, InvalidBatch};
+use tokio::time::Instant;
+
+use super::continuity::{Search, contradicts, has_diverged, is_identical};
+use super::copy::Answer;
+use crate::replica::{AppendError, MirrorFailure, MirrorPhase, ReadError};
+
+impl Answer {
+    /// For an answer that begins at the last copied offset, or where the search for an earlier batch has got to.
+    pub async fn verify_and_copy(mut self, leader_epoch: LeaderEpoch) -> Result<(), AppendError> {
+        if self.led.copying() != Some((self.entry, self.end)) {
+            return Ok(());
+        }
+        let search = self.led.progress.lock().search_in(leader_epoch);
+        if search.is_some() || self.lacks_last_batch() {
+            let search = search.unwrap_or(Search::begin(leader_epoch, self.end));
+            self.compare_earlier_batch(search).await;
+            return Ok(());
+        }
+        if !self.take_overlap().await {
+            return Ok(());
+        }
+        self.led.progress.lock().verified_in = Some(leader_epoch);
+        if self.note() {
+            self.copy().await?;
+        }
+        Ok(())
+    }
+
+    /// For an answer that begins at the last copied offset, after the source was found to lack records. The partition
+    /// copies again if they are back, and otherwise stays failed.
+    pub async fn recheck(mut self) -> Result<(), AppendError> {
+        let (led, bytes) = (self.led.clone(), self.records.batches.clone());
+        if led.copying() != Some((self.entry, self.end)) {
+            return Ok(());
+        }
+        let epoch = self.entry.source_epochs.last(self.end);
+        let parsed = BatchHeader::parse(&bytes);
+        let is_compacted = bytes.is_empty() && self.may_lack_last_batch();
+        let is_back = match parsed.and_then(|first| first.verify_crc(&bytes).map(|()| first)) {
+            _ if is_compacted || self.records.high_watermark < self.end => Ok(false),
+            Ok(first) => is_identical(&led.replica, self.end, epoch, &first)
+                .await
+                .map_err(|error| error.to_string()),
+            // Other partitions may have filled the answer.
+            Err(error) => Err(error.to_string()),
+        };
+        match is_back {
+            Ok(true) => {
+                self.publish(|entry| entry.phase = MirrorPhase::Copying)
+                    .await?;
+                led.end_recheck();
+            }
+            Ok(false) => led.end_recheck(),
+            Err(cause) => {
+                let problem = format!("cannot compare the last copied batch: {cause}");
+                led.progress.lock().postpone(problem, Instant::now());
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether an empty answer shows that compaction has left the source without any batch from its offset on. If it
+    /// may also be empty for lack of room, the partition is fetched again without the others.
+    fn may_lack_last_batch(&self) -> bool {
+        let may_lack =
+            self.led.replica.log_config().compacts && self.records.high_watermark == self.end;
+        self.led.progress.lock().is_crowded_out = may_lack && self.is_crowded;
+        may_lack && !self.is_crowded
+    }
+
+    /// Whether the source's compaction has removed the records of the last copied batch.
+    fn lacks_last_batch(&self) -> bool {
+        match BatchHeader::parse(&self.records.batches) {
+            Ok(first) => {
+                self.led.replica.log_config().compacts
+                    && (first.base_offset >= self.end || first.record_count == 0)
+            }
+            Err(_) => self.records.batches.is_empty() && self.may_lack_last_batch(),
+        }
+    }
+
+    /// Compares the answer's newest batch from before the log's end, and takes the search a step further.
+    async fn compare_earlier_batch(&self, search: Search) {
+        let (led, bytes) = (&self.led, &self.records.batches);
+        // Other partitions have filled the answer.
+        if bytes.is_empty() && !self.may_lack_last_batch() {
+            return;
+        }
+        // The size limit may have cut off the last batch.
+        let whole = Vec::from_iter(record_batch::batches(bytes).map_while(Result::ok));
+        let earlier = &whole[..whole.partition_point(|(_, header)| header.base_offset < self.end)];
+        let newest = earlier.iter().rfind(|(_, header)| header.record_count > 0);
+        if let Some((at, theirs)) = newest {
+            if let Err(error) = theirs.verify_crc(&bytes[*at..]) {
+                let detail = error.to_string();
+                return self
+                    .source
+                    .suspect(led, MirrorFailure::Broken, Some(&detail));
+            }
+            let has_diverged = match theirs.next_offset() > self.end {
+                true => Ok(true),
+                false => contradicts(&led.replica, theirs).await,
+            };
+            if !self.continues(has_diverged) {
+                return;
+            }
+        }
+        let found = match earlier.len() < whole.len() {
+            // The answer goes on behind the log's end, so there is no newer batch to look for.
+            true => newest.map(|_| self.end),
+            false => newest
+                .and(earlier.last())
+                .map(|(_, last)| last.next_offset()),
+        };
+        let start = led.replica.log_start_offset();
+        let start = start.max(self.records.log_start_offset);
+        let mut progress = led.progress.lock();
+        progress.search = search.next(found, start, self.end);
+        if progress.search.is_none() {
+            progress.verified_in = Some(search.leader_epoch);
+        }
+    }
+
+    /// Acts on the outcome of a comparison with the source. Returns whether it has found no difference.
+    fn continues(&self, has_diverged: Result<bool, ReadError>) -> bool {
+        let mut progress = self.led.progress.lock();
+        match has_diverged {
+            Ok(false) => return true,
+            Ok(true) => progress.verdict = Some(MirrorFailure::Truncated),
+            Err(error) => {
+                let problem = format!("this cluster cannot read its last copied batch: {error}");
+                progress.postpone(problem, Instant::now());
+            }
+        }
+        false
+    }
+
+    /// Removes the batch that the log has already. Returns whether the rest continues the log.
+    async fn take_overlap(&mut self) -> bool {
+        let (led, bytes) = (self.led.clone(), self.records.batches.clone());
+        // Other partitions have filled the answer.
+        if bytes.is_empty() {
+            return false;
+        }
+        let parsed = BatchHeader::parse(&bytes);
+        let first = match parsed.and_then(|first| first.verify_crc(&bytes).map(|()| first)) {
+            Ok(first) => first,
+            Err(error) => {
+                let detail = error.to_string();
+                self.source
+                    .suspect(&led, MirrorFailure::Broken, Some(&detail));
+                return false;
+            }
+        };
+        let epoch = self.entry.source_epochs.last(self.end);
+        if !self.continues(has_diverged(&led.replica, self.end, epoch, &first).await) {
+            return false;
+        }
+        if first.next_offset() <= self.end {
+            self.records.batches = bytes.slice(first.size_bytes()..);
+            // The size limit may have cut off the second batch.
+            let next = BatchHeader::parse(&self.records.batches);
+            if matches!(next, Err(InvalidBatch::Truncated { .. })) {
+                self.records.batches.clear();
+            }
+        }
+        true
+    }
+}
