@@ -7,6 +7,7 @@
 
 mod assignment;
 mod before_restores;
+mod contradicted_file;
 mod deletions;
 mod holdings;
 mod open;
@@ -34,6 +35,7 @@ use uuid::Uuid;
 use self::assignment::Assignment;
 use self::before_restores::BeforeRestores;
 pub use self::before_restores::EarlierImages;
+use self::contradicted_file::ContradictedFile;
 use self::deletions::Deletions;
 pub use self::holdings::HoldingsRequest;
 use self::open::{close_one, open_logs, open_one};
@@ -85,6 +87,7 @@ pub struct Reconciler {
     /// Without those in `deletions`.
     logs: Logs,
     before_restores: BeforeRestores,
+    contradicted_file: ContradictedFile,
     requests: (
         mpsc::Sender<HoldingsRequest>,
         mpsc::Receiver<HoldingsRequest>,
@@ -114,8 +117,12 @@ impl Reconciler {
             let marked = options.storage.mark_all_incomplete();
             marked.context("cannot mark the logs of a moved data folder")?;
         }
+        let contradicted_file = ContradictedFile::load(&options.data_dir)?;
+        let contradicted = &options.upkeep.contradicted;
+        contradicted.send_replace(contradicted_file.saved().clone());
         let groups = options.storage.group_ids().into_iter();
         Ok(Self {
+            contradicted_file,
             assignment: Assignment::new(options.broker_id),
             deletions: Deletions::new(options.storage.clone()),
             before_restores: BeforeRestores::load(&options.data_dir, options.broker_id)?,
@@ -228,6 +235,7 @@ impl Reconciler {
             &self.logs,
             trust,
         );
+        let is_saved = self.save_contradicted(trust).await;
         self.keep_other_histories(&mut plan);
         self.close(&plan).await;
         for (group, reason) in &plan.delete {
@@ -242,7 +250,7 @@ impl Reconciler {
         }
         self.set_kept(kept);
         self.set_lost(plan.lost.clone());
-        let complete = self.open(&plan).await;
+        let complete = self.open(&plan, trust).await && is_saved;
         let missing = self.assignment.wanted().keys();
         let missing = missing.filter(|group| {
             !self.running.contains_key(group)
@@ -335,10 +343,10 @@ impl Reconciler {
         log.is_ok_and(|log| log.last_entry_id().is_none() && log.vote().is_none())
     }
 
-    async fn open(&mut self, plan: &Plan) -> bool {
+    async fn open(&mut self, plan: &Plan, trust: Trust) -> bool {
         let mut count = 0usize;
         for groups in plan.open.chunks(OPEN_CHUNK) {
-            count = count.saturating_add(self.open_chunk(groups).await);
+            count = count.saturating_add(self.open_chunk(groups, trust).await);
         }
         if count > 0 {
             info!(
@@ -351,11 +359,12 @@ impl Reconciler {
     }
 
     /// Returns how many were opened.
-    async fn open_chunk(&mut self, groups: &[RaftGroupId]) -> usize {
+    async fn open_chunk(&mut self, groups: &[RaftGroupId], trust: Trust) -> usize {
         let mut ready = Vec::with_capacity(groups.len());
         for group in groups {
             if self.logs.contains_key(group) && self.is_given_up(*group) {
-                if !self.assignment.has_leader(*group) {
+                // A saved image may name the replica of another data folder.
+                if trust != Trust::Full || !self.assignment.has_leader(*group) {
                     continue;
                 }
                 self.delete(

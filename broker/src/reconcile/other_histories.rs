@@ -7,18 +7,32 @@ use chronik_types::id::RaftGroupId;
 use chronik_types::recovery::Recovery;
 
 use super::Reconciler;
-use super::plan::{MOVED, Plan};
+use super::plan::{MOVED, Plan, Trust};
 use crate::replica::recovery;
 
 impl Reconciler {
+    /// Saves which replicas are contradicted. Forgets those whose logs are gone, and those with a new id, which
+    /// their history does not have as a member. Returns false if that has to be tried again.
+    pub(super) async fn save_contradicted(&mut self, trust: Trust) -> bool {
+        let contradicted = &self.options.upkeep.contradicted;
+        contradicted.send_if_modified(|all| {
+            let count = all.len();
+            all.retain(|group, own| {
+                let wanted = self.assignment.wanted().get(group);
+                let wanted = wanted.filter(|_| trust == Trust::Full);
+                self.logs.contains_key(group)
+                    && wanted.is_none_or(|wanted| wanted.replica_id.incarnation == *own)
+            });
+            all.len() < count
+        });
+        let all = contradicted.borrow().clone();
+        self.contradicted_file.save(all).await
+    }
+
     /// Takes these logs out of what `plan` opens, leaves running or deletes after a move.
     pub(super) fn keep_other_histories(&self, plan: &mut Plan) {
         let contradicted = self.options.upkeep.contradicted.borrow().clone();
-        let is_contradicted = |group: &RaftGroupId| {
-            let wanted = self.assignment.wanted().get(group);
-            let own = contradicted.get(group);
-            own.is_some_and(|own| wanted.is_none_or(|wanted| wanted.replica_id == *own))
-        };
+        let is_contradicted = |group: &RaftGroupId| contradicted.contains_key(group);
         let is_kept = |group: &RaftGroupId| {
             self.logs.contains_key(group) && (is_contradicted(group) || self.is_unseen(*group))
         };
@@ -27,7 +41,7 @@ impl Reconciler {
             .delete
             .extract_if(.., |(group, why)| *why == MOVED && is_contradicted(group));
         kept.extend(moved.map(|(group, _)| group));
-        for group in contradicted.keys().filter(|group| is_contradicted(group)) {
+        for group in contradicted.keys() {
             if self.running.contains_key(group) && !plan.close.contains(group) {
                 plan.close.push(*group);
                 kept.push(*group);
@@ -70,9 +84,13 @@ impl Reconciler {
     /// After an operator has deleted a kept log. A replica from before may have voted under its id, so its new log
     /// begins as an incomplete one. An only replica stays without a log, because it would use offsets again.
     pub(super) async fn begin_again(&mut self, group: RaftGroupId) {
-        let mut has_run = false;
-        let contradicted = &self.options.upkeep.contradicted;
-        contradicted.send_modify(|all| has_run = all.remove(&group).is_some());
+        let has_run = self
+            .options
+            .upkeep
+            .contradicted
+            .borrow()
+            .contains_key(&group);
+        self.save_contradicted(Trust::Disk).await;
         let restored_at = self.assignment.groups().image().restored_at();
         let may_have_voted = self.assignment.wanted().get(&group).is_some_and(|wanted| {
             wanted.assigned.replicas.len() > 1

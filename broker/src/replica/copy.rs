@@ -141,8 +141,8 @@ impl Copies {
 
 impl Replica {
     /// Returns the copy that other replicas are already reading, or a new one of all applied entries. A new one has to
-    /// wait until entries in memory are written to segments. Only reads extend its lifetime, so a
-    /// receiver that keeps failing does not stop purges here.
+    /// wait until entries in memory are written to segments. Only reads extend its lifetime, so a receiver that keeps
+    /// failing does not stop purges here.
     pub async fn offer_copy(&self) -> Result<Arc<Offer>, CopyError> {
         let _one = self.state.copies.making.lock().await;
         // An offer falls behind the purge point when this replica installs a later copy itself. A receiver could not
@@ -218,7 +218,7 @@ impl Replica {
     }
 
     /// Takes over the `state` of a copy whose entries this log has, and purges those. Raft then never has to apply
-    /// them, so they may be damaged. Returns false if the log lacks them, or has applied more. See `install_copy` for
+    /// them, so they may be damaged. Returns false if the log lacks them, or is past them. See `install_copy` for
     /// `term`.
     pub async fn install_state(
         self: &Arc<Self>,
@@ -231,14 +231,18 @@ impl Replica {
         let install = async move {
             let log = replica.log();
             let has_end = log.term_at(end.index)? == Some(codec::term(&end));
-            if !has_end || replica.state.applied_index() > Some(end.index) {
+            let is_purged = log_store::purged(log) >= Some(end);
+            if !has_end || is_purged || replica.state.applied_index() > Some(end.index) {
                 return Ok(false);
             }
             let next_offset = Some(applied.high_watermark);
             log.set_committed(end.index);
             replica.state.install(applied)?;
             let purge = log_store::durably(|done| log.purge_with(end.index, next_offset, done));
-            purge.await.map(|()| true).map_err(CopyError::Purge)
+            purge.await.map_err(CopyError::Purge)?;
+            let (partition, index) = (log.name(), end.index);
+            tracing::info!(%partition, index, "replica took over another replica's state, to pass damaged entries");
+            Ok(true)
         };
         self.install(term, install).await
     }

@@ -19,6 +19,14 @@ fn wait_for_kept_log(cluster: &Cluster) {
     });
 }
 
+fn wait_for_both_kept_logs(cluster: &Cluster) {
+    wait_for("both logs to be kept", DEADLINE, || {
+        let kept = cluster.rest().get("/v1/recovery/kept-logs")?;
+        let ends = [0, 1].map(|at| &kept["logs"][at]["log_end_offset"]);
+        holds(ends == [350; 2], &kept)
+    });
+}
+
 /// Brokers 2 and 3 have 350 records, and are down. Broker 1 runs, and has 300.
 fn with_a_survivor_that_lags(name: &str) -> Cluster {
     let mut cluster = Cluster::start_with(name, Options::one_controller());
@@ -31,7 +39,9 @@ fn with_a_survivor_that_lags(name: &str) -> Cluster {
     operator.chronik(&format!("cluster backup --to {}", backup.display()));
     operator.chronik("topic alter-config orders --set min.insync.replicas=2");
     cluster.stop_service("broker-1");
-    write(&cluster, "orders", 300, 50);
+    write(&cluster, "orders", 300, 49);
+    // With this record, the follower learns that the others are committed.
+    write(&cluster, "orders", 349, 1);
     cluster.stop_service("broker-3");
     cluster.stop_service("broker-2");
     cluster.start_service("broker-1");
@@ -89,14 +99,16 @@ fn a_restore_from_before_a_recovery_does_not_merge_its_two_histories() {
     wait_for_kept_log(&cluster);
     cluster.restore_controller(&cluster.file(BACKUP));
     cluster.start_service("broker-3");
-    wait_for("both logs to be kept", DEADLINE, || {
-        let plan = cluster.rest().get("/v1/recovery/topics")?;
-        holds(plan["unreachable_brokers"] == json!([]), &plan)?;
-        let kept = cluster.rest().get("/v1/recovery/kept-logs")?;
-        let ends = [0, 1].map(|at| &kept["logs"][at]["log_end_offset"]);
-        holds(ends == [350; 2], &kept)
-    });
+    wait_for_both_kept_logs(&cluster);
     operator.chronik("topic recover --all --yes");
+    // Without broker 1, the other two must not go on with their history.
+    for broker in ["broker-1", "broker-2", "broker-3"] {
+        cluster.stop_service(broker);
+    }
+    cluster.start_service("broker-2");
+    cluster.start_service("broker-3");
+    wait_for_both_kept_logs(&cluster);
+    cluster.start_service("broker-1");
     for id in [2, 3] {
         operator.chronik(&format!("broker delete-kept-logs {id} --all --yes"));
     }

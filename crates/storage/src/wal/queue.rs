@@ -259,6 +259,7 @@ impl WalQueue {
         self.state.lock().take(lane)
     }
 
+    #[cfg(feature = "testing")]
     pub fn is_empty(&self) -> bool {
         self.state.lock().lanes.is_empty()
     }

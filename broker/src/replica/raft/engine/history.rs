@@ -6,15 +6,16 @@
 
 use std::collections::BTreeMap;
 
-use chronik_types::id::{RaftGroupId, ReplicaId};
+use chronik_types::id::RaftGroupId;
 use tokio::sync::watch;
 
 use super::Engine;
 use crate::replica::raft::codec;
 use crate::replica::raft::config::{AppendRequest, LogId};
+use crate::replica::recovery::vote_term;
 
-/// The replicas of this broker whose leader has another history. Clones share them.
-pub type Contradicted = watch::Sender<BTreeMap<RaftGroupId, ReplicaId>>;
+/// The incarnations of this broker's replicas whose leader has another history. Clones share them.
+pub type Contradicted = watch::Sender<BTreeMap<RaftGroupId, u64>>;
 
 impl Engine {
     /// Whether the request has to be dropped, because it comes from another history.
@@ -25,16 +26,16 @@ impl Engine {
     }
 
     /// The same for a replica in `term` that has the entries `ids`, in order. A leader of an earlier term may have
-    /// entries that were replaced, and Raft refuses it.
+    /// entries that were replaced, and Raft refuses it. The stored vote counts, as Raft publishes its own later.
     pub fn is_contradicted(&self, term: u64, ids: impl IntoIterator<Item = LogId>) -> bool {
         let own_term = |id: LogId| Some((self.log.committed_term_at(id.index)?, codec::term(&id)));
         let committed = self.log.committed();
         let ids = ids.into_iter().take_while(|id| Some(id.index) <= committed);
         let mut terms = ids.filter_map(own_term);
-        if terms.all(|(own, theirs)| own == theirs) || term < self.vote().leader_id.term {
+        if terms.all(|(own, theirs)| own == theirs) || term < vote_term(&self.log) {
             return false;
         }
-        let (group, own) = (self.log.group_id(), self.replica_id);
+        let (group, own) = (self.log.group_id(), self.replica_id.incarnation);
         let contradicted = &self.state.contradicted;
         if contradicted.send_if_modified(|all| all.insert(group, own) != Some(own)) {
             tracing::error!(
