@@ -11,8 +11,6 @@ use std::sync::Arc;
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster_level::{ClusterLevel, Gated};
-
 /// The only config of a resource that is a single value.
 pub(crate) const VALUE: &str = "value";
 
@@ -83,19 +81,6 @@ impl Resource {
             kind,
             name,
             configs: Configs::new(),
-        }
-    }
-}
-
-impl Gated for Resource {
-    fn needed_level(&self) -> ClusterLevel {
-        use ResourceKind::*;
-        match self.kind {
-            ClientMetrics | Group | DeletedTopic | Broker => ClusterLevel::V0_1,
-            Cluster if crate::stored::is_new_in_0_3(&self.name) => ClusterLevel::V0_3,
-            Cluster | DeletedGroups | Partition | Role | Credentials | Acl | Quota | Mirror
-            | MirrorTopic => ClusterLevel::V0_2,
-            GroupRole | Logouts => ClusterLevel::V0_3,
         }
     }
 }

@@ -212,6 +212,19 @@ impl TryFrom<Resource> for Fact {
     }
 }
 
+impl Gated for Resource {
+    fn needed_level(&self) -> ClusterLevel {
+        use ResourceKind::*;
+        match self.kind {
+            ClientMetrics | Group | DeletedTopic | Broker => ClusterLevel::V0_1,
+            Cluster if is_new_in_0_3(&self.name) => ClusterLevel::V0_3,
+            Cluster | DeletedGroups | Partition | Role | Credentials | Acl | Quota | Mirror
+            | MirrorTopic => ClusterLevel::V0_2,
+            GroupRole | Logouts => ClusterLevel::V0_3,
+        }
+    }
+}
+
 impl Gated for Fact {
     fn needed_level(&self) -> ClusterLevel {
         self.resource().needed_level()
@@ -219,7 +232,7 @@ impl Gated for Fact {
 }
 
 /// Whether the resource of the cluster with this name needs level 3.
-pub(crate) fn is_new_in_0_3(name: &str) -> bool {
+fn is_new_in_0_3(name: &str) -> bool {
     let prefix = name.split_once('/').map_or(name, |(prefix, _)| prefix);
     [PAUSE, LEADERSHIP, CHANGED].contains(&prefix)
 }
