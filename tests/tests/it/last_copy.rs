@@ -168,8 +168,15 @@ fn a_partition_continues_from_its_one_surviving_replica() {
     cluster.expect_metrics("broker", "chronik_broker_forced_recoveries_total = 1");
     assert_continues(&cluster, "orders", 300);
 
-    // A lost disk turns up, with other records at the same offsets. They must not be served.
+    // A lost disk turns up, with other records at the same offsets. They must be kept, and not served.
     exchange_folders(&mut cluster, &["broker-2"]);
+    wait_for_health(&cluster, "orders-0 on broker 2");
+    assert_eq!(
+        operator.chronik("broker kept-logs")["logs"][0]["log_end_offset"],
+        350
+    );
+    assert_eq!(read(&cluster, "orders"), Vec::from_iter(0..310));
+    operator.chronik("broker delete-kept-logs 2 --all --yes");
     assert_continues(&cluster, "orders", 310);
     cluster.kill_9_everything();
     cluster.launch();
