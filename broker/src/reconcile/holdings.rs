@@ -81,9 +81,7 @@ impl Reconciler {
                 "the disk failed to delete the logs, will retry",
             ));
         }
-        for group in groups {
-            self.begin_again(group).await;
-        }
+        self.begin_again(groups).await;
         Ok(())
     }
 

@@ -11,8 +11,8 @@ use super::plan::{MOVED, Plan, Trust};
 use crate::replica::recovery;
 
 impl Reconciler {
-    /// Saves which replicas are contradicted. Forgets those whose logs are gone, and those with a new id, which
-    /// their history does not have as a member. Returns false if that has to be tried again.
+    /// Saves which replicas are contradicted. Forgets those whose logs are gone, and those from which an operator has
+    /// since recovered the partition. Returns false if that has to be tried again.
     pub(super) async fn save_contradicted(&mut self, trust: Trust) -> bool {
         let contradicted = &self.options.upkeep.contradicted;
         contradicted.send_if_modified(|all| {
@@ -20,8 +20,9 @@ impl Reconciler {
             all.retain(|group, own| {
                 let wanted = self.assignment.wanted().get(group);
                 let wanted = wanted.filter(|_| trust == Trust::Full);
+                let recovery = wanted.and_then(|wanted| wanted.starts_recovery());
                 self.logs.contains_key(group)
-                    && wanted.is_none_or(|wanted| wanted.replica_id.incarnation == *own)
+                    && recovery.is_none_or(|recovery| recovery.first_voter.incarnation == *own)
             });
             all.len() < count
         });
@@ -37,9 +38,11 @@ impl Reconciler {
             self.logs.contains_key(group) && (is_contradicted(group) || self.is_unseen(*group))
         };
         let mut kept = Vec::from_iter(plan.open.extract_if(.., |group| is_kept(group)));
-        let moved = plan
-            .delete
-            .extract_if(.., |(group, why)| *why == MOVED && is_contradicted(group));
+        let moved = plan.delete.extract_if(.., |(group, why)| {
+            let mut recoveries = self.recoveries_before_restores(*group);
+            *why == MOVED
+                && (is_contradicted(group) || recoveries.any(|one| self.predates(*group, &one)))
+        });
         kept.extend(moved.map(|(group, _)| group));
         for group in contradicted.keys() {
             if self.running.contains_key(group) && !plan.close.contains(group) {
@@ -57,15 +60,18 @@ impl Reconciler {
             return false;
         };
         let made_at = |recovery: &Recovery| recovery.first_voter.incarnation;
-        let images = self.before_restores.images().iter();
-        let earlier = images.filter_map(|image| image.recovery(group));
-        earlier
+        self.recoveries_before_restores(group)
             .chain(wanted.recovery)
             .max_by_key(made_at)
             .filter(|newest| {
                 Some(*newest) != wanted.recovery || made_at(newest) != wanted.replica_id.incarnation
             })
             .is_some_and(|newest| self.predates(group, &newest))
+    }
+
+    fn recoveries_before_restores(&self, group: RaftGroupId) -> impl Iterator<Item = Recovery> {
+        let images = self.before_restores.images().iter();
+        images.filter_map(move |image| image.recovery(group))
     }
 
     /// Whether the recovery of its partition has given up the log, so that the leader can refill its replica.
@@ -81,24 +87,25 @@ impl Reconciler {
         log.is_ok_and(|log| recovery::predates(&log, recovery))
     }
 
-    /// After an operator has deleted a kept log. A replica from before may have voted under its id, so its new log
+    /// After an operator has deleted these kept logs. A replica from before may have voted under its id, so its new log
     /// begins as an incomplete one. An only replica stays without a log, because it would use offsets again.
-    pub(super) async fn begin_again(&mut self, group: RaftGroupId) {
-        let has_run = self
-            .options
-            .upkeep
-            .contradicted
-            .borrow()
-            .contains_key(&group);
+    pub(super) async fn begin_again(&mut self, groups: Vec<RaftGroupId>) {
+        let contradicted = self.options.upkeep.contradicted.borrow().clone();
         self.save_contradicted(Trust::Disk).await;
         let restored_at = self.assignment.groups().image().restored_at();
-        let may_have_voted = self.assignment.wanted().get(&group).is_some_and(|wanted| {
-            wanted.assigned.replicas.len() > 1
-                && (has_run || wanted.replica_id.incarnation < restored_at)
-        });
-        if !may_have_voted {
-            return;
+        for group in groups {
+            let may_have_voted = self.assignment.wanted().get(&group).is_some_and(|wanted| {
+                let own = wanted.replica_id.incarnation;
+                wanted.assigned.replicas.len() > 1
+                    && (contradicted.get(&group) == Some(&own) || own < restored_at)
+            });
+            if may_have_voted {
+                self.begin_incomplete_log(group).await;
+            }
         }
+    }
+
+    async fn begin_incomplete_log(&mut self, group: RaftGroupId) {
         let storage = self.options.storage.clone();
         let begin = move || storage.open_log(group)?.mark_incomplete();
         match tokio::task::spawn_blocking(begin).await {

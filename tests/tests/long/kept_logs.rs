@@ -1,5 +1,6 @@
 //! Only an operator deletes a log that has records which a recovery gave up.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;
 
@@ -56,7 +57,9 @@ fn recover_on(cluster: &Cluster, brokers: &[i32]) {
         holds(attempt.success, attempt.stderr)?;
         let plan = operator.chronik(line);
         let planned = &plan["partitions"][0];
-        let is_right = planned["end_offset"] == 300 && planned["replicas"] == json!(brokers);
+        let replicas = serde_json::from_value::<BTreeSet<i32>>(planned["replicas"].clone());
+        let is_right =
+            planned["end_offset"] == 300 && replicas.is_ok_and(|ids| ids.iter().eq(brokers));
         holds(is_right, &plan)
     });
     operator.chronik("partition recover --all --yes");
@@ -88,10 +91,9 @@ fn a_disk_that_turns_up_after_a_recovery_keeps_its_log() {
     cluster.stop();
 }
 
-/// Broker 2 has seen the recovery before the restore. Broker 3 is down until after it.
-#[test]
-fn a_restore_from_before_a_recovery_does_not_merge_its_two_histories() {
-    let mut cluster = with_a_survivor_that_lags("kept-log-and-restore");
+/// Broker 2 has seen the recovery before the restore. Broker 3 is down until after it. Both keep their logs.
+fn restored_to_before_a_recovery(name: &str) -> Cluster {
+    let mut cluster = with_a_survivor_that_lags(name);
     let operator = Operator::of(&cluster);
     recover_on(&cluster, &[1]);
     write(&cluster, "orders", 1000, 10);
@@ -100,7 +102,43 @@ fn a_restore_from_before_a_recovery_does_not_merge_its_two_histories() {
     cluster.restore_controller(&cluster.file(BACKUP));
     cluster.start_service("broker-3");
     wait_for_both_kept_logs(&cluster);
+    // A partition without a leader would return to its one replica from before the restore.
+    cluster.rest().wait_for_leader("orders", 0);
     operator.chronik("topic recover --all --yes");
+    cluster
+}
+
+fn wait_for_replicas(cluster: &Cluster, count: usize) {
+    wait_for("the assignment", DEADLINE, || {
+        let partition = cluster.rest().partition("orders", 0)?;
+        holds(partition.replicas.len() == count, format!("{partition:?}"))
+    });
+}
+
+#[test]
+fn logs_from_before_a_forgotten_recovery_outlast_a_move_away_and_back() {
+    let mut cluster = restored_to_before_a_recovery("kept-log-and-moves");
+    let operator = Operator::of(&cluster);
+    operator.chronik("partition reassign orders:0=1");
+    wait_for_replicas(&cluster, 1);
+    wait_for_both_kept_logs(&cluster);
+    operator.chronik("partition reassign orders:0=1,2,3");
+    wait_for_replicas(&cluster, 3);
+    wait_for_both_kept_logs(&cluster);
+    for id in [2, 3] {
+        operator.chronik(&format!("broker delete-kept-logs {id} --all --yes"));
+    }
+    cluster.rest().wait_until_healthy("orders", DEADLINE);
+    // A leader that has trimmed its log could not contradict it a second time.
+    assert_eq!(cluster.log("broker-3").matches("replica stops").count(), 1);
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+#[test]
+fn a_restore_from_before_a_recovery_does_not_merge_its_two_histories() {
+    let mut cluster = restored_to_before_a_recovery("kept-log-and-restore");
+    let operator = Operator::of(&cluster);
     // Without broker 1, the other two must not go on with their history.
     for broker in ["broker-1", "broker-2", "broker-3"] {
         cluster.stop_service(broker);
@@ -130,16 +168,10 @@ fn a_move_waits_until_an_operator_has_deleted_a_kept_log() {
     wait_for_kept_log(&cluster);
 
     operator.chronik("partition reassign orders:0=2");
-    let wait_for_replicas = |count: usize| {
-        wait_for("the assignment", DEADLINE, || {
-            let partition = cluster.rest().partition("orders", 0)?;
-            holds(partition.replicas.len() == count, format!("{partition:?}"))
-        });
-    };
-    wait_for_replicas(2);
+    wait_for_replicas(&cluster, 2);
     wait_for_kept_log(&cluster);
     operator.chronik("broker delete-kept-logs 2 --all --yes");
-    wait_for_replicas(1);
+    wait_for_replicas(&cluster, 1);
     cluster.assert_no_panic();
     cluster.stop();
 }
