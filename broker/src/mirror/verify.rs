@@ -47,6 +47,8 @@ impl Answer {
             Ok(first) => is_identical(&led.replica, self.end, epoch, &first)
                 .await
                 .map_err(|error| error.to_string()),
+            // The partition gets the next answer for itself, and a backoff would make it miss that.
+            Err(_) if bytes.is_empty() && led.progress.lock().is_crowded_out => return Ok(()),
             // Other partitions may have filled the answer.
             Err(error) => Err(error.to_string()),
         };

@@ -88,8 +88,10 @@ async fn look(
     metadata.topics.retain(|topic| !topic.is_missing());
     if source.mirror.is_stopped {
         let followed = source.followed(&image).await?.topics.into_iter();
-        let chosen = followed.filter(|topic| switch.chosen.matches(&topic.name));
-        metadata.topics.extend(chosen);
+        // No stage of a switch can have named a topic that this cluster lacks.
+        metadata.topics.extend(followed.filter(|topic| {
+            switch.chosen.matches(&topic.name) || image.topic_by_name(&topic.name).is_none()
+        }));
     }
     let ends = source.ends(&metadata).await;
     Ok((metadata, ends))

@@ -188,11 +188,14 @@ fn a_repeated_promotion_compares_the_partitions_that_the_source_has() {
         let is_named = ["wider-there-1", "new-0"].map(|name| late.stdout.contains(name));
         assert!(!late.success && is_named == [true; 2], "{late:?}");
     }
+    let stage = "mirror promote standby --topics wider-here --yes";
+    let late = Operator::with_deadline(&west, DEADLINE).run(stage);
+    assert!(!late.success && late.stdout.contains("new-0"), "{late:?}");
     // A client that has moved creates the topic here too.
     numbered::write(&west, "new", 0, 1);
     let late = Operator::with_deadline(&west, DEADLINE).run(promote);
     assert!(late.stdout.contains("new-0"), "{late:?}");
-    run(&west, "mirror promote standby --topics wider-here --yes");
+    run(&west, stage);
 }
 
 #[test]
@@ -214,6 +217,9 @@ fn a_reversal_after_a_partial_failback_can_be_repeated() {
         let output = run(&west, &reverse);
         assert!(!output.contains("stop its producers"), "{output}");
     }
+    numbered::write(&east, "new", 0, 1);
+    let late = Operator::with_deadline(&west, DEADLINE).run(&reverse);
+    assert!(!late.success && late.stdout.contains("new-0"), "{late:?}");
 }
 
 #[test]

@@ -254,9 +254,9 @@ async fn an_answer_without_room_for_a_batch_does_not_count_as_a_comparison() {
 
 #[tokio::test]
 async fn a_retry_fails_again_if_compaction_has_left_no_batch_to_compare() {
-    let test = Test::start(1, &[1]).await;
+    let test = Test::start(2, &[1]).await;
     test.set_config("cleanup.policy", "compact");
-    copy_two(&test, 1).await;
+    copy_two(&test, 2).await;
     test.log(0, |log| {
         log.batches.pop();
         log.end = 1;
@@ -264,7 +264,18 @@ async fn a_retry_fails_again_if_compaction_has_left_no_batch_to_compare() {
     test.fails(0, "truncated").await;
     test.log(0, |log| log.end = 2);
     test.set_state(MirrorState::Copying);
-    test.fails(0, "truncated").await;
+    // The other partition has records in every answer.
+    let traffic = async {
+        let mut ticks = tokio::time::interval(Duration::from_millis(2));
+        loop {
+            test.log(1, |log| log.append(1, value("more")));
+            ticks.tick().await;
+        }
+    };
+    tokio::select! {
+        _ = test.fails(0, "truncated") => {}
+        () = traffic => {}
+    }
     test.cluster.end();
 }
 
