@@ -6,11 +6,10 @@ use std::time::{Duration, Instant};
 use chronik_types::id::BrokerId;
 
 use super::harness::{
-    BROKERS, Cluster, TestBroker, all_in_sync, create_topic, first_leader, preferred_leaders,
-    until_others_lead,
+    BROKERS, Cluster, all_in_sync, create_topic, first_leader, preferred_leaders, until_others_lead,
 };
 use crate::leadership::rest_election::{Campaign, Election, elect_at_rest};
-use crate::replica::raft::engine::EngineStatus;
+use crate::replica::raft::engine::{Engine, EngineStatus};
 use crate::testing::fake_controller::FakeController;
 use crate::testing::wait::{stays, until};
 
@@ -19,14 +18,26 @@ impl Cluster {
         Cluster::tuned(|replication| replication.rest_after_ms = 200).await
     }
 
-    /// Waits until every replica has closed its Raft instance.
+    /// Waits until every replica has closed its Raft instance, and no leader has a reason to wake a running follower.
     async fn wait_for_rest(&self) {
-        let rests = |broker: &TestBroker| {
-            let replicas = broker.replicas.all();
-            let mut states = replicas.iter().map(|replica| replica.engine().status());
-            states.all(|status| status == EngineStatus::AtRest)
+        let stopped = BROKERS
+            .into_iter()
+            .filter(|id| !self.brokers.contains_key(id));
+        let stopped = BTreeSet::from_iter(stopped.map(BrokerId));
+        let all = |holds: &dyn Fn(&Engine) -> bool| {
+            let mut replicas = self
+                .brokers
+                .values()
+                .flat_map(|broker| broker.replicas.all());
+            replicas.all(|replica| holds(replica.engine()))
         };
-        until("every replica rests", || self.brokers.values().all(rests)).await;
+        let rest = || all(&|engine| engine.status() == EngineStatus::AtRest);
+        let none_is_behind = || all(&|engine| engine.behind_at_rest(&stopped).is_empty());
+        // A follower may have opened its instance to catch up since the first look.
+        until("every replica rests", || {
+            rest() && none_is_behind() && rest()
+        })
+        .await;
     }
 
     /// How often replicas have opened their Raft instances, in total.
@@ -163,10 +174,6 @@ async fn a_resting_leader_contacts_followers_that_may_lack_the_commit_index() {
     let leader = cluster.replica_of(cluster.produce(1, "one").await, 1);
     cluster.wait_for_rest().await;
     let behind = || leader.engine().behind_at_rest(&BTreeSet::new()).len();
-    until("every follower has the latest commit index", || {
-        behind() == 0
-    })
-    .await;
     let opened = cluster.opened();
     leader
         .engine()
