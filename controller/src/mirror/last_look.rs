@@ -8,16 +8,19 @@ use std::time::Duration;
 
 use chronik_kafka_client::{Metadata, TopicMetadata};
 use chronik_rest_types as dto;
+use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::PartitionIndex;
+use chronik_types::mirror::MirrorState;
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;
 
 use super::findings::Findings;
 use super::findings::Severity::Warning;
+use super::patterns::Filter;
 use super::source::{Ends, Source};
-use super::stop::{POLL, Switch};
+use super::stop::{POLL, Switch, is_last_stage};
 use super::survey::Survey;
-use super::{Member, find};
+use super::{Member, find, member, members};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -39,79 +42,77 @@ enum Reason {
     },
 }
 
-/// Adds what the source has beyond the copies to `findings`, and to the lag in `topics`. A topic that is not among
-/// `promoted` may have been failed over on purpose, so its findings are of a kind that fails no command.
+/// Adds what the source has beyond the switched copies to `findings`, and to the lag in `topics`.
 pub async fn add_late_records(
     switch: &Switch<'_>,
     promoted: &[Member<'_>],
     topics: &mut [dto::MirrorTopic],
     findings: &mut Findings,
 ) {
-    let promoted = BTreeSet::from_iter(promoted.iter().map(|(topic, _)| &*topic.name));
-    let is_earlier = |topics: &[dto::MirrorTopic], name: &str| {
-        topic_named(topics, name).is_some() && !promoted.contains(name)
-    };
+    let image = switch.controller.image();
+    let mut names = earlier_stages(switch, &image);
+    names.extend(promoted.iter().map(|(topic, _)| &*topic.name));
+    let names = Vec::from_iter(names);
     let (deadline, mut poll) = (Instant::now() + TIMEOUT, POLL);
-    let mut doubts = all_unknown(topics, "the source does not answer in time");
-    while let Ok(looked) = timeout_at(deadline, look(switch, topics)).await {
+    let mut doubts = all_unknown(&names, "the source does not answer in time");
+    while let Ok(looked) = timeout_at(deadline, look(switch, &names)).await {
         doubts = match looked {
-            Ok((metadata, ends)) => compare(&switch.survey().await, topics, &metadata, &ends),
-            Err(status) => all_unknown(topics, status.message()),
+            Ok((metadata, ends)) => compare(&switch.survey().await, switch.name, &metadata, &ends),
+            Err(status) => all_unknown(&names, status.message()),
         };
-        let is_open = |doubt: &Doubt| {
-            matches!(doubt.reason, Reason::Unknown(_)) && !is_earlier(topics, &doubt.topic)
-        };
-        if !doubts.iter().any(is_open) || Instant::now() >= deadline {
+        let is_unknown = |doubt: &Doubt| matches!(doubt.reason, Reason::Unknown(_));
+        if !doubts.iter().any(is_unknown) || Instant::now() >= deadline {
             break;
         }
         sleep(poll.next_delay()).await;
     }
     for doubt in doubts {
-        let (mut kind, message) = doubt.reason.describe();
-        if is_earlier(topics, &doubt.topic) {
-            kind = "switched-earlier";
-        }
+        let (kind, message) = doubt.reason.describe();
         findings.add(Warning, kind, message, &doubt.subject());
         doubt.show_lag(topics);
     }
 }
 
-/// The source's side of `topics`. A mirror that has stopped also answers for the topics that it will never copy.
-async fn look(
-    switch: &Switch<'_>,
-    topics: &[dto::MirrorTopic],
-) -> Result<(Metadata, Ends), Status> {
+/// The switched topics for which this promotion answers too. The last stage answers for all that the mirror's patterns
+/// cover, since the source is given up after it.
+fn earlier_stages<'a>(switch: &Switch<'_>, image: &'a ClusterImage) -> BTreeSet<&'a str> {
+    let Some(mirror) = image.mirror(switch.name) else {
+        return BTreeSet::new();
+    };
+    let filter = Filter::new(&mirror.topics, &mirror.exclude_topics);
+    let is_last = is_last_stage(image, switch.name, &switch.chosen);
+    members(image, switch.name)
+        .into_iter()
+        .filter(|(_, record)| record.state >= MirrorState::Stopping)
+        .map(|(topic, _)| &*topic.name)
+        .filter(|name| filter.takes_topic(name) && (is_last || switch.chosen.matches(name)))
+        .collect()
+}
+
+/// The source's side of these topics. A mirror that has stopped also answers for the topics that it will never copy.
+async fn look(switch: &Switch<'_>, names: &[&str]) -> Result<(Metadata, Ends), Status> {
     let image = switch.controller.image();
     let source = Source::of_running(switch.controller, find(&image, switch.name)?)?;
-    let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
-    let mut metadata = source.metadata(Some(&names)).await?;
+    let mut metadata = source.metadata(Some(names)).await?;
     metadata.topics.retain(|topic| !topic.is_missing());
     if source.mirror.is_stopped {
-        let followed = source.followed(&image).await?.topics.into_iter();
-        // No stage of a switch can have named a topic that this cluster lacks.
-        metadata.topics.extend(followed.filter(|topic| {
-            switch.chosen.matches(&topic.name) || image.topic_by_name(&topic.name).is_none()
-        }));
+        let never_copied = source.followed(&image).await?.topics;
+        metadata.topics.extend(never_copied);
     }
     let ends = source.ends(&metadata).await;
     Ok((metadata, ends))
 }
 
-fn all_unknown(topics: &[dto::MirrorTopic], cause: &str) -> Vec<Doubt> {
-    let unknown = |topic: &dto::MirrorTopic| Doubt {
-        topic: topic.name.clone(),
+fn all_unknown(names: &[&str], cause: &str) -> Vec<Doubt> {
+    let unknown = |name: &&str| Doubt {
+        topic: (*name).to_owned(),
         partition: None,
         reason: Reason::Unknown(cause.to_owned()),
     };
-    topics.iter().map(unknown).collect()
+    names.iter().map(unknown).collect()
 }
 
-fn compare(
-    survey: &Survey,
-    topics: &[dto::MirrorTopic],
-    metadata: &Metadata,
-    ends: &Ends,
-) -> Vec<Doubt> {
+fn compare(survey: &Survey, mirror: &str, metadata: &Metadata, ends: &Ends) -> Vec<Doubt> {
     let mut doubts = Vec::new();
     for there in &metadata.topics {
         let doubt = |partition, reason| Doubt {
@@ -124,7 +125,7 @@ fn compare(
             doubts.push(doubt(None, Reason::Unknown(cause)));
         }
         for index in there.partitions.iter().map(|one| one.partition) {
-            let reason = compare_partition(survey, topics, there, index, ends);
+            let reason = compare_partition(survey, mirror, there, index, ends);
             doubts.extend(reason.map(|reason| doubt(Some(index), reason)));
         }
     }
@@ -134,7 +135,7 @@ fn compare(
 /// None: the copy has all that the source has.
 fn compare_partition(
     survey: &Survey,
-    topics: &[dto::MirrorTopic],
+    mirror: &str,
     there: &TopicMetadata,
     index: PartitionIndex,
     ends: &Ends,
@@ -149,8 +150,8 @@ fn compare_partition(
     let Some(local) = survey.image.topic_by_name(&there.name) else {
         return Some(Reason::NoTopic);
     };
-    let is_copy = topic_named(topics, &there.name)
-        .is_some_and(|topic| topic.source_topic_id == there.topic_id.0);
+    let is_copy = member(&survey.image, mirror, &there.name)
+        .is_some_and(|(_, record)| record.source_topic_id == there.topic_id);
     let (copied_end, may_be_ours) = match local.partition(index) {
         Some(partition) if is_copy => match survey.report(partition) {
             Some(report) => (
@@ -168,12 +169,6 @@ fn compare_partition(
         copied_end,
         may_be_ours,
     })
-}
-
-/// `topics` is sorted by name.
-fn topic_named<'a>(topics: &'a [dto::MirrorTopic], name: &str) -> Option<&'a dto::MirrorTopic> {
-    let at = topics.binary_search_by(|topic| topic.name.as_str().cmp(name));
-    topics.get(at.ok()?)
 }
 
 impl Reason {

@@ -21,10 +21,10 @@ use super::groups::Purpose;
 use super::last_look::add_late_records;
 use super::patterns::Patterns;
 use super::source::{Ends, Source};
-use super::stop::{GROUP_AHEAD, HELD, Switch, add_unfinalized, answer, dry_answer};
+use super::stop::{GROUP_AHEAD, HELD, Switch, add_unfinalized, answer, dry_answer, is_last_stage};
 use super::survey::{Survey, partition_name};
 use super::sync::{failure, follow};
-use super::{Member, find, groups, member, members};
+use super::{Member, find, groups, member};
 
 /// The source's ends must not move for this long.
 const REST: Duration = Duration::from_secs(1);
@@ -84,6 +84,9 @@ pub async fn promote(switch: &Switch<'_>) -> Result<dto::MirrorSwitch, Status> {
             0
         };
         if !findings.blocks() || blocked_count >= BLOCKED_MAX || Instant::now() >= deadline {
+            if switch.dry_run && !findings.blocks() {
+                return Ok(finish(switch, &[], findings).await);
+            }
             if switch.dry_run {
                 return Ok(dry_answer(&findings, switch.topics(&switch.survey().await)));
             }
@@ -194,9 +197,7 @@ pub(super) fn keep_judged(
     chosen: &Patterns,
     metadata: &mut Metadata,
 ) {
-    let is_last = members(image, mirror).iter().all(|(topic, record)| {
-        record.state >= MirrorState::Stopping || chosen.matches(&topic.name)
-    });
+    let is_last = is_last_stage(image, mirror, chosen);
     metadata.topics.retain(|topic| {
         chosen.matches(&topic.name) || (is_last && member(image, mirror, &topic.name).is_none())
     });

@@ -235,6 +235,13 @@ pub(super) fn add_left_behind(of_sync: &[dto::MirrorFinding], findings: &mut Fin
     }
 }
 
+/// Whether the mirror has stopped once these topics are switched.
+pub(super) fn is_last_stage(image: &ClusterImage, mirror: &str, chosen: &Patterns) -> bool {
+    members(image, mirror)
+        .iter()
+        .all(|(topic, record)| record.state >= MirrorState::Stopping || chosen.matches(&topic.name))
+}
+
 /// The mirror stops with its last topic.
 pub(super) fn stop(image: &ClusterImage, mirror: &Mirror, chosen: &[Member]) -> Action {
     let running = image

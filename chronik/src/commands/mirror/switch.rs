@@ -22,7 +22,7 @@ use crate::{output, progress};
 
 pub(super) const RECORDS_MISSING: &str = "records-missing";
 pub(super) const NOT_COPIED: &str =
-    "the topics take writes here, but the source has records that were not copied";
+    "the switched topics take writes here, but the source has records that were not copied";
 
 #[derive(Args)]
 pub struct Switch {
@@ -135,8 +135,8 @@ fn check_nothing_missing(findings: &[MirrorFinding]) -> anyhow::Result<()> {
     );
     ensure!(
         !has("lag-unknown"),
-        "the topics take writes here, but it is unknown whether the source took further records; repeat the command \
-         to check that"
+        "the switched topics take writes here, but it is unknown whether the source took further records; repeat the \
+         command to check that"
     );
     Ok(())
 }
@@ -155,7 +155,6 @@ mod tests {
             count: 0,
         };
         assert!(check_nothing_missing(&[warning("group-behind")]).is_ok());
-        assert!(check_nothing_missing(&[warning("switched-earlier")]).is_ok());
         for kind in ["records-missing", "source-grown", "lag-unknown"] {
             assert!(check_nothing_missing(&[warning(kind)]).is_err(), "{kind}");
         }

@@ -193,9 +193,9 @@ fn a_repeated_promotion_compares_the_partitions_that_the_source_has() {
     assert!(!late.success && late.stdout.contains("new-0"), "{late:?}");
     // A client that has moved creates the topic here too.
     numbered::write(&west, "new", 0, 1);
-    let late = Operator::with_deadline(&west, DEADLINE).run(promote);
-    assert!(late.stdout.contains("new-0"), "{late:?}");
-    run(&west, stage);
+    run(&east, "topic delete wider-there --yes");
+    let late = Operator::with_deadline(&west, DEADLINE).run(stage);
+    assert!(!late.success && late.stdout.contains("new-0"), "{late:?}");
 }
 
 #[test]
@@ -223,15 +223,36 @@ fn a_reversal_after_a_partial_failback_can_be_repeated() {
 }
 
 #[test]
-fn a_promotion_warns_if_the_source_of_an_earlier_stage_has_grown() {
+fn the_last_stage_fails_if_the_source_of_an_earlier_one_has_grown() {
     let (east, west) = start_pair("earlier", Options::smallest());
-    create_topic(&east, "first", 1);
+    for topic in ["promoted", "given-up", "second"] {
+        create_topic(&east, topic, 1);
+    }
     create_mirror(&east, &west, "--topics *");
     run(&west, "mirror wait standby");
-    run(&west, "mirror failover standby --topics first --yes");
-    numbered::write(&east, "first", 0, 1);
-    let output = run(&west, "mirror promote standby --yes");
-    assert!(output.contains("records after the switch"), "{output}");
+    run(&west, "mirror promote standby --topics promoted --yes");
+    run(&west, "mirror failover standby --topics given-up --yes");
+    for topic in ["promoted", "given-up"] {
+        numbered::write(&east, topic, 0, 1);
+    }
+    run(&west, "mirror promote standby --topics second --yes");
+    let assert_fails_for = |flags: &str, expected: [bool; 2]| {
+        let command = format!("mirror promote standby {flags}");
+        let late = Operator::with_deadline(&west, DEADLINE).run(&command);
+        let findings = late
+            .stdout
+            .lines()
+            .filter(|line| line.contains("after the switch"));
+        let findings = String::from_iter(findings);
+        let is_named = ["promoted-0", "given-up-0"].map(|name| findings.contains(name));
+        assert!(!late.success && is_named == expected, "{late:?}");
+    };
+    assert_fails_for("--topics orders --dry-run", [true, true]);
+    run(&west, "mirror alter standby --exclude-topics given-up");
+    assert_fails_for("--dry-run", [true, false]);
+    assert_fails_for("--topics orders --yes", [true, false]);
+    run(&east, "topic delete promoted --yes");
+    run(&west, "mirror promote standby --topics orders --yes");
 }
 
 #[test]
