@@ -289,7 +289,7 @@ impl Answer {
         self.led.replica.log_start_offset() >= self.end
     }
 
-    fn seen(&self) -> MirrorEntry {
+    pub(super) fn seen(&self) -> MirrorEntry {
         self.led.progress.lock().update(self.entry, self.end)
     }
 

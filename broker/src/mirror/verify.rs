@@ -2,18 +2,19 @@
 //!
 //! Invariant: an answer that may lack a batch for lack of room proves nothing.
 
+use bytes::Bytes;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::record_batch::{self, BatchHeader, InvalidBatch};
 use tokio::time::Instant;
 
-use super::continuity::{Search, contradicts, has_diverged, is_identical};
+use super::continuity::{Search, contradicts, has_diverged, is_identical, lacks_last_record};
 use super::copy::Answer;
 use crate::replica::{AppendError, MirrorFailure, MirrorPhase, ReadError};
 
 impl Answer {
     /// For an answer that begins at the last copied offset, or where the search for an earlier batch has got to.
     pub async fn verify_and_copy(mut self, leader_epoch: LeaderEpoch) -> Result<(), AppendError> {
-        if self.led.copying() != Some((self.entry, self.end)) {
+        if self.led.copying() != Some((self.entry, self.end)) || self.asks_again_alone() {
             return Ok(());
         }
         let search = self.led.progress.lock().search_in(leader_epoch);
@@ -36,19 +37,16 @@ impl Answer {
     /// copies again if they are back, and otherwise stays failed.
     pub async fn recheck(mut self) -> Result<(), AppendError> {
         let (led, bytes) = (self.led.clone(), self.records.batches.clone());
-        if led.copying() != Some((self.entry, self.end)) {
+        if led.copying() != Some((self.entry, self.end)) || self.asks_again_alone() {
             return Ok(());
         }
         let epoch = self.entry.source_epochs.last(self.end);
         let parsed = BatchHeader::parse(&bytes);
-        let is_compacted = bytes.is_empty() && self.may_lack_last_batch();
         let is_back = match parsed.and_then(|first| first.verify_crc(&bytes).map(|()| first)) {
-            _ if is_compacted || self.records.high_watermark < self.end => Ok(false),
+            _ if self.has_nothing_left() || self.records.high_watermark < self.end => Ok(false),
             Ok(first) => is_identical(&led.replica, self.end, epoch, &first)
                 .await
                 .map_err(|error| error.to_string()),
-            // The partition gets the next answer for itself, and a backoff would make it miss that.
-            Err(_) if bytes.is_empty() && led.progress.lock().is_crowded_out => return Ok(()),
             // Other partitions may have filled the answer.
             Err(error) => Err(error.to_string()),
         };
@@ -67,13 +65,19 @@ impl Answer {
         Ok(())
     }
 
-    /// Whether an empty answer shows that compaction has left the source without any batch from its offset on. If it
-    /// may also be empty for lack of room, the partition is fetched again without the others.
-    fn may_lack_last_batch(&self) -> bool {
-        let may_lack =
-            self.led.replica.log_config().compacts && self.records.high_watermark == self.end;
-        self.led.progress.lock().is_crowded_out = may_lack && self.is_crowded;
-        may_lack && !self.is_crowded
+    /// Whether the answer looks as if compaction had left the source without any batch from its offset on.
+    fn has_nothing_left(&self) -> bool {
+        self.records.batches.is_empty()
+            && self.led.replica.log_config().compacts
+            && self.records.high_watermark == self.end
+    }
+
+    /// If the answer may look like that for lack of room, asks the fetcher for one without the other partitions, and
+    /// returns true.
+    fn asks_again_alone(&self) -> bool {
+        let is_crowded_out = self.is_crowded && self.has_nothing_left();
+        self.led.progress.lock().is_crowded_out = is_crowded_out;
+        is_crowded_out
     }
 
     /// Whether the source's compaction has removed the records of the last copied batch.
@@ -83,15 +87,15 @@ impl Answer {
                 self.led.replica.log_config().compacts
                     && (first.base_offset >= self.end || first.record_count == 0)
             }
-            Err(_) => self.records.batches.is_empty() && self.may_lack_last_batch(),
+            Err(_) => self.has_nothing_left(),
         }
     }
 
     /// Compares the answer's newest batch from before the log's end, and takes the search a step further.
-    async fn compare_earlier_batch(&self, search: Search) {
+    async fn compare_earlier_batch(&self, mut search: Search) {
         let (led, bytes) = (&self.led, &self.records.batches);
         // Other partitions have filled the answer.
-        if bytes.is_empty() && !self.may_lack_last_batch() {
+        if bytes.is_empty() && !self.has_nothing_left() {
             return;
         }
         // The size limit may have cut off the last batch.
@@ -112,6 +116,10 @@ impl Answer {
             if !self.continues(has_diverged) {
                 return;
             }
+            match self.lacks_record(theirs, bytes.slice(*at..)).await {
+                Ok(lacks_record) => search.lacks_record = lacks_record,
+                Err(error) => return self.postpone_comparison(&error),
+            }
         }
         let found = match earlier.len() < whole.len() {
             // The answer goes on behind the log's end, so there is no newer batch to look for.
@@ -124,23 +132,40 @@ impl Answer {
         let start = start.max(self.records.log_start_offset);
         let mut progress = led.progress.lock();
         progress.search = search.next(found, start, self.end);
-        if progress.search.is_none() {
-            progress.verified_in = Some(search.leader_epoch);
+        if progress.search.is_some() {
+            return;
+        }
+        match search.lacks_record {
+            true => progress.verdict = Some(MirrorFailure::Truncated),
+            false => progress.verified_in = Some(search.leader_epoch),
+        }
+    }
+
+    /// Whether a compacted copy lacks the last record of the source's batch. A copy that was behind may have been sent
+    /// a log from which later records had displaced it, while another replica of the source still has it.
+    async fn lacks_record(&self, theirs: &BatchHeader, batch: Bytes) -> Result<bool, ReadError> {
+        let (replica, seen) = (&self.led.replica, self.seen());
+        let was_in_sync = seen.synced_ms >= seen.contact_ms
+            && (theirs.next_offset()..=self.end).contains(&seen.source_end_offset);
+        match replica.log_config().compacts && was_in_sync {
+            true => lacks_last_record(replica, *theirs, batch).await,
+            false => Ok(false),
         }
     }
 
     /// Acts on the outcome of a comparison with the source. Returns whether it has found no difference.
     fn continues(&self, has_diverged: Result<bool, ReadError>) -> bool {
-        let mut progress = self.led.progress.lock();
         match has_diverged {
             Ok(false) => return true,
-            Ok(true) => progress.verdict = Some(MirrorFailure::Truncated),
-            Err(error) => {
-                let problem = format!("this cluster cannot read its last copied batch: {error}");
-                progress.postpone(problem, Instant::now());
-            }
+            Ok(true) => self.led.progress.lock().verdict = Some(MirrorFailure::Truncated),
+            Err(error) => self.postpone_comparison(&error),
         }
         false
+    }
+
+    fn postpone_comparison(&self, error: &ReadError) {
+        let problem = format!("this cluster cannot read its last copied batch: {error}");
+        self.led.progress.lock().postpone(problem, Instant::now());
     }
 
     /// Removes the batch that the log has already. Returns whether the rest continues the log.
@@ -165,6 +190,9 @@ impl Answer {
             return false;
         }
         if first.next_offset() <= self.end {
+            if !self.continues(self.lacks_record(&first, bytes.clone()).await) {
+                return false;
+            }
             self.records.batches = bytes.slice(first.size_bytes()..);
             // The size limit may have cut off the second batch.
             let next = BatchHeader::parse(&self.records.batches);

@@ -1,7 +1,9 @@
 //! A source that loses records or sends wrong ones: the partition says why it stops, and keeps what it has.
 
+use chronik_types::record_batch::crc32c;
+
 use super::*;
-use crate::testing::batches::with_records;
+use crate::testing::batches::{Spec, batch, keyed, with_records};
 
 /// Each partition has copied the offsets 0 and 1.
 async fn copy_two(test: &Test, partition_count: u64) -> Vec<(i64, u32)> {
@@ -219,6 +221,62 @@ async fn a_divergence_is_found_after_compaction_has_removed_the_last_copied_batc
     test.fails(0, "truncated").await;
     assert_eq!(test.contents(0, 0).await, copied);
     for partition in 1..3 {
+        assert_eq!(test.catches_up(partition).await.high_watermark, 41);
+    }
+    test.cluster.end();
+}
+
+/// What compaction has left of a batch of three records.
+fn one_of_three(offset_delta: i64, key: &[u8]) -> Vec<u8> {
+    let mut bytes = batch(Spec::default(), &keyed(&[offset_delta], &[Some(key)]));
+    bytes[23..27].copy_from_slice(&2i32.to_be_bytes());
+    let crc = crc32c(&bytes[21..]);
+    bytes[17..21].copy_from_slice(&crc.to_be_bytes());
+    bytes
+}
+
+/// Each copy has the offsets 0, 11 and 20, so headers show no difference.
+#[tokio::test]
+async fn a_divergence_is_found_where_the_copy_is_compacted_too() {
+    let mut test = Test::start(6, &[1]).await;
+    test.set_config("cleanup.policy", "compact");
+    for partition in 0..6 {
+        test.log(partition, |log| {
+            log.append(0, value("first"));
+            log.append(10, one_of_three(1, b"kept"));
+            log.append(20, one_of_three(0, b"last"));
+        });
+    }
+    // This copy stays behind, so the source may have compacted for records that it has not seen.
+    test.log(5, |log| log.end = 30);
+    test.set_state(MirrorState::Copying);
+    for partition in 0..6 {
+        let has_all =
+            |one: &MirrorPartition| (one.phase(), one.high_watermark) == (MirrorPhase::Copying, 23);
+        test.reports(partition, "copied", &has_all).await;
+    }
+    test.cluster.stop_in_order(1).await;
+    // The record has a key of one byte, and no value.
+    let tombstone = batch(Spec::default(), &[14, 0, 0, 0, 2, b'k', 1, 0]);
+    for (partition, offset, newest) in [
+        (0, 15, one_of_three(0, b"in a gap")),
+        (1, 10, one_of_three(1, b"another key")),
+        (2, 20, one_of_three(2, b"last")),
+        (3, 10, one_of_three(1, b"kept")),
+        (4, 15, tombstone),
+        (5, 15, one_of_three(0, b"in a gap")),
+    ] {
+        test.log(partition, |log| {
+            log.batches.truncate(1);
+            log.append(offset, newest);
+            log.append(40, value("new"));
+        });
+    }
+    test.cluster.start_broker(1, None);
+    for partition in 0..3 {
+        test.fails(partition, "truncated").await;
+    }
+    for partition in 3..6 {
         assert_eq!(test.catches_up(partition).await.high_watermark, 41);
     }
     test.cluster.end();
