@@ -1,4 +1,4 @@
-//! The file that lists the replicas whose leaders have contradicted their logs.
+//! The file that lists the replicas whose leaders have contradicted their logs, or would have.
 //!
 //! Invariant: such a replica stays stopped after a restart. Together with others, it could elect a leader of its own.
 

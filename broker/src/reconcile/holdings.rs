@@ -69,6 +69,11 @@ impl Reconciler {
                 "the broker has no kept log of Raft group {group}"
             )));
         }
+        if !self.list_earlier_voters(&groups).await {
+            return Err(Status::internal(
+                "the broker cannot write to its data folder, so it has deleted nothing",
+            ));
+        }
         self.set_kept(&self.kept - &groups);
         // A replica may have waited for this.
         self.done = None;
@@ -81,7 +86,6 @@ impl Reconciler {
                 "the disk failed to delete the logs, will retry",
             ));
         }
-        self.begin_again(groups).await;
         Ok(())
     }
 

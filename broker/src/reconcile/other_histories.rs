@@ -3,6 +3,8 @@
 //! Invariant: a recovery gives up only the logs that its plan has seen. No replica runs on any other such log, and only
 //! an operator deletes it.
 
+use std::collections::BTreeSet;
+
 use chronik_types::id::RaftGroupId;
 use chronik_types::recovery::Recovery;
 
@@ -11,22 +13,33 @@ use super::plan::{MOVED, Plan, Trust};
 use crate::replica::recovery;
 
 impl Reconciler {
-    /// Saves which replicas are contradicted. Forgets those whose logs are gone, and those from which an operator has
-    /// since recovered the partition. Returns false if that has to be tried again.
-    pub(super) async fn save_contradicted(&mut self, trust: Trust) -> bool {
-        let contradicted = &self.options.upkeep.contradicted;
-        contradicted.send_if_modified(|all| {
-            let count = all.len();
-            all.retain(|group, own| {
-                let wanted = self.assignment.wanted().get(group);
-                let wanted = wanted.filter(|_| trust == Trust::Full);
+    /// Ends the stop of contradicted replicas whose logs are deleted, and of those from which an operator has since
+    /// recovered the partition. Saves the others. Returns false if that has to be tried again.
+    pub(super) async fn settle_contradicted(&mut self, trust: Trust) -> bool {
+        let mut is_settled = true;
+        let all = self.options.upkeep.contradicted.borrow().clone();
+        for (group, own) in all.into_iter().filter(|_| trust == Trust::Full) {
+            let wanted = self.assignment.wanted().get(&group);
+            if self.logs.contains_key(&group) {
                 let recovery = wanted.and_then(|wanted| wanted.starts_recovery());
-                self.logs.contains_key(group)
-                    && recovery.is_none_or(|recovery| recovery.first_voter.incarnation == *own)
-            });
-            all.len() < count
-        });
-        let all = contradicted.borrow().clone();
+                if recovery.is_none_or(|recovery| recovery.first_voter.incarnation == own) {
+                    continue;
+                }
+            } else if self.shared_incarnation(group) == Some(own)
+                && let Err(error) = self.begin_incomplete_log(group).await
+            {
+                tracing::warn!(raft_group_id = group.0, %error, "cannot begin a new log, will retry");
+                is_settled = false;
+                continue;
+            }
+            let contradicted = &self.options.upkeep.contradicted;
+            contradicted.send_if_modified(|all| all.remove(&group).is_some());
+        }
+        self.save_contradicted().await && is_settled
+    }
+
+    async fn save_contradicted(&mut self) -> bool {
+        let all = self.options.upkeep.contradicted.borrow().clone();
         self.contradicted_file.save(all).await
     }
 
@@ -37,6 +50,8 @@ impl Reconciler {
         let is_kept = |group: &RaftGroupId| {
             self.logs.contains_key(group) && (is_contradicted(group) || self.is_unseen(*group))
         };
+        plan.open
+            .retain(|group| self.logs.contains_key(group) || !is_contradicted(group));
         let mut kept = Vec::from_iter(plan.open.extract_if(.., |group| is_kept(group)));
         let moved = plan.delete.extract_if(.., |(group, why)| {
             let mut recoveries = self.recoveries_before_restores(*group);
@@ -87,36 +102,33 @@ impl Reconciler {
         log.is_ok_and(|log| recovery::predates(&log, recovery))
     }
 
-    /// After an operator has deleted these kept logs. A replica from before may have voted under its id, so its new log
-    /// begins as an incomplete one. An only replica stays without a log, because it would use offsets again.
-    pub(super) async fn begin_again(&mut self, groups: Vec<RaftGroupId>) {
-        let contradicted = self.options.upkeep.contradicted.borrow().clone();
-        self.save_contradicted(Trust::Disk).await;
+    /// Before an operator's deletion of these kept logs. A replica from before a restore may have voted under its id,
+    /// as a contradicted one has. So it is listed as one, which makes its new log incomplete even after a crash.
+    /// Returns whether the list is saved.
+    pub(super) async fn list_earlier_voters(&mut self, groups: &BTreeSet<RaftGroupId>) -> bool {
         let restored_at = self.assignment.groups().image().restored_at();
-        for group in groups {
-            let may_have_voted = self.assignment.wanted().get(&group).is_some_and(|wanted| {
-                let own = wanted.replica_id.incarnation;
-                wanted.assigned.replicas.len() > 1
-                    && (contradicted.get(&group) == Some(&own) || own < restored_at)
-            });
-            if may_have_voted {
-                self.begin_incomplete_log(group).await;
-            }
-        }
+        let replicas = groups.iter().filter_map(|group| {
+            let own = self.shared_incarnation(*group)?;
+            (own < restored_at).then_some((*group, own))
+        });
+        let contradicted = &self.options.upkeep.contradicted;
+        contradicted.send_modify(|all| all.extend(replicas));
+        self.save_contradicted().await
     }
 
-    async fn begin_incomplete_log(&mut self, group: RaftGroupId) {
+    /// The incarnation of this broker's replica, unless that is the only one. An only replica stays without a log,
+    /// because it would use offsets again.
+    fn shared_incarnation(&self, group: RaftGroupId) -> Option<u64> {
+        let wanted = self.assignment.wanted().get(&group)?;
+        (wanted.assigned.replicas.len() > 1).then_some(wanted.replica_id.incarnation)
+    }
+
+    async fn begin_incomplete_log(&mut self, group: RaftGroupId) -> anyhow::Result<()> {
+        let cleared = self.deletions.clear_for_reuse(&[group]).await;
+        anyhow::ensure!(cleared == [group], "the old one is not deleted yet");
         let storage = self.options.storage.clone();
-        let begin = move || storage.open_log(group)?.mark_incomplete();
-        match tokio::task::spawn_blocking(begin).await {
-            Ok(Ok(())) => {
-                self.logs.insert(group, None);
-            }
-            Ok(Err(error)) => {
-                tracing::warn!(raft_group_id = group.0, %error, "cannot begin a new log")
-            }
-            // The runtime is shutting down.
-            Err(_) => {}
-        }
+        tokio::task::spawn_blocking(move || storage.open_log(group)?.mark_incomplete()).await??;
+        self.logs.insert(group, None);
+        Ok(())
     }
 }

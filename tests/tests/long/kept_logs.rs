@@ -13,36 +13,42 @@ use serde_json::json;
 const DEADLINE: Duration = Duration::from_secs(90);
 const BACKUP: &str = "metadata.backup";
 
-fn wait_for_kept_log(cluster: &Cluster) {
-    wait_for("the kept log", DEADLINE, || {
-        let answer = cluster.rest().get("/v1/recovery/kept-logs")?;
-        holds(answer["logs"][0]["log_end_offset"] == 350, &answer)
-    });
-}
-
-fn wait_for_both_kept_logs(cluster: &Cluster) {
-    wait_for("both logs to be kept", DEADLINE, || {
+/// Each has all 350 records.
+fn wait_for_kept_logs(cluster: &Cluster, count: usize) {
+    wait_for("the kept logs", DEADLINE, || {
         let kept = cluster.rest().get("/v1/recovery/kept-logs")?;
-        let ends = [0, 1].map(|at| &kept["logs"][at]["log_end_offset"]);
-        holds(ends == [350; 2], &kept)
+        let logs = kept["logs"].as_array().into_iter().flatten();
+        let ends = Vec::from_iter(logs.map(|log| &log["log_end_offset"]));
+        holds(ends == vec![350; count], &kept)
     });
 }
 
-/// Brokers 2 and 3 have 350 records, and are down. Broker 1 runs, and has 300.
-fn with_a_survivor_that_lags(name: &str) -> Cluster {
+/// Brokers 2 and 3 have 350 records of each topic, and are down. Broker 1 runs, and has 300.
+fn with_a_survivor_that_lags(name: &str, topics: &[&str]) -> Cluster {
     let mut cluster = Cluster::start_with(name, Options::one_controller());
     let operator = Operator::of(&cluster);
-    cluster.rest().create_topic("orders", 1, 3, json!({}));
-    cluster.rest().wait_until_healthy("orders", DEADLINE);
-    operator.chronik("topic alter-config orders --set min.insync.replicas=3");
-    write(&cluster, "orders", 0, 300);
+    let require_replicas = |topic: &str, count: usize| {
+        operator.chronik(&format!(
+            "topic alter-config {topic} --set min.insync.replicas={count}"
+        ));
+    };
+    for topic in topics {
+        cluster.rest().create_topic(topic, 1, 3, json!({}));
+        cluster.rest().wait_until_healthy(topic, DEADLINE);
+        require_replicas(topic, 3);
+        write(&cluster, topic, 0, 300);
+    }
     let backup = cluster.file(BACKUP);
     operator.chronik(&format!("cluster backup --to {}", backup.display()));
-    operator.chronik("topic alter-config orders --set min.insync.replicas=2");
+    for topic in topics {
+        require_replicas(topic, 2);
+    }
     cluster.stop_service("broker-1");
-    write(&cluster, "orders", 300, 49);
-    // With this record, the follower learns that the others are committed.
-    write(&cluster, "orders", 349, 1);
+    for topic in topics {
+        write(&cluster, topic, 300, 49);
+        // With this record, the follower learns that the others are committed.
+        write(&cluster, topic, 349, 1);
+    }
     cluster.stop_service("broker-3");
     cluster.stop_service("broker-2");
     cluster.start_service("broker-1");
@@ -68,7 +74,7 @@ fn recover_on(cluster: &Cluster, brokers: &[i32]) {
 
 #[test]
 fn a_disk_that_turns_up_after_a_recovery_keeps_its_log() {
-    let mut cluster = with_a_survivor_that_lags("kept-log-of-lost-disk");
+    let mut cluster = with_a_survivor_that_lags("kept-log-of-lost-disk", &["orders"]);
     let [lost_2, lost_3] = ["broker-2", "broker-3"].map(|broker| {
         let (folder, lost) = (cluster.data_dir().join(broker), cluster.file(broker));
         fs::rename(&folder, &lost).expect("the folder can be moved");
@@ -82,7 +88,7 @@ fn a_disk_that_turns_up_after_a_recovery_keeps_its_log() {
         fs::remove_dir_all(&folder).expect("the folder can be removed");
         fs::rename(&lost, &folder).expect("the folder can be moved");
         cluster.start_service(&broker);
-        wait_for_kept_log(&cluster);
+        wait_for_kept_logs(&cluster, 1);
         write(&cluster, "orders", 300 + id, 1);
         Operator::of(&cluster).chronik(&format!("broker delete-kept-logs {id} --all --yes"));
         cluster.rest().wait_until_healthy("orders", DEADLINE);
@@ -92,18 +98,22 @@ fn a_disk_that_turns_up_after_a_recovery_keeps_its_log() {
 }
 
 /// Broker 2 has seen the recovery before the restore. Broker 3 is down until after it. Both keep their logs.
-fn restored_to_before_a_recovery(name: &str) -> Cluster {
-    let mut cluster = with_a_survivor_that_lags(name);
+fn restored_to_before_a_recovery(name: &str, topics: &[&str]) -> Cluster {
+    let mut cluster = with_a_survivor_that_lags(name, topics);
     let operator = Operator::of(&cluster);
     recover_on(&cluster, &[1]);
-    write(&cluster, "orders", 1000, 10);
+    for topic in topics {
+        write(&cluster, topic, 1000, 10);
+    }
     cluster.start_service("broker-2");
-    wait_for_kept_log(&cluster);
+    wait_for_kept_logs(&cluster, topics.len());
     cluster.restore_controller(&cluster.file(BACKUP));
     cluster.start_service("broker-3");
-    wait_for_both_kept_logs(&cluster);
-    // A partition without a leader would return to its one replica from before the restore.
-    cluster.rest().wait_for_leader("orders", 0);
+    wait_for_kept_logs(&cluster, 2 * topics.len());
+    for topic in topics {
+        // A partition without a leader would return to its one replica from before the restore.
+        cluster.rest().wait_for_leader(topic, 0);
+    }
     operator.chronik("topic recover --all --yes");
     cluster
 }
@@ -117,14 +127,14 @@ fn wait_for_replicas(cluster: &Cluster, count: usize) {
 
 #[test]
 fn logs_from_before_a_forgotten_recovery_outlast_a_move_away_and_back() {
-    let mut cluster = restored_to_before_a_recovery("kept-log-and-moves");
+    let mut cluster = restored_to_before_a_recovery("kept-log-and-moves", &["orders"]);
     let operator = Operator::of(&cluster);
     operator.chronik("partition reassign orders:0=1");
     wait_for_replicas(&cluster, 1);
-    wait_for_both_kept_logs(&cluster);
+    wait_for_kept_logs(&cluster, 2);
     operator.chronik("partition reassign orders:0=1,2,3");
     wait_for_replicas(&cluster, 3);
-    wait_for_both_kept_logs(&cluster);
+    wait_for_kept_logs(&cluster, 2);
     for id in [2, 3] {
         operator.chronik(&format!("broker delete-kept-logs {id} --all --yes"));
     }
@@ -137,7 +147,7 @@ fn logs_from_before_a_forgotten_recovery_outlast_a_move_away_and_back() {
 
 #[test]
 fn a_restore_from_before_a_recovery_does_not_merge_its_two_histories() {
-    let mut cluster = restored_to_before_a_recovery("kept-log-and-restore");
+    let mut cluster = restored_to_before_a_recovery("kept-log-and-restore", &["orders"]);
     let operator = Operator::of(&cluster);
     // Without broker 1, the other two must not go on with their history.
     for broker in ["broker-1", "broker-2", "broker-3"] {
@@ -145,7 +155,7 @@ fn a_restore_from_before_a_recovery_does_not_merge_its_two_histories() {
     }
     cluster.start_service("broker-2");
     cluster.start_service("broker-3");
-    wait_for_both_kept_logs(&cluster);
+    wait_for_kept_logs(&cluster, 2);
     cluster.start_service("broker-1");
     for id in [2, 3] {
         operator.chronik(&format!("broker delete-kept-logs {id} --all --yes"));
@@ -160,16 +170,45 @@ fn a_restore_from_before_a_recovery_does_not_merge_its_two_histories() {
 }
 
 #[test]
+fn each_replica_of_a_deleted_log_is_refilled_even_after_a_kill() {
+    let topics = ["orders", "prices"];
+    let mut cluster = restored_to_before_a_recovery("kept-logs-of-two", &topics);
+    let operator = Operator::of(&cluster);
+    let delete = |id: i32| format!("broker delete-kept-logs {id} --all --yes");
+    // With a folder in the place of its temporary file, a broker cannot save the list of stopped replicas.
+    let obstacles = ["broker-2", "broker-3"].map(|broker| {
+        let obstacle = cluster.data_dir().join(broker).join("contradicted.new");
+        fs::create_dir(&obstacle).expect("the folder can be created");
+        obstacle
+    });
+    operator.assert_fails(&delete(2), "has deleted nothing");
+    wait_for_kept_logs(&cluster, 4);
+    // Broker 3 has listed its replicas before.
+    operator.chronik(&delete(3));
+    cluster.kill_9("broker-3");
+    for obstacle in obstacles {
+        fs::remove_dir(obstacle).expect("the folder can be removed");
+    }
+    cluster.start_service("broker-3");
+    operator.chronik(&delete(2));
+    for topic in topics {
+        cluster.rest().wait_until_healthy(topic, DEADLINE);
+    }
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+#[test]
 fn a_move_waits_until_an_operator_has_deleted_a_kept_log() {
-    let mut cluster = with_a_survivor_that_lags("kept-log-and-move");
+    let mut cluster = with_a_survivor_that_lags("kept-log-and-move", &["orders"]);
     let operator = Operator::of(&cluster);
     recover_on(&cluster, &[1]);
     cluster.start_service("broker-2");
-    wait_for_kept_log(&cluster);
+    wait_for_kept_logs(&cluster, 1);
 
     operator.chronik("partition reassign orders:0=2");
     wait_for_replicas(&cluster, 2);
-    wait_for_kept_log(&cluster);
+    wait_for_kept_logs(&cluster, 1);
     operator.chronik("broker delete-kept-logs 2 --all --yes");
     wait_for_replicas(&cluster, 1);
     cluster.assert_no_panic();
