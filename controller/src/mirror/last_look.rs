@@ -3,7 +3,6 @@
 //!
 //! Invariant: each partition that the source has is compared with its copy, or named as unknown.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chronik_kafka_client::{Metadata, TopicMetadata};
@@ -16,11 +15,11 @@ use tonic::Status;
 
 use super::findings::Findings;
 use super::findings::Severity::Warning;
-use super::patterns::Filter;
+use super::patterns::Patterns;
 use super::source::{Ends, Source};
 use super::stop::{POLL, Switch, is_last_stage};
 use super::survey::Survey;
-use super::{Member, find, member, members};
+use super::{find, member, members};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -45,14 +44,11 @@ enum Reason {
 /// Adds what the source has beyond the switched copies to `findings`, and to the lag in `topics`.
 pub async fn add_late_records(
     switch: &Switch<'_>,
-    promoted: &[Member<'_>],
     topics: &mut [dto::MirrorTopic],
     findings: &mut Findings,
 ) {
     let image = switch.controller.image();
-    let mut names = earlier_stages(switch, &image);
-    names.extend(promoted.iter().map(|(topic, _)| &*topic.name));
-    let names = Vec::from_iter(names);
+    let names = switched_topics(switch, &image);
     let (deadline, mut poll) = (Instant::now() + TIMEOUT, POLL);
     let mut doubts = all_unknown(&names, "the source does not answer in time");
     while let Ok(looked) = timeout_at(deadline, look(switch, &names)).await {
@@ -73,19 +69,17 @@ pub async fn add_late_records(
     }
 }
 
-/// The switched topics for which this promotion answers too. The last stage answers for all that the mirror's patterns
-/// cover, since the source is given up after it.
-fn earlier_stages<'a>(switch: &Switch<'_>, image: &'a ClusterImage) -> BTreeSet<&'a str> {
-    let Some(mirror) = image.mirror(switch.name) else {
-        return BTreeSet::new();
-    };
-    let filter = Filter::new(&mirror.topics, &mirror.exclude_topics);
+/// The switched topics for which this promotion answers: the chosen ones, and in the last stage all, since the source is
+/// given up after it. An operator excludes those whose records at the source are no longer wanted.
+fn switched_topics<'a>(switch: &Switch<'_>, image: &'a ClusterImage) -> Vec<&'a str> {
+    let mirror = image.mirror(switch.name).unwrap_or_default();
+    let excluded = Patterns::new(&mirror.exclude_topics);
     let is_last = is_last_stage(image, switch.name, &switch.chosen);
     members(image, switch.name)
         .into_iter()
         .filter(|(_, record)| record.state >= MirrorState::Stopping)
         .map(|(topic, _)| &*topic.name)
-        .filter(|name| filter.takes_topic(name) && (is_last || switch.chosen.matches(name)))
+        .filter(|name| !excluded.matches(name) && (is_last || switch.chosen.matches(name)))
         .collect()
 }
 

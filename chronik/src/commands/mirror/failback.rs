@@ -34,7 +34,7 @@ pub struct Failback {
 impl Failback {
     pub async fn run(&self) -> anyhow::Result<()> {
         let (clusters, switch) = (&self.clusters, &self.clusters.switch);
-        let (here, mirror) = switch.connect().await?;
+        let (here, mut mirror) = switch.connect().await?;
         let (source, target) = clusters.connect_source(&mirror).await?;
         let patterns = switch.patterns();
         let chosen = self.chosen_topics(&here, &source, patterns.as_deref());
@@ -59,6 +59,9 @@ impl Failback {
         for original in &originals {
             output::note(&uncopied_settings(original));
         }
+        // A topic may have been excluded only because it was failed over.
+        let is_chosen = |name: &String| topics.iter().any(|topic| topic.name == *name);
+        mirror.exclude_topics.retain(|name| !is_chosen(name));
         let mut reversal = NewMirrorReversal {
             mirror: clusters.new_mirror(&source, mirror, part).await?,
             source_cluster_id: own_id,

@@ -16,7 +16,7 @@ use clap::Args;
 use reqwest::StatusCode;
 
 use super::settings::entries;
-use super::switch::{NOT_COPIED, RECORDS_MISSING, Switch};
+use super::switch::{NOT_COPIED, RECORDS_MISSING, Switch, check_nothing_missing};
 use super::wait::Wait;
 use super::{matching, path, topics_path, views};
 use crate::output::{self, counted};
@@ -86,6 +86,10 @@ impl Reverse {
             timeout_ms: Some(switch.access.timeout_ms),
         };
         if !reversal.topic_ids.is_empty() {
+            if !others_stay {
+                let checked = self.check_earlier_stages(&here, all, &turned).await;
+                checked.context("nothing was reversed")?;
+            }
             if switch.dry_run || !switch.consent.yes {
                 let plan = switch
                     .post(&source, REVERSALS, &reversal)
@@ -120,7 +124,7 @@ impl Reverse {
         let promoted = promoted
             .context("the topics may be read-only in both clusters until you repeat the command")?;
         switch.report(&promoted)?;
-        // The other findings of a promotion do not count: these topics are read-only at the source.
+        // The other findings of a promotion do not count: the source grows where it mirrors this cluster.
         let mut kinds = promoted.findings.iter().map(|one| &one.kind);
         ensure!(kinds.all(|kind| kind != RECORDS_MISSING), NOT_COPIED);
         let mut late = matching(&here, &switch.name, patterns.as_deref()).await?;
@@ -131,6 +135,23 @@ impl Reverse {
             views::topics(&late).trim_end()
         );
         Ok(())
+    }
+
+    /// Fails if the source may have further records in a topic that was promoted or failed over before.
+    async fn check_earlier_stages(
+        &self,
+        here: &RestClient,
+        mut topics: Vec<MirrorTopic>,
+        turned: &BTreeMap<String, String>,
+    ) -> anyhow::Result<()> {
+        topics.retain(|topic| !is_read_only(topic) && !turned.contains_key(&topic.name));
+        if topics.is_empty() {
+            return Ok(());
+        }
+        let names = topics.into_iter().map(|topic| topic.name).collect();
+        let answer = self.switch.request(here, "promote", Some(names), true);
+        let findings = &answer.await?.findings;
+        check_nothing_missing(findings).inspect_err(|_| output::note(&views::findings(findings)))
     }
 
     pub(super) async fn connect_source(

@@ -31,7 +31,7 @@ pub struct Switch {
     /// Only these topics, comma-separated; * stands for any text. [default: all]
     #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
     topics: Option<Vec<String>>,
-    /// Only show what would happen. Exits with 1 if something blocks the switch.
+    /// Only show what would happen. Exits with 1 if the switch would fail.
     #[arg(long)]
     pub(super) dry_run: bool,
     #[command(flatten)]
@@ -126,7 +126,7 @@ impl Switch {
     }
 }
 
-fn check_nothing_missing(findings: &[MirrorFinding]) -> anyhow::Result<()> {
+pub(super) fn check_nothing_missing(findings: &[MirrorFinding]) -> anyhow::Result<()> {
     let has = |kind| findings.iter().any(|one| one.kind == kind);
     ensure!(!has(RECORDS_MISSING), NOT_COPIED);
     ensure!(

@@ -210,6 +210,7 @@ fn a_reversal_after_a_partial_failback_can_be_repeated() {
     let reverse = format!("{} --yes", reverse(&east, &west));
     let failback = reverse.replace("mirror reverse", "mirror failback");
     let folder = west.file("saved");
+    run(&west, "mirror alter standby --exclude-topics failed-over");
     let flags = format!("--topics failed-over --save-to {}", folder.display());
     run(&west, &format!("{failback} {flags}"));
     run(&east, "mirror wait standby");
@@ -239,20 +240,21 @@ fn the_last_stage_fails_if_the_source_of_an_earlier_one_has_grown() {
     let assert_fails_for = |flags: &str, expected: [bool; 2]| {
         let command = format!("mirror promote standby {flags}");
         let late = Operator::with_deadline(&west, DEADLINE).run(&command);
-        let findings = late
-            .stdout
-            .lines()
-            .filter(|line| line.contains("after the switch"));
-        let findings = String::from_iter(findings);
-        let is_named = ["promoted-0", "given-up-0"].map(|name| findings.contains(name));
+        let is_named = ["promoted-0", "given-up-0"].map(|name| late.stdout.contains(name));
         assert!(!late.success && is_named == expected, "{late:?}");
     };
     assert_fails_for("--topics orders --dry-run", [true, true]);
     run(&west, "mirror alter standby --exclude-topics given-up");
     assert_fails_for("--dry-run", [true, false]);
+    // The topic has grown further here, as if the source were its copy.
+    numbered::write(&west, "promoted", 1, 5);
+    for mode in ["--dry-run", "--yes"] {
+        let reversal = format!("{} {mode}", reverse(&east, &west));
+        Operator::with_deadline(&west, DEADLINE).assert_fails(&reversal, "nothing was reversed");
+    }
     assert_fails_for("--topics orders --yes", [true, false]);
     run(&east, "topic delete promoted --yes");
-    run(&west, "mirror promote standby --topics orders --yes");
+    run(&west, "mirror promote standby --yes");
 }
 
 #[test]
