@@ -2,23 +2,17 @@
 //!
 //! A source compares leader epochs only as far back as it has kept them, and records that were mounted from a bucket
 //! have none. So the fetcher asks for the last copied offset again whenever the source's log may have been replaced.
-//! If compaction has removed that batch, it searches for the newest one before it. Compaction works from the oldest
-//! record to the newest, so the last record of that batch has no successor in the copy, which therefore still has it.
+//! If compaction has removed that batch, it searches for the newest one before it.
 //!
 //! Invariant: only a difference that compaction cannot have made counts as a divergence. Once the source was found to
 //! lack records, only an identical batch counts as their return.
 
-use std::io;
-
 use bytes::Bytes;
-use chronik_records::Limit;
-use chronik_records::edit::{Record, body_of, records_of};
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::BatchHeader;
 
-use crate::disk::blocking;
-use crate::replica::{ReadError, Replica, SourceEpochs, memory_to_decode};
+use crate::replica::{ReadError, Replica, SourceEpochs};
 
 /// The next step back is so many times as long as the last.
 const STEP_FACTOR: i64 = 16;
@@ -36,7 +30,7 @@ pub struct Search {
     /// From here to the copy's end, the source has no records.
     empty_from: Offset,
     /// The copy lacks the last record of the newest batch that was found.
-    pub lacks_record: bool,
+    pub copy_lacks_record: bool,
 }
 
 impl Search {
@@ -47,7 +41,7 @@ impl Search {
             from: end.plus(-1),
             found_to: None,
             empty_from: end,
-            lacks_record: false,
+            copy_lacks_record: false,
         }
     }
 
@@ -104,52 +98,6 @@ pub async fn has_diverged(
     }
     let ours = last_batch(replica, end).await?;
     Ok(ours.is_some_and(|ours| differ(&ours, theirs, replica.log_config().compacts)))
-}
-
-/// Whether the copy lacks the last record of the source's `batch`, or has another one in its place. Markers and
-/// tombstones expire, so they show nothing.
-pub async fn lacks_last_record(
-    replica: &Replica,
-    theirs: BatchHeader,
-    batch: Bytes,
-) -> Result<bool, ReadError> {
-    let start = replica.log_start_offset();
-    if theirs.is_control() || theirs.base_offset < start {
-        return Ok(false);
-    }
-    let own = replica.read_batch_at(theirs.next_offset().plus(-1)).await?;
-    let ours = first_header(&own)?;
-    if ours.is_some_and(|ours| (ours.base_offset, ours.crc) == (theirs.base_offset, theirs.crc)) {
-        return Ok(false);
-    }
-    let memory = memory_to_decode(replica.log(), Limit::WIDEST.memory_bytes()).await;
-    let compare = blocking::run(replica.log(), move |_| {
-        let _memory = memory;
-        let ours = ours.zip(own.first());
-        // A batch that cannot be decoded shows nothing.
-        misses_last_record(ours, (theirs, &batch)).unwrap_or(false)
-    });
-    let compared = compare.await;
-    compared.map_err(|_| ReadError::NotLeader { leader: None })
-}
-
-fn misses_last_record(
-    ours: Option<(BatchHeader, &Bytes)>,
-    (theirs, batch): (BatchHeader, &Bytes),
-) -> io::Result<bool> {
-    let body = body_of(&theirs, batch)?;
-    let last = records_of(&theirs, &body)?.pop();
-    let Some(last) = last.filter(|last| last.key.is_some() && last.value.is_some()) else {
-        return Ok(false);
-    };
-    let Some((ours, own)) = ours.filter(|(ours, _)| ours.base_offset == theirs.base_offset) else {
-        return Ok(true);
-    };
-    let own_body = body_of(&ours, own)?;
-    let is_same = |one: &Record<'_>| {
-        (one.offset_delta, one.key, one.value) == (last.offset_delta, last.key, last.value)
-    };
-    Ok(!records_of(&ours, &own_body)?.iter().any(is_same))
 }
 
 /// Whether the source has the very batch with which the copy ends. The arguments are those of `has_diverged`.

@@ -11,6 +11,7 @@ mod continuity;
 mod copy;
 mod fetcher;
 pub mod metrics;
+mod missing_record;
 mod partition;
 mod progress;
 mod source;

@@ -7,18 +7,19 @@ use chronik_types::epoch::LeaderEpoch;
 use chronik_types::record_batch::{self, BatchHeader, InvalidBatch};
 use tokio::time::Instant;
 
-use super::continuity::{Search, contradicts, has_diverged, is_identical, lacks_last_record};
+use super::continuity::{Search, contradicts, has_diverged, is_identical};
 use super::copy::Answer;
+use super::missing_record::copy_lacks_last_record;
 use crate::replica::{AppendError, MirrorFailure, MirrorPhase, ReadError};
 
 impl Answer {
     /// For an answer that begins at the last copied offset, or where the search for an earlier batch has got to.
     pub async fn verify_and_copy(mut self, leader_epoch: LeaderEpoch) -> Result<(), AppendError> {
-        if self.led.copying() != Some((self.entry, self.end)) || self.asks_again_alone() {
+        if self.led.copying() != Some((self.entry, self.end)) || self.defer_if_crowded_out() {
             return Ok(());
         }
         let search = self.led.progress.lock().search_in(leader_epoch);
-        if search.is_some() || self.lacks_last_batch() {
+        if search.is_some() || self.source_lacks_last_batch() {
             let search = search.unwrap_or(Search::begin(leader_epoch, self.end));
             self.compare_earlier_batch(search).await;
             return Ok(());
@@ -37,7 +38,7 @@ impl Answer {
     /// copies again if they are back, and otherwise stays failed.
     pub async fn recheck(mut self) -> Result<(), AppendError> {
         let (led, bytes) = (self.led.clone(), self.records.batches.clone());
-        if led.copying() != Some((self.entry, self.end)) || self.asks_again_alone() {
+        if led.copying() != Some((self.entry, self.end)) || self.defer_if_crowded_out() {
             return Ok(());
         }
         let epoch = self.entry.source_epochs.last(self.end);
@@ -74,14 +75,14 @@ impl Answer {
 
     /// If the answer may look like that for lack of room, asks the fetcher for one without the other partitions, and
     /// returns true.
-    fn asks_again_alone(&self) -> bool {
+    fn defer_if_crowded_out(&self) -> bool {
         let is_crowded_out = self.is_crowded && self.has_nothing_left();
         self.led.progress.lock().is_crowded_out = is_crowded_out;
         is_crowded_out
     }
 
     /// Whether the source's compaction has removed the records of the last copied batch.
-    fn lacks_last_batch(&self) -> bool {
+    fn source_lacks_last_batch(&self) -> bool {
         match BatchHeader::parse(&self.records.batches) {
             Ok(first) => {
                 self.led.replica.log_config().compacts
@@ -116,8 +117,8 @@ impl Answer {
             if !self.continues(has_diverged) {
                 return;
             }
-            match self.lacks_record(theirs, bytes.slice(*at..)).await {
-                Ok(lacks_record) => search.lacks_record = lacks_record,
+            match self.copy_lacks_record(theirs, bytes.slice(*at..)).await {
+                Ok(lacks) => search.copy_lacks_record = lacks,
                 Err(error) => return self.postpone_comparison(&error),
             }
         }
@@ -135,20 +136,24 @@ impl Answer {
         if progress.search.is_some() {
             return;
         }
-        match search.lacks_record {
+        match search.copy_lacks_record {
             true => progress.verdict = Some(MirrorFailure::Truncated),
             false => progress.verified_in = Some(search.leader_epoch),
         }
     }
 
-    /// Whether a compacted copy lacks the last record of the source's batch. A copy that was behind may have been sent
-    /// a log from which later records had displaced it, while another replica of the source still has it.
-    async fn lacks_record(&self, theirs: &BatchHeader, batch: Bytes) -> Result<bool, ReadError> {
+    /// Whether a compacted copy lacks the last record of the source's batch. False if the copy was behind: the source
+    /// may then have removed that record for one beyond the copy's end, on another of its replicas.
+    async fn copy_lacks_record(
+        &self,
+        theirs: &BatchHeader,
+        batch: Bytes,
+    ) -> Result<bool, ReadError> {
         let (replica, seen) = (&self.led.replica, self.seen());
         let was_in_sync = seen.synced_ms >= seen.contact_ms
             && (theirs.next_offset()..=self.end).contains(&seen.source_end_offset);
         match replica.log_config().compacts && was_in_sync {
-            true => lacks_last_record(replica, *theirs, batch).await,
+            true => copy_lacks_last_record(replica, self.end, *theirs, batch).await,
             false => Ok(false),
         }
     }
@@ -190,7 +195,7 @@ impl Answer {
             return false;
         }
         if first.next_offset() <= self.end {
-            if !self.continues(self.lacks_record(&first, bytes.clone()).await) {
+            if !self.continues(self.copy_lacks_record(&first, bytes.clone()).await) {
                 return false;
             }
             self.records.batches = bytes.slice(first.size_bytes()..);

@@ -238,9 +238,9 @@ fn one_of_three(offset_delta: i64, key: &[u8]) -> Vec<u8> {
 /// Each copy has the offsets 0, 11 and 20, so headers show no difference.
 #[tokio::test]
 async fn a_divergence_is_found_where_the_copy_is_compacted_too() {
-    let mut test = Test::start(6, &[1]).await;
+    let mut test = Test::start(7, &[1]).await;
     test.set_config("cleanup.policy", "compact");
-    for partition in 0..6 {
+    for partition in 0..7 {
         test.log(partition, |log| {
             log.append(0, value("first"));
             log.append(10, one_of_three(1, b"kept"));
@@ -250,7 +250,7 @@ async fn a_divergence_is_found_where_the_copy_is_compacted_too() {
     // This copy stays behind, so the source may have compacted for records that it has not seen.
     test.log(5, |log| log.end = 30);
     test.set_state(MirrorState::Copying);
-    for partition in 0..6 {
+    for partition in 0..7 {
         let has_all =
             |one: &MirrorPartition| (one.phase(), one.high_watermark) == (MirrorPhase::Copying, 23);
         test.reports(partition, "copied", &has_all).await;
@@ -261,10 +261,12 @@ async fn a_divergence_is_found_where_the_copy_is_compacted_too() {
     for (partition, offset, newest) in [
         (0, 15, one_of_three(0, b"in a gap")),
         (1, 10, one_of_three(1, b"another key")),
-        (2, 20, one_of_three(2, b"last")),
+        (2, 20, one_of_three(0, b"another key")),
         (3, 10, one_of_three(1, b"kept")),
         (4, 15, tombstone),
         (5, 15, one_of_three(0, b"in a gap")),
+        // A follower has caught up from a compacted leader, and leads before it has compacted its own log.
+        (6, 15, one_of_three(0, b"last")),
     ] {
         test.log(partition, |log| {
             log.batches.truncate(1);
@@ -276,7 +278,7 @@ async fn a_divergence_is_found_where_the_copy_is_compacted_too() {
     for partition in 0..3 {
         test.fails(partition, "truncated").await;
     }
-    for partition in 3..6 {
+    for partition in 3..7 {
         assert_eq!(test.catches_up(partition).await.high_watermark, 41);
     }
     test.cluster.end();
