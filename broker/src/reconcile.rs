@@ -222,7 +222,7 @@ impl Reconciler {
         if trust == Trust::Full {
             note_adopted(&view.image, self.assignment.wanted(), &mut self.logs);
         }
-        let is_saved = self.settle_contradicted(trust).await;
+        let is_list_current = self.settle_contradicted(trust).await;
         let running = self
             .running
             .iter()
@@ -245,14 +245,12 @@ impl Reconciler {
             .kept
             .iter()
             .partition(|group| self.was_never_used(**group));
-        // A replica may have waited for such a log to go.
-        let is_final = is_saved && unused.is_empty();
         for group in unused {
             self.delete(group, "the log has never held anything");
         }
         self.set_kept(kept);
         self.set_lost(plan.lost.clone());
-        let complete = self.open(&plan, trust).await && is_final;
+        let complete = self.open(&plan, trust).await && is_list_current;
         let missing = self.assignment.wanted().keys();
         let missing = missing.filter(|group| {
             !self.running.contains_key(group)

@@ -1,4 +1,5 @@
-//! The file that lists the replicas whose leaders have contradicted their logs, or would have.
+//! The file that lists the replicas whose leaders have contradicted their logs. A replica from before a restore is
+//! also listed while an operator's deletion replaces its log.
 //!
 //! Invariant: such a replica stays stopped after a restart. Together with others, it could elect a leader of its own.
 

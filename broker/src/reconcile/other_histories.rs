@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use chronik_types::id::RaftGroupId;
+use chronik_types::id::{RaftGroupId, ReplicaId};
 use chronik_types::recovery::Recovery;
 
 use super::Reconciler;
@@ -13,34 +13,60 @@ use super::plan::{MOVED, Plan, Trust};
 use crate::replica::recovery;
 
 impl Reconciler {
-    /// Ends the stop of contradicted replicas whose logs are deleted, and of those from which an operator has since
-    /// recovered the partition. Saves the others. Returns false if that has to be tried again.
+    /// Saves which replicas are contradicted. One may start again when its log has been deleted and a blank one has
+    /// begun, or when an operator has recovered the partition from it. Returns false if that has to be tried again.
     pub(super) async fn settle_contradicted(&mut self, trust: Trust) -> bool {
-        let mut is_settled = true;
         let all = self.options.upkeep.contradicted.borrow().clone();
-        for (group, own) in all.into_iter().filter(|_| trust == Trust::Full) {
-            let wanted = self.assignment.wanted().get(&group);
-            if self.logs.contains_key(&group) {
-                let recovery = wanted.and_then(|wanted| wanted.starts_recovery());
-                if recovery.is_none_or(|recovery| recovery.first_voter.incarnation == own) {
-                    continue;
+        let (mut stopped, mut has_failed) = (all.clone(), false);
+        for (group, own) in all.iter().filter(|_| trust == Trust::Full) {
+            match self.release(*group, *own).await {
+                Ok(true) => drop(stopped.remove(group)),
+                Ok(false) => {}
+                Err(error) => {
+                    tracing::warn!(raft_group_id = group.0, %error, "cannot begin a new log, will retry");
+                    has_failed = true;
                 }
-            } else if self.shared_incarnation(group) == Some(own)
-                && let Err(error) = self.begin_incomplete_log(group).await
-            {
-                tracing::warn!(raft_group_id = group.0, %error, "cannot begin a new log, will retry");
-                is_settled = false;
-                continue;
             }
-            let contradicted = &self.options.upkeep.contradicted;
-            contradicted.send_if_modified(|all| all.remove(&group).is_some());
         }
-        self.save_contradicted().await && is_settled
+        // A replica that ran while the file still listed it would be stopped again by a restart.
+        if !self.contradicted_file.save(stopped.clone()).await {
+            return false;
+        }
+        self.options.upkeep.contradicted.send_if_modified(|now| {
+            now.retain(|group, _| stopped.contains_key(group) || !all.contains_key(group));
+            stopped.len() < all.len()
+        });
+        !has_failed
     }
 
-    async fn save_contradicted(&mut self) -> bool {
-        let all = self.options.upkeep.contradicted.borrow().clone();
-        self.contradicted_file.save(all).await
+    /// Prepares the start of the contradicted replica `own`. Returns false if it has to stay stopped.
+    async fn release(&mut self, group: RaftGroupId, own: u64) -> anyhow::Result<bool> {
+        if self.has_history(group) {
+            let wanted = self.assignment.wanted().get(&group);
+            let recovery = wanted.and_then(|wanted| wanted.starts_recovery());
+            return Ok(recovery.is_some_and(|recovery| recovery.first_voter.incarnation != own));
+        }
+        if let Some(id) = self
+            .replica_among_others(group)
+            .filter(|id| id.incarnation == own)
+        {
+            let cleared = self.deletions.clear_for_reuse(&[group]).await;
+            anyhow::ensure!(cleared == [group], "the old one is not deleted yet");
+            let storage = self.options.storage.clone();
+            let begin = move || {
+                let log = storage.open_log(group)?;
+                log.mark_incomplete().map(|()| log)
+            };
+            let log = tokio::task::spawn_blocking(begin).await??;
+            recovery::save_first_vote(&log, id).await?;
+            self.logs.insert(group, None);
+        }
+        Ok(true)
+    }
+
+    fn has_history(&self, group: RaftGroupId) -> bool {
+        let log = || self.options.storage.open_log(group);
+        self.logs.contains_key(&group) && !log().is_ok_and(|log| recovery::is_blank(&log))
     }
 
     /// Takes these logs out of what `plan` opens, leaves running or deletes after a move.
@@ -48,11 +74,10 @@ impl Reconciler {
         let contradicted = self.options.upkeep.contradicted.borrow().clone();
         let is_contradicted = |group: &RaftGroupId| contradicted.contains_key(group);
         let is_kept = |group: &RaftGroupId| {
-            self.logs.contains_key(group) && (is_contradicted(group) || self.is_unseen(*group))
+            self.has_history(*group) && (is_contradicted(group) || self.is_unseen(*group))
         };
-        plan.open
-            .retain(|group| self.logs.contains_key(group) || !is_contradicted(group));
         let mut kept = Vec::from_iter(plan.open.extract_if(.., |group| is_kept(group)));
+        plan.open.retain(|group| !is_contradicted(group));
         let moved = plan.delete.extract_if(.., |(group, why)| {
             let mut recoveries = self.recoveries_before_restores(*group);
             *why == MOVED
@@ -108,27 +133,19 @@ impl Reconciler {
     pub(super) async fn list_earlier_voters(&mut self, groups: &BTreeSet<RaftGroupId>) -> bool {
         let restored_at = self.assignment.groups().image().restored_at();
         let replicas = groups.iter().filter_map(|group| {
-            let own = self.shared_incarnation(*group)?;
+            let own = self.replica_among_others(*group)?.incarnation;
             (own < restored_at).then_some((*group, own))
         });
         let contradicted = &self.options.upkeep.contradicted;
         contradicted.send_modify(|all| all.extend(replicas));
-        self.save_contradicted().await
+        let all = contradicted.borrow().clone();
+        self.contradicted_file.save(all).await
     }
 
-    /// The incarnation of this broker's replica, unless that is the only one. An only replica stays without a log,
-    /// because it would use offsets again.
-    fn shared_incarnation(&self, group: RaftGroupId) -> Option<u64> {
+    /// This broker's replica, unless that is the only one. An only replica stays without a log, because it would use
+    /// offsets again.
+    fn replica_among_others(&self, group: RaftGroupId) -> Option<ReplicaId> {
         let wanted = self.assignment.wanted().get(&group)?;
-        (wanted.assigned.replicas.len() > 1).then_some(wanted.replica_id.incarnation)
-    }
-
-    async fn begin_incomplete_log(&mut self, group: RaftGroupId) -> anyhow::Result<()> {
-        let cleared = self.deletions.clear_for_reuse(&[group]).await;
-        anyhow::ensure!(cleared == [group], "the old one is not deleted yet");
-        let storage = self.options.storage.clone();
-        tokio::task::spawn_blocking(move || storage.open_log(group)?.mark_incomplete()).await??;
-        self.logs.insert(group, None);
-        Ok(())
+        (wanted.assigned.replicas.len() > 1).then_some(wanted.replica_id)
     }
 }

@@ -37,7 +37,7 @@ pub struct Plan {
     pub close: Vec<RaftGroupId>,
     /// Logs to delete, each with the decision that this rests on.
     pub delete: Vec<(RaftGroupId, &'static str)>,
-    /// Logs that are not assigned to this broker, and that no decision deletes.
+    /// Logs that no replica may use, and that no decision deletes.
     pub kept: BTreeSet<RaftGroupId>,
     /// Assigned replicas whose log is missing, and that must not start empty.
     pub lost: BTreeSet<RaftGroupId>,

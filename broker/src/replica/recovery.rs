@@ -31,6 +31,17 @@ pub fn predates(log: &PartitionLog, recovery: &Recovery) -> bool {
     log.last_entry_id().is_some() && vote_term(log) < term(recovery)
 }
 
+/// Whether the log was begun in the place of a deleted one, and has received nothing from a leader yet.
+pub fn is_blank(log: &PartitionLog) -> bool {
+    log.is_incomplete() && vote_term(log) == 0
+}
+
+/// Makes an empty log durable, with the vote that Raft assumes for a new replica.
+pub async fn save_first_vote(log: &PartitionLog, replica_id: ReplicaId) -> std::io::Result<()> {
+    let vote = codec::encode_vote(&Vote::new(0, replica_id));
+    durably(|on_durable| log.save_vote(vote, on_durable)).await
+}
+
 /// Safe to repeat.
 pub async fn make_only_voter(log: &PartitionLog, recovery: &Recovery) -> Result<(), OpenError> {
     // The operator has accepted this log as it is.

@@ -45,9 +45,16 @@ fn with_a_survivor_that_lags(name: &str, topics: &[&str]) -> Cluster {
     }
     cluster.stop_service("broker-1");
     for topic in topics {
-        write(&cluster, topic, 300, 49);
-        // With this record, the follower learns that the others are committed.
-        write(&cluster, topic, 349, 1);
+        write(&cluster, topic, 300, 50);
+    }
+    for broker in ["broker-2", "broker-3"] {
+        wait_for("the broker to learn of the commits", DEADLINE, || {
+            let index = |position: &str| {
+                let name = format!("chronik_broker_raft_log_index{{position=\"{position}\"}}");
+                cluster.http(broker).metric(&name)
+            };
+            holds(index("last")? == index("committed")?, broker)
+        });
     }
     cluster.stop_service("broker-3");
     cluster.stop_service("broker-2");
@@ -189,6 +196,14 @@ fn each_replica_of_a_deleted_log_is_refilled_even_after_a_kill() {
     for obstacle in obstacles {
         fs::remove_dir(obstacle).expect("the folder can be removed");
     }
+    cluster.start_service("broker-3");
+    // Its new replicas cannot be refilled before they have heard those of broker 2.
+    wait_for("the list to be empty", DEADLINE, || {
+        let list = cluster.data_dir().join("broker-3/contradicted");
+        let list = fs::read_to_string(list).map_err(|error| error.to_string())?;
+        holds(list.is_empty(), &list)
+    });
+    cluster.kill_9("broker-3");
     cluster.start_service("broker-3");
     operator.chronik(&delete(2));
     for topic in topics {
