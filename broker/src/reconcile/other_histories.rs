@@ -42,9 +42,7 @@ impl Reconciler {
     /// Prepares the start of the contradicted replica `own`. Returns false if it has to stay stopped.
     async fn release(&mut self, group: RaftGroupId, own: u64) -> anyhow::Result<bool> {
         if self.has_history(group) {
-            let wanted = self.assignment.wanted().get(&group);
-            let recovery = wanted.and_then(|wanted| wanted.starts_recovery());
-            return Ok(recovery.is_some_and(|recovery| recovery.first_voter.incarnation != own));
+            return Ok(self.starts_later_recovery(group, own));
         }
         if let Some(id) = self
             .replica_among_others(group)
@@ -64,6 +62,13 @@ impl Reconciler {
         Ok(true)
     }
 
+    /// Whether an operator has recovered the partition from the log of the contradicted replica `own`.
+    fn starts_later_recovery(&self, group: RaftGroupId, own: u64) -> bool {
+        let wanted = self.assignment.wanted().get(&group);
+        let recovery = wanted.and_then(|wanted| wanted.starts_recovery());
+        recovery.is_some_and(|recovery| recovery.first_voter.incarnation != own)
+    }
+
     fn has_history(&self, group: RaftGroupId) -> bool {
         let log = || self.options.storage.open_log(group);
         self.logs.contains_key(&group) && !log().is_ok_and(|log| recovery::is_blank(&log))
@@ -74,7 +79,9 @@ impl Reconciler {
         let contradicted = self.options.upkeep.contradicted.borrow().clone();
         let is_contradicted = |group: &RaftGroupId| contradicted.contains_key(group);
         let is_kept = |group: &RaftGroupId| {
-            self.has_history(*group) && (is_contradicted(group) || self.is_unseen(*group))
+            let own = contradicted.get(group);
+            let stays_stopped = own.is_some_and(|own| !self.starts_later_recovery(*group, *own));
+            self.has_history(*group) && (stays_stopped || self.is_unseen(*group))
         };
         let mut kept = Vec::from_iter(plan.open.extract_if(.., |group| is_kept(group)));
         plan.open.retain(|group| !is_contradicted(group));

@@ -214,6 +214,27 @@ fn each_replica_of_a_deleted_log_is_refilled_even_after_a_kill() {
 }
 
 #[test]
+fn the_log_of_a_later_recovery_is_not_offered_for_deletion() {
+    let mut cluster = restored_to_before_a_recovery("kept-log-recovered", &["orders"]);
+    let operator = Operator::of(&cluster);
+    let obstacle = cluster.data_dir().join("broker-3/contradicted.new");
+    fs::create_dir(&obstacle).expect("the folder can be created");
+    cluster.stop_service("broker-1");
+    cluster.stop_service("broker-2");
+    wait_for("the plan", DEADLINE, || {
+        let attempt = operator.run("partition recover --all --dry-run");
+        holds(attempt.stdout.contains("350"), format!("{attempt:?}"))
+    });
+    operator.chronik("partition recover --all --yes");
+    wait_for_kept_logs(&cluster, 0);
+    fs::remove_dir(obstacle).expect("the folder can be removed");
+    cluster.rest().wait_until_healthy("orders", DEADLINE);
+    assert_eq!(read(&cluster, "orders"), Vec::from_iter(0..350));
+    cluster.assert_no_panic();
+    cluster.stop();
+}
+
+#[test]
 fn a_move_waits_until_an_operator_has_deleted_a_kept_log() {
     let mut cluster = with_a_survivor_that_lags("kept-log-and-move", &["orders"]);
     let operator = Operator::of(&cluster);
