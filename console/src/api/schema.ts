@@ -539,6 +539,7 @@ export interface components {
       topics?: string[] | null;
     };
     NewMirrorSwitch: {
+      copied_back?: string[];
       dry_run?: boolean;
       timeout_ms?: Int | null;
       topics?: string[] | null;

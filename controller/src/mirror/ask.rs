@@ -105,7 +105,7 @@ async fn answer(controller: &Controller, ask: Ask) -> Result<String, Status> {
             let request = dto::NewMirrorSwitch {
                 topics,
                 dry_run: true,
-                timeout_ms: None,
+                ..Default::default()
             };
             let switch = Switch::new(controller, &name, request)?;
             json(&promote::readiness(&switch).await?)

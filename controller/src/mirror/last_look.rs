@@ -3,6 +3,7 @@
 //!
 //! Invariant: each partition that the source has is compared with its copy, or named as unknown.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use chronik_kafka_client::{Metadata, TopicMetadata};
@@ -19,7 +20,7 @@ use super::patterns::Patterns;
 use super::source::{Ends, Source};
 use super::stop::{POLL, Switch, is_last_stage};
 use super::survey::Survey;
-use super::{find, member, members};
+use super::{Member, find, member, members};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -44,11 +45,12 @@ enum Reason {
 /// Adds what the source has beyond the switched copies to `findings`, and to the lag in `topics`.
 pub async fn add_late_records(
     switch: &Switch<'_>,
+    promoted: &[Member<'_>],
     topics: &mut [dto::MirrorTopic],
     findings: &mut Findings,
 ) {
     let image = switch.controller.image();
-    let names = switched_topics(switch, &image);
+    let names = switched_topics(switch, &image, promoted);
     let (deadline, mut poll) = (Instant::now() + TIMEOUT, POLL);
     let mut doubts = all_unknown(&names, "the source does not answer in time");
     while let Ok(looked) = timeout_at(deadline, look(switch, &names)).await {
@@ -70,16 +72,25 @@ pub async fn add_late_records(
 }
 
 /// The switched topics for which this promotion answers: the chosen ones, and in the last stage all, since the source is
-/// given up after it. An operator excludes those whose records at the source are no longer wanted.
-fn switched_topics<'a>(switch: &Switch<'_>, image: &'a ClusterImage) -> Vec<&'a str> {
+/// given up after it. An excluded topic counts only if this request has promoted it, or names it.
+fn switched_topics<'a>(
+    switch: &Switch<'_>,
+    image: &'a ClusterImage,
+    promoted: &[Member<'_>],
+) -> Vec<&'a str> {
     let mirror = image.mirror(switch.name).unwrap_or_default();
     let excluded = Patterns::new(&mirror.exclude_topics);
+    let promoted = HashSet::<&str>::from_iter(promoted.iter().map(|(topic, _)| &*topic.name));
     let is_last = is_last_stage(image, switch.name, &switch.chosen);
+    let counts = |name: &str| match excluded.matches(name) {
+        true => promoted.contains(name) || switch.chosen.names(name),
+        false => is_last || switch.chosen.matches(name),
+    };
     members(image, switch.name)
         .into_iter()
         .filter(|(_, record)| record.state >= MirrorState::Stopping)
         .map(|(topic, _)| &*topic.name)
-        .filter(|name| !excluded.matches(name) && (is_last || switch.chosen.matches(name)))
+        .filter(|name| counts(name) && !switch.copied_back.contains(*name))
         .collect()
 }
 
@@ -90,7 +101,8 @@ async fn look(switch: &Switch<'_>, names: &[&str]) -> Result<(Metadata, Ends), S
     let mut metadata = source.metadata(Some(names)).await?;
     metadata.topics.retain(|topic| !topic.is_missing());
     if source.mirror.is_stopped {
-        let never_copied = source.followed(&image).await?.topics;
+        let mut never_copied = source.followed(&image).await?.topics;
+        never_copied.retain(|topic| !switch.copied_back.contains(&topic.name));
         metadata.topics.extend(never_copied);
     }
     let ends = source.ends(&metadata).await;

@@ -36,6 +36,11 @@ impl Patterns {
         }
     }
 
+    /// Whether the list has this very name, and not just a wildcard for it.
+    pub fn names(&self, name: &str) -> bool {
+        self.names.contains(name)
+    }
+
     pub fn matches(&self, name: &str) -> bool {
         self.names.contains(name) || self.wildcards.iter().any(|pattern| matches(pattern, name))
     }

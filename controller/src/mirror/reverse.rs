@@ -178,7 +178,8 @@ impl Reversal<'_> {
                 continue;
             };
             if self.holds_only && !filter.takes_topic(&topic.name) {
-                let message = "the patterns of the old source's mirror leave the topic out, so it would not come back";
+                let message = "the patterns of the old source's mirror leave the topic out, so it would not come back: \
+                               change them with `chronik mirror alter`";
                 findings.add(Blocker, "topic-refused", message, &topic.name);
             }
             match self.hold(image, topic, copies.get(&*topic.name).copied()) {

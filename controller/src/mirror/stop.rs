@@ -38,6 +38,7 @@ pub struct Switch<'a> {
     pub controller: &'a Controller,
     pub name: &'a str,
     pub chosen: Patterns,
+    pub copied_back: HashSet<String>,
     pub dry_run: bool,
     pub timeout: Duration,
 }
@@ -96,6 +97,7 @@ impl<'a> Switch<'a> {
             controller,
             name,
             chosen: Patterns::new(&request.topics.unwrap_or_else(patterns::all)),
+            copied_back: request.copied_back.into_iter().collect(),
             dry_run: request.dry_run,
             timeout: timeout_of(request.timeout_ms)?,
         })

@@ -188,6 +188,9 @@ pub struct MirrorFinding {
 pub struct NewMirrorSwitch {
     /// Patterns. Default: all topics.
     pub topics: Option<Vec<String>>,
+    /// Names of the topics that the source now copies from this cluster. A promotion does not report their growth.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub copied_back: Vec<String>,
     #[serde(default)]
     pub dry_run: bool,
     /// Longest wait for the copy to catch up, and then for the partitions to stop. Default 30,000, at most 600,000.

@@ -16,7 +16,7 @@ use clap::Args;
 use reqwest::StatusCode;
 
 use super::settings::entries;
-use super::switch::{NOT_COPIED, RECORDS_MISSING, Switch, check_nothing_missing};
+use super::switch::{Switch, check_nothing_missing};
 use super::wait::Wait;
 use super::{matching, path, topics_path, views};
 use crate::output::{self, counted};
@@ -76,6 +76,14 @@ impl Reverse {
         let others_stay = all
             .iter()
             .any(|topic| is_read_only(topic) && !names.contains(&topic.name));
+        let copied_back = turned.iter().filter(|(_, state)| *state == "copying");
+        let mut copied_back = BTreeSet::from_iter(copied_back.map(|(name, _)| name.clone()));
+        copied_back.extend(names.iter().copied().cloned());
+        // A reversal that has begun must be completed first, or its topics would take writes nowhere.
+        if !others_stay && !names.iter().any(|name| turned.contains_key(*name)) {
+            let checked = self.check_earlier_stages(&here, &mirror, all, &copied_back);
+            checked.await.context("nothing was reversed")?;
+        }
         let part = patterns.clone().filter(|_| others_stay);
         let mut reversal = NewMirrorReversal {
             mirror: self.new_mirror(&source, mirror, part).await?,
@@ -86,10 +94,6 @@ impl Reverse {
             timeout_ms: Some(switch.access.timeout_ms),
         };
         if !reversal.topic_ids.is_empty() {
-            if !others_stay {
-                let checked = self.check_earlier_stages(&here, all, &turned).await;
-                checked.context("nothing was reversed")?;
-            }
             if switch.dry_run || !switch.consent.yes {
                 let plan = switch
                     .post(&source, REVERSALS, &reversal)
@@ -118,15 +122,13 @@ impl Reverse {
             ));
         }
         let names = topics.into_iter().map(|topic| topic.name).collect();
-        let promoted = switch
-            .request(&here, "promote", Some(names), switch.dry_run)
-            .await;
+        let mut promotion = switch.body(Some(names), switch.dry_run);
+        promotion.copied_back = Vec::from_iter(copied_back);
+        let promoted = switch.request(&here, "promote", &promotion).await;
         let promoted = promoted
             .context("the topics may be read-only in both clusters until you repeat the command")?;
         switch.report(&promoted)?;
-        // The other findings of a promotion do not count: the source grows where it mirrors this cluster.
-        let mut kinds = promoted.findings.iter().map(|one| &one.kind);
-        ensure!(kinds.all(|kind| kind != RECORDS_MISSING), NOT_COPIED);
+        check_nothing_missing(&promoted.findings)?;
         let mut late = matching(&here, &switch.name, patterns.as_deref()).await?;
         late.retain(|topic| topic.state == "copying");
         ensure!(
@@ -141,16 +143,22 @@ impl Reverse {
     async fn check_earlier_stages(
         &self,
         here: &RestClient,
-        mut topics: Vec<MirrorTopic>,
-        turned: &BTreeMap<String, String>,
+        mirror: &Mirror,
+        topics: Vec<MirrorTopic>,
+        copied_back: &BTreeSet<String>,
     ) -> anyhow::Result<()> {
-        topics.retain(|topic| !is_read_only(topic) && !turned.contains_key(&topic.name));
-        if topics.is_empty() {
+        let mut names =
+            &BTreeSet::from_iter(topics.into_iter().map(|topic| topic.name)) - copied_back;
+        if !names.is_empty() {
+            for excluded in matching(here, &mirror.name, Some(&mirror.exclude_topics)).await? {
+                names.remove(&excluded.name);
+            }
+        }
+        if names.is_empty() {
             return Ok(());
         }
-        let names = topics.into_iter().map(|topic| topic.name).collect();
-        let answer = self.switch.request(here, "promote", Some(names), true);
-        let findings = &answer.await?.findings;
+        let plan = self.switch.body(Some(Vec::from_iter(names)), true);
+        let findings = &self.switch.request(here, "promote", &plan).await?.findings;
         check_nothing_missing(findings).inspect_err(|_| output::note(&views::findings(findings)))
     }
 

@@ -20,8 +20,7 @@ use crate::confirm::Consent;
 use crate::rest::{Answer, RestClient};
 use crate::{output, progress};
 
-pub(super) const RECORDS_MISSING: &str = "records-missing";
-pub(super) const NOT_COPIED: &str =
+const NOT_COPIED: &str =
     "the switched topics take writes here, but the source has records that were not copied";
 
 #[derive(Args)]
@@ -57,14 +56,16 @@ impl Switch {
     async fn run(&self, route: &str, question: &str) -> anyhow::Result<Answer<MirrorSwitch>> {
         let (client, _) = self.connect().await?;
         if self.dry_run || !self.consent.yes {
-            let plan = self.request(&client, route, self.patterns(), true).await?;
+            let plan = self.body(self.patterns(), true);
+            let plan = self.request(&client, route, &plan).await?;
             if self.dry_run || plan.outcome != "ready" {
                 return Ok(plan);
             }
             output::note(&views::switch(&plan));
             self.consent.require(question)?;
         }
-        self.request(&client, route, self.patterns(), false).await
+        let body = self.body(self.patterns(), false);
+        self.request(&client, route, &body).await
     }
 
     pub(super) fn patterns(&self) -> Option<Vec<String>> {
@@ -83,20 +84,23 @@ impl Switch {
         Ok((client, mirror))
     }
 
+    pub(super) fn body(&self, topics: Option<Vec<String>>, dry_run: bool) -> NewMirrorSwitch {
+        NewMirrorSwitch {
+            topics,
+            copied_back: Vec::new(),
+            dry_run,
+            timeout_ms: Some(self.access.timeout_ms),
+        }
+    }
+
     pub(super) async fn request(
         &self,
         client: &RestClient,
         route: &str,
-        topics: Option<Vec<String>>,
-        dry_run: bool,
+        body: &NewMirrorSwitch,
     ) -> anyhow::Result<Answer<MirrorSwitch>> {
-        let body = NewMirrorSwitch {
-            topics,
-            dry_run,
-            timeout_ms: Some(self.access.timeout_ms),
-        };
         let answer = self
-            .post(client, &format!("{}/{route}", path(&self.name)), &body)
+            .post(client, &format!("{}/{route}", path(&self.name)), body)
             .await;
         answer.with_context(|| format!("cannot switch mirror {}", self.name))
     }
@@ -128,7 +132,7 @@ impl Switch {
 
 pub(super) fn check_nothing_missing(findings: &[MirrorFinding]) -> anyhow::Result<()> {
     let has = |kind| findings.iter().any(|one| one.kind == kind);
-    ensure!(!has(RECORDS_MISSING), NOT_COPIED);
+    ensure!(!has("records-missing"), NOT_COPIED);
     ensure!(
         !has("source-grown"),
         "{NOT_COPIED}, unless it mirrors this cluster now"

@@ -6,6 +6,7 @@ use chronik_tests::mirror::sync::{commit, expect_copied_offset};
 use chronik_tests::mirror::{Application, DEADLINE, UNCOMMITTED, read};
 use chronik_tests::numbered;
 use chronik_tests::operator::Operator;
+use chronik_tests::wait::{holds, wait_for};
 use serde_json::{Value, json};
 
 use super::{
@@ -255,6 +256,31 @@ fn the_last_stage_fails_if_the_source_of_an_earlier_one_has_grown() {
     assert_fails_for("--topics orders --yes", [true, false]);
     run(&east, "topic delete promoted --yes");
     run(&west, "mirror promote standby --yes");
+    assert_fails_for("--topics given-up --yes", [false, true]);
+}
+
+#[test]
+fn a_repeated_reversal_tells_a_grown_original_from_a_copy() {
+    let (east, west) = start_pair("grown", Options::smallest());
+    create_topic(&east, "promoted", 1);
+    create_mirror(&east, &west, "--topics *");
+    run(&west, "mirror wait standby");
+    run(&west, "mirror promote standby --topics promoted --yes");
+    let reverse = format!("{} --yes", reverse(&east, &west));
+    run(&west, &reverse);
+    for topic in ["orders", "promoted"] {
+        numbered::write(&west, topic, 0, 5);
+    }
+    wait_for("the old source to copy", DEADLINE, || {
+        let copied = numbered::read(&east, "orders");
+        holds(copied.len() == 5, format!("{copied:?}"))
+    });
+    let output = run(&west, &reverse);
+    assert!(!output.contains("has grown"), "{output}");
+    numbered::write(&east, "promoted", 0, 1);
+    let late = Operator::with_deadline(&west, DEADLINE).run(&reverse);
+    let is_named = ["promoted-0", "orders-0"].map(|name| late.stdout.contains(name));
+    assert!(!late.success && is_named == [true, false], "{late:?}");
 }
 
 #[test]
