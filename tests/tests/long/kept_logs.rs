@@ -225,7 +225,7 @@ fn the_log_of_a_later_recovery_is_not_offered_for_deletion() {
         let attempt = operator.run("partition recover --all --dry-run");
         holds(attempt.stdout.contains("350"), format!("{attempt:?}"))
     });
-    operator.chronik("partition recover --all --yes");
+    operator.assert_fails("partition recover --all --yes", "no leader yet");
     wait_for_kept_logs(&cluster, 0);
     fs::remove_dir(obstacle).expect("the folder can be removed");
     cluster.rest().wait_until_healthy("orders", DEADLINE);
