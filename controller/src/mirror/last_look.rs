@@ -71,8 +71,8 @@ pub async fn add_late_records(
     }
 }
 
-/// The switched topics for which this promotion answers: the chosen ones, and in the last stage all, since the source is
-/// given up after it. An excluded topic counts only if this request has promoted it, or names it.
+/// The switched topics for which this promotion answers: the chosen ones, and in the last stage all, since the source
+/// is given up after it. An excluded topic counts only if this request has promoted it, or names it.
 fn switched_topics<'a>(
     switch: &Switch<'_>,
     image: &'a ClusterImage,
