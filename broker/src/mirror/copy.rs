@@ -7,20 +7,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chronik_kafka_client::Records;
-use chronik_records::Limit;
 use chronik_types::epoch::LeaderEpoch;
 use chronik_types::offset::Offset;
-use chronik_types::record_batch::{self, BatchHeader, Compression};
+use chronik_types::record_batch::BatchHeader;
 use tokio::time::Instant;
 use tracing::warn;
 
 use super::batches::{Checked, Flaw, Input, MOUNTED, OFFSETS_MAX, broken, is_mounted};
 use super::partition::Led;
 use super::source::Source;
-use crate::disk::blocking;
+use crate::replica::decode::decode;
 use crate::replica::{
     AppendError, ENTRY_SIZE_MAX, MirrorEntry, MirrorFailure, MirrorPhase, MirroredBatches,
-    SourceEpochs, filler, memory_to_decode,
+    SourceEpochs, filler,
 };
 
 /// How often a partition with new records commits its lag, for the next leader.
@@ -149,14 +148,10 @@ impl Answer {
         Ok(())
     }
 
-    /// Decompression runs on another thread, with a share of the broker's memory.
     async fn check(&mut self, from: Offset) -> Result<Checked, AppendError> {
         let (replica, bytes) = (&self.led.replica, std::mem::take(&mut self.records.batches));
-        let is_plain = record_batch::batches(&bytes)
-            .flatten()
-            .all(|(_, header)| header.compression() == Ok(Compression::None));
         let input = Input {
-            bytes,
+            bytes: bytes.clone(),
             missing: from..self.records.high_watermark,
             // A skip forgets them.
             open: replica
@@ -167,27 +162,11 @@ impl Answer {
                 .collect(),
             entry_max_bytes: ENTRY_SIZE_MAX,
         };
-        if is_plain {
-            return Ok(input.check(Limit::WIDEST));
-        }
-        let mut checked = Checked::default();
-        for limit in [Limit::USUAL, Limit::WIDEST] {
-            let (memory, input) = (
-                memory_to_decode(replica.log(), limit.memory_bytes()).await,
-                input.clone(),
-            );
-            let check = blocking::run(replica.log(), move |_| {
-                let _memory = memory;
-                input.check(limit)
-            });
-            checked = check
-                .await
-                .map_err(|_| AppendError::NotLeader { leader: None })?;
-            if checked.flaw.is_none() {
-                break;
-            }
-        }
-        Ok(checked)
+        let check = move |_: &_, limit| input.check(limit);
+        let checked = decode(replica.log(), bytes, check, |one| one.flaw.is_some());
+        checked
+            .await
+            .map_err(|_| AppendError::NotLeader { leader: None })
     }
 
     /// Pads the log over offsets that the source has deleted. The markers of open transactions may be among them, so

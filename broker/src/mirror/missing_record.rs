@@ -1,19 +1,33 @@
 //! Looks in a compacted copy for a record of the source. Headers show no divergence where either side has compacted.
 //!
 //! Invariant: a record counts as missing only if the copy has another one at its offset, or no later one with its key.
+//! A batch that cannot be decoded is an error.
 
 use std::io;
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use chronik_records::Limit;
-use chronik_records::edit::{body_of, records_of};
+use chronik_records::edit::{Record, body_of, take_record};
+use chronik_records::{Limit, Unreadable};
 use chronik_types::offset::Offset;
 use chronik_types::record_batch::{self, BatchHeader};
 
-use crate::disk::blocking;
-use crate::replica::{ReadError, Replica, memory_to_decode};
+use crate::replica::decode::decode;
+use crate::replica::{ReadError, Replica};
 
 const READ_BYTES: usize = 1 << 20;
+
+/// The side whose records could not be read.
+pub enum Unread {
+    Source(Unreadable),
+    Copy(ReadError),
+}
+
+impl From<ReadError> for Unread {
+    fn from(error: ReadError) -> Self {
+        Unread::Copy(error)
+    }
+}
 
 #[derive(Clone)]
 struct Wanted {
@@ -31,13 +45,13 @@ enum Finding {
 }
 
 /// Whether the copy lacks the last record of the source's `batch`. Markers and tombstones expire, so they show nothing.
-/// Nor does a batch that cannot be decoded.
+/// The search goes beyond the first read only if the copy has no record at that offset, and then up to its `end`.
 pub async fn copy_lacks_last_record(
     replica: &Replica,
     end: Offset,
     theirs: BatchHeader,
     batch: Bytes,
-) -> Result<bool, ReadError> {
+) -> Result<bool, Unread> {
     if theirs.is_control() || theirs.base_offset < replica.local_start_offset() {
         return Ok(false);
     }
@@ -46,62 +60,87 @@ pub async fn copy_lacks_last_record(
     if ours.is_some_and(|ours| (ours.base_offset, ours.crc) == (theirs.base_offset, theirs.crc)) {
         return Ok(false);
     }
-    let Ok(Some(wanted)) = decode(replica, move || last_value(&theirs, &batch)).await? else {
+    let stopped = |_| ReadError::NotLeader { leader: None };
+    let read_last = move |batch: &Bytes, limit| last_value(&theirs, batch, limit);
+    let batch = batch.slice(..theirs.size_bytes());
+    let last = decode(replica.log(), batch, read_last, Result::is_err).await;
+    let Some(wanted) = last.map_err(stopped)?.map_err(Unread::Source)? else {
         return Ok(false);
     };
     let mut from = wanted.offset;
     while from < end {
-        let part = replica.read_committed_from(from, READ_BYTES).await?;
-        let wanted = wanted.clone();
-        match decode(replica, move || look_for(&wanted, &part)).await? {
-            Ok(Finding::NothingBefore(next)) if next > from => from = next,
-            Ok(Finding::Replaced) => break,
-            _ => return Ok(false),
+        let begun_at = from;
+        for part in replica.read_committed_from(from, READ_BYTES).await? {
+            let wanted = wanted.clone();
+            let look = move |part: &Bytes, limit| look_for(&wanted, part, limit);
+            let finding = decode(replica.log(), part, look, Result::is_err).await;
+            match finding.map_err(stopped)? {
+                Ok(Finding::Present) => return Ok(false),
+                Ok(Finding::Replaced) => return Ok(true),
+                Ok(Finding::NothingBefore(next)) => from = from.max(next),
+                Err(error) => return Err(ReadError::Corrupt(error.to_string()).into()),
+            }
+        }
+        if from == begun_at {
+            return Err(ReadError::Corrupt(format!("no batch covers offset {from}")).into());
         }
     }
     Ok(true)
 }
 
-/// Decompression runs on another thread, with a share of the broker's memory.
-async fn decode<T: Send + 'static>(
-    replica: &Replica,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, ReadError> {
-    let _memory = memory_to_decode(replica.log(), Limit::WIDEST.memory_bytes()).await;
-    let done = blocking::run(replica.log(), move |_| work()).await;
-    done.map_err(|_| ReadError::NotLeader { leader: None })
-}
-
-fn last_value(header: &BatchHeader, batch: &Bytes) -> io::Result<Option<Wanted>> {
-    let body = body_of(header, batch)?;
-    let last = records_of(header, &body)?.pop();
+fn last_value(
+    header: &BatchHeader,
+    batch: &Bytes,
+    limit: Limit,
+) -> Result<Option<Wanted>, Unreadable> {
+    let body = body_within(header, batch, limit)?;
+    let mut last = None;
+    for record in records(header, &body) {
+        last = Some(record?);
+    }
     Ok(last.and_then(|last| {
         Some(Wanted {
-            offset: header.base_offset.plus(last.offset_delta.into()),
+            offset: Offset(last.offset(header)),
             key: Bytes::copy_from_slice(last.key?),
             value: Bytes::copy_from_slice(last.value?),
         })
     }))
 }
 
-fn look_for(wanted: &Wanted, part: &[Bytes]) -> io::Result<Finding> {
+fn look_for(wanted: &Wanted, part: &Bytes, limit: Limit) -> Result<Finding, Unreadable> {
     let mut next = wanted.offset;
-    for bytes in part {
-        for batch in record_batch::batches(bytes) {
-            let (at, header) = batch.map_err(io::Error::other)?;
-            next = header.next_offset();
-            let body = body_of(&header, &bytes.slice(at..))?;
-            for record in records_of(&header, &body)? {
-                let offset = header.base_offset.plus(record.offset_delta.into());
-                let has_key = !header.is_control() && record.key == Some(&wanted.key);
-                if offset == wanted.offset && !(has_key && record.value == Some(&wanted.value)) {
-                    return Ok(Finding::Replaced);
-                }
-                if offset >= wanted.offset && has_key {
-                    return Ok(Finding::Present);
-                }
+    for batch in record_batch::batches(part) {
+        let (at, header) = batch?;
+        next = header.next_offset();
+        let body = body_within(&header, &part.slice(at..), limit)?;
+        for record in records(&header, &body) {
+            let record = record?;
+            let offset = Offset(record.offset(&header));
+            let has_key = !header.is_control() && record.key == Some(&wanted.key);
+            if offset == wanted.offset && !(has_key && record.value == Some(&wanted.value)) {
+                return Ok(Finding::Replaced);
+            }
+            if offset >= wanted.offset && has_key {
+                return Ok(Finding::Present);
             }
         }
     }
     Ok(Finding::NothingBefore(next))
+}
+
+/// The walk keeps no record, so it refuses a batch before that takes more memory than `limit` allows.
+fn body_within(header: &BatchHeader, batch: &Bytes, limit: Limit) -> Result<Bytes, Unreadable> {
+    // Compaction leaves no compressed frame in an empty batch.
+    if header.record_count == 0 {
+        return Ok(Bytes::new());
+    }
+    chronik_records::walk(header, batch, limit, |_| ControlFlow::Continue(()))?;
+    Ok(body_of(header, batch)?)
+}
+
+fn records<'a>(
+    header: &BatchHeader,
+    mut body: &'a [u8],
+) -> impl Iterator<Item = io::Result<Record<'a>>> {
+    (0..header.record_count).map(move |_| take_record(header, &mut body))
 }

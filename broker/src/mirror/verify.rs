@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::continuity::{Search, contradicts, has_diverged, is_identical};
 use super::copy::Answer;
-use super::missing_record::copy_lacks_last_record;
+use super::missing_record::{Unread, copy_lacks_last_record};
 use crate::replica::{AppendError, MirrorFailure, MirrorPhase, ReadError};
 
 impl Answer {
@@ -105,10 +105,7 @@ impl Answer {
         let newest = earlier.iter().rfind(|(_, header)| header.record_count > 0);
         if let Some((at, theirs)) = newest {
             if let Err(error) = theirs.verify_crc(&bytes[*at..]) {
-                let detail = error.to_string();
-                return self
-                    .source
-                    .suspect(led, MirrorFailure::Broken, Some(&detail));
+                return self.suspect_broken(&error);
             }
             let has_diverged = match theirs.next_offset() > self.end {
                 true => Ok(true),
@@ -118,8 +115,8 @@ impl Answer {
                 return;
             }
             match self.copy_lacks_record(theirs, bytes.slice(*at..)).await {
-                Ok(lacks) => search.copy_lacks_record = lacks,
-                Err(error) => return self.postpone_comparison(&error),
+                Some(lacks) => search.copy_lacks_record = lacks,
+                None => return,
             }
         }
         let found = match earlier.len() < whole.len() {
@@ -143,19 +140,27 @@ impl Answer {
     }
 
     /// Whether a compacted copy lacks the last record of the source's batch. False if the copy was behind: the source
-    /// may then have removed that record for one beyond the copy's end, on another of its replicas.
-    async fn copy_lacks_record(
-        &self,
-        theirs: &BatchHeader,
-        batch: Bytes,
-    ) -> Result<bool, ReadError> {
+    /// may then have removed that record for one beyond the copy's end, on another of its replicas. None: it
+    /// is unknown, and the comparison will be repeated.
+    async fn copy_lacks_record(&self, theirs: &BatchHeader, batch: Bytes) -> Option<bool> {
         let (replica, seen) = (&self.led.replica, self.seen());
         let was_in_sync = seen.synced_ms >= seen.contact_ms
             && (theirs.next_offset()..=self.end).contains(&seen.source_end_offset);
-        match replica.log_config().compacts && was_in_sync {
-            true => copy_lacks_last_record(replica, self.end, *theirs, batch).await,
-            false => Ok(false),
+        if !(replica.log_config().compacts && was_in_sync) {
+            return Some(false);
         }
+        match copy_lacks_last_record(replica, self.end, *theirs, batch).await {
+            Ok(lacks) => return Some(lacks),
+            Err(Unread::Source(error)) => self.suspect_broken(&error),
+            Err(Unread::Copy(error)) => self.postpone_comparison(&error),
+        }
+        None
+    }
+
+    fn suspect_broken(&self, cause: &impl ToString) {
+        let detail = cause.to_string();
+        self.source
+            .suspect(&self.led, MirrorFailure::Broken, Some(&detail));
     }
 
     /// Acts on the outcome of a comparison with the source. Returns whether it has found no difference.
@@ -184,9 +189,7 @@ impl Answer {
         let first = match parsed.and_then(|first| first.verify_crc(&bytes).map(|()| first)) {
             Ok(first) => first,
             Err(error) => {
-                let detail = error.to_string();
-                self.source
-                    .suspect(&led, MirrorFailure::Broken, Some(&detail));
+                self.suspect_broken(&error);
                 return false;
             }
         };
@@ -195,7 +198,8 @@ impl Answer {
             return false;
         }
         if first.next_offset() <= self.end {
-            if !self.continues(self.copy_lacks_record(&first, bytes.clone()).await) {
+            let lacks = self.copy_lacks_record(&first, bytes.clone()).await;
+            if !lacks.is_some_and(|lacks| self.continues(Ok(lacks))) {
                 return false;
             }
             self.records.batches = bytes.slice(first.size_bytes()..);

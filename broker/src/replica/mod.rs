@@ -10,6 +10,7 @@ pub mod read;
 mod write;
 
 mod cause;
+pub mod decode;
 pub mod filler;
 mod mirror_entry;
 mod mirrored;
@@ -75,7 +76,6 @@ pub use raft::pace::Pace;
 pub use read::aborted::AbortedBatches;
 pub use read::offsets::TimestampOffset;
 pub use write::admission::is_corrupt;
-pub use write::contents::memory_to_decode;
 
 pub use raft::config::{Batches, Raft, TypeConfig, Vote};
 pub use raft::purge::Upkeep;

@@ -9,7 +9,7 @@ use chronik_types::record_batch::{BatchHeader, Compression};
 use super::*;
 use crate::config::timing::RaftTiming;
 use crate::memory::producers::ProducerMemory;
-use crate::replica::memory_to_decode;
+use crate::replica::decode::memory_to_decode;
 use crate::replica::write::duplicate::check_retry;
 use crate::testing::batches::{Spec, batch, record_bytes};
 

@@ -3,11 +3,9 @@
 //! Invariant: a batch keeps its place in the partition's queue however long its check takes. Compression, and all but
 //! small decompressions, run on other threads with a bounded share of the broker's memory.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use chronik_records::Limit;
-use chronik_storage::{Held, PartitionLog};
+use chronik_storage::PartitionLog;
 use chronik_types::record_batch::{BatchHeader, Compression};
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::sleep;
@@ -15,6 +13,7 @@ use tokio::time::sleep;
 use super::queue::{ENTRY_SIZE_MAX, Queue, Queued};
 use super::record_rules::{Checked, RecordRules};
 use crate::disk::blocking;
+use crate::replica::decode::{MEMORY_RETRY, decode, memory_to_decode};
 use crate::replica::error::AppendError;
 
 /// Batches up to this size are decompressed on the calling thread: handing them to another one and back takes as long.
@@ -22,8 +21,6 @@ const HERE: Limit = Limit {
     records_bytes: 64 << 10,
     window_log: Limit::WIDEST.window_log,
 };
-/// Delay between attempts to reserve memory.
-const MEMORY_RETRY: Duration = Duration::from_millis(2);
 
 /// Result of the check of a batch's records, or the running check.
 #[derive(Debug)]
@@ -125,45 +122,20 @@ fn too_large(limit: Limit) -> AppendError {
     }
 }
 
-/// Waits for a share of the memory for decompression.
-pub async fn memory_to_decode(log: &PartitionLog, bytes: usize) -> Held {
-    loop {
-        match log.hold_to_decode(bytes) {
-            Ok(memory) => return memory,
-            Err(_) => sleep(MEMORY_RETRY).await,
-        }
-    }
-}
-
 async fn check_elsewhere(
     log: PartitionLog,
     header: BatchHeader,
     batch: Bytes,
     rules: RecordRules,
 ) -> Result<Checked, AppendError> {
-    let check = |limit| check_within(&log, header, batch.clone(), rules, limit);
-    match check(Limit::USUAL).await {
-        // Only few valid batches need the widest limit.
-        Err(AppendError::RecordsTooLarge { .. } | AppendError::UnreadableRecords(_)) => {
-            check(Limit::WIDEST).await
-        }
-        checked => checked,
-    }
-}
-
-async fn check_within(
-    log: &PartitionLog,
-    header: BatchHeader,
-    batch: Bytes,
-    rules: RecordRules,
-    limit: Limit,
-) -> Result<Checked, AppendError> {
-    let memory = memory_to_decode(log, limit.memory_bytes()).await;
-    let check = move |_: &PartitionLog| {
-        let _memory = memory;
-        rules.check(&header, &batch, limit)
-    };
-    blocking::run(log, check).await.unwrap_or_else(stopped)
+    let check = move |batch: &Bytes, limit| rules.check(&header, batch, limit);
+    let checked = decode(&log, batch, check, |checked| {
+        matches!(
+            checked,
+            Err(AppendError::RecordsTooLarge { .. } | AppendError::UnreadableRecords(_))
+        )
+    });
+    checked.await.unwrap_or_else(stopped)
 }
 
 /// A task is lost only when the process shuts down; nothing is appended then.

@@ -18,8 +18,8 @@ use chronik_types::record_batch::{BatchHeader, Compression, HEADER_SIZE};
 use tokio::time::{Instant, timeout_at};
 use tracing::debug;
 
-use super::contents::memory_to_decode;
 use crate::disk::blocking;
+use crate::replica::decode::memory_to_decode;
 use crate::replica::{AppendError, ReadError, Replica};
 
 /// Succeeds if `sent` is a retry of the applied batch at `base_offset`.

@@ -1,5 +1,6 @@
-//! The other sections of docs/migrate.md, with a live Apache Kafka: a secured source, and the way back.
+//! Mirrors of a live Apache Kafka: its compaction, and from docs/migrate.md a secured source and the way back.
 
+use std::collections::BTreeMap;
 use std::fs;
 
 use chronik_tests::certificates::Authority;
@@ -240,4 +241,48 @@ fn mirror_maker_takes_records_and_a_group_back_to_apache_kafka() {
         "it has read {}, and continues at {first}",
         seen.len()
     );
+}
+
+/// Kafka first removes a part of the last copied batch, and then all of it.
+#[test]
+fn kafkas_compaction_of_the_last_copied_batch_is_no_divergence() {
+    let mut cluster = Cluster::start_with("compacted", quick(Options::smallest()));
+    let kafka = start_kafka("compacted", &[]);
+    let (old, new) = (kafka.bootstrap(), cluster.bootstrap());
+    let topic = "--create --topic prices --config cleanup.policy=compact --config segment.ms=200 \
+                 --config min.cleanable.dirty.ratio=0.01";
+    KafkaTools::start_at(&cluster, &old).ok(TOPICS, &words(topic));
+    let source = kcat(&old, "prices");
+    let write = |keys: &str| {
+        let lines = keys
+            .split(' ')
+            .map(|key| format!("{key}:{}\n", "x".repeat(200)));
+        source.write("-K : -z zstd -X linger.ms=500", &String::from_iter(lines));
+    };
+    write("a b c d");
+    run(
+        &cluster,
+        &format!("mirror create kafka --source {old} --topics prices"),
+    );
+    for overwritten in ["c d", "roll"] {
+        run(&cluster, "mirror wait kafka");
+        cluster.wait_until_spread();
+        let last = source.offset_at(-1).unwrap() - 1;
+        cluster.stop_service("broker-1");
+        write(overwritten);
+        wait_quietly_for("Kafka to compact", DEADLINE, || {
+            // Kafka compacts a segment only after it has begun the next one.
+            write("roll");
+            let first = source.read(&format!("-o {last} -c 1 -f %o"));
+            holds(first.parse().is_ok_and(|first: i64| first > last), first)
+        });
+        cluster.start_service("broker-1");
+    }
+    run(&cluster, "mirror promote kafka --yes");
+    let [original, copy] = [&old, &new].map(|cluster| {
+        let records = kcat(cluster, "prices").read("-o beginning -f %k:%o,");
+        let places = records.split(',').filter_map(|one| one.split_once(':'));
+        BTreeMap::from_iter(places.map(|(key, offset)| (key.to_owned(), offset.to_owned())))
+    });
+    assert_eq!((copy.len(), copy), (5, original));
 }

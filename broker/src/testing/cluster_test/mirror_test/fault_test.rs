@@ -1,6 +1,7 @@
 //! A source that loses records or sends wrong ones: the partition says why it stops, and keeps what it has.
 
-use chronik_types::record_batch::crc32c;
+use chronik_records::NewBatch;
+use chronik_types::record_batch::{Compression, crc32c};
 
 use super::*;
 use crate::testing::batches::{Spec, batch, keyed, with_records};
@@ -233,6 +234,47 @@ fn one_of_three(offset_delta: i64, key: &[u8]) -> Vec<u8> {
     let crc = crc32c(&bytes[21..]);
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     bytes
+}
+
+/// A record of this size is beyond the usual limit for decompression.
+fn large_compressed(key: &[u8]) -> Vec<u8> {
+    let mut batch = NewBatch::default();
+    batch.push(0, Some(key), Some(&vec![0; 9 << 20]), &[]);
+    batch.encode(Compression::Zstd).unwrap().to_vec()
+}
+
+/// Each copy has a gap where the source's newest batch is.
+#[tokio::test]
+async fn compressed_batches_are_compared_and_an_unreadable_one_stops_the_copy() {
+    let mut test = Test::start(3, &[1]).await;
+    test.set_config("cleanup.policy", "compact");
+    for partition in 0..3 {
+        test.log(partition, |log| {
+            log.append(0, value("first"));
+            log.append(20, large_compressed(b"last"));
+        });
+    }
+    test.set_state(MirrorState::Copying);
+    for partition in 0..3 {
+        test.catches_up(partition).await;
+    }
+    test.cluster.stop_in_order(1).await;
+    for (partition, newest) in (0..).zip([
+        large_compressed(b"another key"),
+        batch(Spec::default(), b"no record"),
+        large_compressed(b"last"),
+    ]) {
+        test.log(partition, |log| {
+            log.batches.truncate(1);
+            log.append(15, newest);
+            log.append(40, value("new"));
+        });
+    }
+    test.cluster.start_broker(1, None);
+    test.fails(0, "truncated").await;
+    test.fails(1, "broken").await;
+    assert_eq!(test.catches_up(2).await.high_watermark, 41);
+    test.cluster.end();
 }
 
 /// Each copy has the offsets 0, 11 and 20, so headers show no difference.
