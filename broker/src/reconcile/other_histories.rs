@@ -66,7 +66,7 @@ impl Reconciler {
     fn starts_later_recovery(&self, group: RaftGroupId, own: u64) -> bool {
         let wanted = self.assignment.wanted().get(&group);
         let recovery = wanted.and_then(|wanted| wanted.starts_recovery());
-        recovery.is_some_and(|recovery| recovery.first_voter.incarnation != own)
+        recovery.is_some_and(|recovery| recovery.first_voter.incarnation > own)
     }
 
     fn has_history(&self, group: RaftGroupId) -> bool {

@@ -31,10 +31,16 @@ impl HoldingsService {
         })
     }
 
+    /// The reconciler answers after a pass with at least this revision.
     async fn ask<T>(
         &self,
+        revision: u64,
         request: impl FnOnce(oneshot::Sender<T>) -> HoldingsRequest,
     ) -> Result<T, Status> {
+        let mut view = self.view.clone();
+        view.wait_for(|view| revision <= view.image.revision)
+            .await
+            .map_err(stopping)?;
         let (answer, answered) = oneshot::channel();
         self.reconciler
             .send(request(answer))
@@ -54,12 +60,8 @@ impl Holdings for HoldingsService {
             raft_group_ids,
             revision,
         } = request.into_inner();
-        let mut view = self.view.clone();
-        view.wait_for(|view| revision <= view.image.revision)
-            .await
-            .map_err(stopping)?;
         let groups = raft_group_ids.into_iter().map(RaftGroupId).collect();
-        self.ask(|answer| HoldingsRequest::Describe(groups, answer))
+        self.ask(revision, |answer| HoldingsRequest::Describe(groups, answer))
             .await
             .map(Response::new)
     }
@@ -68,13 +70,12 @@ impl Holdings for HoldingsService {
         &self,
         request: Request<v1::DeleteKeptLogsRequest>,
     ) -> Result<Response<v1::DeleteKeptLogsResponse>, Status> {
-        let groups = request
-            .into_inner()
-            .raft_group_ids
-            .into_iter()
-            .map(RaftGroupId)
-            .collect();
-        self.ask(|answer| HoldingsRequest::Delete(groups, answer))
+        let v1::DeleteKeptLogsRequest {
+            raft_group_ids,
+            revision,
+        } = request.into_inner();
+        let groups = raft_group_ids.into_iter().map(RaftGroupId).collect();
+        self.ask(revision, |answer| HoldingsRequest::Delete(groups, answer))
             .await??;
         Ok(Response::new(v1::DeleteKeptLogsResponse {}))
     }
@@ -106,4 +107,38 @@ impl Holdings for HoldingsService {
 
 fn stopping<E>(_: E) -> Status {
     Status::unavailable("the broker is stopping")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::sync::Arc;
+
+    use chronik_faulty_disk::FaultyDisk;
+    use chronik_storage::StorageConfig;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_deletion_waits_for_the_revision_of_the_controller() {
+        let disk = Arc::new(FaultyDisk::new());
+        let (storage, _driver) = Storage::open_driven(StorageConfig::default(), disk).unwrap();
+        let (views, view) = watch::channel(ClusterView::default());
+        let (reconciler, mut requests) = mpsc::channel(1);
+        let service = HoldingsService {
+            view,
+            reconciler,
+            storage,
+        };
+        let request = Request::new(v1::DeleteKeptLogsRequest {
+            raft_group_ids: vec![1],
+            revision: 7,
+        });
+        let mut deletion = pin!(service.delete_kept_logs(request));
+        for revision in [6, 7] {
+            views.send_modify(|view| Arc::make_mut(&mut view.image).revision = revision);
+            assert!(futures::poll!(&mut deletion).is_pending());
+            assert_eq!(requests.try_recv().is_ok(), revision == 7);
+        }
+    }
 }

@@ -8,6 +8,7 @@ use chronik_rest_types::{KeptLog, KeptLogDeletion, KeptLogs, Problem};
 use chronik_types::id::BrokerId;
 
 use super::{PLAN_TIMEOUT, answer_of, channel_to, numbers};
+use crate::admin::quorum::confirm_current;
 use crate::recovery::Holdings;
 use crate::rest::Api;
 use crate::rest::error::{ApiError, JsonBody};
@@ -45,10 +46,13 @@ pub async fn delete_kept_logs(
     State(api): State<Api>,
     JsonBody(deletion): JsonBody<KeptLogDeletion>,
 ) -> Result<Json<KeptLogDeletion>, ApiError> {
+    // A controller that lags may not know of a recovery that has chosen one of the logs.
+    confirm_current(&api.controller).await?;
     let id = BrokerId(deletion.broker_id);
     let mut client = rpc::holdings(channel_to(&api.controller, id)?);
     let request = v1::DeleteKeptLogsRequest {
         raft_group_ids: deletion.raft_group_ids.clone(),
+        revision: api.controller.image().revision,
     };
     answer_of(id, client.delete_kept_logs(request)).await?;
     Ok(Json(deletion))
