@@ -1,9 +1,8 @@
 //! Looks at the source once more after a promotion, for a producer that had only paused. Only a reversal can make the
 //! source read-only.
 //!
-//! Invariant: each partition that the source has is compared with its copy, or named as unknown.
+//! Invariant: each partition that the source has is compared with its copy, or a finding says that this is unknown.
 
-use std::collections::HashSet;
 use std::time::Duration;
 
 use chronik_kafka_client::{Metadata, TopicMetadata};
@@ -26,6 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A topic or a partition whose copy may lack records.
 struct Doubt {
+    /// Empty for the whole source.
     topic: String,
     partition: Option<PartitionIndex>,
     reason: Reason,
@@ -45,18 +45,17 @@ enum Reason {
 /// Adds what the source has beyond the switched copies to `findings`, and to the lag in `topics`.
 pub async fn add_late_records(
     switch: &Switch<'_>,
-    promoted: &[Member<'_>],
     topics: &mut [dto::MirrorTopic],
     findings: &mut Findings,
 ) {
     let image = switch.controller.image();
-    let names = switched_topics(switch, &image, promoted);
+    let names = switched_topics(switch, &image);
     let (deadline, mut poll) = (Instant::now() + TIMEOUT, POLL);
-    let mut doubts = all_unknown(&names, "the source does not answer in time");
+    let mut doubts = all_unknown("the source does not answer in time");
     while let Ok(looked) = timeout_at(deadline, look(switch, &names)).await {
         doubts = match looked {
             Ok((metadata, ends)) => compare(&switch.survey().await, switch.name, &metadata, &ends),
-            Err(status) => all_unknown(&names, status.message()),
+            Err(status) => all_unknown(status.message()),
         };
         let is_unknown = |doubt: &Doubt| matches!(doubt.reason, Reason::Unknown(_));
         if !doubts.iter().any(is_unknown) || Instant::now() >= deadline {
@@ -72,26 +71,33 @@ pub async fn add_late_records(
 }
 
 /// The switched topics for which this promotion answers: the chosen ones, and in the last stage all, since the source
-/// is given up after it. An excluded topic counts only if this request has promoted it, or names it.
-fn switched_topics<'a>(
-    switch: &Switch<'_>,
-    image: &'a ClusterImage,
-    promoted: &[Member<'_>],
-) -> Vec<&'a str> {
+/// is given up after it. An excluded topic counts only if it belongs to this stage, or the request names it.
+fn switched_topics<'a>(switch: &Switch<'_>, image: &'a ClusterImage) -> Vec<&'a str> {
     let mirror = image.mirror(switch.name).unwrap_or_default();
     let excluded = Patterns::new(&mirror.exclude_topics);
-    let promoted = HashSet::<&str>::from_iter(promoted.iter().map(|(topic, _)| &*topic.name));
+    let stage = newest_stage(&switch.members(image));
     let is_last = is_last_stage(image, switch.name, &switch.chosen);
-    let counts = |name: &str| match excluded.matches(name) {
-        true => promoted.contains(name) || switch.chosen.names(name),
+    let counts = |name: &str, epoch| match excluded.matches(name) {
+        true => stage == Some(epoch) && switch.chosen.matches(name) || switch.chosen.names(name),
         false => is_last || switch.chosen.matches(name),
     };
     members(image, switch.name)
         .into_iter()
         .filter(|(_, record)| record.state >= MirrorState::Stopping)
+        .filter(|(topic, record)| counts(&topic.name, record.epoch))
         .map(|(topic, _)| &*topic.name)
-        .filter(|name| counts(name) && !switch.copied_back.contains(*name))
+        .filter(|name| !switch.copied_back.contains(*name))
         .collect()
+}
+
+/// The epoch of the command that switched the last of these topics, so a request and its repeats get the same one.
+/// None: that command is still to come.
+fn newest_stage(chosen: &[Member<'_>]) -> Option<u64> {
+    let records = chosen.iter().map(|(_, record)| record);
+    let is_decided = records
+        .clone()
+        .all(|one| one.state >= MirrorState::Stopping);
+    records.map(|one| one.epoch).max().filter(|_| is_decided)
 }
 
 /// The source's side of these topics. A mirror that has stopped also answers for the topics that it will never copy.
@@ -109,13 +115,13 @@ async fn look(switch: &Switch<'_>, names: &[&str]) -> Result<(Metadata, Ends), S
     Ok((metadata, ends))
 }
 
-fn all_unknown(names: &[&str], cause: &str) -> Vec<Doubt> {
-    let unknown = |name: &&str| Doubt {
-        topic: (*name).to_owned(),
+/// This counts even without a switched topic to compare, because the source may have new topics.
+fn all_unknown(cause: &str) -> Vec<Doubt> {
+    vec![Doubt {
+        topic: String::new(),
         partition: None,
         reason: Reason::Unknown(cause.to_owned()),
-    };
-    names.iter().map(unknown).collect()
+    }]
 }
 
 fn compare(survey: &Survey, mirror: &str, metadata: &Metadata, ends: &Ends) -> Vec<Doubt> {

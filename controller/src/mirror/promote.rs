@@ -54,18 +54,14 @@ pub async fn promote(switch: &Switch<'_>) -> Result<dto::MirrorSwitch, Status> {
             .iter()
             .all(|(_, record)| record.state >= MirrorState::Stopping);
         if is_decided && (mirror.is_stopped || !chosen.is_empty()) {
-            return Ok(finish(switch, &[], Findings::default()).await);
+            return Ok(finish(switch, Findings::default()).await);
         }
         let source = Source::of_running(switch.controller, mirror)?;
         let attempt = timeout_at(deadline + GRACE, prepare(switch, &source, REST)).await;
         let findings = match attempt.unwrap_or_else(|_| Err(too_slow())) {
             Ok((findings, survey)) if !findings.blocks() && !switch.dry_run => {
                 match switch.decide(&survey.image).await {
-                    Ok(()) => {
-                        let mut promoted = switch.members(&survey.image);
-                        promoted.retain(|(_, record)| record.state < MirrorState::Stopping);
-                        return Ok(finish(switch, &promoted, findings).await);
-                    }
+                    Ok(()) => return Ok(finish(switch, findings).await),
                     Err(status) if status.code() == Code::Aborted => failure(&status),
                     Err(status) => return Err(status),
                 }
@@ -85,7 +81,7 @@ pub async fn promote(switch: &Switch<'_>) -> Result<dto::MirrorSwitch, Status> {
         };
         if !findings.blocks() || blocked_count >= BLOCKED_MAX || Instant::now() >= deadline {
             if switch.dry_run && !findings.blocks() {
-                return Ok(finish(switch, &[], findings).await);
+                return Ok(finish(switch, findings).await);
             }
             if switch.dry_run {
                 return Ok(dry_answer(&findings, switch.topics(&switch.survey().await)));
@@ -303,16 +299,12 @@ pub(super) fn compare(
     }
 }
 
-async fn finish(
-    switch: &Switch<'_>,
-    promoted: &[Member<'_>],
-    mut findings: Findings,
-) -> dto::MirrorSwitch {
+async fn finish(switch: &Switch<'_>, mut findings: Findings) -> dto::MirrorSwitch {
     let mut topics = match switch.dry_run {
         true => switch.topics(&switch.survey().await),
         false => switch.complete().await,
     };
-    add_late_records(switch, promoted, &mut topics, &mut findings).await;
+    add_late_records(switch, &mut topics, &mut findings).await;
     match switch.dry_run {
         true => dry_answer(&findings, topics),
         false => answer(findings, topics),

@@ -102,7 +102,7 @@ impl Failback {
             report += &format!("saved {} to {}\n", counted(count, "record"), file.display());
         }
         // Saving can take long, and a failover at the old source ends the hold.
-        let turned = clusters.turned_topics(&source).await?;
+        let turned = clusters.turned_topics(&here, &source).await?;
         for topic in &topics {
             ensure!(
                 turned.get(&topic.name).is_some_and(|state| state == "held"),
@@ -184,7 +184,8 @@ impl Failback {
             present.extend(original.map(|original| (topic, original)));
         }
         // Read last: after an earlier run, the old source may be creating its copies right now.
-        let (turned, mut topics) = (self.clusters.turned_topics(source).await?, Vec::new());
+        let turned = self.clusters.turned_topics(here, source).await?;
+        let mut topics = Vec::new();
         for (topic, original) in present {
             if turned
                 .get(&topic.name)

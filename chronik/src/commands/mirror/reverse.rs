@@ -52,7 +52,7 @@ impl Reverse {
         let switch = &self.switch;
         let (here, mirror) = switch.connect().await?;
         let (source, _) = self.connect_source(&mirror).await?;
-        let (patterns, turned) = (switch.patterns(), self.turned_topics(&source).await?);
+        let (patterns, turned) = (switch.patterns(), self.turned_topics(&here, &source).await?);
         let mut topics = self.chosen_topics(&here, &turned).await?;
         if topics
             .iter()
@@ -80,9 +80,16 @@ impl Reverse {
         let mut copied_back = BTreeSet::from_iter(copied_back.map(|(name, _)| name.clone()));
         copied_back.extend(names.iter().copied().cloned());
         // A reversal that has begun must be completed first, or its topics would take writes nowhere.
-        if !others_stay && !names.iter().any(|name| turned.contains_key(*name)) {
+        let has_begun = copying.clone().any(|one| turned.contains_key(&one.name));
+        let has_work = copying.clone().next().is_some();
+        if !others_stay && has_work && (switch.dry_run || !has_begun) {
             let checked = self.check_earlier_stages(&here, &mirror, all, &copied_back);
-            checked.await.context("nothing was reversed")?;
+            checked.await.context(match has_begun {
+                true => {
+                    "the reversal has begun; complete it by repeating the command without --dry-run"
+                }
+                false => "nothing was reversed",
+            })?;
         }
         let part = patterns.clone().filter(|_| others_stay);
         let mut reversal = NewMirrorReversal {
@@ -230,11 +237,18 @@ impl Reverse {
         Ok(topics)
     }
 
-    /// The topics that are read-only at the source, with their states there: `held` or `copying`.
+    /// The topics that the source copies from this cluster or holds for that, with their states there.
     pub(super) async fn turned_topics(
         &self,
+        here: &RestClient,
         source: &RestClient,
     ) -> anyhow::Result<BTreeMap<String, String>> {
+        let own_id = here.get::<Cluster>("/v1/cluster").await?.body.cluster_id;
+        let mirror = if_found(source.get::<Mirror>(&path(self.new_name())).await)?;
+        // In a chain of mirrors, it copies a third cluster.
+        if mirror.is_none_or(|mirror| mirror.source_cluster_id != own_id) {
+            return Ok(BTreeMap::new());
+        }
         let list = source
             .get::<MirrorTopics>(&topics_path(self.new_name(), None))
             .await;

@@ -1,9 +1,9 @@
 //! Switches that must leave nothing behind: `wait`, `reverse` and `failback`.
 
-use chronik_tests::cluster::Options;
+use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kcat::Kcat;
-use chronik_tests::mirror::sync::{commit, expect_copied_offset};
-use chronik_tests::mirror::{Application, DEADLINE, UNCOMMITTED, read};
+use chronik_tests::mirror::sync::{commit, expect_copied_offset, send};
+use chronik_tests::mirror::{Application, DEADLINE, UNCOMMITTED, quick, read};
 use chronik_tests::numbered;
 use chronik_tests::operator::Operator;
 use chronik_tests::wait::{holds, wait_for};
@@ -200,19 +200,37 @@ fn a_repeated_promotion_compares_the_partitions_that_the_source_has() {
 }
 
 #[test]
+fn a_repeated_promotion_still_answers_for_a_topic_that_was_excluded_while_it_was_copied() {
+    let (east, west) = start_pair("excluded", Options::smallest());
+    create_topic(&east, "excluded", 1);
+    create_mirror(&east, &west, "--topics *");
+    run(&west, "mirror wait standby");
+    run(&west, "mirror alter standby --exclude-topics excluded");
+    run(&west, "mirror promote standby --yes");
+    numbered::write(&east, "excluded", 0, 1);
+    for flags in ["--yes", "--dry-run", "--topics ex* --yes"] {
+        let command = format!("mirror promote standby {flags}");
+        let late = Operator::with_deadline(&west, DEADLINE).run(&command);
+        let is_named = late.stdout.contains("excluded-0");
+        assert!(!late.success && is_named, "{late:?}");
+    }
+}
+
+#[test]
 fn a_reversal_after_a_partial_failback_can_be_repeated() {
-    let (east, west) = start_pair("partly-back", Options::smallest());
-    for topic in ["failed-over", "reversed"] {
+    let (mut east, west) = start_pair("partly-back", Options::smallest());
+    for topic in ["failed-over", "excluded", "reversed"] {
         numbered::write(&east, topic, 0, 5);
     }
     create_mirror(&east, &west, "--topics *");
     run(&west, "mirror wait standby");
-    run(&west, "mirror failover standby --topics failed-over --yes");
+    let topics = "--topics failed-over,excluded";
+    run(&west, &format!("mirror failover standby {topics} --yes"));
     let reverse = format!("{} --yes", reverse(&east, &west));
     let failback = reverse.replace("mirror reverse", "mirror failback");
     let folder = west.file("saved");
-    run(&west, "mirror alter standby --exclude-topics failed-over");
-    let flags = format!("--topics failed-over --save-to {}", folder.display());
+    run(&west, "mirror alter standby --exclude-topics excluded");
+    let flags = format!("{topics} --save-to {}", folder.display());
     run(&west, &format!("{failback} {flags}"));
     run(&east, "mirror wait standby");
     for _ in 0..2 {
@@ -222,6 +240,93 @@ fn a_reversal_after_a_partial_failback_can_be_repeated() {
     numbered::write(&east, "new", 0, 1);
     let late = Operator::with_deadline(&west, DEADLINE).run(&reverse);
     assert!(!late.success && late.stdout.contains("new-0"), "{late:?}");
+    // No switched topic is left to compare, but only the source knows of its new one.
+    east.kill_9("gateway-1");
+    let unknown = Operator::with_deadline(&west, DEADLINE).run(&reverse);
+    let has_cause = unknown.stdout.contains("it is unknown whether");
+    assert!(!unknown.success && has_cause, "{unknown:?}");
+}
+
+/// The first step of `failback`, which only holds the topic, or of `reverse`.
+fn begin_at_old_source(east: &Cluster, west: &Cluster, topic: &str, hold_only: bool) {
+    let get = |cluster: &Cluster, path: &str| cluster.rest().get(path).expect("the cluster runs");
+    let reversal = json!({
+        "mirror": {"name": "standby", "source": west.kafka(), "topics": [topic]},
+        "source_cluster_id": get(west, "/v1/cluster")["cluster_id"],
+        "topic_ids": [get(east, &format!("/v1/topics/{topic}"))["topic_id"]],
+        "hold_only": hold_only,
+    });
+    send(east, "POST /v1/mirror-reversals", reversal, 200, "done");
+}
+
+#[test]
+fn a_reversal_is_refused_while_an_interrupted_failback_has_not_saved_its_records() {
+    let (east, west) = start_pair("unsaved", Options::smallest());
+    create_topic(&east, "failed-over", 1);
+    create_mirror(&east, &west, "--topics *");
+    run(&west, "mirror wait standby");
+    run(&west, "mirror failover standby --topics failed-over --yes");
+    numbered::write(&east, "failed-over", 0, 3);
+    numbered::write(&west, "failed-over", 100, 10);
+    begin_at_old_source(&east, &west, "failed-over", true);
+    let reverse = format!("{} --yes", reverse(&east, &west));
+    Operator::with_deadline(&west, DEADLINE).assert_fails(&reverse, "nothing was reversed");
+    assert_eq!(numbered::read(&east, "failed-over"), [0, 1, 2]);
+    numbered::write(&east, "orders", 0, 1);
+}
+
+#[test]
+fn an_interrupted_reversal_is_completed_before_it_fails_for_an_earlier_stage() {
+    let (east, west) = start_pair("interrupted", Options::smallest());
+    create_topic(&east, "promoted", 1);
+    create_mirror(&east, &west, "--topics *");
+    run(&west, "mirror wait standby");
+    run(&west, "mirror promote standby --topics promoted --yes");
+    begin_at_old_source(&east, &west, "orders", false);
+    numbered::write(&east, "promoted", 0, 3);
+    let (operator, line) = (
+        Operator::with_deadline(&west, DEADLINE),
+        reverse(&east, &west),
+    );
+    operator.assert_fails(&format!("{line} --dry-run"), "the reversal has begun");
+    let late = operator.run(&format!("{line} --yes"));
+    let is_named = late.stdout.contains("promoted-0");
+    assert!(!late.success && is_named, "{late:?}");
+    numbered::write(&west, "orders", 0, 1);
+    run(&east, "mirror alter standby --exclude-topics promoted");
+    assert_catches_up(&west, &east);
+}
+
+#[test]
+fn a_finished_reversal_does_not_spare_the_last_one_its_check_of_earlier_stages() {
+    let (east, west) = start_pair("finished", Options::smallest());
+    for topic in ["promoted", "reversed"] {
+        create_topic(&east, topic, 1);
+    }
+    create_mirror(&east, &west, "--topics *");
+    run(&west, "mirror wait standby");
+    run(&west, "mirror promote standby --topics promoted --yes");
+    let line = reverse(&east, &west);
+    run(&west, &format!("{line} --topics reversed --yes"));
+    numbered::write(&east, "promoted", 0, 1);
+    for mode in ["--dry-run", "--yes"] {
+        Operator::with_deadline(&west, DEADLINE)
+            .assert_fails(&format!("{line} {mode}"), "nothing was reversed");
+    }
+    numbered::write(&east, "orders", 0, 1);
+}
+
+#[test]
+fn a_mirror_of_a_third_cluster_does_not_count_as_a_reversal() {
+    let (north, east) = start_pair("chain", Options::smallest());
+    let west = north.start_another("chain-end", quick(Options::smallest()));
+    for (source, copy) in [(&north, &east), (&east, &west)] {
+        create_mirror(source, copy, "--topics *");
+        run(copy, "mirror wait standby");
+    }
+    run(&west, "mirror failover standby --yes");
+    let line = format!("{} --yes", reverse(&east, &west));
+    Operator::with_deadline(&west, DEADLINE).assert_fails(&line, "none of these topics");
 }
 
 #[test]
@@ -260,7 +365,7 @@ fn the_last_stage_fails_if_the_source_of_an_earlier_one_has_grown() {
 }
 
 #[test]
-fn a_repeated_reversal_tells_a_grown_original_from_a_copy() {
+fn a_repeated_reversal_distinguishes_a_grown_original_from_a_copy() {
     let (east, west) = start_pair("grown", Options::smallest());
     create_topic(&east, "promoted", 1);
     create_mirror(&east, &west, "--topics *");
