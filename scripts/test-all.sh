@@ -80,7 +80,7 @@ if is_chosen "$container" "$long" "$checker"; then
 fi
 part "$container" check tests/container/run.sh
 if is_chosen "$long"; then
-    stage "build for packages" check scripts/build.sh
+    [ -n "${CHRONIK_PROGRAM:-}" ] || stage "build for packages" check scripts/build.sh
     # The broken broker is a separate binary; nothing of it is in the product.
     stage "broken broker" check cargo build --release --locked -p chronik -p chronik-broker \
         --features chronik-broker/sabotage --bin chronik-broker-sabotaged
