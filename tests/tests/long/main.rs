@@ -8,6 +8,7 @@ mod benchmark;
 mod broken_build;
 mod bucket;
 mod catch_up;
+mod client_logins;
 mod cloned_broker;
 mod combined;
 mod compaction;

@@ -3,7 +3,6 @@
 mod certs;
 mod commands;
 mod every_api;
-mod libraries;
 mod listeners;
 mod local_cluster;
 mod metadata;
