@@ -14,7 +14,6 @@ fn clients_see_a_consistent_log_whatever_fails() {
     options
         .families
         .retain(|family| *family != Family::Overload);
-    options.workloads.retain(|name| name != "flood");
     options.shape.has_least_memory = false;
     // The usual rate is itself an overload for the `dev` build on two cores.
     options.rate = 20;
