@@ -229,9 +229,7 @@ async fn a_leader_steps_down_with_a_proposal_in_flight() {
     let mut cluster = Cluster::start(3, 2).await;
     cluster.ack(0, value("a")).await;
     cluster.wait_for_followers(0).await;
-    for n in [1, 2] {
-        cluster.router.cut(cluster.nodes[n].id);
-    }
+    cluster.router.cut(cluster.nodes[0].id);
     let leader = cluster.replica(0).clone();
     let deadline = Instant::now() + LIMIT;
     let item = item(value("b"), Acks::All, deadline);
@@ -260,9 +258,12 @@ async fn a_leader_steps_down_with_a_proposal_in_flight() {
     );
     let refused = cluster.produce(0, value("c"), Acks::All, LIMIT).await;
     assert!(matches!(refused, Err(AppendError::NotLeader { .. })));
-    cluster.router.heal();
+    // A replication task can outlive its instance. If its last request reached one follower, only that follower could
+    // win, so the old leader stays cut off until the election is over.
     cluster.elect(1).await;
+    cluster.router.heal();
     cluster.ack(1, value("d")).await;
+    cluster.wait_for_watermark(0, 2).await;
     cluster.stop_all().await;
 }
 
