@@ -14,6 +14,7 @@ mod validation;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use chronik_service::config::{TelemetryConfig, main_settings_help, settings_help};
 use chronik_service::memory::{MIB, Needs};
@@ -157,6 +158,14 @@ settings! {
         fetched_max_bytes: Option<usize> = None, at_least 1;
         /// How long a stopping gateway waits for open requests.
         drain_timeout_ms: u64 = 5_000;
+    }
+}
+
+impl Limits {
+    /// How long a stopping gateway waits for a new connection's login, and for its first request after ApiVersions.
+    /// Some clients take an earlier close for a wrong password, or for missing TLS or SASL.
+    pub(crate) fn drain_grace(&self) -> Duration {
+        Duration::from_millis(self.drain_timeout_ms) / 5
     }
 }
 

@@ -26,7 +26,7 @@ use chronik_tls::Stream;
 use futures::future::{BoxFuture, OptionFuture, lazy, poll_immediate};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::yield_now;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::policy::Policy;
@@ -167,6 +167,7 @@ impl Connection {
             idle,
             stuck_offsets: StuckOffsets::default(),
             drain,
+            drain_grace: limits.drain_grace(),
         };
         let closed = self.write.until_closed();
         let writer = Writer {
@@ -242,6 +243,8 @@ struct Reader {
     idle: Duration,
     stuck_offsets: StuckOffsets,
     drain: CancellationToken,
+    /// Zero from the first request other than ApiVersions on.
+    drain_grace: Duration,
 }
 
 impl Reader {
@@ -281,7 +284,7 @@ impl Reader {
             let patience = self.stuck_offsets.patience().unwrap_or(self.idle);
             let next = tokio::select! {
                 next = timeout(patience, self.frames.next_or_pause()) => next,
-                () = self.drain.cancelled() => return Err(End::Drain),
+                () = until_drained(&self.drain, self.drain_grace) => return Err(End::Drain),
                 () = self.producing.end().cancelled() => return Err(End::OutOfOrder),
             };
             match next {
@@ -318,6 +321,9 @@ impl Reader {
         has_room.store(false, Ordering::Relaxed);
         let (header, body) = RequestHeader::decode(frame)?;
         let api = Api::from_key(header.api_key).ok_or(Malformed::UnknownApi(header.api_key))?;
+        if api != Api::ApiVersions {
+            self.drain_grace = Duration::ZERO;
+        }
         // Other requests, such as JoinGroup, may wait for those that still need memory.
         memory.room = room.filter(|_| api == Api::Produce && memory.of_gateway.is_none());
         if does_harm_late(api) && self.frames.is_abandoned().await {
@@ -481,6 +487,14 @@ impl Reader {
             of_gateway: of_gateway.map_err(closed)?,
             room: None,
         })
+    }
+}
+
+/// Completes `grace` after the gateway has begun to stop.
+pub async fn until_drained(drain: &CancellationToken, grace: Duration) {
+    drain.cancelled().await;
+    if !grace.is_zero() {
+        sleep(grace).await;
     }
 }
 

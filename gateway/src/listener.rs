@@ -30,7 +30,7 @@ use crate::addresses::Form;
 use crate::config::policy::{Policies, Policy};
 use crate::config::{AclMode, Config};
 use crate::connection::attempt::Attempt;
-use crate::connection::{Connection, End};
+use crate::connection::{Connection, End, until_drained};
 use crate::quotas;
 use crate::seats::Home;
 use crate::services::{Origin, Services};
@@ -41,8 +41,6 @@ pub use broker_ports::BrokerPorts;
 
 /// What a socket holds beyond the bytes that are in the network.
 const UNSENT_BYTES_MAX: u32 = 128 * 1024;
-/// A stopping gateway lets logins go on for this long: some clients report a close during one as a wrong password.
-const LOGIN_DRAIN: Duration = Duration::from_secs(1);
 
 /// A bound socket, and the endpoint that clients use for its listener.
 pub struct Listener {
@@ -245,10 +243,7 @@ impl Connections {
         // Otherwise the socket takes bytes in steps of over 1 MB, and a slow consumer looks stuck.
         chronik_os::limit_unsent(socket.as_fd(), UNSENT_BYTES_MAX)?;
         let (mut place, evicted) = self.pending.enter(arrival.client.ip());
-        let drained = async {
-            self.drain.cancelled().await;
-            sleep(LOGIN_DRAIN).await;
-        };
+        let drained = until_drained(&self.drain, self.services.config.limits.drain_grace());
         tokio::select! {
             biased;
             admitted = self.admit(socket, arrival, &mut place) => admitted,

@@ -71,6 +71,29 @@ async fn a_stopping_gateway_answers_the_requests_that_it_has_read() {
 }
 
 #[tokio::test]
+async fn a_stopping_gateway_answers_the_first_request_of_a_new_connection() {
+    let cluster = Cluster::start_with(1, |config| config.limits.drain_timeout_ms = 600_000).await;
+    let versions = k::ApiVersionsRequest::default();
+    // Connections are accepted in order, so an answer on a later one proves that the first was accepted.
+    let mut silent = cluster.client(0).await;
+    let mut negotiated = cluster.client(0).await;
+    negotiated.call(&versions, 0).await;
+    let mut established = cluster.client(0).await;
+    established.call(&all_topics(), 1).await;
+    let stopping = tokio::spawn(cluster.gateway.shut_down());
+    assert_eq!(established.frame().await, None);
+    assert_eq!(silent.call(&versions, 0).await.error_code, 0);
+    for client in [&mut silent, &mut negotiated] {
+        assert!(!client.call(&all_topics(), 1).await.topics.is_empty());
+        assert_eq!(client.frame().await, None);
+    }
+    timeout(Duration::from_secs(20), stopping)
+        .await
+        .unwrap()
+        .unwrap();
+}
+
+#[tokio::test]
 async fn the_drain_deadline_ends_connections_that_wait_for_a_broker() {
     let cluster = Cluster::start_with(1, |config| config.limits.drain_timeout_ms = 100).await;
     cluster.brokers[0].set_mode(ProduceMode::Hold);
