@@ -220,6 +220,13 @@ pub fn wait_for_upload(tiered: &Tiered, topic: &str, end: u64) {
     });
 }
 
+pub fn wait_for_no_objects(tiered: &Tiered, prefix: &str) {
+    wait_for("the topic's objects to be deleted", DEADLINE, || {
+        let keys = tiered.s3.keys(prefix);
+        holds(keys.is_empty(), keys.join(", "))
+    });
+}
+
 pub fn delete_records(tiered: &Tiered, topic: &str, offset: u64) {
     let file = tiered.cluster.file("delete.json");
     let wanted =

@@ -45,7 +45,7 @@ use plan::Sabotage;
 use trace::LogLines;
 
 /// Seeds of `make test`. `make test-all` runs more.
-const SEEDS: Range<u64> = 0..6;
+const SEEDS: Range<u64> = 0..4;
 /// A test that needs a certain event tries these until one has it. Any change of timing gives each seed another run, so
 /// the event must be so common that some of them always do.
 const SEARCHED_SEEDS: Range<u64> = 0..100;

@@ -43,7 +43,6 @@ mod checker;
 mod controller_disk;
 mod controllers_down;
 mod coordinators;
-mod copies;
 mod damage;
 mod durability;
 mod failover;

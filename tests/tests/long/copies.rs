@@ -1,5 +1,7 @@
 //! A copy of segment files reads from all replicas, and continues when either side is killed half-way.
 
+mod behind;
+
 use std::time::Duration;
 
 use chronik_tests::cluster::{BROKERS, Cluster};

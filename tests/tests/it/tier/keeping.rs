@@ -1,11 +1,9 @@
 //! What stays in the bucket after an operator's slips, and what leaves it on request.
 
-mod compacted;
-
 use std::process::Command;
 
 use chronik_tests::bin_dir;
-use chronik_tests::tiered::wait_for_upload;
+use chronik_tests::tiered::{wait_for_no_objects, wait_for_upload};
 use chronik_tests::tools::run_ok;
 
 use super::*;
@@ -82,11 +80,4 @@ fn records_go_on_waiting_through_a_restart_of_all_brokers() {
         tiered.cluster.wait_until_ready(broker, DEADLINE);
     }
     tiered.stop();
-}
-
-fn wait_for_no_objects(tiered: &Tiered, prefix: &str) {
-    wait_for("the topic's objects to be deleted", DEADLINE, || {
-        let keys = tiered.s3.keys(prefix);
-        holds(keys.is_empty(), keys.join(", "))
-    });
 }

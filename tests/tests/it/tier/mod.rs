@@ -8,11 +8,9 @@ mod metrics;
 mod reading;
 mod recovery;
 mod retention;
-mod runbooks;
 mod servers;
 
-use chronik_tests::cluster::{BROKERS, Cluster, Options};
-use chronik_tests::kcat::Kcat;
+use chronik_tests::cluster::BROKERS;
 use chronik_tests::numbered::{read, write};
 use chronik_tests::operator::Operator;
 use chronik_tests::s3::{self, Platform, bucket_setting};

@@ -1,9 +1,11 @@
 //! The slowest tests of the tier: crash loops, repairs and restores. `it/tier` has the others. `make test-buckets` runs
 //! them against emulators of Google Cloud Storage and Azure Blob Storage.
 
+mod compacted;
 mod crashes;
 mod manifests;
 mod recovery;
+mod restores;
 mod runbooks;
 mod uploads;
 

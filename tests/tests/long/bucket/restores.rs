@@ -1,4 +1,4 @@
-//! The runbooks of docs/recover.md, on small clusters that share a bucket.
+//! The runbooks of docs/recover.md for bad manifests, and for a topic that moves to another cluster.
 
 use chronik_tests::s3::relay::error;
 use chronik_tests::tiered::runbooks::{

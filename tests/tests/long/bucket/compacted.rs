@@ -1,7 +1,8 @@
 //! Compacted topics are backed up without any config, and come back at their offsets.
 
+use chronik_tests::cluster::{BROKERS, Cluster};
 use chronik_tests::s3::relay::error;
-use chronik_tests::tiered::delete_records;
+use chronik_tests::tiered::{delete_records, wait_for_no_objects, wait_for_upload};
 
 use super::*;
 
