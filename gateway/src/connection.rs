@@ -490,7 +490,7 @@ impl Reader {
     }
 }
 
-/// Completes `grace` after the gateway has begun to stop.
+/// Waits until the gateway stops, and then for `grace`.
 pub async fn until_drained(drain: &CancellationToken, grace: Duration) {
     drain.cancelled().await;
     if !grace.is_zero() {
