@@ -73,7 +73,7 @@ const TESTS: [(&str, &[&str]); 6] = [
             "tests/tests/it/records/writing.rs",
             "tests/tests/it/security/listeners.rs",
             "tests/tests/it/security/services.rs",
-            "tests/tests/it/tier/keeping/compacted.rs",
+            "tests/tests/long/bucket/compacted.rs",
             "tests/tests/long/copies.rs",
         ],
     ),
