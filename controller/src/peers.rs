@@ -11,6 +11,7 @@ use chronik_client::rpc::{self, Channel, OwnCluster};
 use chronik_types::cluster_image::{ClusterImage, Controller as Addresses};
 use chronik_types::cluster_level::ClusterLevel;
 use chronik_types::id::ControllerId;
+use chronik_types::members::MemberId;
 use parking_lot::Mutex;
 
 use crate::config::{Config, ControllerAddress};
@@ -152,6 +153,13 @@ impl Peers {
             return self.directory.own_ip;
         }
         self.cluster().names().announced(&addresses.rpc_address)
+    }
+
+    /// Whether this controller has `rpc-advertised-ip`, and the leader has yet to record it.
+    pub fn has_unrecorded_ip(&self) -> bool {
+        let (own, ip) = (self.own().controller_id, self.directory.own_ip);
+        let announcement = self.image().announcement(MemberId::Controller(own), ip);
+        ip.is_some() && announcement.is_some()
     }
 
     /// Notes the addresses from a greeting. Those of a member are replaced only if the news `is_reliable`.

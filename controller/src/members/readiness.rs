@@ -10,7 +10,6 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use chronik_service::http::{self, Health, ServedMetrics};
-use chronik_types::members::MemberId;
 use futures::future::join_all;
 use tokio::sync::watch;
 use tower::ServiceExt;
@@ -127,10 +126,6 @@ fn own_obstacle(
         *controller.role().borrow(),
         founding.borrow(),
     );
-    let (config, own) = (
-        controller.config(),
-        MemberId::Controller(controller.peers().own().controller_id),
-    );
     let why = if node.presence().is_outside() {
         NO_MEMBER
     } else if let Some(why) = &*founding {
@@ -143,12 +138,7 @@ fn own_obstacle(
         || controller.image().cluster_id.is_empty()
     {
         "this controller has not caught up with the leader yet"
-    } else if config.rpc_advertised_ip.is_some()
-        && controller
-            .image()
-            .announcement(own, config.rpc_advertised_ip)
-            .is_some()
-    {
+    } else if controller.peers().has_unrecorded_ip() {
         "the leader has not recorded rpc-advertised-ip for this controller's address yet"
     } else if *controller.security().first_admin.is_pending.borrow() {
         "the first administrator is not stored yet"

@@ -109,6 +109,9 @@ impl RaftNode {
                 if !presence.is_outside() {
                     refusal = self.ask_to_join(node_id, &round).await;
                 }
+            } else if self.peers().has_unrecorded_ip() {
+                // The leader may have reached this controller by its name, before any greeting got through.
+                self.greet_all().await;
             }
             let waits = !presence.is_outside() && !self.voters().contains(&node_id);
             if waits
