@@ -1,5 +1,6 @@
 //! A controller to which nothing can connect, while its own connections work.
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use chronik_controller::controller::Role;
@@ -90,4 +91,33 @@ async fn a_restarted_controller_is_ready_once_it_is_reached_and_has_caught_up() 
     switches[index].send_replace(true);
     until_readiness_says(&group, index, "200 OK").await;
     assert!(group.controller(index).image().is_live(BrokerId(1)));
+}
+
+#[tokio::test]
+async fn a_controller_announces_its_new_ip_although_the_leader_has_reached_it_first() {
+    let (mut group, switches) = behind_proxies().await;
+    group.session_timeout_ms = 60_000;
+    group.restart_all().await;
+    let leader = group.leader().await;
+    let index = group.follower_of(leader);
+    let mut config = group.config(index);
+    config.rpc_advertised_ip = Some(Ipv4Addr::LOCALHOST.into());
+    for one in 0..3 {
+        until_readiness_says(&group, one, "200 OK").await;
+        group.addresses[one].rpc_address = group.controller(one).config().rpc_listen.to_string();
+    }
+    // A leader that hears a broker does not greet the others. This broker bypasses the proxy.
+    let mut broker = FakeBroker::register(&group, leader, 1).await;
+    let restart = async {
+        group.kill(index).await;
+        switches[leader].send_replace(false);
+        group.restart_with(index, config).await;
+        until_readiness_says(&group, index, "has not recorded rpc-advertised-ip").await;
+        switches[leader].send_replace(true);
+        until_readiness_says(&group, index, "200 OK").await;
+    };
+    tokio::select! {
+        () = broker.live(Duration::from_millis(100)) => unreachable!(),
+        () = restart => {}
+    }
 }
