@@ -113,12 +113,16 @@ fn choose(routes: &[Route], round: usize, now: Instant) -> (Vec<Asked>, Vec<Fetc
             return None;
         }
         let (entry, end) = led.copying().filter(|_| !led.is_busy())?;
-        let progress = led.progress.lock();
+        let mut progress = led.progress.lock();
         let skip_to = progress.skip_to.filter(|start| *start > end);
         // Records that either log has deleted cannot be compared, and are not served any longer.
         let start = led.replica.log_start_offset();
         let start = start.max(progress.skip_to.unwrap_or(start));
         let must_verify = progress.verified_in != Some(*leader_epoch) && start < end;
+        if must_verify {
+            // A comparison with an earlier leader of the source must not allow a promotion.
+            progress.verified_in = None;
+        }
         let looks_back = must_verify && !progress.is_source_short;
         let mut first_open = None;
         if looks_back && entry.phase.fetches() && progress.unmounted_in != Some(*leader_epoch) {

@@ -155,6 +155,12 @@ impl Led {
                     }
                 } else if goal.is_met_by(entry) {
                     break;
+                } else if let Some(entry) = entry.filter(|entry| {
+                    entry.phase == MirrorPhase::Stopped && goal.state >= MirrorState::Stopping
+                }) {
+                    // Restored controllers repeat a switch. What was written here since must not count as copied.
+                    let epoch = goal.epoch;
+                    MirrorEntry { epoch, ..entry }
                 } else if !is_copy
                     && goal.state == MirrorState::Copying
                     && !replica.open_transactions().is_empty()

@@ -60,6 +60,10 @@ async fn a_truncated_or_broken_partition_fails_alone_and_stays_failed() {
     test.set_state(MirrorState::Stopping);
     test.reaches(0, MirrorPhase::Stopped).await;
     assert_eq!(test.produce(value("local")).await, PartitionError::None);
+    // Restored controllers repeat the switch.
+    test.set_state(MirrorState::Stopping);
+    let stopped = test.reaches(0, MirrorPhase::Stopped).await;
+    assert_eq!((stopped.copied_end_offset, stopped.high_watermark), (2, 3));
     test.cluster.end();
 }
 
@@ -144,6 +148,24 @@ async fn an_outage_fails_only_the_partition_whose_tombstones_may_be_gone() {
     test.set_state(MirrorState::Copying);
     test.fails(0, "delete.retention.ms").await;
     assert_eq!(test.contents(0, 0).await, copied);
+    test.cluster.end();
+}
+
+#[tokio::test]
+async fn a_copy_is_unverified_until_it_is_compared_with_the_sources_new_leader() {
+    let test = Test::start(2, &[1]).await;
+    copy_two(&test, 2).await;
+    // No fetch of this partition fails, but its answers have no batch to compare.
+    let batches = test.log(0, |log| {
+        log.epoch += 1;
+        std::mem::take(&mut log.batches)
+    });
+    // The other partition's error makes the mirror read the metadata again.
+    test.log(1, |log| *log = Log::default());
+    test.reports(0, "unverified", &|one| one.is_unverified)
+        .await;
+    test.log(0, |log| log.batches = batches);
+    test.reports(0, "verified", &|one| !one.is_unverified).await;
     test.cluster.end();
 }
 
