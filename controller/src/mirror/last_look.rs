@@ -17,11 +17,13 @@ use super::findings::Findings;
 use super::findings::Severity::Warning;
 use super::patterns::Patterns;
 use super::source::{Ends, Source};
-use super::stop::{POLL, Switch, is_last_stage};
+use super::stop::{POLL, Switch, is_last_stage, keep_judged};
 use super::survey::Survey;
 use super::{Member, find, member, members};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+const SHRUNK: &str = "it has lost records that were copied, and may have others at their offsets, which \
+                      `chronik mirror failback` saves";
 
 /// A topic or a partition whose copy may lack records.
 struct Doubt {
@@ -100,17 +102,19 @@ fn newest_stage(chosen: &[Member<'_>]) -> Option<u64> {
     records.map(|one| one.epoch).max().filter(|_| is_decided)
 }
 
-/// The source's side of these topics. A mirror that has stopped also answers for the topics that it will never copy.
+/// The source's side of these topics, and of those without a copy for which the switch answers.
 async fn look(switch: &Switch<'_>, names: &[&str]) -> Result<(Metadata, Ends), Status> {
     let image = switch.controller.image();
     let source = Source::of_running(switch.controller, find(&image, switch.name)?)?;
     let mut metadata = source.metadata(Some(names)).await?;
     metadata.topics.retain(|topic| !topic.is_missing());
-    if source.mirror.is_stopped {
-        let mut never_copied = source.followed(&image).await?.topics;
-        never_copied.retain(|topic| !switch.copied_back.contains(&topic.name));
-        metadata.topics.extend(never_copied);
-    }
+    let mut uncopied = source.followed(&image).await?;
+    keep_judged(&image, switch.name, &switch.chosen, &mut uncopied);
+    uncopied.topics.retain(|topic| {
+        member(&image, switch.name, &topic.name).is_none()
+            && !switch.copied_back.contains(&topic.name)
+    });
+    metadata.topics.extend(uncopied.topics);
     let ends = source.ends(&metadata).await;
     Ok((metadata, ends))
 }
@@ -166,6 +170,12 @@ fn compare_partition(
         .is_some_and(|(_, record)| record.source_topic_id == there.topic_id);
     let (copied_end, may_be_ours) = match local.partition(index) {
         Some(partition) if is_copy => match survey.report(partition) {
+            // A log that was only held for a reversal has never heard from the source, and reports its own end.
+            Some(report)
+                if source_end < report.copied_end_offset && report.source_end_offset.is_some() =>
+            {
+                return unknown(SHRUNK);
+            }
             Some(report) => (
                 report.copied_end_offset,
                 source_end <= report.high_watermark,

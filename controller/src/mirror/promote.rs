@@ -19,9 +19,8 @@ use super::findings::Findings;
 use super::findings::Severity::{Blocker, Delay, Warning};
 use super::groups::Purpose;
 use super::last_look::add_late_records;
-use super::patterns::Patterns;
 use super::source::{Ends, Source};
-use super::stop::{GROUP_AHEAD, HELD, Switch, add_unfinalized, answer, dry_answer, is_last_stage};
+use super::stop::{GROUP_AHEAD, HELD, Switch, add_unfinalized, answer, dry_answer, keep_judged};
 use super::survey::{Survey, partition_name};
 use super::sync::{failure, follow};
 use super::{Member, find, groups, member};
@@ -183,20 +182,6 @@ async fn look(switch: &Switch<'_>, source: &Source) -> Result<(Metadata, Ends), 
     keep_judged(&image, switch.name, &switch.chosen, &mut metadata);
     let ends = source.ends(&metadata).await;
     Ok((metadata, ends))
-}
-
-/// A mirror stops with its last topic, and copies no new one after that. So that switch also answers for all
-/// topics without a copy, be they new or blocked.
-pub(super) fn keep_judged(
-    image: &ClusterImage,
-    mirror: &str,
-    chosen: &Patterns,
-    metadata: &mut Metadata,
-) {
-    let is_last = is_last_stage(image, mirror, chosen);
-    metadata.topics.retain(|topic| {
-        chosen.matches(&topic.name) || (is_last && member(image, mirror, &topic.name).is_none())
-    });
 }
 
 /// Names the topics of the source that have no copy yet, or one with fewer partitions.

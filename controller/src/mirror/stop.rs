@@ -6,6 +6,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use chronik_kafka_client::Metadata;
 use chronik_proto::v1::MirrorPhase;
 use chronik_rest_types as dto;
 use chronik_types::backoff::Backoff;
@@ -242,6 +243,20 @@ pub(super) fn is_last_stage(image: &ClusterImage, mirror: &str, chosen: &Pattern
     members(image, mirror)
         .iter()
         .all(|(topic, record)| record.state >= MirrorState::Stopping || chosen.matches(&topic.name))
+}
+
+/// A mirror stops with its last topic, and copies no new one after that. So that switch also answers for all
+/// topics without a copy, be they new or blocked.
+pub(super) fn keep_judged(
+    image: &ClusterImage,
+    mirror: &str,
+    chosen: &Patterns,
+    metadata: &mut Metadata,
+) {
+    let is_last = is_last_stage(image, mirror, chosen);
+    metadata.topics.retain(|topic| {
+        chosen.matches(&topic.name) || (is_last && member(image, mirror, &topic.name).is_none())
+    });
 }
 
 /// The mirror stops with its last topic.

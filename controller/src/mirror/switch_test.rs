@@ -44,7 +44,7 @@ fn a_switch_waits_for_new_topics_and_partitions_and_the_last_one_for_all_of_them
     ] {
         let mut metadata = source(&[("t1", 1), ("t2", 2), ("t3", 1)]);
         let mut findings = Findings::default();
-        promote::keep_judged(&image, NAME, &Patterns::new(&list(chosen)), &mut metadata);
+        stop::keep_judged(&image, NAME, &Patterns::new(&list(chosen)), &mut metadata);
         promote::add_missing(&image, NAME, &metadata, &mut findings);
         assert_eq!(subjects(&findings), expected, "{chosen}");
         assert_eq!(findings.blocks(), !expected.is_empty());

@@ -200,6 +200,24 @@ fn a_repeated_promotion_compares_the_partitions_that_the_source_has() {
 }
 
 #[test]
+fn a_repeated_stage_fails_for_a_chosen_topic_without_a_copy() {
+    let (east, west) = start_pair("uncopied", Options::smallest());
+    create_topic(&east, "first-1", 1);
+    create_mirror(&east, &west, "--topics *");
+    run(&west, "mirror wait standby");
+    run(&west, "mirror promote standby --topics first* --yes");
+    create_topic(&west, "first-2", 1);
+    numbered::write(&east, "first-2", 0, 1);
+    for mode in ["--dry-run", "--yes"] {
+        let command = format!("mirror promote standby --topics first* {mode}");
+        let late = Operator::with_deadline(&west, DEADLINE).run(&command);
+        let is_named = late.stdout.contains("first-2-0");
+        assert!(!late.success && is_named, "{late:?}");
+    }
+    run(&west, "mirror promote standby --topics first-1 --yes");
+}
+
+#[test]
 fn a_repeated_promotion_still_answers_for_a_topic_that_was_excluded_while_it_was_copied() {
     let (east, west) = start_pair("excluded", Options::smallest());
     create_topic(&east, "excluded", 1);
@@ -273,6 +291,24 @@ fn a_reversal_is_refused_while_an_interrupted_failback_has_not_saved_its_records
     Operator::with_deadline(&west, DEADLINE).assert_fails(&reverse, "nothing was reversed");
     assert_eq!(numbered::read(&east, "failed-over"), [0, 1, 2]);
     numbered::write(&east, "orders", 0, 1);
+}
+
+#[test]
+fn a_failback_that_was_given_up_does_not_report_records_as_lost() {
+    let (east, west) = start_pair("given-up", Options::smallest());
+    numbered::write(&east, "orders", 0, 1);
+    create_mirror(&east, &west, "--topics *");
+    run(&west, "mirror wait standby");
+    run(&west, "mirror failover standby --yes");
+    numbered::write(&east, "orders", 1, 3);
+    begin_at_old_source(&east, &west, "orders", true);
+    run(&east, "mirror failover standby --yes");
+    let output = Operator::with_deadline(&east, DEADLINE).run("mirror promote standby --dry-run");
+    let is_shown = output.stdout.contains("orders");
+    assert!(
+        is_shown && !output.stdout.contains("has lost"),
+        "{output:?}"
+    );
 }
 
 #[test]

@@ -166,4 +166,11 @@ fn a_source_that_is_reset_to_old_disks_takes_nothing_back() {
     wait_until_shown(&west, "mirror describe standby", "failed: ");
     assert_eq!(numbered::read(&west, "orders"), Vec::from_iter(0..6));
     west.expect_metrics("broker", "mirror_failed_partitions = 1");
+
+    // Only the source has this record, although its log is shorter than the copy.
+    numbered::write(&east, "orders", 100, 1);
+    run(&west, "mirror failover standby --topics orders --yes");
+    let unknown = Operator::of(&west).run("mirror promote standby --yes");
+    let has_cause = unknown.stdout.contains("it has lost records");
+    assert!(!unknown.success && has_cause, "{unknown:?}");
 }
