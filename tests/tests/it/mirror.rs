@@ -1,118 +1,180 @@
-//! The commands of docs/migrate.md move a live Apache Kafka. `make test-mirror` has the other tests of mirrors.
-
-mod sync;
-
-use std::collections::BTreeMap;
+//! What the controllers do for a mirror: they follow topics, configs and group offsets until a switch, and no longer.
 
 use chronik_tests::cluster::{Cluster, Options};
-use chronik_tests::guide::Guide;
-use chronik_tests::kafka_tools::{KafkaTools, TOPICS};
-use chronik_tests::mirror::{
-    Application, COMMITTED, DEADLINE, Log, UNCOMMITTED, assert_group_continues, assert_same,
-    assert_takes_transactions, assert_within, kcat, quick, read, start_kafka,
+use chronik_tests::mirror::sync::{
+    MIRROR, commit, expect_copied_offset, mirror_of, quick, send, shows, write,
 };
-use chronik_tests::operator::Operator;
-use chronik_tests::tools::words;
-use chronik_tests::wait::{holds, wait_quietly_for};
+use chronik_tests::ports::Ports;
+use serde_json::json;
 
-const ORDERS: &str = "--create --topic orders --partitions 3";
-const PRICES: &str = "--create --topic prices --config cleanup.policy=compact --config segment.ms=200 \
-                      --config min.cleanable.dirty.ratio=0.01";
-
-fn is_compacted(log: &Log) -> bool {
-    log.keys().next().is_some_and(|(_, offset)| *offset > 0)
-}
-
-fn newest_by_key(log: &Log) -> BTreeMap<&str, &str> {
-    log.values()
-        .filter_map(|record| record.split_once('|'))
-        .collect()
-}
-
-fn has_aborted(log: &Log) -> bool {
-    log.values().any(|record| record.contains("aborted"))
-}
-
-fn expect_mirror_mark(cluster: &Cluster, is_marked: bool) {
-    for line in ["topic list", "topic describe orders", "topic stats orders"] {
-        wait_quietly_for(&format!("the mark in `{line}`"), DEADLINE, || {
-            let shown = Operator::of(cluster).run(line).stdout;
-            let is_right = shown.contains("orders") && shown.contains("mirror:kafka") == is_marked;
-            holds(is_right, shown)
-        });
-    }
-}
-
-/// Kafka goes on compacting, so the copy also has records that Kafka has removed since.
-fn assert_same_prices(old: &str, new: &str) {
-    let both = |isolation| [old, new].map(|cluster| read(&kcat(cluster, "prices"), isolation));
-    let [original, copy] = both(UNCOMMITTED);
-    assert_within(&original, &copy);
-    let [original, copy] = both(COMMITTED);
-    assert_within(&original, &copy);
-    assert_eq!(newest_by_key(&original), newest_by_key(&copy));
-    assert!(is_compacted(&copy) && !has_aborted(&copy), "{copy:?}");
-}
+const CONFIGS: &str = "PATCH /v1/topics/t/configs";
+const GROW: &str = "POST /v1/topics/t/partitions";
+const FAIL_OVER: &str = "POST /v1/mirrors/east/failover";
 
 #[test]
-fn the_guide_moves_transactions_a_compacted_topic_and_a_group_from_apache_kafka() {
-    let cluster = Cluster::start_with("migrate", quick(Options::smallest()));
-    let kafka = start_kafka("migrate", &[]);
-    let (old, new) = (kafka.bootstrap(), cluster.bootstrap());
-    let tools = KafkaTools::start_at(&cluster, &old);
-    for topic in [ORDERS, PRICES] {
-        tools.ok(TOPICS, &words(topic));
+fn a_mirror_follows_its_source_until_the_switch() {
+    let source = Cluster::start_with("sync-source", quick(Options::smallest()));
+    let here = source.start_another("sync-copy", quick(Options::smallest()));
+    for (cluster, topic) in [(&source, "t"), (&source, "taken"), (&here, "taken")] {
+        cluster
+            .rest()
+            .create_topic(topic, 1, 1, json!({"retention.ms": "777777777"}));
     }
-    let mut writer = Application::start(&cluster, &["write", &old, "orders", "prices"]);
-    let reader = Application::start(&cluster, &["read", &old, "orders", "billing"]);
-    writer.wait_for_total(3);
-    wait_quietly_for("Kafka to compact", DEADLINE, || {
-        let first = kcat(&old, "prices").read("-o beginning -c 1 -f %o");
-        holds(
-            !["", "0"].contains(&first.as_str()),
-            "offset 0 is still there",
-        )
-    });
-
-    let guide = Guide::open("migrate.md", &cluster)
-        .with("KAFKA", &old)
-        .with("CHRONIK", &new);
-    assert!(guide.run("1. Check").contains("2 topics, 4 partitions"));
-    assert!(guide.run("2. Copy").contains("caught up: 2 topics"));
-    cluster.wait_until_spread();
-    assert!(guide.run("3. Try it").contains("copying"));
-    expect_mirror_mark(&cluster, true);
-    let refused = kcat(&new, "orders").try_write("", "too early\n");
-    assert!(refused.stderr.contains("Invalid topic"), "{refused:?}");
-
-    // The group stops first, so that it has records of both clusters left.
-    let read_at_kafka = reader.stop_after(20);
-    writer.wait_for_more(3);
-    writer.stop_after(0);
-    assert!(
-        guide
-            .run("4. Stop the clients")
-            .contains("ready to switch: 2 topics")
+    write(&source, "t", 10);
+    assert_bad_mirrors_are_refused(&source, &here);
+    send(
+        &here,
+        "POST /v1/mirror-checks",
+        json!({"source": source.kafka()}),
+        200,
+        r#""broker_count":1"#,
     );
-    assert!(
-        guide
-            .run("5. Promote")
-            .contains("writable here now: 2 topics")
-    );
+    send(&here, "POST /v1/mirrors", mirror_of(&source), 201, "active");
+    assert_topics_follow(&source, &here);
+    assert_offsets_follow(&source, &here);
 
-    expect_mirror_mark(&cluster, false);
-    let orders = kcat(&new, "orders");
-    assert_same(&kcat(&old, "orders"), &orders);
-    assert!(has_aborted(&read(&orders, UNCOMMITTED)));
-    assert_same_prices(&old, &new);
-    drop(kafka);
-
-    assert_takes_transactions(&cluster);
-    assert_group_continues(&cluster, &read_at_kafka);
-    assert!(
-        guide
-            .run("6. Start the clients")
-            .contains("deleted mirror kafka")
+    send(
+        &here,
+        FAIL_OVER,
+        json!({"topics": ["tt"]}),
+        404,
+        "no topic of mirror 'east' matches 'tt'",
     );
-    cluster.assert_no_panic();
+    send(
+        &here,
+        FAIL_OVER,
+        json!({"dry_run": true}),
+        200,
+        r#""outcome":"ready""#,
+    );
+    send(
+        &here,
+        "DELETE /v1/mirrors/east",
+        json!({}),
+        409,
+        "is still copying",
+    );
+    send(
+        &here,
+        FAIL_OVER,
+        json!({"topics": ["t"], "timeout_ms": 100_000}),
+        200,
+        r#""outcome":"done""#,
+    );
+    write(&here, "t", 20);
+    send(
+        &here,
+        CONFIGS,
+        json!({"configs": {"retention.ms": "999999999"}}),
+        200,
+        "",
+    );
+    commit(&source, 25);
+    // The second topic shows that a whole sync has run since.
+    for (topic, count) in [("later", 3), ("last", 4)] {
+        source.rest().create_topic(topic, 1, 1, json!({}));
+        shows(&here, MIRROR, &format!(r#""topic_count":{count}"#));
+    }
+    expect_copied_offset(&here, 15);
+    shows(&here, "/v1/topics/t/configs", "999999999");
+
+    send(
+        &here,
+        FAIL_OVER,
+        json!({"timeout_ms": 100_000}),
+        200,
+        r#""outcome":"done""#,
+    );
+    here.expect_metrics("controller", "mirror_sync_age_seconds absent");
+    shows(
+        &here,
+        "/v1/events",
+        "mirror 'east' takes nothing more from its source",
+    );
+    send(&here, "DELETE /v1/mirrors/east", json!({}), 204, "");
+    write(&here, "last", 1);
+    here.assert_sound();
+}
+
+fn assert_bad_mirrors_are_refused(source: &Cluster, here: &Cluster) {
+    let mut ports = Ports::default();
+    for (field, value, status, message) in [
+        ("name", json!("a b"), 400, "the name of a mirror"),
+        ("source", json!([]), 400, "source needs 1 to"),
+        (
+            "source",
+            json!([ports.pick()]),
+            409,
+            "cannot read the source",
+        ),
+        ("source", json!(here.kafka()), 409, "this cluster's own id"),
+        (
+            "credentials",
+            json!("absent"),
+            400,
+            "mirror-credentials.absent",
+        ),
+        ("topics", json!([".*"]), 400, "no pattern of topics"),
+        (
+            "topic_configs",
+            json!({"retention.ms": "1"}),
+            400,
+            "copied from the source",
+        ),
+        (
+            "topic_configs",
+            json!({"remote.storage.enable": "true"}),
+            400,
+            "no bucket",
+        ),
+    ] {
+        let mut mirror = mirror_of(source);
+        mirror[field] = value;
+        send(here, "POST /v1/mirrors", mirror, status, message);
+    }
+}
+
+fn assert_topics_follow(source: &Cluster, here: &Cluster) {
+    shows(here, "/v1/topics/t/configs", "777777777");
+    shows(here, "/v1/cluster/health", "another topic of this name");
+    here.expect_metrics(
+        "controller",
+        "mirror_blockers{mirror=east} = 1; mirror_sync_age_seconds{mirror=east} > 0",
+    );
+    send(here, "DELETE /v1/topics/taken", json!({}), 204, "");
+    for (line, change) in [
+        (CONFIGS, json!({"configs": {"retention.ms": "888888888"}})),
+        (GROW, json!({"total_count": 2})),
+    ] {
+        send(here, line, change.clone(), 400, "change it at the source");
+        send(source, line, change, 200, "");
+    }
+    send(
+        here,
+        CONFIGS,
+        json!({"configs": {"segment.ms": "555555555"}}),
+        200,
+        "",
+    );
+    shows(here, MIRROR, r#""partition_count":3"#);
+    assert!(shows(here, "/v1/topics/t/configs", "888888888").contains("555555555"));
+    here.expect_metrics("controller", "mirror_blockers{mirror=east} = 0");
+}
+
+/// They lose their leader epoch, stop at the end of the copy, and never go back. A rewind here stays until the source
+/// has a new offset.
+fn assert_offsets_follow(source: &Cluster, here: &Cluster) {
+    commit(source, 15);
+    expect_copied_offset(here, 10);
+    write(source, "t", 10);
+    expect_copied_offset(here, 15);
+    commit(source, 3);
+    shows(here, MIRROR, "group-ahead");
+    expect_copied_offset(here, 15);
+    let rewind = json!({"to_offset": 1});
+    send(here, "POST /v1/groups/g/reset", rewind, 200, "");
+    shows(here, MIRROR, "group-behind");
+    expect_copied_offset(here, 1);
+    commit(source, 15);
+    expect_copied_offset(here, 15);
 }

@@ -25,6 +25,7 @@ mod kept_logs;
 mod login_flood;
 mod memory;
 mod mirror;
+mod monitoring;
 mod old_backup;
 mod packages;
 mod placement_cli;

@@ -6,6 +6,7 @@ mod failback;
 mod faults;
 mod kafka;
 mod logins;
+mod migration;
 mod mistakes;
 mod moves;
 mod producers;

@@ -22,7 +22,7 @@ const TESTS: [(&str, &[&str]); 6] = [
             "controller/tests/service/rest_security/guard.rs",
             "controller/tests/service/security.rs",
             "tests/tests/it/metrics/controllers.rs",
-            "tests/tests/it/mirror/sync.rs",
+            "tests/tests/it/mirror.rs",
             "tests/tests/it/tier/metrics.rs",
         ],
     ),

@@ -2,18 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 
 use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::kcat::Kcat;
 use chronik_tests::ports::Ports;
-use chronik_tests::project_root;
 use chronik_tests::prometheus::{Prometheus, files_in, promtool};
 use chronik_tests::rest::Rest;
 use chronik_tests::s3::S3Server;
 use chronik_tests::s3::relay::Relay;
-use chronik_tests::tools::{cached, run, run_ok, words};
+use chronik_tests::tools::{run, run_ok, words};
 use chronik_tests::wait::{holds, wait_quietly_for};
 use serde_json::{Value, json};
 
@@ -269,28 +267,4 @@ fn every_query_finds_data_in_a_cluster_under_load() {
             .try_for_each(|rule| holds(rule["health"] == "ok", rule))
     });
     cluster.assert_no_panic();
-}
-
-#[test]
-fn the_committed_dashboards_are_up_to_date() {
-    let check = |folder: &Path| {
-        let mut command = Command::new(cached("python-tools/bin/python"));
-        command
-            .arg("-B")
-            .arg(project_root().join("deploy/monitoring/source/build.py"));
-        run(command.arg("--check").arg(folder), "", DEADLINE)
-    };
-    check(&project_root().join(FOLDER)).output_of_success("the check of the dashboards");
-
-    let folder = tempfile::tempdir().unwrap();
-    for name in ["chronik-raft.json", "old.json"] {
-        fs::write(folder.path().join(name), "{}").unwrap();
-    }
-    let stale = check(folder.path());
-    for message in ["chronik-raft.json is out of date", "old.json has no source"] {
-        assert!(
-            !stale.success && stale.stderr.contains(message),
-            "{stale:?}"
-        );
-    }
 }

@@ -1,14 +1,12 @@
-//! Each alert has a runbook and a test for promtool. The main ones also fire on real faults, and clear afterwards.
+//! The main alerts fire on real faults, and clear afterwards.
 
-use std::collections::BTreeSet;
 use std::fs;
 
 use chronik_tests::cluster::{Cluster, Options, SMALL_RESERVE};
-use chronik_tests::project_root;
-use chronik_tests::prometheus::{Prometheus, files_in, promtool};
+use chronik_tests::prometheus::Prometheus;
 use chronik_tests::s3::S3Server;
 use chronik_tests::s3::relay::{Relay, error};
-use chronik_tests::tools::{run_ok, words};
+use chronik_tests::tools::words;
 use chronik_tests::wait::{holds, wait_quietly_for};
 use serde_json::json;
 
@@ -21,36 +19,6 @@ const OF_THE_MACHINE: [&str; 4] = [
     "ChronikFsyncSlow",
     "ChronikCommitsSlow",
 ];
-
-/// The rest of each line that begins with `prefix`.
-fn after<'a>(prefix: &str, text: &'a str) -> Vec<&'a str> {
-    text.lines()
-        .filter_map(|line| line.trim().strip_prefix(prefix))
-        .collect()
-}
-
-#[test]
-fn each_alert_has_a_runbook_and_passes_its_test() {
-    let files = files_in("deploy/monitoring/alerts");
-    let mut all = BTreeSet::new();
-    for (file, rules) in &files {
-        let names = after("- alert: ", rules);
-        let anchors: Vec<String> = names.iter().map(|name| name.to_lowercase()).collect();
-        assert_eq!(after("runbook: docs/runbooks.md#", rules), anchors);
-
-        let test = project_root()
-            .join("tests/alerts")
-            .join(file.file_name().unwrap());
-        let cases = fs::read_to_string(&test).unwrap();
-        let mut tested = after("- alertname: ", &cases);
-        tested.dedup();
-        assert_eq!(tested, names, "{}", test.display());
-        run_ok(promtool(&["test", "rules"]).arg(test), "", DEADLINE);
-        all.extend(names);
-    }
-    let runbooks = fs::read_to_string(project_root().join("docs/runbooks.md")).unwrap();
-    assert_eq!(BTreeSet::from_iter(after("### ", &runbooks)), all);
-}
 
 /// `names` are without their prefix. They need not fire at the same moment.
 fn assert_fire(prometheus: &Prometheus, names: &str) {

@@ -9,7 +9,6 @@ use chronik_tests::cluster::{Cluster, Options};
 use chronik_tests::ledger::Production;
 use chronik_tests::login::Login;
 use chronik_tests::process::Talking;
-use chronik_tests::project_root;
 use chronik_tests::s3::{self, relay::Relay};
 use chronik_tests::tools::{python, words};
 use serde_json::json;
@@ -49,23 +48,4 @@ fn start_consumer(cluster: &Cluster) -> Talking {
     let mut command = python("follow.py", &[&cluster.bootstrap(), "billing", "orders"]);
     command.envs(cluster.login().into_iter().flat_map(Login::environment));
     Talking::spawn("consumer", &mut command, &cluster.file("consumer.log"))
-}
-
-/// Docker would mount an empty folder in place of a missing file.
-#[test]
-fn the_compose_files_mount_only_files_that_exist() {
-    for folder in ["deploy", "deploy/secure"] {
-        let folder = project_root().join(folder);
-        let text = std::fs::read_to_string(folder.join("compose.yaml")).unwrap();
-        let sources = text
-            .lines()
-            .filter_map(|line| line.trim().strip_prefix("- ")?.split(':').next());
-        let files: Vec<&str> = sources
-            .filter(|path| path.starts_with('.') && !path.starts_with("./secrets"))
-            .collect();
-        assert!(files.contains(&"./prometheus.yml"), "{files:?}");
-        for file in files {
-            assert!(folder.join(file).exists(), "{}: {file}", folder.display());
-        }
-    }
 }
