@@ -1,6 +1,7 @@
 //! Mirrors of a fake source's topic `t`. Tests name its partitions by their index.
 
 mod copy_test;
+mod divergence_test;
 mod fault_test;
 mod switch_test;
 
@@ -250,4 +251,18 @@ fn marker(is_commit: bool) -> Vec<u8> {
     let mut marker = commit_marker(0, 1);
     (marker.is_commit, marker.coordinator_epoch) = (is_commit, 900);
     marker.batch(1_000)
+}
+
+/// Each partition has copied the offsets 0 and 1.
+async fn copy_two(test: &Test, partition_count: u64) -> Vec<(i64, u32)> {
+    for partition in 0..partition_count {
+        test.log(partition, |log| {
+            (0..2).for_each(|offset| log.append(offset, value("copied")))
+        });
+    }
+    test.set_state(MirrorState::Copying);
+    for partition in 0..partition_count {
+        test.catches_up(partition).await;
+    }
+    test.source_contents(0)
 }
