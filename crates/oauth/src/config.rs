@@ -4,8 +4,6 @@ use std::path::PathBuf;
 
 use chronik_service::settings;
 
-use crate::Provider;
-
 settings! {
     /// The identity provider whose tokens log in, by OAUTHBEARER and on REST ports.
     pub struct OauthConfig {
@@ -37,11 +35,6 @@ settings! {
 impl OauthConfig {
     pub fn is_set(&self) -> bool {
         *self != Self::default()
-    }
-
-    /// Also reads the files. A table without any setting is valid.
-    pub fn validate(&self) -> Result<(), String> {
-        Provider::open(self).map(drop)
     }
 
     pub(crate) fn check_values(&self) -> Result<(), String> {

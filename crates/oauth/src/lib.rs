@@ -179,6 +179,11 @@ impl Provider {
     }
 }
 
+/// Also reads the files. A table without any setting is valid.
+pub fn validate(config: &OauthConfig) -> Result<(), String> {
+    Provider::open(config).map(drop)
+}
+
 /// Adds the age of the keys to the metrics of a gateway or controller.
 pub fn register(registry: &mut Registry, provider: Option<Provider>) {
     on_scrape(registry, move |scrape| {

@@ -12,66 +12,7 @@ use serde::{Deserialize, Deserializer};
 /// What is wrong with a body, and in which field.
 pub type BodyError = serde_path_to_error::Error<serde_json::Error>;
 
-/// The body of a request. There is no blanket implementation, so that the parsers are compiled in this unoptimized
-/// crate.
-pub trait RequestBody: Sized {
-    /// Reads one JSON value. The caller checks the syntax and the bounds of the whole text.
-    fn from_json(text: &str) -> Result<Self, BodyError>;
-}
-
-macro_rules! request_bodies {
-    ($($name:ident,)*) => {$(
-        impl RequestBody for crate::$name {
-            fn from_json(text: &str) -> Result<Self, BodyError> {
-                read(text)
-            }
-        }
-    )*};
-}
-
-request_bodies! {
-    AclChanges,
-    BalancerChange,
-    ClusterSettingsChange,
-    ConfigChanges,
-    KeptLogDeletion,
-    MirrorChange,
-    NewAbort,
-    NewBucketRepair,
-    NewController,
-    NewDrain,
-    NewElections,
-    NewGroupRecoveries,
-    NewGroupRole,
-    NewHangingAbort,
-    NewMirror,
-    NewMirrorCheck,
-    NewMirrorReversal,
-    NewMirrorSwitch,
-    NewMount,
-    NewOffsetReset,
-    NewPartitionRecoveries,
-    NewPartitions,
-    NewReassignments,
-    NewRebalance,
-    NewRecordCommit,
-    NewRecords,
-    NewRestore,
-    NewSession,
-    NewSignOn,
-    NewTopic,
-    NewTopicRecoveries,
-    NewUser,
-    OffsetDeletion,
-    QuotaChange,
-    RecordDeletion,
-    RecordSearch,
-    SetAsideDeletion,
-    SignOnCode,
-    UserChange,
-}
-
-fn read<T: DeserializeOwned>(text: &str) -> Result<T, BodyError> {
+pub(crate) fn read<T: DeserializeOwned>(text: &str) -> Result<T, BodyError> {
     let Object(body) =
         serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_str(text))?;
     Ok(body)

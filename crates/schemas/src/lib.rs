@@ -9,6 +9,7 @@ mod cache;
 mod client;
 mod decimal;
 mod encoder;
+mod error;
 mod input;
 mod json;
 mod json_schema;
@@ -31,32 +32,10 @@ mod registry_test;
 
 pub use client::{Client, Version};
 pub use encoder::{Description, Encoder};
+pub use error::DecodeError;
+use error::{Result, unusable};
 pub use misfit::Misfit;
 pub use node::Node;
 pub use registry::Registry;
 pub use schema::{Schema, split};
 pub use source::Source;
-
-/// Why a record stays undecoded.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum DecodeError {
-    #[error("the schema registry is unavailable: {0}")]
-    Unavailable(String),
-    #[error("the schema registry answers {status} for {path}")]
-    Refused { status: String, path: String },
-    #[error("the schema registry was not asked, because it has just refused many similar ids")]
-    NotAsked,
-    #[error("the schema cannot be used: {0}")]
-    Schema(String),
-    #[error("the bytes do not fit the schema: {0}")]
-    Mismatch(&'static str),
-    #[error("too large to decode: more than {0} {1}")]
-    TooLarge(usize, &'static str),
-}
-
-type Result<T, E = DecodeError> = std::result::Result<T, E>;
-
-/// The cause may quote the schema, and is repeated with each record, so it is cut.
-fn unusable(cause: impl ToString) -> DecodeError {
-    DecodeError::Schema(cause.to_string().chars().take(300).collect())
-}

@@ -1,4 +1,5 @@
 //! Reads from the sources which top-level modules of a crate import which. Tests and comments do not count.
+//! A module that uses an item of the crate's root also imports all that the item uses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -8,8 +9,8 @@ pub type Graph = BTreeMap<String, BTreeSet<String>>;
 
 pub fn graph(src: &Path) -> Graph {
     let mut graph = Graph::new();
-    // Each name that the crate's root imports, and the module that has it.
-    let mut of_root: BTreeMap<String, String> = BTreeMap::new();
+    let mut root = String::new();
+    let mut code_of_modules: BTreeMap<String, String> = BTreeMap::new();
     let mut next = vec![src.to_owned()];
     while let Some(path) = next.pop() {
         let below = path.strip_prefix(src).expect("a path below src");
@@ -28,48 +29,106 @@ pub fn graph(src: &Path) -> Graph {
         module.pop_if(|name| *name == "mod");
         let code = product_code(&std::fs::read_to_string(&path).expect("a source file"));
         if module == ["lib"] || module == ["main"] {
-            for statement in code.split("use ").skip(1) {
-                let statement = statement.split(';').next().unwrap_or_default();
-                let mut names = words(statement).filter(|word| *word != "crate");
-                let from = names.next().unwrap_or_default();
-                of_root.extend(names.map(|name| (name.to_owned(), from.to_owned())));
-            }
+            root += &code;
         } else {
             let imported = graph.entry(module[0].to_owned()).or_default();
             imported.extend(names_in_root(&code, module.len()));
+            *code_of_modules.entry(module[0].to_owned()).or_default() += &code;
         }
     }
-    let module_of = |name: &String| {
-        let mut candidates = [Some(name), of_root.get(name)].into_iter().flatten();
-        candidates.find(|name| graph.contains_key(*name)).cloned()
-    };
+    let of_root = sources_of_names(&root, &code_of_modules);
     let resolved = graph.iter().map(|(module, names)| {
-        let others = names.iter().filter_map(module_of);
-        (
-            module.clone(),
-            others.filter(|other| other != module).collect(),
-        )
+        let others = reached(&of_root, names).into_iter();
+        let others = others.filter(|other| graph.contains_key(*other) && *other != module);
+        (module.clone(), others.cloned().collect())
     });
     resolved.collect()
 }
 
 /// The modules that import themselves through others.
 pub fn in_circles(graph: &Graph) -> Vec<&str> {
-    let is_in_circle = |module: &&String| {
-        let mut reached = BTreeSet::new();
-        let mut next: Vec<&String> = graph[*module].iter().collect();
-        while let Some(other) = next.pop() {
-            if reached.insert(other) {
-                next.extend(&graph[other]);
-            }
-        }
-        reached.contains(*module)
-    };
     graph
-        .keys()
-        .filter(is_in_circle)
-        .map(String::as_str)
+        .iter()
+        .filter(|(module, imported)| reached(graph, imported).contains(module))
+        .map(|(module, _)| module.as_str())
         .collect()
+}
+
+/// `start`, and all names that edges lead to from there.
+fn reached<'a>(edges: &'a Graph, start: &'a BTreeSet<String>) -> BTreeSet<&'a String> {
+    let mut reached = BTreeSet::new();
+    let mut next = Vec::from_iter(start);
+    while let Some(name) = next.pop() {
+        if reached.insert(name) {
+            next.extend(edges.get(name).into_iter().flatten());
+        }
+    }
+    reached
+}
+
+/// Leads from each name that the crate's root imports to its module, and from each that it defines to the names in the
+/// definition.
+fn sources_of_names(root: &str, code_of_modules: &BTreeMap<String, String>) -> Graph {
+    let mut sources = Graph::new();
+    let mut add = |name: &str, source: &str| {
+        if !code_of_modules.contains_key(name) {
+            let of_name = sources.entry(name.to_owned()).or_default();
+            of_name.insert(source.to_owned());
+        }
+    };
+    for item in items(root) {
+        let mut names = words(&item).filter(|word| !["pub", "crate"].contains(word));
+        if names.next() == Some("use") {
+            let from = names.next().unwrap_or_default();
+            names.for_each(|name| add(name, from));
+            if let Some(code) = code_of_modules.get(from).filter(|_| item.contains("::*")) {
+                let public = code.lines().filter(|line| line.starts_with("pub"));
+                public.filter_map(name_of).for_each(|name| add(name, from));
+            }
+        } else if let Some(name) = name_of(&item) {
+            // A variable may have the name of a module.
+            let is_variable =
+                |word| code_of_modules.contains_key(word) && !item.contains(&format!("{word}::"));
+            let used = words(&item).filter(|word| !is_variable(*word));
+            used.for_each(|word| add(name, word));
+        }
+    }
+    sources
+}
+
+/// Splits formatted code before each word or attribute in the first column.
+fn items(code: &str) -> Vec<String> {
+    let mut items: Vec<String> = Vec::new();
+    for line in code.split_inclusive('\n') {
+        let begins = line.starts_with(|c: char| c.is_alphabetic() || c == '#') && line != "where\n";
+        match items.last_mut() {
+            Some(item) if !begins => *item += line,
+            _ => items.push(line.to_owned()),
+        }
+    }
+    items
+}
+
+/// The name that an item defines. For an `impl`, that is its type.
+fn name_of(item: &str) -> Option<&str> {
+    const KINDS: [&str; 9] = [
+        "const", "enum", "fn", "for", "impl", "static", "struct", "trait", "type",
+    ];
+    let head = item.split([':', '=', '{', '\n']).next()?;
+    let head = if item.starts_with("impl") {
+        item.lines().next()?
+    } else {
+        head
+    };
+    let mut open = 0;
+    let without_generics = head.split_inclusive(['<', '>']).filter(|part| {
+        let is_outside = open == 0;
+        open += i32::from(part.ends_with('<')) - i32::from(part.ends_with('>'));
+        is_outside
+    });
+    let head = Vec::from_iter(without_generics.flat_map(words));
+    let kind = head.iter().rposition(|word| KINDS.contains(word))?;
+    head.get(kind + 1).copied()
 }
 
 fn is_skipped(name: &str) -> bool {
@@ -114,6 +173,10 @@ fn names_in_root(code: &str, depth: usize) -> BTreeSet<String> {
             }
         }
     }
+    // A macro can make a path of any type that its file names.
+    if code.contains("crate::$") {
+        firsts.extend(words(code).filter(|word| word.starts_with(char::is_uppercase)));
+    }
     let names = firsts.into_iter().filter_map(|path| words(path).next());
     names.map(str::to_owned).collect()
 }
@@ -124,9 +187,40 @@ fn imports_are_found_in_every_form_and_circles_among_them() {
                 #[cfg(test)]\nmod tests {\n    use crate::test;\n}\nfn f() { crate::d::g(); }\n";
     let names = names_in_root(&product_code(text), 2);
     assert_eq!(Vec::from_iter(names), ["a", "b", "c", "d"]);
+    assert!(names_in_root("impl Body for crate::$name {}\nbodies! { Item }", 1).contains("Item"));
 
     let edges = [("a", "b"), ("b", "c"), ("c", "b")];
     let graph =
         Graph::from(edges.map(|(from, to)| (from.to_owned(), BTreeSet::from([to.to_owned()]))));
     assert_eq!(in_circles(&graph), ["b", "c"]);
+}
+
+#[test]
+fn circles_through_the_root_of_a_crate_are_found() {
+    for (root, expected) in [
+        ("pub use b::Item;\n", &["a", "b"][..]),
+        ("pub use b::*;\n", &["a", "b"]),
+        (
+            "use b::Part;\npub struct Item {\n    part: Part,\n}\n",
+            &["a", "b"],
+        ),
+        (
+            "impl<T: Ord> Drop for Item<T> {\n    fn drop() { end() }\n}\nfn end() { b::f() }\n",
+            &["a", "b"],
+        ),
+        (
+            "pub struct Item {\n    b: u8,\n}\nfn start() { b::f() }\n",
+            &[],
+        ),
+    ] {
+        let src = tempfile::tempdir().expect("a temporary folder");
+        for (file, code) in [
+            ("lib.rs", root),
+            ("a.rs", "use crate::Item;\n"),
+            ("b.rs", "use crate::a;\npub struct Item;\n"),
+        ] {
+            std::fs::write(src.path().join(file), code).expect("the folder is writable");
+        }
+        assert_eq!(in_circles(&graph(src.path())), expected, "{root}");
+    }
 }

@@ -12,7 +12,8 @@ use chronik_types::resource_configs::ResourceKind::{Acl, Credentials, GroupRole,
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::warn;
 
-use crate::{ClusterView, Inner, image_file};
+use super::{ClusterView, Inner};
+use crate::image_file;
 
 /// Time from a change of the image until it is saved, so that several changes take one write.
 const SAVE_DELAY: Duration = Duration::from_millis(200);
@@ -20,7 +21,7 @@ const SAVE_DELAY: Duration = Duration::from_millis(200);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 const BYTES_PER_SECOND: u64 = 500_000;
 
-pub(crate) async fn save_images(inner: Arc<Inner>) {
+pub(super) async fn save_images(inner: Arc<Inner>) {
     let mut view = inner.view.subscribe();
     // With the level, because a complete image can replace an incomplete one of the same revision.
     let version_of = |image: &ClusterImage| (image.revision, image.level());

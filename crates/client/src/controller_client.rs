@@ -1,0 +1,484 @@
+//! The controller client of brokers and gateways. Its submodules are its tasks and calls.
+//!
+//! Invariant: a process belongs to one cluster. While no controller answers, the last image stays
+//! in use, from memory or from disk.
+
+mod admin;
+mod image_saver;
+pub mod image_watch;
+pub mod session;
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use chronik_types::cluster_image::ClusterImage;
+use chronik_types::cluster_level::{ClusterLevel, RecordedLevel};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::{info, warn};
+
+use crate::rpc::{self, ClusterIdentity, OwnCluster};
+use crate::session_thread::SessionPlace;
+use crate::{ChangeTraces, Controllers, SessionThread, image_file};
+use image_watch::WatchError;
+use session::{Member, Session};
+
+/// Has the setting `controllers` with which a gateway has saved its image. With another setting, the gateway may be
+/// meant for another cluster, and does not call the controllers of that image.
+const SEEDS_FILE: &str = "controllers";
+/// These files have no checksum.
+const DAMAGED_IDS: &str =
+    "if the file cluster-id or founding-id is damaged, set it aside: the saved image has both ids";
+
+/// The cluster image, and how current it is.
+#[derive(Debug, Clone, Default)]
+pub struct ClusterView {
+    pub image: Arc<ClusterImage>,
+    /// A controller has sent the image to this process. Otherwise it was only loaded from disk.
+    pub live: bool,
+    /// A controller is connected, so the image is up to date.
+    pub connected: bool,
+}
+
+impl ClusterView {
+    /// False for a saved image that may lack users and ACLs. A release before 0.2 saves a revision without the kinds of
+    /// resources that it does not know. The level is among them, so an image that shows it was saved whole.
+    pub fn is_complete(&self) -> bool {
+        self.live || self.image.level() >= ClusterLevel::V0_2
+    }
+}
+
+/// Which cluster a process joins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Joins {
+    /// The cluster to which the data in its directory belongs; this never changes.
+    ClusterOfData,
+    /// The cluster of the first controller that answers after the start.
+    AnyCluster,
+}
+
+/// Options of the controller client.
+pub struct ClientOptions {
+    /// Where controllers are found: `host:port` of their gRPC services, or `srv:NAME`.
+    pub controllers: Vec<String>,
+    /// Directory for the last cluster image.
+    pub data_dir: PathBuf,
+    pub joins: Joins,
+    /// With `Joins::ClusterOfData`, the client raises this whenever it has recorded a level in `data_dir`.
+    pub level: RecordedLevel,
+    /// The certificates and names of this process. The client sets its cluster.
+    pub cluster: OwnCluster,
+    pub stop: CancellationToken,
+}
+
+/// Why the client cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    #[error("a controller's address is not valid")]
+    Address(#[from] rpc::InvalidAddress),
+    #[error("cannot read the cluster id from {}; {DAMAGED_IDS}", .folder.display())]
+    ClusterId {
+        folder: PathBuf,
+        source: std::io::Error,
+    },
+    #[error("{} has data of cluster level {level}, which needs a later release", .folder.display())]
+    LevelTooHigh {
+        folder: PathBuf,
+        level: ClusterLevel,
+    },
+}
+
+/// Cheap to clone; all clones are the same client.
+#[derive(Clone)]
+pub struct ControllerClient {
+    inner: Arc<Inner>,
+    tasks: TaskTracker,
+}
+
+struct Inner {
+    /// Runs the session, and the connections of `controllers`.
+    place: SessionPlace,
+    controllers: Controllers,
+    for_downloads: Controllers,
+    /// What `SEEDS_FILE` has for this process.
+    seeds: String,
+    data_dir: PathBuf,
+    joins: Joins,
+    level: RecordedLevel,
+    /// Held while the level is written, which both the watch and the saver do.
+    recording: Mutex<()>,
+    cluster: OwnCluster,
+    /// For registrations, which controllers before 0.2 check too.
+    cluster_id: OnceLock<String>,
+    view: watch::Sender<ClusterView>,
+    traces: ChangeTraces,
+    stop: CancellationToken,
+}
+
+impl Inner {
+    /// Must come before the image is published, so that connections to its members find them.
+    fn learn(&self, image: &ClusterImage) {
+        self.cluster.names().learn(image);
+        self.for_downloads.learn(image);
+        let _entered = self.place.runtime.enter();
+        self.controllers.learn(image);
+    }
+
+    fn has_saved_seeds(&self) -> bool {
+        std::fs::read(self.data_dir.join(SEEDS_FILE))
+            .is_ok_and(|saved| saved == self.seeds.as_bytes())
+    }
+
+    /// Blocks on the disk.
+    fn record_level(&self, image: &ClusterImage) -> std::io::Result<()> {
+        if self.joins == Joins::ClusterOfData {
+            let _recording = self.recording.lock();
+            image_file::raise_level(&self.data_dir, image)?;
+        }
+        self.level.raise(image.level());
+        Ok(())
+    }
+
+    fn save(&self, image: &ClusterImage) -> std::io::Result<()> {
+        self.record_level(image)?;
+        image_file::save(&self.data_dir, image)?;
+        let is_needed =
+            || self.controllers.learns_from(image) || self.data_dir.join(SEEDS_FILE).exists();
+        if self.joins == Joins::AnyCluster && is_needed() && !self.has_saved_seeds() {
+            image_file::replace(&self.data_dir, SEEDS_FILE, self.seeds.as_bytes())?;
+        }
+        Ok(())
+    }
+}
+
+impl ControllerClient {
+    /// Loads the saved image. Nothing is sent to a controller before the first call.
+    pub fn open(options: ClientOptions) -> Result<Self, ClientError> {
+        Self::open_at(options, SessionPlace::here())
+    }
+
+    /// Like `open`, but the session runs on `thread`, so that a busy process keeps it.
+    pub fn open_on(options: ClientOptions, thread: &SessionThread) -> Result<Self, ClientError> {
+        Self::open_at(options, thread.place.clone())
+    }
+
+    fn open_at(options: ClientOptions, place: SessionPlace) -> Result<Self, ClientError> {
+        let folder = options.data_dir;
+        let mut view = saved_view(&folder);
+        let (cluster_id, identity) = match options.joins {
+            Joins::AnyCluster => None,
+            Joins::ClusterOfData => {
+                let unreadable = |source| ClientError::ClusterId {
+                    folder: folder.clone(),
+                    source,
+                };
+                options.level.raise(level_of_data(&folder)?);
+                cluster_of_data(&folder, &view.image).map_err(unreadable)?
+            }
+        }
+        .unzip();
+        if let (Some(ours), Some(found)) = (&identity, ClusterIdentity::of(&view.image))
+            && *ours != found
+        {
+            warn!(%found, advice = DAMAGED_IDS, "ignored the saved cluster image: it belongs to another cluster");
+            view = ClusterView::default();
+        }
+        // An image is saved only after its level, so it stands in for a missing file.
+        options.level.raise(view.image.level());
+        let cluster = options.cluster.with_identity(identity);
+        let controllers = {
+            let _entered = place.runtime.enter();
+            Controllers::new(&options.controllers, &cluster)?
+        };
+        let inner = Inner {
+            place,
+            controllers,
+            for_downloads: Controllers::in_order(&options.controllers, &cluster)?,
+            seeds: options.controllers.join("\n"),
+            view: watch::Sender::new(view),
+            traces: ChangeTraces::default(),
+            data_dir: folder,
+            joins: options.joins,
+            level: options.level,
+            recording: Mutex::default(),
+            cluster,
+            cluster_id: cluster_id.map(OnceLock::from).unwrap_or_default(),
+            stop: options.stop,
+        };
+        let saved = inner.view.borrow().image.clone();
+        inner.cluster.names().learn(&saved);
+        if inner.joins == Joins::ClusterOfData || inner.has_saved_seeds() {
+            inner.learn(&saved);
+        }
+        Ok(Self {
+            inner: Arc::new(inner),
+            tasks: TaskTracker::new(),
+        })
+    }
+
+    /// Registers `member` and follows the image, until the token is cancelled.
+    pub fn start<M: Member>(&self, member: M, session: &Session<M::Session>) {
+        let stop = &self.inner.stop;
+        let session = session.clone().keep(self.clone(), member);
+        let session = stop.clone().run_until_cancelled_owned(session);
+        self.tasks.spawn_on(session, &self.inner.place.runtime);
+        let follow = image_watch::follow(self.clone(), M::CHECKS_PASSWORDS);
+        self.tasks
+            .spawn(stop.clone().run_until_cancelled_owned(follow));
+        self.tasks
+            .spawn(image_saver::save_images(self.inner.clone()));
+    }
+
+    /// The current image, and all later ones.
+    pub fn view(&self) -> watch::Receiver<ClusterView> {
+        self.inner.view.subscribe()
+    }
+
+    /// The cluster of this process, for its other connections and its server.
+    pub fn cluster(&self) -> &OwnCluster {
+        &self.inner.cluster
+    }
+
+    pub fn traces(&self) -> &ChangeTraces {
+        &self.inner.traces
+    }
+
+    pub fn controllers(&self) -> &Controllers {
+        &self.inner.controllers
+    }
+
+    /// Connections apart from those for heartbeats, which a slow download must not hold up.
+    pub fn controllers_for_downloads(&self) -> &Controllers {
+        &self.inner.for_downloads
+    }
+
+    /// Waits for the client's tasks, which end when its token is cancelled.
+    pub async fn stopped(&self) {
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+
+    fn view_sender(&self) -> &watch::Sender<ClusterView> {
+        &self.inner.view
+    }
+
+    /// The cluster to which this process belongs; empty until it is known.
+    fn cluster_id(&self) -> &str {
+        self.inner.cluster_id.get().map_or("", String::as_str)
+    }
+
+    /// Records a new level before its image is published, so that what the image asks for can be written.
+    async fn record_level(&self, image: &ClusterImage) {
+        if self.inner.joins == Joins::ClusterOfData && self.inner.level.get() < image.level() {
+            let (inner, image) = (self.inner.clone(), image.clone());
+            // After a failure, writers stay at the old level. The saver tries again, and logs the error.
+            drop(tokio::task::spawn_blocking(move || inner.record_level(&image)).await);
+        }
+    }
+
+    /// Joins the cluster of the first image, and rejects the images of all others. Only the watch calls it.
+    async fn admit(&self, image: &ClusterImage) -> Result<(), WatchError> {
+        let theirs = ClusterIdentity::of(image).ok_or(WatchError::NoCluster)?;
+        if let Some(ours) = self.cluster().identity() {
+            let conflict = theirs.conflict_with(&ours);
+            return conflict.map_or(Ok(()), |why| Err(WatchError::OtherCluster(why)));
+        }
+        if self.inner.joins == Joins::ClusterOfData {
+            let folder = self.inner.data_dir.clone();
+            let (cluster_id, founding_id) = (image.cluster_id.clone(), rpc::founding_id(image));
+            let save = move || image_file::save_ids(&folder, &cluster_id, &founding_id);
+            let saved = tokio::task::spawn_blocking(save).await;
+            saved
+                .unwrap_or_else(|error| Err(error.into()))
+                .map_err(WatchError::Save)?;
+        }
+        let cluster_id = self
+            .inner
+            .cluster_id
+            .get_or_init(|| image.cluster_id.clone());
+        self.cluster().learn(image);
+        info!(cluster_id, "joined a cluster");
+        Ok(())
+    }
+}
+
+/// The level that a broker's folder has recorded. Refuses a folder that this release must not touch.
+pub fn level_of_data(folder: &Path) -> Result<ClusterLevel, ClientError> {
+    let folder = folder.to_owned();
+    match image_file::load_level(&folder) {
+        Ok(level) if level > ClusterLevel::TOP => Err(ClientError::LevelTooHigh { folder, level }),
+        Ok(level) => Ok(level),
+        Err(source) => Err(ClientError::ClusterId { folder, source }),
+    }
+}
+
+/// The id and the identity of the cluster to which a folder belongs. Its saved image stands in for missing files.
+fn cluster_of_data(
+    folder: &Path,
+    saved: &ClusterImage,
+) -> std::io::Result<Option<(String, ClusterIdentity)>> {
+    let cluster_id =
+        image_file::load_cluster_id(folder)?.unwrap_or_else(|| saved.cluster_id.clone());
+    let founding_id =
+        image_file::load_founding_id(folder)?.unwrap_or_else(|| rpc::founding_id(saved));
+    let identity = ClusterIdentity::new(&cluster_id, Some(&founding_id));
+    Ok(identity.map(|identity| (cluster_id, identity)))
+}
+
+fn saved_view(folder: &Path) -> ClusterView {
+    match image_file::load(folder) {
+        Ok(Some(image)) => {
+            info!(
+                revision = image.revision,
+                "starting with the saved cluster image"
+            );
+            return ClusterView {
+                image: Arc::new(image),
+                ..ClusterView::default()
+            };
+        }
+        Ok(None) => {}
+        Err(error) => warn!(
+            error = &error as &dyn std::error::Error,
+            "ignored the saved cluster image; waiting for a controller"
+        ),
+    }
+    ClusterView::default()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use chronik_types::facts::Fact;
+
+    use super::*;
+
+    fn client(folder: &Path, joins: Joins) -> ControllerClient {
+        open(folder, joins).unwrap()
+    }
+
+    fn open(folder: &Path, joins: Joins) -> Result<ControllerClient, ClientError> {
+        ControllerClient::open(ClientOptions {
+            controllers: vec!["127.0.0.1:1".to_owned()],
+            data_dir: folder.to_owned(),
+            cluster: OwnCluster::default(),
+            joins,
+            level: RecordedLevel::default(),
+            stop: CancellationToken::new(),
+        })
+    }
+
+    async fn admits(client: &ControllerClient, cluster_id: &str) -> bool {
+        let image = ClusterImage {
+            cluster_id: cluster_id.to_owned(),
+            ..Default::default()
+        };
+        client.admit(&image).await.is_ok()
+    }
+
+    #[tokio::test]
+    async fn a_client_with_data_joins_only_one_cluster() {
+        let folder = tempfile::tempdir().unwrap();
+        let first = client(folder.path(), Joins::ClusterOfData);
+        assert!(admits(&first, "ours").await);
+        assert!(!admits(&first, "another").await);
+        let restarted = client(folder.path(), Joins::ClusterOfData);
+        assert!(!admits(&restarted, "another").await);
+        assert!(admits(&restarted, "ours").await);
+        let without_data = client(folder.path(), Joins::AnyCluster);
+        assert!(admits(&without_data, "another").await);
+        assert!(!admits(&without_data, "ours").await);
+    }
+
+    #[tokio::test]
+    async fn writers_get_a_level_only_once_the_folder_has_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let client = client(folder.path(), Joins::ClusterOfData);
+        let mut image = ClusterImage::default();
+        image.set_fact(Fact::Level(ClusterLevel::TOP));
+        let obstacle = folder.path().join("cluster-id");
+        std::fs::create_dir(&obstacle).unwrap();
+        client.record_level(&image).await;
+        assert_eq!(client.inner.level.get(), ClusterLevel::V0_1);
+        std::fs::remove_dir(&obstacle).unwrap();
+        client.record_level(&image).await;
+        assert_eq!(client.inner.level.get(), ClusterLevel::TOP);
+        assert_eq!(level_of_data(folder.path()).unwrap(), ClusterLevel::TOP);
+    }
+
+    #[tokio::test]
+    async fn a_failed_save_is_repeated_without_a_new_image() {
+        let folder = tempfile::tempdir().unwrap();
+        let client = client(folder.path(), Joins::ClusterOfData);
+        let obstacle = folder.path().join("cluster-image");
+        std::fs::create_dir(&obstacle).unwrap();
+        let steps = async {
+            client.inner.view.send_modify(|view| {
+                view.live = true;
+                Arc::make_mut(&mut view.image).set_fact(Fact::Level(ClusterLevel::TOP));
+            });
+            let mut checks = tokio::time::interval(Duration::from_millis(150));
+            // The level is the first step of a save.
+            while client.inner.level.get() < ClusterLevel::TOP {
+                checks.tick().await;
+            }
+            std::fs::remove_dir(&obstacle).unwrap();
+            while !obstacle.is_file() {
+                checks.tick().await;
+            }
+            client.inner.stop.cancel();
+        };
+        let both = async { tokio::join!(image_saver::save_images(client.inner.clone()), steps) };
+        tokio::time::timeout(Duration::from_secs(20), both)
+            .await
+            .unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_folder_is_refused_by_releases_below_its_level() {
+        let folder = tempfile::tempdir().unwrap();
+        let raise = |level| {
+            let mut image = ClusterImage {
+                cluster_id: "ours".to_owned(),
+                ..Default::default()
+            };
+            image.set_fact(Fact::Level(level));
+            image_file::raise_level(folder.path(), &image).unwrap();
+        };
+        let as_before_0_2 = || std::fs::read_to_string(folder.path().join("cluster-id"));
+        image_file::save_ids(folder.path(), "ours", "").unwrap();
+        raise(ClusterLevel::V0_1);
+        assert_eq!(as_before_0_2().unwrap(), "ours\n");
+        raise(ClusterLevel::V0_2);
+        assert!(as_before_0_2().is_err());
+        assert_eq!(
+            client(folder.path(), Joins::ClusterOfData).cluster_id(),
+            "ours"
+        );
+        raise(ClusterLevel(ClusterLevel::TOP.0 + 1));
+        raise(ClusterLevel::TOP);
+        assert!(matches!(
+            open(folder.path(), Joins::ClusterOfData),
+            Err(ClientError::LevelTooHigh { .. })
+        ));
+    }
+
+    #[tokio::test]
+    async fn a_cluster_without_a_founding_id_differs_from_each_that_has_one() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("cluster-id"), "ours\n").unwrap();
+        let upgraded = client(folder.path(), Joins::ClusterOfData);
+        assert!(admits(&upgraded, "ours").await);
+        let founded_again = ClusterIdentity::new("ours", Some("1")).unwrap();
+        assert!(
+            founded_again
+                .conflict_with(&upgraded.cluster().identity().unwrap())
+                .is_some()
+        );
+        image_file::save_ids(folder.path(), "ours", "1").unwrap();
+        assert!(!admits(&client(folder.path(), Joins::ClusterOfData), "ours").await);
+    }
+}
