@@ -42,6 +42,7 @@ mod program;
 #[cfg(test)]
 mod testing;
 
+#[cfg(feature = "testing")]
 pub use process::gauges::metric_examples;
 #[cfg(test)]
 pub(crate) use process::{Host, start_with};

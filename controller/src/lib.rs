@@ -297,6 +297,7 @@ fn own_cluster(config: &Config) -> OwnCluster {
 }
 
 impl Running {
+    #[cfg(feature = "testing")]
     pub fn controller(&self) -> &Controller {
         &self.controller
     }

@@ -24,7 +24,7 @@ use prometheus_client::registry::Registry;
 use self::node::NodeMetrics;
 use crate::census::{Census, STATES};
 use crate::command::Outcome;
-use crate::events::{EventCounts, EventLog};
+use crate::events::EventCounts;
 use crate::metrics::balancer::BalancerMetrics;
 use crate::metrics::security::SecurityMetrics;
 use crate::mirror_syncs::Syncs;
@@ -203,6 +203,7 @@ impl Metrics {
     }
 
     /// All metrics with every value of their labels, for the manual.
+    #[cfg(feature = "testing")]
     pub fn examples() -> Registry {
         let (metrics, registry) = Self::new();
         for result in ["applied", "not_leader", "unknown", "failed"] {
@@ -221,7 +222,7 @@ impl Metrics {
         }
         metrics.observe_partitions(&Census::default());
         metrics.node.add_examples();
-        EventLog::default().count_in(&metrics.events);
+        crate::events::EventLog::default().count_in(&metrics.events);
         Arc::into_inner(registry).expect("no other owner")
     }
 

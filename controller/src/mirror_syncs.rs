@@ -117,6 +117,7 @@ impl Syncs {
         self.offsets().keep(name, &[]);
     }
 
+    #[cfg(feature = "testing")]
     pub fn add_examples(&self) {
         self.update("east", |_| {});
     }

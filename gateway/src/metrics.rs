@@ -78,6 +78,7 @@ pub enum PushOutcome {
 }
 
 impl PushOutcome {
+    #[cfg(feature = "testing")]
     const ALL: [PushOutcome; 3] = [Self::Exported, Self::Lost, Self::Refused];
 
     const fn name(self) -> &'static str {
@@ -294,6 +295,7 @@ impl Metrics {
 }
 
 /// All metrics, each with its labels, for the manual.
+#[cfg(feature = "testing")]
 pub fn examples() -> Registry {
     let mut registry = Registry::default();
     let metrics = Metrics::new(&mut registry);

@@ -38,6 +38,7 @@ pub fn register(registry: &mut Registry, storage: Storage) {
     });
 }
 
+#[cfg(feature = "testing")]
 pub(crate) fn register_examples(registry: &mut Registry) {
     let values = Values {
         stuck: vec![0],

@@ -106,6 +106,7 @@ pub fn register(registry: &mut Registry, status: MirrorStatus) {
     on_scrape(registry, move |scrape| write(scrape, &read(&status)));
 }
 
+#[cfg(feature = "testing")]
 pub fn register_examples(registry: &mut Registry) {
     on_scrape(registry, |scrape| {
         write(scrape, &[Default::default()].into())

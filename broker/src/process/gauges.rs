@@ -13,11 +13,10 @@ use chronik_types::cluster_image::ClusterImage;
 use chronik_types::id::{BrokerId, TopicId};
 use prometheus_client::registry::Registry;
 
-use crate::metrics::{BrokerMetrics, PREFIX, TopicTraffic, Traffic};
+use crate::metrics::{PREFIX, TopicTraffic, Traffic};
 use crate::peers::Peers;
 use crate::replica::raft::engine::EngineStatus;
 use crate::replicas::WeakReplicas;
-use crate::upkeep::tier::TierMetrics;
 
 /// Name, help and value.
 type TrafficRow = (&'static str, &'static str, fn(&Traffic) -> u64);
@@ -74,6 +73,7 @@ impl ReplicaGauges {
         on_scrape(registry, move |scrape| self.read().write(scrape));
     }
 
+    #[cfg(feature = "testing")]
     fn register_examples(registry: &mut Registry) {
         let values = Values {
             raft: RaftState::example(),
@@ -177,13 +177,14 @@ impl Values {
 }
 
 /// All metrics, each with its labels, for the manual.
+#[cfg(feature = "testing")]
 pub fn metric_examples() -> Registry {
     let mut registry = Registry::default();
-    BrokerMetrics::register(&mut registry);
+    crate::metrics::BrokerMetrics::register(&mut registry);
     ReplicaGauges::register_examples(&mut registry);
     crate::disk::readers::DiskReaders::default().register(&mut registry);
     crate::metrics::disks::register_examples(&mut registry);
-    TierMetrics::examples(&mut registry);
+    crate::upkeep::tier::TierMetrics::examples(&mut registry);
     crate::mirror::metrics::register_examples(&mut registry);
     registry
 }

@@ -104,6 +104,7 @@ impl NodeMetrics {
         };
     }
 
+    #[cfg(feature = "testing")]
     pub(super) fn add_examples(&self) {
         *self.observed.lock() = Observed {
             raft: RaftState::example(),

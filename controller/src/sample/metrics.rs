@@ -112,6 +112,7 @@ impl SampleMetrics {
     }
 
     /// Gives each family a series, for the manual.
+    #[cfg(feature = "testing")]
     pub fn add_examples(&self) {
         let families = FAMILIES.map(|_| owned(vec![(0, ["example"; 2])]));
         self.series.store(Arc::new(Series {

@@ -14,6 +14,7 @@ use tracing::warn;
 
 use crate::config::address::Address;
 pub use chronik_tls::ServiceRole;
+#[cfg(feature = "testing")]
 pub use metrics::register_examples;
 pub use settings::{HttpTlsConfig, ServiceTlsConfig, ServiceTlsMode};
 

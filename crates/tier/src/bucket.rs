@@ -41,6 +41,7 @@ pub type Result<T> = std::result::Result<T, TierError>;
 pub type Requests = Family<[(&'static str, &'static str); 2], Counter>;
 
 /// Gives each label all its values, for the manual.
+#[cfg(feature = "testing")]
 pub fn add_examples(requests: &Requests) {
     for (kind, outcome) in ["get", "put", "list", "delete"]
         .into_iter()

@@ -58,6 +58,7 @@ impl AclMetrics {
     }
 
     /// For the manual.
+    #[cfg(feature = "testing")]
     pub fn add_examples(&self) {
         self.count(Api::Produce, Outcome::Denied);
         self.count(Api::Produce, Outcome::WouldDeny);

@@ -94,6 +94,7 @@ impl ListenerMetrics {
             .inc();
     }
 
+    #[cfg(feature = "testing")]
     pub(super) fn add_examples(&self, registry: &mut Registry) {
         self.connections("outside").inc();
         self.set_without_port("outside", 0);

@@ -95,6 +95,7 @@ impl TierMetrics {
     }
 
     /// Registers the metrics with a value for each label, for the manual.
+    #[cfg(feature = "testing")]
     pub fn examples(registry: &mut Registry) {
         let metrics = TierMetrics::register(registry, Counter::default(), 1);
         chronik_tier::bucket::add_examples(&metrics.requests);

@@ -81,6 +81,7 @@ impl ProcessTls {
 }
 
 /// Every metric with its labels, for the manual.
+#[cfg(feature = "testing")]
 pub fn register_examples(registry: &mut Registry) {
     let sample = Sample {
         port: String::new(),

@@ -55,6 +55,7 @@ pub struct RaftState {
 
 impl RaftState {
     /// A state with all series, for the manual.
+    #[cfg(feature = "testing")]
     pub fn example() -> RaftState {
         let mut state = RaftState::default();
         state.add_follower(1, Lag::default()).last_heartbeat = Some(UNIX_EPOCH);
