@@ -1,5 +1,6 @@
 //! Reads from the sources which top-level modules of a crate import which. Tests and comments do not count.
-//! A module that uses an item of the crate's root also imports all that the item uses.
+//! A module that uses an item of the crate's root also imports all that the item uses. Names are compared as text, so
+//! a variant in the root counts as a use of a type with the same name. The root's macros are not followed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -77,7 +78,7 @@ fn sources_of_names(root: &str, code_of_modules: &BTreeMap<String, String>) -> G
         }
     };
     for item in items(root) {
-        let mut names = words(&item).filter(|word| !["pub", "crate"].contains(word));
+        let mut names = words(&item).filter(|word| !["pub", "crate", "self"].contains(word));
         if names.next() == Some("use") {
             let from = names.next().unwrap_or_default();
             names.for_each(|name| add(name, from));
@@ -111,24 +112,23 @@ fn items(code: &str) -> Vec<String> {
 
 /// The name that an item defines. For an `impl`, that is its type.
 fn name_of(item: &str) -> Option<&str> {
-    const KINDS: [&str; 9] = [
-        "const", "enum", "fn", "for", "impl", "static", "struct", "trait", "type",
+    const KINDS: [&str; 8] = [
+        "const", "enum", "fn", "impl", "static", "struct", "trait", "type",
     ];
-    let head = item.split([':', '=', '{', '\n']).next()?;
-    let head = if item.starts_with("impl") {
-        item.lines().next()?
-    } else {
-        head
-    };
+    let head = item.split(['{', '\n']).next()?;
     let mut open = 0;
     let without_generics = head.split_inclusive(['<', '>']).filter(|part| {
         let is_outside = open == 0;
-        open += i32::from(part.ends_with('<')) - i32::from(part.ends_with('>'));
+        let closes = part.ends_with('>') && !part.ends_with("->");
+        open += i32::from(part.ends_with('<')) - i32::from(closes);
         is_outside
     });
-    let head = Vec::from_iter(without_generics.flat_map(words));
-    let kind = head.iter().rposition(|word| KINDS.contains(word))?;
-    head.get(kind + 1).copied()
+    let head = without_generics.flat_map(words);
+    let mut from_kind = head.skip_while(|word| !KINDS.contains(word));
+    match from_kind.next()? {
+        "impl" => from_kind.last(),
+        _ => from_kind.find(|word| *word != "fn"),
+    }
 }
 
 fn is_skipped(name: &str) -> bool {
@@ -199,13 +199,15 @@ fn imports_are_found_in_every_form_and_circles_among_them() {
 fn circles_through_the_root_of_a_crate_are_found() {
     for (root, expected) in [
         ("pub use b::Item;\n", &["a", "b"][..]),
+        ("pub use self::b::Item;\n", &["a", "b"]),
+        ("pub struct Item(fn(b::Part));\n", &["a", "b"]),
         ("pub use b::*;\n", &["a", "b"]),
         (
             "use b::Part;\npub struct Item {\n    part: Part,\n}\n",
             &["a", "b"],
         ),
         (
-            "impl<T: Ord> Drop for Item<T> {\n    fn drop() { end() }\n}\nfn end() { b::f() }\n",
+            "impl<T: Fn() -> u8> Drop for Item<T> {\n    fn drop() { end() }\n}\nfn end() { b::f() }\n",
             &["a", "b"],
         ),
         (
