@@ -33,7 +33,8 @@ impl Config {
             self.raft.validate(),
             self.balancer.validate(),
             self.security.validate(),
-            chronik_oauth::validate(&self.oauth).and_then(|()| self.sso.validate(&self.oauth)),
+            chronik_oauth::validate_config(&self.oauth)
+                .and_then(|()| self.sso.validate(&self.oauth)),
             chronik_kafka_client::check_credentials(&self.mirror_credentials),
             chronik_rest::console::check_folder(self.console_dir.as_deref()),
             self.validate_times(),

@@ -179,8 +179,8 @@ impl Provider {
     }
 }
 
-/// Also reads the files. A table without any setting is valid.
-pub fn validate(config: &OauthConfig) -> Result<(), String> {
+/// Checks the settings and reads their files. A table without any setting is valid.
+pub fn validate_config(config: &OauthConfig) -> Result<(), String> {
     Provider::open(config).map(drop)
 }
 

@@ -317,10 +317,10 @@ fn settings_that_would_not_verify_tokens_are_refused() {
         let mut config = config();
         config.jwks_url = Some("http://127.0.0.1:1".to_owned());
         change(&mut config);
-        validate(&config).err()
+        validate_config(&config).err()
     };
     let with_keys = |content: &[u8]| with_file(file.path(), content, config()).err();
-    assert_eq!(validate(&OauthConfig::default()), Ok(()));
+    assert_eq!(validate_config(&OauthConfig::default()), Ok(()));
     for (error, expected) in [
         (with(|config| config.issuer.clear()), "oauth.issuer"),
         (with(|config| config.jwks_url = None), "oauth.jwks-url"),

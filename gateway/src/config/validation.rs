@@ -97,7 +97,7 @@ impl Config {
         if self.security.rest_tokens && !self.oauth.is_set() {
             return Err("security.rest-tokens needs the table [oauth]".to_owned());
         }
-        chronik_oauth::validate(&self.oauth)?;
+        chronik_oauth::validate_config(&self.oauth)?;
         self.sso.validate(&self.oauth)?;
         self.validate_acl_mode(&addresses)
     }
