@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use chronik_proto::v1;
 
-use crate::{CallError, ControllerClient, rpc};
+use super::ControllerClient;
+use crate::{CallError, rpc};
 
 /// Time limit for a change that has no timeout of its own.
 const CHANGE_WAIT: Duration = Duration::from_secs(10);

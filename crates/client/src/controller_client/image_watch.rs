@@ -13,8 +13,9 @@ use tokio::time::{sleep, timeout};
 use tonic::{Status, Streaming};
 use tracing::{debug, info, warn};
 
+use super::{ClusterView, ControllerClient};
 use crate::rpc::{Channel, ClusterIdentity};
-use crate::{CALL_TIMEOUT, ClusterView, ControllerClient, RETRY_MAX, RETRY_MIN, rpc};
+use crate::{CALL_TIMEOUT, RETRY_MAX, RETRY_MIN, rpc};
 
 /// Most changes that are applied before the image is published.
 const CHANGES_AT_ONCE_MAX: usize = 64;

@@ -15,8 +15,9 @@ use tonic::metadata::MetadataValue;
 use tonic::{Request, Status};
 use tracing::{error, info, warn};
 
+use super::ControllerClient;
 use crate::rpc::{self, TracedChannel};
-use crate::{CALL_TIMEOUT, ControllerClient, RETRY_MAX, RETRY_MIN};
+use crate::{CALL_TIMEOUT, RETRY_MAX, RETRY_MIN};
 
 /// Used if a controller does not set an interval.
 const HEARTBEAT_INTERVAL_DEFAULT: Duration = Duration::from_millis(500);

@@ -25,7 +25,7 @@ const CRATES: &[&str] = &[
     "chronik_types",
 ];
 
-/// Modules that were in another crate in an earlier release, and their names now.
+/// Modules that had another name in an earlier release, and their names now.
 const MOVED: &[(&str, &str)] = &[
     ("chronik_telemetry", "chronik_service"),
     (
@@ -39,6 +39,18 @@ const MOVED: &[(&str, &str)] = &[
     (
         "chronik_broker::transactions",
         "chronik_coordinator::transactions",
+    ),
+    (
+        "chronik_client::image_saver",
+        "chronik_client::controller_client::image_saver",
+    ),
+    (
+        "chronik_client::image_watch",
+        "chronik_client::controller_client::image_watch",
+    ),
+    (
+        "chronik_client::session",
+        "chronik_client::controller_client::session",
     ),
 ];
 
@@ -144,6 +156,10 @@ mod tests {
         for (filter, directive) in [
             ("chronik_broker=debug", "chronik_coordinator=debug"),
             ("chronik_telemetry::tls=debug", "chronik_service::tls=debug"),
+            (
+                "chronik_client::session=debug",
+                "chronik_client::controller_client::session=debug",
+            ),
             (
                 "chronik_broker::transactions::end=trace",
                 "chronik_coordinator::transactions::end=trace",
