@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use chronik_service::config::TelemetryConfig;
 use chronik_tests::project_root;
 use serde_json::Value;
 
@@ -205,6 +206,21 @@ fn crates_import_only_what_the_table_allows() {
             seen.contains(*name),
             "the table of edges names {name}, which does not exist"
         );
+    }
+}
+
+#[test]
+fn a_log_filter_can_name_each_crate_that_logs() {
+    let mut logging = packages();
+    logging.retain(|package| dependencies(package).any(|name| name == "tracing"));
+    assert!(!logging.is_empty());
+    for package in logging {
+        let name = package["name"].as_str().expect("a name").replace('-', "_");
+        let config = TelemetryConfig {
+            log_filter: format!("{name}=debug"),
+            ..TelemetryConfig::default()
+        };
+        assert_eq!(config.parse_log_filter().err(), None);
     }
 }
 
